@@ -10,9 +10,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 ///
 /// `h2` copies small messages into one buffer, and writes each larger one with a system call of
 /// its own. A message is large from 256 bytes on, or from 1 KiB if the stream cannot write several
-/// buffers at once. `h2` asks for that only once, before it flushes its first message. So until
-/// then, this stream says that it cannot. A flush without a message does not count: a server that
-/// also speaks HTTP/1.1 makes one before it knows the client's version.
+/// buffers at once. `h2` checks that only once, before it flushes its first message. So until then,
+/// this stream says that it cannot. A flush without a message does not count: a server that also
+/// speaks HTTP/1.1 flushes once before it knows which version the client speaks.
 #[derive(Debug)]
 pub struct Coalesced<S> {
     stream: S,
@@ -76,10 +76,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn h2_can_ask_for_vectored_writes_until_its_first_message_is_flushed() {
+    fn vectored_writes_are_offered_only_after_the_first_message_is_flushed() {
         let mut stream = Coalesced::new(Vec::<u8>::new());
         let mut context = Context::from_waker(Waker::noop());
-        // A server that also speaks HTTP/1.1 does this first.
+        // A server that also speaks HTTP/1.1 flushes before it writes anything.
         assert!(Pin::new(&mut stream).poll_flush(&mut context).is_ready());
         assert!(!stream.is_write_vectored());
         assert!(Pin::new(&mut stream).poll_write(&mut context, b"PRI * HTTP/2.0").is_ready());

@@ -1,6 +1,7 @@
 //! Forwards clients' commands to the leader.
 //!
-//! They share one stream. A call for each command would take twice the processor time.
+//! All single commands share one stream. With a call for each, puts through a follower took half as
+//! much processor time again.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -23,7 +24,7 @@ use crate::raft::peers::{Peers, Purpose};
 #[derive(Default)]
 pub(super) struct Forwarding {
     open: Mutex<Option<Open>>,
-    /// The last term whose leader had an older version, which knows no such stream.
+    /// The last term whose leader had an older version, without the call `Forward`.
     pub(super) older_leader: Mutex<Option<u64>>,
 }
 
@@ -35,7 +36,7 @@ struct Open {
     commands: mpsc::UnboundedSender<(ExecuteRequest, Waiting)>,
 }
 
-/// What waits for the answer to a command.
+/// Where the answer to a command goes, and what the command holds until then.
 struct Waiting {
     answer: oneshot::Sender<Answer>,
     _permits: [OwnedSemaphorePermit; 2],
@@ -43,7 +44,7 @@ struct Waiting {
 
 type Answer = Result<ExecuteResponse, Status>;
 
-/// The commands that were sent and not answered yet, by number.
+/// The commands that were sent but not answered yet, by number.
 #[derive(Default)]
 struct Sent {
     waiting: BTreeMap<u64, Waiting>,
@@ -52,7 +53,8 @@ struct Sent {
 }
 
 impl Forwarding {
-    /// Sends a command to the leader. The channel is closed if it was surely not sent.
+    /// Sends a command to the leader. The channel closes without an answer if the
+    /// command was not sent.
     pub(super) fn send(
         &self,
         peers: &Peers,
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_command_gets_its_own_answer_if_a_later_one_is_answered_first() {
+    async fn each_command_gets_its_own_answer_even_if_a_later_one_is_answered_first() {
         let (node, _dir) = with_module().await;
         let (follower, _other_dir) = follower_of(&node).await;
         // Commands with keys wait until the leader adapts its limits again.

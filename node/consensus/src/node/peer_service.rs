@@ -20,7 +20,7 @@ use crate::raft::types::TypeConfig;
 use crate::service::ServiceError;
 
 type Vote = openraft::raft::VoteRequest<TypeConfig>;
-/// Commands of one follower at once. Further ones wait there.
+/// How many forwarded commands of a follower run at once. Further ones wait in the stream.
 const FORWARDED_MAX: usize = 1024;
 
 /// The answer to a call.
@@ -185,9 +185,9 @@ impl Peer for Node {
     ) -> Answer<Self::ForwardStream> {
         let (_, inbound) = self.admit(request)?;
         let node = self.clone();
-        // The follower then opens another stream, with the new certificate.
+        // The follower then opens another stream, on a new connection.
         let outdated = self.peers().tls().outdated().cancelled_owned();
-        // After an error, which means a broken connection, `inbound` ends.
+        // After an error, `inbound` ends.
         let commands = inbound.filter_map(|message| ready(message.ok())).take_until(outdated);
         let answers = commands.map(move |message| {
             let (node, number) = (node.clone(), message.number);
@@ -209,7 +209,7 @@ impl Peer for Node {
         request: Request<Streaming<pb::ExecuteRequest>>,
     ) -> Answer<Self::ExecuteManyStream> {
         let (_, inbound) = self.admit(request)?;
-        // After an error, which means a broken connection, `inbound` ends.
+        // After an error, `inbound` ends.
         let commands = inbound.filter_map(|message| ready(message.ok().map(Into::into)));
         let outcomes = self.lead_commands(commands.boxed());
         Ok(Response::new(outcomes.map(|executed| Ok(outcome(executed))).boxed()))

@@ -66,8 +66,8 @@ impl Queries {
             Ok(())
         };
         if self.queue.push(client, Box::new(job))? {
-            // After the other ready tasks, which may add queries. The thread then wakes another
-            // one if there are more.
+            // Only after the other ready tasks have run, which may add queries. That thread wakes
+            // the next one if queries are left.
             let queue = Arc::clone(&self.queue);
             self.deliver.send(move || _ = queue.more.notify_one());
         }

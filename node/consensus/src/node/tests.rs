@@ -209,7 +209,7 @@ async fn a_member_that_gives_a_wrong_address_is_asked_at_the_one_in_the_membersh
 }
 
 #[tokio::test]
-async fn an_append_with_a_third_node_s_vote_ends_its_stream() {
+async fn an_append_with_a_vote_for_a_third_node_ends_its_stream() {
     let ((node, _dir), (peer, _peer_dir)) =
         (open(&Fatal::default()).await, open(&Fatal::default()).await);
     node.peers().set_cluster(ClusterId([7; 16]));

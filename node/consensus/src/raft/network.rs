@@ -93,7 +93,7 @@ pub struct Link {
     /// Address of the peer when the link was made.
     first_addr: String,
     purpose: Purpose,
-    /// Kept while the peer answers.
+    /// The open stream of heartbeats. Dropped when the peer does not answer.
     heartbeats: Option<Heartbeats>,
     /// Set if the last heartbeat failed.
     heartbeat_failed_at: Option<Instant>,
@@ -104,7 +104,7 @@ pub struct Link {
     rejections: Arc<AtomicU32>,
 }
 
-/// A stream of heartbeats. A unary call for each one would take twice the processor time.
+/// A stream of heartbeats. A unary call for each heartbeat would take twice the processor time.
 #[derive(Debug)]
 struct Heartbeats {
     requests: mpsc::Sender<pb::AppendRequest>,
@@ -165,8 +165,8 @@ impl Link {
         &mut self,
         request: pb::AppendRequest,
     ) -> Result<pb::AppendResponse, Status> {
-        // Put back only after an answer: a late answer must not be taken for that of the next
-        // heartbeat.
+        // Put back only after an answer. Otherwise, a late one could be taken for the answer to the
+        // next heartbeat.
         let open = self.heartbeats.take().filter(|open| !open.outdated.is_cancelled());
         if let Some(mut open) = open {
             let sent = open.requests.send(request.clone()).await;
@@ -176,7 +176,7 @@ impl Link {
                 self.heartbeats = Some(open);
                 return Ok(answer);
             }
-            // The peer may have restarted since the last heartbeat.
+            // The peer may have restarted since the last heartbeat, so try a new stream.
         }
         let outdated = self.peers.tls().outdated();
         let (requests, outbound) = mpsc::channel(1);
@@ -592,7 +592,7 @@ mod tests {
         while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {}
     }
 
-    /// A peer that answers one connection.
+    /// A peer that answers the requests on one connection.
     async fn peer<Answering>(
         answer: impl Fn(http::Request<Incoming>) -> Answering + Clone + Send + 'static,
     ) -> std::net::SocketAddr
@@ -626,10 +626,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_heartbeat_takes_no_late_answer_and_replaces_a_stream_that_has_ended() {
+    async fn heartbeats_ignore_late_answers_and_replace_a_stream_that_has_ended() {
         let (calls, late) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
         let go_on = Arc::clone(&late);
-        // Each stream has one answer: its number. That of the first one is late.
+        // Each stream gets one answer, with the number of the stream. The first one is late.
         let addr = peer(move |_| {
             let late = Arc::clone(&late);
             let call = calls.fetch_add(1, Ordering::Relaxed) + 1;

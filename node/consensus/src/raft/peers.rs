@@ -34,7 +34,7 @@ pub enum Purpose {
     Heartbeat,
     /// Snapshots.
     Snapshot,
-    /// Streams of forwarded commands. Their flow control does not delay other calls.
+    /// Forwarded streams of clients. Their flow control does not delay other calls.
     Streams,
     /// Other forwarded commands, and everything else.
     Forward,
@@ -128,8 +128,8 @@ impl Peers {
     }
 
     /// Returns a client for the node at `addr`, with a new connection if the last one is outdated.
-    /// Running calls keep theirs, except for streams of entries and heartbeats, which would keep it
-    /// for days.
+    /// Running calls keep the old one, except for streams of entries, heartbeats and forwarded
+    /// commands, which would keep it for days.
     fn client(&self, addr: &str, purpose: Purpose) -> Result<Client, Status> {
         let mut channels = self.0.channels.lock();
         let key = (addr.to_owned(), purpose);
