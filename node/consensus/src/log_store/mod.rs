@@ -51,11 +51,11 @@ mod writer;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::{self, SendError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use balsa_engine::storage::Files;
-use crossbeam_channel::{SendError, Sender};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
@@ -129,7 +129,8 @@ impl LogStore {
         let segment_bytes = options.segment_bytes;
         let Recovered { salt, state, index, tail } = recover::open(&dir, segment_bytes)?;
         let log = LogHandle::new(options, salt, View::new(state.clone(), index));
-        let (queue, batches) = crossbeam_channel::unbounded();
+        // Not crossbeam's, whose receiver spins and yields before it sleeps.
+        let (queue, batches) = mpsc::channel();
         let allocator = SegmentAllocator::new(dir, segment_bytes);
         let writer = Writer::new(log.clone(), batches, allocator, tail, state);
         Ok((Self { log, queue: Some(queue), writer: None }, writer))

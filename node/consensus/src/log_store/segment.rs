@@ -22,6 +22,12 @@ pub(super) const META: &str = "log.meta";
 /// A file that is being created.
 pub(super) const UNFINISHED: &str = "new.tmp";
 
+/// Zeros between two syncs.
+const ZERO_STEP_BYTES: usize = 4 * 1024 * 1024;
+/// Zeros in one write. Linux caches a larger write as one unit (a folio), and then goes through all
+/// blocks of that unit for each later append and sync.
+const ZERO_WRITE_BYTES: usize = 64 * 1024;
+
 /// The name of segment `number`.
 pub(super) fn segment_name(number: u64) -> String {
     format!("{number:010}.log")
@@ -88,15 +94,14 @@ impl Segment {
     /// Writes durable zeros to `from..to`, in steps, so that syncs of other files do not wait long.
     /// Calls `pause` after each step, with the time that it took.
     pub(super) fn zero(&self, from: u64, to: u64, pause: impl Fn(Duration)) -> Result<(), Error> {
-        const STEP: u64 = 4 * 1024 * 1024;
-        let zeros = vec![0; STEP.min(to.saturating_sub(from)) as usize];
-        let mut at = from;
-        while at < to {
-            let (begun, step) = (Instant::now(), STEP.min(to - at));
-            self.write(&zeros[..step as usize], at)?;
+        let zeros = vec![0; ZERO_WRITE_BYTES];
+        for start in (from..to).step_by(ZERO_STEP_BYTES) {
+            let (begun, end) = (Instant::now(), to.min(start + ZERO_STEP_BYTES as u64));
+            for at in (start..end).step_by(ZERO_WRITE_BYTES) {
+                self.write(&zeros[..ZERO_WRITE_BYTES.min((end - at) as usize)], at)?;
+            }
             self.sync()?;
             pause(begun.elapsed());
-            at += step;
         }
         Ok(())
     }

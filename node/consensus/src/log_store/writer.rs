@@ -8,9 +8,9 @@
 //! one begins, so only the last segment can hold unsynced records.
 
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
 use balsa_engine::measure::Stopwatch;
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use openraft::storage::IOFlushed;
 
 use super::allocator::SegmentAllocator;
