@@ -25,7 +25,7 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::type_config::alias::CommittedLeaderIdOf;
 use tokio::sync::oneshot;
-use tokio::task::unconstrained;
+use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::Interval;
 
 use super::Node;
@@ -165,6 +165,10 @@ impl Pipeline {
     /// Returns the result of the oldest command, and proposes others until there is one.
     async fn next(&mut self) -> Option<Result<Executed>> {
         loop {
+            // A command counts only here toward tokio's budget for this task. If each of its
+            // channels and permits counted, Raft would run after every ten commands or so, and
+            // write and send such small batches.
+            consume_budget().await;
             self.propose_next().await;
             let has_room = self.next.is_none() && self.proposed.len() < STREAMED_COMMANDS_MAX;
             tokio::select! {
@@ -183,7 +187,7 @@ impl Pipeline {
                         return Some(Err(ServiceError::OutcomeUnknown));
                     }
                 }
-                Some(next) = self.commands.next(), if has_room && self.error.is_none() => {
+                Some(next) = unconstrained(self.commands.next()), if has_room && self.error.is_none() => {
                     match next {
                         Ok(next) => self.next = Some(next),
                         Err(error) => self.error = Some(error),

@@ -2,6 +2,7 @@
 
 use balsa_engine::command::Refusal;
 use balsa_engine::testing::{PUT, Text, board, install};
+use futures::FutureExt;
 use openraft::errors::{ClientWriteError, ForwardToLeader};
 use prost::Message;
 use tempfile::TempDir;
@@ -64,6 +65,17 @@ async fn commands_are_applied_in_order() {
     // They did not wait for each other: only ticks come between their entries.
     assert!(indexes[COMMANDS - 1] - indexes[0] < 2 * COMMANDS as u64);
     assert_eq!(node.0.proposals.admission.pending_bytes(), 0);
+}
+
+#[tokio::test]
+async fn commands_that_have_arrived_reach_raft_in_large_batches() {
+    let (node, _dir) = with_module().await;
+    let mut pipeline = Pipeline::new(&node, puts(COMMANDS)).unwrap();
+    // For a new budget.
+    tokio::task::yield_now().await;
+    assert!(pipeline.next().now_or_never().is_none());
+    let batch = pipeline.proposed.len();
+    assert!((100..STREAMED_COMMANDS_MAX).contains(&batch), "Raft runs after {batch} commands");
 }
 
 #[tokio::test]
