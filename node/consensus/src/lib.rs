@@ -14,7 +14,7 @@
 //! - **A node's identity is its random id**, not its name. It lives exactly as long as its log.
 
 pub mod config;
-mod deliver;
+pub mod deliver;
 pub mod desired;
 pub mod fatal;
 pub mod log_store;

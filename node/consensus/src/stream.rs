@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, TryAcquireError, mpsc};
 
+use crate::deliver::Deliver;
 use crate::service::{Permit, Result};
 
 /// Memory for a message beside its bytes, so that empty ones count too.
@@ -43,12 +44,15 @@ pub enum Undelivered {
 }
 
 /// Both ends of a new stream, which drops `permit` when the query has ended. To be called on the
-/// runtime.
-pub fn channel(permit: Permit) -> (Sender, Messages) {
+/// runtime. All streams of a node should share `deliver`.
+pub fn channel(permit: Permit, deliver: Deliver) -> (Sender, Messages) {
     let (sender, events) = mpsc::unbounded_channel();
     let (room, runtime) = (Arc::new(Semaphore::new(STREAM_BYTES_MAX)), Handle::current());
     let permit = Mutex::new(Some(permit));
-    (Sender { events: sender, room: room.clone(), runtime, permit }, Messages { events, room })
+    (
+        Sender { events: sender, room: room.clone(), runtime, deliver, permit },
+        Messages { events, room },
+    )
 }
 
 /// An event, and what is released when the client takes it.
@@ -67,6 +71,9 @@ pub struct Sender {
     events: mpsc::UnboundedSender<Queued>,
     room: Arc<Semaphore>,
     runtime: Handle,
+    /// For the events of later calls, which can concern thousands of streams at once. The end takes
+    /// the same way, so that it stays behind them.
+    deliver: Deliver,
     permit: Mutex<Option<Permit>>,
 }
 
@@ -130,17 +137,21 @@ impl Sender {
         let Some((last, others)) = messages.split_last() else { return };
         let room = self.room.clone().try_acquire_many_owned(ROOM).ok();
         for message in others {
-            let _ = self.events.send((Event::Message(message.clone()), None));
+            self.deliver((Event::Message(message.clone()), None));
         }
-        let held = Box::new((room, memory)) as Permit;
-        let _ = self.events.send((Event::Message(last.clone()), Some(held)));
+        self.deliver((Event::Message(last.clone()), Some(Box::new((room, memory)))));
     }
 
     /// Ends the stream.
     pub fn end(&self, end: Result<Executed>) {
         // First, since the client may start the next stream as soon as it sees the end.
         drop(self.permit.lock().take());
-        let _ = self.events.send((Event::End(end), None));
+        self.deliver((Event::End(end), None));
+    }
+
+    fn deliver(&self, queued: Queued) {
+        let events = self.events.clone();
+        self.deliver.send(move || drop(events.send(queued)));
     }
 }
 
@@ -183,7 +194,7 @@ mod tests {
     }
 
     fn stream() -> (Sender, Messages) {
-        channel(Box::new(()))
+        channel(Box::new(()), Deliver::start())
     }
 
     fn message(bytes: usize) -> Bytes {
@@ -207,9 +218,30 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn messages_for_many_live_streams_arrive_together() {
+        let deliver = Deliver::start();
+        let streams = (0..1000).map(|_| channel(Box::new(()), deliver.clone()));
+        let (senders, mut streams): (Vec<_>, Vec<_>) = streams.unzip();
+        senders.iter().for_each(|sender| sender.resume(&["a".into()], Box::new(())));
+        assert_eq!(streams[0].try_next(), None, "the sender wakes no task of a stream");
+        assert!(streams[0].next().await.is_some());
+        assert!(streams[1..].iter_mut().all(|messages| messages.try_next().is_some()));
+    }
+
+    #[tokio::test]
+    async fn a_live_stream_ends_after_its_last_message() {
+        let (sender, mut messages) = stream();
+        sender.resume(&["a".into()], Box::new(()));
+        sender.end(Err(ServiceError::Deadline));
+        drop(sender);
+        assert_eq!(messages.next().await, Some(Event::Message("a".into())));
+        assert_eq!(messages.next().await, Some(Event::End(Err(ServiceError::Deadline))));
+    }
+
+    #[tokio::test]
     async fn the_permit_is_free_when_the_query_has_ended_though_messages_are_unread() {
         let permit = Arc::new(());
-        let (sender, _messages) = channel(Box::new(permit.clone()));
+        let (sender, _messages) = channel(Box::new(permit.clone()), Deliver::start());
         sender.send("a".into(), soon()).unwrap();
         assert_eq!(Arc::strong_count(&permit), 2);
         sender.end(Err(ServiceError::Deadline));

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::mem::take;
 
 use prost::bytes::Bytes;
 
@@ -158,7 +159,7 @@ impl<T: Value> Journal<T> {
         let mut is_oldest = self.before(view, index)?.is_none();
         for row in self.rows.range(view, first_after(index)..) {
             let ((at, number, part), stored) = row?;
-            if std::mem::take(&mut is_oldest) && number > 0 {
+            if take(&mut is_oldest) && number > 0 {
                 return Err(trimmed(index, at));
             }
             read += stored.len();
@@ -168,10 +169,13 @@ impl<T: Value> Journal<T> {
                 found.has_more = true;
                 break;
             }
-            change.extend_from_slice(&stored);
+            // A change in one row is not copied.
+            if part < 0 || !change.is_empty() {
+                change.extend_from_slice(&stored);
+            }
             if part == 0 {
-                let stored = std::mem::take(&mut change).into();
-                found.changes.push((at, T::from_stored(stored)?));
+                let whole = if change.is_empty() { stored } else { take(&mut change).into() };
+                found.changes.push((at, T::from_stored(whole)?));
             }
         }
         Ok(found)

@@ -92,9 +92,10 @@ pub(super) struct StandingQuery {
     /// The number of the client's inbox; 0: it has none. It is the first field, because
     /// [`Waiting::with_message`] searches by it.
     pub(super) inbox: u64,
+    /// Compared before the method, which many queries have in common.
+    pub(super) request: Bytes,
     pub(super) method: String,
     pub(super) caller: String,
-    pub(super) request: Bytes,
     /// The activation of its module.
     pub(super) generation: u64,
     pub(super) waits: Waits,

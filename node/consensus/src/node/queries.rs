@@ -22,7 +22,7 @@ type Job = Box<dyn FnOnce() -> Result<(), HostFault> + Send>;
 /// The pool. Its threads end with it.
 pub(super) struct Queries {
     queue: Arc<Queue>,
-    deliver: Deliver,
+    pub(super) deliver: Deliver,
 }
 
 impl Drop for Queries {

@@ -45,7 +45,8 @@ impl Node {
         let unread = memory(STREAM_BYTES_MAX).ok_or(FULL)?;
         let longest = begun + STREAM_TIMEOUT;
         let deadline = query.deadline.map_or(longest, |deadline| deadline.min(longest));
-        let (sender, messages) = stream::channel(Box::new((permit, own_permit)));
+        let (sender, messages) =
+            stream::channel(Box::new((permit, own_permit)), reads.queries.deliver.clone());
         let (live, reader, fatal) =
             (reads.live.clone(), reads.reader.clone(), self.0.fatal.clone());
         let (view, listening) = live.listen();

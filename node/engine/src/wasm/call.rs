@@ -326,6 +326,8 @@ impl Module {
     fn run(&self, call: Call, state: Box<dyn State>) -> Result<CallResult, HostFault> {
         let (shared, export) = (&self.engine.shared, call.export);
         let (fuel, is_stream) = (call.fuel, call.sink.is_some());
+        // First calls of streams are rare, and their many slots would each keep an instance.
+        let keeps_instance = !is_stream || call.resumed.is_some();
         let (slots, deadline) = match call.access {
             Access::Write { .. } => (&shared.commands, None),
             // Slow clients of other streams do not hold them up.
@@ -367,7 +369,7 @@ impl Module {
                 Err((self.stopped(&mut store, &error), outcome::backtrace(&error)))
             }
         };
-        let mut run = match entry.filter(|_| !is_stream) {
+        let mut run = match entry.filter(|_| keeps_instance) {
             Some(entry) => {
                 let run = std::mem::replace(store.data_mut(), Run::none());
                 slot.idle = Idle::new(store, entry, &self.compiled);

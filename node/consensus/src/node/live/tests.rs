@@ -15,6 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::super::streams;
 use super::*;
+use crate::deliver::Deliver;
 use crate::service::{Consistency, Query};
 use crate::stream::{Event, Messages, channel};
 
@@ -22,6 +23,7 @@ use crate::stream::{Event, Messages, channel};
 struct Rig {
     machine: StateMachine,
     live: Arc<Live>,
+    deliver: Deliver,
     _dir: TempDir,
 }
 
@@ -32,7 +34,7 @@ impl Rig {
         let mut machine = StateMachine::open(engine, Options::new(dir.path())).unwrap();
         let live = Live::start(machine.reader().view(), &Fatal::default());
         machine.set_listener(live.clone());
-        let mut rig = Self { machine, live, _dir: dir };
+        let mut rig = Self { machine, live, deliver: Deliver::start(), _dir: dir };
         install("board", &board(), 0).for_each(|kind| rig.apply(kind));
         rig
     }
@@ -58,7 +60,7 @@ impl Rig {
 
     /// A client that follows `key`, and has not been called yet.
     fn client(&self, memory: Memory) -> (Client, Messages) {
-        let (sender, received) = channel(Box::new(()));
+        let (sender, received) = channel(Box::new(()), self.deliver.clone());
         (self.live.client(sender, None, memory, None, self.live.listen().1), received)
     }
 

@@ -5,7 +5,7 @@ use balsa_protocol::limits::{KEPT_BYTES_MAX, WAIT_RANGES_MAX};
 use super::fixture::{Rows, Try, call, function, load, map, sink, with_metadata};
 use super::stream::{WATCH, described};
 use crate::command::TrapClass;
-use crate::wasm::{Access, Call, CallResult, KeyRange, Module, Resumed, Waits};
+use crate::wasm::{Access, Call, CallResult, Engine, KeyRange, Module, Resumed, Waits};
 
 const ITEMS: &str = r#"
     (import "balsa_v1" "output" (func $output (param i32 i32)))
@@ -21,15 +21,23 @@ const ITEMS: &str = r#"
 "#;
 const WAIT: &str = "(call $wait_until (i64.const 0))";
 
+fn binary(body: &str) -> Vec<u8> {
+    with_metadata(&format!("{ITEMS} {}", function(body)), &described(false, true, true))
+}
+
 fn module(body: &str) -> Module {
-    load(&with_metadata(&format!("{ITEMS} {}", function(body)), &described(false, true, true)))
+    load(&binary(body))
 }
 
 /// Runs `body` as a streaming query; what it sent, and how it ended.
 fn run(body: &str, resumed: Option<Resumed>) -> (Vec<u8>, CallResult) {
-    let (module, (sink, sent)) = (module(body), sink(usize::MAX));
+    run_in(&module(body), resumed)
+}
+
+fn run_in(module: &Module, resumed: Option<Resumed>) -> (Vec<u8>, CallResult) {
+    let (sink, sent) = sink(usize::MAX);
     let (fuel, access) = (10_000_000, Access::Read { deadline: None });
-    let call = Call { fuel, access, sink, resumed, ..call(&module, WATCH, Default::default()) };
+    let call = Call { fuel, access, sink, resumed, ..call(module, WATCH, Default::default()) };
     let finished = module.call(call, map(Rows::new())).expect("no host fault");
     let sent = sent.lock().iter().flatten().copied().collect();
     (sent, finished)
@@ -80,6 +88,22 @@ fn the_next_call_knows_what_was_kept_and_up_to_where_the_stream_has_seen() {
     assert_eq!(finished.waits.unwrap().kept, "before", "it stays until it is replaced");
     let replaced = format!("{WAIT} (call $keep (i32.const 16) (i32.const 0)) (i32.const 0)");
     assert_eq!(run(&replaced, Some(resumed)).1.waits.unwrap().kept, "");
+}
+
+#[test]
+fn later_calls_of_streams_reuse_an_instance_and_find_nothing_in_it() {
+    // Sends a byte, and then changes it.
+    let body = format!(
+        "(call $output (i32.const 16) (i32.const 1)) (i32.store8 (i32.const 16) (i32.const 0)) \
+         {WAIT} (i32.const 0)"
+    );
+    let engine = Engine::new(1).unwrap();
+    let module = Module::load(&engine, &binary(&body)).unwrap();
+    let run = || run_in(&module, Some(Resumed::default()));
+    let (first, second) = (run(), run());
+    assert_eq!(engine.shared.live.idle(), 1);
+    assert_eq!((first.0, second.0), (b"a".to_vec(), b"a".to_vec()));
+    assert_eq!(first.1.fuel_used, second.1.fuel_used);
 }
 
 #[test]

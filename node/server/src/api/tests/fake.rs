@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use balsa_consensus::deliver::Deliver;
 use balsa_consensus::service::{
     AdminBackend, Backend, BackupStream, Commands, Events, Execute, Memory, Outcomes, Permit,
     PushPermit, Query, Requests, ServiceError, Streaming,
@@ -255,7 +256,7 @@ impl Backend for Fake {
         if let Some(Err(error)) = self.0.answers.lock().pop_front() {
             return Err(error);
         }
-        let (sender, messages) = stream::channel(permit);
+        let (sender, messages) = stream::channel(permit, Deliver::start());
         let sender = Arc::new(sender);
         if let Some(requests) = requests {
             tokio::spawn(echo(requests, sender.clone()));
