@@ -206,7 +206,7 @@ check: setup-check ## Check formatting, features, lints and documentation; chang
 BENCH = PATH="$(dir $(RELEASE)):$$PATH" .ci/bench
 # One command for both, so that dependencies have the same features and are compiled once.
 BUILD_BENCH = $(BUILD_RELEASE) -p balsa -p balsa-bench
-bench: release ## Compare Balsa with etcd on this machine (20 minutes)
+bench: release ## Compare Balsa with etcd on this machine (30 minutes)
 	@$(BUILD_BENCH)
 	@$(BENCH) $(BENCH_ARGS)
 

@@ -165,12 +165,12 @@ impl Pipeline {
     /// Returns the result of the oldest command, and proposes others until there is one.
     async fn next(&mut self) -> Option<Result<Executed>> {
         loop {
-            // A command counts only here toward tokio's budget for this task. If each of its
-            // channels and permits counted, Raft would run after every ten commands or so, and
-            // write and send such small batches.
+            // Reading a command counts once toward tokio's budget for this task. If each channel
+            // and permit counted, the task would yield often, and Raft would get small batches.
             consume_budget().await;
             self.propose_next().await;
             let has_room = self.next.is_none() && self.proposed.len() < STREAMED_COMMANDS_MAX;
+            let reads = has_room && self.error.is_none();
             tokio::select! {
                 biased;
                 Some(result) = oldest(&mut self.proposed) => {
@@ -187,7 +187,7 @@ impl Pipeline {
                         return Some(Err(ServiceError::OutcomeUnknown));
                     }
                 }
-                Some(next) = unconstrained(self.commands.next()), if has_room && self.error.is_none() => {
+                Some(next) = unconstrained(self.commands.next()), if reads => {
                     match next {
                         Ok(next) => self.next = Some(next),
                         Err(error) => self.error = Some(error),
