@@ -1,16 +1,21 @@
 //! The path of a query: an index to read at, that index applied here, a thread to run on.
+//!
+//! Getting the read index takes a round trip, so a linearizable query may run *early*: meanwhile.
+//! Its result is returned only if its state includes that index. Otherwise, the query runs again.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::Executed;
 use balsa_engine::state_machine::{QueryError, Reader, View};
-use balsa_protocol::admin;
 use balsa_protocol::ids::NodeId;
-use balsa_protocol::limits::STREAMS_MAX;
+use balsa_protocol::limits::{STREAMS_MAX, UNCONFIRMED_REPLY_BYTES_MAX};
 use balsa_protocol::peer::peer_client::PeerClient;
 use balsa_protocol::peer::{ReadIndexRequest, read_index_response::Result as Answer};
+use balsa_protocol::{admin, command};
 use parking_lot::Mutex;
+use prost::Message;
 use tokio::sync::{Semaphore, watch};
 
 use super::Node;
@@ -41,6 +46,8 @@ pub(super) struct Reads {
     /// For followers: confirms that this node leads.
     pub(super) leadership: ReadIndexBatcher,
     pub(super) queries: Queries,
+    /// Bytes for results that wait for their read index.
+    unconfirmed: Semaphore,
     /// For queries that answer with a stream.
     pub(super) streams: Arc<Semaphore>,
     pub(super) live: Arc<Live>,
@@ -68,6 +75,7 @@ impl Reads {
             linearizable: ReadIndexBatcher::default(),
             leadership: ReadIndexBatcher::default(),
             queries: Queries::start(query_threads, fatal),
+            unconfirmed: Semaphore::new(UNCONFIRMED_REPLY_BYTES_MAX),
             streams: Arc::new(Semaphore::new(STREAMS_MAX as usize)),
             live,
             backups: Arc::new(Semaphore::new(1)),
@@ -104,6 +112,18 @@ impl Reads {
         }
     }
 
+    /// Runs `query` in the newest state, on one of the threads for queries.
+    async fn run(&self, query: Query, deadline: Instant) -> Result<Executed> {
+        let reader = self.reader.clone();
+        let Query { method, request, caller, client, .. } = query;
+        let run = move || match reader.view().query(&method, &caller, request, Some(deadline)) {
+            Ok(executed) => Ok(Ok(executed)),
+            Err(QueryError::Fault(fault)) => Err(fault),
+            Err(error) => Ok(Err(refused(&error))),
+        };
+        self.queries.run(client, deadline, run).await?
+    }
+
     /// About `count` recent digests of the state.
     pub(super) fn recent_digests(&self, count: usize) -> Vec<admin::IndexDigest> {
         let digests = self.reader.recent_digests(count).into_iter();
@@ -117,30 +137,35 @@ impl Node {
     /// Runs `query` on this node.
     pub(super) async fn run_query(&self, query: Query) -> Result<Executed> {
         let deadline = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
-        self.wait_consistent(query.consistency, deadline).await?;
-        let reader = self.0.reads.reader.clone();
-        let Query { method, request, caller, client, .. } = query;
-        let run = move || match reader.view().query(&method, &caller, request, Some(deadline)) {
-            Ok(executed) => Ok(Ok(executed)),
-            Err(QueryError::Fault(fault)) => Err(fault),
-            Err(error) => Ok(Err(refused(&error))),
-        };
-        self.0.reads.queries.run(client, deadline, run).await?
+        let reads = &self.0.reads;
+        let consistent = self.wait_consistent(query.consistency, deadline);
+        // If the whole log is applied, the state is probably new enough already.
+        if query.consistency == Consistency::Linearizable
+            && reads.published() + 1 >= self.0.storage.log.range().end
+        {
+            let early = reads.run(query.clone(), deadline);
+            if let Some(executed) = confirm(early, consistent, &reads.unconfirmed).await? {
+                return Ok(executed);
+            }
+        } else {
+            consistent.await?;
+        }
+        reads.run(query, deadline).await
     }
 
-    /// Waits until this node's state meets `consistency`. Retries within the deadline while there
-    /// is no leader or this node is behind.
+    /// Waits until this node's state meets `consistency`, and returns the lowest index that does.
+    /// Retries within the deadline while there is no leader or this node is behind.
     pub(super) async fn wait_consistent(
         &self,
         consistency: Consistency,
         deadline: Instant,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         use ServiceError::{NoLeader, NotLeader, NotReady};
         let reads = &self.0.reads;
         if let Consistency::Stale { min_index } = consistency {
             // The log may never reach that index, and clients could let many queries wait for it.
             let deadline = deadline.min(Instant::now() + QUERY_TIMEOUT);
-            return reads.wait_published(min_index, deadline).await;
+            return reads.wait_published(min_index, deadline).await.map(|()| min_index);
         }
         let mut error = NoLeader;
         loop {
@@ -148,7 +173,7 @@ impl Node {
             let index = reads.linearizable.read_index();
             match tokio::time::timeout_at(deadline.into(), index).await {
                 Err(_) => return Err(error),
-                Ok(Ok(_)) => return Ok(()),
+                Ok(Ok(index)) => return Ok(index),
                 Ok(Err(now)) => error = now,
             }
             if let Some(why) = self.0.lifecycle.fenced.get() {
@@ -196,6 +221,29 @@ impl Node {
     }
 }
 
+/// Runs a query while waiting for its `read_index`. Returns `None` if it has to run again: it read
+/// an older state, it failed, or its result had to wait and did not fit into `memory` (bytes).
+async fn confirm(
+    early: impl Future<Output = Result<Executed>>,
+    read_index: impl Future<Output = Result<u64>>,
+    memory: &Semaphore,
+) -> Result<Option<Executed>> {
+    let (mut early, mut read_index) = (pin!(early), pin!(read_index));
+    let (index, executed) = tokio::select! {
+        biased;
+        index = &mut read_index => (index?, early.await.ok()),
+        executed = &mut early => {
+            let kept = executed.ok().and_then(|executed| {
+                let detail = executed.trap_detail.as_ref().map_or(0, String::len);
+                let bytes = command::Outcome::from(&executed.outcome).encoded_len() + detail;
+                Some((memory.try_acquire_many(bytes.try_into().ok()?).ok()?, executed))
+            });
+            (read_index.await?, kept.map(|(_, executed)| executed))
+        }
+    };
+    Ok(executed.filter(|executed| executed.index >= index))
+}
+
 /// Why a query has no outcome, for its client.
 pub(super) fn refused(error: &QueryError) -> ServiceError {
     match error {
@@ -207,5 +255,63 @@ pub(super) fn refused(error: &QueryError) -> ServiceError {
         QueryError::NotAllowed => ServiceError::NotAllowed(error.to_string()),
         QueryError::Interrupted(_) => ServiceError::Deadline,
         QueryError::Fault(_) => ServiceError::ShuttingDown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+    use std::pin::pin;
+
+    use balsa_engine::command::Outcome;
+    use futures::{FutureExt, poll};
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    /// The result of a query that read at `index`.
+    fn executed(index: u64, bytes: usize) -> Executed {
+        let outcome = Outcome::Ok(vec![0; bytes].into());
+        Executed { index, outcome, replayed: false, trap_detail: None }
+    }
+
+    #[test]
+    fn an_early_result_counts_only_if_its_state_includes_the_read_index() {
+        let memory = Semaphore::new(100);
+        let of = |early| confirm(ready(early), ready(Ok(7)), &memory).now_or_never().unwrap();
+        assert_eq!(of(Ok(executed(6, 10))), Ok(None));
+        assert_eq!(of(Ok(executed(7, 10))), Ok(Some(executed(7, 10))));
+        assert_eq!(of(Ok(executed(8, 10))), Ok(Some(executed(8, 10))));
+        assert_eq!(of(Err(ServiceError::UnknownMethod)), Ok(None), "a newer state may have it");
+    }
+
+    #[test]
+    fn an_early_result_is_not_returned_without_a_read_index() {
+        let (memory, early) = (Semaphore::new(100), || ready(Ok(executed(7, 10))));
+        assert_eq!(confirm(early(), pending(), &memory).now_or_never(), None);
+        let (no_leader, error) = (|| ready(Err(ServiceError::NoLeader)), ServiceError::NoLeader);
+        assert_eq!(confirm(early(), no_leader(), &memory).now_or_never(), Some(Err(error.clone())));
+        assert_eq!(confirm(pending(), no_leader(), &memory).now_or_never(), Some(Err(error)));
+    }
+
+    #[tokio::test]
+    async fn early_results_that_wait_have_limited_memory() {
+        let (memory, early) = (Semaphore::new(100), || ready(Ok(executed(7, 60))));
+        let (send, read_index) = oneshot::channel();
+        let read_index = read_index.map(Result::unwrap).shared();
+        let mut kept = pin!(confirm(early(), read_index.clone(), &memory));
+        let mut dropped = pin!(confirm(early(), read_index, &memory));
+        assert!(poll!(&mut kept).is_pending() && poll!(&mut dropped).is_pending());
+        send.send(Ok(7)).unwrap();
+        assert_eq!(dropped.await, Ok(None));
+        assert_eq!(kept.await, Ok(Some(executed(7, 60))));
+        assert_eq!(memory.available_permits(), 100);
+    }
+
+    #[tokio::test]
+    async fn a_result_that_does_not_wait_may_have_any_size() {
+        let (memory, large) = (Semaphore::new(100), executed(7, 1000));
+        let late = tokio::task::yield_now().map(|()| Ok(large.clone()));
+        assert_eq!(confirm(late, ready(Ok(7)), &memory).await, Ok(Some(large)));
     }
 }
