@@ -1,5 +1,7 @@
 //! Hands results of other threads to the async runtime.
 
+use std::time::{Duration, Instant};
+
 use tokio::sync::mpsc;
 
 type Delivery = Box<dyn FnOnce() + Send>;
@@ -7,6 +9,10 @@ type Delivery = Box<dyn FnOnce() + Send>;
 /// Closures that are taken from the queue at once. tokio lets a task do that 128 times before it
 /// has to yield.
 const DELIVERIES_MAX: usize = 16;
+
+/// A [`Group`] is sent when it has this many closures, or this age.
+const GROUP_MAX: usize = 32;
+const GROUP_AGE_MAX: Duration = Duration::from_millis(1);
 
 /// Runs closures on the async runtime, in order. Waking it from another thread costs system calls
 /// on both sides. Here, all closures that arrive while it is busy share one wake-up. The tasks that
@@ -30,5 +36,81 @@ impl Deliver {
     /// Runs `delivery` soon, unless the runtime has ended.
     pub(crate) fn send(&self, delivery: impl FnOnce() + Send + 'static) {
         let _ = self.0.send(Box::new(delivery));
+    }
+}
+
+/// Closures that are sent together, at the latest when the group is dropped. A runtime with little
+/// to do would otherwise wake up, and write to a socket, for every few of them.
+pub(crate) struct Group<'a> {
+    deliver: &'a Deliver,
+    deliveries: Vec<Delivery>,
+    since: Instant,
+}
+
+impl<'a> Group<'a> {
+    pub(crate) fn new(deliver: &'a Deliver, now: Instant) -> Self {
+        Self { deliver, deliveries: Vec::new(), since: now }
+    }
+
+    pub(crate) fn add(&mut self, delivery: impl FnOnce() + Send + 'static) {
+        self.deliveries.push(Box::new(delivery));
+    }
+
+    /// Sends the closures and begins the next group, if this one is full, old, or the last.
+    pub(crate) fn send_if_due(&mut self, now: Instant, is_last: bool) {
+        if is_last || self.deliveries.len() >= GROUP_MAX || now >= self.since + GROUP_AGE_MAX {
+            self.send();
+            self.since = now;
+        }
+    }
+
+    fn send(&mut self) {
+        if !self.deliveries.is_empty() {
+            let deliveries = std::mem::take(&mut self.deliveries);
+            self.deliver.send(move || deliveries.into_iter().for_each(|deliver| deliver()));
+        }
+    }
+}
+
+impl Drop for Group<'_> {
+    fn drop(&mut self) {
+        self.send();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The numbers of the closures in each wake-up, if each takes `step` to make.
+    fn groups(count: u32, step: Duration) -> Vec<Vec<u32>> {
+        let ((sender, mut queue), (log, ran)) =
+            (mpsc::unbounded_channel(), std::sync::mpsc::channel());
+        let (deliver, start) = (Deliver(sender), Instant::now());
+        let mut group = Group::new(&deliver, start);
+        for number in 1..=count {
+            let log = log.clone();
+            group.add(move || log.send(number).unwrap());
+            group.send_if_due(start + number * step, false);
+        }
+        drop(group);
+        let run = |delivery: Delivery| {
+            delivery();
+            ran.try_iter().collect()
+        };
+        std::iter::from_fn(|| queue.try_recv().ok()).map(run).collect()
+    }
+
+    #[test]
+    fn quick_results_share_a_wake_up_and_keep_their_order() {
+        let groups = groups(70, Duration::from_micros(10));
+        assert_eq!(groups.iter().map(Vec::len).collect::<Vec<_>>(), [32, 32, 6]);
+        assert!(groups.concat().into_iter().eq(1..=70));
+    }
+
+    #[test]
+    fn slow_results_do_not_wait_for_each_other() {
+        assert_eq!(groups(3, Duration::from_millis(1)), [[1], [2], [3]]);
+        assert_eq!(groups(4, Duration::from_micros(500)), [[1, 2], [3, 4]]);
     }
 }

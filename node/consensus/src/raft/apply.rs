@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc as blocking;
 use std::thread;
+use std::time::Instant;
 
 use balsa_engine::command::{Reply, Timing};
 use balsa_engine::measure::Stopwatch;
@@ -27,7 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::codec::{ToPb, ToRaft};
 use super::snapshot::SnapshotData;
 use super::types::{LogId, StoredMembership, TypeConfig, trace_of};
-use crate::deliver::Deliver;
+use crate::deliver::{Deliver, Group};
 use crate::fatal::Fatal;
 use crate::log_store::LogHandle;
 use crate::measure::ApplyMeter;
@@ -307,15 +308,19 @@ impl ApplyThread {
         let Self { state_machine, log, traces, meter, replies, .. } = self;
         let watch = Stopwatch::start();
         let mut entry_watch = watch;
+        let mut replies = Group::new(replies, Instant::now());
         let applied = state_machine.apply(entries, &mut |at, reply| {
-            let timing = Timing { applied: Some(entry_watch.lap()), ..reply.timing };
+            let span = entry_watch.lap();
+            let timing = Timing { applied: Some(span), ..reply.timing };
             let (entry, responder) = &mut batch[at];
             if let Some(responder) = responder.take() {
-                replies.send(move || responder.send(Reply { timing, ..reply }));
+                replies.add(move || responder.send(Reply { timing, ..reply }));
             } else if let Some(parent) = trace_of(entry) {
                 // On the leader, the proposer makes these spans.
                 traces.applied(parent, log.metrics().flush_of(entry.log_id.index), timing);
             }
+            // The last reply does not wait until the batch is published.
+            replies.send_if_due(span.to, at + 1 == entries.len());
         })?;
         meter.batch.took(watch.stop().elapsed());
         Ok(applied)
