@@ -39,8 +39,8 @@ impl Deliver {
     }
 }
 
-/// Closures that are sent together, at the latest when the group is dropped. A runtime with little
-/// to do would otherwise wake up, and write to a socket, for every few of them.
+/// Closures that are sent together, at the latest when the group is dropped. If they were sent one
+/// by one, an idle runtime would wake up and write to a socket for nearly every one.
 pub(crate) struct Group<'a> {
     deliver: &'a Deliver,
     deliveries: Vec<Delivery>,
@@ -56,15 +56,16 @@ impl<'a> Group<'a> {
         self.deliveries.push(Box::new(delivery));
     }
 
-    /// Sends the closures and begins the next group, if this one is full, old, or the last.
-    pub(crate) fn send_if_due(&mut self, now: Instant, is_last: bool) {
-        if is_last || self.deliveries.len() >= GROUP_MAX || now >= self.since + GROUP_AGE_MAX {
+    /// Sends the closures and begins the next group, if this one is full or old.
+    pub(crate) fn send_if_due(&mut self, now: Instant) {
+        if self.deliveries.len() >= GROUP_MAX || now >= self.since + GROUP_AGE_MAX {
             self.send();
             self.since = now;
         }
     }
 
-    fn send(&mut self) {
+    /// Sends the closures now.
+    pub(crate) fn send(&mut self) {
         if !self.deliveries.is_empty() {
             let deliveries = std::mem::take(&mut self.deliveries);
             self.deliver.send(move || deliveries.into_iter().for_each(|deliver| deliver()));
@@ -91,7 +92,7 @@ mod tests {
         for number in 1..=count {
             let log = log.clone();
             group.add(move || log.send(number).unwrap());
-            group.send_if_due(start + number * step, false);
+            group.send_if_due(start + number * step);
         }
         drop(group);
         let run = |delivery: Delivery| {

@@ -98,8 +98,8 @@ pub const LOG_CACHE_BYTES: usize = 32 * 1024 * 1024;
 pub const STATE_CACHE_BYTES: u64 = 64 * 1024 * 1024;
 /// Queries waiting for a thread, per node.
 pub const PENDING_QUERIES_MAX: usize = 16 * 1024;
-/// Replies of linearizable queries that wait for their read index, per node. Further ones are
-/// dropped, and their queries run again.
+/// Replies of linearizable queries that wait for their read index, per node. A query whose reply
+/// does not fit runs again.
 pub const UNCONFIRMED_REPLY_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Queries that answer with a stream and run at once, per node. Each has a thread, which waits when
 /// its client is slow.

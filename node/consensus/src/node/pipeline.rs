@@ -170,7 +170,7 @@ impl Pipeline {
             consume_budget().await;
             self.propose_next().await;
             let has_room = self.next.is_none() && self.proposed.len() < STREAMED_COMMANDS_MAX;
-            let reads = has_room && self.error.is_none();
+            let may_read = has_room && self.error.is_none();
             tokio::select! {
                 biased;
                 Some(result) = oldest(&mut self.proposed) => {
@@ -187,7 +187,7 @@ impl Pipeline {
                         return Some(Err(ServiceError::OutcomeUnknown));
                     }
                 }
-                Some(next) = unconstrained(self.commands.next()), if reads => {
+                Some(next) = unconstrained(self.commands.next()), if may_read => {
                     match next {
                         Ok(next) => self.next = Some(next),
                         Err(error) => self.error = Some(error),

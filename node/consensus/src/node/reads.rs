@@ -1,7 +1,7 @@
 //! The path of a query: an index to read at, that index applied here, a thread to run on.
 //!
-//! Getting the read index takes a round trip, so a linearizable query may run *early*: meanwhile.
-//! Its result is returned only if its state includes that index. Otherwise, the query runs again.
+//! Getting the read index takes a round trip, during which a linearizable query may run
+//! speculatively. If it has read a state older than that index, it runs again.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(super) struct Reads {
     /// For followers: confirms that this node leads.
     pub(super) leadership: ReadIndexBatcher,
     pub(super) queries: Queries,
-    /// Bytes for results that wait for their read index.
+    /// For results that wait for their read index: a permit for each byte.
     unconfirmed: Semaphore,
     /// For queries that answer with a stream.
     pub(super) streams: Arc<Semaphore>,
@@ -143,8 +143,8 @@ impl Node {
         if query.consistency == Consistency::Linearizable
             && reads.published() + 1 >= self.0.storage.log.range().end
         {
-            let early = reads.run(query.clone(), deadline);
-            if let Some(executed) = confirm(early, consistent, &reads.unconfirmed).await? {
+            let run = reads.run(query.clone(), deadline);
+            if let Some(executed) = speculate(run, consistent, &reads.unconfirmed).await? {
                 return Ok(executed);
             }
         } else {
@@ -221,18 +221,19 @@ impl Node {
     }
 }
 
-/// Runs a query while waiting for its `read_index`. Returns `None` if it has to run again: it read
-/// an older state, it failed, or its result had to wait and did not fit into `memory` (bytes).
-async fn confirm(
-    early: impl Future<Output = Result<Executed>>,
+/// Runs a query while waiting for its `read_index`. If the result is ready first, it takes a permit
+/// of `memory` for each byte. Returns `None` if the query has to run again: it failed, read a state
+/// older than the index, or got no permits.
+async fn speculate(
+    run: impl Future<Output = Result<Executed>>,
     read_index: impl Future<Output = Result<u64>>,
     memory: &Semaphore,
 ) -> Result<Option<Executed>> {
-    let (mut early, mut read_index) = (pin!(early), pin!(read_index));
+    let (mut run, mut read_index) = (pin!(run), pin!(read_index));
     let (index, executed) = tokio::select! {
         biased;
-        index = &mut read_index => (index?, early.await.ok()),
-        executed = &mut early => {
+        index = &mut read_index => (index?, run.await.ok()),
+        executed = &mut run => {
             let kept = executed.ok().and_then(|executed| {
                 let detail = executed.trap_detail.as_ref().map_or(0, String::len);
                 let bytes = command::Outcome::from(&executed.outcome).encoded_len() + detail;
@@ -276,9 +277,9 @@ mod tests {
     }
 
     #[test]
-    fn an_early_result_counts_only_if_its_state_includes_the_read_index() {
+    fn a_speculative_result_counts_only_if_its_state_includes_the_read_index() {
         let memory = Semaphore::new(100);
-        let of = |early| confirm(ready(early), ready(Ok(7)), &memory).now_or_never().unwrap();
+        let of = |run| speculate(ready(run), ready(Ok(7)), &memory).now_or_never().unwrap();
         assert_eq!(of(Ok(executed(6, 10))), Ok(None));
         assert_eq!(of(Ok(executed(7, 10))), Ok(Some(executed(7, 10))));
         assert_eq!(of(Ok(executed(8, 10))), Ok(Some(executed(8, 10))));
@@ -286,21 +287,21 @@ mod tests {
     }
 
     #[test]
-    fn an_early_result_is_not_returned_without_a_read_index() {
-        let (memory, early) = (Semaphore::new(100), || ready(Ok(executed(7, 10))));
-        assert_eq!(confirm(early(), pending(), &memory).now_or_never(), None);
+    fn a_speculative_result_is_not_returned_without_a_read_index() {
+        let (memory, run) = (Semaphore::new(100), || ready(Ok(executed(7, 10))));
+        assert_eq!(speculate(run(), pending(), &memory).now_or_never(), None);
         let (no_leader, error) = (|| ready(Err(ServiceError::NoLeader)), ServiceError::NoLeader);
-        assert_eq!(confirm(early(), no_leader(), &memory).now_or_never(), Some(Err(error.clone())));
-        assert_eq!(confirm(pending(), no_leader(), &memory).now_or_never(), Some(Err(error)));
+        assert_eq!(speculate(run(), no_leader(), &memory).now_or_never(), Some(Err(error.clone())));
+        assert_eq!(speculate(pending(), no_leader(), &memory).now_or_never(), Some(Err(error)));
     }
 
     #[tokio::test]
-    async fn early_results_that_wait_have_limited_memory() {
-        let (memory, early) = (Semaphore::new(100), || ready(Ok(executed(7, 60))));
+    async fn speculative_results_that_wait_have_limited_memory() {
+        let (memory, run) = (Semaphore::new(100), || ready(Ok(executed(7, 60))));
         let (send, read_index) = oneshot::channel();
         let read_index = read_index.map(Result::unwrap).shared();
-        let mut kept = pin!(confirm(early(), read_index.clone(), &memory));
-        let mut dropped = pin!(confirm(early(), read_index, &memory));
+        let mut kept = pin!(speculate(run(), read_index.clone(), &memory));
+        let mut dropped = pin!(speculate(run(), read_index, &memory));
         assert!(poll!(&mut kept).is_pending() && poll!(&mut dropped).is_pending());
         send.send(Ok(7)).unwrap();
         assert_eq!(dropped.await, Ok(None));
@@ -312,6 +313,6 @@ mod tests {
     async fn a_result_that_does_not_wait_may_have_any_size() {
         let (memory, large) = (Semaphore::new(100), executed(7, 1000));
         let late = tokio::task::yield_now().map(|()| Ok(large.clone()));
-        assert_eq!(confirm(late, ready(Ok(7)), &memory).await, Ok(Some(large)));
+        assert_eq!(speculate(late, ready(Ok(7)), &memory).await, Ok(Some(large)));
     }
 }

@@ -319,8 +319,12 @@ impl ApplyThread {
                 // On the leader, the proposer makes these spans.
                 traces.applied(parent, log.metrics().flush_of(entry.log_id.index), timing);
             }
-            // The last reply does not wait until the batch is published.
-            replies.send_if_due(span.to, at + 1 == entries.len());
+            if at + 1 == entries.len() {
+                // Before the batch is published, which takes time.
+                replies.send();
+            } else {
+                replies.send_if_due(span.to);
+            }
         })?;
         meter.batch.took(watch.stop().elapsed());
         Ok(applied)
