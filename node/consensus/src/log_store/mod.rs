@@ -79,6 +79,8 @@ pub struct Options {
     /// Size of new segment files. Larger ones are created more rarely, smaller ones free space
     /// sooner.
     pub segment_bytes: u64,
+    /// Size of a page in the page cache. Writes end with one.
+    pub page_bytes: u64,
     /// Bytes of recent entries kept in memory.
     pub cache_bytes: usize,
     /// Approximate size of a message to a follower, unless a single entry is larger.
@@ -96,10 +98,11 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             segment_bytes: 64 * 1024 * 1024,
+            page_bytes: 4096,
             cache_bytes: balsa_protocol::limits::LOG_CACHE_BYTES,
             read_bytes_max: 4 * 1024 * 1024,
             read_entries_max: 4096,
-            seal_after: Duration::from_millis(1),
+            seal_after: Duration::from_millis(10),
             skipped: Vec::new(),
         }
     }

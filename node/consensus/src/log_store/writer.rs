@@ -143,6 +143,7 @@ impl Writer {
             record::stamp(&mut bytes[at..at + FRAME_BYTES], self.key(), self.tail.synced);
             at += size;
         }
+        self.fill_page(bytes, from);
         self.commit(&bytes[from..], &records[first..])?;
         self.retire()?;
         if self.tail.end > self.tail.segment.file_bytes / 2 {
@@ -163,6 +164,16 @@ impl Writer {
         self.tail.end + bytes as u64 + FRAME_BYTES as u64 <= self.tail.segment.file_bytes
     }
 
+    /// Adds zeros to `bytes`, so that `bytes[from..]` ends with a page if it is written next.
+    /// Otherwise, the write would wait until the rest of the page is read from the disk, unless it
+    /// is in the page cache.
+    fn fill_page(&self, bytes: &mut Vec<u8>, from: usize) {
+        let end = self.tail.end + (bytes.len() - from) as u64;
+        let page_end = end.next_multiple_of(self.log.0.options.page_bytes);
+        let zeros = page_end.min(self.tail.segment.file_bytes).saturating_sub(end);
+        bytes.resize(bytes.len() + zeros as usize, 0);
+    }
+
     /// Writes and syncs records that fit into the segment, and then shows them to readers.
     fn commit(&mut self, bytes: &[u8], records: &[(Record, usize)]) -> Result<(), Error> {
         if records.is_empty() {
@@ -171,7 +182,8 @@ impl Writer {
         let watch = Stopwatch::start();
         self.tail.segment.write(bytes, self.tail.end)?;
         self.tail.segment.sync()?;
-        self.log.metrics().synced(records, bytes.len() as u64, watch.stop());
+        let record_bytes = records.iter().map(|(_, size)| *size as u64).sum();
+        self.log.metrics().synced(records, record_bytes, watch.stop());
         let Self { log, state, tail, .. } = self;
         log.update(|view| {
             for (record, size) in records {
@@ -207,10 +219,11 @@ impl Writer {
     /// Writes a record that is synced with the next batch.
     fn write_unsynced(&mut self, record: &Record) -> Result<(), Error> {
         let mut bytes = Vec::new();
-        record.push(&mut bytes);
+        let size = record.push(&mut bytes);
         record::stamp(&mut bytes[..FRAME_BYTES], self.key(), self.tail.synced);
+        self.fill_page(&mut bytes, 0);
         self.tail.segment.write(&bytes, self.tail.end)?;
-        self.tail.end += bytes.len() as u64;
+        self.tail.end += size as u64;
         Ok(())
     }
 

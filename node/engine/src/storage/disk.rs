@@ -73,6 +73,9 @@ pub trait File: Debug + Send + Sync {
     fn write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
+
+    /// Advises the system to read only what is asked for, and to cache that in single pages.
+    fn disable_read_ahead(&self) {}
 }
 
 /// The real file system.
@@ -136,6 +139,11 @@ impl File for fs::File {
     fn sync(&self) -> io::Result<()> {
         // fdatasync, which also writes a changed size.
         self.sync_data()
+    }
+
+    fn disable_read_ahead(&self) {
+        // Without it, the file is only slower.
+        let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::Random);
     }
 
     #[allow(unsafe_code, reason = "`rustix` and `nix` have no safe function for this call")]

@@ -10,7 +10,7 @@ use openraft::storage::{IOFlushed, RaftLogReader};
 use super::all;
 use super::rig::{Rig, small};
 use crate::log_store::segment::segment_name;
-use crate::log_store::{Damage, Error, LogHandle};
+use crate::log_store::{Damage, Error, LogHandle, Options};
 use crate::raft::codec::log_id;
 use crate::raft::types::Entry;
 
@@ -190,6 +190,21 @@ fn only_entries_that_the_state_has_are_removed() {
         rig.store.shorten(covered, 6_800).unwrap();
         let first = handle.range().start;
         assert!(expected.contains(&first), "{covered:?}: {first}");
+    }
+}
+
+#[test]
+fn appends_write_whole_pages_so_that_none_is_read_first() {
+    let (disk, name) = (SimDisk::default(), segment_name(1));
+    let options = Options { segment_bytes: 64 * 1024, page_bytes: 4096, ..small() };
+    let mut rig = Rig::open(&disk, options).unwrap();
+    let begin = rig.writer.tail.end as usize;
+    disk.tamper(&name, |content| content[begin..].fill(0xff));
+    for bytes in [100, 5000, 3000] {
+        rig.append(1, 1, bytes);
+        rig.settle();
+        let unwritten = disk.content(&name).iter().rev().take_while(|byte| **byte == 0xff).count();
+        assert_eq!(64 * 1024 - unwritten, (rig.writer.tail.end as usize).next_multiple_of(4096));
     }
 }
 

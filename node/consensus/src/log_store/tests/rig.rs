@@ -21,6 +21,7 @@ use crate::raft::types::{Entry, LogId, Vote};
 pub(crate) fn small() -> Options {
     Options {
         segment_bytes: 2048,
+        page_bytes: 128,
         cache_bytes: 600,
         read_bytes_max: 500,
         read_entries_max: 7,
