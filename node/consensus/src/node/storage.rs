@@ -21,6 +21,7 @@
 //! So does a snapshot that arrives, since it replaces the state.
 
 use std::fs;
+use std::mem::replace;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -186,14 +187,16 @@ impl Node {
         let storage = &self.0.storage;
         let mut seconds = every(Duration::from_secs(1));
         let interval = Duration::from_millis(storage.config.storage.checkpoint_interval_ms);
-        let (mut checkpointed, mut trimmed) = (Instant::now(), 0);
+        let started = Instant::now();
+        let period = || checkpoint_period(started.elapsed(), interval, storage.config.ordinal);
+        let (mut checkpointed, mut trimmed) = (period(), 0);
         loop {
             seconds.tick().await;
-            if checkpointed.elapsed() >= interval {
-                checkpointed = Instant::now();
-                if storage.applier.begin_checkpoint().await.is_err() {
-                    return;
-                }
+            let now = period();
+            if replace(&mut checkpointed, now) != now
+                && storage.applier.begin_checkpoint().await.is_err()
+            {
+                return;
             }
             trimmed = self.trim_log(storage.space(), trimmed).await.unwrap_or(trimmed);
         }
@@ -268,6 +271,12 @@ impl Node {
     }
 }
 
+/// A number that changes when a checkpoint is due. Nodes that have started together take turns, in
+/// three groups, so that a checkpoint slows down only a minority.
+fn checkpoint_period(uptime: Duration, interval: Duration, ordinal: u32) -> u128 {
+    (uptime + interval * (ordinal % 3) / 3).as_millis() / interval.as_millis()
+}
+
 /// How many commands may be in the log before they are applied, if the state may grow by `room`
 /// bytes and each of them may write `write_bytes`.
 fn logged_max(room: u64, write_bytes: u64) -> usize {
@@ -338,6 +347,16 @@ mod tests {
         assert_eq!(logged_max(3200 * MIB, 16 * MIB), 100);
         assert_eq!(logged_max(0, 16 * MIB), 8, "the reserve is for these");
         assert_eq!(logged_max(u64::MAX, 16 * MIB), PENDING_COMMANDS_MAX);
+    }
+
+    #[test]
+    fn nodes_take_turns_with_their_checkpoints() {
+        let due = |ordinal| -> Vec<u64> {
+            let interval = Duration::from_secs(9);
+            let period = |second| checkpoint_period(Duration::from_secs(second), interval, ordinal);
+            (1..=18).filter(|second| period(*second) != period(second - 1)).collect()
+        };
+        assert_eq!([0, 1, 2, 3].map(due), [[9, 18], [6, 15], [3, 12], [9, 18]]);
     }
 
     #[test]

@@ -21,13 +21,14 @@
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread;
 
 use redb::{Durability, ReadableDatabase, TableDefinition, WriteTransaction};
 
 use super::disk::{Seal, Sealable};
+use super::pace::Pace;
 use super::view::Base;
 use super::{Disk, Error, Overlay, ReadView, Txn};
 
@@ -60,6 +61,7 @@ pub struct Database {
 pub(crate) struct Frozen {
     redb: Arc<redb::Database>,
     rows: Overlay,
+    pace: Pace,
     /// That of the file before these changes.
     reusable_bytes: u64,
 }
@@ -82,8 +84,7 @@ pub struct Incoming {
 struct OpenFile {
     redb: Arc<redb::Database>,
     seal: Seal,
-    /// Whether something waits for the next sync. Only `begin_checkpoint` clears it.
-    is_urgent: Arc<AtomicBool>,
+    pace: Pace,
 }
 
 #[derive(Clone)]
@@ -132,18 +133,18 @@ impl Database {
     }
 
     /// Freezes what has changed in `txn` since the last checkpoint, which must have ended. It is
-    /// written with pauses for the log, until [`hurry`](Self::hurry).
+    /// written with pauses for commands, until [`hurry`](Self::hurry).
     pub(crate) fn begin_checkpoint(&self, txn: &mut Txn) -> Frozen {
-        self.file.is_urgent.store(false, Ordering::Relaxed);
+        self.file.pace.slow_down();
         assert!(txn.view.older.is_empty(), "a checkpoint is under way, or has failed");
         txn.view.older = std::mem::take(&mut txn.view.recent);
         let (redb, rows) = (self.file.redb.clone(), txn.view.older.clone());
-        Frozen { redb, rows, reusable_bytes: self.reusable_bytes }
+        Frozen { redb, rows, pace: self.file.pace.clone(), reusable_bytes: self.reusable_bytes }
     }
 
     /// Ends the pauses of a checkpoint, because something waits for it.
     pub(crate) fn hurry(&self) {
-        self.file.is_urgent.store(true, Ordering::Relaxed);
+        self.file.pace.hurry();
     }
 
     /// Makes `txn` read the written changes from the file, and returns its copy in memory.
@@ -182,7 +183,7 @@ impl Frozen {
         // Costs a little more here, and makes opening after a crash independent of the size of the
         // file.
         txn.set_quick_repair(true);
-        let growth = put(&txn, &self.rows)?;
+        let growth = put(&txn, &self.rows, &self.pace)?;
         let reusable_bytes = self.reusable_bytes.saturating_add_signed(growth.saturating_neg());
         txn.open_table(FILE)?.insert(REUSABLE, reusable_bytes)?;
         txn.commit()?;
@@ -195,14 +196,18 @@ impl Incoming {
     pub fn insert(&mut self, rows: &Overlay) -> Result<(), Error> {
         let mut txn = self.redb().begin_write()?;
         txn.set_durability(Durability::None)?;
-        put(&txn, rows)?;
+        put(&txn, rows, &Pace::default())?;
         Ok(txn.commit()?)
     }
 
     /// Makes all rows durable, and returns them.
     pub fn finish(&mut self) -> Result<ReadView, Error> {
-        let nothing_more =
-            Frozen { redb: self.redb().clone(), rows: Overlay::default(), reusable_bytes: 0 };
+        let nothing_more = Frozen {
+            redb: self.redb().clone(),
+            rows: Overlay::default(),
+            pace: Pace::default(),
+            reusable_bytes: 0,
+        };
         Ok(ReadView::new(nothing_more.write()?.base))
     }
 
@@ -222,9 +227,10 @@ impl Drop for Incoming {
 }
 
 /// Writes `rows`, and returns by how many bytes the table has grown.
-fn put(txn: &WriteTransaction, rows: &Overlay) -> Result<i64, Error> {
+fn put(txn: &WriteTransaction, rows: &Overlay, pace: &Pace) -> Result<i64, Error> {
     let (mut table, mut growth) = (txn.open_table(STATE)?, 0);
     for (key, value) in rows.iter() {
+        pace.share_cpu();
         let before = match value {
             Some(value) => table.insert(key, value)?,
             None => table.remove(key)?,
@@ -317,12 +323,12 @@ impl Layout {
     }
 
     fn open(&self, path: &Path) -> Result<OpenFile, Error> {
-        let (seal, is_urgent) = (Seal::default(), Arc::new(AtomicBool::new(true)));
+        let (seal, pace) = (Seal::default(), Pace::default());
         let file = self.disk.open(path).map_err(io_error("open", path))?;
-        let backend = Sealable { file, seal: seal.clone(), is_urgent: is_urgent.clone() };
+        let backend = Sealable { file, seal: seal.clone(), pace: pace.clone() };
         let redb =
             redb::Builder::new().set_cache_size(self.cache_bytes).create_with_backend(backend)?;
-        Ok(OpenFile { redb: Arc::new(redb), seal, is_urgent })
+        Ok(OpenFile { redb: Arc::new(redb), seal, pace })
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<PathBuf>, Error> {

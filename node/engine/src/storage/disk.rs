@@ -9,14 +9,11 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard};
 use redb::StorageBackend;
 
-use crate::measure::Stopwatch;
+use super::pace::Pace;
 
 /// A file system with just enough of an interface. A name (new, renamed or removed) is durable
 /// after `sync_dir`, and the content of a file after its own `sync`.
@@ -172,11 +169,6 @@ impl File for fs::File {
 
 /// Bytes that are written to the disk between two pauses.
 const STEP_BYTES: u64 = 1024 * 1024;
-/// A pause takes this many times as long as the step before it, up to a maximum.
-const PAUSE_STEPS: u32 = 2;
-const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// A step that takes less has written nothing.
-const CLEAN_STEP: Duration = Duration::from_micros(100);
 
 /// Once set, the file is not written any more: neither by a checkpoint that is under way on another
 /// thread, nor by redb when the last view of it is dropped. By then it may be open again, or
@@ -209,8 +201,7 @@ impl Seal {
 pub(super) struct Sealable {
     pub(super) file: Box<dyn File>,
     pub(super) seal: Seal,
-    /// Whether something waits for the next sync.
-    pub(super) is_urgent: Arc<AtomicBool>,
+    pub(super) pace: Pace,
 }
 
 impl Sealable {
@@ -218,15 +209,10 @@ impl Sealable {
     /// whose syncs would otherwise wait for all pages of a checkpoint.
     fn write_back(&self) -> io::Result<()> {
         for offset in (0..self.file.size()?).step_by(STEP_BYTES as usize) {
-            if self.is_urgent.load(Ordering::Relaxed) {
+            if self.pace.is_urgent() {
                 break;
             }
-            let watch = Stopwatch::start();
-            self.file.write_back(offset, STEP_BYTES)?;
-            let step = watch.stop().elapsed();
-            if step > CLEAN_STEP {
-                thread::park_timeout(PAUSE_MAX.min(PAUSE_STEPS * step));
-            }
+            self.pace.share_disk(|| self.file.write_back(offset, STEP_BYTES))?;
         }
         Ok(())
     }
@@ -254,6 +240,7 @@ impl StorageBackend for Sealable {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.pace.share_cpu();
         let _open = self.seal.check()?;
         self.file.write_at(data, offset)
     }

@@ -16,6 +16,7 @@ mod fence;
 mod gaps;
 pub mod keys;
 mod overlay;
+mod pace;
 mod txn;
 mod view;
 
