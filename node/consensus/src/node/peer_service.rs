@@ -88,10 +88,12 @@ impl Peer for Node {
                 .inspect_err(|error| tracing::debug!(%from, %error, "an append is refused"));
             checked.is_ok().then_some(request)
         });
-        let answers = self.0.cluster.raft.stream_append(requests);
-        Ok(Response::new(
-            answers.map(|answer| answer.map(|answer| answer.pb()).map_err(unavailable)).boxed(),
-        ))
+        let node = self.clone();
+        let answers = self.0.cluster.raft.stream_append(requests).map(move |answer| {
+            let commit_may_wait = !node.0.reads.has_readers();
+            Ok(pb::AppendResponse { commit_may_wait, ..answer.map_err(unavailable)?.pb() })
+        });
+        Ok(Response::new(answers.boxed()))
     }
 
     async fn heartbeat(&self, request: Request<pb::AppendRequest>) -> Answer<pb::AppendResponse> {

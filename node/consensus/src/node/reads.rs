@@ -34,6 +34,9 @@ pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one confirmation of the leader may take. Queries with time left join the next one.
 pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// For this long after a query, more are expected.
+const READERS_STAY: Duration = Duration::from_secs(1);
+
 /// This node's state for readers, and how fresh it is.
 pub(super) struct Reads {
     pub(super) reader: Reader,
@@ -57,6 +60,8 @@ pub(super) struct Reads {
     pub(super) lag: Mutex<Lag>,
     /// When a majority last confirmed the leader.
     pub(super) confirmed: Mutex<Leadership>,
+    /// When the last query began.
+    last_query: Mutex<Option<Instant>>,
 }
 
 impl Reads {
@@ -82,6 +87,7 @@ impl Reads {
             deep_checks: Arc::new(Semaphore::new(1)),
             lag: Mutex::default(),
             confirmed: Mutex::new(Leadership::new(Instant::now())),
+            last_query: Mutex::default(),
         }
     }
 
@@ -92,6 +98,12 @@ impl Reads {
     /// Whether the cluster has had a module.
     pub(super) fn has_module(&self) -> bool {
         self.view().registry().rows().next().is_some()
+    }
+
+    /// Whether clients read from this node, and so would notice if it applied entries later.
+    pub(super) fn has_readers(&self) -> bool {
+        self.live.count() > 0
+            || self.last_query.lock().is_some_and(|at| at.elapsed() < READERS_STAY)
     }
 
     pub(super) fn published(&self) -> u64 {
@@ -162,6 +174,7 @@ impl Node {
     ) -> Result<u64> {
         use ServiceError::{NoLeader, NotLeader, NotReady};
         let reads = &self.0.reads;
+        *reads.last_query.lock() = Some(Instant::now());
         if let Consistency::Stale { min_index } = consistency {
             // The log may never reach that index, and clients could let many queries wait for it.
             let deadline = deadline.min(Instant::now() + QUERY_TIMEOUT);

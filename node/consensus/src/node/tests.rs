@@ -41,7 +41,7 @@ use crate::fatal::Fatal;
 use crate::raft::Raft;
 use crate::raft::codec::ToPb;
 use crate::raft::types::{Member, Vote};
-use crate::service::{AdminBackend, ServiceError};
+use crate::service::{AdminBackend, Consistency, ServiceError};
 
 fn config(data_dir: PathBuf) -> Config {
     let own = Member { name: "balsa-0".into(), ..Member::default() };
@@ -168,6 +168,14 @@ async fn clients_do_not_delay_entries_of_the_node_itself() {
     let _pending: Vec<_> = (0..PENDING_COMMANDS_MAX).map(accept).collect();
     let deadline = Instant::now() + Duration::from_secs(20);
     node.propose(None, command::Kind::Tick(Tick {}), deadline).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_has_readers_after_a_query() {
+    let (node, _dir) = open(&Fatal::default()).await;
+    assert!(!node.0.reads.has_readers());
+    node.wait_consistent(Consistency::Stale { min_index: 0 }, Instant::now()).await.unwrap();
+    assert!(node.0.reads.has_readers());
 }
 
 #[tokio::test]

@@ -50,6 +50,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The longest delay between attempts to send a snapshot that the peer rejects.
 const SNAPSHOT_DELAY_MAX: Duration = Duration::from_secs(60);
 
+/// How long a new commit index waits for the next entries, if no client reads from the follower.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
+
 /// After a failed heartbeat. Each linearizable read sends one, so a peer that is gone would be
 /// called a thousand times a second.
 const HEARTBEAT_BACKOFF: Duration = Duration::from_millis(50);
@@ -206,9 +209,11 @@ impl Link {
         let vote = first.vote;
         let sent_at = Arc::new(Mutex::new(VecDeque::new()));
         let sending = Arc::clone(&sent_at);
+        let commit_delay = Arc::new(Mutex::new(None));
+        let delay = Arc::clone(&commit_delay);
         // The request ends when its connection is outdated. Then the peer ends the stream, and
         // openraft starts the next one on a new connection.
-        let input = stream::unfold(input.fuse(), next_append)
+        let input = stream::unfold(input.fuse(), move |input| next_append(input, delay.clone()))
             .take_until(self.peers.tls().outdated().cancelled_owned());
         let outbound = stream::iter([first]).chain(input).map(move |request| {
             sending.lock().push_back(Instant::now());
@@ -218,6 +223,7 @@ impl Link {
         let answers = inbound.map(move |response| {
             let sent = sent_at.lock().pop_front();
             let response = response.map_err(|status| self.unreachable(&status))?;
+            *commit_delay.lock() = response.commit_may_wait.then_some(COMMIT_DELAY);
             let result = append_result(response, &vote);
             if let (Some(sent), Ok(Ok(_))) = (sent, &result) {
                 self.peers.meter().append.took(sent.elapsed());
@@ -228,20 +234,28 @@ impl Link {
     }
 }
 
-/// The next request to send. Under load, a new commit index waits for the next entries, instead of
-/// going in a request of its own.
-async fn next_append<S>(mut input: S) -> Option<(AppendEntriesRequest<TypeConfig>, S)>
+/// The next request to send. A new commit index goes with the next entries if they are about to
+/// come, or come within `delay`. That saves a request and its response.
+async fn next_append<S>(
+    mut input: S,
+    delay: Arc<Mutex<Option<Duration>>>,
+) -> Option<(AppendEntriesRequest<TypeConfig>, S)>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     let mut request = input.next().await?;
     if request.entries.is_empty() {
-        // The first yield lets the node read what clients have sent, the second lets it log that.
-        yield_now().await;
-        yield_now().await;
-        if let Some(Some(next)) = input.next().now_or_never() {
-            request = next;
-        }
+        let delay = *delay.lock();
+        let next = if let Some(delay) = delay {
+            timeout(delay, input.next()).await.ok()
+        } else {
+            // The first yield lets the node read what clients have sent, the second lets it log
+            // that.
+            yield_now().await;
+            yield_now().await;
+            input.next().now_or_never()
+        };
+        request = next.flatten().unwrap_or(request);
     }
     Some((request, input))
 }
@@ -408,7 +422,7 @@ impl ToPb<pb::AppendResponse> for StreamAppendResult<TypeConfig> {
             Err(StreamAppendError::Conflict(at)) => Pb::Conflict(at.pb()),
             Err(StreamAppendError::HigherVote(vote)) => Pb::HigherVote(vote.pb()),
         };
-        pb::AppendResponse { result: Some(result) }
+        pb::AppendResponse { result: Some(result), commit_may_wait: false }
     }
 }
 
@@ -560,15 +574,28 @@ mod tests {
 
     const OPTION: fn() -> RPCOption = || RPCOption::new(Duration::from_secs(5));
 
+    /// The number of entries in the first request, if a new commit index is followed by `next`.
+    async fn entries_sent(
+        next: impl Future<Output = ()> + Send + 'static,
+        delay: Option<Duration>,
+    ) -> usize {
+        let next =
+            next.map(|()| AppendEntriesRequest { entries: vec![entry(1, None)], ..request() });
+        let input = stream::iter([request()]).chain(next.into_stream()).boxed();
+        next_append(input, Arc::new(Mutex::new(delay))).await.unwrap().0.entries.len()
+    }
+
     #[tokio::test]
     async fn a_commit_index_goes_with_the_next_entries_if_there_are_any() {
-        let requests = [0, 2, 0].map(|count| AppendEntriesRequest {
-            entries: (0..count).map(|index| entry(index, None)).collect(),
-            ..request()
-        });
-        let sent = stream::unfold(stream::iter(requests).fuse(), next_append);
-        let entries: Vec<_> = sent.map(|request| request.entries.len()).collect().await;
-        assert_eq!(entries, [2, 0]);
+        assert_eq!(entries_sent(ready(()), None).await, 1);
+    }
+
+    #[tokio::test]
+    async fn a_commit_index_waits_for_entries_only_with_a_delay_and_until_its_end() {
+        let soon = || stream::iter(0..10).for_each(|_| yield_now());
+        assert_eq!(entries_sent(soon(), None).await, 0);
+        assert_eq!(entries_sent(soon(), Some(Duration::from_secs(60))).await, 1);
+        assert_eq!(entries_sent(std::future::pending(), Some(COMMIT_DELAY)).await, 0);
     }
 
     #[tokio::test]
