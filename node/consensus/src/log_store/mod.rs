@@ -79,7 +79,7 @@ pub struct Options {
     /// Size of new segment files. Larger ones are created more rarely, smaller ones free space
     /// sooner.
     pub segment_bytes: u64,
-    /// Size of a page in the page cache. Writes end with one.
+    /// Size of a page in the page cache. Writes are padded to a page boundary.
     pub page_bytes: u64,
     /// Bytes of recent entries kept in memory.
     pub cache_bytes: usize,

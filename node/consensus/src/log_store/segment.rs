@@ -43,7 +43,7 @@ impl Segment {
     pub(super) fn open(dir: &Dir, number: u64) -> Result<Self, Error> {
         let path = dir.path.join(segment_name(number));
         let file = dir.disk.open(&path).map_err(Error::io("open", &path))?;
-        // Pages that are read ahead are cached in large units, which slow down appends as well.
+        // Read-ahead creates large folios, which slow down later appends: see `ZERO_WRITE_BYTES`.
         file.disable_read_ahead();
         let file_bytes = file.size().map_err(Error::io("read the size of", &path))?;
         Ok(Self { number, file_bytes, path, file })

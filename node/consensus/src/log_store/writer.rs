@@ -164,9 +164,8 @@ impl Writer {
         self.tail.end + bytes as u64 + FRAME_BYTES as u64 <= self.tail.segment.file_bytes
     }
 
-    /// Adds zeros to `bytes`, so that `bytes[from..]` ends with a page if it is written next.
-    /// Otherwise, the write would wait until the rest of the page is read from the disk, unless it
-    /// is in the page cache.
+    /// Pads the next write, `bytes[from..]`, with zeros up to a page boundary. A partial write of a
+    /// page that is not cached would first read it from the disk.
     fn fill_page(&self, bytes: &mut Vec<u8>, from: usize) {
         let end = self.tail.end + (bytes.len() - from) as u64;
         let page_end = end.next_multiple_of(self.log.0.options.page_bytes);

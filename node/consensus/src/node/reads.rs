@@ -34,7 +34,7 @@ pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one confirmation of the leader may take. Queries with time left join the next one.
 pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// For this long after a query, more are expected.
+/// How long a node counts as having readers after a query.
 const READERS_STAY: Duration = Duration::from_secs(1);
 
 /// This node's state for readers, and how fresh it is.

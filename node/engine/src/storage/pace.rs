@@ -11,7 +11,7 @@ use crate::measure::Stopwatch;
 /// Time on a core before other threads get it. The scheduler's own time slices take milliseconds,
 /// and a command would wait for one at each thread that it passes.
 const CPU_STEP: Duration = Duration::from_micros(300);
-/// A step on the disk that takes less has written nothing.
+/// A write-back that is faster than this has found no dirty pages.
 const CLEAN_STEP: Duration = Duration::from_micros(100);
 /// A pause for the disk takes this many times as long as the step before it, up to a maximum.
 const PAUSE_STEPS: u32 = 2;
@@ -22,7 +22,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 pub(super) struct Pace(Arc<Mutex<Option<Stopwatch>>>);
 
 impl Pace {
-    /// Makes pauses from now on.
+    /// Enables pauses.
     pub(super) fn slow_down(&self) {
         *self.0.lock() = Some(Stopwatch::start());
     }
@@ -36,7 +36,7 @@ impl Pace {
         self.0.lock().is_none()
     }
 
-    /// Lets other threads run first, if this step is long enough. It costs no time on an idle core.
+    /// Lets other threads run first, once this step has taken [`CPU_STEP`].
     pub(super) fn share_cpu(&self) {
         if self.step().is_some_and(|step| step >= CPU_STEP) {
             thread::yield_now();
