@@ -42,6 +42,7 @@ use crate::raft::Raft;
 use crate::raft::codec::ToPb;
 use crate::raft::types::{Member, Vote};
 use crate::service::{AdminBackend, Consistency, ServiceError};
+use crate::stream::channel;
 
 fn config(data_dir: PathBuf) -> Config {
     let own = Member { name: "balsa-0".into(), ..Member::default() };
@@ -81,6 +82,16 @@ pub(super) async fn open(fatal: &Fatal) -> (Node, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let (_, files) = watch::channel(Arc::new(FileState::new(tracing::Level::INFO)));
     (Node::open(config(dir.path().into()), files, fatal).await.unwrap(), dir)
+}
+
+/// Nodes that accept each other's calls.
+async fn two_nodes() -> ((Node, TempDir), (Node, TempDir)) {
+    let open = async || {
+        let (node, dir) = open(&Fatal::default()).await;
+        node.peers().set_cluster(ClusterId([7; 16]));
+        (node, dir)
+    };
+    (open().await, open().await)
 }
 
 /// A node that leads a cluster of its own.
@@ -171,11 +182,27 @@ async fn clients_do_not_delay_entries_of_the_node_itself() {
 }
 
 #[tokio::test]
-async fn a_node_has_readers_after_a_query() {
-    let (node, _dir) = open(&Fatal::default()).await;
-    assert!(!node.0.reads.has_readers());
-    node.wait_consistent(Consistency::Stale { min_index: 0 }, Instant::now()).await.unwrap();
-    assert!(node.0.reads.has_readers());
+async fn a_follower_lets_the_commit_index_wait_unless_it_has_readers() {
+    let ((node, _dir), (follower, _follower_dir)) = two_nodes().await;
+    let (id, addr) = (follower.peers().own(), serve(follower.clone()).await);
+    let vote = Some(Vote::new_committed(1, node.peers().own()).pb());
+    let commit_may_wait = async || {
+        let append = stream::iter([AppendRequest { vote, ..AppendRequest::default() }]);
+        let call =
+            node.peers().call(id, &addr, Duration::from_secs(20), append, PeerClient::append);
+        call.await.unwrap().message().await.unwrap().unwrap().commit_may_wait
+    };
+    assert!(commit_may_wait().await);
+
+    let reads = &follower.0.reads;
+    let (sender, _messages) = channel(Box::new(()), reads.queries.deliver.clone());
+    let live_stream = reads.live.client(sender, None, Arc::new(|_| None), None, Arc::default());
+    assert!(!commit_may_wait().await);
+    drop(live_stream);
+    assert!(commit_may_wait().await);
+
+    follower.wait_consistent(Consistency::Stale { min_index: 0 }, Instant::now()).await.unwrap();
+    assert!(reads.has_readers(), "after a query");
 }
 
 #[tokio::test]
@@ -205,10 +232,7 @@ async fn a_wait_for_another_leader_ends_at_once_if_it_has_already_changed() {
 
 #[tokio::test]
 async fn a_member_that_gives_a_wrong_address_is_asked_at_the_one_in_the_membership() {
-    let ((node, _dir), (peer, _peer_dir)) =
-        (open(&Fatal::default()).await, open(&Fatal::default()).await);
-    node.peers().set_cluster(ClusterId([7; 16]));
-    peer.peers().set_cluster(ClusterId([7; 16]));
+    let ((node, _dir), (peer, _peer_dir)) = two_nodes().await;
     let id = peer.peers().own();
     let member = Member { peer_addr: serve(peer).await, ..Member::default() };
     node.0.peer_status.addrs.lock().insert(id, "127.0.0.1:1".into());
@@ -218,10 +242,7 @@ async fn a_member_that_gives_a_wrong_address_is_asked_at_the_one_in_the_membersh
 
 #[tokio::test]
 async fn an_append_with_a_vote_for_a_third_node_ends_its_stream() {
-    let ((node, _dir), (peer, _peer_dir)) =
-        (open(&Fatal::default()).await, open(&Fatal::default()).await);
-    node.peers().set_cluster(ClusterId([7; 16]));
-    peer.peers().set_cluster(ClusterId([7; 16]));
+    let ((node, _dir), (peer, _peer_dir)) = two_nodes().await;
     let appends = [node.peers().own(), NodeId(1)].map(|leader| AppendRequest {
         vote: Some(Vote::new_committed(1, leader).pb()),
         ..AppendRequest::default()

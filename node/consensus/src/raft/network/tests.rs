@@ -1,0 +1,250 @@
+//! A link to a simulated peer.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
+
+use balsa_tls::create::Authority;
+use balsa_tls::{Certificates, Identity, Mode};
+use futures::future::ready;
+use hyper::body::{Frame, Incoming};
+use openraft::entry::RaftEntry;
+use prost::Message;
+use tokio::sync::Notify;
+use tonic::codegen::Body;
+
+use super::*;
+use crate::raft::codec::log_id;
+use crate::raft::types::Command;
+
+fn request() -> AppendEntriesRequest<TypeConfig> {
+    let vote = Vote::new_committed(1, NodeId(1));
+    AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None }
+}
+
+const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+
+fn entry(index: u64, trace: Option<&str>) -> Entry {
+    let trace = trace.map(|parent| Box::new(Parent::parse(parent).unwrap()));
+    Entry::new(
+        log_id(1, index),
+        EntryPayload::Normal(Command { trace, ..Command::encoded("a command") }),
+    )
+}
+
+/// The parent spans after decoding, by index.
+fn traces(sent: pb::AppendRequest) -> Vec<(u64, Option<String>)> {
+    let sent = pb::AppendRequest::decode(&*sent.encode_to_vec()).unwrap();
+    let received = sent.raft().unwrap();
+    let of = |entry: &Entry| (entry.log_id.index(), trace_of(entry).map(Parent::header));
+    received.entries.iter().map(of).collect()
+}
+
+#[test]
+fn a_parent_span_is_replicated_but_not_stored() {
+    let blank = Entry::new(log_id(1, 6), EntryPayload::Blank);
+    let entries = vec![entry(5, None), blank, entry(7, Some(PARENT)), entry(8, None)];
+    let sent = AppendEntriesRequest { entries, ..request() }.pb();
+    assert_eq!(traces(sent), [(5, None), (6, None), (7, Some(PARENT.into())), (8, None)]);
+    let on_disk = |trace| entry(7, trace).pb().encode_to_vec();
+    assert_eq!(on_disk(Some(PARENT)), on_disk(None));
+}
+
+#[test]
+fn an_invalid_parent_span_is_ignored() {
+    let blank = Entry::new(log_id(1, 6), EntryPayload::Blank);
+    let sent = AppendEntriesRequest { entries: vec![entry(5, None), blank], ..request() }.pb();
+    for (index, parent) in
+        [(4, PARENT), (5, "nonsense"), (6, PARENT), (7, PARENT), (u64::MAX, PARENT)]
+    {
+        let traced = vec![pb::Traced { index, parent: parent.into() }];
+        assert_eq!(traces(pb::AppendRequest { traced, ..sent.clone() }), [(5, None), (6, None)]);
+    }
+    assert!(
+        traces(pb::AppendRequest { traced: vec![pb::Traced::default()], ..Default::default() })
+            .is_empty()
+    );
+}
+
+/// A link to `addr`.
+fn link(addr: std::net::SocketAddr, purpose: Purpose) -> Link {
+    let member = Member { peer_addr: addr.to_string(), ..Member::default() };
+    Peers::new(NodeId(1), None, Identity::default()).link(NodeId(2), &member, purpose)
+}
+
+const OPTION: fn() -> RPCOption = || RPCOption::new(Duration::from_secs(5));
+
+/// The number of entries in the first request, if a new commit index is followed by `next`.
+async fn entries_sent(
+    next: impl Future<Output = ()> + Send + 'static,
+    delay: Option<Duration>,
+) -> usize {
+    let next = next.map(|()| AppendEntriesRequest { entries: vec![entry(1, None)], ..request() });
+    let input = stream::iter([request()]).chain(next.into_stream()).boxed();
+    next_append(input, Arc::new(Mutex::new(delay))).await.unwrap().0.entries.len()
+}
+
+#[tokio::test]
+async fn a_commit_index_goes_with_the_next_entries_if_there_are_any() {
+    assert_eq!(entries_sent(ready(()), None).await, 1);
+}
+
+#[tokio::test]
+async fn a_commit_index_waits_for_entries_only_with_a_delay_and_until_its_end() {
+    let soon = || stream::iter(0..10).for_each(|_| yield_now());
+    assert_eq!(entries_sent(soon(), None).await, 0);
+    assert_eq!(entries_sent(soon(), Some(Duration::from_secs(60))).await, 1);
+    assert_eq!(entries_sent(std::future::pending(), Some(COMMIT_DELAY)).await, 0);
+}
+
+#[tokio::test]
+async fn an_unreachable_peer_is_called_after_a_delay() {
+    let closed_port =
+        tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let mut link = link(closed_port, Purpose::Replication);
+    let asked = Arc::new(AtomicBool::new(false));
+    let pause = {
+        let asked = Arc::clone(&asked);
+        stream::once(async move {
+            asked.store(true, Ordering::Relaxed);
+            request()
+        })
+    };
+    assert!(link.stream_append(pause.boxed(), OPTION()).await.is_err());
+    assert!(asked.load(Ordering::Relaxed));
+}
+
+async fn read(mut body: impl Body + Unpin) {
+    while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {}
+}
+
+/// A peer that answers the requests on one connection.
+async fn peer<Answering>(
+    answer: impl Fn(http::Request<Incoming>) -> Answering + Clone + Send + 'static,
+) -> std::net::SocketAddr
+where
+    Answering: Future<Output = http::Response<tonic::body::Body>> + Send + 'static,
+{
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let executor = hyper_util::rt::TokioExecutor::new();
+        let answer =
+            hyper_util::service::TowerToHyperService::new(tower::service_fn(move |request| {
+                answer(request).map(Ok::<_, std::convert::Infallible>)
+            }));
+        let stream = hyper_util::rt::TokioIo::new(listener.accept().await.unwrap().0);
+        let server = hyper_util::server::conn::auto::Builder::new(executor).http2_only();
+        server.serve_connection(stream, answer).await.unwrap();
+    });
+    addr
+}
+
+/// A gRPC response with these messages.
+fn response(
+    answers: impl Stream<Item = pb::AppendResponse> + Send + 'static,
+) -> http::Response<tonic::body::Body> {
+    let frames = answers.map(|answer| {
+        let mut message = vec![0, 0, 0, 0, answer.encoded_len() as u8];
+        answer.encode(&mut message).unwrap();
+        Ok::<_, Status>(Frame::data(bytes::Bytes::from(message)))
+    });
+    let body = tonic::body::Body::new(http_body_util::StreamBody::new(frames));
+    http::Response::builder().header("content-type", "application/grpc").body(body).unwrap()
+}
+
+#[tokio::test]
+async fn the_last_answer_decides_whether_a_commit_index_waits() {
+    let accepted = Ok::<_, StreamAppendError<_>>(None).pb();
+    let answers =
+        [true, false].map(|commit_may_wait| pb::AppendResponse { commit_may_wait, ..accepted });
+    let addr = peer(move |_| ready(response(stream::iter(answers)))).await;
+    let mut link = link(addr, Purpose::Replication);
+    let delay = Arc::clone(&link.commit_delay);
+    let requests = stream::iter([request(), request()]).boxed();
+    let answers = link.stream_append(requests, OPTION()).await.unwrap();
+    let delays: Vec<_> = answers.take(2).map(|_| *delay.lock()).collect().await;
+    assert_eq!(delays, [Some(COMMIT_DELAY), None]);
+}
+
+/// Answers every call with an empty stream: `at_once`, or at the end of the request.
+async fn ends_every_stream(at_once: bool) -> std::net::SocketAddr {
+    peer(move |request| async move {
+        if !at_once {
+            read(request.into_body()).await;
+        }
+        Status::ok("").into_http()
+    })
+    .await
+}
+
+#[tokio::test]
+async fn heartbeats_ignore_late_answers_and_replace_a_stream_that_has_ended() {
+    let (calls, late) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
+    let go_on = Arc::clone(&late);
+    // Each stream gets one answer, with the number of the stream. The first one is late.
+    let addr = peer(move |_| {
+        let late = Arc::clone(&late);
+        let call = calls.fetch_add(1, Ordering::Relaxed) + 1;
+        let answer = Ok::<_, StreamAppendError<_>>(Some(log_id(1, call.into()))).pb();
+        ready(response(stream::once(async move {
+            if call == 1 {
+                late.notified().await;
+            }
+            answer
+        })))
+    });
+    let mut link = link(addr.await, Purpose::Heartbeat);
+    assert!(link.heartbeat(request(), Duration::from_millis(50)).await.is_err());
+    go_on.notify_one();
+    for call in [2, 3] {
+        let answer = link.heartbeat(request(), Duration::from_secs(5)).await.unwrap();
+        assert_eq!(answer, Ok(Some(log_id(1, call))));
+    }
+}
+
+#[tokio::test]
+async fn replication_restarts_after_the_peer_ended_the_stream() {
+    let mut link = link(ends_every_stream(true).await, Purpose::Replication);
+    for _ in 0..2 {
+        // What openraft has to send next never ends, and must not be waited for.
+        let requests = stream::iter([request()]).chain(stream::pending()).boxed();
+        let answers = link.stream_append(requests, OPTION()).await.unwrap();
+        assert_eq!(answers.count().await, 0, "no error: openraft starts the next session");
+    }
+    assert_eq!(link.backoff().unwrap().next(), Some(RETRY_DELAY), "if nothing was accepted");
+}
+
+/// Replaces the CA. TLS stays off.
+fn replace_ca(tls: &Identity) {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::open_or_create(dir.path(), "test").unwrap();
+    authority.issue_node(dir.path(), "test", &[]).unwrap();
+    tls.set(Certificates::load(dir.path(), "test").unwrap().into(), Mode::Off);
+}
+
+#[tokio::test]
+async fn a_stream_of_entries_ends_when_its_connection_is_outdated() {
+    let mut link = link(ends_every_stream(false).await, Purpose::Replication);
+    let tls = link.peers.tls().clone();
+    replace_ca(&tls);
+    let requests = stream::iter([request()]).chain(stream::pending()).boxed();
+    let (answers, ()) =
+        tokio::join!(link.stream_append(requests, OPTION()), async { replace_ca(&tls) });
+    assert_eq!(answers.unwrap().count().await, 0);
+}
+
+#[test]
+fn rejected_snapshots_are_retried_with_increasing_delays() {
+    let link = link(([127, 0, 0, 1], 1).into(), Purpose::Snapshot);
+    let mut delays = link.backoff().unwrap();
+    let mut after = |status: Status| {
+        link.snapshot_failed(&status);
+        delays.next().unwrap()
+    };
+    assert_eq!(after(Status::unavailable("it is gone")), RETRY_DELAY);
+    assert_eq!(after(Status::resource_exhausted("no room")), 2 * RETRY_DELAY);
+    let last = (0..20).map(|_| after(Status::data_loss("cannot write"))).last();
+    assert_eq!(last, Some(SNAPSHOT_DELAY_MAX));
+    assert_eq!(after(Status::unavailable("it is gone")), RETRY_DELAY);
+}
