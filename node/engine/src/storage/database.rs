@@ -179,15 +179,25 @@ impl Database {
 impl Frozen {
     /// Makes the changes durable, all together.
     pub(crate) fn write(self) -> Result<Written, Error> {
-        let mut txn = self.redb.begin_write()?;
-        // Costs a little more here, and makes opening after a crash independent of the size of the
-        // file.
-        txn.set_quick_repair(true);
+        // redb frees pages only in a commit. Those that the last checkpoint replaced were still
+        // being read during its commit; this empty one frees them for the changes.
+        if !self.rows.is_empty() {
+            self.begin()?.commit()?;
+        }
+        let txn = self.begin()?;
         let growth = put(&txn, &self.rows, &self.pace)?;
         let reusable_bytes = self.reusable_bytes.saturating_add_signed(growth.saturating_neg());
         txn.open_table(FILE)?.insert(REUSABLE, reusable_bytes)?;
         txn.commit()?;
         Ok(Written { base: Base::of(&self.redb)?, reusable_bytes })
+    }
+
+    fn begin(&self) -> Result<WriteTransaction, Error> {
+        let mut txn = self.redb.begin_write()?;
+        // Costs a little more here, and makes opening after a crash independent of the size of the
+        // file.
+        txn.set_quick_repair(true);
+        Ok(txn)
     }
 }
 
@@ -528,6 +538,20 @@ mod tests {
         }
         let after = bytes(&disk);
         assert!(after <= before + 1024 * 1024, "{before} bytes grew to {after}");
+    }
+
+    #[test]
+    fn a_checkpoint_reuses_the_pages_that_the_last_one_replaced() {
+        let disk = SimDisk::default();
+        let mut store = Store::simulated(&disk).unwrap();
+        let [once, .., at_last] = ["a", "b", "c", "d"].map(|letter| {
+            (0..1000).for_each(|key| store.set(&key.to_string(), Some(&letter.repeat(1000))));
+            store.checkpoint().unwrap();
+            // The file itself grows in large steps.
+            let file = disk.content("d/state/state.redb");
+            file.chunks(4096).filter(|page| page.iter().any(|byte| *byte != 0)).count()
+        });
+        assert!(at_last < once * 5 / 2, "{at_last} pages are used, and the rows need {once}");
     }
 
     #[test]
