@@ -179,12 +179,12 @@ impl Database {
 impl Frozen {
     /// Makes the changes durable, all together.
     pub(crate) fn write(self) -> Result<Written, Error> {
-        // redb frees pages only in a commit. Those that the last checkpoint replaced were still
-        // being read during its commit; this empty one frees them for the changes.
+        // redb frees pages only in a commit, and only if no reader uses them. This empty commit
+        // frees the pages that the last checkpoint replaced, so that this checkpoint reuses them.
         if !self.rows.is_empty() {
-            self.begin()?.commit()?;
+            self.begin_write()?.commit()?;
         }
-        let txn = self.begin()?;
+        let txn = self.begin_write()?;
         let growth = put(&txn, &self.rows, &self.pace)?;
         let reusable_bytes = self.reusable_bytes.saturating_add_signed(growth.saturating_neg());
         txn.open_table(FILE)?.insert(REUSABLE, reusable_bytes)?;
@@ -192,7 +192,7 @@ impl Frozen {
         Ok(Written { base: Base::of(&self.redb)?, reusable_bytes })
     }
 
-    fn begin(&self) -> Result<WriteTransaction, Error> {
+    fn begin_write(&self) -> Result<WriteTransaction, Error> {
         let mut txn = self.redb.begin_write()?;
         // Costs a little more here, and makes opening after a crash independent of the size of the
         // file.
@@ -544,14 +544,14 @@ mod tests {
     fn a_checkpoint_reuses_the_pages_that_the_last_one_replaced() {
         let disk = SimDisk::default();
         let mut store = Store::simulated(&disk).unwrap();
-        let [once, .., at_last] = ["a", "b", "c", "d"].map(|letter| {
+        let [first, .., last] = ["a", "b", "c", "d"].map(|letter| {
             (0..1000).for_each(|key| store.set(&key.to_string(), Some(&letter.repeat(1000))));
             store.checkpoint().unwrap();
-            // The file itself grows in large steps.
+            // Counts the pages that were written, because the file grows in large steps.
             let file = disk.content("d/state/state.redb");
             file.chunks(4096).filter(|page| page.iter().any(|byte| *byte != 0)).count()
         });
-        assert!(at_last < once * 5 / 2, "{at_last} pages are used, and the rows need {once}");
+        assert!(last < first * 5 / 2, "{last} pages are used, and the rows need {first}");
     }
 
     #[test]
