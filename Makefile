@@ -2,7 +2,7 @@
 
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
-.PHONY: help setup modules build run test check bench release images clean
+.PHONY: help setup modules build run test test-long check bench release images clean
 
 # `make setup` may have just installed Rust, which is not in the caller's PATH yet.
 export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
@@ -27,8 +27,8 @@ endif
 
 help: ## List the targets
 	@echo "Balsa. The targets:"
-	@sed -n 's/^\([a-z]*\):[^#]*## \(.*\)/\1|\2/p' Makefile | \
-		awk -F'|' '{ printf "  make %-8s %s\n", $$1, $$2 }'
+	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/\1|\2/p' Makefile | \
+		awk -F'|' '{ printf "  make %-9s %s\n", $$1, $$2 }'
 	@echo "To start: make run"
 
 setup: ## Install missing dependencies (compiler, Rust)
@@ -159,6 +159,13 @@ test-cargo:
 		BALSA_PREVIOUS_BINARY="$(if $(TEST_ARGS),,$$(cat "$(PREVIOUS)/path"))" \
 		$(CARGO) test $(LOCKED) --workspace $(or $(TEST_ARGS),-- --skip alone::)
 
+# Other ignored tests measure, and have no `long::` in their path. TEST_ARGS are those of the test
+# programs, such as `--skip NAME`.
+test-long: setup-test modules previous ## Run the long tests, which `make test` leaves out
+	$(call say,running the long tests)
+	@BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" \
+		$(CARGO) test $(LOCKED) --workspace --tests --no-fail-fast -- --ignored long:: $(TEST_ARGS)
+
 # Exit status 77: this machine cannot run them, and the log says why.
 test-beside:
 	$(call say,running the tests on Kubernetes; their output is in $(TARGET_DIR)/kubernetes.log)
@@ -197,6 +204,8 @@ check: setup-check ## Check formatting, features, lints and documentation; chang
 	@$(CARGO) fmt --all --check
 	$(call say,features)
 	@.ci/features
+	$(call say,Python and JavaScript)
+	@target/venv/bin/python .ci/lint
 	$(call say,lints)
 	@$(CARGO) clippy $(LOCKED) --workspace --all-targets -- -D warnings
 	$(call say,documentation)

@@ -1,0 +1,8 @@
+// For .ci/lint. Scripts run in Node.js or in a browser.
+import js from "@eslint/js";
+import globals from "globals";
+
+export default [
+  js.configs.recommended,
+  { languageOptions: { globals: { ...globals.node, ...globals.browser } } },
+];
