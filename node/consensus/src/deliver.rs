@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
+use crate::fatal::Fatal;
+
 type Delivery = Box<dyn FnOnce() + Send>;
 
 /// Closures that are taken from the queue at once. tokio lets a task do that 128 times before it
@@ -22,9 +24,9 @@ pub struct Deliver(mpsc::UnboundedSender<Delivery>);
 
 impl Deliver {
     /// Ends when the last clone is dropped.
-    pub fn start() -> Self {
+    pub fn start(fatal: &Fatal) -> Self {
         let (sender, mut queue) = mpsc::unbounded_channel::<Delivery>();
-        tokio::spawn(async move {
+        fatal.spawn("deliver", async move {
             let mut deliveries = Vec::new();
             while queue.recv_many(&mut deliveries, DELIVERIES_MAX).await > 0 {
                 deliveries.drain(..).for_each(|deliver| deliver());

@@ -194,7 +194,7 @@ mod tests {
     }
 
     fn stream() -> (Sender, Messages) {
-        channel(Box::new(()), Deliver::start())
+        channel(Box::new(()), Deliver::start(&Default::default()))
     }
 
     fn message(bytes: usize) -> Bytes {
@@ -219,7 +219,7 @@ mod tests {
 
     #[tokio::test]
     async fn messages_for_many_live_streams_arrive_together() {
-        let deliver = Deliver::start();
+        let deliver = Deliver::start(&Default::default());
         let streams = (0..1000).map(|_| channel(Box::new(()), deliver.clone()));
         let (senders, mut streams): (Vec<_>, Vec<_>) = streams.unzip();
         senders.iter().for_each(|sender| sender.resume(&["a".into()], Box::new(())));
@@ -241,7 +241,8 @@ mod tests {
     #[tokio::test]
     async fn the_permit_is_free_when_the_query_has_ended_though_messages_are_unread() {
         let permit = Arc::new(());
-        let (sender, _messages) = channel(Box::new(permit.clone()), Deliver::start());
+        let (sender, _messages) =
+            channel(Box::new(permit.clone()), Deliver::start(&Default::default()));
         sender.send("a".into(), soon()).unwrap();
         assert_eq!(Arc::strong_count(&permit), 2);
         sender.end(Err(ServiceError::Deadline));

@@ -71,7 +71,7 @@ pub async fn serve(
     let peer_port = Bound::new(config.node.peer_addr, "peer_addr")?.listen()?;
     let http_port = Bound::new(config.node.http_addr, "http_addr")?.listen()?;
     let fatal = Fatal::default();
-    let files = files::watch(config.clone(), security.clone(), on_level);
+    let files = files::watch(config.clone(), security.clone(), &fatal, on_level);
     let node = Node::open(config.consensus(security.peers.clone()), files, &fatal).await?;
     // The directory is locked by this process now.
     let path = &config.node.socket;
@@ -80,7 +80,7 @@ pub async fn serve(
         Socket::bind(path).map_err(|error| Error::Listen { addr, key: "socket", error })?;
 
     let metrics = Arc::new(Metrics::with(node.meters()));
-    let (mut clients, mut others) = (Servers::default(), Servers::default());
+    let (mut clients, mut others) = (Servers::new(&fatal), Servers::new(&fatal));
     let client_addr = config.node.member.client_addr.clone();
     let sessions = Sessions::new(client_addr, security.clients.clone());
     let access = |tls: &Identity| Access {
@@ -146,16 +146,24 @@ async fn leave(node: &Node, wait: Duration, stops: &mut mpsc::Receiver<Stop>) {
 }
 
 /// Servers that stop together.
-#[derive(Default)]
 struct Servers {
+    fatal: Fatal,
     tasks: JoinSet<()>,
     stopping: CancellationToken,
 }
 
 impl Servers {
+    fn new(fatal: &Fatal) -> Self {
+        Self { fatal: fatal.clone(), tasks: JoinSet::new(), stopping: CancellationToken::new() }
+    }
+
     fn start(&mut self, listener: impl Listener, port: Port, service: impl Service) {
         let stopping = self.stopping.clone().cancelled_owned();
-        self.tasks.spawn(transport::serve(listener, port, service, stopping));
+        let guard = self.fatal.guard(port.name);
+        self.tasks.spawn(async move {
+            let _guard = guard;
+            transport::serve(listener, port, service, stopping).await;
+        });
     }
 
     /// Accepts no new connections, sends GOAWAY on the existing ones, and waits until their calls

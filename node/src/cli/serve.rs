@@ -76,6 +76,7 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
+    balsa_consensus::fatal::count_panics();
     descriptors::raise_limit();
     tokio::spawn(crate::return_free_memory());
     let set_level = move |level_of_file| {

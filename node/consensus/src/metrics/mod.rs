@@ -111,6 +111,8 @@ metrics! {
     pending_limit: Gauges, "Limit of pending calls; further calls wait or are refused";
     live_streams: Gauge, "Open streams, including those that wait for changes";
 
+    panics: Counter, "Panics: bugs in Balsa, each of which has ended a call or a connection";
+
     ready: Gauge, "1 if the node is ready for clients";
     ready_check: Gauges, "1 for each readiness check that passes";
     fenced: Gauge, "1 if the node has fenced itself: its state differs from the majority's";
@@ -186,6 +188,7 @@ impl Metrics {
         let Meters { replication, apply, log, proposals, alarms, calls } = meters;
         let mut metrics = Self {
             alarms: alarms.clone(),
+            panics: crate::fatal::PANICS.clone(),
             calls: Arc::clone(calls),
             log_entries: log.entries.clone(),
             log_written_bytes: log.bytes.clone(),

@@ -1,7 +1,6 @@
 //! Background tasks, which run until the node stops.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -28,31 +27,24 @@ pub(super) fn every(period: Duration) -> tokio::time::Interval {
 impl Node {
     /// Starts everything that runs until the node stops.
     pub fn start_background(&self) {
-        self.spawn(|node| async move {
-            let batcher = node.0.reads.linearizable.clone();
-            batcher.run(|| node.linearizable_round()).await;
-        });
-        self.spawn(|node| async move {
-            let batcher = node.0.reads.leadership.clone();
-            batcher.run(|| node.0.cluster.confirm_leadership()).await;
-        });
-        self.spawn(|node| async move { node.recover().await });
-        self.spawn(|node| async move { node.compare_with_peers().await });
-        self.spawn(|node| async move { node.lead().await });
-        self.spawn(|node| async move { node.run_alarms().await });
-        self.spawn(|node| async move { node.follow_leaders().await });
-        self.spawn(|node| async move { node.watch_lag().await });
-        self.spawn(|node| async move { node.watch_live_streams().await });
-        self.spawn(|node| async move { node.watch_leadership().await });
-        self.spawn(|node| async move { node.maintain_storage().await });
-        self.spawn(|node| async move { node.adapt_limits().await });
-        self.spawn(|node| async move { node.join_cluster().await });
-        self.spawn(|node| async move { node.reconcile_members().await });
-        self.spawn(|node| async move { node.watch_for_rivals().await });
+        macro_rules! start {
+            ($how:ident: $($task:ident),*) => {$({
+                let node = self.clone();
+                self.0.fatal.$how(stringify!($task), async move { node.$task().await });
+            })*};
+        }
+        start!(spawn: recover, join_cluster, follow_leaders);
+        start!(keep: find_read_indexes, confirm_for_followers, watch_leadership, watch_lag);
+        start!(keep: compare_with_peers, watch_live_streams, watch_for_rivals);
+        start!(keep: lead, run_alarms, reconcile_members, maintain_storage, adapt_limits);
     }
 
-    fn spawn<F: Future<Output = ()> + Send + 'static>(&self, task: impl FnOnce(Self) -> F) {
-        tokio::spawn(task(self.clone()));
+    async fn find_read_indexes(&self) {
+        self.0.reads.linearizable.run(|| self.linearizable_round()).await;
+    }
+
+    async fn confirm_for_followers(&self) {
+        self.0.reads.leadership.run(|| self.0.cluster.confirm_leadership()).await;
     }
 
     /// After a restart the state is that of the last checkpoint. Nothing is served before it has

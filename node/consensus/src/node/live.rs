@@ -366,6 +366,7 @@ pub(super) fn generation(view: &View, method: &str) -> Option<u64> {
 }
 
 fn work(live: &Weak<Live>, jobs: &Receiver<Job>, fatal: &Fatal) {
+    let _guard = fatal.guard("live");
     for job in jobs {
         let Some(live) = live.upgrade() else { return };
         if let Err(fault) = live.run(job) {

@@ -182,7 +182,7 @@ impl Node {
             None => Traces::off(),
         };
         let applier = Applier::start(machine, log.clone(), traces.clone(), fatal.clone());
-        tokio::spawn({
+        fatal.spawn("watch_log", {
             let (log, fatal) = (log.clone(), fatal.clone());
             async move { fatal.raise(format!("the log: {}", log.failed().await)) }
         });
@@ -240,6 +240,7 @@ impl Node {
     /// Stops Raft and makes the state durable, within [`CLOSE_TIMEOUT`]. The next start then has no
     /// log entries to apply.
     pub async fn close(&self) -> Result<(), Error> {
+        self.0.fatal.close();
         let close = async {
             let stopped = self.0.cluster.raft.shutdown().await;
             stopped.map_err(|error| Error::Raft(error.to_string()))?;

@@ -40,7 +40,7 @@ impl Queries {
             wasm::spawn(&format!("query-{number}"), move || work(&queue, &fatal))
                 .expect("a thread can be started");
         }
-        Self { queue, deliver: Deliver::start() }
+        Self { queue, deliver: Deliver::start(fatal) }
     }
 
     /// How many are waiting for a thread.
@@ -76,6 +76,7 @@ impl Queries {
 }
 
 fn work(queue: &Queue, fatal: &Fatal) {
+    let _guard = fatal.guard("query");
     while let Some(job) = queue.next() {
         if let Err(fault) = job() {
             queue.close();

@@ -196,6 +196,7 @@ impl Node {
             if replace(&mut checkpointed, now) != now
                 && storage.applier.begin_checkpoint().await.is_err()
             {
+                // The apply thread has reported its fault, or the node closes.
                 return;
             }
             trimmed = self.trim_log(storage.space(), trimmed).await.unwrap_or(trimmed);

@@ -305,3 +305,26 @@ async fn a_module_is_checked_without_being_activated() {
     assert!(matches!(checked.outcome, Some(Outcome::Activated(_))), "{checked:?}");
     assert!(node.0.reads.reader.registry().is_empty());
 }
+
+#[tokio::test]
+async fn a_panic_of_a_thread_or_task_of_the_node_ends_it() {
+    let fatal = Fatal::default();
+    let (node, _dir) = open(&fatal).await;
+    let deadline = Instant::now() + Duration::from_secs(20);
+    let _ = node.0.reads.queries.run::<()>(0, deadline, || panic!("on purpose")).await;
+    assert!(timeout(Duration::from_secs(20), fatal.raised()).await.unwrap().contains("`query`"));
+
+    let fatal = Fatal::default();
+    let (node, _dir) = open(&fatal).await;
+    node.0.reads.queries.deliver.send(|| panic!("on purpose"));
+    assert!(timeout(Duration::from_secs(20), fatal.raised()).await.unwrap().contains("`deliver`"));
+}
+
+#[tokio::test]
+async fn a_node_ends_when_a_background_task_ends() {
+    let (node, _dir) = leader().await;
+    // The next checkpoint is refused, which ends the task that asks for it.
+    node.0.storage.applier.stop().await.unwrap();
+    let why = timeout(Duration::from_secs(20), node.0.fatal.raised()).await.unwrap();
+    assert_eq!(why, "the task `maintain_storage` has ended");
+}

@@ -86,7 +86,11 @@ impl Applier {
         let (jobs, queue) = mpsc::channel(QUEUE);
         let meter = ApplyMeter::default();
         let (checkpoints, writes) = blocking::channel::<Write>();
-        let write = move || writes.into_iter().for_each(|write| write());
+        let guard = fatal.guard("checkpoint");
+        let write = move || {
+            let _guard = guard;
+            writes.into_iter().for_each(|write| write());
+        };
         let spawned = thread::Builder::new().name("checkpoint".into()).spawn(write);
         spawned.expect("a thread can be started");
         let mut thread = ApplyThread {
@@ -96,17 +100,20 @@ impl Applier {
             checkpoints,
             traces,
             meter: meter.clone(),
-            replies: Deliver::start(),
+            replies: Deliver::start(&fatal),
         };
-        let run = move || match thread.run(queue) {
-            Ok(done) => {
-                drop(thread);
-                if let Some(done) = done {
-                    let _ = done.send(());
+        let run = move || {
+            let _guard = fatal.guard("apply");
+            match thread.run(queue) {
+                Ok(done) => {
+                    drop(thread);
+                    if let Some(done) = done {
+                        let _ = done.send(());
+                    }
                 }
+                // Before the thread's state is dropped, which may wait for the disk.
+                Err(fault) => fatal.raise(fault),
             }
-            // Before the thread's state is dropped, which may wait for the disk.
-            Err(fault) => fatal.raise(fault),
         };
         wasm::spawn("apply", run).expect("a thread can be started");
         Self { jobs, at_start, meter }

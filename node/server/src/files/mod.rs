@@ -23,6 +23,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use balsa_consensus::desired::{FileState, Held};
+use balsa_consensus::fatal::Fatal;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command::{ModuleLimits, Policy};
@@ -69,12 +70,15 @@ struct Watcher {
 pub(crate) fn watch(
     config: Config,
     security: Security,
+    fatal: &Fatal,
     mut on_level: impl FnMut(Level) + Send + 'static,
 ) -> watch::Receiver<Arc<FileState>> {
     let mut watcher = Watcher::new(config, security);
     let has_files = !watcher.seen.is_empty();
     let (sender, receiver) = watch::channel(Arc::new(watcher.state.clone()));
+    let guard = fatal.guard("files");
     let run = move || {
+        let _guard = guard;
         while !sender.is_closed() {
             thread::sleep(POLL_INTERVAL);
             let level = watcher.state.level;

@@ -124,3 +124,28 @@ async fn a_client_can_read_the_last_reply_although_the_server_has_not_read_every
     stream.read_to_end(&mut reply).await.unwrap();
     assert!(reply.len() > LARGE_BYTES, "only {} bytes", reply.len());
 }
+
+/// Panics at the path `/panic`.
+struct Fragile;
+
+impl Service for Fragile {
+    async fn answer(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
+        assert_ne!(request.uri().path(), "/panic", "on purpose");
+        Mirror.answer(request, usage).await
+    }
+}
+
+#[tokio::test]
+async fn a_panic_ends_only_its_connection_and_is_counted() {
+    balsa_consensus::fatal::count_panics();
+    let addr = serve_with(&Identity::default(), Fragile).await;
+    let mut other = TcpStream::connect(addr).await.unwrap();
+    let mut stream = TcpStream::connect(addr).await.unwrap();
+    let metrics = balsa_consensus::metrics::Metrics::new();
+    let before = metrics.panics.get();
+    stream.write_all(b"GET /panic HTTP/1.1\r\nhost: balsa\r\n\r\n").await.unwrap();
+    assert_eq!(stream.read_to_end(&mut Vec::new()).await.unwrap_or(0), 0);
+    assert!(metrics.panics.get() > before);
+    expect(&mut other, &Connection::default()).await;
+    expect(&mut TcpStream::connect(addr).await.unwrap(), &Connection::default()).await;
+}

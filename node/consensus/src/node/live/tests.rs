@@ -34,7 +34,8 @@ impl Rig {
         let mut machine = StateMachine::open(engine, Options::new(dir.path())).unwrap();
         let live = Live::start(machine.reader().view(), &Fatal::default());
         machine.set_listener(live.clone());
-        let mut rig = Self { machine, live, deliver: Deliver::start(), _dir: dir };
+        let mut rig =
+            Self { machine, live, deliver: Deliver::start(&Default::default()), _dir: dir };
         install("board", &board(), 0).for_each(|kind| rig.apply(kind));
         rig
     }

@@ -98,7 +98,7 @@ impl Node {
     pub(in crate::node) fn check_membership(&self) {
         let Ok(checking) = self.0.members.checking.clone().try_lock_owned() else { return };
         let node = self.clone();
-        tokio::spawn(async move {
+        self.0.fatal.spawn("check_membership", async move {
             node.retire_if_removed().await;
             drop(checking);
         });

@@ -109,7 +109,8 @@ impl Node {
                 Step::Activate(spec) => {
                     // The task of an older entry ends by itself.
                     if !self.0.modules.running().iter().any(|change| change.name == spec.name) {
-                        tokio::spawn(self.change_from_files(spec).conduct_for_files());
+                        let change = self.change_from_files(spec).conduct_for_files();
+                        self.0.fatal.spawn("change_module", change);
                     }
                     Ok(())
                 }

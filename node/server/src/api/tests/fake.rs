@@ -256,7 +256,7 @@ impl Backend for Fake {
         if let Some(Err(error)) = self.0.answers.lock().pop_front() {
             return Err(error);
         }
-        let (sender, messages) = stream::channel(permit, Deliver::start());
+        let (sender, messages) = stream::channel(permit, Deliver::start(&Default::default()));
         let sender = Arc::new(sender);
         if let Some(requests) = requests {
             tokio::spawn(echo(requests, sender.clone()));
