@@ -82,16 +82,15 @@ pub enum Error {
 
 impl Error {
     /// Whether it says nothing about earlier attempts. One with the same key may have been applied,
-    /// before the key expired or the caller's access was revoked.
+    /// for example before the key expired, the module changed or the caller's access was revoked.
     pub(super) fn is_of_this_attempt(&self) -> bool {
-        match self {
-            Self::Refused(refusal) => matches!(
-                refusal.reason.as_deref(),
-                Some("KEY_FORGOTTEN" | "NOT_ALLOWED" | "TLS_REQUIRED" | "UNAUTHENTICATED")
-            ),
-            Self::Certificates(_) | Self::Token { .. } | Self::TokenWithoutTls(_) => true,
-            _ => false,
-        }
+        matches!(
+            self,
+            Self::Refused(_)
+                | Self::Certificates(_)
+                | Self::Token { .. }
+                | Self::TokenWithoutTls(_)
+        )
     }
 }
 

@@ -208,10 +208,13 @@ async fn a_forgotten_key_is_an_unknown_outcome_only_after_an_attempt_that_may_ha
 }
 
 #[tokio::test]
-async fn the_outcome_stays_unknown_if_the_caller_loses_its_rights() {
-    for (code, reason) in
-        [(Code::PermissionDenied, "NOT_ALLOWED"), (Code::Unauthenticated, "UNAUTHENTICATED")]
-    {
+async fn the_outcome_stays_unknown_after_any_refusal() {
+    for (code, reason) in [
+        (Code::PermissionDenied, "NOT_ALLOWED"),
+        (Code::Unauthenticated, "UNAUTHENTICATED"),
+        (Code::Unimplemented, "UNKNOWN_METHOD"),
+        (Code::ResourceExhausted, "QUOTA_EXCEEDED"),
+    ] {
         let node = FakeNode::start(move |asked| match asked.attempt {
             0 => Err(Status::unavailable("gone")),
             _ => Err(refuse(code, reason, &[])),
