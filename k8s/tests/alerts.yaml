@@ -22,6 +22,8 @@ tests:
       - {series: 'balsa_fenced{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_states_undecided{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_raft_lag_seconds{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_disk_stall_seconds{namespace="a",pod="balsa-0"}', values: 0.002x120}
+      - {series: 'balsa_panics_total{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_peer_lag_entries{namespace="a",pod="balsa-0",peer="balsa-1"}', values: 20x120}
       - {series: 'balsa_log_fsync_seconds_bucket{namespace="a",pod="balsa-0",le="0.001"}', values: 0+600x120}
       - {series: 'balsa_log_fsync_seconds_bucket{namespace="a",pod="balsa-0",le="0.25"}', values: 0+600x120}
@@ -83,6 +85,8 @@ tests:
       - {series: 'balsa_fenced{namespace="a",pod="balsa-0"}', values: 1x120}
       - {series: 'balsa_states_undecided{namespace="a",pod="balsa-0"}', values: 1x120}
       - {series: 'balsa_raft_lag_seconds{namespace="a",pod="balsa-0"}', values: 8x120}
+      - {series: 'balsa_disk_stall_seconds{namespace="a",pod="balsa-0"}', values: 30x120}
+      - {series: 'balsa_panics_total{namespace="a",pod="balsa-0"}', values: 0+1x120}
       - {series: 'balsa_peer_lag_entries{namespace="a",pod="balsa-0",peer="balsa-1"}', values: 20000+100x120}
       - {series: 'balsa_log_fsync_seconds_bucket{namespace="a",pod="balsa-0",le="0.05"}', values: 0+100x120}
       - {series: 'balsa_log_fsync_seconds_bucket{namespace="a",pod="balsa-0",le="0.25"}', values: 0+600x120}
@@ -121,6 +125,7 @@ tests:
       BalsaLag: [{namespace: a, pod: balsa-0}]
       BalsaFollowerBehind: [{namespace: a, pod: balsa-0, peer: balsa-1}]
       BalsaSlowDisk: [{namespace: a, pod: balsa-0}]
+      BalsaDiskStalled: [{namespace: a, pod: balsa-0}]
       BalsaDiskFull: [{namespace: a, pod: balsa-0}]
       BalsaDiskFilling: [{namespace: a, pod: balsa-0}]
       BalsaModuleRefused: [{namespace: a, module: kv, by: check}]
@@ -132,4 +137,5 @@ tests:
       BalsaKeysFull: [{namespace: a}]
       BalsaCertificateExpires: [{namespace: a, pod: balsa-0}]
       BalsaBackupOld: [{namespace: a}, {namespace: b}]
+      BalsaPanics: [{namespace: a, pod: balsa-0}]
       BalsaRestarts: [{namespace: a, pod: balsa-0, job: balsa-headless}]

@@ -134,6 +134,15 @@ spec:
             description: One in a hundred syncs of its log takes {{ $value | humanizeDuration }} or more.
             runbook: docs/operations.md#balsaslowdisk
 
+        - alert: BalsaDiskStalled
+          expr: balsa_disk_stall_seconds > 10
+          labels:
+            severity: critical
+          annotations:
+            summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not answer
+            description: An operation on it has been waiting for {{ $value | humanizeDuration }}.
+            runbook: docs/operations.md#balsadiskstalled
+
         - alert: BalsaDiskFull
           expr: balsa_ready_check{check="disk_space"} == 0
           for: 1m
@@ -264,6 +273,15 @@ spec:
             summary: Balsa in {{ $labels.namespace }} has had no backup for {{ $value | humanizeDuration }}
             description: The CronJob balsa-backup has not succeeded for more than two days.
             runbook: docs/operations.md#balsabackupold
+
+        - alert: BalsaPanics
+          expr: increase(balsa_panics_total[1h]) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has met a bug
+            description: A panic has ended a call or a connection. The node's log has the details.
+            runbook: docs/operations.md#balsapanics
 
         - alert: BalsaRestarts
           expr: changes(process_start_time_seconds{job="balsa-headless"}[30m]) > 2

@@ -31,3 +31,4 @@ pub mod stream;
 #[allow(missing_docs, missing_debug_implementations, clippy::unwrap_used)]
 pub mod testing;
 pub mod traces;
+pub mod watched_disk;

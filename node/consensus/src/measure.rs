@@ -95,12 +95,15 @@ pub struct ApplyMeter {
     pub dirty_bytes: Arc<AtomicU64>,
     /// Free bytes in the state's file.
     pub reusable_bytes: Arc<AtomicU64>,
+    /// The last entry that was applied since the start, which may not be published yet.
+    pub applied: Arc<AtomicU64>,
 }
 
 impl Default for ApplyMeter {
     fn default() -> Self {
         let [batch, checkpoint] = [LATENCY_NS; 2].map(Histogram::new);
-        Self { batch, checkpoint, dirty_bytes: Arc::default(), reusable_bytes: Arc::default() }
+        let [dirty_bytes, reusable_bytes, applied] = Default::default();
+        Self { batch, checkpoint, dirty_bytes, reusable_bytes, applied }
     }
 }
 

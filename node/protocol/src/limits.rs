@@ -84,6 +84,8 @@ pub const MEMORY_BYTES_MAX: u64 = 256 * 1024 * 1024;
 pub const PENDING_COMMANDS_MAX: usize = 16 * 1024;
 /// Bytes of commands proposed and not yet applied, per node.
 pub const PENDING_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Bytes of log entries that wait for the disk of a node. Further entries wait.
+pub const UNSYNCED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Commands of one stream that are proposed and not yet applied. More wait in the stream.
 pub const STREAMED_COMMANDS_MAX: usize = 512;
 /// Bytes of commands of all streams that are proposed and not yet applied, per node. At this limit,

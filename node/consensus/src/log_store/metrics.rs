@@ -8,6 +8,7 @@ use balsa_engine::measure::{Histogram, Span};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 
+use super::Backlog;
 use super::record::Record;
 use crate::measure::SYNC_NS;
 
@@ -23,6 +24,8 @@ pub struct Metrics {
     pub bytes: Counter,
     /// Nanoseconds to write and sync a batch.
     pub syncs: Histogram,
+    /// Records that are not synced yet.
+    pub backlog: Backlog,
     flushes: Arc<Mutex<VecDeque<Flush>>>,
 }
 
@@ -35,6 +38,7 @@ impl Default for Metrics {
             entries: Counter::default(),
             bytes: Counter::default(),
             syncs: Histogram::new(SYNC_NS),
+            backlog: Backlog::default(),
             flushes: Arc::default(),
         }
     }

@@ -26,11 +26,12 @@
 //!
 //! # Limitations
 //!
-//! - Memory for queued entries is bounded by callers: admission of commands, and Raft's batches.
+//! - Memory for queued entries is bounded by callers, who wait for the [`Backlog`].
 //! - Two faults look like a torn write: damage to the last batch before its seal is written, and a
 //!   deleted last segment whose successor was not created yet.
 
 mod allocator;
+mod backlog;
 mod cache;
 mod dir;
 mod error;
@@ -55,12 +56,13 @@ use std::sync::mpsc::{self, SendError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use balsa_engine::storage::Files;
+use balsa_engine::storage::{Disk, Files};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
 use self::allocator::SegmentAllocator;
+pub use self::backlog::Backlog;
 use self::dir::Dir;
 pub use self::error::{Damage, Error};
 pub use self::handle::{LogHandle, Pin};
@@ -92,6 +94,8 @@ pub struct Options {
     pub seal_after: Duration,
     /// Entries to read as a `Skip`.
     pub skipped: Vec<Skipped>,
+    /// The file system.
+    pub disk: Arc<dyn Disk>,
 }
 
 impl Default for Options {
@@ -104,6 +108,7 @@ impl Default for Options {
             read_entries_max: 4096,
             seal_after: Duration::from_millis(10),
             skipped: Vec::new(),
+            disk: Arc::new(Files),
         }
     }
 }
@@ -120,7 +125,7 @@ pub struct LogStore {
 impl LogStore {
     /// Opens the log in `dir`, or creates one. Blocks while it reads and checks all of it.
     pub fn open(dir: &Path, options: Options) -> Result<Self, Error> {
-        let (mut store, writer) = Self::assemble(Dir::open(Arc::new(Files), dir)?, options)?;
+        let (mut store, writer) = Self::assemble(Dir::open(options.disk.clone(), dir)?, options)?;
         let thread = std::thread::Builder::new().name("log".to_owned());
         let started = thread.spawn(move || writer.run());
         store.writer = Some(started.map_err(Error::io("start a thread for", dir))?);
@@ -181,6 +186,7 @@ impl LogStore {
         self.log.check()?;
         batch.waiting.push(flushed);
         let queue = self.queue.as_ref().ok_or(Error::Closed)?;
+        self.log.metrics().backlog.add(batch.memory_bytes());
         queue.send(batch).map_err(|SendError(_)| Error::Closed)
     }
 

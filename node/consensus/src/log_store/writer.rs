@@ -21,6 +21,9 @@ use super::segment::Segment;
 use super::state::{State, next};
 use crate::raft::types::{Entry, LogId, TypeConfig};
 
+/// What a queued record takes besides its bytes: its place in the cache, and its callback.
+const RECORD_OVERHEAD_BYTES: usize = 256;
+
 /// Encoded records whose frames are incomplete, and callbacks for when they are durable.
 #[derive(Default)]
 pub(super) struct Batch {
@@ -42,6 +45,11 @@ impl Batch {
         let size = record::push_entry(&mut self.bytes, entry);
         self.records.push((Record::Entry(entry.log_id), size));
         size
+    }
+
+    /// About how much memory it takes until it is written.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + self.records.len() * RECORD_OVERHEAD_BYTES
     }
 
     fn append(&mut self, mut other: Self) {
@@ -104,7 +112,10 @@ impl Writer {
         let (result, waiting) = match next {
             Ok(mut batch) => {
                 self.queue.try_iter().for_each(|more| batch.append(more));
-                (self.write(&mut batch), batch.waiting)
+                let bytes = batch.memory_bytes();
+                let written = self.write(&mut batch);
+                self.log.metrics().backlog.remove(bytes);
+                (written, batch.waiting)
             }
             Err(_) if is_open => (self.seal().and_then(|()| self.retire()), Vec::new()),
             // Writes the commit index, if it has changed.

@@ -138,6 +138,7 @@ metrics! {
 
     log_entries: Counter, "Log entries written and synced";
     log_written_bytes: Counter, "Log records written and synced";
+    log_unsynced_bytes: Gauge, "Log records that wait in memory for the disk";
     log_first_index: Gauge, "First log index; earlier entries were purged";
     log_segments: Gauge, "Segment files of the log";
 
@@ -148,6 +149,7 @@ metrics! {
     storage_bytes: Gauges, "Size on disk";
     storage_cache_limit_bytes: Gauge, "Limit of the state's cache";
     storage_dirty_bytes: Gauge, "Changes of the state since the last checkpoint";
+    disk_stall_seconds: Seconds, "How long the oldest operation on the disk has been waiting";
     filesystem_size_bytes: Gauge, "Size of the file system with the data directory";
     filesystem_available_bytes: Gauge, "Free space of the file system with the data directory";
 

@@ -1,7 +1,8 @@
 //! Limits how many commands are under way. Further ones wait, or are refused.
 //!
 //! **Disks.** What the commands in the log write must fit on the disks of all members. If they have
-//! little room, few commands are logged at once.
+//! little room, few commands are logged at once. None is logged while too much of this node's
+//! log waits for its disk.
 //!
 //! **Idempotency keys.** A single client could use up all of them, and then new ones of all clients
 //! would be refused until some expire. So while few are free, commands with keys are slowed down.
@@ -21,6 +22,7 @@ use tokio::time::timeout_at;
 
 use super::background::every;
 use super::{Node, acquire};
+use crate::log_store::Backlog;
 use crate::service::{Result, ServiceError};
 
 /// How often the limits change.
@@ -54,10 +56,12 @@ pub(super) struct Admission {
     next: Mutex<()>,
     /// For new idempotency keys.
     keys: Semaphore,
+    /// Entries can be applied long before they are synced here.
+    backlog: Backlog,
 }
 
-impl Default for Admission {
-    fn default() -> Self {
+impl Admission {
+    pub(super) fn new(backlog: Backlog) -> Self {
         Self {
             commands: Arc::new(Semaphore::new(PENDING_COMMANDS_MAX)),
             bytes: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
@@ -66,6 +70,7 @@ impl Default for Admission {
             room_each: AtomicU32::new(1),
             next: Mutex::default(),
             keys: Semaphore::new(PENDING_COMMANDS_MAX),
+            backlog,
         }
     }
 }
@@ -162,6 +167,7 @@ impl Admission {
         let permits = async {
             // One after the other, so that a new limit also holds for those that wait.
             let _next = self.next.lock().await;
+            self.backlog.has_room().await;
             let each = self.room_each.load(Ordering::Relaxed);
             self.room.clone().acquire_many_owned(each).await.expect(NEVER_CLOSED)
         };
@@ -199,7 +205,7 @@ impl Admission {
 mod tests {
     use std::collections::VecDeque;
 
-    use balsa_protocol::limits::Replicated;
+    use balsa_protocol::limits::{Replicated, UNSYNCED_BYTES_MAX};
 
     use super::*;
 
@@ -209,7 +215,7 @@ mod tests {
 
     #[test]
     fn commands_are_refused_while_too_many_are_pending() {
-        let admission = Admission::default();
+        let admission = Admission::new(Backlog::default());
         let mut permits: Vec<_> =
             (0..PENDING_COMMANDS_MAX).map(|_| admission.accept(1).unwrap()).collect();
         assert!(matches!(admission.accept(1), Err(ServiceError::Overloaded(_))));
@@ -220,7 +226,7 @@ mod tests {
 
     #[test]
     fn commands_are_refused_while_too_many_bytes_are_pending() {
-        let admission = Admission::default();
+        let admission = Admission::new(Backlog::default());
         let _permits = admission.accept(PENDING_BYTES_MAX + 1).unwrap();
         assert!(matches!(admission.accept(1), Err(ServiceError::Overloaded(_))));
         assert_eq!(admission.pending(), 1, "a refused command takes no permit");
@@ -228,7 +234,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_command_waits_until_the_disks_have_room() {
-        let admission = Admission::default();
+        let admission = Admission::new(Backlog::default());
         admission.limit_logged(2);
         let first = admit(&admission, false).await.unwrap();
         let _second = admit(&admission, false).await.unwrap();
@@ -238,8 +244,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_command_waits_while_too_much_of_the_log_is_not_synced() {
+        let backlog = Backlog::default();
+        let admission = Admission::new(backlog.clone());
+        backlog.add(UNSYNCED_BYTES_MAX);
+        assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
+        let (next, ()) = tokio::join!(admit(&admission, false), async { backlog.remove(1) });
+        assert!(next.is_ok());
+    }
+
+    #[tokio::test]
     async fn a_lower_limit_also_holds_for_commands_that_wait() {
-        let admission = Admission::default();
+        let admission = Admission::new(Backlog::default());
         admission.limit_logged(2);
         let logged =
             [admit(&admission, false).await.unwrap(), admit(&admission, false).await.unwrap()];
@@ -254,7 +270,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_command_of_a_stream_is_refused_if_earlier_ones_are_not_applied() {
-        let admission = Admission::default();
+        let admission = Admission::new(Backlog::default());
         let _permits = admission.admit_streamed(STREAMED_BYTES_MAX, false).await.unwrap();
         let refused = admission.admit_streamed(1, false).await;
         assert!(matches!(refused, Err(ServiceError::Overloaded(_))));
@@ -279,7 +295,7 @@ mod tests {
 
     #[tokio::test]
     async fn new_keys_wait_until_more_may_be_used() {
-        let admission = Admission::default();
+        let admission = Admission::new(Backlog::default());
         let key = async || admit(&admission, true).await.map(drop);
         admission.limit_keys(2);
         for _ in 0..2 {

@@ -35,7 +35,7 @@ impl Node {
         }
         start!(spawn: recover, join_cluster, follow_leaders);
         start!(keep: find_read_indexes, confirm_for_followers, watch_leadership, watch_lag);
-        start!(keep: compare_with_peers, watch_live_streams, watch_for_rivals);
+        start!(keep: compare_with_peers, watch_live_streams, watch_for_rivals, watch_stalls);
         start!(keep: lead, run_alarms, reconcile_members, maintain_storage, adapt_limits);
     }
 
@@ -88,9 +88,7 @@ impl Node {
         let mut ticks = every(lag::INTERVAL);
         loop {
             ticks.tick().await;
-            let metrics = self.0.cluster.metrics();
-            let committed = metrics.current_leader.and(metrics.cluster_committed);
-            let committed = committed.map(|id| id.index());
+            let committed = self.committed().filter(|_| self.0.cluster.leader() != Leader::Unknown);
             let applied = self.0.reads.published();
             self.0.reads.lag.lock().update(committed, applied, Instant::now());
         }
@@ -101,8 +99,8 @@ impl Node {
         let mut ticks = every(leadership::INTERVAL);
         loop {
             ticks.tick().await;
-            if self.confirm_leader().await.is_ok() {
-                self.0.reads.confirmed.lock().confirm(Instant::now());
+            if let Ok(committed) = self.confirm_leader().await {
+                self.0.reads.confirmed.lock().confirm(committed, Instant::now());
             }
         }
     }

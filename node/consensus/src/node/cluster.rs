@@ -15,7 +15,9 @@ use parking_lot::Mutex;
 use super::reads::CONFIRM_TIMEOUT;
 use crate::config;
 use crate::raft::Raft;
+use crate::raft::acks::Sent;
 use crate::raft::bootstrap::{Identity, identify_at};
+use crate::raft::network::Network;
 use crate::raft::peers::Peers;
 use crate::raft::types::{LogId, Member, StoredMembership, TypeConfig};
 use crate::service::{Result, ServiceError};
@@ -27,9 +29,12 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Cluster {
     pub(super) raft: Raft,
     pub(super) peers: Peers,
+    pub(super) network: Network,
     pub(super) identity: Identity,
     server: WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>,
     leader_changes: AtomicU64,
+    /// The last term in which this node has [resigned](Self::resign).
+    resigned: AtomicU64,
     /// When the leader last changed.
     pub(super) leader_since: Mutex<Instant>,
     /// The shortest and the longest.
@@ -52,14 +57,21 @@ pub(super) fn not_leader(to: ForwardToLeader<TypeConfig>) -> ServiceError {
 }
 
 impl Cluster {
-    pub(super) fn new(raft: Raft, peers: Peers, identity: Identity, config: &config::Raft) -> Self {
+    pub(super) fn new(
+        raft: Raft,
+        network: Network,
+        identity: Identity,
+        config: &config::Raft,
+    ) -> Self {
         let ms = Duration::from_millis;
         Self {
             server: raft.server_metrics(),
             raft,
-            peers,
+            peers: network.peers.clone(),
+            network,
             identity,
             leader_changes: AtomicU64::new(0),
+            resigned: AtomicU64::new(u64::MAX),
             leader_since: Mutex::new(Instant::now()),
             election_timeout: (
                 ms(config.election_timeout_min_ms),
@@ -79,7 +91,9 @@ impl Cluster {
 
     pub(super) fn leader(&self) -> Leader {
         let metrics = self.server.borrow_watched();
+        let has_resigned = metrics.vote.leader_id.term == self.resigned.load(Ordering::Relaxed);
         match metrics.current_leader {
+            Some(_) if has_resigned => Leader::Unknown,
             Some(id) if id == self.own_id() => Leader::This,
             Some(id) => match metrics.membership_config.get_node(&id) {
                 Some(member) => Leader::Other(id, member.clone()),
@@ -120,6 +134,30 @@ impl Cluster {
         let _ = tokio::time::timeout(timeout, change).await;
     }
 
+    /// Runs `call`, which goes to the present leader. `None` if there is a new leader first: the
+    /// connection to one that is gone without a word breaks only seconds later.
+    pub(super) async fn unless_replaced<T>(&self, call: impl Future<Output = T>) -> Option<T> {
+        let (term, mut server) = (self.term(), self.server.clone());
+        let replaced = async {
+            while self.term() == term || self.leader() == Leader::Unknown {
+                server.changed().await.ok()?;
+            }
+            Some(())
+        };
+        let mut call = std::pin::pin!(call);
+        tokio::select! {
+            biased;
+            done = &mut call => Some(done),
+            Some(()) = replaced => None,
+        }
+    }
+
+    /// Notes that this node has begun to transfer its leadership of `term`, which is final. If its
+    /// disk hangs, Raft cannot store the new leader's vote, and goes on saying that it leads.
+    pub(super) fn resign(&self, term: u64) {
+        self.resigned.store(term, Ordering::Relaxed);
+    }
+
     /// Calls `on_change` with the term whenever the leader changes, until Raft stops.
     pub(super) async fn watch_leader(&self, on_change: impl Fn(u64)) {
         let (mut server, mut known) = (self.server.clone(), None);
@@ -143,15 +181,26 @@ impl Cluster {
 
     /// Confirms with a majority that this node leads; returns the index to read at.
     pub(super) async fn confirm_leadership(&self) -> Result<u64> {
-        let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await {
-            Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
-                Err(not_leader(to))
-            }
-            Ok(Err(RaftError::APIError(_))) | Err(_) => Err(ServiceError::NoLeader),
-            Ok(Err(RaftError::Fatal(_))) => Err(ServiceError::ShuttingDown),
-        }
+        let begun = Instant::now();
+        let confirmed = async {
+            // This sends the heartbeats.
+            let read_at = match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+                Ok(linearizer) => *linearizer.read_log_id().log_id(),
+                Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
+                    return Err(not_leader(to));
+                }
+                Err(RaftError::APIError(_)) => return Err(ServiceError::NoLeader),
+                Err(RaftError::Fatal(_)) => return Err(ServiceError::ShuttingDown),
+            };
+            // The entry is of the leader's own term.
+            let since = Sent { term: read_at.committed_leader_id().term, at: begun };
+            let membership = self.membership();
+            let voters = membership.membership().get_joint_config();
+            self.network.acks.majority_after(since, self.own_id(), voters).await;
+            Ok(read_at.index())
+        };
+        let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, self.unless_replaced(confirmed));
+        confirmed.await.ok().flatten().unwrap_or(Err(ServiceError::NoLeader))
     }
 
     /// Transfers leadership to the voter `to`.
@@ -237,11 +286,8 @@ impl Cluster {
     /// On the leader: the age of the last heartbeat that each other member's Raft has answered. A
     /// fenced node answers other calls, and no heartbeats.
     pub(super) fn heartbeat_ages(&self) -> BTreeMap<NodeId, Duration> {
-        let metrics = self.metrics();
-        let heard = metrics.heartbeat.iter().flatten();
-        heard
-            .filter_map(|(id, at)| Some((*id, openraft::Instant::elapsed(&**at.as_ref()?))))
-            .collect()
+        let acks = self.network.acks.in_term(self.term()).into_iter();
+        acks.map(|(id, sent)| (id, sent.elapsed())).collect()
     }
 
     /// Whether the node at `addr` is the one with this id.

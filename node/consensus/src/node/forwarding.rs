@@ -136,6 +136,9 @@ mod tests {
     use balsa_engine::command::{Executed, Outcome, Refusal};
     use balsa_protocol::peer::peer_server::PeerServer;
     use http_body_util::BodyExt;
+    use openraft::EntryPayload;
+    use openraft::entry::RaftEntry;
+    use openraft::raft::AppendEntriesRequest;
     use tempfile::TempDir;
     use tower::Service;
 
@@ -143,6 +146,8 @@ mod tests {
     use crate::node::Node;
     use crate::node::pipeline::tests::{put, with_module};
     use crate::node::tests::{open, serve, serve_as};
+    use crate::raft::codec::log_id;
+    use crate::raft::types::{Entry, Member, Membership, Vote};
     use crate::service::{Execute, ServiceError};
 
     use super::*;
@@ -152,6 +157,68 @@ mod tests {
         let (node, dir) = open(&Fatal::default()).await;
         node.peers().set_cluster(leader.peers().cluster().unwrap());
         (node, dir)
+    }
+
+    /// Makes `node` follow the leader `id` at `addr`, in a new term. It stands for no election.
+    async fn follow(node: &Node, id: NodeId, addr: &str) {
+        let (cluster, own) = (&node.0.cluster, node.peers().own());
+        let (term, prev) = (cluster.term() + 1, node.0.storage.log.flushed());
+        let leader = Member { peer_addr: addr.into(), ..Member::default() };
+        let members = BTreeMap::from([(own, Member::default()), (id, leader)]);
+        let membership = Membership::new(vec![[id].into()], members).unwrap();
+        let next = log_id(term, cluster.last_index() + 1);
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(term, id),
+            prev_log_id: prev,
+            entries: vec![Entry::new(next, EntryPayload::Membership(membership))],
+            leader_commit: Some(next),
+        };
+        assert!(cluster.raft.append_entries(request).await.unwrap().is_success());
+    }
+
+    /// A node with a module, a leader that it may call, and the address of a leader that takes one
+    /// command and `ends` the stream or falls silent. The receiver gets a message then.
+    async fn with_lost_command(ends: bool) -> ([(Node, TempDir); 2], String, mpsc::Receiver<()>) {
+        let nodes = [with_module().await, with_module().await];
+        nodes[0].0.peers().set_cluster(nodes[1].0.peers().cluster().unwrap());
+        let (taken, lost) = mpsc::channel(1);
+        let addr = serve_as(move |mut request| {
+            let taken = taken.clone();
+            async move {
+                if request.uri().path().ends_with("/Forward") {
+                    request.body_mut().frame().await;
+                    let _ = taken.try_send(());
+                    if ends {
+                        return Ok(Status::ok("").into_http());
+                    }
+                }
+                std::future::pending().await
+            }
+        });
+        (nodes, addr.await, lost)
+    }
+
+    /// The result of a command that a leader has lost, after which another one takes over.
+    async fn after_a_loss(command: Execute, ends: bool) -> Result<Executed, ServiceError> {
+        let ([(node, _dir), (next, _next_dir)], addr, mut lost) = with_lost_command(ends).await;
+        follow(&node, NodeId(1), &addr).await;
+        let election = async {
+            lost.recv().await;
+            follow(&node, next.peers().own(), &serve(next.clone()).await).await;
+        };
+        tokio::join!(node.run_command(command), election).0
+    }
+
+    #[tokio::test]
+    async fn a_command_goes_to_a_new_leader_without_waiting_for_a_silent_one() {
+        let done = after_a_loss(put("a=1"), false).await;
+        assert!(matches!(done, Ok(Executed { outcome: Outcome::Ok(_), .. })), "{done:?}");
+    }
+
+    #[tokio::test]
+    async fn no_refusal_follows_an_attempt_with_an_unknown_outcome() {
+        let removed = Execute { method: "no/method".into(), ..put("") };
+        assert_eq!(after_a_loss(removed, true).await, Err(ServiceError::OutcomeUnknown));
     }
 
     fn soon() -> Instant {

@@ -95,6 +95,8 @@ impl Node {
         set(&metrics.storage_cache_limit_bytes, storage.config.storage.cache_bytes);
         let (log, dir) = (storage.log.size(), &storage.config.data_dir);
         set(&metrics.log_first_index, storage.log.range().start);
+        set(&metrics.log_unsynced_bytes, storage.log.metrics().backlog.bytes());
+        metrics.disk_stall_seconds.set(storage.disks.stall().as_secs_f64());
         set(&metrics.log_segments, log.segments);
         let stores = [
             ("log", log.bytes),

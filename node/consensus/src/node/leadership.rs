@@ -27,16 +27,18 @@ const ELECTIONS: u32 = 10;
 pub(super) struct Leadership {
     started: Instant,
     confirmed: Option<Instant>,
+    /// The leader's commit index then.
+    committed: Option<u64>,
 }
 
 impl Leadership {
     pub(super) fn new(now: Instant) -> Self {
-        Self { started: now, confirmed: None }
+        Self { started: now, confirmed: None, committed: None }
     }
 
-    /// Records that a majority has confirmed the leader.
-    pub(super) fn confirm(&mut self, now: Instant) {
-        self.confirmed = Some(now);
+    /// Records that a majority has confirmed the leader, whose commit index is `committed`.
+    pub(super) fn confirm(&mut self, committed: u64, now: Instant) {
+        (self.confirmed, self.committed) = (Some(now), Some(committed));
     }
 
     /// Whether there has been no leader for many elections, each of which takes about `election`.
@@ -60,6 +62,13 @@ impl Leadership {
 }
 
 impl Node {
+    /// The commit index of the cluster. Raft does not learn it if the leader cannot connect to this
+    /// node, but a confirmation has it too.
+    pub(super) fn committed(&self) -> Option<u64> {
+        let replicated = self.0.cluster.metrics().cluster_committed.map(|id| id.index());
+        replicated.max(self.0.reads.confirmed.lock().committed)
+    }
+
     /// Whether this node may lead: its clock is right, and it is neither fenced nor removed.
     pub(super) fn may_lead(&self) -> bool {
         self.may_vote() && !self.0.cluster.clock_off.load(Ordering::Relaxed)
@@ -83,16 +92,26 @@ impl Node {
     /// Transfers leadership, if this node leads: to the best voter, and if that does not take over,
     /// to the next best.
     pub(super) async fn give_up_leadership(&self) {
+        self.transfer_to_one_at(0).await;
+    }
+
+    /// The same, but only to voters that have applied `index`. Returns whether one was asked.
+    pub(super) async fn transfer_to_one_at(&self, index: u64) -> bool {
         let cluster = &self.0.cluster;
-        let mut asked = BTreeSet::new();
+        let (mut except, mut asked) = (BTreeSet::new(), false);
         while cluster.is_leader() {
             let since = Instant::now();
             self.exchange_status().await;
-            let Some(to) = self.best_successor(&asked, since) else { return };
-            asked.insert(to);
+            let others = self.0.peer_status.fresh(&cluster.others());
+            except
+                .extend(others.filter(|(_, it)| it.status.applied_index < index).map(|(id, _)| id));
+            let Some(to) = self.best_successor(&except, since) else { break };
+            except.insert(to);
+            asked = true;
             tracing::info!(%to, "transferring leadership");
             let _ = cluster.transfer_leadership(to).await;
         }
+        asked
     }
 
     /// The best voter to lead instead of this node: of those that can lead and were heard from
@@ -157,7 +176,7 @@ mod tests {
         assert_eq!(leadership.check(None, start).unwrap_err(), "no leader is known");
         let unconfirmed = "no majority has confirmed yet that balsa-0 leads";
         assert_eq!(leadership.check(Some("balsa-0"), after(1)).unwrap_err(), unconfirmed);
-        leadership.confirm(after(2));
+        leadership.confirm(1, after(2));
         assert_eq!(leadership.check(Some("balsa-0"), after(7)), Ok(()), "an election may pass");
         assert_eq!(
             leadership.check(None, after(3)).unwrap_err(),
@@ -166,7 +185,7 @@ mod tests {
         );
         let lost = leadership.check(Some("balsa-0"), after(9)).unwrap_err();
         assert!(lost.starts_with("no majority has confirmed for 7 s that balsa-0 leads"), "{lost}");
-        leadership.confirm(after(10));
+        leadership.confirm(1, after(10));
         assert_eq!(leadership.check(Some("balsa-0"), after(11)), Ok(()));
     }
 
@@ -178,7 +197,7 @@ mod tests {
             leadership.is_missing(Duration::from_secs(1), start + Duration::from_secs(seconds))
         };
         assert!(!is_missing(&leadership, 10) && is_missing(&leadership, 11));
-        leadership.confirm(start + Duration::from_secs(4));
+        leadership.confirm(1, start + Duration::from_secs(4));
         assert!(!is_missing(&leadership, 14) && is_missing(&leadership, 15));
     }
 }

@@ -14,6 +14,8 @@ pub(super) struct Lifecycle {
     pub(super) fenced: SetOnce<String>,
     /// Why commands are refused for now: states differ, and none has a majority.
     pub(super) undecided: Mutex<Option<String>>,
+    /// Why it cannot keep up with the others: its disk hangs.
+    pub(super) stuck: Mutex<Option<String>>,
     /// Why it is not a member yet.
     pub(super) joining: Mutex<Option<String>>,
     /// Why it was removed from its cluster.
@@ -36,6 +38,9 @@ impl Lifecycle {
         }
         if self.draining.load(Ordering::Relaxed) {
             return Err(ServiceError::ShuttingDown);
+        }
+        if let Some(why) = &*self.stuck.lock() {
+            return Err(ServiceError::NotReady(why.clone()));
         }
         if let Some(why) = &*self.joining.lock() {
             return Err(ServiceError::NotReady(format!(

@@ -18,6 +18,7 @@
 //! | [`modules`] | changes of modules, for the files and operators |
 //! | [`members`] | nodes that join, vote and leave |
 //! | [`storage`] | checkpoints, the length of the log, free space |
+//! | [`stalls`] | a disk or an apply thread that is stuck |
 //!
 //! [`open`] starts and closes a node, [`background`] and [`alarms`] are what runs in between.
 //! [`admin`] and [`audit`] are for operators.
@@ -44,6 +45,7 @@ mod pipeline;
 mod proposals;
 mod queries;
 mod reads;
+mod stalls;
 mod status;
 mod storage;
 mod streams;

@@ -20,6 +20,7 @@ use super::modules::Modules;
 use super::peer_status::PeerStatus;
 use super::proposals::Proposals;
 use super::reads::Reads;
+use super::stalls::Disks;
 use super::storage::{self, Storage};
 use super::{Components, Node};
 use crate::config::Config;
@@ -32,6 +33,7 @@ use crate::raft::Raft;
 use crate::raft::apply::Applier;
 use crate::raft::bootstrap::Identity;
 use crate::raft::codec::ToRaft;
+use crate::raft::network::Network;
 use crate::raft::peers::Peers;
 use crate::raft::snapshot::TooLittle;
 use crate::traces::Traces;
@@ -75,6 +77,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(6);
 fn open_state(
     config: &Config,
     engine: Engine,
+    disks: &Disks,
 ) -> Result<(StateMachine, watch::Receiver<u64>, watch::Receiver<u64>), HostFault> {
     let (publish, published) = watch::channel(0);
     let (alarm, next_alarm) = watch::channel(0);
@@ -91,6 +94,7 @@ fn open_state(
                 sender.send_if_modified(|at| std::mem::replace(at, now) != now);
             }
         }),
+        disk: Arc::new(disks.state.clone()),
         guest_log: Arc::new(GuestLog::new(&config.name)),
         ..state_machine::Options::new(&config.data_dir)
     };
@@ -131,6 +135,9 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // many election timeouts.
         state_machine_channel_size: Some(1 << 20),
         enable_pre_vote: Some(true),
+        // A leader without a majority pauses its heartbeats, long enough for an election on slow
+        // links. Otherwise the followers that it still reaches would vote for nobody else.
+        quorum_loss_probe_interval: Some(3 * config.raft.election_timeout_max_ms),
         // Putting back an old copy of a volume is forbidden (docs/operations.md). A leader that
         // meets one must not panic over it.
         allow_log_reversion: Some(true),
@@ -162,10 +169,12 @@ impl Node {
             "starting"
         );
         let skipped = meta.skipped.clone();
-        let options = log_store::Options { skipped, ..log_store::Options::default() };
+        let disks = Disks::default();
+        let disk = Arc::new(disks.log.clone());
+        let options = log_store::Options { skipped, disk, ..log_store::Options::default() };
         let log_store = LogStore::open(&data_dir.join("log"), options)?;
         let engine = Engine::new(u32::try_from(config.query_threads).unwrap_or(u32::MAX))?;
-        let (mut machine, published, next_alarm) = open_state(&config, engine.clone())?;
+        let (mut machine, published, next_alarm) = open_state(&config, engine.clone(), &disks)?;
         if let Some(bytes) = storage::log_bytes_at_start(&config) {
             log_store.shorten(machine.last_applied().map(ToRaft::raft), bytes)?;
         }
@@ -187,9 +196,10 @@ impl Node {
             async move { fatal.raise(format!("the log: {}", log.failed().await)) }
         });
         let peers = Peers::new(meta.node_id, meta.cluster_id, config.tls.clone());
-        let network = peers.clone();
+        let network = Network::new(peers.clone(), &config.raft, fatal.clone());
         let raft_config = Arc::new(raft_config(&config)?);
-        let raft = Raft::new(meta.node_id, raft_config, network, log_store, applier.clone()).await;
+        let raft =
+            Raft::new(meta.node_id, raft_config, network.clone(), log_store, applier.clone()).await;
         let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
         if fenced.is_some() {
             raft.runtime_config().tick(false);
@@ -203,14 +213,21 @@ impl Node {
         };
         let clock = LogClock::new(reader.view().progress().time_ms, Instant::now());
         Ok(Self(Arc::new(Components {
-            cluster: Cluster::new(raft, peers, identity(&config, meta), &config.raft),
+            cluster: Cluster::new(raft, network, identity(&config, meta), &config.raft),
             lifecycle: Lifecycle { fenced: SetOnce::new_with(fenced), ..Lifecycle::default() },
             peer_status: PeerStatus::default(),
             proposals: Proposals::new(clock, meters, traces),
             reads: Reads::new(reader, published, next_alarm, live, config.query_threads, fatal),
             modules: Modules::new(engine, files),
             members: Members::new(config.cluster.names.clone()),
-            storage: Storage { config, log, applier, receiver, too_little: TooLittle::default() },
+            storage: Storage {
+                config,
+                disks,
+                log,
+                applier,
+                receiver,
+                too_little: TooLittle::default(),
+            },
             fatal: fatal.clone(),
         })))
     }

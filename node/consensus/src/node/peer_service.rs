@@ -88,6 +88,16 @@ impl Peer for Node {
                 .inspect_err(|error| tracing::debug!(%from, %error, "an append is refused"));
             checked.is_ok().then_some(request)
         });
+        let backlog = self.0.storage.log.metrics().backlog.clone();
+        let requests = requests.then(move |request| {
+            let backlog = (!request.entries.is_empty()).then(|| backlog.clone());
+            async move {
+                if let Some(backlog) = backlog {
+                    backlog.has_room().await;
+                }
+                request
+            }
+        });
         let node = self.clone();
         let answers = self.0.cluster.raft.stream_append(requests).map(move |answer| {
             let commit_may_wait = !node.0.reads.has_readers();

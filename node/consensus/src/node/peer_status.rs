@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tonic::Code;
 
 use super::Node;
+use crate::raft::peers::Purpose;
 use crate::raft::types::Member;
 
 /// Timeout for a peer's status.
@@ -106,13 +107,18 @@ impl Node {
         let addrs: BTreeSet<_> = given.iter().chain([&member.peer_addr]).collect();
         let calls = addrs.into_iter().map(|addr| {
             let (request, rpc) = (request.clone(), PeerClient::exchange);
-            Box::pin(peers.call(id, addr, EXCHANGE_TIMEOUT, request, rpc))
+            let request = peers.addressed(id, request);
+            Box::pin(peers.send(addr, Purpose::Heartbeat, EXCHANGE_TIMEOUT, request, rpc))
         });
         match futures::future::select_ok(calls).await {
             Ok((response, _)) => {
                 self.0.peer_status.refusals.lock().remove(&id);
                 if response.stranger {
                     self.check_membership();
+                }
+                // The first call also waits for the connection.
+                if self.0.peer_status.is_fresh(id) {
+                    self.0.cluster.network.warn_if_late(&member.name, "calls", sent.elapsed());
                 }
                 // It answered about half of the round trip ago.
                 let at = sent + sent.elapsed() / 2;

@@ -48,7 +48,7 @@ pub(super) struct Proposals {
 impl Proposals {
     pub(super) fn new(clock: LogClock, meters: Meters, traces: Traces) -> Self {
         Self {
-            admission: Admission::default(),
+            admission: Admission::new(meters.log.backlog.clone()),
             forwarding: Forwarding::default(),
             clock: Mutex::new(clock),
             disk_full: AtomicBool::new(false),
@@ -130,28 +130,31 @@ impl Node {
                         (command.key, own_key) = (Some(self.0.proposals.make_key()), OwnKey::Used);
                     }
                     // In a box: its future is large, and that of each command would contain it.
-                    Box::pin(self.forward(*id, &member.peer_addr, &command, deadline)).await
+                    let sent = Box::pin(self.forward(*id, &member.peer_addr, &command, deadline));
+                    match command.key {
+                        Some(_) => self.0.cluster.unless_replaced(sent).await,
+                        None => Some(sent.await),
+                    }
+                    .unwrap_or(Err(ServiceError::OutcomeUnknown))
                 }
                 Leader::Unknown => Err(ServiceError::NoLeader),
             };
             let error = match attempt {
                 Err(error) => error,
-                // An earlier attempt may have been applied, before the caller's access was revoked,
-                // or may be applied after the backfill.
-                Ok(Executed { outcome: Outcome::Refused(refusal), .. })
-                    if last == ServiceError::OutcomeUnknown
-                        && matches!(refusal, Refusal::NotAllowed | Refusal::Backfilling) =>
+                // A refusal is about this attempt. An earlier one may have been applied, for example
+                // before the module changed, or may still be.
+                Ok(Executed { outcome: Outcome::Refused(_), .. })
+                    if last == ServiceError::OutcomeUnknown =>
                 {
                     return Err(last);
                 }
                 Ok(done) if own_key == OwnKey::Used && is_about_key(&done.outcome) => {
-                    // An earlier attempt that may still be under way must not meet one without a
-                    // key.
-                    if last == ServiceError::OutcomeUnknown {
-                        return Err(last);
-                    }
                     (command.key, own_key) = (None, OwnKey::Refused);
                     continue;
+                }
+                // A client without a key has not retried.
+                Ok(done) if own_key == OwnKey::Used => {
+                    return Ok(Executed { replayed: false, ..done });
                 }
                 done => return done,
             };

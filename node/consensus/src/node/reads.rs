@@ -33,6 +33,8 @@ use crate::service::{Consistency, Query, Result, ServiceError};
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one confirmation of the leader may take. Queries with time left join the next one.
 pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for a follower, whose request may have to wait for a confirmation that is under way.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a node counts as having readers after a query.
 const READERS_STAY: Duration = Duration::from_secs(1);
@@ -204,7 +206,10 @@ impl Node {
     pub(super) async fn confirm_leader(&self) -> Result<u64> {
         match self.0.cluster.leader() {
             Leader::This => self.0.reads.leadership.read_index().await,
-            Leader::Other(id, member) => self.ask_read_index(id, &member.peer_addr).await,
+            Leader::Other(id, member) => {
+                let asked = self.ask_read_index(id, &member.peer_addr);
+                self.0.cluster.unless_replaced(asked).await.unwrap_or(Err(ServiceError::NoLeader))
+            }
             Leader::Unknown => Err(ServiceError::NoLeader),
         }
     }
@@ -213,7 +218,7 @@ impl Node {
         let peers = &self.0.cluster.peers;
         let request = peers.addressed(id, ReadIndexRequest {});
         let (purpose, rpc) = (Purpose::Heartbeat, PeerClient::read_index);
-        match peers.send(addr, purpose, CONFIRM_TIMEOUT, request, rpc).await.map(|it| it.result) {
+        match peers.send(addr, purpose, ASK_TIMEOUT, request, rpc).await.map(|it| it.result) {
             Ok(Some(Answer::Index(index))) => Ok(index),
             Ok(Some(Answer::Failure(failure))) => Err(failure.into()),
             Ok(None) | Err(_) => Err(ServiceError::NoLeader),

@@ -117,9 +117,9 @@ impl Node {
             reachable: true,
             role: self.role(&metrics.state).into(),
             term: metrics.current_term,
-            leader_id: metrics.current_leader.map_or(0, |id| id.0),
+            leader_id: self.0.cluster.leader_member().map_or(0, |(id, _)| id.0),
             last_index: metrics.last_log_index.unwrap_or(0),
-            committed_index: metrics.cluster_committed.map_or(0, |id| id.index()),
+            committed_index: self.committed().unwrap_or(0),
             applied_index: self.0.reads.published(),
             digest: progress.digest().0.to_vec().into(),
             digest_index: progress.index(),
@@ -135,7 +135,9 @@ impl Node {
             changes: self.0.modules.running(),
             waiting: self.0.members.waiting(),
             candidates: self.0.members.candidates(),
-            cannot_lead: self.0.lifecycle.is_stopping() || !self.may_lead(),
+            cannot_lead: self.0.lifecycle.is_stopping()
+                || !self.may_lead()
+                || self.0.storage.disks.check_log().is_err(),
             disk_full: self.0.storage.disk_full(),
             disk_room: Some(self.0.storage.room()),
             not_ready: self.readiness().failures(),
@@ -148,8 +150,8 @@ impl Node {
             return "fenced";
         }
         match state {
-            ServerState::Leader => "leader",
-            ServerState::Follower => "follower",
+            ServerState::Leader if self.0.cluster.is_leader() => "leader",
+            ServerState::Leader | ServerState::Follower => "follower",
             ServerState::Candidate => "candidate",
             ServerState::Learner if self.0.lifecycle.joining.lock().is_some() => "joining",
             ServerState::Learner if self.0.cluster.peers.cluster().is_none() => "starting",
@@ -228,6 +230,7 @@ impl Node {
         let needed = [
             ("not_draining", expect(!lifecycle.is_stopping(), "the node is stopping")),
             ("not_fenced", none(lifecycle.fenced.get().cloned())),
+            ("disk_answers", self.0.storage.disks.check_log()),
             ("states_agree", none(lifecycle.undecided.lock().clone())),
             ("one_cluster", self.0.members.prevails()),
             ("recovered", expect(recovered, "it is catching up with the log after its start")),

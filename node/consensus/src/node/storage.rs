@@ -34,6 +34,7 @@ use tonic::{Status, Streaming};
 
 use super::Node;
 use super::background::every;
+use super::stalls::Disks;
 use crate::config::Config;
 use crate::log_store::LogHandle;
 use crate::measure::ReplicationMeter;
@@ -127,6 +128,7 @@ fn arriving_bytes(dir: &Path) -> u64 {
 /// The log, the state and the volume that they lie on.
 pub(super) struct Storage {
     pub(super) config: Config,
+    pub(super) disks: Disks,
     pub(super) log: LogHandle,
     pub(super) applier: Applier,
     pub(super) receiver: Receiver,

@@ -106,12 +106,12 @@ pub(super) async fn leader() -> (Node, TempDir) {
     (node, dir)
 }
 
-/// Serves a node to one other; returns its address.
+/// Serves a node; returns its address.
 pub(super) async fn serve(node: Node) -> String {
     serve_as(move |request| PeerServer::new(node.clone()).call(request)).await
 }
 
-/// Answers the requests on one connection; returns the address.
+/// Answers requests; returns the address.
 pub(super) async fn serve_as<Answering>(
     answer: impl Fn(Request<Incoming>) -> Answering + Clone + Send + 'static,
 ) -> String
@@ -121,10 +121,13 @@ where
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
-        let stream = TokioIo::new(listener.accept().await.unwrap().0);
-        let service = TowerToHyperService::new(service_fn(answer));
-        let server = auto::Builder::new(TokioExecutor::new()).http2_only();
-        let _ = server.serve_connection(stream, service).await;
+        while let Ok((stream, _)) = listener.accept().await {
+            let service = TowerToHyperService::new(service_fn(answer.clone()));
+            tokio::spawn(async move {
+                let server = auto::Builder::new(TokioExecutor::new()).http2_only();
+                let _ = server.serve_connection(TokioIo::new(stream), service).await;
+            });
+        }
     });
     addr
 }

@@ -320,6 +320,7 @@ impl ApplyThread {
             let span = entry_watch.lap();
             let timing = Timing { applied: Some(span), ..reply.timing };
             let (entry, responder) = &mut batch[at];
+            meter.applied.store(entry.log_id.index, Ordering::Relaxed);
             if let Some(responder) = responder.take() {
                 replies.add(move || responder.send(Reply { timing, ..reply }));
             } else if let Some(parent) = trace_of(entry) {

@@ -2,9 +2,10 @@
 //!
 //! Reading order: [`types`] (openraft's parameters), [`codec`] (protobuf), [`apply`] (committed
 //! entries), [`network`] and [`peers`] (outgoing messages), [`plausible`] (validation of incoming
-//! ones), [`read_index`] (linearizable queries), [`bootstrap`] (new clusters), [`exchange`] (state
-//! digests).
+//! ones), [`read_index`] and [`acks`] (linearizable queries), [`bootstrap`] (new clusters),
+//! [`exchange`] (state digests).
 
+pub mod acks;
 pub mod apply;
 pub mod bootstrap;
 pub mod codec;

@@ -3,7 +3,9 @@
 //! Log entries are replicated over one bidirectional stream for each peer. openraft waits for
 //! responses without a timeout; HTTP/2 keepalive ends the stream if the peer is gone. Then openraft
 //! starts the next stream: immediately if the peer had accepted something, else after
-//! [`RETRY_DELAY`]. Heartbeats have a stream of their own, with one in flight.
+//! [`RETRY_DELAY`]. [`heartbeats`] have a stream of their own.
+
+mod heartbeats;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -28,23 +30,24 @@ use openraft::raft::{
 };
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::timeout;
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::sync::CancellationToken;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status};
 
+use self::heartbeats::Heartbeats;
+use super::acks::{Acks, Sent};
 use super::codec::{Malformed, ToPb, ToRaft};
 use super::peers::{Client, Peers, Purpose};
 use super::plausible::check_term;
 use super::snapshot::SnapshotData;
 use super::types::{Entry, Member, TypeConfig, Vote, trace_of};
+use crate::config;
+use crate::fatal::{Fatal, PanicGuard};
 use crate::log_store::Pin;
 use crate::traces::Parent;
 
-/// For the start of a stream of appends.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the start of a stream of appends, which takes several round trips on a new connection.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between attempts to reach a peer.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The longest delay between attempts to send a snapshot that the peer rejects.
@@ -57,23 +60,64 @@ const COMMIT_DELAY: Duration = Duration::from_millis(1);
 /// called a thousand times a second.
 const HEARTBEAT_BACKOFF: Duration = Duration::from_millis(50);
 
-impl Peers {
+/// Between two warnings about late answers.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Makes the links of this node. Clones share everything.
+#[derive(Debug, Clone)]
+pub struct Network {
+    /// The connections.
+    pub peers: Peers,
+    /// What the answers prove.
+    pub acks: Acks,
+    /// Requests for votes fail after this time, so a longer round trip allows no election.
+    late: Duration,
+    /// How long a leader goes on without answers from a majority.
+    lease: Duration,
+    warned_at: Arc<Mutex<Option<Instant>>>,
+    fatal: Fatal,
+}
+
+impl Network {
+    /// A network with the timeouts of `config`.
+    pub fn new(peers: Peers, config: &config::Raft, fatal: Fatal) -> Self {
+        let late = Duration::from_millis(config.election_timeout_min_ms);
+        let lease = Duration::from_millis(config.election_timeout_max_ms);
+        Self { peers, acks: Acks::default(), late, lease, warned_at: Arc::default(), fatal }
+    }
+
+    /// Logs, at most once a minute, that `peer` answers `what` too late for Raft's timeouts.
+    pub fn warn_if_late(&self, peer: &str, what: &str, round_trip: Duration) {
+        let is_due = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL);
+        if round_trip > self.late && is_due(*self.warned_at.lock()) {
+            *self.warned_at.lock() = Some(Instant::now());
+            let (ms, max) = (round_trip.as_millis(), self.late.as_millis());
+            tracing::warn!(
+                peer,
+                "answers to {what} are late: {ms} ms, and election_timeout_min_ms is {max}; if \
+                 the network or the disks stay this slow, raise it and election_timeout_max_ms in \
+                 [raft]"
+            );
+        }
+    }
+
     fn link(&self, target: NodeId, member: &Member, purpose: Purpose) -> Link {
         Link {
-            peers: self.clone(),
+            network: self.clone(),
             target,
-            first_addr: member.peer_addr.clone(),
+            member: member.clone(),
             purpose,
             heartbeats: None,
             heartbeat_failed_at: None,
             commit_delay: Arc::default(),
             kept_log: None,
             rejections: Arc::default(),
+            _guard: self.fatal.guard("replication"),
         }
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Peers {
+impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Link {
@@ -92,12 +136,12 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 /// Sends messages of one purpose to one peer.
 #[derive(Debug)]
 pub struct Link {
-    peers: Peers,
+    network: Network,
     target: NodeId,
-    /// Address of the peer when the link was made.
-    first_addr: String,
+    /// The peer when the link was made.
+    member: Member,
     purpose: Purpose,
-    /// The open stream of heartbeats. Dropped when the peer does not answer.
+    /// The open stream of heartbeats.
     heartbeats: Option<Heartbeats>,
     /// Set if the last heartbeat failed.
     heartbeat_failed_at: Option<Instant>,
@@ -108,15 +152,8 @@ pub struct Link {
     kept_log: Option<Pin>,
     /// Snapshots that the peer has rejected in a row.
     rejections: Arc<AtomicU32>,
-}
-
-/// A stream of heartbeats. A unary call for each heartbeat would take twice the processor time.
-#[derive(Debug)]
-struct Heartbeats {
-    requests: mpsc::Sender<pb::AppendRequest>,
-    answers: Streaming<pb::AppendResponse>,
-    /// See [`Identity::outdated`](balsa_tls::Identity::outdated).
-    outdated: CancellationToken,
+    /// openraft does not notice a panic of the task that owns this link.
+    _guard: PanicGuard,
 }
 
 type AppendResults<'s> =
@@ -125,18 +162,19 @@ type AppendResults<'s> =
 impl Link {
     /// The peer's current address. openraft keeps its links when the address of a member changes.
     fn addr(&self) -> String {
-        self.peers.addr_of(self.target).unwrap_or_else(|| self.first_addr.clone())
+        self.network.peers.addr_of(self.target).unwrap_or_else(|| self.member.peer_addr.clone())
     }
 
     /// Makes one call.
     async fn call<M, R>(
         &self,
+        purpose: Purpose,
         timeout: Duration,
         message: M,
         rpc: impl AsyncFnOnce(&mut Client, Request<M>) -> Result<Response<R>, Status>,
     ) -> Result<R, Unreachable<TypeConfig>> {
-        let request = self.peers.addressed(self.target, message);
-        let answer = self.peers.send(&self.addr(), self.purpose, timeout, request, rpc).await;
+        let request = self.network.peers.addressed(self.target, message);
+        let answer = self.network.peers.send(&self.addr(), purpose, timeout, request, rpc).await;
         answer.map_err(|status| self.unreachable(&status))
     }
 
@@ -157,50 +195,9 @@ impl Link {
         self.unreachable(status)
     }
 
-    async fn heartbeat(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        limit: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let answer = timeout(limit, self.send_heartbeat(request.pb())).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")));
-        append_result(answer.map_err(|status| self.unreachable(&status))?, &request.vote)
-    }
-
-    async fn send_heartbeat(
-        &mut self,
-        request: pb::AppendRequest,
-    ) -> Result<pb::AppendResponse, Status> {
-        // Put back only after an answer. Otherwise, a late one could be taken for the answer to the
-        // next heartbeat.
-        let open = self.heartbeats.take().filter(|open| !open.outdated.is_cancelled());
-        if let Some(mut open) = open {
-            let sent = open.requests.send(request.clone()).await;
-            if sent.is_ok()
-                && let Ok(Some(answer)) = open.answers.message().await
-            {
-                self.heartbeats = Some(open);
-                return Ok(answer);
-            }
-            // The peer may have restarted since the last heartbeat, so try a new stream.
-        }
-        let outdated = self.peers.tls().outdated();
-        let (requests, outbound) = mpsc::channel(1);
-        // Queued before the call, so that the first heartbeat needs only one round trip.
-        requests.send(request).await.expect("the receiver exists");
-        let outbound = self.peers.addressed(self.target, ReceiverStream::new(outbound));
-        let (addr, rpc) = (self.addr(), PeerClient::append);
-        let mut answers =
-            self.peers.send(&addr, self.purpose, Duration::MAX, outbound, rpc).await?;
-        let answer = answers.message().await?;
-        self.heartbeats = Some(Heartbeats { requests, answers, outdated });
-        answer.ok_or_else(|| Status::unavailable("the peer has ended the stream of heartbeats"))
-    }
-
     async fn replicate<'s, S>(
         &'s self,
         mut input: S,
-        limit: Duration,
     ) -> Result<AppendResults<'s>, RPCError<TypeConfig>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -216,19 +213,22 @@ impl Link {
         // The request ends when its connection is outdated. Then the peer ends the stream, and
         // openraft starts the next one on a new connection.
         let input = stream::unfold(input.fuse(), move |input| next_append(input, delay.clone()))
-            .take_until(self.peers.tls().outdated().cancelled_owned());
+            .take_until(self.network.peers.tls().outdated().cancelled_owned());
         let outbound = stream::iter([first]).chain(input).map(move |request| {
             sending.lock().push_back(Instant::now());
             request.pb()
         });
-        let inbound = self.call(limit, outbound, PeerClient::append).await?;
+        let inbound = self.call(self.purpose, APPEND_TIMEOUT, outbound, PeerClient::append).await?;
         let answers = inbound.map(move |response| {
             let sent = sent_at.lock().pop_front();
             let response = response.map_err(|status| self.unreachable(&status))?;
             *self.commit_delay.lock() = response.commit_may_wait.then_some(COMMIT_DELAY);
             let result = append_result(response, &vote);
-            if let (Some(sent), Ok(Ok(_))) = (sent, &result) {
-                self.peers.meter().append.took(sent.elapsed());
+            if let (Some(at), Ok(answer)) = (sent, &result) {
+                self.network.acks.note(self.target, Sent { term: vote.leader_id.term, at }, answer);
+                if answer.is_ok() {
+                    self.network.peers.meter().append.took(at.elapsed());
+                }
             }
             result
         });
@@ -266,23 +266,24 @@ impl NetStreamAppend<TypeConfig> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        option: RPCOption,
+        _: RPCOption,
     ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
             if self.purpose == Purpose::Replication {
-                return self.replicate(input, APPEND_TIMEOUT.min(option.soft_ttl() * 8)).await;
+                return self.replicate(input).await;
             }
             let Some(request) = input.next().await else { return Ok(stream::empty().boxed()) };
             let result =
                 if self.heartbeat_failed_at.is_some_and(|at| at.elapsed() < HEARTBEAT_BACKOFF) {
                     Err(Unreachable::from_string("the last heartbeat failed").into())
                 } else {
-                    let result = self.heartbeat(request, option.soft_ttl()).await;
+                    // openraft cancels this after a heartbeat interval.
+                    let result = self.heartbeat(&request).await;
                     self.heartbeat_failed_at = result.is_err().then(Instant::now);
-                    result
+                    result.map_err(|status| self.unreachable(&status).into())
                 };
             Ok(stream::iter([result]).boxed())
         })
@@ -295,7 +296,9 @@ impl NetVote<TypeConfig> for Link {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response = self.call(option.soft_ttl(), request.pb(), PeerClient::vote).await?;
+        let response = self
+            .call(Purpose::Heartbeat, option.hard_ttl(), request.pb(), PeerClient::vote)
+            .await?;
         vote_response(response, &request.vote)
     }
 
@@ -304,7 +307,9 @@ impl NetVote<TypeConfig> for Link {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response = self.call(option.soft_ttl(), request.pb(), PeerClient::pre_vote).await?;
+        let response = self
+            .call(Purpose::Heartbeat, option.hard_ttl(), request.pb(), PeerClient::pre_vote)
+            .await?;
         vote_response(response, &request.vote)
     }
 }
@@ -320,7 +325,8 @@ impl NetTransferLeader<TypeConfig> for Link {
             to: request.to_node_id().0,
             last: request.last_log_id().map(ToPb::pb),
         };
-        self.call(option.soft_ttl(), message, PeerClient::transfer_leader).await?;
+        self.call(Purpose::Heartbeat, option.hard_ttl(), message, PeerClient::transfer_leader)
+            .await?;
         Ok(Ok(()))
     }
 }
@@ -351,7 +357,8 @@ impl NetSnapshot<TypeConfig> for Link {
             membership: Some(snapshot.meta.last_membership.pb()),
         };
         let (target, last) = (self.target, snapshot.meta.last_log_id.map(|last| last.index));
-        let (outbound, pin) = snapshot.snapshot.into_chunks(header, self.peers.meter().clone());
+        let (outbound, pin) =
+            snapshot.snapshot.into_chunks(header, self.network.peers.meter().clone());
         self.kept_log = pin;
         // Logged when the first chunk is sent, and not at each attempt to connect.
         let outbound = outbound.enumerate().map(move |(at, chunk)| {
@@ -362,9 +369,14 @@ impl NetSnapshot<TypeConfig> for Link {
         });
         // Without a timeout, since the state may be large. HTTP/2 keepalive detects a peer that is
         // gone.
-        let (addr, request) = (self.addr(), self.peers.addressed(self.target, outbound));
-        let sending =
-            self.peers.send(&addr, self.purpose, Duration::MAX, request, PeerClient::snapshot);
+        let (addr, request) = (self.addr(), self.network.peers.addressed(self.target, outbound));
+        let sending = self.network.peers.send(
+            &addr,
+            self.purpose,
+            Duration::MAX,
+            request,
+            PeerClient::snapshot,
+        );
         let response = tokio::select! {
             response = sending => response,
             closed = cancel => return Err(closed.into()),

@@ -28,9 +28,10 @@ use crate::measure::ReplicationMeter;
 /// The use of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Purpose {
-    /// Log entries and votes.
+    /// Log entries.
     Replication,
-    /// Heartbeats, which also confirm linearizable reads.
+    /// Heartbeats, read indexes, votes and statuses. Nodes ask each other for their status all the
+    /// time, so an election need not wait for a new connection.
     Heartbeat,
     /// Snapshots.
     Snapshot,

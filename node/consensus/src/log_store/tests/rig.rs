@@ -26,7 +26,7 @@ pub(crate) fn small() -> Options {
         read_bytes_max: 500,
         read_entries_max: 7,
         seal_after: Duration::ZERO,
-        skipped: Vec::new(),
+        ..Options::default()
     }
 }
 

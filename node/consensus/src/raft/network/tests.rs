@@ -10,7 +10,8 @@ use futures::future::ready;
 use hyper::body::{Frame, Incoming};
 use openraft::entry::RaftEntry;
 use prost::Message;
-use tokio::sync::Notify;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::codegen::Body;
 
 use super::*;
@@ -69,7 +70,15 @@ fn an_invalid_parent_span_is_ignored() {
 /// A link to `addr`.
 fn link(addr: std::net::SocketAddr, purpose: Purpose) -> Link {
     let member = Member { peer_addr: addr.to_string(), ..Member::default() };
-    Peers::new(NodeId(1), None, Identity::default()).link(NodeId(2), &member, purpose)
+    let peers = Peers::new(NodeId(1), None, Identity::default());
+    let config = config::Raft {
+        heartbeat_interval_ms: 100,
+        election_timeout_min_ms: 30_000,
+        election_timeout_max_ms: 60_000,
+        snapshot_log_bytes: 0,
+        keep_log_bytes: 0,
+    };
+    Network::new(peers, &config, Fatal::default()).link(NodeId(2), &member, purpose)
 }
 
 const OPTION: fn() -> RPCOption = || RPCOption::new(Duration::from_secs(5));
@@ -178,28 +187,93 @@ async fn ends_every_stream(at_once: bool) -> std::net::SocketAddr {
     .await
 }
 
+/// A link to a peer that gives the answers which are sent to the channel.
+async fn scripted(
+    purpose: Purpose,
+) -> (Link, mpsc::UnboundedSender<StreamAppendResult<TypeConfig>>) {
+    let (answer, answers) = mpsc::unbounded_channel::<StreamAppendResult<TypeConfig>>();
+    let answers = Arc::new(Mutex::new(Some(UnboundedReceiverStream::new(answers))));
+    let addr = peer(move |request| {
+        tokio::spawn(read(request.into_body()));
+        ready(response(answers.lock().take().unwrap().map(|answer| answer.pb())))
+    });
+    (link(addr.await, purpose), answer)
+}
+
+/// When the newest request was sent that the peer has accepted.
+fn acked(network: &Network) -> Instant {
+    network.acks.in_term(1)[&NodeId(2)]
+}
+
 #[tokio::test]
-async fn heartbeats_ignore_late_answers_and_replace_a_stream_that_has_ended() {
-    let (calls, late) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
-    let go_on = Arc::clone(&late);
-    // Each stream gets one answer, with the number of the stream. The first one is late.
+async fn a_late_answer_to_a_heartbeat_keeps_the_lease_but_confirms_no_later_read() {
+    let (mut link, answer) = scripted(Purpose::Heartbeat).await;
+    assert!(link.heartbeat(&request()).now_or_never().is_none(), "openraft has given up");
+    let read_begins = Instant::now();
+    answer.send(Ok(None)).unwrap();
+    assert_eq!(link.heartbeat(&request()).await.unwrap(), Ok(None));
+    assert!(acked(&link.network) <= read_begins);
+    answer.send(Ok(None)).unwrap();
+    assert_eq!(link.heartbeat(&request()).await.unwrap(), Ok(None));
+    assert!(acked(&link.network) > read_begins);
+}
+
+#[tokio::test]
+async fn a_late_answer_to_entries_confirms_no_later_read() {
+    let (mut link, answer) = scripted(Purpose::Replication).await;
+    let (network, (send, requests)) = (link.network.clone(), mpsc::unbounded_channel());
+    let with_entry = || AppendEntriesRequest { entries: vec![entry(1, None)], ..request() };
+    let (requests, (taken, mut sent)) = (UnboundedReceiverStream::new(requests), mpsc::channel(2));
+    let requests = requests.inspect(move |_| taken.try_send(()).unwrap()).boxed();
+    send.send(with_entry()).unwrap();
+    let mut answers = link.stream_append(requests, OPTION()).await.unwrap();
+    send.send(with_entry()).unwrap();
+    for _ in 0..2 {
+        sent.recv().await;
+    }
+    let read_begins = Instant::now();
+    send.send(with_entry()).unwrap();
+    sent.recv().await;
+    for is_new in [false, false, true] {
+        answer.send(Ok(Some(log_id(1, 1)))).unwrap();
+        answers.next().await.unwrap().unwrap().unwrap();
+        assert_eq!(acked(&network) > read_begins, is_new);
+    }
+}
+
+#[tokio::test]
+async fn heartbeats_that_are_later_than_the_lease_do_not_extend_it() {
+    let (mut link, answer) = scripted(Purpose::Heartbeat).await;
+    link.network.lease = Duration::ZERO;
+    assert!(link.heartbeat(&request()).now_or_never().is_none());
+    let deposed = Err(StreamAppendError::HigherVote(Vote::new(2, NodeId(2))));
+    answer.send(Ok(None)).unwrap();
+    answer.send(deposed.clone()).unwrap();
+    assert_eq!(link.heartbeat(&request()).await.unwrap(), deposed);
+}
+
+#[tokio::test]
+async fn a_late_conflict_is_not_taken_for_one_with_another_entry() {
+    let (mut link, answer) = scripted(Purpose::Heartbeat).await;
+    let earlier = AppendEntriesRequest { prev_log_id: Some(log_id(1, 5)), ..request() };
+    assert!(link.heartbeat(&earlier).now_or_never().is_none());
+    answer.send(Err(StreamAppendError::Conflict(log_id(1, 5)))).unwrap();
+    answer.send(Ok(None)).unwrap();
+    assert_eq!(link.heartbeat(&request()).await.unwrap(), Ok(None));
+}
+
+#[tokio::test]
+async fn heartbeats_replace_a_stream_that_has_ended() {
+    let calls = Arc::new(AtomicU32::new(0));
+    // Each stream gets one answer, with the number of the stream.
     let addr = peer(move |_| {
-        let late = Arc::clone(&late);
         let call = calls.fetch_add(1, Ordering::Relaxed) + 1;
         let answer = Ok::<_, StreamAppendError<_>>(Some(log_id(1, call.into()))).pb();
-        ready(response(stream::once(async move {
-            if call == 1 {
-                late.notified().await;
-            }
-            answer
-        })))
+        ready(response(stream::iter([answer])))
     });
     let mut link = link(addr.await, Purpose::Heartbeat);
-    assert!(link.heartbeat(request(), Duration::from_millis(50)).await.is_err());
-    go_on.notify_one();
-    for call in [2, 3] {
-        let answer = link.heartbeat(request(), Duration::from_secs(5)).await.unwrap();
-        assert_eq!(answer, Ok(Some(log_id(1, call))));
+    for call in [1, 2, 3] {
+        assert_eq!(link.heartbeat(&request()).await.unwrap(), Ok(Some(log_id(1, call))));
     }
 }
 
@@ -226,7 +300,7 @@ fn replace_ca(tls: &Identity) {
 #[tokio::test]
 async fn a_stream_of_entries_ends_when_its_connection_is_outdated() {
     let mut link = link(ends_every_stream(false).await, Purpose::Replication);
-    let tls = link.peers.tls().clone();
+    let tls = link.network.peers.tls().clone();
     replace_ca(&tls);
     let requests = stream::iter([request()]).chain(stream::pending()).boxed();
     let (answers, ()) =

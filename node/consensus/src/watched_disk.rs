@@ -1,0 +1,131 @@
+//! A disk that knows how long its oldest operation has been waiting.
+//!
+//! This tells a disk that hangs from work that takes long, such as a migration or a checkpoint,
+//! which consists of many operations.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use balsa_engine::storage::{Disk, File, Files};
+use parking_lot::Mutex;
+
+/// A sync gets extra time for the bytes that it has to write, which can be a whole snapshot.
+const SLOW_BYTES_PER_MS: u64 = 16 * 1024;
+
+/// The real file system, watched. Clones share their operations.
+#[derive(Debug, Clone, Default)]
+pub struct WatchedDisk(Arc<Mutex<Vec<Instant>>>);
+
+#[derive(Debug)]
+struct WatchedFile {
+    file: Box<dyn File>,
+    disk: WatchedDisk,
+    unsynced_bytes: AtomicU64,
+}
+
+impl WatchedDisk {
+    /// How long the oldest operation has been waiting.
+    pub fn stall(&self) -> Duration {
+        self.0.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
+    /// Runs an operation, which counts as waiting from `since` on.
+    pub(crate) fn watch_since<T>(&self, since: Instant, operation: impl FnOnce() -> T) -> T {
+        self.0.lock().push(since);
+        let result = operation();
+        let mut running = self.0.lock();
+        let at = running.iter().position(|at| *at == since).expect("it was added above");
+        running.swap_remove(at);
+        result
+    }
+
+    fn watch<T>(&self, operation: impl FnOnce() -> T) -> T {
+        self.watch_since(Instant::now(), operation)
+    }
+
+    fn file(&self, file: Box<dyn File>) -> Box<dyn File> {
+        Box::new(WatchedFile { file, disk: self.clone(), unsynced_bytes: AtomicU64::new(0) })
+    }
+}
+
+impl Disk for WatchedDisk {
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.watch(|| Files.create_dir(dir))
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        self.watch(|| Files.list(dir))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        Ok(self.file(self.watch(|| Files.open(path))?))
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        Ok(self.file(self.watch(|| Files.create(path))?))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.watch(|| Files.rename(from, to))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.watch(|| Files.remove(path))
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.watch(|| Files.sync_dir(dir))
+    }
+}
+
+impl File for WatchedFile {
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn set_size(&self, size: u64) -> io::Result<()> {
+        self.disk.watch(|| self.file.set_size(size))
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.disk.watch(|| self.file.read_at(buffer, offset))
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.unsynced_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.disk.watch(|| self.file.write_at(bytes, offset))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let extra_ms = self.unsynced_bytes.swap(0, Ordering::Relaxed) / SLOW_BYTES_PER_MS;
+        self.disk.watch_since(Instant::now() + Duration::from_millis(extra_ms), || self.file.sync())
+    }
+
+    fn write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        self.disk.watch(|| self.file.write_back(offset, bytes))
+    }
+
+    fn disable_read_ahead(&self) {
+        self.file.disable_read_ahead();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_operations_that_have_not_ended_stall_a_disk() {
+        let (disk, minute) = (WatchedDisk::default(), Duration::from_secs(60));
+        disk.watch_since(Instant::now().checked_sub(minute).unwrap(), || {
+            // Others that end meanwhile, such as reads from the page cache, change nothing.
+            disk.list(Path::new(".")).unwrap();
+            assert!(disk.stall() >= minute);
+        });
+        assert_eq!(disk.stall(), Duration::ZERO);
+        disk.watch_since(Instant::now() + minute, || assert_eq!(disk.stall(), Duration::ZERO));
+    }
+}
