@@ -110,13 +110,13 @@ async fn metrics_show_calls_and_state(cluster: &Cluster) {
     assert_eq!(value(&seen, "balsa_raft_role", &[("role", "follower")]), 1.0);
     let kvstore =
         |families: &Families, name: &str| families[name].samples[0].labels["module"].clone();
-    assert_eq!(
-        [kvstore(&seen, "balsa_module_active"), kvstore(&seen, "balsa_module_desired")],
-        ["kvstore-wasm", "kvstore-wasm"]
-    );
+    for name in ["balsa_module_active", "balsa_module_desired", "balsa_module_wanted"] {
+        assert_eq!(kvstore(&seen, name), "kvstore-wasm", "{name}");
+    }
     for name in [
         "balsa_storage_bytes",
         "balsa_filesystem_size_bytes",
+        "balsa_log_entries_read",
         "process_resident_memory_bytes",
         "process_cpu_seconds",
     ] {

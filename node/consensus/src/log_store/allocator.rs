@@ -61,6 +61,11 @@ impl SegmentAllocator {
         }
     }
 
+    /// Whether the next file is there without a wait.
+    pub(super) fn is_ready(&self) -> bool {
+        !self.ready.is_empty() || self.creating.as_ref().is_some_and(JoinHandle::is_finished)
+    }
+
     /// Returns the file of segment `number`. If an earlier attempt to create it failed, this tries
     /// again, because the disk may have room now.
     pub(super) fn take(&mut self, number: u64) -> Result<Segment, Error> {

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use balsa_engine::measure::{Histogram, Span};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 
 use super::Backlog;
 use super::record::Record;
-use crate::measure::SYNC_NS;
+use crate::measure::{Labels, SYNC_NS};
 
 /// The indexes of a batch's entries, and when it was written.
 type Flush = (RangeInclusive<u64>, Span);
@@ -26,6 +27,14 @@ pub struct Metrics {
     pub syncs: Histogram,
     /// Records that are not synced yet.
     pub backlog: Backlog,
+    /// Segments begun after the one that was open at the start.
+    pub segments_begun: Counter,
+    /// Those of them whose file was not ready in time.
+    pub segment_waits: Counter,
+    /// Entries read, by `source`.
+    pub reads: Family<Labels, Counter>,
+    pub(super) memory_reads: Counter,
+    pub(super) disk_reads: Counter,
     flushes: Arc<Mutex<VecDeque<Flush>>>,
 }
 
@@ -34,11 +43,19 @@ const FLUSHES_KEPT: usize = 4096;
 
 impl Default for Metrics {
     fn default() -> Self {
+        let reads = Family::<Labels, Counter>::default();
+        let [memory_reads, disk_reads] =
+            ["memory", "disk"].map(|source| reads.get_or_create(&[("source", source)]).clone());
         Self {
             entries: Counter::default(),
             bytes: Counter::default(),
             syncs: Histogram::new(SYNC_NS),
             backlog: Backlog::default(),
+            segments_begun: Counter::default(),
+            segment_waits: Counter::default(),
+            reads,
+            memory_reads,
+            disk_reads,
             flushes: Arc::default(),
         }
     }

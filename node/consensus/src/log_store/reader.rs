@@ -35,12 +35,15 @@ impl LogHandle {
                 return Ok(Vec::new());
             }
             if range.start >= view.cache.first() {
-                return Ok(view.cache.read(range, options.read_bytes_max));
+                let entries = view.cache.read(range, options.read_bytes_max);
+                self.metrics().memory_reads.inc_by(entries.len() as u64);
+                return Ok(entries);
             }
             let stretch = view.index.locate(&range, options.read_bytes_max as u64);
             stretch.ok_or_else(|| view.missing(range.start))?
         };
         let mut entries = stretch.read(self.0.salt, options.read_bytes_max)?;
+        self.metrics().disk_reads.inc_by(entries.len() as u64);
         options.skipped.iter().for_each(|skipped| skipped.replace_in(&mut entries));
         Ok(entries)
     }

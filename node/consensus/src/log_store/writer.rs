@@ -213,7 +213,9 @@ impl Writer {
     /// Begins the next segment, with room for a record of `size` bytes. Its header is synced with
     /// the next batch.
     fn roll(&mut self, size: usize) -> Result<(), Error> {
+        self.log.metrics().segment_waits.inc_by(u64::from(!self.allocator.is_ready()));
         let mut segment = self.allocator.take(self.tail.segment.number + 1)?;
+        self.log.metrics().segments_begun.inc();
         let needed = (record::HEADER_BYTES_MAX + size + FRAME_BYTES) as u64;
         if needed > segment.file_bytes {
             segment.grow(needed)?;

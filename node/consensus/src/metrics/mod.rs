@@ -141,6 +141,9 @@ metrics! {
     log_unsynced_bytes: Gauge, "Log records that wait in memory for the disk";
     log_first_index: Gauge, "First log index; earlier entries were purged";
     log_segments: Gauge, "Segment files of the log";
+    log_segments_begun: Counter, "Segment files that the log has begun to write";
+    log_segment_waits: Counter, "Times that a write waited for the next segment file";
+    log_entries_read: Counters, "Log entries read, for apply and for followers";
 
     snapshots: Counters, "Snapshots transferred completely";
     snapshot_transferred_bytes: Counters, "Transferred bytes of snapshots, also of failed ones";
@@ -162,6 +165,7 @@ metrics! {
     module_state_bytes: Gauges<OwnedLabels<2>>, "Size of the module's state, if it has a quota";
     module_quota_bytes: Gauges<OwnedLabels<2>>, "Quota of the module's state";
     module_desired: Gauges<OwnedLabels<2>>, "1 for each module in this node's files";
+    module_wanted: Gauges<OwnedLabels<2>>, "Another name of `balsa_module_desired`";
     module_refused: Gauges<OwnedLabels<2>>, "1 for each module in the files that was rejected";
     module_changes: Gauge, "Module changes in progress on this leader";
 
@@ -194,11 +198,15 @@ impl Metrics {
             calls: Arc::clone(calls),
             log_entries: log.entries.clone(),
             log_written_bytes: log.bytes.clone(),
+            log_segments_begun: log.segments_begun.clone(),
+            log_segment_waits: log.segment_waits.clone(),
+            log_entries_read: log.reads.clone(),
             snapshots: replication.snapshots.clone(),
             snapshot_transferred_bytes: replication.snapshot_bytes.clone(),
             snapshot_last_bytes: replication.snapshot_last_bytes.clone(),
             ..Self::unregistered()
         };
+        metrics.module_wanted = metrics.module_desired.clone();
         metrics.registry.register_collector(Box::new(Arc::clone(&metrics.methods)));
         metrics.process.register_collector(Box::new(Process));
         metrics.register();

@@ -44,6 +44,8 @@ impl Collector for Process {
         let max = getrlimit(Resource::Nofile).current.map(|max| max as f64);
         let gauges = [
             ("resident_memory", "Resident memory.", Some(Unit::Bytes), resident),
+            ("virtual_memory", "Address space, mostly unused.", Some(Unit::Bytes), stat(23)),
+            ("threads", "Threads.", None, stat(20)),
             ("start_time", "Start time, since 1970.", Some(Unit::Seconds), started_seconds()),
             ("open_fds", "Open file descriptors.", None, open),
             ("max_fds", "Limit of open file descriptors.", None, max),

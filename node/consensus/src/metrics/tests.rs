@@ -56,6 +56,22 @@ fn all_metrics_follow_the_naming_rules() {
 }
 
 #[test]
+fn wanted_modules_are_the_desired_ones() {
+    let families = exposition::read(&full().encode());
+    let [wanted] = &families["balsa_module_wanted"].samples[..] else { panic!("{families:?}") };
+    assert_eq!(wanted.labels, families["balsa_module_desired"].samples[0].labels);
+    assert_eq!(wanted.value, 1.0);
+}
+
+#[test]
+fn the_process_has_threads_and_more_address_space_than_memory() {
+    let families = exposition::read(&full().encode());
+    let value = |name: &str| families[name].samples[0].value;
+    assert!((1.0..10_000.0).contains(&value("process_threads")));
+    assert!(value("process_virtual_memory_bytes") > value("process_resident_memory_bytes"));
+}
+
+#[test]
 fn labels_are_escaped() {
     let metrics = Metrics::new();
     let peer = "a\"b\\c\nd,e} f".to_owned();

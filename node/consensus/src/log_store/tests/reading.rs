@@ -10,7 +10,7 @@ use openraft::storage::{IOFlushed, RaftLogReader};
 use super::all;
 use super::rig::{Rig, small};
 use crate::log_store::segment::segment_name;
-use crate::log_store::{Damage, Error, LogHandle, Options};
+use crate::log_store::{Damage, Error, LogHandle, Metrics, Options};
 use crate::raft::codec::log_id;
 use crate::raft::types::Entry;
 
@@ -86,6 +86,32 @@ fn appended_entries_are_readable_at_once_by_every_clone() {
     for reader in &readers {
         assert_eq!(reader.clone().read(0..3).unwrap().len(), 3, "before anything is written");
     }
+}
+
+#[test]
+fn read_entries_are_counted_by_their_source() {
+    let (mut rig, reader) = written(100);
+    rig.append(1, 3, 10);
+    assert_eq!(reader.read(0..2).unwrap().len(), 2);
+    assert_eq!(reader.read(100..103).unwrap().len(), 3);
+    let read = |source| reader.metrics().reads.get_or_create(&[("source", source)]).get();
+    assert_eq!([read("disk"), read("memory")], [2, 3]);
+}
+
+#[test]
+fn new_segments_are_counted_and_so_are_waits_for_their_files() {
+    let (mut rig, handle) = written(100);
+    let Metrics { segments_begun, segment_waits, .. } = handle.metrics();
+    let begun = segments_begun.get();
+    assert_eq!(begun + 1, handle.size().segments as u64);
+    assert_eq!(segment_waits.get(), begun, "one batch has filled them all");
+    rig.purge(log_id(1, 99));
+    rig.settle();
+    while segments_begun.get() == begun {
+        rig.append(1, 1, 100);
+        rig.settle();
+    }
+    assert_eq!(segment_waits.get(), begun, "the next file was ready");
 }
 
 #[test]
