@@ -29,7 +29,7 @@ use super::{
 };
 use crate::guest_log::GuestLog;
 use crate::storage::keys::Key;
-use crate::storage::{Database, Disk, Fence, Files, ReadView, Txn};
+use crate::storage::{Database, Disk, Fence, Files, ReadView, Report, Scrubbed, Txn, Watch};
 use crate::wasm::{Engine, HostFault};
 
 /// Where the state is stored, and what gets notified.
@@ -48,6 +48,15 @@ pub struct Options {
     pub on_publish: Arc<dyn Fn(&View) + Send + Sync>,
     /// Gets the lines that modules log.
     pub guest_log: Arc<GuestLog>,
+    /// Whether the directory has had a state, so that a missing one is damage.
+    pub expects_state: bool,
+    /// How fast the scrub reads the state; 0 for no scrub.
+    pub scrub_bytes_per_second: u64,
+    /// Called once, on any thread, when the state is found damaged, or marked as damaged at open.
+    /// It must neither read the state nor wait for the state machine.
+    pub on_damage: Report,
+    /// Called when a thread that reads the state in the background fails for another reason.
+    pub on_fault: Report,
 }
 
 /// The replicated state machine. One thread owns it.
@@ -70,8 +79,9 @@ pub struct StateMachine {
 }
 
 impl Options {
-    /// The real file system and the default cache, without a callback.
+    /// The real file system and the default cache, without a callback or a scrub.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
+        let Watch { expects_state, scrub_bytes_per_second, on_damage, on_fault } = Watch::default();
         Self {
             data_dir: data_dir.into(),
             cache_bytes: STATE_CACHE_BYTES as usize,
@@ -79,6 +89,10 @@ impl Options {
             disk: Arc::new(Files),
             on_publish: Arc::new(|_: &View| ()),
             guest_log: Arc::default(),
+            expects_state,
+            scrub_bytes_per_second,
+            on_damage,
+            on_fault,
         }
     }
 }
@@ -87,7 +101,10 @@ impl StateMachine {
     /// Opens the state at its last checkpoint and compiles the modules in it.
     pub fn open(engine: Engine, options: Options) -> Result<Self, HostFault> {
         let fence = Fence::new(options.disk.clone(), &options.data_dir);
-        let database = Database::open(options.disk, &options.data_dir, options.cache_bytes)?;
+        let Options { expects_state, scrub_bytes_per_second, on_damage, on_fault, .. } = options;
+        let watch = Watch { expects_state, scrub_bytes_per_second, on_damage, on_fault };
+        let database =
+            Database::open_watched(options.disk, &options.data_dir, options.cache_bytes, watch)?;
         let state = database.view()?;
         let (txn, uploads) = (Txn::new(state.clone()), uploads::load(&state)?);
         let registry = Registry::load(&engine, &state)?;
@@ -137,6 +154,11 @@ impl StateMachine {
     /// About how many bytes of rows the state's file has room for without growing.
     pub fn reusable_bytes(&self) -> u64 {
         self.database.reusable_bytes()
+    }
+
+    /// The counters of the scrub.
+    pub fn scrubbed(&self) -> Scrubbed {
+        self.database.scrubbed()
     }
 
     /// The last applied membership.

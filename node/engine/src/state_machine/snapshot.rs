@@ -31,8 +31,8 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 
 use super::digest::{StateHash, StateHasher};
-use super::{Progress, Registry, View, load_membership};
-use crate::storage::{self, Incoming, ReadView};
+use super::{Options, Progress, Registry, View, load_membership};
+use crate::storage::{self, Database, Incoming, ReadView};
 use crate::wasm::{Engine, HostFault};
 
 pub use decoder::{Contents, SnapshotDecoder};
@@ -207,6 +207,13 @@ impl Receiver {
         Self { engine, incoming: Arc::new(incoming) }
     }
 
+    /// Receives snapshots for a state that is not open, and may be damaged. See
+    /// [`Received::replace_state`].
+    pub fn replacing(engine: Engine, options: &Options) -> Result<Self, HostFault> {
+        let Options { disk, data_dir, cache_bytes, .. } = options;
+        Ok(Self::new(engine, Database::replacements(disk.clone(), data_dir, *cache_bytes)?))
+    }
+
     /// Begins to receive.
     pub fn begin(&self) -> Result<SnapshotWriter, SnapshotError> {
         Ok(SnapshotWriter {
@@ -252,6 +259,12 @@ impl Received {
     /// The last entry in it.
     pub fn last_applied(&self) -> Option<LogId> {
         self.progress.last_applied
+    }
+
+    /// Makes it the state, which must not be open, without reading the old one. After a crash, a
+    /// damaged state is either replaced or still marked as damaged.
+    pub fn replace_state(self) -> Result<(), HostFault> {
+        Ok(self.incoming.replace_state()?)
     }
 
     pub(super) fn into_parts(self) -> (Incoming, Registry) {

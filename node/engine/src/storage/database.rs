@@ -1,10 +1,5 @@
 //! The database file, and checkpoints.
 //!
-//! ```text
-//! data_dir/state/state.redb   the state
-//! data_dir/tmp/*.redb         snapshots that are being received; removed at open
-//! ```
-//!
 //! **Checkpoints.** The file holds exactly the last checkpoint, also after a crash. For the next
 //! one, [`Database::begin_checkpoint`] freezes the changes in a [`Txn`]. [`Frozen::write`] writes
 //! them in one durable transaction, while the owner of the `Txn` makes further changes. After
@@ -13,24 +8,27 @@
 //! that is ahead of its log.
 //!
 //! **Snapshots.** A received snapshot is a database file of its own, complete and durable before
-//! [`Database::install`] renames it over the state: a crash leaves the old state or the new one.
+//! [`Database::install`] makes it the state: a crash leaves the old state or the new one.
 //!
 //! After a failure it is not known which state a restart would find. The owner then writes nothing
 //! more, and stops.
 
 use std::fmt;
-use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::thread;
+use std::thread::{self, Thread};
 
 use redb::{Durability, ReadableDatabase, TableDefinition, WriteTransaction};
 
-use super::disk::{Seal, Sealable};
+use super::damage::Reporter;
+use super::directory::Directory;
+use super::disk::Seal;
 use super::pace::Pace;
+use super::pages::{Backend, Pages};
+use super::scrub::Scrub;
 use super::view::Base;
-use super::{Disk, Error, Overlay, ReadView, Txn};
+use super::{Disk, Error, Overlay, ReadView, Report, Scrubbed, Txn, io_error};
 
 /// The one table. Its name carries the version of the layout in `keys`: a version that does not
 /// know it finds no table.
@@ -45,23 +43,32 @@ const REUSABLE: &str = "reusable";
 /// What a row costs a B-tree page besides its bytes, for `REUSABLE`.
 const ROW_OVERHEAD_BYTES: u64 = 16;
 
-/// Counts the snapshots received by this process, so that two at a time have two names.
-static INCOMING: AtomicU64 = AtomicU64::new(1);
-
 /// The state of this node as of the last checkpoint.
 pub struct Database {
     layout: Layout,
     file: OpenFile,
+    watch: Watch,
+    reporter: Arc<Reporter>,
+    scrubbed: Scrubbed,
     reusable_bytes: u64,
     /// Earlier checkpoints, which views may still read.
     replaced: Vec<Weak<Base>>,
 }
 
+/// How damage is looked for, and what gets notified. See the fields of
+/// [`Options`](crate::state_machine::Options).
+pub(crate) struct Watch {
+    pub(crate) expects_state: bool,
+    pub(crate) scrub_bytes_per_second: u64,
+    pub(crate) on_damage: Report,
+    pub(crate) on_fault: Report,
+}
+
 /// Changes to be written, on any thread.
 pub(crate) struct Frozen {
     redb: Arc<redb::Database>,
+    pages: Arc<Pages>,
     rows: Overlay,
-    pace: Pace,
     /// That of the file before these changes.
     reusable_bytes: u64,
 }
@@ -76,50 +83,120 @@ pub(crate) struct Written {
 /// removed when dropped.
 pub struct Incoming {
     layout: Layout,
-    path: PathBuf,
+    paths: [PathBuf; 2],
     file: Option<OpenFile>,
 }
 
 /// One open redb file. Sealed when dropped.
 struct OpenFile {
     redb: Arc<redb::Database>,
-    seal: Seal,
-    pace: Pace,
+    pages: Arc<Pages>,
+    /// Those that read it in the background.
+    threads: Vec<Thread>,
 }
 
 #[derive(Clone)]
 struct Layout {
-    disk: Arc<dyn Disk>,
-    state: PathBuf,
-    /// The database in it.
-    file: PathBuf,
-    tmp: PathBuf,
+    directory: Directory,
     cache_bytes: usize,
 }
 
+impl Default for Watch {
+    fn default() -> Self {
+        let log: Report = Arc::new(|text| tracing::error!("{text}"));
+        Self {
+            expects_state: false,
+            scrub_bytes_per_second: 0,
+            on_damage: Arc::new(|_| ()),
+            on_fault: log,
+        }
+    }
+}
+
 impl Database {
-    /// Opens the state in `data_dir`, or makes an empty one. Clears what a crash left behind.
+    /// Opens the state in `data_dir`, or makes an empty one. Clears what a crash left behind, and
+    /// converts a file without checksums.
     pub fn open(disk: Arc<dyn Disk>, data_dir: &Path, cache_bytes: usize) -> Result<Self, Error> {
-        let state = data_dir.join("state");
-        let (file, tmp) = (state.join("state.redb"), data_dir.join("tmp"));
-        let layout = Layout { disk, state, file, tmp, cache_bytes };
-        layout.prepare()?;
-        let file = if layout.list(&layout.state)?.contains(&layout.file) {
-            let file = layout.open(&layout.file)?;
-            file.fill_cache(cache_bytes);
-            file
-        } else {
-            let mut empty = layout.incoming()?;
-            empty.finish()?;
-            layout.adopt(empty)?
+        Self::open_watched(disk, data_dir, cache_bytes, Watch::default())
+    }
+
+    /// The same, with a scrub and callbacks.
+    pub(crate) fn open_watched(
+        disk: Arc<dyn Disk>,
+        data_dir: &Path,
+        cache_bytes: usize,
+        watch: Watch,
+    ) -> Result<Self, Error> {
+        let reporter = Arc::new(Reporter::new(disk.clone(), data_dir, watch.on_damage.clone()));
+        let layout = Layout { directory: Directory::prepare(disk, data_dir)?, cache_bytes };
+        let file = layout.open_state(watch.expects_state).inspect_err(|error| {
+            if let Error::Damaged(text) = error {
+                reporter.report(text);
+            }
+        })?;
+        let (scrubbed, replaced) = (Scrubbed::default(), Vec::new());
+        let mut database =
+            Self { layout, file, watch, reporter, scrubbed, reusable_bytes: 0, replaced };
+        database.watch_file()?;
+        database.reusable_bytes = reusable_bytes(&database.file.redb)?;
+        database.fill_cache()?;
+        Ok(database)
+    }
+
+    /// Reports damage of the file from now on, and starts its scrub.
+    fn watch_file(&mut self) -> Result<(), Error> {
+        let Directory { disk, file, sums, .. } = &self.layout.directory;
+        self.file.pages.become_state(file, sums, self.reporter.clone());
+        let scrub = Scrub {
+            disk: disk.clone(),
+            pages: self.file.pages.clone(),
+            bytes_per_second: self.watch.scrub_bytes_per_second,
+            scrubbed: self.scrubbed.clone(),
         };
-        let reusable_bytes = file.reusable_bytes()?;
-        Ok(Self { layout, file, reusable_bytes, replaced: Vec::new() })
+        if scrub.bytes_per_second == 0 { Ok(()) } else { self.spawn("scrub", move || scrub.run()) }
+    }
+
+    /// Reads rows into the cache in the background. Otherwise, the first commands after a start
+    /// would wait for the disk at almost every page.
+    fn fill_cache(&mut self) -> Result<(), Error> {
+        let (redb, seal) = (self.file.redb.clone(), self.file.pages.seal.clone());
+        let cache_bytes = self.layout.cache_bytes;
+        self.spawn("fill-cache", move || read_rows(&redb, &seal, cache_bytes))
+    }
+
+    /// Starts a thread of the lowest priority that reads the file, and reports if it fails.
+    fn spawn(
+        &mut self,
+        name: &'static str,
+        read: impl FnOnce() -> Result<(), Error> + Send + 'static,
+    ) -> Result<(), Error> {
+        let (pages, on_fault) = (self.file.pages.clone(), self.watch.on_fault.clone());
+        let run = move || {
+            // On Linux, this affects only the calling thread.
+            let _ = rustix::process::setpriority_process(None, 19);
+            match catch_unwind(AssertUnwindSafe(read)) {
+                Err(_) => on_fault(&format!("the thread {name} panicked")),
+                // Damage is reported already, and a sealed file is not the state any more.
+                Ok(Err(error)) if pages.check().is_ok() && !pages.seal.is_set() => {
+                    on_fault(&format!("the thread {name} failed: {error}"));
+                }
+                Ok(_) => {}
+            }
+        };
+        let thread = thread::Builder::new().name(name.into()).spawn(run);
+        let thread = thread.map_err(io_error("start a thread for", &self.layout.directory.file))?;
+        self.file.threads.push(thread.thread().clone());
+        Ok(())
     }
 
     /// The state as of the last checkpoint.
     pub fn view(&self) -> Result<ReadView, Error> {
-        Ok(ReadView::new(Base::of(&self.file.redb)?))
+        Ok(ReadView::new(Base::of(&self.file.redb, &self.file.pages)?))
+    }
+
+    /// The counters of the scrub.
+    pub fn scrubbed(&self) -> Scrubbed {
+        self.scrubbed.clone()
     }
 
     /// About how many bytes of rows the file has room for without growing: what deleted ones left.
@@ -135,16 +212,15 @@ impl Database {
     /// Freezes what has changed in `txn` since the last checkpoint, which must have ended. It is
     /// written with pauses for commands, until [`hurry`](Self::hurry).
     pub(crate) fn begin_checkpoint(&self, txn: &mut Txn) -> Frozen {
-        self.file.pace.slow_down();
+        self.file.pages.pace.slow_down();
         assert!(txn.view.older.is_empty(), "a checkpoint is under way, or has failed");
         txn.view.older = std::mem::take(&mut txn.view.recent);
-        let (redb, rows) = (self.file.redb.clone(), txn.view.older.clone());
-        Frozen { redb, rows, pace: self.file.pace.clone(), reusable_bytes: self.reusable_bytes }
+        self.file.frozen(txn.view.older.clone(), self.reusable_bytes)
     }
 
     /// Ends the pauses of a checkpoint, because something waits for it.
     pub(crate) fn hurry(&self) {
-        self.file.pace.hurry();
+        self.file.pages.pace.hurry();
     }
 
     /// Makes `txn` read the written changes from the file, and returns its copy in memory.
@@ -167,29 +243,47 @@ impl Database {
         move || layout.incoming()
     }
 
+    /// The same for the state in `data_dir`, which is not open and may be damaged. See
+    /// [`Incoming::replace_state`].
+    pub(crate) fn replacements(
+        disk: Arc<dyn Disk>,
+        data_dir: &Path,
+        cache_bytes: usize,
+    ) -> Result<impl Fn() -> Result<Incoming, Error> + Send + Sync + use<>, Error> {
+        let layout = Layout { directory: Directory::prepare(disk, data_dir)?, cache_bytes };
+        Ok(move || layout.incoming())
+    }
+
     /// Replaces the whole state by a received one that was [finished](Incoming::finish). After a
     /// crash it is one or the other.
     pub fn install(&mut self, incoming: Incoming) -> Result<(), Error> {
-        self.file = self.layout.adopt(incoming)?;
+        // From here on, damage in the old file does not mark the directory.
+        self.file.pages.seal.set();
+        self.file.pages.check()?;
+        self.file = incoming.adopt()?;
         self.reusable_bytes = 0;
-        Ok(())
+        self.watch_file()
     }
 }
 
 impl Frozen {
     /// Makes the changes durable, all together.
     pub(crate) fn write(self) -> Result<Written, Error> {
+        self.pages.guard(|| self.commit())
+    }
+
+    fn commit(&self) -> Result<Written, Error> {
         // redb frees pages only in a commit, and only if no reader uses them. This empty commit
         // frees the pages that the last checkpoint replaced, so that this checkpoint reuses them.
         if !self.rows.is_empty() {
             self.begin_write()?.commit()?;
         }
         let txn = self.begin_write()?;
-        let growth = put(&txn, &self.rows, &self.pace)?;
+        let growth = put(&txn, &self.rows, &self.pages.pace)?;
         let reusable_bytes = self.reusable_bytes.saturating_add_signed(growth.saturating_neg());
         txn.open_table(FILE)?.insert(REUSABLE, reusable_bytes)?;
         txn.commit()?;
-        Ok(Written { base: Base::of(&self.redb)?, reusable_bytes })
+        Ok(Written { base: Base::of(&self.redb, &self.pages)?, reusable_bytes })
     }
 
     fn begin_write(&self) -> Result<WriteTransaction, Error> {
@@ -204,7 +298,7 @@ impl Frozen {
 impl Incoming {
     /// Adds rows.
     pub fn insert(&mut self, rows: &Overlay) -> Result<(), Error> {
-        let mut txn = self.redb().begin_write()?;
+        let mut txn = self.file().redb.begin_write()?;
         txn.set_durability(Durability::None)?;
         put(&txn, rows, &Pace::default())?;
         Ok(txn.commit()?)
@@ -212,17 +306,23 @@ impl Incoming {
 
     /// Makes all rows durable, and returns them.
     pub fn finish(&mut self) -> Result<ReadView, Error> {
-        let nothing_more = Frozen {
-            redb: self.redb().clone(),
-            rows: Overlay::default(),
-            pace: Pace::default(),
-            reusable_bytes: 0,
-        };
+        let nothing_more = self.file().frozen(Overlay::default(), 0);
         Ok(ReadView::new(nothing_more.write()?.base))
     }
 
-    fn redb(&self) -> &Arc<redb::Database> {
-        &self.file.as_ref().expect("it is taken by adopt, which consumes self").redb
+    /// Makes these rows, which were [finished](Self::finish), the state of a directory that is not
+    /// open. After a crash, a damaged state is either replaced or still marked as damaged.
+    pub(crate) fn replace_state(self) -> Result<(), Error> {
+        self.adopt().map(drop)
+    }
+
+    fn adopt(mut self) -> Result<OpenFile, Error> {
+        self.layout.directory.adopt(&self.paths)?;
+        Ok(self.file.take().expect("it is taken here only"))
+    }
+
+    fn file(&self) -> &OpenFile {
+        self.file.as_ref().expect("it is taken by adopt, which consumes self")
     }
 }
 
@@ -230,8 +330,10 @@ impl Drop for Incoming {
     fn drop(&mut self) {
         if let Some(file) = self.file.take() {
             drop(file);
-            // Left behind, it would be removed at the next open; nothing depends on it.
-            let _ = self.layout.disk.remove(&self.path);
+            for path in &self.paths {
+                // Left behind, it would be removed at the next open; nothing depends on it.
+                let _ = self.layout.directory.disk.remove(path);
+            }
         }
     }
 }
@@ -250,6 +352,15 @@ fn put(txn: &WriteTransaction, rows: &Overlay, pace: &Pace) -> Result<i64, Error
         growth += after.cast_signed() - before.cast_signed();
     }
     Ok(growth)
+}
+
+/// The row [`REUSABLE`] of the last commit.
+pub(super) fn reusable_bytes(redb: &redb::Database) -> Result<u64, Error> {
+    match redb.begin_read()?.open_table(FILE) {
+        Ok(table) => Ok(table.get(REUSABLE)?.map_or(0, |bytes| bytes.value())),
+        Err(redb::TableError::TableDoesNotExist(_)) => Ok(0),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Reads the first rows, as many as a cache can hold, until the file is closed for writing.
@@ -272,77 +383,40 @@ fn read_rows(redb: &redb::Database, seal: &Seal, cache_bytes: usize) -> Result<(
 }
 
 impl OpenFile {
-    /// Reads rows into the cache in the background. Otherwise, the first commands after a start
-    /// would wait for the disk at almost every page.
-    fn fill_cache(&self, cache_bytes: usize) {
-        let (redb, seal) = (self.redb.clone(), self.seal.clone());
-        let fill = move || {
-            // On Linux, this affects only the calling thread.
-            let _ = rustix::process::setpriority_process(None, 19);
-            if let Err(error) = read_rows(&redb, &seal, cache_bytes) {
-                // After an I/O error, redb refuses all further operations without the cause.
-                tracing::error!(%error, "reading the state into the cache failed");
-            }
-        };
-        // Without the thread, the node is only slower at first.
-        let _ = thread::Builder::new().name("fill-cache".into()).spawn(fill);
+    fn new(pages: Pages, cache_bytes: usize) -> Result<Self, Error> {
+        let pages = Arc::new(pages);
+        let backend = Backend(pages.clone());
+        let redb = redb::Builder::new().set_cache_size(cache_bytes).create_with_backend(backend)?;
+        Ok(Self { redb: Arc::new(redb), pages, threads: Vec::new() })
     }
 
-    fn reusable_bytes(&self) -> Result<u64, Error> {
-        match self.redb.begin_read()?.open_table(FILE) {
-            Ok(table) => Ok(table.get(REUSABLE)?.map_or(0, |bytes| bytes.value())),
-            Err(redb::TableError::TableDoesNotExist(_)) => Ok(0),
-            Err(error) => Err(error.into()),
-        }
+    fn frozen(&self, rows: Overlay, reusable_bytes: u64) -> Frozen {
+        Frozen { redb: self.redb.clone(), pages: self.pages.clone(), rows, reusable_bytes }
     }
 }
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
-        self.seal.set();
+        self.pages.seal.set();
+        self.threads.iter().for_each(Thread::unpark);
     }
 }
 
 impl Layout {
-    fn prepare(&self) -> Result<(), Error> {
-        for dir in [&self.state, &self.tmp] {
-            self.disk.create_dir(dir).map_err(io_error("create", dir))?;
+    fn open_state(&self, expected: bool) -> Result<OpenFile, Error> {
+        if let Some(pages) = self.directory.open(expected, self.cache_bytes)? {
+            return OpenFile::new(pages, self.cache_bytes);
         }
-        for path in self.list(&self.tmp)? {
-            if path.extension().is_some_and(|extension| extension == "redb") {
-                self.disk.remove(&path).map_err(io_error("remove", &path))?;
-            }
-        }
-        Ok(())
+        let mut empty = self.incoming()?;
+        empty.finish()?;
+        empty.adopt()
     }
 
     fn incoming(&self) -> Result<Incoming, Error> {
-        let path = self.tmp.join(format!("{}.redb", INCOMING.fetch_add(1, Ordering::Relaxed)));
-        self.disk.create(&path).map_err(io_error("create", &path))?;
-        let file = Some(self.open(&path)?);
-        Ok(Incoming { layout: self.clone(), path, file })
-    }
-
-    /// Makes a finished database the state.
-    fn adopt(&self, mut incoming: Incoming) -> Result<OpenFile, Error> {
-        let renamed = self.disk.rename(&incoming.path, &self.file);
-        renamed.map_err(io_error("move in", &self.file))?;
-        let file = incoming.file.take().expect("it is taken here only");
-        self.disk.sync_dir(&self.state).map_err(io_error("sync", &self.state))?;
-        Ok(file)
-    }
-
-    fn open(&self, path: &Path) -> Result<OpenFile, Error> {
-        let (seal, pace) = (Seal::default(), Pace::default());
-        let file = self.disk.open(path).map_err(io_error("open", path))?;
-        let backend = Sealable { file, seal: seal.clone(), pace: pace.clone() };
-        let redb =
-            redb::Builder::new().set_cache_size(self.cache_bytes).create_with_backend(backend)?;
-        Ok(OpenFile { redb: Arc::new(redb), seal, pace })
-    }
-
-    fn list(&self, dir: &Path) -> Result<Vec<PathBuf>, Error> {
-        self.disk.list(dir).map_err(io_error("list", dir))
+        let paths = self.directory.incoming();
+        let pages = Pages::create(&self.directory.disk, &paths[0], &paths[1])?;
+        let file = Some(OpenFile::new(pages, self.cache_bytes)?);
+        Ok(Incoming { layout: self.clone(), paths, file })
     }
 }
 
@@ -350,20 +424,17 @@ fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
     ROW_OVERHEAD_BYTES + (key.len() + value.len()) as u64
 }
 
-fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-    let path = path.to_owned();
-    move |source| Error::Io { what, path, source }
-}
-
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Database").field("file", &self.layout.file).finish_non_exhaustive()
+        f.debug_struct("Database")
+            .field("file", &self.layout.directory.file)
+            .finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for Incoming {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Incoming").field("path", &self.path).finish()
+        f.debug_struct("Incoming").field("path", &self.paths[0]).finish()
     }
 }
 
@@ -571,6 +642,18 @@ mod tests {
         let reads = disk.reads();
         assert_eq!(contents(&view).len(), 100);
         assert_eq!(disk.reads(), reads);
+    }
+
+    #[test]
+    fn a_background_thread_that_panics_or_fails_is_reported() {
+        let (sender, faults) = std::sync::mpsc::channel();
+        let on_fault = Arc::new(move |text: &str| drop(sender.send(text.to_owned())));
+        let (disk, watch) = (Arc::new(SimDisk::default()), Watch { on_fault, ..Watch::default() });
+        let mut database = Database::open_watched(disk, "d".as_ref(), 0, watch).unwrap();
+        database.spawn("scrub", || panic!("a bug")).unwrap();
+        assert_eq!(faults.recv().unwrap(), "the thread scrub panicked");
+        database.spawn("scrub", || Err(Error::UnknownLayout)).unwrap();
+        assert!(faults.recv().unwrap().starts_with("the thread scrub failed: the state was"));
     }
 
     #[test]

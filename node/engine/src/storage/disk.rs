@@ -11,9 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use redb::StorageBackend;
-
-use super::pace::Pace;
 
 /// A file system with just enough of an interface. A name (new, renamed or removed) is durable
 /// after `sync_dir`, and the content of a file after its own `sync`.
@@ -73,6 +70,9 @@ pub trait File: Debug + Send + Sync {
 
     /// Advises the system to read only what is asked for, and to cache that in single pages.
     fn disable_read_ahead(&self) {}
+
+    /// Advises the system to drop a part from its cache, so that the next read is from the disk.
+    fn uncache(&self, _offset: u64, _bytes: u64) {}
 }
 
 /// The real file system.
@@ -143,6 +143,12 @@ impl File for fs::File {
         let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::Random);
     }
 
+    fn uncache(&self, offset: u64, bytes: u64) {
+        // Without it, damage on the disk is found only after the system has evicted the page.
+        let bytes = std::num::NonZero::new(bytes);
+        let _ = rustix::fs::fadvise(self, offset, bytes, rustix::fs::Advice::DontNeed);
+    }
+
     #[allow(unsafe_code, reason = "`rustix` and `nix` have no safe function for this call")]
     fn write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {
         use libc::{
@@ -167,9 +173,6 @@ impl File for fs::File {
     }
 }
 
-/// Bytes that are written to the disk between two pauses.
-const STEP_BYTES: u64 = 1024 * 1024;
-
 /// Once set, the file is not written any more: neither by a checkpoint that is under way on another
 /// thread, nor by redb when the last view of it is dropped. By then it may be open again, or
 /// replaced. It holds a checkpoint, exactly as after a crash.
@@ -187,61 +190,11 @@ impl Seal {
     }
 
     /// Fails if the seal is set. It cannot be set while the guard exists.
-    fn check(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
+    pub(super) fn check(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
         let sealed = self.0.read();
         if *sealed {
             return Err(io::Error::other("the database is closed for writing"));
         }
         Ok(sealed)
-    }
-}
-
-/// A disk's file for redb, with a seal. It has no locks: the data directory has one.
-#[derive(Debug)]
-pub(super) struct Sealable {
-    pub(super) file: Box<dyn File>,
-    pub(super) seal: Seal,
-    pub(super) pace: Pace,
-}
-
-impl Sealable {
-    /// Writes the file to the disk in steps, until a sync is urgent. The pauses are for the log,
-    /// whose syncs would otherwise wait for all pages of a checkpoint.
-    fn write_back(&self) -> io::Result<()> {
-        for offset in (0..self.file.size()?).step_by(STEP_BYTES as usize) {
-            if self.pace.is_urgent() {
-                break;
-            }
-            self.pace.share_disk(|| self.file.write_back(offset, STEP_BYTES))?;
-        }
-        Ok(())
-    }
-}
-
-impl StorageBackend for Sealable {
-    fn len(&self) -> io::Result<u64> {
-        self.file.size()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(out, offset)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        let _open = self.seal.check()?;
-        self.file.set_size(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        // Not held meanwhile: a sync takes long, and changes nothing that is read.
-        drop(self.seal.check()?);
-        self.write_back()?;
-        self.file.sync()
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.pace.share_cpu();
-        let _open = self.seal.check()?;
-        self.file.write_at(data, offset)
     }
 }

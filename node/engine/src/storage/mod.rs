@@ -8,28 +8,46 @@
 //! checkpoint. So nothing else needs to be written in between, and a row that changes often is
 //! written once for each checkpoint.
 //!
+//! **No damaged byte leaves this module.** Each page is verified when it is read (`pages`), and the
+//! `scrub` reads those that nothing else does. Damage is an [`Error::Damaged`], and so is every
+//! later use of that state, also after a restart (`damage`).
+//!
 //! redb types are named here and nowhere else.
 
+mod convert;
+mod damage;
 mod database;
+mod directory;
 mod disk;
 mod fence;
 mod gaps;
+mod image;
 pub mod keys;
 mod overlay;
 mod pace;
+mod pages;
+mod scrub;
+mod stamp;
+mod sums;
 mod txn;
 mod view;
 
+#[cfg(test)]
+mod tests;
+
+pub use damage::{Report, damage};
 pub use database::{Database, Incoming};
-pub(crate) use database::{Frozen, Written};
+pub(crate) use database::{Frozen, Watch, Written};
+pub use directory::needs_conversion;
 pub use disk::{Disk, File, Files};
 pub use fence::Fence;
 pub use overlay::{Overlay, Row};
+pub use scrub::{SCRUB_BYTES_PER_SECOND, Scrubbed};
 pub use txn::{ModuleState, Txn};
 pub use view::{ReadView, Visit};
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Why the state cannot be read or written. Every one of these stops the node.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +62,9 @@ pub enum Error {
         /// The system's error.
         source: io::Error,
     },
+    /// A file does not hold what was written to it. The text names the file and the damage.
+    #[error("{0}")]
+    Damaged(String),
     /// redb failed.
     #[error("the state database failed: {0}")]
     Redb(#[source] Box<redb::Error>),
@@ -54,8 +75,19 @@ pub enum Error {
 
 impl<E: Into<redb::Error>> From<E> for Error {
     fn from(error: E) -> Self {
-        Self::Redb(Box::new(error.into()))
+        match error.into() {
+            // Our own errors pass through redb as I/O errors.
+            redb::Error::Io(error) => {
+                error.downcast().unwrap_or_else(|error| Self::Redb(Box::new(error.into())))
+            }
+            error => Self::Redb(Box::new(error)),
+        }
     }
+}
+
+fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
+    let path = path.to_owned();
+    move |source| Error::Io { what, path, source }
 }
 
 impl From<Error> for crate::wasm::HostFault {

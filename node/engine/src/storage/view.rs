@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use redb::{ReadOnlyTable, ReadableDatabase, TableHandle};
 
 use super::database::STATE;
+use super::pages::Pages;
 use super::{Error, Overlay, Row};
 
 /// Gets each key and value of a scan, until it says stop.
@@ -33,9 +34,12 @@ pub struct ReadView {
     pub(super) base: Arc<Base>,
 }
 
+type Table = ReadOnlyTable<&'static [u8], &'static [u8]>;
+
 /// The rows of the file as of one checkpoint.
 pub(super) struct Base {
-    table: ReadOnlyTable<&'static [u8], &'static [u8]>,
+    table: Table,
+    pages: Arc<Pages>,
     // After `table`: a view keeps its file open, though another may have been installed since.
     _redb: Arc<redb::Database>,
     /// How often scans have stepped over a tombstone above these rows.
@@ -43,12 +47,17 @@ pub(super) struct Base {
 }
 
 impl Base {
-    pub(super) fn of(redb: &Arc<redb::Database>) -> Result<Arc<Self>, Error> {
-        let table = match redb.begin_read()?.open_table(STATE) {
-            Err(redb::TableError::TableDoesNotExist(_)) => return Err(Error::UnknownLayout),
-            table => table?,
-        };
-        Ok(Arc::new(Self { table, _redb: redb.clone(), skipped: AtomicU64::new(0) }))
+    pub(super) fn of(redb: &Arc<redb::Database>, pages: &Arc<Pages>) -> Result<Arc<Self>, Error> {
+        let (table, pages) = (pages.guard(|| open_table(redb))?, pages.clone());
+        Ok(Arc::new(Self { table, pages, _redb: redb.clone(), skipped: AtomicU64::new(0) }))
+    }
+}
+
+/// The rows of the last commit.
+pub(super) fn open_table(redb: &redb::Database) -> Result<Table, Error> {
+    match redb.begin_read()?.open_table(STATE) {
+        Err(redb::TableError::TableDoesNotExist(_)) => Err(Error::UnknownLayout),
+        table => Ok(table?),
     }
 }
 
@@ -59,18 +68,18 @@ impl ReadView {
 
     /// The value under `key`.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        match self.changed(key) {
+        self.base.pages.guard(|| match self.changed(key) {
             Some(value) => Ok(value.map(<[u8]>::to_vec)),
             None => Ok(self.base.table.get(key)?.map(|value| value.value().to_vec())),
-        }
+        })
     }
 
     /// The length of that value, without a copy of it.
     pub fn value_len(&self, key: &[u8]) -> Result<Option<usize>, Error> {
-        match self.changed(key) {
+        self.base.pages.guard(|| match self.changed(key) {
             Some(value) => Ok(value.map(<[u8]>::len)),
             None => Ok(self.base.table.get(key)?.map(|value| value.value().len())),
-        }
+        })
     }
 
     /// Sets the value of a key, or deletes it.
@@ -111,7 +120,8 @@ impl ReadView {
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
         let mut skipped = 0;
-        let scanned = self.merge_layers(top, (start, end), reverse, visit, &mut skipped);
+        let scan = || self.merge_layers(top, (start, end), reverse, visit, &mut skipped);
+        let scanned = self.base.pages.guard(scan);
         if skipped > 0 {
             self.base.skipped.fetch_add(skipped, Ordering::Relaxed);
         }

@@ -1,11 +1,14 @@
 //! Crashes at every step: unsynced writes lost or torn, names not yet durable.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use balsa_protocol::raft::{Entry, LogId};
 
 use super::super::{Checkpoint, StateMachine};
 use super::harness::{self, apply, eventful_log, fingerprint, open, try_open};
+use crate::storage::keys::state_prefix;
+use crate::storage::{Database, Txn};
 use crate::testing::on_a_wasm_thread;
 use crate::testing::sim_disk::{Fault, SimDisk};
 use crate::wasm::HostFault;
@@ -189,27 +192,24 @@ fn a_node_whose_checkpoint_failed_answers_nothing_more() {
 }
 
 #[test]
-fn one_flipped_bit_of_stored_state_changes_the_deep_hash() {
+fn a_row_that_the_log_did_not_write_changes_the_deep_hash() {
     on_a_wasm_thread(|| {
         let disk = SimDisk::default();
         let mut machine = open(&disk);
-        let log = eventful_log();
-        apply(&mut machine, &log).unwrap();
+        apply(&mut machine, &eventful_log()).unwrap();
         harness::checkpoint(&mut machine).unwrap();
         let sound = fingerprint(&machine);
         drop(machine);
 
-        // The value of a key that nothing touches any more, wherever pages hold a copy of it.
-        let file = "d/state/state.redb";
-        let bytes = disk.content(file);
-        let needle = b"round 3";
-        let copies: Vec<_> =
-            (0..bytes.len() - needle.len()).filter(|at| bytes[*at..].starts_with(needle)).collect();
-        assert!(!copies.is_empty());
-        disk.tamper(file, |bytes| copies.iter().for_each(|at| bytes[*at] ^= 1 << 3));
-        let machine = open(&disk);
-        let found = fingerprint(&machine);
-        assert_eq!(found.digest, sound.digest, "the chain cannot see corruption at rest");
+        // Like damage in memory, it is written with a right checksum.
+        let mut database = Database::open(Arc::new(disk.clone()), "d".as_ref(), 1 << 20).unwrap();
+        let mut txn = Txn::new(database.view().unwrap());
+        txn.put(state_prefix("tape"), b"stray");
+        txn.merge(|_, _| ());
+        database.checkpoint(&mut txn).unwrap();
+        drop(database);
+        let found = fingerprint(&open(&disk));
+        assert_eq!(found.digest, sound.digest, "the chain cannot see it");
         assert_ne!(found.state, sound.state, "the deep hash can");
     });
 }

@@ -3,6 +3,7 @@
 mod alarms;
 mod backfills;
 mod crash;
+mod damage;
 mod harness;
 mod keys;
 mod policy;

@@ -1,0 +1,322 @@
+//! The state file as redb sees it: every page that is read is verified.
+//!
+//! redb verifies its own checksums only when it repairs a file, and panics on some damage. So the
+//! check is below it. The checksums are in memory, by the position of their page, and durable in a
+//! file of their own ([`sums`](super::sums)). An old, zeroed or misplaced page does not match them.
+//!
+//! **Commits.** redb commits by flipping one bit of its header, and never overwrites a page that
+//! the last commit uses. The header is kept with the checksums, so that both change together:
+//!
+//! 1. The pages are synced.
+//! 2. The header and the new checksums are appended to `state.sums`, and synced. This commits.
+//! 3. The [`Stamp`] is written and synced.
+//!
+//! A crash before step 2 leaves pages that do not match their checksums. They are free, and redb
+//! writes a free page before it reads it. redb's other syncs only order its writes before that bit,
+//! as step 1 does, and are skipped.
+
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, RwLock};
+use redb::StorageBackend;
+
+use super::damage::{Reporter, damaged};
+use super::disk::Seal;
+use super::pace::Pace;
+use super::stamp::{Stamp, first_sector};
+use super::sums::{self, Commit, PAGE_BYTES, Sums, SumsFile, sum};
+use super::{Disk, Error, File, io_error};
+
+/// Bytes that are written to the disk between two pauses.
+const STEP_BYTES: u64 = 1024 * 1024;
+/// The size of redb's header.
+pub(super) const HEADER_BYTES: usize = 320;
+
+/// An open state file. It has no locks on the disk: the data directory has one.
+pub(super) struct Pages {
+    file: Box<dyn File>,
+    /// Changes when a received file becomes the state.
+    path: Mutex<PathBuf>,
+    sums: RwLock<Sums>,
+    /// Locked for steps 2 and 3.
+    sums_file: Mutex<SumsFile>,
+    committed: Mutex<Commit>,
+    /// The header and the size of the file, as redb has last set them.
+    pending: Mutex<Commit>,
+    pub(super) seal: Seal,
+    pub(super) pace: Pace,
+    damage: OnceLock<String>,
+    /// Set when the file is the state.
+    reporter: OnceLock<Arc<Reporter>>,
+}
+
+/// [`Pages`] for redb.
+#[derive(Debug)]
+pub(super) struct Backend(pub(super) Arc<Pages>);
+
+/// An id for a new state file.
+pub(super) fn new_file_id() -> u64 {
+    RandomState::new().hash_one(0)
+}
+
+impl Pages {
+    /// An empty file.
+    pub(super) fn create(disk: &Arc<dyn Disk>, path: &Path, sums: &Path) -> Result<Self, Error> {
+        let file = disk.create(path).map_err(io_error("create", path))?;
+        let sums_file = SumsFile::create(disk.clone(), sums.into())?;
+        let header = vec![0; HEADER_BYTES];
+        let commit = Commit { file_id: new_file_id(), header, ..Commit::default() };
+        Ok(Self::new(file, path, sums_file, Sums::default(), commit))
+    }
+
+    /// Opens a file at its last commit, and finishes that commit.
+    pub(super) fn open(disk: &Arc<dyn Disk>, path: &Path, sums: &Path) -> Result<Self, Error> {
+        let file = disk.open(path).map_err(io_error("open", path))?;
+        let stamp = Stamp::decode(&first_sector(&*file, path)?, path)?;
+        let (sums_file, sums, commit) = SumsFile::open(disk.clone(), sums.into(), stamp)?;
+        if stamp.sequence + 1 < commit.sequence {
+            return Err(outdated(path, stamp, &commit));
+        }
+        check_size(&*file, path, &commit)?;
+        // Also if it is there: its sync may have failed.
+        commit.stamp().write(&*file, path)?;
+        Ok(Self::new(file, path, sums_file, sums, commit))
+    }
+
+    fn new(file: Box<dyn File>, path: &Path, sums_file: SumsFile, sums: Sums, at: Commit) -> Self {
+        Self {
+            file,
+            path: Mutex::new(path.into()),
+            sums: RwLock::new(sums),
+            sums_file: Mutex::new(sums_file),
+            committed: Mutex::new(at.clone()),
+            pending: Mutex::new(at),
+            seal: Seal::default(),
+            pace: Pace::default(),
+            damage: OnceLock::new(),
+            reporter: OnceLock::new(),
+        }
+    }
+
+    /// Takes the names that the files have as the state, and reports damage from now on.
+    pub(super) fn become_state(&self, path: &Path, sums: &Path, reporter: Arc<Reporter>) {
+        (*self.path.lock(), self.sums_file.lock().path) = (path.into(), sums.into());
+        self.reporter.get_or_init(|| reporter);
+    }
+
+    /// Fails if damage was found, but only after that has been reported.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        self.damage.get().map_or(Ok(()), |text| Err(self.report(text)))
+    }
+
+    fn report(&self, text: &str) -> Error {
+        // A sealed file is not the state any more, or another owner writes it.
+        if let (Some(reporter), Ok(_open)) = (self.reporter.get(), self.seal.check()) {
+            reporter.report(text);
+        }
+        Error::Damaged(text.to_owned())
+    }
+
+    /// Runs an operation of redb, unless damage was found. If another thread meets damage
+    /// meanwhile, redb fails without the cause, which this supplies.
+    pub(super) fn guard<T>(&self, work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+        self.check()?;
+        work().or_else(|error| self.check().and(Err(error)))
+    }
+
+    /// Returns `error`. If it is damage, reports it first, and the file is not used any more.
+    pub(super) fn condemn(&self, error: Error) -> Error {
+        let Error::Damaged(text) = error else { return error };
+        self.report(self.damage.get_or_init(|| text))
+    }
+
+    /// The last commit. Its pages stay as they are while this returns it.
+    pub(super) fn committed(&self) -> Commit {
+        self.committed.lock().clone()
+    }
+
+    /// Reads and verifies pages, from the disk itself if possible. Does not report damage.
+    pub(super) fn read_from_disk(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
+        self.file.uncache(offset, pages.len() as u64);
+        self.read(offset, pages)
+    }
+
+    fn read(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
+        let path = || self.path.lock().clone();
+        let read = self.file.read_at(pages, offset);
+        read.map_err(|error| read_error(&path(), offset, error))?;
+        for (page, bytes) in numbered(offset, pages) {
+            if sum(bytes) != self.sums.read().get(page) {
+                return Err(damaged(&path(), format!("page {page} does not match its checksum")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Verifies what only a start reads: the stamp and `state.sums`. Does not report damage.
+    pub(super) fn verify_files(&self, disk: &dyn Disk) -> Result<(), Error> {
+        let path = self.path.lock().clone();
+        let file = disk.open(&path).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => damaged(&path, "the file is missing"),
+            _ => io_error("open", &path)(error),
+        })?;
+        file.uncache(0, PAGE_BYTES as u64);
+        let (stamp, sums) = {
+            let sums_file = self.sums_file.lock();
+            let (stamp, commit) =
+                (Stamp::decode(&first_sector(&*file, &path)?, &path)?, self.committed());
+            if stamp.file_id != commit.file_id || stamp.sequence < commit.sequence {
+                return Err(outdated(&path, stamp, &commit));
+            }
+            check_size(&*file, &path, &commit)?;
+            (stamp, sums_file.path.clone())
+        };
+        if let Ok(file) = disk.open(&sums) {
+            file.uncache(0, u64::from(u32::MAX));
+        }
+        sums::verify(disk, &sums, stamp)
+    }
+
+    fn write(&self, offset: u64, pages: &[u8]) -> Result<(), Error> {
+        self.check()?;
+        self.pace.share_cpu();
+        let _open = self.seal.check().map_err(self.failed())?;
+        self.file.write_at(pages, offset).map_err(self.failed())?;
+        for (page, bytes) in numbered(offset, pages) {
+            let sum = sum(bytes);
+            self.sums.write().set(page, sum);
+        }
+        Ok(())
+    }
+
+    fn resize(&self, file_bytes: u64) -> Result<(), Error> {
+        let committed = self.committed();
+        // A file that is shorter than its last commit says is damaged.
+        if file_bytes < committed.file_bytes {
+            self.commit(Commit { file_bytes, ..committed })?;
+        }
+        let _open = self.seal.check().map_err(self.failed())?;
+        self.file.set_size(file_bytes).map_err(self.failed())?;
+        self.pending.lock().file_bytes = file_bytes;
+        Ok(())
+    }
+
+    fn commit(&self, next: Commit) -> Result<(), Error> {
+        self.check()?;
+        // Not held meanwhile: this sync takes long, and changes nothing that is read.
+        drop(self.seal.check().map_err(self.failed())?);
+        self.write_back().and_then(|()| self.file.sync()).map_err(self.failed())?;
+
+        let _open = self.seal.check().map_err(self.failed())?;
+        let mut sums_file = self.sums_file.lock();
+        let next = Commit { sequence: self.committed().sequence + 1, ..next };
+        let changed = self.sums.write().take_changed();
+        if sums_file.has_doubled(&self.sums.read()) {
+            let record = self.sums.read().whole_record(next.clone());
+            sums_file.replace(&record)?;
+        } else {
+            let record = self.sums.read().record(next.clone(), changed);
+            sums_file.append(&record)?;
+        }
+        let path = self.path.lock().clone();
+        next.stamp().write(&*self.file, &path)?;
+        *self.committed.lock() = next;
+        Ok(())
+    }
+
+    /// Writes the file to the disk in steps, until a sync is urgent. The pauses are for the log,
+    /// whose syncs would otherwise wait for all pages of a checkpoint.
+    fn write_back(&self) -> io::Result<()> {
+        for offset in (0..self.file.size()?).step_by(STEP_BYTES as usize) {
+            if self.pace.is_urgent() {
+                break;
+            }
+            self.pace.share_disk(|| self.file.write_back(offset, STEP_BYTES))?;
+        }
+        Ok(())
+    }
+
+    fn failed(&self) -> impl FnOnce(io::Error) -> Error {
+        |error| io_error("write", &self.path.lock())(error)
+    }
+}
+
+impl StorageBackend for Backend {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.0.pending.lock().file_bytes)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if offset == 0 {
+            out.copy_from_slice(&self.0.pending.lock().header[..out.len()]);
+            return Ok(());
+        }
+        self.0.read(offset, out).map_err(|error| io::Error::other(self.0.condemn(error)))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.resize(len).map_err(io::Error::other)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        let pending = self.0.pending.lock().clone();
+        if primary_slot(&pending) == primary_slot(&self.0.committed.lock()) {
+            return Ok(());
+        }
+        self.0.commit(pending).map_err(io::Error::other)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if offset == 0 {
+            self.0.pending.lock().header.copy_from_slice(data);
+            return Ok(());
+        }
+        self.0.write(offset, data).map_err(io::Error::other)
+    }
+}
+
+/// The bit that each commit flips: the lowest of the "god byte" in redb's header.
+fn primary_slot(commit: &Commit) -> u8 {
+    commit.header[9] & 1
+}
+
+/// The pages in the bytes at `offset`, with their numbers.
+pub(super) fn numbered(offset: u64, pages: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let is_whole = (offset as usize | pages.len()).is_multiple_of(PAGE_BYTES);
+    assert!(is_whole, "redb reads and writes whole pages, except for its header");
+    (offset as usize / PAGE_BYTES..).zip(pages.chunks(PAGE_BYTES))
+}
+
+/// A missing page is damage. Other errors are not, because they may pass.
+pub(super) fn read_error(path: &Path, offset: u64, error: io::Error) -> Error {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => {
+            damaged(path, format!("page {} is missing", offset / PAGE_BYTES as u64))
+        }
+        _ => io_error("read", path)(error),
+    }
+}
+
+fn outdated(path: &Path, stamp: Stamp, commit: &Commit) -> Error {
+    let (found, last) = (stamp.sequence, commit.sequence);
+    damaged(path, format!("its first page is not of the last commit, {last}, but of {found}"))
+}
+
+fn check_size(file: &dyn File, path: &Path, commit: &Commit) -> Result<(), Error> {
+    match file.size().map_err(io_error("read", path))? {
+        size if size < commit.file_bytes => {
+            Err(damaged(path, format!("it has only {size} of {} bytes", commit.file_bytes)))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl fmt::Debug for Pages {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pages").field("path", &self.path).finish_non_exhaustive()
+    }
+}
