@@ -99,6 +99,14 @@ pub struct Inspection {
 impl Inspection {
     /// Reads `wasm`, without compiling or running anything.
     pub fn of(wasm: &[u8]) -> Result<Self, Rejection> {
+        Self::with_services(wasm, services::check)
+    }
+
+    /// The same, with another way to read the metadata sections.
+    pub(super) fn with_services(
+        wasm: &[u8],
+        read: impl FnOnce(&[&[u8]]) -> Result<(Metadata, Vec<Method>, DescriptorPool), Rejection>,
+    ) -> Result<Self, Rejection> {
         check_form(wasm)?;
         let mut reader = Reader::default();
         let mut validator = Validator::new_with_features(FEATURES);
@@ -123,7 +131,7 @@ impl Inspection {
         }
         let Reader { sections, imports, exports, frames, compile_cost, initial_memory, .. } =
             reader;
-        let (metadata, methods, descriptors) = services::check(&sections)?;
+        let (metadata, methods, descriptors) = read(&sections)?;
         Ok(Self {
             metadata,
             methods,

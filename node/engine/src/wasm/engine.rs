@@ -24,7 +24,7 @@ use super::module::Compiled;
 use super::outcome::HostFault;
 use super::reuse::Idle;
 use super::run::Run;
-use super::thread;
+use super::{self_test, thread};
 use crate::measure::{ByMethod, RunMeter};
 
 /// Elements of a module's table: functions whose address is taken. The kvstore has about 50.
@@ -71,12 +71,15 @@ pub(super) struct Shared {
 }
 
 impl Engine {
-    /// Reserves address space for as many queries at once.
+    /// Reserves address space for as many queries at once. Fails on a host where modules would not
+    /// run as on all others.
     pub fn new(query_slots: u32) -> Result<Self, HostFault> {
-        Self::configured(query_slots, |_| ())
+        let engine = Self::configured(query_slots, |_| ())?;
+        self_test::run(&engine)?;
+        Ok(engine)
     }
 
-    /// The same with some other configuration.
+    /// The same with some other configuration, and without that test.
     pub(super) fn configured(
         query_slots: u32,
         change: impl FnOnce(&mut Config),
@@ -151,6 +154,8 @@ fn config(slots: u32) -> Config {
     config.operator_cost(operator_cost());
     config.epoch_interruption(false);
     config.compiler_inlining(Inlining::No);
+    // Copying a module's data into a new instance would cost fuel; see `image.rs`.
+    config.memory_init_cow(true);
 
     // The native stack; see `stack.rs`. The second is not used, but the first may not be larger.
     config.max_wasm_stack(thread::MODULE_BYTES);
@@ -161,7 +166,6 @@ fn config(slots: u32) -> Config {
     // A debug build compiles modules more often than it runs them: at each start of a test's node.
     let quick = cfg!(all(debug_assertions, not(test)));
     config.cranelift_opt_level(if quick { OptLevel::None } else { OptLevel::Speed });
-    config.memory_init_cow(true);
     config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool(slots)));
     config
 }
@@ -255,7 +259,6 @@ impl Slots {
     }
 
     /// Drops all instances, so that the next call gets a new one.
-    #[cfg(test)]
     pub(super) fn clear(&self) {
         let mut free = self.free.lock();
         free.empty += free.idle.len() as u32;

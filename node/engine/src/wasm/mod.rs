@@ -23,7 +23,8 @@
 //!   input, the context, the limits and the state it read. Not on the CPU, the load of the machine,
 //!   earlier calls, or restarts. `engine.rs` holds every setting of wasmtime that matters to this,
 //!   `stack.rs` bounds recursion where wasmtime's own bound depends on the machine, and `host/`
-//!   charges fuel for host functions before they act.
+//!   charges fuel for host functions before they act. `image.rs` keeps the kernel out of fuel, and
+//!   `self_test.rs` checks each new engine.
 //! - Nothing survives a call. `reuse.rs` resets an instance before it is used again.
 //! - A guest can't make the host panic, allocate without bound, or hold a thread for longer than
 //!   its fuel lasts. Only a stream gets more, until its client or its deadline ends it.
@@ -44,11 +45,13 @@ mod compile_memory;
 pub mod embedded;
 mod engine;
 mod host;
+mod image;
 mod metadata;
 mod module;
 mod outcome;
 mod reuse;
 mod run;
+mod self_test;
 mod services;
 mod stack;
 mod thread;

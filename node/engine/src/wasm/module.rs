@@ -13,6 +13,7 @@ use super::call::Export;
 use super::check::{self, Inspection, Rejection, refuse};
 use super::engine::Engine;
 use super::host::ABI;
+use super::image;
 use super::metadata::Metadata;
 use super::outcome::HostFault;
 use super::reuse::InitialMemory;
@@ -125,12 +126,20 @@ impl Module {
             return Ok(module);
         }
         on_a_deep_stack(|| {
-            let compiled = Arc::new(Compiled::new(engine, hash, wasm, is_new)?);
+            let inspection = Inspection::of(wasm)?;
+            let compiled = Arc::new(Compiled::new(engine, hash, wasm, inspection, is_new)?);
             let module = Self { engine: engine.clone(), compiled };
             module.start_up()?;
             engine.keep(module.compiled.clone());
             Ok(module)
         })?
+    }
+
+    /// A module of the host's own, without metadata and methods.
+    pub(super) fn load_bare(engine: &Engine, wasm: &[u8]) -> Result<Self, Rejection> {
+        let inspection = Inspection::with_services(wasm, |_| Ok(Default::default()))?;
+        let compiled = Compiled::new(engine, ModuleHash::of(wasm), wasm, inspection, false)?;
+        Ok(Self { engine: engine.clone(), compiled: Arc::new(compiled) })
     }
 
     /// The module with this hash, if it was loaded on this engine lately.
@@ -219,6 +228,7 @@ impl Compiled {
         engine: &Engine,
         hash: ModuleHash,
         wasm: &[u8],
+        inspection: Inspection,
         is_new: bool,
     ) -> Result<Self, Rejection> {
         let Inspection {
@@ -230,7 +240,7 @@ impl Compiled {
             compile_cost,
             initial_memory,
             ..
-        } = Inspection::of(wasm)?;
+        } = inspection;
         let does_import = |name: &str| imports.contains(&format!("{ABI}.{name}"));
         let [alarm, running, backfill] = ["alarm", "running", "backfill"].map(does_import);
         // Streams of requests came with version 3.
@@ -243,7 +253,7 @@ impl Compiled {
         let instrumented = stack::instrument(wasm, &frames).map_err(|error| {
             Rejection::Module(format!("the module cannot be instrumented: {error}"))
         })?;
-        let module = compile(&engine.shared.wasmtime, &instrumented)?;
+        let module = image::ensure(compile(&engine.shared.wasmtime, &instrumented)?)?;
         let instance = engine.shared.linker.instantiate_pre(&module).map_err(refused_import)?;
         check_exports(&module, alarm, backfill)?;
         let meters = &engine.shared.meters;

@@ -13,6 +13,7 @@ mod example;
 mod fixture;
 mod fuel;
 mod hostile;
+mod hosts;
 mod imports;
 mod limits;
 mod live;
