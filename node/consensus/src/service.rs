@@ -122,6 +122,12 @@ pub enum ServiceError {
          idempotency-key"
     )]
     OutcomeUnknown,
+    /// A command of a stream was applied, by an earlier attempt, before the one that it follows.
+    #[error(
+        "this command was applied by an earlier attempt, before the command that it follows; the \
+         state may not be what the order of the stream gives"
+    )]
+    OutOfOrder,
     /// No active module serves the method.
     #[error("no active module serves this method")]
     UnknownMethod,

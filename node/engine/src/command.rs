@@ -13,16 +13,24 @@ use prost::Message;
 use crate::measure::Span;
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Raised with any
-/// change of that meaning.
-pub const APPLY_VERSION: u32 = 3;
+/// change of that meaning. A cluster uses it once all of its members know it.
+pub const APPLY_VERSION: u32 = 4;
+
+/// The version that every member knows without saying so, and that needs no agreement.
+pub const BASE_APPLY_VERSION: u32 = 3;
+
+/// The version from which a command of a stream waits for its [turn](pb::Turn).
+pub const TURNS_APPLY_VERSION: u32 = 4;
 
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
-/// entry, so most entries keep version 1. Callers, policies and alarms have 2. An activation has
-/// the version of its module: older nodes would refuse the module, and their state would differ.
+/// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
+/// nodes would refuse the module, and their state would differ.
 pub fn apply_version(kind: &Kind) -> u32 {
     match kind {
         Kind::SetPolicy(_) | Kind::Alarm(_) => 2,
         Kind::Activate(activate) => activate.apply_version.max(1),
+        Kind::UseVersion(new) => new.apply_version,
+        Kind::Call(call) | Kind::BoundedCall(call) if call.turn.is_some() => TURNS_APPLY_VERSION,
         Kind::Call(call) | Kind::BoundedCall(call) if !call.caller.is_empty() => 2,
         Kind::Skip(skip) => match pb::Command::decode(skip.command.clone()) {
             Ok(pb::Command { kind: Some(skipped), .. }) => apply_version(&skipped),
@@ -193,6 +201,9 @@ pub enum Refusal {
     /// The module answers no calls until its backfill is done.
     #[error("the module is converting its data; retry later")]
     Backfilling = 20,
+    /// The command before it in its stream has not succeeded, or that is forgotten.
+    #[error("the command before this one in its stream is not known to have succeeded")]
+    OutOfTurn = 21,
 }
 
 impl Refusal {
@@ -335,7 +346,7 @@ mod tests {
 
     #[test]
     fn trap_classes_and_refusals_are_read_back_from_their_numbers() {
-        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 20));
+        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 21));
         assert!(TrapClass::all().all(|class| TrapClass::from_number(class as u32) == Some(class)));
         assert_eq!((TrapClass::from_number(0), Refusal::from_number(0)), (None, None));
     }
@@ -351,6 +362,7 @@ mod tests {
         let activate = |apply_version| {
             Kind::Activate(pb::Activate { apply_version, ..pb::Activate::default() })
         };
+        let in_turn = pb::Call { turn: Some(pb::Turn::default()), ..pb::Call::default() };
         for (kind, version) in [
             (Kind::Tick(pb::Tick {}), 1),
             (activate(0), 1),
@@ -362,6 +374,9 @@ mod tests {
             (Kind::SetPolicy(pb::SetPolicy::default()), 2),
             (Kind::Alarm(pb::Alarm::default()), 2),
             (skip(Kind::Alarm(pb::Alarm::default())), 2),
+            (Kind::BoundedCall(in_turn.clone()), 4),
+            (skip(Kind::Call(in_turn)), 4),
+            (Kind::UseVersion(pb::UseVersion { apply_version: 5 }), 5),
         ] {
             assert_eq!(apply_version(&kind), version, "{kind:?}");
         }

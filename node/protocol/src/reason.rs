@@ -73,6 +73,8 @@ reasons! {
     KeyForgotten = ("KEY_FORGOTTEN", FailedPrecondition, Never),
     /// The key belongs to another request.
     KeyReused = ("KEY_REUSED", InvalidArgument, Never),
+    /// A stream was sent again, and its commands have taken effect in another order.
+    OutOfOrder = ("OUT_OF_ORDER", FailedPrecondition, Never),
     /// No room for another key.
     KeysFull = ("KEYS_FULL", ResourceExhausted, Safe),
     /// No room for the reply of a keyed command.

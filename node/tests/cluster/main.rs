@@ -58,6 +58,7 @@ mod read;
 mod recovered;
 mod rejected;
 mod removed;
+mod resent;
 mod restored;
 mod retried;
 mod rolling;

@@ -82,7 +82,7 @@ fn of_command(command: pb::Command) -> Option<AuditEntry> {
             let (time_ms, kind) = (skipped.time_ms, "skip".to_owned());
             return Some(AuditEntry { time_ms, kind, ..of_command(skipped).unwrap_or_default() });
         }
-        Kind::Tick(_) | Kind::Upload(_) | Kind::Alarm(_) => return None,
+        Kind::Tick(_) | Kind::Upload(_) | Kind::Alarm(_) | Kind::UseVersion(_) => return None,
         Kind::Activate(change) => ("activate", change.name),
         Kind::Refuse(change) => ("refuse", change.name),
         Kind::Deactivate(change) => ("deactivate", change.name),
@@ -116,7 +116,7 @@ mod tests {
 
     fn call() -> Kind {
         let (method, key, caller) = ("/test.v1.Test/Put".into(), "k-1".into(), "cert:ann".into());
-        Kind::Call(pb::Call { method, key, caller, request: "secret".into() })
+        Kind::Call(pb::Call { method, key, caller, request: "secret".into(), turn: None })
     }
 
     fn entry_of_call(index: u64, kind: &str) -> AuditEntry {

@@ -124,6 +124,7 @@ impl Node {
                 }
                 continue;
             }
+            self.raise_apply_version().await;
             self.reconcile_modules().await;
             if begun && idle {
                 let deadline = Instant::now() + TICK_TIMEOUT;

@@ -17,6 +17,7 @@
 //! | [`live`] | streams that wait for changes |
 //! | [`modules`] | changes of modules, for the files and operators |
 //! | [`members`] | nodes that join, vote and leave |
+//! | [`versions`] | the apply version that all members know |
 //! | [`storage`] | checkpoints, the length of the log, free space |
 //! | [`stalls`] | a disk or an apply thread that is stuck |
 //!
@@ -51,6 +52,7 @@ mod storage;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use std::sync::Arc;
 

@@ -2,6 +2,11 @@
 //!
 //! One leader proposes all commands of a stream, in one term. If that leader fails, the log
 //! therefore keeps a prefix of the stream.
+//!
+//! A stream with a key may be sent again, and must then keep its order. So each command has a
+//! [`Turn`]: it does not run after one that failed. That cannot help in a cluster with older
+//! members, or if only the first keys have expired; there [`in_order`] ends the stream with an
+//! error.
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -13,8 +18,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::{Executed, Outcome};
-use balsa_protocol::command::command::Kind;
+use balsa_engine::command::{Executed, Outcome, Refusal, TURNS_APPLY_VERSION};
+use balsa_protocol::command::{Call, Turn, command::Kind};
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::limits::STREAMED_COMMANDS_MAX;
 use balsa_protocol::peer;
@@ -26,7 +31,8 @@ use openraft::raft::ClientWriteResult;
 use openraft::type_config::alias::CommittedLeaderIdOf;
 use tokio::sync::oneshot;
 use tokio::task::coop::{consume_budget, unconstrained};
-use tokio::time::Interval;
+use tokio::time::{Interval, timeout_at};
+use tonic::Code;
 
 use super::Node;
 use super::admission::Permits;
@@ -39,6 +45,9 @@ use crate::service::{Commands, Execute, Outcomes, Result, ServiceError};
 
 /// How often the age of the oldest command is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// No command is proposed behind one that has waited this long for its outcome: the key of that
+/// one could expire between their entries. Half of the shortest window.
+const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
 
 /// A command, and its permits.
 type Admitted = (Execute, Permits);
@@ -51,6 +60,8 @@ struct Pipeline {
     next: Option<Admitted>,
     /// Commands without an outcome yet, oldest first.
     proposed: VecDeque<Proposed>,
+    /// The key of the last command that was proposed.
+    last_key: String,
     checks: Interval,
     /// Why no more commands are proposed.
     error: Option<ServiceError>,
@@ -100,11 +111,14 @@ impl Node {
         };
         let outcomes = stream::unfold(Some(pipeline), async |pipeline| {
             let mut pipeline = pipeline?;
-            let result = pipeline.next().await?;
+            let mut result = pipeline.next().await?;
+            if invites_retry(&result) && !pipeline.rest_is_unapplied().await {
+                result = Err(ServiceError::OutcomeUnknown);
+            }
             let goes_on = matches!(&result, Ok(Executed { outcome: Outcome::Ok(_), .. }));
             Some((result, goes_on.then_some(pipeline)))
         });
-        outcomes.boxed()
+        in_order(outcomes)
     }
 
     /// Forwards a stream of commands to the leader.
@@ -120,12 +134,17 @@ impl Node {
         let (purpose, rpc) = (Purpose::Streams, PeerClient::execute_many);
         let responses =
             self.0.cluster.peers.send(addr, purpose, COMMAND_TIMEOUT, request, rpc).await;
-        let broken = move |status, count| broken(&status, count < sent.load(Ordering::Relaxed));
-        let outcomes = responses.map_err(|status| broken(status, 0))?.enumerate();
-        let outcomes = outcomes.map(move |(count, response)| {
-            response.map_err(|status| broken(status, count)).and_then(answered)
-        });
-        Ok(outcomes.boxed())
+        let broken = move |count| broken(count < sent.load(Ordering::Relaxed));
+        let responses = responses.map_err(|status| match status.code() {
+            // The leader has refused the call itself.
+            Code::FailedPrecondition | Code::Unimplemented => unanswered(&status),
+            _ => broken(0),
+        })?;
+        let outcomes = responses
+            .enumerate()
+            .map(move |(count, response)| response.map_err(|_| broken(count)).and_then(answered));
+        // An older leader does not check the order.
+        Ok(in_order(outcomes))
     }
 }
 
@@ -157,6 +176,7 @@ impl Pipeline {
             commands: admitted.fuse().boxed(),
             next: None,
             proposed: VecDeque::new(),
+            last_key: String::new(),
             checks: every(CHECK_INTERVAL),
             error: None,
         })
@@ -198,20 +218,45 @@ impl Pipeline {
         }
     }
 
-    /// Proposes the next command, unless the previous one already has a result.
+    /// Waits for the commands that are still under way. `false` if one may have run.
+    async fn rest_is_unapplied(&mut self) -> bool {
+        let deadline = Instant::now() + COMMAND_TIMEOUT;
+        while let Ok(next) = timeout_at(deadline.into(), oldest(&mut self.proposed)).await {
+            let Some(result) = next else { return true };
+            self.proposed.pop_front();
+            match applied(result).and_then(executed) {
+                Ok(
+                    Executed { outcome: Outcome::Refused(_), .. } | Executed { replayed: true, .. },
+                )
+                | Err(ServiceError::NotLeader { .. }) => {}
+                _ => return false,
+            }
+        }
+        false
+    }
+
+    /// Proposes the next command, unless the previous one already has a result, or is late.
     ///
     /// openraft refuses commands while the leader's lease has expired, and could then accept the
     /// next one, which would leave a gap. A refused command has its result at once.
     async fn propose_next(&mut self) {
-        let has_result = self.proposed.back().is_some_and(|last| !last.result.is_empty());
-        let Some((command, permits)) = self.next.take_if(|_| !has_result) else { return };
-        let node = &self.node.0;
+        let waits = |last: &Proposed| !last.result.is_empty() || last.at.elapsed() > FOLLOWS_WITHIN;
+        let may_follow = |_: &mut Admitted| !self.proposed.back().is_some_and(waits);
+        let Some((command, permits)) = self.next.take_if(may_follow) else { return };
+        let (node, version) = (&self.node.0, self.node.apply_version());
         if let Err(error) = node.lifecycle.accepting() {
             self.error = Some(error);
             return;
         }
         let (responder, result) = ProgressResponder::complete_only();
-        let entry = node.proposals.stamp(Kind::Call(command.into()));
+        let mut call = Call::from(command);
+        if !call.key.is_empty() {
+            let before = std::mem::replace(&mut self.last_key, call.key.clone());
+            // If none is under way, all have succeeded, and their keys may have expired since.
+            let after = if self.proposed.is_empty() { String::new() } else { before };
+            call.turn = (version >= TURNS_APPLY_VERSION).then_some(Turn { after });
+        }
+        let entry = node.proposals.stamp(Kind::Call(call), version);
         let write = node.cluster.raft.write(entry).with_leader(self.term).responder(responder);
         // openraft runs on the same thread. `unconstrained` keeps this task from yielding to it
         // between the check above and the proposal.
@@ -246,10 +291,42 @@ async fn oldest(
     Some((&mut proposed.front_mut()?.result).await)
 }
 
-/// The error of a broken stream to the leader. `is_pending`: a command has no outcome yet.
-fn broken(status: &tonic::Status, is_pending: bool) -> ServiceError {
+/// Ends a stream with an error at the first outcome that is not later in the log than the one
+/// before. So if a stream succeeds, the last runs of its commands were in its order.
+fn in_order(outcomes: impl Stream<Item = Result<Executed>> + Send + 'static) -> Outcomes {
+    let checked = stream::unfold(Some((outcomes.boxed(), 0)), async |state| {
+        let (mut outcomes, last) = state?;
+        Some(match outcomes.next().await? {
+            Ok(done @ Executed { index, .. }) if index > last => {
+                (Ok(done), Some((outcomes, index)))
+            }
+            Ok(_) => (Err(ServiceError::OutOfOrder), None),
+            Err(error) => (Err(error), None),
+        })
+    });
+    checked.boxed()
+}
+
+/// Whether this end of a stream tells its client to go on after the last response, which is right
+/// only if no later command was applied.
+fn invites_retry(result: &Result<Executed>) -> bool {
+    use Refusal::{Backfilling, KeysFull, NotACommand, OutOfTurn};
+    match result {
+        Ok(done) => {
+            matches!(
+                done.outcome,
+                Outcome::Refused(Backfilling | KeysFull | NotACommand | OutOfTurn)
+            )
+        }
+        Err(error) => *error != ServiceError::OutcomeUnknown,
+    }
+}
+
+/// The error of a broken stream to the leader. `is_pending`: a command was sent, and has no outcome
+/// yet. Then the cause does not matter: even an open connection can fail with "host unreachable".
+fn broken(is_pending: bool) -> ServiceError {
     match is_pending {
-        true => unanswered(status),
+        true => ServiceError::OutcomeUnknown,
         false => ServiceError::StreamEnded("the leader does not answer".into()),
     }
 }

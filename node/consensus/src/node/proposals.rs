@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use balsa_engine::clock::{LogClock, wall_clock_ms};
-use balsa_engine::command::{Executed, Outcome, Refusal, Reply, apply_version};
+use balsa_engine::command::{Executed, Outcome, Refusal, Reply};
 use balsa_engine::measure::Stopwatch;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::NodeId;
@@ -24,6 +24,7 @@ use super::Node;
 use super::admission::Admission;
 use super::cluster::{Leader, not_leader};
 use super::forwarding::Forwarding;
+use super::versions::entry_version;
 use crate::metrics::Meters;
 use crate::raft::types::{Command, TypeConfig};
 use crate::service::{Execute, Result, ServiceError};
@@ -57,12 +58,13 @@ impl Proposals {
         }
     }
 
-    /// Adds the log's time and random bytes to an entry, and whether the state may grow.
-    pub(super) fn stamp(&self, kind: Kind) -> Command {
+    /// Adds the log's time and random bytes to an entry, and whether the state may grow. `in_use`
+    /// is the cluster's apply version.
+    pub(super) fn stamp(&self, kind: Kind, in_use: u32) -> Command {
         let kind = if self.disk_full.load(Ordering::Relaxed) { bounded(kind) } else { kind };
         let stamp = self.clock.lock().stamp(wall_clock_ms(), Instant::now());
         Command::new(&pb::Command {
-            apply_version: apply_version(&kind),
+            apply_version: entry_version(&kind, in_use),
             time_ms: stamp.time_ms,
             clock_ms: stamp.clock_ms,
             random: Bytes::copy_from_slice(&rand::random::<[u8; 32]>()),
@@ -216,7 +218,7 @@ impl Node {
         };
         let watch = Stopwatch::start();
         let (responder, mut answered) = ProgressResponder::complete_only();
-        let mut command = proposals.stamp(kind);
+        let mut command = proposals.stamp(kind, self.apply_version());
         command.trace = trace.map(Box::new);
         let raft = &self.0.cluster.raft;
         let written = raft.client_write_ff(command, Some(responder)).await;
@@ -373,14 +375,14 @@ pub(super) fn decode(outcome: Bytes) -> Result<Outcome> {
 impl From<Execute> for pb::Call {
     fn from(command: Execute) -> Self {
         let Execute { method, request, key, caller, .. } = command;
-        Self { method, request, key: key.unwrap_or_default(), caller }
+        Self { method, request, key: key.unwrap_or_default(), caller, turn: None }
     }
 }
 
 impl From<Execute> for peer::ExecuteRequest {
     fn from(command: Execute) -> Self {
         let parent = command.trace.as_ref().map(Parent::header).unwrap_or_default();
-        let pb::Call { method, request, key, caller } = command.into();
+        let pb::Call { method, request, key, caller, .. } = command.into();
         Self { method, request, key, caller, number: 0, parent }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use balsa_engine::clock::wall_clock_ms;
-use balsa_engine::command::{Refusal, TrapClass};
+use balsa_engine::command::{APPLY_VERSION, Refusal, TrapClass};
 use balsa_engine::state_machine::ActiveModule;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::{NodeId, short};
@@ -12,7 +12,7 @@ use balsa_protocol::{admin, command};
 use balsa_tls::Certificates;
 use openraft::ServerState;
 
-use super::Node;
+use super::{Node, versions};
 use crate::readiness::{Check, Readiness};
 use crate::service::why_refused;
 
@@ -32,6 +32,7 @@ impl Node {
         nodes.extend(self.0.cluster.others().into_iter().map(|(id, member)| {
             let known = self.0.peer_status.of(id).map(|view| admin::NodeStatus {
                 reachable: view.at.elapsed() < UNREACHABLE_AFTER,
+                known_apply_version: versions::known(view.status.known_apply_version),
                 ..view.status.clone()
             });
             admin::NodeStatus {
@@ -55,6 +56,7 @@ impl Node {
             answered_by: self.0.cluster.own_name().to_owned(),
             warnings: self.warnings(&nodes),
             changes: nodes.iter().flat_map(|node| node.changes.clone()).collect(),
+            apply_version: self.apply_version(),
             nodes,
         }
     }
@@ -69,6 +71,7 @@ impl Node {
         warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));
         warnings.extend(nodes.iter().flat_map(warnings_of));
         warnings.extend(self.odd_files(nodes));
+        warnings.extend(versions::outdated(nodes, self.apply_version()));
         warnings
     }
 
@@ -142,6 +145,7 @@ impl Node {
             disk_room: Some(self.0.storage.room()),
             not_ready: self.readiness().failures(),
             methods: self.method_status(),
+            known_apply_version: APPLY_VERSION,
         }
     }
 

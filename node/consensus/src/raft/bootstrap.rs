@@ -123,6 +123,7 @@ impl Identity {
             member: committed.get_node(&meta.node_id).is_some(),
             voters: 0,
             leader: None,
+            known_apply_version: balsa_engine::command::APPLY_VERSION,
         }
     }
 

@@ -87,7 +87,8 @@ impl StateMachine {
                 self.apply_command(entry.index, command, &mut fold)?
             }
         };
-        if !reply.replayed {
+        // Otherwise, it is the index of an earlier attempt.
+        if reply.index == 0 {
             reply.index = entry.index;
         }
         self.merge(&mut fold);
@@ -122,6 +123,7 @@ impl StateMachine {
                 "entry {index} is of a kind that this balsa does not know; upgrade this node"
             ))
         })?;
+        self.view.progress.use_version(command.apply_version);
         self.advance_time(command.time_ms, command.clock_ms, &kind, fold)?;
         let (time_ms, running_ms) = (self.view.progress.time_ms, self.view.progress.running_ms());
         let context = <[u8; 32]>::try_from(&command.random[..])
@@ -150,7 +152,7 @@ impl StateMachine {
             Kind::Deactivate(stop) => self.apply_deactivate(index, &stop),
             Kind::Drop(drop) => self.apply_drop(index, &drop),
             Kind::Retry(retry) => self.apply_retry(&retry),
-            Kind::Tick(pb::Tick {}) => Ok(Reply::ok()),
+            Kind::Tick(_) | Kind::UseVersion(_) => Ok(Reply::ok()),
             Kind::SetLimits(set) => Ok(self.apply_limits(set.limits.unwrap_or_default())),
             Kind::SetPolicy(set) => Ok(self.apply_policy(set.policy.unwrap_or_default())),
         }
@@ -198,10 +200,10 @@ impl StateMachine {
         if !self.view.policy.may_call(&call.caller, &call.method, method.kind) {
             return Ok(Reply::refused(Refusal::NotAllowed, None));
         }
-        let (slot, ran_before) = match self.check_key(name, call)? {
-            None => (None, false),
-            Some(Verdict::New(slot)) => (Some(slot), false),
-            Some(Verdict::Again) => (None, true),
+        let (slot, ran_at) = match self.check_key(name, call)? {
+            None => (None, None),
+            Some(Verdict::New(slot)) => (Some(slot), None),
+            Some(Verdict::Again(first)) => (None, Some(first)),
             Some(Verdict::Replay(row)) => return Ok(replay(row)),
             Some(Verdict::Refused(refusal)) => return Ok(Reply::refused(refusal, None)),
         };
@@ -220,12 +222,17 @@ impl StateMachine {
         };
         let result = self.run(name, &method.path, &active.module, run)?;
         let quota = active.limits.max_bytes;
-        let reply = match self.refuse_writes(name, quota, ran_before, may_grow)? {
+        let reply = match self.refuse_writes(name, quota, ran_at.is_some(), may_grow)? {
             Some((refusal, detail)) => {
                 self.txn.roll_back();
                 Reply::refused(refusal, detail)
             }
-            None => self.remember(slot, index, &result.outcome, result.trap_detail),
+            None => {
+                let reply = self.remember(slot, index, &result.outcome, result.trap_detail);
+                // It ran again only for its reply, and keeps its place in the order of its stream.
+                let keeps_place = call.turn.is_some() && matches!(result.outcome, Outcome::Ok(_));
+                Reply { index: ran_at.filter(|_| keeps_place).unwrap_or(0), ..reply }
+            }
         };
         let timing = Timing { applied: None, ran: Some((result.took, result.fuel_used)) };
         Ok(Reply { timing, ..reply })
@@ -235,8 +242,9 @@ impl StateMachine {
         if call.key.is_empty() {
             return Ok(None);
         }
-        let pb::Call { method, request, key, caller } = call;
-        let attempt = Attempt { module, method, key, request, caller };
+        let pb::Call { method, request, key, caller, turn } = call;
+        let after = turn.as_ref().map_or("", |turn| &turn.after);
+        let attempt = Attempt { module, method, key, request, caller, after };
         let View { progress, limits, .. } = &mut self.view;
         self.sessions.check(&mut self.txn, progress, limits, &attempt).map(Some)
     }

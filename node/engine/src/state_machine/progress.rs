@@ -8,6 +8,7 @@ use balsa_protocol::raft::LogId;
 use prost::Message;
 
 use super::rows;
+use crate::command::{APPLY_VERSION, BASE_APPLY_VERSION};
 use crate::storage::ReadView;
 use crate::storage::keys::Key;
 use crate::wasm::HostFault;
@@ -43,6 +44,10 @@ pub struct Progress {
     /// this row without the field up to there.
     #[prost(uint64, optional, tag = "8")]
     pub(super) outages_ms: Option<u64>,
+    /// See [`Progress::apply_version`]. Absent up to the base version, whose releases write this
+    /// row without the field.
+    #[prost(uint32, tag = "9")]
+    pub(super) agreed_version: u32,
 }
 
 /// More log time than this between two entries is an outage: ticks come every second.
@@ -60,6 +65,18 @@ impl Progress {
         Digest::try_from(&self.digest[..]).unwrap_or_default()
     }
 
+    /// The apply version in use: all members know it, and it never goes back.
+    pub fn apply_version(&self) -> u32 {
+        self.agreed_version.max(BASE_APPLY_VERSION)
+    }
+
+    /// Notes the apply version of an entry.
+    pub(super) fn use_version(&mut self, version: u32) {
+        if version > self.apply_version() {
+            self.agreed_version = version;
+        }
+    }
+
     /// Log time without outages.
     pub fn running_ms(&self) -> u64 {
         self.time_ms.saturating_sub(self.outages_ms.unwrap_or(0))
@@ -74,6 +91,13 @@ impl Progress {
 
     /// The row in `view`; that of an empty state if there is none.
     pub fn load(view: &ReadView) -> Result<Self, HostFault> {
-        Ok(rows::load(view, Key::Progress)?.unwrap_or_default())
+        let progress: Self = rows::load(view, Key::Progress)?.unwrap_or_default();
+        match progress.apply_version() {
+            ..=APPLY_VERSION => Ok(progress),
+            newer => Err(HostFault(format!(
+                "the state needs apply version {newer}, this balsa knows version {APPLY_VERSION}; \
+                 upgrade this node"
+            ))),
+        }
     }
 }

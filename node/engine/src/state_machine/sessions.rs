@@ -33,6 +33,10 @@
 //! refused. One that wrote nothing is kept without its outcome: a retry runs again, and is undone
 //! if it writes.
 //!
+//! **Streams.** Each command of a stream has a key of its own. One that was proposed before the
+//! outcome of the one before was known names that one's key, and runs only if that has succeeded.
+//! Otherwise it would run before its predecessor does, when the stream is sent again.
+//!
 //! **Eviction** is gradual: each entry deletes a bounded number of rows that are past the window.
 //! How many are left is never visible: whether a key is forgotten depends on its time, not on its
 //! row.
@@ -83,6 +87,8 @@ pub(super) struct Attempt<'a> {
     pub(super) key: &'a str,
     pub(super) request: &'a [u8],
     pub(super) caller: &'a str,
+    /// The key of a command that must have succeeded; empty: none.
+    pub(super) after: &'a str,
 }
 
 /// What to do with an attempt.
@@ -92,8 +98,9 @@ pub(super) enum Verdict {
     New(Slot),
     /// It ran, with this outcome.
     Replay(pb::Session),
-    /// It ran and wrote nothing, and its reply was not kept: run it again, but it must not write.
-    Again,
+    /// It ran at this index and wrote nothing, and its reply was not kept: run it again, but it
+    /// must not write.
+    Again(u64),
     /// It must not run.
     Refused(Refusal),
 }
@@ -217,11 +224,14 @@ impl Sessions {
             if slot.minted_ms.is_some() || row.time_ms >= progress.forgotten_before_ms {
                 return Ok(match (row.request_hash == slot.request_hash[..], &row.outcome) {
                     (true, Some(_)) => Verdict::Replay(row),
-                    (true, None) => Verdict::Again,
+                    (true, None) => Verdict::Again(row.index),
                     (false, _) => Verdict::Refused(Refusal::KeyReused),
                 });
             }
             forget_opaque(txn, progress, &row, &slot.key, bytes.len());
+        }
+        if !is_in_turn(txn, progress, attempt)? {
+            return Ok(Verdict::Refused(Refusal::OutOfTurn));
         }
         let is_full = progress.session_rows >= limits.idempotency_keys;
         Ok(if is_full { Verdict::Refused(Refusal::KeysFull) } else { Verdict::New(slot) })
@@ -285,24 +295,38 @@ impl Sessions {
 
 impl Slot {
     fn of(attempt: &Attempt<'_>) -> Self {
-        let Attempt { module, method, key, request, caller } = *attempt;
+        let Attempt { module, method, key, request, caller, .. } = *attempt;
         // The key of a caller belongs to it: others must not get its replies.
         let request_hash = match caller {
             "" => blake3::hash(request),
             _ => blake3::keyed_hash(blake3::hash(caller.as_bytes()).as_bytes(), request),
         };
         let request_hash = *request_hash.as_bytes();
-        match uuid_v7(key) {
-            Some(id) => {
-                let key = Key::TimedSession { id, module, method }.encode();
-                Self { key, minted_ms: Some(minted_ms(&id)), request_hash }
-            }
-            None => {
-                let key = Key::OpaqueSession { module, method, key: key.as_bytes() }.encode();
-                Self { key, minted_ms: None, request_hash }
-            }
-        }
+        let (key, minted_ms) = row_key(module, method, key);
+        Self { key, minted_ms, request_hash }
     }
+}
+
+/// The key of the row for an idempotency key, and the time in it if it is a UUIDv7.
+fn row_key(module: &str, method: &str, key: &str) -> (Vec<u8>, Option<u64>) {
+    match uuid_v7(key) {
+        Some(id) => (Key::TimedSession { id, module, method }.encode(), Some(minted_ms(&id))),
+        None => (Key::OpaqueSession { module, method, key: key.as_bytes() }.encode(), None),
+    }
+}
+
+/// Whether the command that `attempt` follows, if any, is remembered as a success. One whose reply
+/// was not kept counts, since it can never write.
+fn is_in_turn(txn: &Txn, progress: &Progress, attempt: &Attempt<'_>) -> Result<bool, HostFault> {
+    use pb::outcome::Kind;
+    if attempt.after.is_empty() {
+        return Ok(true);
+    }
+    let (key, minted_ms) = row_key(attempt.module, attempt.method, attempt.after);
+    let Some(bytes) = txn.get(&key)? else { return Ok(false) };
+    let row: pb::Session = decode(&bytes)?;
+    let is_remembered = minted_ms.unwrap_or(row.time_ms) >= progress.forgotten_before_ms;
+    Ok(is_remembered && row.outcome.is_none_or(|outcome| matches!(outcome.kind, Some(Kind::Ok(_)))))
 }
 
 /// Whether new keys may soon be refused because there are too many rows.

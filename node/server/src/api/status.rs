@@ -54,6 +54,7 @@ pub(super) fn of_error(error: ServiceError) -> Status {
         ServiceError::NoModule => Reason::NoModule,
         ServiceError::Overloaded(_) => Reason::Overloaded,
         ServiceError::OutcomeUnknown => Reason::OutcomeUnknown,
+        ServiceError::OutOfOrder => Reason::OutOfOrder,
         ServiceError::UnknownMethod => Reason::UnknownMethod,
         ServiceError::Deadline | ServiceError::SlowClient => Reason::Deadline,
         ServiceError::ResultTooLarge => Reason::ResultTooLarge,
@@ -135,6 +136,9 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         Refusal::UnknownMethod => Reason::UnknownMethod,
         // The method became a query after the command was proposed; a retry runs it as one.
         Refusal::NotACommand => Reason::NotReady,
+        // A stream ends at its first failure, so the command before has succeeded, and its key has
+        // expired since.
+        Refusal::OutOfTurn => Reason::NotReady,
         Refusal::KeyForgotten => Reason::KeyForgotten,
         Refusal::KeyReused => Reason::KeyReused,
         Refusal::KeysFull => Reason::KeysFull,
@@ -201,6 +205,7 @@ mod tests {
         is(E::NotReady("replays its log".into()), Code::Unavailable, Reason::NotReady);
         is(E::NoModule, Code::Unavailable, Reason::NoModule);
         is(E::OutcomeUnknown, Code::Unknown, Reason::OutcomeUnknown);
+        is(E::OutOfOrder, Code::FailedPrecondition, Reason::OutOfOrder);
         is(E::UnknownMethod, Code::Unimplemented, Reason::UnknownMethod);
         is(E::Deadline, Code::DeadlineExceeded, Reason::Deadline);
         is(E::SlowClient, Code::DeadlineExceeded, Reason::Deadline);
@@ -228,6 +233,7 @@ mod tests {
         let of_calls = [
             (Refusal::UnknownMethod, Code::Unimplemented, Reason::UnknownMethod),
             (Refusal::NotACommand, Code::Unavailable, Reason::NotReady),
+            (Refusal::OutOfTurn, Code::Unavailable, Reason::NotReady),
             (Refusal::KeyForgotten, Code::FailedPrecondition, Reason::KeyForgotten),
             (Refusal::KeyReused, Code::InvalidArgument, Reason::KeyReused),
             (Refusal::KeysFull, Code::ResourceExhausted, Reason::KeysFull),

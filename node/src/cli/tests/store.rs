@@ -250,6 +250,7 @@ impl Cluster {
         let answered_by = format!("balsa-{node}");
         let warnings = self.warnings.clone();
         StatusResponse {
+            apply_version: 4,
             cluster_id: "c0ffee".into(),
             answered_by,
             nodes,

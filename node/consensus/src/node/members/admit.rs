@@ -75,6 +75,7 @@ impl Node {
         if cluster.peers.cluster().is_none_or(|own| own.0[..] != them.cluster_id[..]) {
             return Err(Busy(format!("{name} has not found this cluster yet")));
         }
+        self.expect_knows_version(name, them.known_apply_version).await?;
         let stale = self.stale_namesakes(&membership, id, name).await?;
         let member = Member {
             name: name.to_owned(),

@@ -47,8 +47,8 @@ const CANDIDATE_SHOWN_FOR: Duration = Duration::from_secs(30);
 pub(super) struct Members {
     /// The names that nodes may have, by ordinal.
     names: Vec<String>,
-    /// Held by the one change that is under way.
-    turn: tokio::sync::Mutex<()>,
+    /// Held by the one change that is under way, and while the apply version is raised.
+    pub(super) turn: tokio::sync::Mutex<()>,
     /// Nodes that the leader did not admit, and when they asked.
     candidates: Mutex<BTreeMap<NodeId, (admin::Candidate, Instant)>>,
     /// Steps that the leader cannot take yet, and why.

@@ -16,7 +16,7 @@
 
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::{Outcome, Refusal};
+use balsa_engine::command::{Outcome, Refusal, apply_version};
 use balsa_engine::state_machine::{Precheck, View, broken, upload_parts};
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::admin;
@@ -62,7 +62,7 @@ pub(super) struct Operator {
 
 /// Why a change was not decided.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum Undecided {
+pub(in crate::node) enum Undecided {
     /// It may be tried again, or the bytes are no module.
     #[error(transparent)]
     Service(#[from] ServiceError),
@@ -296,8 +296,9 @@ impl Node {
     }
 
     /// Logs an entry about modules; returns its index, as of which the state can be read here, and
-    /// its result.
-    pub(super) async fn log_change(&self, kind: Kind) -> Result<(u64, Bytes), Undecided> {
+    /// its result. An entry of an apply version that is not in use yet is refused.
+    pub(in crate::node) async fn log_change(&self, kind: Kind) -> Result<(u64, Bytes), Undecided> {
+        self.expect_apply_version(apply_version(&kind)).map_err(ServiceError::Module)?;
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         let reply = self.propose(None, kind, deadline).await?;
         self.0.reads.wait_published(reply.index, deadline).await?;

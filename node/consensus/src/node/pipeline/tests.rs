@@ -1,15 +1,19 @@
 //! Streams of commands on a node that leads, and on one that forwards them to it.
 
-use balsa_engine::command::Refusal;
 use balsa_engine::testing::{PUT, Text, board, install};
+use balsa_protocol::command::SetLimits;
+use balsa_protocol::limits::Replicated;
 use futures::FutureExt;
 use openraft::errors::{ClientWriteError, ForwardToLeader};
 use prost::Message;
 use tempfile::TempDir;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::body::Body;
 
 use super::*;
 use crate::fatal::Fatal;
-use crate::node::tests::{leader, open, serve};
+use crate::node::tests::{leader, open, serve, serve_as};
 
 /// More than are proposed at once.
 const COMMANDS: usize = 3 * STREAMED_COMMANDS_MAX;
@@ -22,7 +26,7 @@ pub(in crate::node) async fn with_module() -> (Node, TempDir) {
         node.propose(None, kind, deadline).await.unwrap();
     }
     let served = async {
-        while !node.0.reads.has_module() {
+        while !node.0.reads.has_module() || node.apply_version() < TURNS_APPLY_VERSION {
             tokio::task::yield_now().await;
         }
     };
@@ -120,4 +124,106 @@ async fn nothing_is_proposed_after_a_refused_command() {
     let refusal = pipeline.next().await.unwrap();
     assert_eq!(refusal, Err(ServiceError::NotLeader { leader: None }));
     assert!(pipeline.next.is_some(), "it was not proposed");
+}
+
+/// Command `number` of the stream with this key.
+fn keyed(key: &str, number: usize) -> Execute {
+    Execute { key: Some(format!("{key}/{number}")), ..put(&format!("k={number}")) }
+}
+
+/// A way to send streams: to the leader, or through a follower.
+async fn sender(node: &Node, forwards: bool) -> impl AsyncFn(Vec<Execute>) -> Outcomes {
+    let (follower, dir) = open(&Fatal::default()).await;
+    follower.peers().set_cluster(node.peers().cluster().unwrap());
+    let (id, addr) = (node.peers().own(), serve(node.clone()).await);
+    async move |commands| {
+        let (commands, _dir) = (stream::iter(commands).boxed(), &dir);
+        match forwards {
+            true => follower.forward_commands(id, &addr, commands).await.unwrap(),
+            false => node.run_commands(commands),
+        }
+    }
+}
+
+async fn set_limits(node: &Node, limits: Replicated) {
+    let set = Kind::SetLimits(SetLimits { limits: Some(limits.into()) });
+    node.propose(None, set, Instant::now() + COMMAND_TIMEOUT).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_stream_that_is_sent_again_after_a_refusal_keeps_its_order() {
+    let (node, _dir) = with_module().await;
+    for (key, forwards) in [("here", false), ("forwarded", true)] {
+        let send = sender(&node, forwards).await;
+        let commands: Vec<_> = (0..20).map(|number| keyed(key, number)).collect();
+        let mut refused = commands.clone();
+        refused[3].method = "/none".into();
+        assert_eq!(send(refused).await.count().await, 4);
+        let indexes = indexes(send(commands).await).await;
+        assert!(indexes.len() == 20 && indexes.is_sorted(), "{indexes:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_fails_at_a_command_that_was_applied_before_its_turn() {
+    let (node, _dir) = with_module().await;
+    for (key, forwards) in [("here", false), ("forwarded", true)] {
+        // The same as if the key of the first command had expired.
+        node.run_command(keyed(key, 1)).await.unwrap();
+        let commands = (0..3).map(|number| keyed(key, number)).collect();
+        let outcomes: Vec<_> = sender(&node, forwards).await(commands).await.collect().await;
+        assert!(matches!(outcomes[..], [Ok(_), Err(ServiceError::OutOfOrder)]), "{outcomes:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_goes_on_after_its_keys_have_expired() {
+    let (node, _dir) = with_module().await;
+    set_limits(&node, Replicated { idempotency_window_ms: 1000, ..Replicated::default() }).await;
+    let (commands, received) = mpsc::unbounded_channel();
+    let mut outcomes = node.run_commands(UnboundedReceiverStream::new(received).boxed());
+    commands.send(keyed("slow", 0)).unwrap();
+    let first = outcomes.next().await.unwrap().unwrap().index;
+    let mut published = node.0.reads.published.clone();
+    let expired = |at: &u64| *at > first && node.0.reads.view().progress().session_rows == 0;
+    let expired = tokio::time::timeout(Duration::from_secs(20), published.wait_for(expired));
+    drop(expired.await.expect("the key expires"));
+    (1..4).for_each(|number| commands.send(keyed("slow", number)).unwrap());
+    drop(commands);
+    assert_eq!(indexes(outcomes).await.len(), 3);
+}
+
+#[tokio::test]
+async fn a_refusal_invites_a_retry_only_if_no_later_command_was_applied() {
+    let (node, _dir) = with_module().await;
+    set_limits(&node, Replicated { idempotency_keys: 4, ..Replicated::default() }).await;
+    for number in 0..4 {
+        node.run_command(keyed("used", number)).await.unwrap();
+    }
+    let end = async |second| {
+        // Both are proposed at once, without waiting for keys.
+        node.0.proposals.admission.limit_keys(2);
+        let mut outcomes = node.lead_commands(stream::iter([keyed("new", 0), second]).boxed());
+        outcomes.next().await.unwrap().map(|done| done.outcome)
+    };
+    assert_eq!(end(keyed("new", 1)).await, Ok(Outcome::Refused(Refusal::KeysFull)));
+    assert_eq!(end(put("k=v")).await, Err(ServiceError::OutcomeUnknown));
+}
+
+#[tokio::test]
+async fn a_forwarded_stream_that_breaks_has_an_unknown_outcome_whatever_the_status() {
+    let addr = serve_as(async |request| {
+        let mut requests = request.into_body();
+        let end = stream::once(async move {
+            http_body_util::BodyExt::frame(&mut requests).await;
+            let mut trailers = http::HeaderMap::new();
+            tonic::Status::failed_precondition("no").add_header(&mut trailers)?;
+            Ok::<_, tonic::Status>(hyper::body::Frame::<bytes::Bytes>::trailers(trailers))
+        });
+        Ok(http::Response::new(Body::new(http_body_util::StreamBody::new(end))))
+    })
+    .await;
+    let (follower, _dir) = open(&Fatal::default()).await;
+    let outcomes = follower.forward_commands(NodeId(7), &addr, puts(1)).await.unwrap();
+    assert_eq!(outcomes.collect::<Vec<_>>().await, [Err(ServiceError::OutcomeUnknown)]);
 }

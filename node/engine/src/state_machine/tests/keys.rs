@@ -134,7 +134,8 @@ impl Cluster {
             return Answer::Refused;
         }
         self.enter(EVICTED_PER_ENTRY);
-        let attempt = Attempt { module: "m", method: "/s/M", key, request: b"", caller: "" };
+        let attempt =
+            Attempt { module: "m", method: "/s/M", key, request: b"", caller: "", after: "" };
         match self
             .sessions
             .check(&mut self.txn, &mut self.progress, &self.limits, &attempt)
@@ -155,7 +156,7 @@ impl Cluster {
                 Answer::Ran
             }
             Verdict::Replay(_) => Answer::Replayed,
-            Verdict::Again => unreachable!("all replies are small"),
+            Verdict::Again(_) => unreachable!("all replies are small"),
             Verdict::Refused(refusal) => {
                 assert_eq!(refusal, Refusal::KeyForgotten);
                 Answer::Refused

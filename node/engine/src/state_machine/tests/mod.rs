@@ -13,4 +13,5 @@ mod scripts;
 mod skipped;
 mod snapshot;
 mod snapshot_at;
+mod turns;
 mod uploads;

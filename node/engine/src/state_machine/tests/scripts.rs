@@ -41,6 +41,7 @@ macro_rules! scripts {
 scripts! {
     a_batch_is_one_commit
     a_call_reads_its_own_writes
+    a_command_of_a_stream_waits_for_its_turn
     a_guest_error_rolls_back
     a_hostile_module_leaves_no_trace
     a_key_older_than_the_window_is_refused
@@ -64,6 +65,7 @@ scripts! {
     a_desired_state_is_decided_once
     a_trap_rolls_back
     activation_is_checked_against_the_generation
+    an_apply_version_stays_in_use
     an_entry_from_the_future_stops_the_node
     an_invalid_module_is_refused
     an_opaque_key_is_forgotten_after_the_window
@@ -100,7 +102,7 @@ impl goldenscript::Runner for Runner {
         let said = match line.name {
             "install" => self.install(&mut line)?,
             "refuse" | "stop" | "drop" | "retry" => self.change_module(&mut line)?,
-            "call" | "bounded" | "tick" | "limits" => self.command(&mut line)?,
+            "call" | "bounded" | "tick" | "limits" | "use" => self.command(&mut line)?,
             "blank" | "members" | "skip" | "alien" => self.other_entry(&mut line)?,
             "batch" | "apply" | "checkpoint" | "restart" | "transfer" => {
                 self.handle_node(&mut line)?
@@ -210,15 +212,12 @@ impl Runner {
         let kind = match line.name {
             "call" | "bounded" => {
                 let (method, request) = self.request(line.word(), line.word())?;
-                match harness::call(
-                    &method,
-                    request,
-                    &session_key(line.text("key").unwrap_or_default()),
-                ) {
-                    Kind::Call(call) if line.name == "bounded" => Kind::BoundedCall(call),
-                    kind => kind,
-                }
+                let key = session_key(line.text("key").unwrap_or_default());
+                let turn = line.text("after").map(|key| pb::Turn { after: session_key(key) });
+                let call = pb::Call { method, request, key, turn, ..pb::Call::default() };
+                if line.name == "bounded" { Kind::BoundedCall(call) } else { Kind::Call(call) }
             }
+            "use" => Kind::UseVersion(pb::UseVersion { apply_version: line.word().parse()? }),
             "tick" => Kind::Tick(pb::Tick {}),
             "limits" => Kind::SetLimits(pb::SetLimits { limits: Some(limits(line)?.into()) }),
             _ => return line.unknown(),
@@ -261,6 +260,7 @@ impl Runner {
             "history" => self.history(),
             "decisions" => self.decisions(),
             "digest" => Ok(format!("{}\n", self.machine().progress().digest().short())),
+            "version" => Ok(format!("{}\n", self.machine().progress().apply_version())),
             "progress" => Ok(self.progress()),
             "show-limits" => Ok(format!("{:#?}\n", self.machine().reader().view().limits())),
             _ => line.unknown(),

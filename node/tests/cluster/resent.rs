@@ -1,0 +1,164 @@
+//! A stream of commands is refused and sent again with its key. With the apply version that keeps
+//! its order, it succeeds. While a member is too old for that version, it fails and says so.
+
+use std::path::{Path, PathBuf};
+
+use balsa_client::{Call, Client, Error, Kind, Read};
+use balsa_protocol::kvstore::{DeleteRequest, GetRequest, GetResponse, PutRequest};
+use bytes::Bytes;
+use futures::stream;
+use prost::Message;
+use uuid::Uuid;
+
+use crate::harness::{Cluster, Node, Setup, say, until};
+
+const SERVICE: &str = "/kvstore.v1.KvStore";
+
+/// Three nodes that do not run yet, whose key/value store has a quota of 1 MiB.
+async fn with_quota() -> Cluster {
+    let wasm = Path::new(env!("CARGO_MANIFEST_DIR")).join("../k8s/base/kvstore.wasm");
+    let module =
+        format!("[[module]]\nname = \"kvstore-wasm\"\npath = {wasm:?}\nmax_bytes = \"1 MiB\"\n");
+    // A slow machine may take longer than two minutes for a stream.
+    let limits = format!("idempotency_window_ms = 600000\n{module}");
+    Cluster::stopped(Setup { limits: &limits, ..Setup::default() }).await
+}
+
+fn put(key: &str, value: Vec<u8>) -> Bytes {
+    let (key, value) = (key.to_owned().into(), value.into());
+    PutRequest { key, value, ..PutRequest::default() }.encode_to_vec().into()
+}
+
+fn reason(error: &Error) -> Option<&str> {
+    let Error::Refused(refusal) = error else { return None };
+    refusal.reason.as_deref()
+}
+
+/// Puts a large value under `x`, then a small one. Repeats that while nodes are not available.
+async fn load(client: &Client, key: &str) -> Result<(), Error> {
+    let kind = Kind::Command { key: key.to_owned() };
+    let call = Call { path: format!("{SERVICE}/Load"), request: Bytes::new(), kind };
+    let attempt = async || {
+        let requests = [put("x", vec![b'1'; 50_000]), put("x", b"last".to_vec())];
+        let mut responses = client.stream(&call, stream::iter(requests)).await?;
+        while responses.next().await?.is_some() {}
+        Ok(())
+    };
+    until("the stream is answered", async || match attempt().await {
+        Err(Error::Interrupted(_) | Error::OutcomeUnknown { .. }) => None,
+        ended => Some(ended),
+    })
+    .await
+}
+
+async fn value(client: &Client) -> Bytes {
+    let get = GetRequest { key: "x".into() }.encode_to_vec();
+    let reply = client.query(&format!("{SERVICE}/Get"), get, Read::Linearizable).await.unwrap();
+    GetResponse::decode(reply.message).unwrap().kv.unwrap_or_default().value
+}
+
+async fn delete(client: &Client, key: &'static str) {
+    let delete = DeleteRequest { key: key.into(), ..DeleteRequest::default() };
+    client.command(&format!("{SERVICE}/Delete"), delete.encode_to_vec()).await.unwrap();
+}
+
+/// Has the quota refuse the first command of a stream, makes room, and sends the stream again.
+/// With `overtakes`, that is repeated until the second command has run in spite of the refusal.
+async fn refuse_and_resend(node: &Node, overtakes: bool) -> Result<(), Error> {
+    let client = node.client();
+    delete(&client, "x").await;
+    client.command(&format!("{SERVICE}/Put"), put("filler", vec![0; 1_020_000])).await.unwrap();
+    let key = until("the stream is refused", async || {
+        let key = Uuid::now_v7().to_string();
+        let error = load(&client, &key).await.unwrap_err();
+        assert_eq!(reason(&error), Some("QUOTA_EXCEEDED"), "{error}");
+        let has_run = value(&client).await == "last";
+        assert!(overtakes || !has_run, "a command ran after a refused one");
+        (has_run == overtakes).then_some(key)
+    })
+    .await;
+    delete(&client, "filler").await;
+    load(&client, &key).await?;
+    assert_eq!(value(&client).await, "last");
+    Ok(())
+}
+
+async fn uses_turns(node: &Node) {
+    until("version 4 is in use", async || (node.status().await?.apply_version >= 4).then_some(()))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_stream_succeeds_when_it_is_sent_again() {
+    let mut cluster = with_quota().await;
+    cluster.start_all();
+    cluster.ready().await;
+    let leader = cluster.leader().await;
+    uses_turns(&cluster.nodes[leader]).await;
+    for at in [leader, cluster.follower().await] {
+        refuse_and_resend(&cluster.nodes[at], false).await.unwrap();
+    }
+
+    // This leader has never heard from the member that is down.
+    let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
+    for node in &mut cluster.nodes {
+        node.kill().await;
+    }
+    for at in [one, other] {
+        cluster.nodes[at].start();
+    }
+    cluster.ready().await;
+    refuse_and_resend(&cluster.nodes[one], false).await.unwrap();
+    cluster.assert_same_state().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_apply_version_is_used_only_when_the_last_member_knows_it() {
+    let Some(older) = std::env::var_os("BALSA_PREVIOUS_BINARY").filter(|path| !path.is_empty())
+    else {
+        return say("SKIPPED: BALSA_PREVIOUS_BINARY names no previous version; see .ci/previous");
+    };
+    let older = PathBuf::from(older);
+    let mut cluster = with_quota().await;
+    cluster.nodes[2].program = Some(older.clone());
+    cluster.start_all();
+    cluster.ready().await;
+    let known = until("all nodes are heard", async || {
+        let status = cluster.nodes[0].status().await?;
+        Some(status.nodes[2].known_apply_version).filter(|known| *known > 0)
+    })
+    .await;
+    if known > 3 {
+        return say("SKIPPED: the previous version knows apply version 4");
+    }
+
+    // With an older leader, and with a new one while the older member is down.
+    cluster.lead(2).await;
+    for is_down in [false, true] {
+        if is_down {
+            assert!(cluster.nodes[2].terminate().await.success());
+        }
+        let error = refuse_and_resend(&cluster.nodes[0], true).await.unwrap_err();
+        assert_eq!(reason(&error), Some("OUT_OF_ORDER"), "{error}");
+    }
+    let status = cluster.nodes[0].tells_status().await;
+    assert_eq!(status.apply_version, 3);
+    let upgrade = |warning: &String| warning.ends_with("upgrade balsa-2 (knows 3)");
+    assert!(status.warnings.iter().any(upgrade), "{:?}", status.warnings);
+
+    cluster.nodes[2].program = None;
+    cluster.nodes[2].start();
+    cluster.ready().await;
+    uses_turns(&cluster.nodes[cluster.leader().await]).await;
+    refuse_and_resend(&cluster.nodes[2], false).await.unwrap();
+    cluster.assert_same_state().await;
+
+    // The older release cannot come back: neither with the member's data, nor without.
+    assert!(cluster.nodes[2].terminate().await.success());
+    cluster.nodes[2].program = Some(older);
+    cluster.nodes[2].start();
+    assert_eq!(cluster.nodes[2].exited().await.code(), Some(1));
+    cluster.nodes[2].lose_volume();
+    cluster.nodes[2].start();
+    cluster.nodes[2].says(0, "balsa-2 knows apply version 3, and this cluster uses").await;
+}
