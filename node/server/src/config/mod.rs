@@ -11,6 +11,7 @@
 mod nodes;
 mod policy;
 mod settings;
+mod template;
 mod value;
 
 use std::ffi::OsString;

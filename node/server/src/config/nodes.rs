@@ -18,6 +18,7 @@ use serde::Deserialize;
 
 use super::policy::{Issuer, Rule, Token, policy};
 use super::settings::DEFAULT;
+use super::template::Variables;
 use super::value::number;
 use super::{
     Cluster, Config, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft, Settings, Storage, Tls,
@@ -160,9 +161,8 @@ impl File {
     }
 
     fn name(&self, ordinal: u32) -> Result<String, String> {
-        // It cannot have {name} in it, which stays as it is and is refused.
-        let scope = Scope { ordinal, name: "{name}", cluster: &self.cluster.name };
-        let name = scope.fill("cluster.node_name", &self.cluster.node_name)?;
+        let variables = Variables { ordinal, name: None, cluster: &self.cluster.name };
+        let name = fill("cluster.node_name", &self.cluster.node_name, &variables)?;
         let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         let begins = name.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
         if begins && name.len() <= 63 && name.chars().all(is_valid) {
@@ -243,6 +243,10 @@ impl File {
     }
 }
 
+fn fill(key: &str, template: &str, variables: &Variables<'_>) -> Result<String, String> {
+    variables.fill(template).map_err(|error| format!("{key} is {template:?}; {error}"))
+}
+
 /// What differs between nodes.
 struct Scope<'a> {
     ordinal: u32,
@@ -251,21 +255,13 @@ struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// Fills in `{ordinal}`, `{name}` and `{cluster}`.
     fn fill(&self, key: &str, template: &str) -> Result<String, String> {
-        let text = template.replace("{ordinal}", &self.ordinal.to_string());
-        let text = text.replace("{name}", self.name).replace("{cluster}", self.cluster);
-        if text.contains(['{', '}']) {
-            return Err(format!(
-                "{key} is {template:?}; braces can have ordinal, cluster or (not in node_name) \
-                 name in them"
-            ));
-        }
-        Ok(text)
+        let Self { ordinal, name, cluster } = *self;
+        fill(key, template, &Variables { ordinal, name: Some(name), cluster })
     }
 
     fn address(&self, key: &str, addresses: &PerNode) -> Result<String, String> {
-        match addresses {
+        let address = match addresses {
             PerNode::Template(template) => self.fill(key, template),
             PerNode::List(list) => list.get(self.ordinal as usize).cloned().ok_or_else(|| {
                 format!(
@@ -274,7 +270,13 @@ impl Scope<'_> {
                     list.len()
                 )
             }),
+        }?;
+        let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u128>().ok());
+        if port.is_some_and(|port| port > u16::MAX.into()) {
+            let name = self.name;
+            return Err(format!("{key} is {address:?} for {name}; a port is at most 65535"));
         }
+        Ok(address)
     }
 
     /// An address to listen on.

@@ -68,6 +68,19 @@ fn one_file_serves_all_nodes() {
 }
 
 #[test]
+fn addresses_paths_and_names_can_have_arithmetic() {
+    let text = "[cluster]\nreplicas = 3\nnode_name = \"db{ordinal + 1}\"\n\
+                [node]\ndata_dir = \"/disk{2 * ordinal}\"\n\
+                client_addr = \"10.0.0.{10 + ordinal}:6000\"\n\
+                peer_addr = \"127.0.0.1:{65001 + 100 * ordinal}\"";
+    let config = named(text, "db3").unwrap();
+    assert_eq!(config.node.client_addr.to_string(), "10.0.0.12:6000");
+    assert_eq!(config.node.data_dir, Path::new("/disk4"));
+    assert_eq!(config.cluster.nodes[1].member.peer_addr, "127.0.0.1:65101");
+    assert_eq!(config.cluster.beyond.len(), 3, "further ports would be out of range");
+}
+
+#[test]
 fn arguments_override_the_environment_which_overrides_the_file() {
     let mut source = Source {
         path: Some("/etc/balsa/balsa.toml".into()),
@@ -173,7 +186,10 @@ fn invalid_combinations_are_errors() {
         "[node]\npeer_addr = \"0.0.0.0:6001\"",
         "[node]\npeer_addr = \"localhost:6001\"",
         "[node]\npeer_addr = \"127.0.0.1:6000\"",
-        "[node]\nclient_addr = \"127.0.0.1:{6000 + 100 * ordinal}\"",
+        "[node]\nclient_addr = \"127.0.0.1:{6000 - ordinal}\"",
+        "[node]\nclient_addr = \"127.0.0.1:{9999999999 * 9999999999}\"",
+        "[cluster]\nreplicas = 3\n[node]\nhttp_addr = \"127.0.0.1:{65000 + 300 * ordinal}\"",
+        "[node]\nadvertise_peer_addr = \"{name}:{70000 + ordinal}\"",
         "[node]\nname = \"balsa\"",
         "[cluster]\nnode_name = \"{name}\"",
         "[cluster]\nreplicas = 3\nnode_name = \"balsa\"",
@@ -194,12 +210,15 @@ fn invalid_combinations_are_errors() {
         \"127.0.0.1:6000\"
     127.0.0.1:6000 is used twice, by balsa-0 and balsa-0; addresses that differ between nodes have \
         {ordinal} or {name} in them, or are a list
-    node.client_addr is \"127.0.0.1:{6000 + 100 * ordinal}\"; braces can have ordinal, cluster or \
-        (not in node_name) name in them
+    node.client_addr is \"127.0.0.1:{6000 - ordinal}\"; {6000 - ordinal} is not valid: braces can \
+        have ordinal, name, cluster, or a sum of products such as 6000 + 100 * ordinal
+    node.client_addr is \"127.0.0.1:{9999999999 * 9999999999}\"; {9999999999 * 9999999999} is too \
+        large for ordinal 0
+    node.http_addr is \"127.0.0.1:65600\" for balsa-2; a port is at most 65535
+    node.advertise_peer_addr is \"balsa-0:70000\" for balsa-0; a port is at most 65535
     node.name is \"balsa\"; the nodes are called \"balsa-0\", \"balsa-1\", ...: see \
         cluster.node_name and `serve --name`
-    cluster.node_name is \"{name}\"; braces can have ordinal, cluster or (not in node_name) name \
-        in them
+    cluster.node_name is \"{name}\"; the name cannot be made from {name}
     balsa is used twice, by balsa and balsa; addresses that differ between nodes have {ordinal} or \
         {name} in them, or are a list
     127.0.0.1:6080 is used twice, by balsa-0 and balsa-1; addresses that differ between nodes have \
