@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use balsa_client::load::key;
 use balsa_engine::command::{APPLY_VERSION, Outcome};
 use balsa_engine::state_machine::digest::Fold;
 use balsa_engine::state_machine::{Options, Progress, StateMachine, upload_parts};
@@ -20,8 +21,6 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint};
 use serde_json::{Value, json};
-
-use crate::target::key;
 
 const BATCHES: u32 = 2_000;
 /// Puts in a batch, as with 64 in flight.

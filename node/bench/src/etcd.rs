@@ -1,7 +1,15 @@
 //! Messages of etcd, with the fields that are needed. Its `PutRequest` begins like ours.
 
+use balsa_client::load::{Request, Store};
 use bytes::Bytes;
 use prost::Message;
+
+pub(crate) const STORE: Store = Store {
+    put: "etcdserverpb.KV/Put",
+    get: |key, serializable| {
+        Request::new("etcdserverpb.KV/Range", &RangeRequest { key, serializable })
+    },
+};
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RangeRequest {

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use balsa_client::load::{Answer, Latencies};
 use serde_json::{Value, json};
 use tokio::signal::ctrl_c;
 use tokio::time::sleep_until;
@@ -21,13 +22,9 @@ pub(crate) struct Length {
     pub(crate) duration: Duration,
 }
 
-/// An answered request, or a change that a watcher has received.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Answer {
-    /// gRPC status.
-    pub(crate) code: u32,
-    pub(crate) sent: Instant,
-    pub(crate) received: Instant,
+/// A put that was answered just now, or whose change a watcher has received.
+pub(crate) fn arrived(sent: Instant) -> Answer {
+    Answer { is_put: true, error: None, sent, received: Instant::now() }
 }
 
 /// The time in which requests are sent.
@@ -71,18 +68,18 @@ pub(crate) fn figures(
     arrivals: &[Answer],
 ) -> Result<Value> {
     let counted = |answer: &&Answer| window.contains(&answer.received);
-    let (mut successes, mut errors) = (Vec::new(), BTreeMap::<u32, u64>::new());
+    let (mut successes, mut errors) = (Vec::new(), BTreeMap::<&str, u64>::new());
     for answer in requests.iter().filter(counted) {
-        match answer.code {
-            0 => successes.push(answer.received),
-            code => *errors.entry(code).or_default() += 1,
+        match answer.error {
+            None => successes.push(answer.received),
+            Some(name) => *errors.entry(name).or_default() += 1,
         }
     }
-    let arrived = arrivals.iter().filter(counted).filter(|answer| answer.code == 0);
-    let mut latencies: Vec<_> = arrived.map(|answer| answer.received - answer.sent).collect();
-    ensure!(!latencies.is_empty(), "no request succeeded; errors by gRPC status: {errors:?}");
-    latencies.sort();
-    let [p50, p99, p999, max] = [0.5, 0.99, 0.999, 1.0].map(|at| ms(quantile(&latencies, at)));
+    let arrived = arrivals.iter().filter(counted).filter(|answer| answer.error.is_none());
+    let mut latencies = Latencies::default();
+    arrived.for_each(|answer| latencies.record(answer.received - answer.sent));
+    ensure!(latencies.count() > 0, "no request succeeded; errors: {errors:?}");
+    let [p50, p99, p999, max] = latencies.percentiles_ms();
     Ok(json!({
         "per_second": successes.len() as f64 / (window.end - window.start).as_secs_f64(),
         "p50_ms": p50,
@@ -97,11 +94,6 @@ pub(crate) fn figures(
 
 fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
-}
-
-/// Of sorted latencies.
-fn quantile(latencies: &[Duration], quantile: f64) -> Duration {
-    latencies[((latencies.len() as f64 * quantile) as usize).min(latencies.len() - 1)]
 }
 
 /// The longest part of the window without any of these times.
@@ -119,8 +111,10 @@ mod tests {
     fn only_what_was_received_within_the_window_counts() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let answers = [(0, 0, 9), (0, 9, 12), (14, 12, 13), (0, 13, 17), (0, 17, 25)]
-            .map(|(code, sent, received)| Answer { code, sent: at(sent), received: at(received) });
+        let answers = [(0, 9), (9, 12), (12, 13), (13, 17), (17, 25)].map(|(sent, received)| {
+            let error = (sent == 12).then_some("UNAVAILABLE");
+            Answer { is_put: true, error, sent: at(sent), received: at(received) }
+        });
         let expected = json!({
             "per_second": 200.0,
             "p50_ms": 4.0,
@@ -128,7 +122,7 @@ mod tests {
             "p999_ms": 4.0,
             "max_ms": 4.0,
             "stall_ms": 5.0,
-            "errors": { "14": 1 },
+            "errors": { "UNAVAILABLE": 1 },
             "answered": 4,
         });
         assert_eq!(figures(&(at(10)..at(20)), &answers, &answers).unwrap(), expected);
@@ -146,12 +140,5 @@ mod tests {
             [gap(9, &[6, 1, 2, 7]), gap(9, &[5, 8]), gap(9, &[1, 2]), gap(9, &[])],
             [4, 5, 7, 9]
         );
-    }
-
-    #[test]
-    fn quantiles_are_of_the_sorted_latencies() {
-        let latencies: Vec<_> = (1..=100).map(Duration::from_millis).collect();
-        let quantiles = [0.5, 0.99, 1.0].map(|at| quantile(&latencies, at).as_millis());
-        assert_eq!(quantiles, [51, 100, 100]);
     }
 }

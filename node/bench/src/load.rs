@@ -1,18 +1,19 @@
 //! Puts and gets of random keys. Errors are counted, and nothing is retried. An error of a stream
 //! ends the measurement.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use balsa_client::load::{Answer, Connection, Load, Request, key};
 use balsa_protocol::kvstore::{PutRequest, PutResponse};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use serde_json::Value;
 
-use crate::figures::{Answer, Length, Period, figures};
-use crate::target::{Target, key};
-use crate::wire::Connection;
+use crate::figures::{Length, Period, arrived, figures};
+use crate::target::{Target, next};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -38,59 +39,30 @@ pub(crate) struct Args {
 
 /// Writes every key once.
 pub(crate) async fn fill(target: &Target) -> Result<()> {
-    let (connections, value) = (target.connect(target.connections).await?, target.value());
-    let workers = connections.iter().cycle().take(target.in_flight.into()).enumerate();
-    let work = workers.map(async |(first, connection)| {
-        for at in (first as u32..target.keys).step_by(target.in_flight.into()) {
-            let code = target.put(connection, None, at, value.clone()).await?;
-            ensure!(code == 0, "a put failed with gRPC status {code}");
-        }
-        Ok(())
-    });
-    try_join_all(work).await.map(drop)
+    Ok(target.puts().fill(&target.connect(target.connections).await?).await?)
 }
 
 pub(crate) async fn run(args: &Args) -> Result<Value> {
-    let (target, value) = (&args.target, args.target.value());
+    let Args { ref target, puts, stale, idempotency_keys, .. } = *args;
+    let load = Load { puts, stale, idempotency_keys, ..target.puts() };
     let connections = target.connect(args.streams.unwrap_or(target.connections)).await?;
     let period = Period::start(args.length.duration);
-    let streams = args.streams.filter(|_| !target.etcd);
-    let workers = connections.iter().cycle().take(streams.unwrap_or(target.in_flight).into());
-    let work = workers.map(async |connection| match streams {
-        Some(streams) => {
-            let in_flight = target.in_flight.div_ceil(streams).into();
-            args.stream(connection, in_flight, &value, &period).await
+    let work = async {
+        if args.streams.is_some() && !target.etcd {
+            let in_flight = load.in_flight.div_ceil(connections.len());
+            let stream = |connection| args.stream(connection, in_flight, &load.value, &period);
+            return Ok(try_join_all(connections.iter().map(stream)).await?.concat());
         }
-        None => args.work(connection, &value, &period).await,
-    });
-    let (answers, window) = tokio::try_join!(try_join_all(work), period.end())?;
-    let answers = answers.concat();
+        let answers = RefCell::new(Vec::new());
+        let record = |answer| answers.borrow_mut().push(answer);
+        load.run(&connections, || period.is_over(), record).await?;
+        Ok(answers.into_inner())
+    };
+    let (answers, window) = tokio::try_join!(work, period.end())?;
     figures(&window, &answers, &answers)
 }
 
 impl Args {
-    /// Sends requests one after another.
-    async fn work(
-        &self,
-        connection: &Connection,
-        value: &Bytes,
-        period: &Period,
-    ) -> Result<Vec<Answer>> {
-        let (target, mut answers) = (&self.target, Vec::new());
-        while !period.is_over() {
-            let at = rand::random_range(0..target.keys);
-            let sent = Instant::now();
-            let code = if rand::random_range(0..100) < self.puts {
-                let key = self.idempotency_keys.then(|| uuid::Uuid::now_v7().to_string());
-                target.put(connection, key.as_deref(), at, value.clone()).await?
-            } else {
-                target.get(connection, self.stale, at).await?
-            };
-            answers.push(Answer { code, sent, received: Instant::now() });
-        }
-        Ok(answers)
-    }
-
     /// Sends puts in one stream, with up to `in_flight` at once.
     async fn stream(
         &self,
@@ -104,10 +76,11 @@ impl Args {
             PutRequest { key, value: value.clone(), ..PutRequest::default() }
         };
         let (mut answers, mut pending) = (Vec::new(), VecDeque::from([Instant::now()]));
-        let mut stream = connection.send("kvstore.v1.KvStore/Load", None, &put(), false).await?;
+        let mut stream =
+            connection.send(Request::new("kvstore.v1.KvStore/Load", &put()), false).await?;
         while let Some(sent) = pending.pop_front() {
-            stream.message::<PutResponse>().await?;
-            answers.push(Answer { code: 0, sent, received: Instant::now() });
+            next::<PutResponse>(&mut stream).await?;
+            answers.push(arrived(sent));
             while pending.len() < in_flight && !period.is_over() {
                 pending.push_back(Instant::now());
                 stream.send(&put())?;

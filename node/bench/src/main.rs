@@ -1,8 +1,8 @@
 //! Measures the key/value store, or etcd, and prints JSON. `make bench` runs it against local
 //! clusters.
 //!
-//! It shares the machine with the cluster, so it uses little processor time: one thread, and HTTP/2
-//! without a gRPC library.
+//! It has the load generator of `balsa bench` ([`balsa_client::load`]), and adds etcd, streams and
+//! watchers.
 
 mod apply;
 mod etcd;
@@ -10,7 +10,6 @@ mod figures;
 mod load;
 mod target;
 mod watch;
-mod wire;
 
 use anyhow::Result;
 use clap::Parser;

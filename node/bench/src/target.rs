@@ -1,14 +1,16 @@
 //! The cluster, and requests to it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use anyhow::Result;
-use balsa_protocol::kvstore::{GetRequest, PutRequest, WatchRequest, WatchResponse};
+use anyhow::{Context, Result};
+use balsa_client::load::{Connection, Load, Request, Response, Store, key, random_value};
+use balsa_client::{Client, ClientTls, Endpoint, Options};
+use balsa_protocol::kvstore::{WatchRequest, WatchResponse};
 use bytes::Bytes;
-use futures::future::try_join_all;
+use prost::Message;
 
 use crate::etcd;
-use crate::wire::{Connection, Response};
 
 // No doc comment: clap would show it as the description of each command.
 #[derive(Debug, clap::Args)]
@@ -16,7 +18,7 @@ pub(crate) struct Target {
     /// Nodes of the cluster; connections are spread over them
     #[arg(long, env = "BALSA_ENDPOINTS", value_delimiter = ',', value_name = "HOST:PORT,...")]
     #[arg(required = true)]
-    pub(crate) endpoints: Vec<String>,
+    endpoints: Vec<Endpoint>,
     /// Use TLS, with nodes whose certificates are from these CAs
     #[arg(long, env = "BALSA_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
@@ -38,42 +40,28 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// The first connection is to the first endpoint.
     pub(crate) async fn connect(&self, connections: u16) -> Result<Vec<Connection>> {
-        let endpoints = self.endpoints.iter().cycle().take(connections.into());
-        try_join_all(endpoints.map(|endpoint| self.connect_to(endpoint))).await
+        let secured =
+            |at: &Endpoint| if self.ca.is_some() { at.clone().with_tls() } else { at.clone() };
+        let options =
+            Options::new(self.endpoints.iter().map(secured).collect(), Duration::from_secs(10));
+        let tls = ClientTls { ca: self.ca.clone(), ..ClientTls::default() };
+        let client = Client::new(Options { tls, ..options });
+        Ok(Connection::open_all(&client, connections.into()).await?)
     }
 
-    pub(crate) async fn connect_to(&self, endpoint: &str) -> Result<Connection> {
-        Connection::open(endpoint, self.ca.as_deref()).await
-    }
-
-    /// A random value.
-    pub(crate) fn value(&self) -> Bytes {
-        std::iter::repeat_with(rand::random).take(self.value_size).collect()
-    }
-
-    /// Returns the gRPC status.
-    pub(crate) async fn put(
-        &self,
-        connection: &Connection,
-        idempotency_key: Option<&str>,
-        at: u32,
-        value: Bytes,
-    ) -> Result<u32> {
-        let method = if self.etcd { "etcdserverpb.KV/Put" } else { "kvstore.v1.KvStore/Put" };
-        let metadata = idempotency_key.map(|key| ("idempotency-key", key));
-        let message = PutRequest { key: key(at), value, ..PutRequest::default() };
-        connection.call(method, metadata, &message).await
-    }
-
-    /// Returns the gRPC status. The node answers a `stale` get from its own state.
-    pub(crate) async fn get(&self, connection: &Connection, stale: bool, at: u32) -> Result<u32> {
-        if self.etcd {
-            let message = etcd::RangeRequest { key: key(at), serializable: stale };
-            return connection.call("etcdserverpb.KV/Range", None, &message).await;
+    /// A load of puts only.
+    pub(crate) fn puts(&self) -> Load {
+        Load {
+            store: if self.etcd { etcd::STORE } else { Store::BUILT_IN },
+            keys: self.keys,
+            value: random_value(self.value_size),
+            in_flight: self.in_flight.into(),
+            puts: 100,
+            stale: false,
+            idempotency_keys: false,
         }
-        let metadata = stale.then_some(("balsa-consistency", "stale"));
-        connection.call("kvstore.v1.KvStore/Get", metadata, &GetRequest { key: key(at) }).await
     }
 
     /// Watches a key. Returns once no further change can be missed.
@@ -81,10 +69,10 @@ impl Target {
         let mut stream = if self.etcd {
             let create = Some(etcd::WatchCreateRequest { key: key(at) });
             let message = etcd::WatchRequest { create };
-            connection.send("etcdserverpb.Watch/Watch", None, &message, true).await?
+            connection.send(Request::new("etcdserverpb.Watch/Watch", &message), true).await?
         } else {
             let message = WatchRequest { prefix: key(at), after_index: 0 };
-            connection.send("kvstore.v1.KvStore/Watch", None, &message, true).await?
+            connection.send(Request::new("kvstore.v1.KvStore/Watch", &message), true).await?
         };
         self.changes(&mut stream).await?;
         Ok(stream)
@@ -93,14 +81,15 @@ impl Target {
     /// Returns the new values in the next message of a watch. The first message has none.
     pub(crate) async fn changes(&self, stream: &mut Response) -> Result<Vec<Bytes>> {
         if self.etcd {
-            let events = stream.message::<etcd::WatchResponse>().await?.events;
+            let events = next::<etcd::WatchResponse>(stream).await?.events;
             return Ok(events.into_iter().filter_map(|event| Some(event.kv?.value)).collect());
         }
-        let events = stream.message::<WatchResponse>().await?.events;
+        let events = next::<WatchResponse>(stream).await?.events;
         Ok(events.into_iter().filter_map(|event| event.value).collect())
     }
 }
 
-pub(crate) fn key(at: u32) -> Bytes {
-    format!("bench/{at:08}").into()
+/// Returns the next message. The end of the stream is an error.
+pub(crate) async fn next<M: Message + Default>(stream: &mut Response) -> Result<M> {
+    Ok(M::decode(stream.message().await?.context("the stream has ended")?)?)
 }

@@ -7,14 +7,14 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use balsa_client::load::{Answer, Connection, Load, Response};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::figures::{Answer, Length, Period, figures};
+use crate::figures::{Length, Period, arrived, figures};
 use crate::target::Target;
-use crate::wire::{Connection, Response};
 
 /// Watches that are opened at the same time. Balsa allows four per client.
 const OPENING: usize = 2;
@@ -52,10 +52,8 @@ pub(crate) async fn run(args: &Args) -> Result<Value> {
     );
     // The first watched key, and the number of watchers that receive a put.
     let (first, receivers) = if args.idle { (keys, 0) } else { (0, args.watchers / keys) };
-    let (connections, leader) = tokio::try_join!(
-        target.connect(target.connections),
-        target.connect_to(&target.endpoints[0])
-    )?;
+    let (connections, leader) =
+        tokio::try_join!(target.connect(target.connections), target.connect(1))?;
     let places = (0..args.watchers).zip(connections.iter().cycle());
     let open = places.map(|(at, connection)| target.watch(connection, first + at % keys));
     let watchers: Vec<_> = stream::iter(open).buffered(OPENING).try_collect().await?;
@@ -67,7 +65,7 @@ pub(crate) async fn run(args: &Args) -> Result<Value> {
     };
     let period = Period::start(args.length.duration);
     let follow = watchers.into_iter().map(|watcher| arrivals.follow(target, watcher));
-    let work = (0..target.in_flight).map(|_| arrivals.put(target, &leader, receivers, &period));
+    let work = (0..target.in_flight).map(|_| arrivals.put(target, &leader[0], receivers, &period));
     let (puts, window) = tokio::select! {
         measured = async { tokio::try_join!(try_join_all(work), period.end()) } => measured?,
         Err(error) = try_join_all(follow) => return Err(error),
@@ -85,15 +83,14 @@ impl Arrivals {
         watchers: u32,
         period: &Period,
     ) -> Result<Vec<Answer>> {
-        let (padding, mut puts) = (target.value(), Vec::new());
+        let (Load { store, value: padding, .. }, mut puts) = (target.puts(), Vec::new());
         while !period.is_over() {
             let (at, sent) = (rand::random_range(0..target.keys), Instant::now());
             let time = u64::try_from((sent - self.start).as_nanos())?.to_be_bytes();
             let value = [&time[..], padding.get(time.len()..).unwrap_or_default()].concat();
-            let code = target.put(leader, None, at, value.into()).await?;
-            ensure!(code == 0, "a put failed with gRPC status {code}");
+            leader.call(store.put(at, value.into())).await.context("a put failed")?;
             self.unclaimed.acquire_many(watchers).await?.forget();
-            puts.push(Answer { code, sent, received: Instant::now() });
+            puts.push(arrived(sent));
         }
         Ok(puts)
     }
@@ -102,10 +99,9 @@ impl Arrivals {
     async fn follow(&self, target: &Target, mut watcher: Response) -> Result<()> {
         loop {
             for value in target.changes(&mut watcher).await? {
-                let received = Instant::now();
                 let time = value.first_chunk().context("another client writes these keys")?;
                 let sent = self.start + Duration::from_nanos(u64::from_be_bytes(*time));
-                self.changes.borrow_mut().push(Answer { code: 0, sent, received });
+                self.changes.borrow_mut().push(arrived(sent));
                 self.unclaimed.add_permits(1);
             }
         }

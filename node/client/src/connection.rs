@@ -101,7 +101,7 @@ impl Connections {
         timeout: Duration,
     ) -> Result<Connection, Failure> {
         let local = |error| Failure::local(endpoint.clone(), error);
-        let authorization = self.authorization(endpoint).map_err(local)?;
+        let authorization = Authorization(self.token(endpoint).map_err(local)?);
         let known = self.state.lock().channels.get(endpoint).cloned();
         let channel = match known {
             Some(channel) => channel,
@@ -111,8 +111,8 @@ impl Connections {
     }
 
     /// `Bearer TOKEN`. Fails if others on the network could read it.
-    fn authorization(&self, endpoint: &Endpoint) -> Result<Authorization, Error> {
-        let Some(path) = &self.options.token else { return Ok(Authorization(None)) };
+    pub(super) fn token(&self, endpoint: &Endpoint) -> Result<Option<AsciiMetadataValue>, Error> {
+        let Some(path) = &self.options.token else { return Ok(None) };
         if !endpoint.is_private() {
             return Err(Error::TokenWithoutTls(endpoint.clone()));
         }
@@ -121,7 +121,7 @@ impl Connections {
         let value = AsciiMetadataValue::try_from(format!("Bearer {}", token.trim()));
         let mut value = value.map_err(|error| unreadable(io::Error::other(error)))?;
         value.set_sensitive(true);
-        Ok(Authorization(Some(value)))
+        Ok(Some(value))
     }
 
     async fn open(&self, endpoint: &Endpoint, timeout: Duration) -> Result<Channel, Failure> {

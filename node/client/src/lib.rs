@@ -19,6 +19,7 @@
 //! from [`reflection`].
 
 pub mod endpoint;
+pub mod load;
 pub mod reflection;
 
 mod connection;
@@ -180,7 +181,6 @@ impl Client {
     }
 
     /// The addresses this client was given.
-    #[cfg(any(test, feature = "testing"))]
     pub fn endpoints(&self) -> &[Endpoint] {
         &self.options.endpoints
     }

@@ -14,9 +14,10 @@ use std::time::Duration;
 use balsa_client::{Client, Code, Endpoint, Read, hash_states};
 use balsa_protocol::admin::{IndexDigest, StatusResponse};
 use balsa_protocol::ids::{hex, short};
+use balsa_protocol::limits::VALUE_BYTES_MAX;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::kv::{read, remove_all, write};
@@ -28,14 +29,74 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// For deleting the values, however the check ended.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
 
+const VALUES: u32 = 20;
+const VALUE_BYTES: u32 = 64;
+const PREFIX: &str = "balsa-check/";
+
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
     /// How many values to write
-    #[arg(long, value_name = "N", default_value_t = 20)]
-    pub(super) values: u32,
+    #[arg(long, value_name = "N", default_value_t = VALUES)]
+    values: u32,
+    /// Bytes of each value [default: 64]
+    #[arg(long, value_name = "BYTES")]
+    #[arg(value_parser = clap::value_parser!(u32).range(..=VALUE_BYTES_MAX as i64))]
+    size: Option<u32>,
+    /// What the keys begin with; only those that this check writes are deleted at the end
+    #[arg(long, default_value = PREFIX)]
+    prefix: String,
     /// Also compare a hash of all that the nodes store: slow if that is much
     #[arg(long)]
-    pub(super) deep: bool,
+    deep: bool,
+}
+
+impl Default for Args {
+    fn default() -> Self {
+        Self { values: VALUES, size: None, prefix: PREFIX.into(), deep: false }
+    }
+}
+
+/// What a check has found.
+#[derive(Default)]
+struct Report {
+    values: usize,
+    nodes: Vec<String>,
+    /// The nodes were compared from this log index on.
+    index: u64,
+    /// Each of these two is set if it is the same on all nodes.
+    digest: Option<Bytes>,
+    state_hash: Option<Bytes>,
+    differences: Vec<String>,
+}
+
+/// The hash that all nodes have, with a line about it; or a line about their difference.
+type Compared = Result<(Bytes, String), String>;
+
+impl Report {
+    /// Records a difference, or returns the common hash.
+    fn add(&mut self, compared: Compared, terminal: &mut Terminal) -> Result<Option<Bytes>, Error> {
+        match compared {
+            Ok((hash, text)) => say(terminal, || text).map(|()| Some(hash)),
+            Err(difference) => {
+                self.differences.push(difference);
+                Ok(None)
+            }
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let Self { values, nodes, index, digest, state_hash, differences } = self;
+        let mut json = json!({
+            "ok": differences.is_empty(), "differences": differences, "values": values,
+            "nodes": nodes, "index": index,
+        });
+        for (name, hash) in [("digest", digest), ("state_hash", state_hash)] {
+            if let Some(hash) = hash {
+                json[name] = hex(hash).into();
+            }
+        }
+        json
+    }
 }
 
 struct Node {
@@ -46,7 +107,7 @@ struct Node {
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let deadline = Instant::now() + session.global.timeout.unwrap_or(TIMEOUT);
     let client = session.client()?;
-    let prefix = format!("balsa-check/{}/", uuid::Uuid::now_v7());
+    let prefix = format!("{}{}/", args.prefix, uuid::Uuid::now_v7());
     let found = check(args, &prefix, &client.until(deadline), deadline, session.terminal).await;
     let cleanup = client.until(Instant::now() + CLEANUP_TIMEOUT);
     if let Err(error) = remove_all(&cleanup, prefix.clone().into()).await
@@ -55,10 +116,11 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     {
         session.terminal.note(&format!("cannot delete the keys under {prefix}: {error}"));
     }
-    let (differences, terminal) = (found?, &mut *session.terminal);
+    let (report, terminal) = (found?, &mut *session.terminal);
+    let differences = &report.differences;
     let ok = differences.is_empty();
     if terminal.is_json() {
-        terminal.line(json!({ "ok": ok, "differences": differences }).to_string())?;
+        terminal.line(report.to_json().to_string())?;
     } else {
         differences.iter().try_for_each(|one| terminal.styled(BAD, format!("different: {one}")))?;
         terminal.verdict(ok)?;
@@ -66,26 +128,28 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     Ok(if ok { Exit::Ok } else { Exit::No })
 }
 
-/// Returns the differences.
 async fn check(
     args: &Args,
     prefix: &str,
     client: &Client,
     deadline: Instant,
     terminal: &mut Terminal,
-) -> Result<Vec<String>, Error> {
+) -> Result<Report, Error> {
     let keys: Vec<_> = (0..args.values).map(|at| format!("{prefix}{at:06}")).collect();
-    let written = write_all(&keys, client).await?;
+    let size = args.size.unwrap_or(VALUE_BYTES) as usize;
+    let written = write_all(&keys, size, client).await?;
     let (status, nodes) = nodes(client).await?;
     let committed = status.nodes.iter().map(|node| node.committed_index).max();
     let since = written.or(committed).unwrap_or_default();
-    let mut differences = Vec::new();
+    let names = nodes.iter().map(|node| node.name.clone()).collect();
+    let mut report = Report { nodes: names, index: since, ..Report::default() };
     if written.is_some() {
-        say(terminal, || format!("wrote {} values, the last at index {since}", keys.len()))?;
-        let found = try_join_all(nodes.iter().map(|node| read_back(&keys, node))).await?;
-        differences.extend(found.into_iter().flatten());
-        let names: Vec<_> = nodes.iter().map(|node| &*node.name).collect();
-        say(terminal, || format!("read them back through {}", names.join(", ")))?;
+        report.values = keys.len();
+        let of = args.size.map(|size| format!(" of {size} bytes")).unwrap_or_default();
+        say(terminal, || format!("wrote {} values{of}, the last at index {since}", keys.len()))?;
+        let found = try_join_all(nodes.iter().map(|node| read_back(&keys, size, node))).await?;
+        report.differences.extend(found.into_iter().flatten());
+        say(terminal, || format!("read them back through {}", report.nodes.join(", ")))?;
     } else {
         say(terminal, || {
             format!(
@@ -93,17 +157,12 @@ async fn check(
             )
         })?;
     }
-    match compare_digests(client, nodes.len(), since, deadline).await {
-        Ok(text) => say(terminal, || text)?,
-        Err(difference) => differences.push(difference),
-    }
+    let digests = compare_digests(client, nodes.len(), since, deadline).await;
+    report.digest = report.add(digests, terminal)?;
     if args.deep {
-        match compare_states(&nodes, since, deadline).await? {
-            Ok(text) => say(terminal, || text)?,
-            Err(difference) => differences.push(difference),
-        }
+        report.state_hash = report.add(compare_states(&nodes, since, deadline).await?, terminal)?;
     }
-    Ok(differences)
+    Ok(report)
 }
 
 /// Reports progress as text.
@@ -111,16 +170,18 @@ fn say(terminal: &mut Terminal, text: impl FnOnce() -> String) -> Result<(), Err
     if terminal.is_json() { Ok(()) } else { terminal.line(text()).and_then(|()| terminal.flush()) }
 }
 
-/// The value under a key: 64 digits that only this check writes.
-fn value(key: &str) -> Bytes {
-    blake3::hash(key.as_bytes()).to_hex().as_bytes().to_vec().into()
+/// The value under a key: `size` digits that only this check writes.
+fn value(key: &str, size: usize) -> Bytes {
+    let mut hash = vec![0; size.div_ceil(2)];
+    blake3::Hasher::new().update(key.as_bytes()).finalize_xof().fill(&mut hash);
+    Bytes::from(hex(&hash)).slice(..size)
 }
 
 /// The log index of the last value; `None` if there is no key/value store.
-async fn write_all(keys: &[String], client: &Client) -> Result<Option<u64>, Error> {
+async fn write_all(keys: &[String], size: usize, client: &Client) -> Result<Option<u64>, Error> {
     let mut index = 0;
     for key in keys {
-        match write(client, key.clone().into(), value(key)).await {
+        match write(client, key.clone().into(), value(key, size)).await {
             Err(error) if is_unknown_method(&error) => return Ok(None),
             written => index = index.max(written?),
         }
@@ -148,12 +209,12 @@ async fn nodes(client: &Client) -> Result<(StatusResponse, Vec<Node>), Error> {
     }
 }
 
-async fn read_back(keys: &[String], node: &Node) -> Result<Vec<String>, Error> {
+async fn read_back(keys: &[String], size: usize, node: &Node) -> Result<Vec<String>, Error> {
     let mut differences = Vec::new();
     for key in keys {
         let found = read(&node.client, key.clone().into(), Read::Linearizable).await?.kv;
         let what = match found {
-            Some(kv) if kv.value == value(key) => continue,
+            Some(kv) if kv.value == value(key, size) => continue,
             Some(_) => "has another value",
             None => "does not have it",
         };
@@ -164,12 +225,7 @@ async fn read_back(keys: &[String], node: &Node) -> Result<Vec<String>, Error> {
 
 /// Compares the digests of `count` nodes at the newest index, from `since` on, that they have in
 /// common. Nodes report recent digests beside the newest, and all reported ones are kept.
-async fn compare_digests(
-    client: &Client,
-    count: usize,
-    since: u64,
-    deadline: Instant,
-) -> Result<String, String> {
+async fn compare_digests(client: &Client, count: usize, since: u64, deadline: Instant) -> Compared {
     let mut known: BTreeMap<u64, BTreeMap<String, Bytes>> = BTreeMap::new();
     while let Ok(status) = client.status().await {
         for node in status.nodes {
@@ -191,7 +247,8 @@ async fn compare_digests(
         if let Some((index, digest)) =
             common.and_then(|(index, of)| Some((index, of.values().next()?)))
         {
-            return Ok(format!("digest at index {index} is {} on every node", short(digest)));
+            let text = format!("digest at index {index} is {} on every node", short(digest));
+            return Ok((digest.clone(), text));
         }
         if Instant::now() + POLL_INTERVAL >= deadline {
             break;
@@ -202,11 +259,7 @@ async fn compare_digests(
 }
 
 /// Compares hashes of all that is stored, taken by all nodes after the same entry.
-async fn compare_states(
-    nodes: &[Node],
-    since: u64,
-    deadline: Instant,
-) -> Result<Result<String, String>, Error> {
+async fn compare_states(nodes: &[Node], since: u64, deadline: Instant) -> Result<Compared, Error> {
     let clients: Vec<_> = nodes.iter().map(|node| node.client.clone()).collect();
     let hashes = hash_states(&clients, since, deadline).await?;
     if hashes.iter().any(|state| state.hash.is_empty()) {
@@ -217,9 +270,10 @@ async fn compare_states(
     let index = first.index;
     if hashes.iter().all(|other| other.hash == first.hash) {
         let (hash, keys, bytes) = (short(&first.hash), first.keys, first.bytes);
-        return Ok(Ok(format!(
+        let text = format!(
             "state at index {index} has hash {hash} on every node ({keys} keys, {bytes} bytes)"
-        )));
+        );
+        return Ok(Ok((first.hash.clone(), text)));
     }
     let each =
         nodes.iter().zip(&hashes).map(|(node, of)| format!("{} has {}", node.name, hex(&of.hash)));

@@ -2,6 +2,7 @@
 //!
 //! A message names what is wrong and what would be right.
 
+use std::ffi::OsString;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -68,6 +69,11 @@ pub(super) enum Error {
     NoPeers,
     #[error("a key has 1 to {KEY_BYTES_MAX} bytes, not {0}")]
     Key(usize),
+    #[error(
+        "'{}' is not hexadecimal; with --hex, write pairs of the digits 0-9 and a-f, such as \
+         68656c6c6f", .0.display()
+    )]
+    Hex(OsString),
     #[error("the {what} is longer than {bytes_max} bytes, its limit")]
     TooLong { what: &'static str, bytes_max: usize },
     #[error(
@@ -85,6 +91,8 @@ pub(super) enum Error {
     Json { message: String, error: serde_json::Error, fields: String },
     #[error("the reply cannot be shown as JSON: {0}")]
     Unprintable(serde_json::Error),
+    #[error(transparent)]
+    Bench(#[from] super::bench::Error),
 
     // --- Modules ---
     #[error("{} {why}", .path.display())]
@@ -192,6 +200,7 @@ impl Error {
                 | Client::Token { .. }
                 | Client::TokenWithoutTls(_) => Exit::Usage,
             },
+            Self::Bench(error) => error.exit(),
             Self::Unreachable { .. }
             | Self::Endpoints(FileError::NotThere(_))
             | Self::Http { .. }

@@ -1,11 +1,12 @@
 //! `balsa put`, `get`, `delete`, `list` and `watch`: short forms for the built-in module,
-//! `kvstore.v1.KvStore`. `balsa call` does everything else, and takes keys that are not text.
+//! `kvstore.v1.KvStore`. `balsa call` does everything else.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use balsa_client::{Client, Code, Read, Reply};
+use balsa_protocol::ids::hex;
 use balsa_protocol::kvstore::put_request::Condition;
 use balsa_protocol::kvstore::{
     DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse, Event, GetRequest,
@@ -46,6 +47,8 @@ pub(super) struct Put {
     ttl: Option<Duration>,
     #[command(flatten)]
     condition: If,
+    #[command(flatten)]
+    notation: Notation,
 }
 
 #[derive(Debug, clap::Args)]
@@ -54,6 +57,9 @@ struct If {
     /// Only if the key does not exist; else exit code 1
     #[arg(long)]
     if_absent: bool,
+    /// Only if the key exists
+    #[arg(long)]
+    if_present: bool,
     /// Only if the key has this value
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     if_value: Option<OsString>,
@@ -70,6 +76,8 @@ pub(super) struct Get {
     key: OsString,
     #[command(flatten)]
     freshness: Freshness,
+    #[command(flatten)]
+    notation: Notation,
 }
 
 #[derive(Debug, clap::Args)]
@@ -78,6 +86,8 @@ pub(super) struct Delete {
     /// Print the value that was deleted
     #[arg(long)]
     prev: bool,
+    #[command(flatten)]
+    notation: Notation,
 }
 
 #[derive(Debug, clap::Args)]
@@ -93,8 +103,13 @@ pub(super) struct List {
     /// Leave out the values
     #[arg(long)]
     keys_only: bool,
+    /// From the last key to the first
+    #[arg(long)]
+    reverse: bool,
     #[command(flatten)]
     freshness: Freshness,
+    #[command(flatten)]
+    notation: Notation,
 }
 
 #[derive(Debug, clap::Args)]
@@ -126,18 +141,49 @@ impl Freshness {
     }
 }
 
+#[derive(Debug, clap::Args)]
+struct Notation {
+    /// Keys and values are hexadecimal, in arguments and in text output; not in files
+    #[arg(long)]
+    hex: bool,
+}
+
+impl Notation {
+    fn bytes(&self, text: &OsStr) -> Result<Bytes, Error> {
+        if self.hex { value::from_hex(text) } else { Ok(Bytes::copy_from_slice(text.as_bytes())) }
+    }
+
+    fn key(&self, text: &OsStr) -> Result<Bytes, Error> {
+        let key = self.bytes(text)?;
+        if (1..=KEY_BYTES_MAX).contains(&key.len()) { Ok(key) } else { Err(Error::Key(key.len())) }
+    }
+
+    fn value(&self, text: &OsStr, terminal: &mut Terminal) -> Result<Bytes, Error> {
+        if self.hex && !value::is_elsewhere(text) {
+            return value::from_hex(text);
+        }
+        value::read("value", text, VALUE_BYTES_MAX, terminal)
+    }
+
+    /// Prints a single value.
+    fn print(&self, value: &[u8], terminal: &mut Terminal) -> Result<(), Error> {
+        if self.hex { terminal.value(hex(value).as_bytes()) } else { terminal.value(value) }
+    }
+}
+
 pub(super) async fn put(args: &Put, session: &mut Session<'_>) -> Result<Exit, Error> {
     let (given, terminal) = (&args.condition, &mut *session.terminal);
-    let mut read = |text| value::read("value", text, VALUE_BYTES_MAX, terminal);
+    let mut read = |text| args.notation.value(text, terminal);
     let (value, if_value) = (read(&args.value)?, given.if_value.as_deref().map(read).transpose()?);
     let condition = (given.if_absent.then_some(Condition::IfAbsent(true)))
+        .or(given.if_present.then_some(Condition::IfAbsent(false)))
         .or(if_value.map(Condition::IfValue))
         .or(given.if_version.map(Condition::IfVersion))
         .or(given.if_index.map(Condition::IfModIndex));
     // 0 would be for ever.
     let ttl_ms =
         args.ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1));
-    let (key, prev_kv) = (key(&args.key)?, args.prev);
+    let (key, prev_kv) = (args.notation.key(&args.key)?, args.prev);
     let request = PutRequest { key, value, prev_kv, condition, ttl_ms };
     let client = session.client()?;
     if ttl_ms > 0 && is_without_ttl(&client).await {
@@ -151,7 +197,7 @@ pub(super) async fn put(args: &Put, session: &mut Session<'_>) -> Result<Exit, E
         return terminal.line(to_json(&response).to_string()).map(|()| exit);
     }
     if let Some(previous) = &response.prev_kv {
-        terminal.value(&previous.value)?;
+        args.notation.print(&previous.value, terminal)?;
     }
     match (exit, version) {
         (Exit::Ok, _) if args.prev => {}
@@ -170,24 +216,25 @@ async fn is_without_ttl(client: &Client) -> bool {
 }
 
 pub(super) async fn get(args: &Get, session: &mut Session<'_>) -> Result<Exit, Error> {
-    let found = read(&session.client()?, key(&args.key)?, args.freshness.read()).await?;
+    let key = args.notation.key(&args.key)?;
+    let found = read(&session.client()?, key, args.freshness.read()).await?;
     let exit = if found.kv.is_some() { Exit::Ok } else { Exit::No };
     match found.kv {
         _ if session.terminal.is_json() => session.terminal.line(to_json(&found).to_string())?,
-        Some(kv) => session.terminal.value(&kv.value)?,
+        Some(kv) => args.notation.print(&kv.value, session.terminal)?,
         None => session.terminal.note("the key is absent"),
     }
     Ok(exit)
 }
 
 pub(super) async fn delete(args: &Delete, session: &mut Session<'_>) -> Result<Exit, Error> {
-    let request = DeleteRequest { key: key(&args.key)?, prev_kv: args.prev };
+    let request = DeleteRequest { key: args.notation.key(&args.key)?, prev_kv: args.prev };
     let reply = session.client()?.command(DELETE, request.encode_to_vec()).await?;
     let index = reply.index.unwrap_or_default();
     let response: DeleteResponse = decode(DELETE, reply)?;
     match &response.prev_kv {
         _ if session.terminal.is_json() => session.terminal.line(to_json(&response).to_string())?,
-        Some(previous) => session.terminal.value(&previous.value)?,
+        Some(previous) => args.notation.print(&previous.value, session.terminal)?,
         None if response.deleted => session.terminal.line(format!("deleted at index {index}"))?,
         None => session.terminal.note("the key is absent"),
     }
@@ -197,10 +244,12 @@ pub(super) async fn delete(args: &Delete, session: &mut Session<'_>) -> Result<E
 pub(super) async fn list(args: &List, session: &mut Session<'_>) -> Result<Exit, Error> {
     let client = session.client()?;
     let mut request = ListRequest {
-        prefix: Bytes::copy_from_slice(args.prefix.as_bytes()),
+        prefix: args.notation.bytes(&args.prefix)?,
         keys_only: args.keys_only,
+        reverse: args.reverse,
         ..ListRequest::default()
     };
+    let show: fn(&[u8]) -> String = if args.notation.hex { hex } else { escape };
     let mut left = args.limit.unwrap_or(u64::MAX);
     while left > 0 {
         // 0 asks for as many as a page holds.
@@ -210,8 +259,8 @@ pub(super) async fn list(args: &List, session: &mut Session<'_>) -> Result<Exit,
         for kv in &page.kvs {
             session.terminal.line(match args.keys_only {
                 _ if session.terminal.is_json() => to_json(kv).to_string(),
-                true => escape(&kv.key),
-                false => format!("{}\t{}", escape(&kv.key), escape(&kv.value)),
+                true => show(&kv.key),
+                false => format!("{}\t{}", show(&kv.key), show(&kv.value)),
             })?;
         }
         left = left.saturating_sub(page.kvs.len() as u64);
@@ -298,13 +347,6 @@ pub(super) async fn remove_all(client: &Client, prefix: Bytes) -> Result<(), Err
         if !response.more {
             return Ok(());
         }
-    }
-}
-
-fn key(text: &OsString) -> Result<Bytes, Error> {
-    match text.len() {
-        1..=KEY_BYTES_MAX => Ok(Bytes::copy_from_slice(text.as_bytes())),
-        length => Err(Error::Key(length)),
     }
 }
 

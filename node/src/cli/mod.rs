@@ -7,6 +7,7 @@
 
 mod audit;
 mod backup;
+mod bench;
 mod call;
 mod cert;
 mod check;
@@ -189,6 +190,8 @@ enum Command {
     Call(call::Args),
     /// Write values, read them back through every node, and compare the nodes' state
     Check(check::Args),
+    /// Measure throughput and latency of the key/value store
+    Bench(bench::Args),
     /// Write the whole state of the cluster to a file
     Backup(backup::Args),
     /// Make an empty data directory the first node of a new cluster, with the state of a backup
@@ -262,6 +265,7 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::Watch(args) => kv::watch(&args, session).await,
         Command::Call(args) => call::run(&args, session).await,
         Command::Check(args) => check::run(&args, session).await,
+        Command::Bench(args) => bench::run(&args, session).await,
         Command::Backup(args) => backup::run(&args, session).await,
         Command::Restore(args) => restore::run(&args, session.terminal).await,
         Command::Recover(args) => recover::run(&args, session.terminal).await,

@@ -46,7 +46,6 @@ const WAITING_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Args {
     /// Number of nodes; another number than before adds or removes members [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
-    #[arg(conflicts_with = "config")]
     pub(super) nodes: Option<u16>,
     /// Use this configuration instead of the directory's own
     #[arg(long, value_name = "FILE")]
@@ -58,6 +57,9 @@ pub(super) struct Args {
     /// Start with an empty state
     #[arg(long)]
     pub(super) fresh: bool,
+    /// Do not restart a node that dies
+    #[arg(long)]
+    pub(super) no_restart: bool,
     /// Run `balsa check` when the cluster is ready
     #[arg(long)]
     pub(super) check: bool,
@@ -84,7 +86,8 @@ pub(super) async fn run(
     let (stop, mut nodes) = (CancellationToken::new(), JoinSet::new());
     for (at, node) in plan.nodes.iter().enumerate() {
         let log = log.of_node(&node.name, at);
-        nodes.spawn(child::supervise(plan.serve(node), STOP_TIMEOUT, log, stop.clone()));
+        let restart = !args.no_restart;
+        nodes.spawn(child::supervise(plan.serve(node), restart, STOP_TIMEOUT, log, stop.clone()));
     }
     // The cluster's own clients find it by its directory.
     session.global.local_dir = Some(dir.to_owned());
@@ -120,7 +123,7 @@ async fn serve(
         log.say(&format!("cannot write the nodes' addresses: {error}; clients need --endpoints"));
     }
     if args.check {
-        let checked = check::run(&check::Args { values: 20, deep: false }, session).await;
+        let checked = check::run(&check::Args::default(), session).await;
         if args.once {
             return checked;
         }

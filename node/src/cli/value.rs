@@ -6,6 +6,7 @@ use std::io::{self, Cursor, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use balsa_protocol::ids::unhex;
 use bytes::Bytes;
 
 use super::{Error, Terminal, file_error};
@@ -26,6 +27,18 @@ pub(super) fn read(
     let read = from.take(bytes_max as u64 + 1).read_to_end(&mut bytes);
     read.map_err(file_error("read", path))?;
     if bytes.len() > bytes_max { Err(Error::TooLong { what, bytes_max }) } else { Ok(bytes.into()) }
+}
+
+/// Whether it stands for a file or the standard input.
+pub(super) fn is_elsewhere(text: &OsStr) -> bool {
+    let text = text.as_bytes();
+    text == b"-" || text.starts_with(b"@") && !text.starts_with(b"@@")
+}
+
+/// The bytes of pairs of hexadecimal digits.
+pub(super) fn from_hex(text: &OsStr) -> Result<Bytes, Error> {
+    let digits = text.to_str().filter(|text| text.bytes().all(|c| c.is_ascii_hexdigit()));
+    digits.and_then(unhex).map(Bytes::from).ok_or_else(|| Error::Hex(text.to_owned()))
 }
 
 /// Opens a value of any length. `-` takes the standard input.

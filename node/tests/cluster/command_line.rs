@@ -24,6 +24,11 @@ async fn every_client_command_works_and_data_survives_a_crash_of_all_nodes() {
 
     assert_eq!(cluster.balsa(&["list"]).await.ends(0), "empty\t\nfruit\tpear\n");
     cluster.balsa(&["check", "--deep", "--timeout", "100s"]).await.ends(0);
+
+    let bench = "bench -o json --leader --mix get --keys 10 --in-flight 4 --duration 2s";
+    let figures = cluster.balsa(&bench.split(' ').collect::<Vec<_>>()).await.json();
+    assert!(figures["get"]["requests"].as_u64() > Some(0), "{figures}");
+    assert_eq!(cluster.balsa(&["list", "bench/"]).await.ends(0).lines().count(), 10);
 }
 
 async fn puts_and_gets(cluster: &Cluster) {
@@ -36,7 +41,10 @@ async fn puts_and_gets(cluster: &Cluster) {
     assert_eq!((&json["kv"]["value"], &json["kv"]["version"]), (&"cGVhcg==".into(), &"2".into()));
 
     cluster.balsa(&["get", "gone"]).await.ends(1);
+    cluster.balsa(&["put", "gone", "soon", "--if-present"]).await.ends(1);
     cluster.balsa(&["put", "gone", "soon"]).await.ends(0);
+    let last = cluster.balsa(&["list", "--reverse", "--limit", "1", "--hex"]).await.ends(0);
+    assert_eq!(last, "676f6e65\t736f6f6e\n");
     assert_eq!(cluster.balsa(&["list"]).await.ends(0), "empty\t\nfruit\tpear\ngone\tsoon\n");
     assert_eq!(cluster.balsa(&["list", "g"]).await.ends(0), "gone\tsoon\n");
     cluster.balsa(&["delete", "gone"]).await.ends(0);

@@ -45,7 +45,7 @@ const CACHE_BYTES: usize = 64 * 1024 * 1024;
 /// A limit for modules that set their alarm to the present time again and again.
 const STEPS_MAX: usize = 100_000;
 /// Changed rows that are shown.
-const ROWS_SHOWN: usize = 5;
+pub(super) const ROWS_SHOWN: usize = 5;
 /// Characters of a value that are shown.
 const VALUE_SHOWN: usize = 60;
 
@@ -63,19 +63,19 @@ pub(crate) struct Args {
 }
 
 /// A copy of a cluster's state.
-struct Rehearsal {
-    machine: StateMachine,
-    header: BackupHeader,
+pub(super) struct Rehearsal {
+    pub(super) machine: StateMachine,
+    pub(super) header: BackupHeader,
     /// Deleted when this is dropped.
     _directory: TempDir,
 }
 
 /// What the change did.
 #[derive(Default)]
-struct Ran {
+pub(super) struct Ran {
     /// By `init` or `migrate`.
     activated: Activated,
-    failure: Option<String>,
+    pub(super) failure: Option<String>,
     /// The activation, and each entry after it.
     steps: usize,
     longest: Duration,
@@ -85,7 +85,7 @@ struct Ran {
 }
 
 /// Values before and after, by the module's own key.
-type Rows = BTreeMap<Vec<u8>, (Option<Vec<u8>>, Option<Vec<u8>>)>;
+pub(super) type Rows = BTreeMap<Vec<u8>, (Option<Vec<u8>>, Option<Vec<u8>>)>;
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (engine, name) = (engine()?, args.file.display().to_string());
@@ -117,11 +117,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
             .to_string(),
         )?;
     } else {
-        let (made, index) = (time(rehearsal.header.made_ms), view.index());
-        terminal.line(format!(
-            "backup of cluster {}, made {made}, after index {index}",
-            rehearsal.header.cluster_id
-        ))?;
+        terminal.line(rehearsal.describe(&view))?;
         let (name, version, hash) = (module.name(), module.version(), module.hash().short());
         let place = before.map_or_else(String::new, |row| {
             format!(", in place of {} {}", row.version, short(&row.hash))
@@ -143,7 +139,7 @@ pub(super) fn refused(why: &str) -> String {
     format!("it would be refused: {why}")
 }
 
-fn ms(duration: Duration) -> f64 {
+pub(super) fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
@@ -155,7 +151,7 @@ fn logged<T>(work: impl FnOnce() -> T) -> T {
 }
 
 impl Rehearsal {
-    fn open(path: &Path, engine: Engine) -> Result<Self, Error> {
+    pub(super) fn open(path: &Path, engine: Engine) -> Result<Self, Error> {
         let backup = Backup::open(path)?;
         let header = backup.header.clone();
         let directory = tempfile::tempdir().map_err(file_error("create", std::env::temp_dir()))?;
@@ -169,8 +165,14 @@ impl Rehearsal {
         Ok(Self { machine, header, _directory: directory })
     }
 
+    /// A line about the backup, whose state is `view`.
+    pub(super) fn describe(&self, view: &View) -> String {
+        let (cluster, made) = (&self.header.cluster_id, time(self.header.made_ms));
+        format!("backup of cluster {cluster}, made {made}, after index {}", view.index())
+    }
+
     /// Activates the module, and then runs everything that is due immediately.
-    fn activate(&mut self, module: &Module, wasm: Bytes) -> Result<Ran, Error> {
+    pub(super) fn activate(&mut self, module: &Module, wasm: Bytes) -> Result<Ran, Error> {
         let (name, before) = (module.name(), self.machine.reader().view());
         let row = before.registry().row(name).cloned().unwrap_or_default();
         for part in upload_parts(module.hash(), wasm) {
@@ -252,7 +254,7 @@ impl Rehearsal {
 }
 
 /// Why the leader would refuse the module.
-fn objection(
+pub(super) fn objection(
     view: &View,
     module: &Module,
     allow_breaking: bool,
@@ -271,7 +273,7 @@ fn objection(
     Ok(broken(module.name(), &old, module))
 }
 
-fn failure(outcome: &Outcome) -> Option<String> {
+pub(super) fn failure(outcome: &Outcome) -> Option<String> {
     match outcome {
         Outcome::Ok(_) => None,
         Outcome::Status(status) => {
@@ -332,18 +334,22 @@ impl Ran {
             ms(self.longest),
         ))?;
         terminal.line(format!("rows changed: {}", self.rows_changed))?;
-        for (key, (before, after)) in &self.first_rows {
-            let key = escape(key);
-            terminal.line(match (before, after) {
-                (None, Some(after)) => format!("  + {key} = {}", shown(after)),
-                (Some(before), Some(after)) => {
-                    format!("  ~ {key} = {} (was {})", shown(after), shown(before))
-                }
-                (_, None) => format!("  - {key}"),
-            })?;
-        }
-        Ok(())
+        print_rows(&self.first_rows, terminal)
     }
+}
+
+pub(super) fn print_rows(rows: &Rows, terminal: &mut Terminal) -> Result<(), Error> {
+    for (key, (before, after)) in rows {
+        let key = escape(key);
+        terminal.line(match (before, after) {
+            (None, Some(after)) => format!("  + {key} = {}", shown(after)),
+            (Some(before), Some(after)) => {
+                format!("  ~ {key} = {} (was {})", shown(after), shown(before))
+            }
+            (_, None) => format!("  - {key}"),
+        })?;
+    }
+    Ok(())
 }
 
 fn shown(value: &[u8]) -> String {

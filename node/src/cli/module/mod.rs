@@ -8,6 +8,7 @@ mod list;
 mod new;
 pub(super) mod push;
 mod rows;
+mod try_on;
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -45,9 +46,13 @@ pub(super) enum Command {
     Check(check::Args),
     /// Activate a module on a copy of a backup; exit code 1 if that would fail
     DryRun(dry_run::Args),
+    /// The earlier form of dry-run, with its own report
+    #[command(hide = true)]
+    Try(try_on::Args),
     /// Make a module active; exit code 5 if it is refused, 3 if that is not decided in time
     Push(push::Args),
     /// Show active and desired modules, and why a desired one is not active
+    #[command(alias = "status")]
     List,
     /// Show activations and refusals
     History {
@@ -83,6 +88,7 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::Inspect { file } => check::inspect(&file, session.terminal),
         Command::Check(args) => check::run(&args, session).await,
         Command::DryRun(args) => dry_run::run(&args, session.terminal),
+        Command::Try(args) => try_on::run(&args, session.terminal),
         Command::Push(args) => push::run(&args, session).await,
         Command::List => list::run(session).await,
         Command::History { name } => list::history(&name, session).await,
@@ -121,7 +127,7 @@ pub(super) fn project(path: &Path, terminal: &Terminal) -> PathBuf {
 }
 
 /// A module's file as it is, compressed or not.
-fn read_file(path: &Path, terminal: &Terminal) -> Result<Vec<u8>, Error> {
+pub(super) fn read_file(path: &Path, terminal: &Terminal) -> Result<Vec<u8>, Error> {
     let read = File::open(terminal.directory.join(path)).and_then(binary::bounded);
     let bytes = read.map_err(file_error("read", path))?;
     let too_large = || Error::ModuleFile { path: path.into(), why: binary::Error::TooLarge };

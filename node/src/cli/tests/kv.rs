@@ -122,6 +122,52 @@ fn a_condition_that_does_not_hold_is_exit_code_1() {
 }
 
 #[test]
+fn a_put_can_require_that_the_key_exists() {
+    let cluster = FakeCluster::of(1);
+    let balsa = |arguments: &[&str]| Shell::on(&cluster, arguments).run();
+    let ran = balsa(&["put", "k", "new", "--if-present"]).exits(Exit::No);
+    assert_eq!(ran.err, "not stored: the key is absent\n");
+    balsa(&["put", "k", "old"]).exits(Exit::Ok);
+    let ran = balsa(&["put", "k", "new", "--if-present"]).exits(Exit::Ok);
+    assert_eq!(ran.text(), "stored version 2 at index 2\n");
+    balsa(&["put", "k", "new", "--if-present", "--if-absent"]).exits(Exit::Usage);
+}
+
+#[test]
+fn keys_and_values_can_be_hexadecimal() {
+    let cluster = FakeCluster::of(1);
+    let hex = |arguments: &[&str]| Shell::on(&cluster, &[arguments, &["--hex"]].concat());
+    let prints = |shell: Shell| shell.run().exits(Exit::Ok).text().to_owned();
+    prints(hex(&["put", "00FF", "0a00"]));
+    prints(hex(&["put", "01", ""]));
+    assert_eq!(prints(Shell::on(&cluster, &["list"])), "\\x00\\xff\t\\n\\x00\n\\x01\t\n");
+    assert_eq!(prints(hex(&["list", "00"])), "00ff\t0a00\n");
+    assert_eq!(prints(hex(&["list", "--keys-only"])), "00ff\n01\n");
+    assert_eq!(prints(hex(&["get", "00ff"])), "0a00");
+    assert_eq!(prints(hex(&["get", "00ff"]).terminal()), "0a00\n");
+    assert_eq!(hex(&["get", "00ff", "-o", "json"]).run().json()["kv"]["value"], "CgA=");
+    // Files and the standard input are taken as they are.
+    let conditional = hex(&["put", "00ff", "-", "--if-value", "0a00", "--prev"]);
+    assert_eq!(prints(conditional.stdin(b"ab")), "0a00");
+    assert_eq!(prints(hex(&["put", "00ff", "@f", "--prev"]).file("f", b"cd")), "6162");
+    assert_eq!(prints(hex(&["delete", "00ff", "--prev"])), "6364");
+    prints(hex(&["put", &"ab".repeat(balsa_protocol::limits::KEY_BYTES_MAX), "00"]));
+}
+
+#[test]
+fn what_is_not_hexadecimal_is_wrong_usage() {
+    let cluster = FakeCluster::of(1);
+    for text in ["xy", "abc", "+f", "ñ", "@@00"] {
+        for arguments in [&["get", text][..], &["list", text], &["put", "00", text]] {
+            let ran = Shell::on(&cluster, &[arguments, &["--hex"]].concat()).run();
+            let expected = format!("error: '{text}' is not hexadecimal; ");
+            assert!(ran.exits(Exit::Usage).err.starts_with(&expected), "{arguments:?}");
+        }
+    }
+    assert!(cluster.asked().is_empty());
+}
+
+#[test]
 fn json_is_the_message_of_the_module() {
     let cluster = FakeCluster::of(1);
     let put =
@@ -155,6 +201,8 @@ fn a_list_has_all_pages_and_one_line_for_a_key() {
     };
     assert_eq!(list(&["b/", "--keys-only"]).text(), "b/1\nb/2\nb/3\nb/4\nb/5\n");
     assert_eq!(list(&["b/", "--keys-only", "--limit", "3"]).text(), "b/1\nb/2\nb/3\n");
+    assert_eq!(list(&["b/", "--keys-only", "--reverse"]).text(), "b/5\nb/4\nb/3\nb/2\nb/1\n");
+    assert_eq!(list(&["--keys-only", "--reverse", "--limit", "3"]).text(), "c\nb/5\nb/4\n");
     assert_eq!(list(&["--limit", "1"]).text(), "a\tx\\ty\\n\n");
     assert_eq!(list(&["--keys-only"]).text().lines().count(), 7);
     assert_eq!(list(&["--limit", "0"]).text(), "");

@@ -1,6 +1,7 @@
 //! Commands as a shell runs them, from arguments to exit code, against fake nodes.
 
 mod access;
+mod bench;
 mod call;
 mod dry_run;
 mod kv;
@@ -160,6 +161,7 @@ fn wrong_usage_is_exit_code_2_with_an_error_that_names_it() {
         (&["put", "k", "v", "--if-absent", "--if-version", "1"], "cannot be used with"),
         (&["call"], "<METHOD>"),
         (&["check", "--values", "-1"], "'-1'"),
+        (&["check", "--size", "1048577"], "0..=1048576"),
         (&["get", ""], "a key has 1 to"),
         (&["put", "k", "@absent"], "cannot read absent"),
         (&["health", "--http", "localhost"], "write host:port"),
@@ -404,7 +406,41 @@ fn a_check_of_nodes_that_agree_is_ok_and_leaves_nothing_behind() {
     ");
     assert_eq!(Shell::on(&cluster, &["list"]).run().text(), "");
     let ran = Shell::on(&cluster, &["check", "-o", "json"]).run().exits(Exit::Ok);
-    assert_eq!(ran.json()["ok"], true);
+    let expected = serde_json::json!({
+        "ok": true, "differences": [], "values": 20, "nodes": ["balsa-0", "balsa-1", "balsa-2"],
+        "index": 25, "digest": "d0".repeat(32),
+    });
+    assert_eq!(ran.json(), expected);
+    let ran = Shell::on(&cluster, &["check", "--deep", "-o", "json"]).run().exits(Exit::Ok);
+    assert_eq!(ran.json()["state_hash"], "d0".repeat(32));
+}
+
+#[test]
+fn a_check_writes_values_of_a_size_under_a_prefix_and_deletes_only_its_own() {
+    use prost::Message;
+
+    for size in [0, 1, 1001] {
+        let cluster = FakeCluster::of(1);
+        Shell::on(&cluster, &["put", "mine/k", "v"]).run().exits(Exit::Ok);
+        let check = ["check", "--values", "1", "--size", &size.to_string(), "--prefix", "mine/"];
+        let ran = Shell::on(&cluster, &check).run().exits(Exit::Ok);
+        let first = format!("wrote 1 values of {size} bytes, the last at index 2\n");
+        assert!(ran.text().starts_with(&first), "{}", ran.text());
+        let put = balsa_protocol::kvstore::PutRequest::decode(cluster.asked().remove(1).message);
+        let put = put.unwrap();
+        assert!(put.key.starts_with(b"mine/") && put.value.len() == size, "{put:?}");
+        assert_eq!(Shell::on(&cluster, &["list"]).run().text(), "mine/k\tv\n");
+    }
+}
+
+#[test]
+fn earlier_names_of_commands_are_not_in_the_help() {
+    let ran = Shell::new(&["module", "--help"]).run().exits(Exit::Ok);
+    assert!(ran.text().contains("\n  dry-run "), "{}", ran.text());
+    assert!(!ran.text().contains("\n  try ") && !ran.text().contains("alias"), "{}", ran.text());
+    let cluster = FakeCluster::of(1);
+    let prints = |name| Shell::on(&cluster, &["module", name]).run().exits(Exit::Ok).out;
+    assert!(prints("status").starts_with(b"kvstore ") && prints("status") == prints("list"));
 }
 
 #[test]

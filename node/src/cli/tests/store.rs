@@ -218,9 +218,12 @@ impl Cluster {
 
     /// A token is the last key of the page before.
     fn list(&self, request: &ListRequest) -> Answer {
-        let in_range =
-            |key: &&Bytes| key.starts_with(&request.prefix) && **key > request.page_token;
-        let all: Vec<_> = self.data.keys().filter(in_range).collect();
+        let mut all: Vec<_> =
+            self.data.keys().filter(|key| key.starts_with(&request.prefix)).collect();
+        if request.reverse {
+            all.reverse();
+        }
+        all.drain(..all.iter().position(|key| **key == request.page_token).map_or(0, |at| at + 1));
         let limit = if request.limit == 0 { PAGE } else { PAGE.min(request.limit as usize) };
         let kvs: Vec<_> = all.iter().take(limit).map(|key| self.data[*key].clone()).collect();
         let more = all.len() > kvs.len();

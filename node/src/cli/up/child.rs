@@ -19,10 +19,11 @@ const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Tells a node which process started it; see [`die_with_parent`].
 const PARENT: &str = "BALSA_UP_PID";
 
-/// Restarts a node until `stop`, and kills it if it has not stopped `grace` later. Returns 0 if it
-/// was stopped, else the exit code that forbids a restart.
+/// Runs a node until `stop`, and kills it if it has not stopped `grace` later. Returns 0 if it was
+/// stopped, the exit code that forbids a restart, or 1 if it died and `restart` is off.
 pub(super) async fn supervise(
     mut command: Command,
+    restart: bool,
     grace: Duration,
     log: Log,
     stop: CancellationToken,
@@ -42,6 +43,10 @@ pub(super) async fn supervise(
         let code = status.code().and_then(|code| u8::try_from(code).ok());
         if let Some(code @ (config::EXIT_CODE | node::EXIT_RETIRED)) = code {
             return code;
+        }
+        if !restart {
+            log.say(&format!("{status}; it stays dead"));
+            return 1;
         }
         log.say(&format!("{status}; restarting in {} s", RESTART_DELAY.as_secs()));
         tokio::select! {

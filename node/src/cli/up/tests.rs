@@ -62,12 +62,16 @@ struct Node {
 
 impl Node {
     fn start(script: &str, grace: Duration) -> Self {
+        Self::start_with(script, true, grace)
+    }
+
+    fn start_with(script: &str, restart: bool, grace: Duration) -> Self {
         let (page, stop) = (Page::default(), CancellationToken::new());
         // A shell cannot trap a signal that was ignored when it started, as SIGINT may be here.
         let mut command = Command::new("/usr/bin/env");
         command.args(["--default-signal=INT", "/bin/sh", "-c", script]);
         let log = page.log().of_node("balsa-0", 0);
-        let task = tokio::spawn(child::supervise(command, grace, log, stop.clone()));
+        let task = tokio::spawn(child::supervise(command, restart, grace, log, stop.clone()));
         Self { page, stop, task }
     }
 
@@ -109,6 +113,14 @@ async fn a_node_that_dies_is_restarted_unless_its_data_is_retired() {
     let node = Node::start(&format!("[ -e {mark} ] && exit 6; touch {mark}; kill -9 $$"), DEADLINE);
     node.page.shows("balsa-0 | signal: 9 (SIGKILL); restarting in 1 s").await;
     assert_eq!(node.ends().await, balsa_consensus::node::EXIT_RETIRED);
+}
+
+#[tokio::test]
+async fn without_restarts_a_node_that_dies_stays_dead() {
+    let node = Node::start_with("echo up; kill -9 $$", false, DEADLINE);
+    let page = node.page.clone();
+    assert_eq!(node.ends().await, 1);
+    assert_eq!(page.text(), "balsa-0 | up\nbalsa-0 | signal: 9 (SIGKILL); it stays dead\n");
 }
 
 #[tokio::test]
@@ -272,6 +284,24 @@ fn a_wrong_configuration_is_refused_before_anything_is_written() {
     let error = Plan::new(&Args { config: Some(config), ..Args::default() }, &dir).unwrap_err();
     assert!(matches!(error, Error::Config(_)));
     assert!(!dir.exists());
+}
+
+#[test]
+fn with_a_configuration_the_number_of_nodes_must_be_its_own() {
+    let (dir, port) = (TempDir::new().unwrap(), free_port());
+    let config = dir.path().join("other.toml");
+    let address = |key, at| format!("{key} = \"127.0.0.1:{{{port} + {at} + 100 * ordinal}}\"\n");
+    let addresses = [address("client_addr", 0), address("peer_addr", 1), address("http_addr", 80)];
+    fs::write(&config, format!("[cluster]\nreplicas = 3\n[node]\n{}", addresses.concat())).unwrap();
+    let args = |nodes| {
+        let arguments = ["balsa", "up", "--nodes", nodes, "--config", config.to_str().unwrap()];
+        match parse(arguments.map(Into::into)).unwrap().command {
+            crate::cli::Command::Up(args) => args,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(Plan::new(&args("3"), dir.path()).unwrap().nodes[2].http_addr.port(), port + 280);
+    assert!(refused(&args("1"), dir.path()).starts_with("DIR/other.toml has other nodes"));
 }
 
 #[test]

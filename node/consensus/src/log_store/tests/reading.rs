@@ -103,7 +103,7 @@ fn new_segments_are_counted_and_so_are_waits_for_their_files() {
     let (mut rig, handle) = written(100);
     let Metrics { segments_begun, segment_waits, .. } = handle.metrics();
     let begun = segments_begun.get();
-    assert_eq!(begun + 1, handle.size().segments as u64);
+    assert_eq!(begun + 1, handle.size().segments);
     assert_eq!(segment_waits.get(), begun, "one batch has filled them all");
     rig.purge(log_id(1, 99));
     rig.settle();
