@@ -87,7 +87,7 @@ spec:
               containerPort: 6001
             - name: http
               containerPort: 6080
-          # Reading a long log or a large snapshot may take ten minutes.
+          # /livez answers as soon as the process has read its files, also while the node opens.
           startupProbe:
             httpGet:
               path: /livez

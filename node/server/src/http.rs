@@ -1,19 +1,20 @@
 //! The small HTTP/1.1 server for probes and Prometheus: `/livez`, `/readyz`, `/metrics`.
 //!
 //! It has its own port, which need not be reachable for clients. It shares the event loop with
-//! everything else on purpose: `/livez` answers if and only if that loop runs.
+//! everything else on purpose: `/livez` answers only if that loop runs.
 
 use std::fmt::Write;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use balsa_consensus::metrics::Metrics;
-use balsa_consensus::readiness::Readiness;
+use balsa_consensus::readiness::{Check, Readiness};
 use balsa_protocol::limits::PROBE_CONNECTIONS_MAX;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
+use tokio::sync::watch;
 use tonic::body::Body;
 
 use crate::api::client_port;
@@ -49,11 +50,19 @@ fn describe(readiness: &Readiness, verbose: bool) -> String {
 
 /// Probes and metrics.
 pub(crate) struct Probes {
+    /// Called for each `/livez`. An error says why the process should be restarted.
+    pub(crate) liveness: Box<dyn Fn() -> Result<(), String> + Send + Sync>,
     /// Called for each `/readyz`.
     pub(crate) readiness: Box<dyn Fn() -> Readiness + Send + Sync>,
     /// Called before each `/metrics`, to set the gauges.
     pub(crate) gauges: Box<dyn Fn(&Metrics) + Send + Sync>,
     pub(crate) metrics: Arc<Metrics>,
+}
+
+/// The probes of a process: those of its node, once that is open.
+pub(crate) struct Stages {
+    pub(crate) opening: Probes,
+    pub(crate) open: Arc<OnceLock<Probes>>,
 }
 
 pub(crate) fn port() -> Port {
@@ -67,10 +76,16 @@ pub(crate) fn port() -> Port {
     }
 }
 
+impl Service for Stages {
+    async fn answer(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
+        self.open.get().unwrap_or(&self.opening).answer(request, usage).await
+    }
+}
+
 impl Service for Probes {
     async fn answer(&self, request: Request<Incoming>, _: &Arc<Usage>) -> Response<Body> {
         match request.uri().path() {
-            "/livez" => text(StatusCode::OK, "ok\n".into(), TEXT),
+            "/livez" => self.live(),
             "/readyz" => self.ready(request.uri().query()),
             "/metrics" => self.scrape(),
             _ => text(StatusCode::NOT_FOUND, ENDPOINTS.into(), TEXT),
@@ -79,6 +94,26 @@ impl Service for Probes {
 }
 
 impl Probes {
+    /// Those of a node that is not open yet, for the reason in `doing`. It is alive however long
+    /// that takes: a restart would only begin the work again.
+    pub(crate) fn opening(doing: watch::Receiver<String>, metrics: Arc<Metrics>) -> Self {
+        let check =
+            move || Check { name: "open", result: Err(doing.borrow().clone()), needed: true };
+        Self {
+            liveness: Box::new(|| Ok(())),
+            readiness: Box::new(move || Readiness { checks: vec![check()] }),
+            gauges: Box::new(|_| ()),
+            metrics,
+        }
+    }
+
+    fn live(&self) -> Response<Body> {
+        match (self.liveness)() {
+            Ok(()) => text(StatusCode::OK, "ok\n".into(), TEXT),
+            Err(why) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"), TEXT),
+        }
+    }
+
     fn ready(&self, query: Option<&str>) -> Response<Body> {
         let verbose = query.is_some_and(|query| query.contains("verbose"));
         let readiness = (self.readiness)();
@@ -103,7 +138,6 @@ fn text(code: StatusCode, text: String, content_type: &'static str) -> Response<
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use balsa_consensus::readiness::Check;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
     use tokio::time::timeout;
@@ -140,7 +174,11 @@ mod tests {
             })
         };
         let gauges = Box::new(|metrics: &Metrics| _ = metrics.raft_term.set(7));
-        let probes = Probes { readiness, gauges, metrics: Arc::new(Metrics::new()) };
+        let liveness = {
+            let well = Arc::clone(&well);
+            Box::new(move || well.load(Ordering::Relaxed).then_some(()).ok_or("it hangs".into()))
+        };
+        let probes = Probes { liveness, readiness, gauges, metrics: Arc::new(Metrics::new()) };
         tokio::spawn(transport::serve(listener, port, probes, std::future::pending()));
         Server { addr, well }
     }
@@ -160,8 +198,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn livez_is_ok() {
-        assert_eq!(server().await.ask("GET", "/livez").await, (200, "ok\n".into()));
+    async fn liveness_follows_its_check() {
+        let server = server().await;
+        assert_eq!(server.ask("GET", "/livez").await, (200, "ok\n".into()));
+        server.well.store(false, Ordering::Relaxed);
+        assert_eq!(server.ask("GET", "/livez").await, (503, "it hangs\n".into()));
     }
 
     #[tokio::test]

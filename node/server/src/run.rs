@@ -1,7 +1,7 @@
 //! Runs a node: starts its servers, and stops them in order.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use balsa_consensus::fatal::Fatal;
@@ -9,7 +9,7 @@ use balsa_consensus::meta;
 use balsa_consensus::metrics::Metrics;
 use balsa_consensus::node::{self, Node};
 use balsa_tls::Identity;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::{self, Access, AdminApi, ClientApi, DRAIN_TIMEOUT, Sessions};
 use crate::config::Config;
 use crate::files::Security;
-use crate::http::Probes;
+use crate::http::{Probes, Stages};
 use crate::listeners::Bound;
 use crate::socket::Socket;
 use crate::transport::{self, Listener, Port, Service};
@@ -72,7 +72,19 @@ pub async fn serve(
     let http_port = Bound::new(config.node.http_addr, "http_addr")?.listen()?;
     let fatal = Fatal::default();
     let files = files::watch(config.clone(), security.clone(), &fatal, on_level);
-    let node = Node::open(config.consensus(security.peers.clone()), files, &fatal).await?;
+    let (mut clients, mut others) = (Servers::new(&fatal), Servers::new(&fatal));
+    let (_, doing) = watch::channel("it is opening its log and its state".to_owned());
+    let (opening, open) =
+        (Probes::opening(doing, Arc::new(Metrics::opening())), Arc::new(OnceLock::new()));
+    others.start(http_port, http::port(), Stages { opening, open: Arc::clone(&open) });
+    let node = tokio::select! {
+        node = Node::open(config.consensus(security.peers.clone()), files, &fatal) => node?,
+        // Every step of a start survives a crash, so none needs to be finished.
+        _ = stops.recv() => {
+            tracing::info!("stopped");
+            return Ok(());
+        }
+    };
     // The directory is locked by this process now.
     let path = &config.node.socket;
     let addr = path.display().to_string();
@@ -80,7 +92,6 @@ pub async fn serve(
         Socket::bind(path).map_err(|error| Error::Listen { addr, key: "socket", error })?;
 
     let metrics = Arc::new(Metrics::with(node.meters()));
-    let (mut clients, mut others) = (Servers::new(&fatal), Servers::new(&fatal));
     let client_addr = config.node.member.client_addr.clone();
     let sessions = Sessions::new(client_addr, security.clients.clone());
     let access = |tls: &Identity| Access {
@@ -99,13 +110,13 @@ pub async fn serve(
     others.start(peer_port, port, AdminApi::with_peers(node.clone(), access(&security.peers)));
     let operators = AdminApi::new(node.clone(), access(&Identity::default()));
     others.start(socket, api::operator_port(), operators);
-    let (ready, measured) = (node.clone(), node.clone());
-    let probes = Probes {
+    let (live, ready, measured) = (node.clone(), node.clone(), node.clone());
+    open.get_or_init(|| Probes {
+        liveness: Box::new(move || live.check_liveness()),
         readiness: Box::new(move || ready.check_readiness()),
         gauges: Box::new(move |metrics: &Metrics| measured.set_gauges(metrics)),
         metrics,
-    };
-    others.start(http_port, http::port(), probes);
+    });
     node.start_background();
 
     tokio::select! {

@@ -16,7 +16,9 @@ use crate::python::python;
 type Families = BTreeMap<String, Family>;
 
 async fn text(node: &Node) -> String {
-    let answer = until("the metrics are there", async || node.get("/metrics").await).await;
+    // A node that is not open yet has only a few.
+    let all = async || node.get("/metrics").await.filter(|text| text.contains("balsa_build_info"));
+    let answer = until("the metrics are there", all).await;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     assert!(
         head.to_ascii_lowercase()

@@ -43,7 +43,8 @@ async fn a_node_that_was_never_ready_stops_without_the_drain_wait() {
 async fn ends_at_once(cluster: &mut Cluster, at: usize) {
     let node = &mut cluster.nodes[at];
     until("it says that it is not ready", async || {
-        node.get("/readyz").await?.contains("503").then_some(())
+        let answer = node.get("/readyz").await?;
+        (answer.contains("503") && !answer.contains("[-]open")).then_some(())
     })
     .await;
     let told = Instant::now();

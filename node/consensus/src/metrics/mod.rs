@@ -30,6 +30,9 @@ use crate::measure::{ApplyMeter, CallMeter, LATENCY_NS, Labels, OwnedLabels, Rep
 pub const ROLES: [&str; 8] =
     ["leader", "follower", "candidate", "learner", "joining", "starting", "fenced", "stopped"];
 
+/// The metrics of a node that is not open yet.
+const OPENING: [&str; 1] = ["ready"];
+
 type Seconds = Gauge<f64, AtomicU64>;
 type Gauges<L = Labels> = Family<L, Gauge>;
 type Counters<L = Labels> = Family<L, Counter>;
@@ -96,8 +99,10 @@ macro_rules! metrics {
                 }
             }
 
-            fn register(&mut self) {
-                $(register(&mut self.registry, stringify!($name), $help, self.$name.clone());)*
+            fn register(&mut self, is_wanted: impl Fn(&str) -> bool) {
+                $(if is_wanted(stringify!($name)) {
+                    register(&mut self.registry, stringify!($name), $help, self.$name.clone());
+                })*
             }
         }
     };
@@ -209,7 +214,7 @@ impl Metrics {
         metrics.module_wanted = metrics.module_desired.clone();
         metrics.registry.register_collector(Box::new(Arc::clone(&metrics.methods)));
         metrics.process.register_collector(Box::new(Process));
-        metrics.register();
+        metrics.register(|_| true);
         let histograms = [
             ("raft_proposal_seconds", "From proposing a command until it is applied", proposals),
             (
@@ -226,6 +231,15 @@ impl Metrics {
         }
         let build = [("version", env!("CARGO_PKG_VERSION")), ("arch", std::env::consts::ARCH)];
         metrics.build_info.get_or_create(&build).set(1);
+        metrics
+    }
+
+    /// Registers the few metrics that a node has before it is open. Zeros for the others would
+    /// raise alerts.
+    pub fn opening() -> Self {
+        let mut metrics = Self::unregistered();
+        metrics.process.register_collector(Box::new(Process));
+        metrics.register(|name| OPENING.contains(&name));
         metrics
     }
 

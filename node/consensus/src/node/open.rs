@@ -103,6 +103,51 @@ fn open_state(
     Ok((machine, published, next_alarm))
 }
 
+/// The contents of a data directory.
+struct Opened {
+    meta: Meta,
+    disks: Disks,
+    log_store: LogStore,
+    engine: Engine,
+    machine: StateMachine,
+    published: watch::Receiver<u64>,
+    next_alarm: watch::Receiver<u64>,
+}
+
+impl Opened {
+    /// Reads the whole log and compiles the modules, which can take minutes.
+    fn open(config: &Config) -> Result<Self, Error> {
+        let data_dir = &config.data_dir;
+        let meta = Meta::open(data_dir, &config.name)?;
+        if let Some(why) = meta.member_state.retired() {
+            return Err(Error::Retired(why.to_owned()));
+        }
+        tracing::info!(
+            name = config.name,
+            id = %meta.node_id,
+            data_dir = %data_dir.display(),
+            "starting"
+        );
+        let skipped = meta.skipped.clone();
+        let disks = Disks::default();
+        let disk = Arc::new(disks.log.clone());
+        let options = log_store::Options { skipped, disk, ..log_store::Options::default() };
+        let log_store = LogStore::open(&data_dir.join("log"), options)?;
+        let engine = Engine::new(u32::try_from(config.query_threads).unwrap_or(u32::MAX))?;
+        let (machine, published, next_alarm) = open_state(config, engine.clone(), &disks)?;
+        if let Some(bytes) = storage::log_bytes_at_start(config) {
+            log_store.shorten(machine.last_applied().map(ToRaft::raft), bytes)?;
+        }
+        Ok(Self { meta, disks, log_store, engine, machine, published, next_alarm })
+    }
+}
+
+/// Runs `work` on another thread, so that probes are answered meanwhile.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
 fn identity(config: &Config, meta: Meta) -> Identity {
     let cluster = &config.cluster;
     Identity {
@@ -157,27 +202,9 @@ impl Node {
         files: watch::Receiver<Arc<FileState>>,
         fatal: &Fatal,
     ) -> Result<Self, Error> {
-        let data_dir = &config.data_dir;
-        let meta = Meta::open(data_dir, &config.name)?;
-        if let Some(why) = meta.member_state.retired() {
-            return Err(Error::Retired(why.to_owned()));
-        }
-        tracing::info!(
-            name = config.name,
-            id = %meta.node_id,
-            data_dir = %data_dir.display(),
-            "starting"
-        );
-        let skipped = meta.skipped.clone();
-        let disks = Disks::default();
-        let disk = Arc::new(disks.log.clone());
-        let options = log_store::Options { skipped, disk, ..log_store::Options::default() };
-        let log_store = LogStore::open(&data_dir.join("log"), options)?;
-        let engine = Engine::new(u32::try_from(config.query_threads).unwrap_or(u32::MAX))?;
-        let (mut machine, published, next_alarm) = open_state(&config, engine.clone(), &disks)?;
-        if let Some(bytes) = storage::log_bytes_at_start(&config) {
-            log_store.shorten(machine.last_applied().map(ToRaft::raft), bytes)?;
-        }
+        let opening = config.clone();
+        let Opened { meta, disks, log_store, engine, mut machine, published, next_alarm } =
+            blocking(move || Opened::open(&opening)).await?;
         let fenced = machine.fence().reason().map_err(HostFault::from)?;
         let (log, reader, receiver) = (log_store.handle(), machine.reader(), machine.receiver());
         let live = Live::start(reader.view(), fatal);
