@@ -18,7 +18,12 @@ pub const FILE: &str = "node.meta";
 /// The directory of an unfinished `balsa restore`, in a data directory without `node.meta`.
 pub const RESTORING: &str = "restore.tmp";
 /// The version of all formats in the data directory.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
+/// The version without checksums in `node.meta` and the state, which is converted in place.
+const VERSION_WITHOUT_CHECKSUMS: u32 = 2;
+/// Begins the first line, which has the CRC-32C of all others. It is a comment because version 2
+/// reports an unknown key as damage, before it looks at the version.
+const CHECKSUM: &str = "# checksum ";
 
 /// Whether this node is a member of its cluster. A fenced node ([`balsa_engine::storage::Fence`])
 /// still is.
@@ -69,6 +74,12 @@ pub struct Meta {
     lock: Option<File>,
 }
 
+/// What `node.meta` has in every version.
+#[derive(Deserialize)]
+struct Versioned {
+    version: u32,
+}
+
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -82,7 +93,7 @@ pub enum Error {
         /// The system's error.
         source: io::Error,
     },
-    /// The file was not written by balsa.
+    /// The file is not as balsa wrote it.
     #[error(
         "{} is damaged: {why}. Restore this file from a copy of this volume. If there is none, \
          empty the data directory and start the node, which joins again (docs/operations.md, A \
@@ -125,8 +136,8 @@ pub enum Error {
 /// Whether the node in `dir` belongs to a cluster. True if `node.meta` cannot be read; opening the
 /// directory reports why.
 pub fn has_cluster(dir: &Path) -> bool {
-    match fs::read_to_string(dir.join(FILE)) {
-        Ok(text) => toml::from_str::<Meta>(&text).map_or(true, |meta| meta.cluster_id.is_some()),
+    match fs::read(dir.join(FILE)) {
+        Ok(bytes) => Meta::parse(dir, &bytes).map_or(true, |meta| meta.cluster_id.is_some()),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
 }
@@ -151,8 +162,8 @@ impl Meta {
         fs::create_dir_all(dir).map_err(io_error("create", dir))?;
         let lock = lock(dir)?;
         let path = dir.join(FILE);
-        let mut meta = match fs::read_to_string(&path) {
-            Ok(text) => Self::read(dir, &text)?,
+        let mut meta = match fs::read(&path) {
+            Ok(bytes) => Self::read(dir, &bytes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Self::begin(dir, name)?,
             Err(source) => return Err(Error::Io { what: "read", path, source }),
         };
@@ -179,12 +190,32 @@ impl Meta {
         Ok(meta)
     }
 
-    fn read(dir: &Path, text: &str) -> Result<Self, Error> {
-        let meta: Self = toml::from_str(text).map_err(|error| {
-            let why = error.message().into();
-            Error::Damaged { path: dir.join(FILE), why }
-        })?;
-        if meta.version != VERSION {
+    /// Verifies and decodes the file, of any version.
+    fn parse(dir: &Path, bytes: &[u8]) -> Result<Self, Error> {
+        let damaged = |why: &str| Error::Damaged { path: dir.join(FILE), why: why.into() };
+        let text = str::from_utf8(bytes).map_err(|_| damaged("it is not text"))?;
+        if text.is_empty() {
+            return Err(damaged("it is empty"));
+        }
+        let has_checksum = text.starts_with(CHECKSUM);
+        if has_checksum && text.split_once('\n').is_none_or(|(_, rest)| seal(rest) != text) {
+            return Err(damaged("its checksum is wrong"));
+        }
+        let decode = |error: toml::de::Error| damaged(error.message());
+        // Later versions may have other keys.
+        let Versioned { version } = toml::from_str(text).map_err(decode)?;
+        if version >= VERSION && !has_checksum {
+            return Err(damaged("its first line, the checksum, is missing"));
+        }
+        if version > VERSION {
+            return Err(Error::OtherFormats(dir.into()));
+        }
+        toml::from_str(text).map_err(decode)
+    }
+
+    fn read(dir: &Path, bytes: &[u8]) -> Result<Self, Error> {
+        let meta = Self::parse(dir, bytes)?;
+        if meta.version < VERSION_WITHOUT_CHECKSUMS {
             return Err(Error::OtherFormats(dir.into()));
         }
         // From now on, the node may have voted or stored entries.
@@ -194,6 +225,15 @@ impl Meta {
         // Left by a restore that was killed at its end.
         let _ = fs::remove_dir_all(dir.join(RESTORING));
         Ok(Self { dir: dir.into(), ..meta })
+    }
+
+    /// Durably marks the directory as one of this version, which older ones refuse. This must
+    /// precede opening the state, which converts it.
+    pub fn raise_version(&mut self) -> Result<(), Error> {
+        match std::mem::replace(&mut self.version, VERSION) {
+            VERSION => Ok(()),
+            _ => self.store(),
+        }
     }
 
     /// Durably sets the cluster id. It can only change while the node is new, since the bootstrap
@@ -237,13 +277,23 @@ impl Meta {
     /// Durably replaces the file. After a crash it has either the old or the new content.
     pub fn store(&self) -> Result<(), Error> {
         let text = toml::to_string(self).expect("text and numbers are valid TOML");
-        let (path, new) = (self.dir.join(FILE), self.dir.join(format!("{FILE}.new")));
-        let mut file = File::create(&new).map_err(io_error("create", &new))?;
-        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-        written.map_err(io_error("write", &new))?;
-        fs::rename(&new, &path).map_err(io_error("replace", &path))?;
-        sync_dir(&self.dir)
+        replace(&self.dir, FILE, &seal(&text))
     }
+}
+
+/// `text` after a line with its checksum.
+fn seal(text: &str) -> String {
+    format!("{CHECKSUM}{:08x}\n{text}", crc32c::crc32c(text.as_bytes()))
+}
+
+/// Durably replaces the small file `name` in `dir`.
+pub(crate) fn replace(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
+    let (path, new) = (dir.join(name), dir.join(format!("{name}.new")));
+    let mut file = File::create(&new).map_err(io_error("create", &new))?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written.map_err(io_error("write", &new))?;
+    fs::rename(&new, &path).map_err(io_error("replace", &path))?;
+    sync_dir(dir)
 }
 
 /// Whether `dir` has a log with a segment.
@@ -403,6 +453,44 @@ mod tests {
         let error = Meta::open(dir.path(), "balsa-0").unwrap_err().to_string();
         assert!(error.contains("Make a backup with that version, and restore it"), "{error}");
         assert_eq!(fs::read_to_string(dir.path().join(FILE)).unwrap(), text);
+    }
+
+    #[test]
+    fn every_flipped_bit_and_every_lost_end_is_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut meta = Meta::open(dir.path(), "balsa-0").unwrap();
+        meta.skip(Skipped { index: 7, hash: EntryHash([7; 32]) }, ClusterId::random()).unwrap();
+        let whole = fs::read(dir.path().join(FILE)).unwrap();
+        assert_eq!(Meta::parse(dir.path(), &whole).unwrap().node_id, meta.node_id);
+        let flipped = (0..8 * whole.len()).map(|bit| {
+            let mut bytes = whole.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            bytes
+        });
+        for bytes in flipped.chain((0..whole.len()).map(|end| whole[..end].to_vec())) {
+            let parsed = Meta::parse(dir.path(), &bytes);
+            let text = String::from_utf8_lossy(&bytes);
+            assert!(matches!(parsed, Err(Error::Damaged { .. })), "{text}: {parsed:?}");
+        }
+    }
+
+    #[test]
+    fn a_directory_of_version_2_opens_and_is_raised_without_new_keys() {
+        let dir = tempfile::tempdir().unwrap();
+        let keys = "name = \"balsa-0\"\nnode_id = \"c7419cd70bfa362e\"\nstanding = \"new\"\n";
+        let (old, text) = (format!("version = 2\n{keys}"), || dir.path().join(FILE));
+        fs::write(text(), &old).unwrap();
+        let mut meta = Meta::open(dir.path(), "balsa-0").unwrap();
+        assert_eq!(fs::read_to_string(text()).unwrap(), old);
+        meta.raise_version().unwrap();
+        assert_eq!(fs::read_to_string(text()).unwrap(), seal(&format!("version = 3\n{keys}")));
+    }
+
+    #[test]
+    fn a_later_version_is_not_taken_for_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(FILE), seal("version = 4\nmore = true\n")).unwrap();
+        assert!(matches!(Meta::open(dir.path(), "balsa-0"), Err(Error::OtherFormats(_))));
     }
 
     #[test]

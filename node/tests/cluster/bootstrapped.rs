@@ -3,6 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
+use balsa_consensus::meta::Meta;
+use balsa_protocol::ids::ClusterId;
+
 use crate::harness::{Cluster, Setup, stays, until};
 
 #[tokio::test]
@@ -135,9 +138,8 @@ async fn a_bootstrap_is_repeated_if_the_first_node_is_lost_before_its_end() {
         until("it waits for the first one", async || node.status().await).await;
         cluster.nodes[at].kill().await;
         // As after the first one's question; then its volume was lost.
-        let meta = cluster.nodes[at].data_dir.join("node.meta");
-        let adopted = format!("cluster_id = \"{}\"\n", "ab".repeat(16));
-        fs::write(&meta, fs::read_to_string(&meta).unwrap() + &adopted).unwrap();
+        let node = &cluster.nodes[at];
+        Meta::open(&node.data_dir, &node.name).unwrap().adopt(ClusterId([0xab; 16])).unwrap();
     }
     cluster.start_all();
     cluster.ready().await;

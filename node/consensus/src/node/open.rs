@@ -118,7 +118,7 @@ impl Opened {
     /// Reads the whole log and compiles the modules, which can take minutes.
     fn open(config: &Config) -> Result<Self, Error> {
         let data_dir = &config.data_dir;
-        let meta = Meta::open(data_dir, &config.name)?;
+        let mut meta = Meta::open(data_dir, &config.name)?;
         if let Some(why) = meta.member_state.retired() {
             return Err(Error::Retired(why.to_owned()));
         }
@@ -134,6 +134,7 @@ impl Opened {
         let options = log_store::Options { skipped, disk, ..log_store::Options::default() };
         let log_store = LogStore::open(&data_dir.join("log"), options)?;
         let engine = Engine::new(u32::try_from(config.query_threads).unwrap_or(u32::MAX))?;
+        meta.raise_version()?;
         let (machine, published, next_alarm) = open_state(config, engine.clone(), &disks)?;
         if let Some(bytes) = storage::log_bytes_at_start(config) {
             log_store.shorten(machine.last_applied().map(ToRaft::raft), bytes)?;

@@ -148,12 +148,13 @@ pub struct Stopped {
 }
 
 impl Stopped {
-    /// Opens the data directory `dir` of the node called `name`, without changing its data.
+    /// Opens the data directory `dir` of the node called `name`. This converts an older format,
+    /// and changes no data.
     pub fn open(dir: &Path, name: &str) -> Result<Self, Error> {
         if !meta::has_cluster(dir) {
             return Err(Error::NoCluster(dir.into()));
         }
-        let meta = Meta::open(dir, name)?;
+        let mut meta = Meta::open(dir, name)?;
         let cluster_id = meta.cluster_id.ok_or_else(|| Error::NoCluster(dir.into()))?;
         if let Some(why) = Fence::new(Arc::new(Files), dir).reason()? {
             return Err(Error::Fenced(why));
@@ -161,6 +162,7 @@ impl Stopped {
         let options =
             log_store::Options { skipped: meta.skipped.clone(), ..log_store::Options::default() };
         let log = LogStore::open(&dir.join("log"), options)?;
+        meta.raise_version()?;
         let view = Database::open(Arc::new(Files), dir, CACHE_BYTES)?.view()?;
         let (applied, membership) = (
             Progress::load(&view)?.last_applied.map(ToRaft::raft),

@@ -159,9 +159,11 @@ fn a_node_without_a_usable_state_is_refused() {
     // It was never a member: its log does not have it.
     let directory = survivor();
     let dir = directory.path();
-    let own = Meta::open(dir, "balsa-0").unwrap().node_id;
-    let other = identity(dir).replace(&own.to_string(), &NodeId(8).to_string());
-    fs::write(dir.join("node.meta"), &other).unwrap();
+    let mut meta = Meta::open(dir, "balsa-0").unwrap();
+    meta.node_id = NodeId(8);
+    meta.store().unwrap();
+    drop(meta);
+    let other = identity(dir);
     let ran = recover(dir, &["--yes"]).run().exits(Exit::Usage);
     assert!(ran.err.contains("0000000000000008"), "{}", ran.err);
     assert_eq!(identity(dir), other);
