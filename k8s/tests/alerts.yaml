@@ -20,6 +20,9 @@ tests:
       - {series: 'balsa_peer_reachable{namespace="a",pod="balsa-1",peer="balsa-0"}', values: 1x120}
       - {series: 'balsa_ready{namespace="a",pod="balsa-0"}', values: 1x120}
       - {series: 'balsa_fenced{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_state_damaged{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_state_healed_seconds{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_scrub_read_bytes_total{namespace="a",pod="balsa-0"}', values: 0+4096x120}
       - {series: 'balsa_states_undecided{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_raft_lag_seconds{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_disk_stall_seconds{namespace="a",pod="balsa-0"}', values: 0.002x120}
@@ -83,6 +86,9 @@ tests:
       - {series: 'balsa_peer_reachable{namespace="a",pod="balsa-1",peer="balsa-2"}', values: 1x120}
       - {series: 'balsa_ready{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_fenced{namespace="a",pod="balsa-0"}', values: 1x120}
+      - {series: 'balsa_state_damaged{namespace="a",pod="balsa-0"}', values: 1x120}
+      - {series: 'balsa_state_healed_seconds{namespace="a",pod="balsa-2"}', values: 60x120}
+      - {series: 'balsa_scrub_read_bytes_total{namespace="a",pod="balsa-0"}', values: 4096x120}
       - {series: 'balsa_states_undecided{namespace="a",pod="balsa-0"}', values: 1x120}
       - {series: 'balsa_raft_lag_seconds{namespace="a",pod="balsa-0"}', values: 8x120}
       - {series: 'balsa_disk_stall_seconds{namespace="a",pod="balsa-0"}', values: 30x120}
@@ -121,6 +127,8 @@ tests:
       BalsaNodeNotReady: [{namespace: a, pod: balsa-0}]
       BalsaFewVoters: [{namespace: a, pod: balsa-0}]
       BalsaFenced: [{namespace: a, pod: balsa-0}]
+      BalsaStateDamaged: [{namespace: a, pod: balsa-0}, {namespace: a, pod: balsa-2}]
+      BalsaScrubStalled: [{namespace: a, pod: balsa-0}]
       BalsaStatesDiffer: [{namespace: a}]
       BalsaLag: [{namespace: a, pod: balsa-0}]
       BalsaFollowerBehind: [{namespace: a, pod: balsa-0, peer: balsa-1}]

@@ -93,6 +93,26 @@ spec:
             description: Its state differs from the majority's, because of its disk, its memory or a bug in Balsa. It serves nothing.
             runbook: docs/operations.md#balsafenced
 
+        # Healing often takes less than a scrape interval. For a day after it, more damage stops the node.
+        - alert: BalsaStateDamaged
+          expr: balsa_state_damaged == 1 or (balsa_state_healed_seconds > 0) > time() - 86400
+          labels:
+            severity: warning
+          annotations:
+            summary: The state of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} was damaged
+            description: It is healing, or has healed within the last day. Its disk or its memory may be failing.
+            runbook: docs/operations.md#balsastatedamaged
+
+        - alert: BalsaScrubStalled
+          expr: increase(balsa_scrub_read_bytes_total[1h]) == 0
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not verify its state
+            description: Its scrub has read nothing for an hour, so damage may go unnoticed.
+            runbook: docs/operations.md#balsascrubstalled
+
         - alert: BalsaStatesDiffer
           expr: max by (namespace) (balsa_states_undecided) == 1
           labels:

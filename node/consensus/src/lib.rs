@@ -17,6 +17,7 @@ pub mod config;
 pub mod deliver;
 pub mod desired;
 pub mod fatal;
+pub mod heal;
 pub mod log_store;
 pub mod measure;
 pub mod meta;

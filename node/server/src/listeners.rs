@@ -1,9 +1,9 @@
 //! The TCP ports of a node while it starts.
 //!
 //! All are bound before anything is opened, so two nodes with one address do not come to share a
-//! directory. Probes are answered from then on. Peers may connect, and wait. Clients are refused
-//! until they are served: opening a long log takes minutes, and a client that is refused tries
-//! another node at once.
+//! directory. Probes are answered from then on. Peers are refused while the node heals; then they
+//! may connect, and wait. Clients are refused until they are served: opening a long log takes
+//! minutes, and a client that is refused tries another node at once.
 
 use std::io;
 use std::net::SocketAddr;

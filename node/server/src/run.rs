@@ -5,9 +5,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use balsa_consensus::fatal::Fatal;
-use balsa_consensus::meta;
 use balsa_consensus::metrics::Metrics;
 use balsa_consensus::node::{self, Node};
+use balsa_consensus::{heal, meta};
+use balsa_engine::storage::{Files, needs_conversion};
 use balsa_tls::Identity;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -22,6 +23,12 @@ use crate::listeners::Bound;
 use crate::socket::Socket;
 use crate::transport::{self, Listener, Port, Service};
 use crate::{files, http};
+
+/// Why a node is not ready before it is open.
+const OPENING: &str = "it is opening its log and its state";
+const CONVERTING: &str = "it is checking its state, and converting it to a new format";
+/// How long calls may take to get their errors after damage was found.
+const ABANDON_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a node could not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -58,27 +65,45 @@ pub enum Stop {
 
 /// Runs a node until `stops` has a request, which a second one hurries. `on_level` is called with
 /// each new log level of its file.
+///
+/// After [`node::Error::Damaged`], a new process heals the node. This one has threads that still
+/// use the data directory.
 pub async fn serve(
     config: Config,
     on_level: impl FnMut(tracing::Level) + Send + 'static,
-    mut stops: mpsc::Receiver<Stop>,
+    stops: &mut mpsc::Receiver<Stop>,
 ) -> Result<(), Error> {
-    if let Some(why) = config.no_tls_mode().filter(|_| !meta::has_cluster(&config.node.data_dir)) {
+    let data_dir = &config.node.data_dir;
+    if let Some(why) = config.no_tls_mode().filter(|_| !meta::has_cluster(data_dir)) {
         return Err(Error::NoTlsMode(why));
     }
     let security = Security::open(&config)?;
     let client_port = Bound::new(config.node.client_addr, "client_addr")?;
-    let peer_port = Bound::new(config.node.peer_addr, "peer_addr")?.listen()?;
+    let peer_port = Bound::new(config.node.peer_addr, "peer_addr")?;
     let http_port = Bound::new(config.node.http_addr, "http_addr")?.listen()?;
     let fatal = Fatal::default();
     let files = files::watch(config.clone(), security.clone(), &fatal, on_level);
     let (mut clients, mut others) = (Servers::new(&fatal), Servers::new(&fatal));
-    let (_, doing) = watch::channel("it is opening its log and its state".to_owned());
+    let (doing, metrics) = (watch::Sender::new(OPENING.into()), Arc::new(Metrics::opening()));
     let (opening, open) =
-        (Probes::opening(doing, Arc::new(Metrics::opening())), Arc::new(OnceLock::new()));
+        (Probes::opening(doing.subscribe(), Arc::clone(&metrics)), Arc::new(OnceLock::new()));
     others.start(http_port, http::port(), Stages { opening, open: Arc::clone(&open) });
-    let node = tokio::select! {
-        node = Node::open(config.consensus(security.peers.clone()), files, &fatal) => node?,
+    let opened = async {
+        let consensus = config.consensus(security.peers.clone());
+        if let Some(damage) = heal::damage(data_dir) {
+            metrics.state_damaged.set(1);
+            heal::heal(&consensus, damage, &doing).await?;
+            metrics.state_damaged.set(0);
+        }
+        let converts = needs_conversion(&Files, data_dir).unwrap_or(false);
+        doing.send_replace(if converts { CONVERTING } else { OPENING }.into());
+        let peer_port = peer_port.listen()?;
+        let node = Node::open(consensus, files, &fatal).await;
+        let damaged = |error| heal::damage(data_dir).map_or(error, node::Error::Damaged);
+        Ok::<_, Error>((node.map_err(damaged)?, peer_port))
+    };
+    let (node, peer_port) = tokio::select! {
+        opened = opened => opened?,
         // Every step of a start survives a crash, so none needs to be finished.
         _ = stops.recv() => {
             tracing::info!("stopped");
@@ -123,13 +148,19 @@ pub async fn serve(
         stop = stops.recv() => {
             let waits = stop == Some(Stop::Soon);
             let wait = if waits { config.node.drain_wait } else { Duration::ZERO };
-            leave(&node, wait, &mut stops).await;
+            leave(&node, wait, stops).await;
             clients.stop().await;
             node.drain(DRAIN_TIMEOUT).await;
             others.stop().await;
             Ok(node.close().await?)
         }
         why = fatal.raised() => {
+            if let Some(damage) = heal::damage(data_dir) {
+                node.abandon().await;
+                let stopped = async { tokio::join!(clients.stop(), others.stop()) };
+                let _ = timeout(ABANDON_TIMEOUT, stopped).await;
+                return Err(node::Error::Damaged(damage).into());
+            }
             tokio::join!(clients.stop(), others.stop());
             node.traces().stop().await;
             Err(node::Error::Fault(why).into())

@@ -6,7 +6,9 @@
 
 use std::fmt::Debug;
 use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use balsa_consensus::node;
@@ -84,8 +86,14 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
             tracing::warn!(%error, "the log level cannot be changed");
         }
     };
-    let code = match run::serve(config, set_level, stops()).await {
+    let mut stops = stops();
+    let code = match run::serve(config, set_level, &mut stops).await {
         Ok(()) => 0,
+        Err(run::Error::Node(node::Error::Damaged(damage))) if stops.is_empty() => {
+            tracing::error!("{damage}; this node starts over, to heal itself");
+            tracing::error!("cannot start over: {}; start this node again", start_over());
+            1
+        }
         Err(error) => {
             tracing::error!("{error}");
             match error {
@@ -97,6 +105,16 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
     };
     // Threads that still apply or write are not waited for: as after a crash, nothing is lost.
     std::process::exit(code)
+}
+
+/// Replaces this process with a new run of the same command, under the same process id. For the
+/// files that is like a crash. Returns only if it fails.
+fn start_over() -> io::Error {
+    // The link also works after an upgrade has replaced the file, but would rename the process.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+    let mut arguments = std::env::args_os();
+    command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
 }
 
 /// Logs to standard error. The handle changes the level.

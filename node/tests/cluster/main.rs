@@ -43,6 +43,7 @@ mod containers;
 mod edited;
 mod fenced;
 mod full;
+mod healed;
 mod joined;
 mod killed;
 mod listeners;

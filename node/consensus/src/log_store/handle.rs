@@ -59,6 +59,11 @@ impl LogHandle {
         self.0.view.lock().state.committed
     }
 
+    /// The id of the entry at `index`, if the log has it.
+    pub fn log_id(&self, index: u64) -> Option<LogId> {
+        self.0.view.lock().log_id(index)
+    }
+
     /// Blocks until `id` is durable. It must have been appended, or purged by a snapshot.
     pub fn wait_flushed(&self, id: LogId) -> Result<(), Error> {
         let mut view = self.0.view.lock();

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use balsa_engine::measure::{ByMethod, Histogram};
+use balsa_engine::storage::Scrubbed;
 use balsa_engine::wasm::{Method, Module};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
@@ -31,7 +32,7 @@ pub const ROLES: [&str; 8] =
     ["leader", "follower", "candidate", "learner", "joining", "starting", "fenced", "stopped"];
 
 /// The metrics of a node that is not open yet.
-const OPENING: [&str; 1] = ["ready"];
+const OPENING: [&str; 2] = ["ready", "state_damaged"];
 
 type Seconds = Gauge<f64, AtomicU64>;
 type Gauges<L = Labels> = Family<L, Gauge>;
@@ -46,6 +47,8 @@ pub struct Meters {
     pub apply: ApplyMeter,
     /// The log.
     pub log: log_store::Metrics,
+    /// The scrub of the state.
+    pub scrubbed: Scrubbed,
     /// Nanoseconds from proposing a command on this leader until it is applied.
     pub proposals: Histogram,
     /// Alarms that this leader has logged, by `module` and `outcome`.
@@ -60,6 +63,7 @@ impl Default for Meters {
             replication: ReplicationMeter::default(),
             apply: ApplyMeter::default(),
             log: log_store::Metrics::default(),
+            scrubbed: Scrubbed::default(),
             proposals: Histogram::new(LATENCY_NS),
             alarms: Counters::default(),
             calls: Arc::default(),
@@ -158,6 +162,10 @@ metrics! {
     storage_cache_limit_bytes: Gauge, "Limit of the state's cache";
     storage_dirty_bytes: Gauge, "Changes of the state since the last checkpoint";
     disk_stall_seconds: Seconds, "How long the oldest operation on the disk has been waiting";
+    scrub_read_bytes: Counter, "Bytes of the state that the scrub has verified";
+    scrub_passes: Counter, "Times that the scrub has verified the whole state";
+    state_damaged: Gauge, "1 while the node heals: it replaces its damaged state";
+    state_healed_seconds: Gauge, "When the node last healed, since 1970; 0 if it never has";
     filesystem_size_bytes: Gauge, "Size of the file system with the data directory";
     filesystem_available_bytes: Gauge, "Free space of the file system with the data directory";
 
@@ -196,7 +204,7 @@ impl Metrics {
 
     /// Registers all metrics, including those of `meters`.
     pub fn with(meters: &Meters) -> Self {
-        let Meters { replication, apply, log, proposals, alarms, calls } = meters;
+        let Meters { replication, apply, log, proposals, alarms, calls, .. } = meters;
         let mut metrics = Self {
             alarms: alarms.clone(),
             panics: crate::fatal::PANICS.clone(),

@@ -89,11 +89,11 @@ impl AdminBackend for Node {
         let permit = acquire(&self.0.reads.backups, "another backup of this node is under way")?;
         self.wait_consistent(Consistency::Linearizable, Instant::now() + BACKUP_TIMEOUT).await?;
         let snapshot = self.0.reads.reader.snapshot().ok_or(ServiceError::NoModule)?;
-        let (queue, chunks) = mpsc::channel(CHUNKS_QUEUED);
+        let ((queue, chunks), fatal) = (mpsc::channel(CHUNKS_QUEUED), self.0.fatal.clone());
         tokio::task::spawn_blocking(move || {
             let (_permit, mut reader) = (permit, snapshot.reader());
             while let Some(chunk) = reader.next_chunk().transpose() {
-                let failed = chunk.is_err();
+                let failed = chunk.as_ref().inspect_err(|fault| fatal.raise(fault)).is_err();
                 if queue.blocking_send(chunk).is_err() || failed {
                     return;
                 }

@@ -36,6 +36,7 @@ impl Node {
         start!(spawn: recover, join_cluster, follow_leaders);
         start!(keep: find_read_indexes, confirm_for_followers, watch_leadership, watch_lag);
         start!(keep: compare_with_peers, watch_live_streams, watch_for_rivals, watch_stalls);
+        start!(keep: note_members);
         start!(keep: lead, run_alarms, reconcile_members, maintain_storage, adapt_limits);
     }
 

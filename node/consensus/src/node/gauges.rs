@@ -32,6 +32,7 @@ impl Node {
         self.set_raft_gauges(metrics, &status);
         self.set_member_gauges(metrics, &status);
         self.set_storage_gauges(metrics);
+        self.set_damage_gauges(metrics);
         self.set_queue_gauges(metrics);
         self.set_health_gauges(metrics);
         self.set_module_gauges(metrics, &status);

@@ -33,6 +33,7 @@ mod cluster;
 mod fencing;
 mod forwarding;
 mod gauges;
+mod healing;
 mod lag;
 mod leadership;
 mod lifecycle;
@@ -62,6 +63,7 @@ use balsa_engine::state_machine::Registry;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub use self::open::{EXIT_RETIRED, Error};
+pub(crate) use self::open::{blocking, open_log};
 use crate::fatal::Fatal;
 use crate::metrics::Meters;
 use crate::raft::peers::Peers;

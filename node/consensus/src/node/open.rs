@@ -1,5 +1,6 @@
 //! Starting and stopping a node.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -7,6 +8,7 @@ use std::time::{Duration, Instant};
 use balsa_engine::clock::LogClock;
 use balsa_engine::guest_log::GuestLog;
 use balsa_engine::state_machine::{self, StateMachine, View};
+use balsa_engine::storage::{Disk, SCRUB_BYTES_PER_SECOND};
 use balsa_engine::wasm::{Engine, HostFault};
 use openraft::SnapshotPolicy;
 use parking_lot::Mutex;
@@ -26,7 +28,8 @@ use super::{Components, Node};
 use crate::config::Config;
 use crate::desired::FileState;
 use crate::fatal::Fatal;
-use crate::log_store::{self, LogStore};
+use crate::heal;
+use crate::log_store::{self, LogHandle, LogStore};
 use crate::meta::{self, Meta};
 use crate::metrics::Meters;
 use crate::raft::Raft;
@@ -50,6 +53,12 @@ pub enum Error {
     /// The state in it, or the engine.
     #[error("the state cannot be opened: {0}")]
     State(#[from] HostFault),
+    /// The state is damaged, and marked so: the next start heals it.
+    #[error("{0}")]
+    Damaged(String),
+    /// The state is damaged, and healing has failed.
+    #[error(transparent)]
+    Unhealed(#[from] heal::Unhealed),
     /// openraft refused its configuration or its storage.
     #[error("Raft cannot start: {0}")]
     Raft(String),
@@ -78,13 +87,21 @@ fn open_state(
     config: &Config,
     engine: Engine,
     disks: &Disks,
+    log: &LogHandle,
+    fatal: &Fatal,
 ) -> Result<(StateMachine, watch::Receiver<u64>, watch::Receiver<u64>), HostFault> {
     let (publish, published) = watch::channel(0);
     let (alarm, next_alarm) = watch::channel(0);
     let publish = Arc::new(publish);
     let on_publish = Arc::clone(&publish);
     let checkpoint_bytes = config.storage.changes_bytes_max();
+    let (Range { start: first, end }, fatal) = (log.range(), fatal.clone());
+    let raise = Arc::new(move |why: &str| fatal.raise(why));
     let options = state_machine::Options {
+        expects_state: first > 0,
+        on_damage: raise.clone(),
+        on_fault: raise,
+        scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
         // The rest of the memory is redb's cache.
         cache_bytes: config.storage.cache_bytes - 2 * checkpoint_bytes,
         checkpoint_bytes,
@@ -98,9 +115,46 @@ fn open_state(
         guest_log: Arc::new(GuestLog::new(&config.name)),
         ..state_machine::Options::new(&config.data_dir)
     };
+    let file = heal::state_file(&config.data_dir);
+    let is_lost = end > 0 && !file.exists();
     let machine = StateMachine::open(engine, options)?;
+    if is_lost {
+        tracing::warn!(
+            "{} is missing; computing it from the log, which is complete",
+            file.display()
+        );
+    }
+    let next = machine.last_applied().map_or(0, |id| id.index + 1);
+    if next < first {
+        let damage = format!(
+            "{} is damaged: it is older than the log, which begins with entry {first} instead of \
+             {next}",
+            file.display()
+        );
+        heal::mark(&config.data_dir, &damage).map_err(|error| HostFault(error.to_string()))?;
+        return Err(HostFault(damage));
+    }
     publish.send_replace(machine.progress().index());
     Ok((machine, published, next_alarm))
+}
+
+/// Locks the data directory, and opens its identity and its log.
+pub(crate) fn open_log(config: &Config, disk: Arc<dyn Disk>) -> Result<(Meta, LogStore), Error> {
+    let data_dir = &config.data_dir;
+    let meta = Meta::open(data_dir, &config.name)?;
+    if let Some(why) = meta.member_state.retired() {
+        return Err(Error::Retired(why.to_owned()));
+    }
+    tracing::info!(
+        name = config.name,
+        id = %meta.node_id,
+        data_dir = %data_dir.display(),
+        "starting"
+    );
+    let skipped = meta.skipped.clone();
+    let options = log_store::Options { skipped, disk, ..log_store::Options::default() };
+    let log_store = LogStore::open(&data_dir.join("log"), options)?;
+    Ok((meta, log_store))
 }
 
 /// The contents of a data directory.
@@ -116,26 +170,13 @@ struct Opened {
 
 impl Opened {
     /// Reads the whole log and compiles the modules, which can take minutes.
-    fn open(config: &Config) -> Result<Self, Error> {
-        let data_dir = &config.data_dir;
-        let mut meta = Meta::open(data_dir, &config.name)?;
-        if let Some(why) = meta.member_state.retired() {
-            return Err(Error::Retired(why.to_owned()));
-        }
-        tracing::info!(
-            name = config.name,
-            id = %meta.node_id,
-            data_dir = %data_dir.display(),
-            "starting"
-        );
-        let skipped = meta.skipped.clone();
+    fn open(config: &Config, fatal: &Fatal) -> Result<Self, Error> {
         let disks = Disks::default();
-        let disk = Arc::new(disks.log.clone());
-        let options = log_store::Options { skipped, disk, ..log_store::Options::default() };
-        let log_store = LogStore::open(&data_dir.join("log"), options)?;
+        let (mut meta, log_store) = open_log(config, Arc::new(disks.log.clone()))?;
         let engine = Engine::new(u32::try_from(config.query_threads).unwrap_or(u32::MAX))?;
         meta.raise_version()?;
-        let (machine, published, next_alarm) = open_state(config, engine.clone(), &disks)?;
+        let (machine, published, next_alarm) =
+            open_state(config, engine.clone(), &disks, &log_store.handle(), fatal)?;
         if let Some(bytes) = storage::log_bytes_at_start(config) {
             log_store.shorten(machine.last_applied().map(ToRaft::raft), bytes)?;
         }
@@ -144,7 +185,7 @@ impl Opened {
 }
 
 /// Runs `work` on another thread, so that probes are answered meanwhile.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
@@ -203,9 +244,9 @@ impl Node {
         files: watch::Receiver<Arc<FileState>>,
         fatal: &Fatal,
     ) -> Result<Self, Error> {
-        let opening = config.clone();
+        let opening = (config.clone(), fatal.clone());
         let Opened { meta, disks, log_store, engine, mut machine, published, next_alarm } =
-            blocking(move || Opened::open(&opening)).await?;
+            blocking(move || Opened::open(&opening.0, &opening.1)).await?;
         let fenced = machine.fence().reason().map_err(HostFault::from)?;
         let (log, reader, receiver) = (log_store.handle(), machine.reader(), machine.receiver());
         let live = Live::start(reader.view(), fatal);
@@ -218,6 +259,7 @@ impl Node {
                 .map_err(Error::Traces)?,
             None => Traces::off(),
         };
+        let scrubbed = machine.scrubbed();
         let applier = Applier::start(machine, log.clone(), traces.clone(), fatal.clone());
         fatal.spawn("watch_log", {
             let (log, fatal) = (log.clone(), fatal.clone());
@@ -237,6 +279,7 @@ impl Node {
             replication: peers.meter().clone(),
             apply: applier.meter().clone(),
             log: log.metrics().clone(),
+            scrubbed,
             ..Meters::default()
         };
         let clock = LogClock::new(reader.view().progress().time_ms, Instant::now());

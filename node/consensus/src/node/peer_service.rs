@@ -70,6 +70,7 @@ impl Peer for Node {
     type AppendStream = BoxStream<'static, Result<pb::AppendResponse, Status>>;
     type ForwardStream = BoxStream<'static, Result<pb::ExecuteResponse, Status>>;
     type ExecuteManyStream = Self::ForwardStream;
+    type PullSnapshotStream = BoxStream<'static, Result<pb::SnapshotChunk, Status>>;
     type OperateStream = BoxStream<'static, Result<pb::OperateResponse, Status>>;
 
     async fn append(
@@ -155,6 +156,16 @@ impl Peer for Node {
         let response =
             self.0.cluster.raft.install_full_snapshot(vote, snapshot).await.map_err(unavailable)?;
         Ok(Response::new(pb::SnapshotResponse { vote: Some(response.vote.pb()) }))
+    }
+
+    async fn pull_snapshot(
+        &self,
+        request: Request<pb::PullSnapshotRequest>,
+    ) -> Answer<Self::PullSnapshotStream> {
+        let (from, message) = self.admit(request)?;
+        let chunks = self.answer_pull(message.index_min)?;
+        tracing::info!(%from, "sending a snapshot to a member that heals");
+        Ok(Response::new(chunks))
     }
 
     async fn transfer_leader(

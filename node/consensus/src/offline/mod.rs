@@ -20,6 +20,7 @@ pub mod skip;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -63,6 +64,9 @@ pub enum Error {
     /// The state.
     #[error("the state cannot be used: {0}")]
     State(#[from] HostFault),
+    /// The state is damaged.
+    #[error("{0}. Use another node, or restore a backup (docs/operations.md, A damaged state)")]
+    Damaged(String),
     /// The log.
     #[error("the log cannot be used: {0}")]
     Log(#[from] log_store::Error),
@@ -130,7 +134,10 @@ pub enum Error {
 
 impl From<storage::Error> for Error {
     fn from(error: storage::Error) -> Self {
-        Self::State(error.into())
+        match error {
+            storage::Error::Damaged(damage) => Self::Damaged(damage),
+            error => Self::State(error.into()),
+        }
     }
 }
 
@@ -149,7 +156,7 @@ pub struct Stopped {
 
 impl Stopped {
     /// Opens the data directory `dir` of the node called `name`. This converts an older format,
-    /// and changes no data.
+    /// verifies the whole state, and changes no data.
     pub fn open(dir: &Path, name: &str) -> Result<Self, Error> {
         if !meta::has_cluster(dir) {
             return Err(Error::NoCluster(dir.into()));
@@ -163,7 +170,14 @@ impl Stopped {
             log_store::Options { skipped: meta.skipped.clone(), ..log_store::Options::default() };
         let log = LogStore::open(&dir.join("log"), options)?;
         meta.raise_version()?;
-        let view = Database::open(Arc::new(Files), dir, CACHE_BYTES)?.view()?;
+        let state = crate::heal::state_file(dir);
+        if log.handle().range().start > 0 && !state.exists() {
+            return Err(Error::Damaged(format!("{} is missing", state.display())));
+        }
+        let database = Database::open(Arc::new(Files), dir, CACHE_BYTES)?;
+        let view = database.view()?;
+        // Under a new cluster id, the node could not heal any more.
+        view.each(&[], None, |_, _| ControlFlow::Continue(()))?;
         let (applied, membership) = (
             Progress::load(&view)?.last_applied.map(ToRaft::raft),
             load_membership(&view)?.raft().map_err(|error| HostFault(error.to_string()))?,
@@ -213,7 +227,7 @@ impl Stopped {
 }
 
 /// The vote of a node for itself in `term`.
-fn vote(term: u64, node: NodeId) -> Vote {
+pub(crate) fn vote(term: u64, node: NodeId) -> Vote {
     balsa_protocol::raft::Vote { term, node: node.0, committed: false }.raft()
 }
 

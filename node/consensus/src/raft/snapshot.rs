@@ -45,34 +45,48 @@ impl SnapshotData {
         header: pb::SnapshotHeader,
         meter: ReplicationMeter,
     ) -> (ReceiverStream<pb::SnapshotChunk>, Option<Pin>) {
+        let (snapshot, pin) = match self {
+            Self::Outgoing { snapshot, pin } => (Some(snapshot), Some(pin)),
+            Self::Incoming(_) => (None, None),
+        };
         let (queue, chunks) = mpsc::channel(CHUNKS_QUEUED);
-        let part = |part| pb::SnapshotChunk { part: Some(part) };
-        queue.try_send(part(pb::snapshot_chunk::Part::Header(header))).expect("the queue is empty");
-        let mut kept = None;
-        if let Self::Outgoing { snapshot, pin } = self {
-            kept = Some(pin);
-            let spawned = thread::Builder::new().name("snapshot-out".into()).spawn(move || {
-                let (mut reader, mut sent) = (snapshot.reader(), 0);
-                loop {
-                    let bytes = match reader.next_chunk() {
-                        Ok(Some(bytes)) => bytes,
-                        Ok(None) => return meter.snapshot_whole(&SENT, sent),
-                        Err(fault) => {
-                            return tracing::error!(%fault, "cannot read the state for a snapshot");
-                        }
-                    };
-                    meter.snapshot_piece(&SENT, bytes.len());
-                    sent += bytes.len() as u64;
-                    if queue.blocking_send(part(pb::snapshot_chunk::Part::Data(bytes))).is_err() {
-                        return;
-                    }
+        let part = Some(pb::snapshot_chunk::Part::Header(header));
+        queue.try_send(pb::SnapshotChunk { part }).expect("the queue is empty");
+        if let Some(snapshot) = snapshot {
+            read_into(queue, snapshot, meter);
+        }
+        (ReceiverStream::new(chunks), pin)
+    }
+}
+
+/// Returns `snapshot` as messages, without a header.
+pub fn send(snapshot: Snapshot, meter: ReplicationMeter) -> ReceiverStream<pb::SnapshotChunk> {
+    let (queue, chunks) = mpsc::channel(CHUNKS_QUEUED);
+    read_into(queue, snapshot, meter);
+    ReceiverStream::new(chunks)
+}
+
+fn read_into(queue: mpsc::Sender<pb::SnapshotChunk>, snapshot: Snapshot, meter: ReplicationMeter) {
+    let spawned = thread::Builder::new().name("snapshot-out".into()).spawn(move || {
+        let (mut reader, mut sent) = (snapshot.reader(), 0);
+        loop {
+            let bytes = match reader.next_chunk() {
+                Ok(Some(bytes)) => bytes,
+                Ok(None) => return meter.snapshot_whole(&SENT, sent),
+                Err(fault) => {
+                    return tracing::error!(%fault, "cannot read the state for a snapshot");
                 }
-            });
-            if let Err(error) = spawned {
-                tracing::error!(%error, "no thread to send a snapshot with");
+            };
+            meter.snapshot_piece(&SENT, bytes.len());
+            sent += bytes.len() as u64;
+            let part = Some(pb::snapshot_chunk::Part::Data(bytes));
+            if queue.blocking_send(pb::SnapshotChunk { part }).is_err() {
+                return;
             }
         }
-        (ReceiverStream::new(chunks), kept)
+    });
+    if let Err(error) = spawned {
+        tracing::error!(%error, "no thread to send a snapshot with");
     }
 }
 
