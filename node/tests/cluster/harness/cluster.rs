@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use balsa_client::{Client, Endpoint, Options, hash_states};
 use balsa_protocol::admin::StatusResponse;
@@ -11,11 +11,13 @@ use rustix::process::{Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tempfile::TempDir;
 
 use super::access::Access;
+use super::network::{Network, source};
 use super::node::{Node, agreed_leader, one_says};
 use super::ports::free_ports;
 use super::programs::{Ran, balsa};
-use super::turns::{Turn, turn};
-use super::{TIMEOUT, until};
+use super::shim::Shim;
+use super::turns::{Turn, turn, turn_alone};
+use super::{TIMEOUT, say, until};
 
 /// The configuration of a cluster.
 #[derive(Debug, Clone, Copy)]
@@ -83,6 +85,7 @@ pub(crate) struct Cluster {
     dir: TempDir,
     /// Number of nodes that bootstrap it.
     initial: usize,
+    network: Option<Network>,
     _turn: Turn,
 }
 
@@ -100,7 +103,8 @@ impl Cluster {
         fs::write(&config, toml(dir.path(), base, setup)).unwrap();
         let nodes =
             (0..count).map(|ordinal| Node::new(dir.path(), &config, base, ordinal)).collect();
-        let mut cluster = Self { nodes, base, dir, initial: setup.replicas.into(), _turn: turn };
+        let initial = setup.replicas.into();
+        let mut cluster = Self { nodes, base, dir, initial, network: None, _turn: turn };
         if setup.clocks {
             cluster.nodes.iter_mut().for_each(Node::give_clock);
         }
@@ -109,6 +113,34 @@ impl Cluster {
             cluster.give_all(setup);
         }
         cluster
+    }
+
+    /// A cluster whose links and disks can have faults, and whose nodes do not run yet. It has the
+    /// whole machine. `None` if the test must be skipped.
+    ///
+    /// The nodes run `BALSA_TEST_BINARY`, if that is set.
+    pub(crate) async fn with_faults(setup: Setup<'_>) -> Option<Self> {
+        assert!(!setup.clocks && setup.modules.is_none(), "these cannot be combined with faults");
+        let program = std::env::var_os("BALSA_TEST_BINARY");
+        let program = PathBuf::from(program.unwrap_or(env!("CARGO_BIN_EXE_balsa").into()));
+        if !Shim::fits(&program).await {
+            say("SKIPPED: faults of links and disks need a binary that is linked dynamically");
+            return None;
+        }
+        let mut cluster = Self::stopped_in(turn_alone().await, setup);
+        for (at, node) in cluster.nodes.iter_mut().enumerate() {
+            node.program = Some(program.clone());
+            node.shim = Some(Shim { source: source(at), disk: node.log.with_extension("disk") });
+        }
+        let addresses: Vec<_> = cluster.nodes.iter().map(Node::peer_address).collect();
+        cluster.network = Some(Network::new(&addresses));
+        cluster.configure(setup);
+        Some(cluster)
+    }
+
+    /// The links between the nodes.
+    pub(crate) fn network(&self) -> &Network {
+        self.network.as_ref().expect("the cluster was set up with faults")
     }
 
     /// Replaces the files of every node.
@@ -132,7 +164,8 @@ impl Cluster {
 
     /// This cluster's `balsa.toml` for another setup.
     pub(crate) fn toml(&self, setup: Setup<'_>) -> String {
-        toml(self.dir(), self.base, setup)
+        let relays = self.network.as_ref().map(Network::setting).unwrap_or_default();
+        toml(self.dir(), self.base, setup).replacen("[node]\n", &format!("[node]\n{relays}"), 1)
     }
 
     /// Replaces one file of every node.

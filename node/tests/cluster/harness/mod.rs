@@ -1,10 +1,12 @@
-//! The harness: [`Cluster`], its [`Node`]s, and functions that wait for conditions.
+//! The harness: [`Cluster`], its [`Node`]s and [`network`], and functions that wait for conditions.
 
 mod access;
 mod cluster;
+mod network;
 mod node;
 mod ports;
 mod programs;
+mod shim;
 mod turns;
 mod waiting;
 
@@ -12,9 +14,11 @@ use std::io::Write;
 
 pub(crate) use access::{Access, Ca};
 pub(crate) use cluster::{Cluster, DEFAULT_TIMINGS, ELSEWHERE, File, SLOW_ELECTIONS, Setup};
+pub(crate) use network::Way;
 pub(crate) use node::{Node, agreed_leader, get, show_end};
 pub(crate) use ports::{free_ports, reserve};
 pub(crate) use programs::{Ran, balsa, end_with_this_process, program, program_at, run};
+pub(crate) use shim::Disk;
 pub(crate) use turns::{turn, turn_alone};
 pub(crate) use waiting::{TIMEOUT, calm, stays, until, until_within};
 

@@ -15,6 +15,7 @@ use tokio::process::Child;
 
 use super::access::Access;
 use super::programs::{end_with_this_process, program, program_at};
+use super::shim::{Disk, Shim};
 use super::waiting::until_at_once;
 use super::{TIMEOUT, until};
 use crate::volume::Volume;
@@ -36,6 +37,8 @@ pub(crate) struct Node {
     pub(super) http: SocketAddr,
     /// The file from which libfaketime reads the offset of the node's wall clock.
     pub(super) clock: Option<PathBuf>,
+    /// Set in a cluster with faults.
+    pub(super) shim: Option<Shim>,
     pub(super) process: Option<Child>,
     pub(super) frozen: bool,
     /// Another `balsa` than the one under test.
@@ -59,6 +62,7 @@ impl Node {
             peer: Endpoint::new("127.0.0.1", first + 1),
             http: SocketAddr::from((Ipv4Addr::LOCALHOST, first + 2)),
             clock: None,
+            shim: None,
             process: None,
             frozen: false,
             program: None,
@@ -89,6 +93,9 @@ impl Node {
                 .env("NO_FAKE_STAT", "1")
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
+        if let Some(shim) = &self.shim {
+            shim.preload(&mut command);
+        }
         self.process = Some(command.spawn().unwrap());
     }
 
@@ -110,6 +117,11 @@ impl Node {
         let draft = clock.with_extension("new");
         fs::write(&draft, offset).unwrap();
         fs::rename(draft, clock).unwrap();
+    }
+
+    /// Changes how long its syncs take, also those that have begun, and after restarts.
+    pub(crate) fn set_disk(&self, disk: Disk) {
+        self.shim.as_ref().expect("the cluster was set up with faults").set_disk(disk);
     }
 
     /// Deletes its volume.

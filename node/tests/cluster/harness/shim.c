@@ -1,0 +1,47 @@
+// Preloaded into the nodes of a cluster with faults. See shim.rs.
+
+#include <arpa/inet.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+// The number in the file SHIM_DISK: milliseconds for each sync, or -1 while the disk hangs.
+static long sync_ms(void) {
+    char text[32] = {0};
+    const char *path = getenv("SHIM_DISK");
+    int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    if (file < 0) return 0;
+    ssize_t count = read(file, text, sizeof text - 1);
+    close(file);
+    return count > 0 ? atol(text) : 0;
+}
+
+// Reads the file again at each step, so a change also affects the syncs that are waiting.
+static void wait_for_disk(void) {
+    const long step_ms = 10;
+    for (long waited = 0, ms; (ms = sync_ms()) < 0 || waited < ms; waited += step_ms) {
+        usleep(1000 * step_ms);
+    }
+}
+
+int fsync(int file) {
+    wait_for_disk();
+    return syscall(SYS_fsync, file);
+}
+
+int fdatasync(int file) {
+    wait_for_disk();
+    return syscall(SYS_fdatasync, file);
+}
+
+// Connects from the loopback address SHIM_SOURCE.
+int connect(int socket, const struct sockaddr *to, socklen_t length) {
+    const char *source = getenv("SHIM_SOURCE");
+    if (source && to->sa_family == AF_INET) {
+        struct sockaddr_in from = {.sin_family = AF_INET, .sin_addr.s_addr = inet_addr(source)};
+        if (bind(socket, (struct sockaddr *)&from, sizeof from) < 0) return -1;
+    }
+    return syscall(SYS_connect, socket, to, length);
+}
