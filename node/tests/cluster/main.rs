@@ -9,8 +9,9 @@
 //! counts, so a command that was applied twice is noticed. For tests that replace modules,
 //! [`volume`] is a node's files, [`abacus`] creates modules, [`recorder`] has clients that check
 //! which version answers, and [`operator`] makes the calls of `balsa module`. [`browser`] is for
-//! tests of the console. [`containers`] has the tests that need a network. Each other file has the
-//! tests of one subject.
+//! tests of the console. For faults of links and disks, [`witness`] records calls, and [`history`]
+//! checks them. [`containers`] has the tests that need a network. Each other file has the tests of
+//! one subject.
 //!
 //! A start takes a second of processor time, so tests share clusters. Several tests run at the same
 //! time, and their clients have pauses. Those in [`alone`] need the whole machine. Tests wait for
@@ -23,11 +24,13 @@
 mod abacus;
 mod browser;
 mod harness;
+mod history;
 mod hostile;
 mod load;
 mod operator;
 mod recorder;
 mod volume;
+mod witness;
 
 mod alarmed;
 mod allowed;

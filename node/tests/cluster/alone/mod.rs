@@ -3,6 +3,10 @@
 
 mod amplified;
 mod bounded;
+mod deposed;
+mod disks;
+mod links;
+mod mixed;
 mod paused;
 mod slow_link;
 mod stalled;
