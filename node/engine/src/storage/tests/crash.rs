@@ -25,21 +25,28 @@ pub(super) fn with_each_fault<T>(
         for seed in (0..seeds).map(|seed| at + seed * 1000) {
             check(&disk.after_power_cut(seed), &done, format!("power cut at {at}, seed {seed}"));
         }
-        // The power may also fail while a restart recovers from a kill.
-        let restarted = disk.after_kill();
-        restarted.inject(at % 9, Fault::PowerCut);
-        let _ = Store::open(&restarted);
-        check(&restarted.after_power_cut(!at), &done, format!("kill at {at}"));
+        check(&cut_in_restart(&disk, at % 9, !at), &done, format!("kill at {at}"));
     }
     for at in 0..whole.syncs() - start.syncs() {
         let disk = start.after_kill();
         disk.inject(at, Fault::LostSync);
         let done = steps(&disk);
+        for cut in 0..seeds {
+            check(&cut_in_restart(&disk, cut, at), &done, format!("lost sync {at}, cut at {cut}"));
+        }
         let found = Store::open(&disk).and_then(|store| store.rows()).ok();
         let left = disk.after_power_cut(at);
         check(&left, &done, format!("lost sync {at}"));
         assert!(Store::open(&left).and_then(|store| store.rows()).ok() == found, "lost sync {at}");
     }
+}
+
+/// What is left if the process is killed, and the power fails while the next one recovers.
+fn cut_in_restart(disk: &SimDisk, skipped: u64, seed: u64) -> SimDisk {
+    let restarted = disk.after_kill();
+    restarted.inject(skipped, Fault::PowerCut);
+    let _ = Store::open(&restarted);
+    restarted.after_power_cut(seed)
 }
 
 /// Writes the checkpoints of `history` with each fault. Returns the sizes of the file at `path`
