@@ -156,7 +156,7 @@ endif
 test-cargo:
 	@unset MAKEFLAGS MFLAGS; \
 		$(if $(KUBERNETES),,RUST_TEST_THREADS=$$(($$(nproc) + 1))) \
-		BALSA_PREVIOUS_BINARY="$(if $(TEST_ARGS),,$$(cat "$(PREVIOUS)/path"))" \
+		$(if $(TEST_ARGS),,BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")") \
 		$(CARGO) test $(LOCKED) --workspace $(or $(TEST_ARGS),-- --skip alone::)
 
 # Other ignored tests measure, and have no `long::` in their path. TEST_ARGS are those of the test
@@ -176,8 +176,8 @@ test-beside:
 
 PREVIOUS := $(TARGET_DIR)/previous
 .PHONY: previous
-previous: setup # Build the previous commit's binary, for the test of an upgrade
-	$(call say,building the previous commit's binary (minutes for a new commit))
+previous: setup # Build the newest release's binary, for the tests that compare with it
+	$(call say,building the newest release's binary (minutes the first time))
 	@CARGO="$(CARGO)" CARGO_TARGET_DIR="$(TARGET_DIR)" .ci/previous "$(PREVIOUS)"
 
 .PHONY: kubernetes

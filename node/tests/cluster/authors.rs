@@ -15,12 +15,12 @@ use crate::harness::{
 };
 
 /// Cargo's target directory for new projects, kept between runs.
-fn target_dir() -> PathBuf {
+pub(crate) fn target_dir() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("module-new")
 }
 
 /// `balsa module new NAME`, at the same place in each run.
-async fn new_project(name: &str) -> PathBuf {
+pub(crate) async fn new_project(name: &str) -> PathBuf {
     let projects = target_dir().with_file_name("module-new-projects");
     let _ = fs::remove_dir_all(projects.join(name));
     fs::create_dir_all(&projects).unwrap();
@@ -29,9 +29,9 @@ async fn new_project(name: &str) -> PathBuf {
 }
 
 /// Timeout of cargo, which shares the machine with other tests.
-const BUILD: Duration = Duration::from_secs(15 * 60);
+pub(crate) const BUILD: Duration = Duration::from_secs(15 * 60);
 
-async fn cargo_test(project: &Path) {
+pub(crate) async fn cargo_test(project: &Path) {
     let mut cargo =
         tokio::process::Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     cargo.args(["test", "--offline"]).current_dir(project);
@@ -41,14 +41,14 @@ async fn cargo_test(project: &Path) {
 }
 
 /// `balsa dev`, which ends when it is dropped.
-struct Dev {
+pub(crate) struct Dev {
     project: PathBuf,
     log: PathBuf,
     _process: tokio::process::Child,
 }
 
 impl Dev {
-    fn start(project: &Path) -> Self {
+    pub(crate) fn start(project: &Path) -> Self {
         let log = project.with_extension("log");
         let mut dev = program();
         // Its HTTP port is the first one + 80, where another test's ports may begin.
@@ -68,7 +68,7 @@ impl Dev {
     }
 
     /// Waits until its log has `what` this many times.
-    async fn says(&self, what: &str, times: usize) {
+    pub(crate) async fn says(&self, what: &str, times: usize) {
         // Cargo builds meanwhile.
         until_within(BUILD, &format!("`balsa dev` has said {what:?} {times} times"), async || {
             (self.log().matches(what).count() >= times).then_some(())
@@ -83,7 +83,7 @@ impl Dev {
         fs::write(path, text.replace(from, to)).unwrap();
     }
 
-    async fn call(&self, method: &str, message: &str) -> Ran {
+    pub(crate) async fn call(&self, method: &str, message: &str) -> Ran {
         balsa(&self.project, &["call", method, message]).await
     }
 }

@@ -61,6 +61,7 @@ mod python;
 mod read;
 mod recovered;
 mod rejected;
+mod released;
 mod removed;
 mod resent;
 mod restored;

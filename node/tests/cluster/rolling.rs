@@ -1,16 +1,14 @@
-//! Clients do not notice that nodes are stopped: one after the other under load, also from the
-//! previous version's program to this one's.
+//! Clients do not notice that nodes are stopped: one after the other under load.
 //!
 //! Calls that failed in spite of the client's retries are counted, and there are none. The longest
 //! calls are printed; `docs/performance.md` has those of one machine. To show that no call waits
 //! for an election, elections are slower here than any pause of a busy machine.
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::harness::{Cluster, Setup, run, say, until};
+use crate::harness::{Cluster, Setup, until};
 use crate::hostile::total;
 use crate::load::{Load, Tally};
 
@@ -68,53 +66,6 @@ async fn a_rolling_restart_fails_no_call_and_causes_no_election() {
             "{took:?}: a transfer of leadership failed"
         );
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_from_the_previous_version_fails_no_call() {
-    let Some(previous) = std::env::var_os("BALSA_PREVIOUS_BINARY").filter(|path| !path.is_empty())
-    else {
-        return say("SKIPPED: BALSA_PREVIOUS_BINARY names no previous version; see .ci/previous");
-    };
-    let previous = PathBuf::from(previous);
-    let mut cluster = Cluster::stopped(Setup { hostile: true, ..Setup::default() }).await;
-    cluster.nodes.iter_mut().for_each(|node| node.program = Some(previous.clone()));
-    cluster.start_all();
-    cluster.ready().await;
-    let load = load(&cluster);
-    load.goes_on(100).await;
-
-    let leader = cluster.leader().await;
-    for at in [(leader + 1) % 3, leader, (leader + 2) % 3] {
-        assert!(cluster.nodes[at].terminate().await.success());
-        cluster.nodes[at].program = None;
-        cluster.nodes[at].start();
-        cluster.ready().await;
-        // Versions are mixed: commands go through every node, and each has the same state.
-        load.goes_on(100).await;
-        cluster.assert_same_state().await;
-    }
-    assert_unnoticed(&cluster, load, "from the previous version to this one").await;
-}
-
-#[tokio::test]
-async fn ci_reports_a_missing_previous_version_as_skipped() {
-    let ci = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.ci");
-    let checkout = tempfile::tempdir().unwrap();
-    let copy = checkout.path().join(".ci");
-    std::fs::create_dir(&copy).unwrap();
-    std::fs::copy(ci.join("previous"), copy.join("previous")).unwrap();
-    let mut script = tokio::process::Command::new("sh");
-    script.arg(copy.join("previous")).arg(checkout.path().join("previous"));
-    // The temporary directory may be inside of a repository, which Git must not find.
-    script.env("GIT_CEILING_DIRECTORIES", checkout.path().parent().unwrap());
-    let ran = run(script).await;
-    assert!(
-        ran.code == 0 && ran.err.lines().any(|line| line.starts_with("==> SKIPPED")),
-        "{ran:?}"
-    );
-    assert!(std::fs::read_to_string(ci.join("run")).unwrap().contains("|==> SKIPPED|"));
-    assert_eq!(std::fs::read_to_string(checkout.path().join("previous/path")).unwrap(), "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,107 @@
+//! Compiled modules of the release run, and its modules' sources build with this SDK.
+
+use std::fs;
+use std::path::Path;
+
+use tokio::process::Command;
+
+use super::traffic::Traffic;
+use super::{Release, balsa_at, root};
+use crate::authors::{BUILD, Dev, cargo_test, new_project, target_dir};
+use crate::harness::{Cluster, Setup, balsa, turn};
+use crate::operator::{activated, decided};
+use crate::several::file;
+
+/// Runs a program that may take minutes.
+async fn succeeds(command: &mut Command) {
+    let output = tokio::time::timeout(BUILD, command.kill_on_drop(true).output()).await;
+    let output = output.expect("it ends").unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compiled_module_runs() {
+    let Some(release) = Release::newest() else { return };
+    let wasm = release.file("k8s/base/kvstore.wasm");
+    let modules = [file("kvstore-wasm", &wasm)];
+    let setup = Setup { replicas: 1, modules: Some(&modules), ..Setup::default() };
+    let cluster = Cluster::start(setup).await;
+    activated(&decided(&cluster, "kvstore-wasm", &wasm, 0).await);
+    let traffic = Traffic::start(&cluster).await;
+    traffic.goes_on().await;
+    traffic.stop().await;
+}
+
+#[tokio::test]
+async fn a_project_works_with_its_own_sdk_and_with_this_one() {
+    let Some(release) = Release::newest() else { return };
+    let _turn = turn().await;
+    let todays = new_project("todays").await;
+    let projects = todays.parent().unwrap();
+    let project = projects.join("released");
+    let create = async |sdk: &str| {
+        let _ = fs::remove_dir_all(&project);
+        balsa_at(&release.binary, projects, &["module", "new", "released"]).await.ends(0);
+        let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
+        let manifest = manifest.replace("\"balsa-sdk\"", &format!("{sdk:?}"));
+        fs::write(project.join("Cargo.toml"), manifest).unwrap();
+    };
+
+    // Its generated code, with this SDK. Other tests' projects have the same target directory, in
+    // which cargo tells one SDK from another only by the name of its folder.
+    create("todays-sdk").await;
+    fs::rename(todays.join("balsa-sdk"), project.join("todays-sdk")).unwrap();
+    cargo_test(&project).await;
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--offline", "--release", "--target", "wasm32-wasip1"]);
+    succeeds(cargo.current_dir(&project).env("CARGO_TARGET_DIR", target_dir())).await;
+    let wasm = target_dir().join("wasm32-wasip1/release/released.wasm");
+    balsa(&project, &["module", "check", wasm.to_str().unwrap()]).await.ends(0);
+
+    // Its SDK, with the code that `balsa dev` generates today.
+    create("released-sdk").await;
+    fs::rename(project.join("balsa-sdk"), project.join("released-sdk")).unwrap();
+    let dev = Dev::start(&project);
+    dev.says(": activated", 1).await;
+    let added = dev.call("Released/Add", r#"{"name":"apples","amount":2}"#).await;
+    assert_eq!(added.json()["total"], "2");
+}
+
+/// They use much more of the SDK than a new project, and its build scripts' functions too.
+#[tokio::test]
+async fn the_example_modules_compile_with_this_sdk() {
+    let Some(release) = Release::newest() else { return };
+    let _turn = turn().await;
+    let workspace = target_dir().with_file_name("released-modules");
+    let _ = fs::remove_dir_all(&workspace);
+    fs::create_dir(&workspace).unwrap();
+
+    // Of the release's crates, those that use the SDK.
+    let released: toml::Table = release.text("Cargo.toml").parse().unwrap();
+    let members = released["workspace"]["members"].as_array().unwrap();
+    let modules: Vec<_> = members.iter().map(|member| member.as_str().unwrap()).collect();
+    let uses_sdk =
+        |member: &&str| release.text(&format!("{member}/Cargo.toml")).contains("\nbalsa-sdk = {");
+    let modules: Vec<_> = modules.into_iter().filter(uses_sdk).collect();
+    assert!(modules.contains(&"modules/counter"), "{modules:?}");
+    let archive = Release::git(&[&["archive", release.commit], &modules[..]].concat());
+    fs::write(workspace.join("modules.tar"), archive).unwrap();
+    let unpack = "tar -xmf modules.tar; cp \"$0/Cargo.lock\" .; \
+                  tar -c -C \"$0\" --exclude sdk/fixture sdk | tar -xm";
+    succeeds(Command::new("sh").args(["-ec", unpack]).arg(root()).current_dir(&workspace)).await;
+
+    let mut manifest: toml::Table =
+        fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
+    manifest.remove("patch");
+    let table = manifest["workspace"].as_table_mut().unwrap();
+    table.remove("default-members");
+    table["members"] = modules.into();
+    fs::write(workspace.join("Cargo.toml"), manifest.to_string()).unwrap();
+
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["check", "--offline", "--profile", "wasm", "--target", "wasm32-wasip1"]);
+    // With the dependencies that `make modules` has compiled. `.ci/previous` explains the wrapper.
+    let shared = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("wasm");
+    cargo.env("CARGO_TARGET_DIR", shared).env("RUSTC_WORKSPACE_WRAPPER", "env");
+    succeeds(cargo.current_dir(&workspace)).await;
+}

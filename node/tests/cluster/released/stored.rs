@@ -1,0 +1,168 @@
+//! Data directories and backups of the release open, whole.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use balsa_client::Read;
+use balsa_protocol::kvstore::{KeyValue, ListRequest, ListResponse};
+use futures::future::join_all;
+use prost::Message;
+
+use super::Release;
+use super::traffic::{Change, PUT, Round, put};
+use crate::harness::{Cluster, Setup};
+use crate::listeners::LIST;
+use crate::restored::restore;
+
+fn setup() -> Setup<'static> {
+    Setup { replicas: 1, limits: "idempotency_window_ms = 3600000", ..Setup::default() }
+}
+
+/// What clients have stored.
+struct Stored {
+    rows: Vec<KeyValue>,
+    /// Commands with idempotency keys, and their outcomes.
+    round: Round,
+    changes: Vec<Change>,
+}
+
+impl Stored {
+    /// Adds keys below `prefix`, with values from a few bytes to many pages.
+    async fn write(cluster: &Cluster, prefix: &str) -> Self {
+        let client = cluster.client();
+        let puts = (0..100_usize).map(|number| {
+            let key = format!("{prefix}/{number}");
+            let value = key.repeat(if number == 0 { 20_000 } else { number * number / 20 });
+            client.command(PUT, put(&key, value).encode_to_vec())
+        });
+        join_all(puts).await.into_iter().for_each(|done| drop(done.unwrap()));
+        let round = Round::new(prefix, 0);
+        let changes = round.send(&client).await;
+        let rows = rows(cluster).await;
+        assert!(rows.len() > 100);
+        Self { rows, round, changes }
+    }
+
+    /// All rows are there, and the commands are not applied again.
+    async fn assert_whole(&self, cluster: &Cluster) {
+        assert_eq!(self.round.send(&cluster.client()).await, self.changes);
+        let rows = rows(cluster).await;
+        let different = rows.iter().zip(&self.rows).find(|(found, stored)| found != stored);
+        assert_eq!((rows.len(), different.map(|(row, _)| &row.key)), (self.rows.len(), None));
+    }
+}
+
+async fn rows(cluster: &Cluster) -> Vec<KeyValue> {
+    let (client, mut rows, mut request) = (cluster.client(), Vec::new(), ListRequest::default());
+    loop {
+        let reply = client.query(LIST, request.encode_to_vec(), Read::Linearizable).await.unwrap();
+        let page = ListResponse::decode(reply.message).unwrap();
+        rows.extend(page.kvs);
+        if page.next_page_token.is_empty() {
+            return rows;
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+/// Starts the only node with this binary; `None` is the one under test.
+async fn start(cluster: &mut Cluster, program: Option<&Path>) {
+    cluster.nodes[0].program = program.map(Path::to_owned);
+    cluster.start_all();
+    cluster.ready().await;
+}
+
+async fn stop(cluster: &mut Cluster) {
+    assert!(cluster.nodes[0].terminate().await.success());
+}
+
+/// The size and checksum of each file below `dir`, except for the lock.
+fn files(dir: &Path) -> BTreeMap<PathBuf, (usize, u32)> {
+    let mut found = BTreeMap::new();
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(files(&path));
+        } else if path.is_file() && !path.ends_with("lock") {
+            let bytes = fs::read(&path).unwrap();
+            found.insert(path, (bytes.len(), crc32c::crc32c(&bytes)));
+        }
+    }
+    found
+}
+
+#[tokio::test]
+async fn a_data_directory_opens_after_a_clean_stop_and_a_downgrade_does_no_harm() {
+    let Some(release) = Release::newest() else { return };
+    let mut cluster = release.cluster(setup()).await;
+    start(&mut cluster, Some(&release.binary)).await;
+    let stored = Stored::write(&cluster, "old").await;
+    stop(&mut cluster).await;
+
+    start(&mut cluster, None).await;
+    stored.assert_whole(&cluster).await;
+    let stored = Stored::write(&cluster, "new").await;
+    stop(&mut cluster).await;
+
+    let node = &mut cluster.nodes[0];
+    let meta: toml::Table =
+        fs::read_to_string(node.data_dir.join("node.meta")).unwrap().parse().unwrap();
+    if meta["version"].as_integer() == Some(release.data_format) {
+        start(&mut cluster, Some(&release.binary)).await;
+        stored.assert_whole(&cluster).await;
+        stop(&mut cluster).await;
+    } else {
+        let (before, said) = (files(&node.data_dir), node.log().len());
+        node.program = Some(release.binary.clone());
+        node.start();
+        assert_eq!(node.exited().await.code(), Some(1));
+        let said = node.log().split_off(said);
+        assert!(said.contains("was written by a version of balsa with other formats"), "{said}");
+        assert!(!said.contains("panicked"), "{said}");
+        assert_eq!(files(&node.data_dir), before, "the release has changed files");
+    }
+    start(&mut cluster, None).await;
+    stored.assert_whole(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_data_directory_opens_after_a_kill_with_entries_only_in_the_log() {
+    let Some(release) = Release::newest() else { return };
+    let mut cluster = release.cluster(setup()).await;
+    let no_checkpoints = ("BALSA_STORAGE__CHECKPOINT_INTERVAL_MS", "3600000".to_owned());
+    cluster.nodes[0].environment.push(no_checkpoints);
+    start(&mut cluster, Some(&release.binary)).await;
+    Stored::write(&cluster, "in the state file").await;
+    stop(&mut cluster).await;
+    start(&mut cluster, Some(&release.binary)).await;
+    let stored = Stored::write(&cluster, "in the log").await;
+    let unsaved = cluster.nodes[0].metric("balsa_storage_dirty_bytes").await;
+    assert!(unsaved > Some(200_000), "there was a checkpoint: {unsaved:?}");
+
+    // The second start reads what the first one has left.
+    for _ in 0..2 {
+        cluster.nodes[0].kill().await;
+        start(&mut cluster, None).await;
+        stored.assert_whole(&cluster).await;
+    }
+}
+
+#[tokio::test]
+async fn a_backup_is_restored_and_the_releases_command_line_works_with_new_nodes() {
+    let Some(release) = Release::newest() else { return };
+    let mut cluster = release.cluster(setup()).await;
+    start(&mut cluster, Some(&release.binary)).await;
+    let stored = Stored::write(&cluster, "saved").await;
+    release.balsa(&cluster, &["backup", "old.backup"]).await.ends(0);
+    cluster.nodes[0].kill().await;
+    cluster.nodes[0].lose_volume();
+
+    restore(&cluster, &cluster.dir().join("old.backup")).await.ends(0);
+    start(&mut cluster, None).await;
+    stored.assert_whole(&cluster).await;
+
+    for command in ["status", "check", "put fruit plum", "module list", "backup new.backup"] {
+        release.balsa(&cluster, &command.split(' ').collect::<Vec<_>>()).await.ends(0);
+    }
+    assert_eq!(release.balsa(&cluster, &["get", "fruit"]).await.ends(0), "plum");
+}
