@@ -81,6 +81,7 @@ impl Disk for WatchedDisk {
     }
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default would hide what the real file does")]
 impl File for WatchedFile {
     fn size(&self) -> io::Result<u64> {
         self.file.size()
@@ -110,6 +111,10 @@ impl File for WatchedFile {
 
     fn disable_read_ahead(&self) {
         self.file.disable_read_ahead();
+    }
+
+    fn uncache(&self, offset: u64, bytes: u64) {
+        self.file.uncache(offset, bytes);
     }
 }
 
