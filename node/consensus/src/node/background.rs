@@ -1,6 +1,5 @@
 //! Background tasks, which run until the node stops.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,8 @@ use super::{Node, lag, leadership};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often a leader checks whether the first module can be logged.
 const GENESIS_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a node that has started asks the same leader for a read index.
+const RECOVER_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a tick may take before it is tried again.
 const TICK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -49,13 +50,18 @@ impl Node {
     }
 
     /// After a restart the state is that of the last checkpoint. Nothing is served before it has
-    /// caught up with everything that this node may have answered before.
+    /// caught up with everything that this node may have answered before, as a read index has.
+    ///
+    /// openraft's own test waits until the whole log is committed. On a slow link, that never holds
+    /// while clients write.
     async fn recover(&self) {
-        if self.0.cluster.raft.wait_for_recovery(None).await.is_err() {
-            // Raft has stopped.
-            return;
-        }
-        let until = self.0.cluster.metrics().last_applied.map_or(0, |id| id.index());
+        let until = loop {
+            let leader = self.0.cluster.leader();
+            match self.confirm_leader().await {
+                Ok(index) => break index,
+                Err(_) => self.0.cluster.leader_change(&leader, RECOVER_INTERVAL).await,
+            }
+        };
         if self.0.reads.published.clone().wait_for(|at| *at >= until).await.is_ok() {
             self.0.lifecycle.recovered.store(true, Ordering::Relaxed);
             let index = self.0.reads.published();
@@ -144,13 +150,14 @@ impl Node {
 
     async fn compare_with_peers(&self) {
         let mut ticks = every(INTERVAL);
-        let (started, mut silent, mut odd) = (Instant::now(), BTreeSet::new(), Vec::new());
+        let (started, mut odd) = (Instant::now(), Vec::new());
         loop {
             ticks.tick().await;
             self.exchange_status().await;
-            self.log_silence(started, &mut silent);
+            self.note_silence(started);
             self.check_digests(&mut odd).await;
             self.check_clock().await;
+            self.leave_if_excluded().await;
         }
     }
 }

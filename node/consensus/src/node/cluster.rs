@@ -137,18 +137,21 @@ impl Cluster {
     /// Runs `call`, which goes to the present leader. `None` if there is a new leader first: the
     /// connection to one that is gone without a word breaks only seconds later.
     pub(super) async fn unless_replaced<T>(&self, call: impl Future<Output = T>) -> Option<T> {
-        let (term, mut server) = (self.term(), self.server.clone());
-        let replaced = async {
-            while self.term() == term || self.leader() == Leader::Unknown {
-                server.changed().await.ok()?;
-            }
-            Some(())
-        };
-        let mut call = std::pin::pin!(call);
+        let term = self.term();
         tokio::select! {
             biased;
-            done = &mut call => Some(done),
-            Some(()) = replaced => None,
+            done = call => Some(done),
+            () = self.replaced(term) => None,
+        }
+    }
+
+    /// Waits until a leader of another term is known.
+    pub(super) async fn replaced(&self, term: u64) {
+        let mut server = self.server.clone();
+        while self.term() == term || self.leader() == Leader::Unknown {
+            if server.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
         }
     }
 

@@ -185,7 +185,8 @@ mod tests {
         let addr = serve_as(move |mut request| {
             let taken = taken.clone();
             async move {
-                if request.uri().path().ends_with("/Forward") {
+                let path = request.uri().path();
+                if path.ends_with("/Forward") || path.ends_with("/ExecuteMany") {
                     request.body_mut().frame().await;
                     let _ = taken.try_send(());
                     if ends {
@@ -213,6 +214,20 @@ mod tests {
     async fn a_command_goes_to_a_new_leader_without_waiting_for_a_silent_one() {
         let done = after_a_loss(put("a=1"), false).await;
         assert!(matches!(done, Ok(Executed { outcome: Outcome::Ok(_), .. })), "{done:?}");
+    }
+
+    #[tokio::test]
+    async fn a_stream_does_not_wait_for_a_silent_leader_that_was_replaced() {
+        let ([(node, _dir), _next], addr, mut lost) = with_lost_command(false).await;
+        follow(&node, NodeId(1), &addr).await;
+        let mut outcomes = node.run_commands(futures::stream::iter([put("a=1")]).boxed());
+        let election = async {
+            lost.recv().await;
+            follow(&node, NodeId(2), &addr).await;
+        };
+        // Without a new leader, the stream would fail after twice this time.
+        let first = tokio::time::timeout(COMMAND_TIMEOUT / 2, outcomes.next());
+        assert_eq!(tokio::join!(first, election).0, Ok(Some(Err(ServiceError::OutcomeUnknown))));
     }
 
     #[tokio::test]

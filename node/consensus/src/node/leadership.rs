@@ -114,6 +114,17 @@ impl Node {
         asked
     }
 
+    /// Gives up leadership if a majority cannot connect to this node. They still get its
+    /// heartbeats, so they would elect no other, and yet none of them could serve.
+    pub(super) async fn leave_if_excluded(&self) {
+        let voters = self.0.cluster.voters();
+        let excluding = self.0.peer_status.fresh(&voters).filter(|(_, view)| view.excludes);
+        if self.0.cluster.is_leader() && excluding.count() > voters.len() / 2 {
+            tracing::warn!("a majority of the voters cannot connect to this node");
+            self.give_up_leadership().await;
+        }
+    }
+
     /// The best voter to lead instead of this node: of those that can lead and were heard from
     /// since `since`, the one with the longest log.
     pub(super) fn best_successor(

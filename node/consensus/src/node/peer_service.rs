@@ -251,6 +251,7 @@ impl Peer for Node {
             status: Some(self.own_status()),
             clock_ms: wall_clock_ms(),
             stranger,
+            excludes: self.excludes(from),
         }))
     }
 

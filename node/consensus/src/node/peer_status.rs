@@ -31,6 +31,8 @@ pub(super) struct PeerStatus {
     refusals: Mutex<BTreeMap<NodeId, String>>,
     /// Why the last unanswered call to each peer failed, for example an expired certificate.
     failures: Mutex<BTreeMap<NodeId, String>>,
+    /// Peers that have not answered for [`SILENCE`].
+    silent: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The last status of one peer.
@@ -38,6 +40,8 @@ pub(super) struct PeerStatus {
 pub(super) struct PeerView {
     pub(super) status: admin::NodeStatus,
     pub(super) at: Instant,
+    /// Whether it [excludes](Node::excludes) this node.
+    pub(super) excludes: bool,
     /// Its wall clock then.
     clock_ms: u64,
 }
@@ -123,7 +127,9 @@ impl Node {
                 // It answered about half of the round trip ago.
                 let at = sent + sent.elapsed() / 2;
                 let (status, clock_ms) = (response.status.unwrap_or_default(), response.clock_ms);
-                self.0.peer_status.note(id, PeerView { status, at, clock_ms });
+                self.0
+                    .peer_status
+                    .note(id, PeerView { status, at, excludes: response.excludes, clock_ms });
             }
             Err(status) if status.code() == Code::FailedPrecondition => {
                 self.0.peer_status.note_refusal(id, member, status.message());
@@ -136,9 +142,16 @@ impl Node {
         }
     }
 
+    /// Whether this node's calls reach a majority of the voters, but not `peer`.
+    pub(super) fn excludes(&self, peer: NodeId) -> bool {
+        let (voters, silent) = (self.0.cluster.voters(), self.0.peer_status.silent.lock());
+        let reached = voters.iter().filter(|(id, _)| !silent.contains(id)).count();
+        silent.contains(&peer) && reached > voters.len() / 2
+    }
+
     /// Logs once when a peer goes silent and once when it returns.
-    pub(super) fn log_silence(&self, started: Instant, silent: &mut BTreeSet<NodeId>) {
-        let members = self.0.cluster.others();
+    pub(super) fn note_silence(&self, started: Instant) {
+        let (members, mut silent) = (self.0.cluster.others(), self.0.peer_status.silent.lock());
         silent.retain(|id| members.iter().any(|(member, _)| member == id));
         for (id, member) in members {
             let heard = self.0.peer_status.of(id).map_or(started, |view| view.at);
@@ -165,7 +178,7 @@ mod tests {
         for (second, known) in [(1, 1), (3, 3), (2, 3)] {
             let status = admin::NodeStatus { term: second, ..admin::NodeStatus::default() };
             let at = now + Duration::from_secs(second);
-            peers.note(id, PeerView { status, at, clock_ms: 0 });
+            peers.note(id, PeerView { status, at, excludes: false, clock_ms: 0 });
             assert_eq!(peers.of(id).unwrap().status.term, known);
         }
     }

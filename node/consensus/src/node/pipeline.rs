@@ -32,6 +32,7 @@ use openraft::type_config::alias::CommittedLeaderIdOf;
 use tokio::sync::oneshot;
 use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{Interval, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use super::Node;
@@ -48,6 +49,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// No command is proposed behind one that has waited this long for its outcome: the key of that
 /// one could expire between their entries. Half of the shortest window.
 const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
+
+/// How long a forwarded stream waits for its leader after there is a new one. One that has handed
+/// over can say which commands were applied; one that is gone would take seconds to time out.
+const FAREWELL: Duration = Duration::from_secs(1);
 
 /// A command, and its permits.
 type Admitted = (Execute, Permits);
@@ -128,18 +133,33 @@ impl Node {
         addr: &str,
         commands: Commands,
     ) -> Result<Outcomes> {
-        let sent = Arc::new(AtomicUsize::new(0));
+        let (sent, given_up) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
         let requests = Forwarded { commands, sent: sent.clone() };
+        let requests = requests.take_until(given_up.clone().cancelled_owned());
+        let (node, term) = (self.clone(), self.0.cluster.term());
+        let mut silence = Box::pin(async move {
+            node.0.cluster.replaced(term).await;
+            tokio::time::sleep(FAREWELL).await;
+            given_up.cancel();
+            tonic::Status::unavailable("there is a new leader")
+        });
         let request = self.0.cluster.peers.addressed(id, requests);
         let (purpose, rpc) = (Purpose::Streams, PeerClient::execute_many);
-        let responses =
-            self.0.cluster.peers.send(addr, purpose, COMMAND_TIMEOUT, request, rpc).await;
+        let responses = tokio::select! {
+            sent = self.0.cluster.peers.send(addr, purpose, COMMAND_TIMEOUT, request, rpc) => sent,
+            status = &mut silence => Err(status),
+        };
         let broken = move |count| broken(count < sent.load(Ordering::Relaxed));
-        let responses = responses.map_err(|status| match status.code() {
+        let mut responses = responses.map_err(|status| match status.code() {
             // The leader has refused the call itself.
             Code::FailedPrecondition | Code::Unimplemented => unanswered(&status),
             _ => broken(0),
         })?;
+        // The first error ends the stream, so `silence` is not polled after its end.
+        let responses = stream::poll_fn(move |context| match responses.poll_next_unpin(context) {
+            Poll::Pending => silence.as_mut().poll(context).map(|status| Some(Err(status))),
+            next => next,
+        });
         let outcomes = responses
             .enumerate()
             .map(move |(count, response)| response.map_err(|_| broken(count)).and_then(answered));

@@ -1,5 +1,6 @@
 //! The path of a command: to the leader, into the log, and back.
 
+use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -320,19 +321,11 @@ pub(super) fn unanswered(status: &tonic::Status) -> ServiceError {
     if refused { ServiceError::NotLeader { leader: None } } else { ServiceError::OutcomeUnknown }
 }
 
-/// Whether the connection was never made. tonic keeps hyper's error in the chain of sources.
+/// Whether the connection was never made. The system's error does not tell: an open connection can
+/// end with "host unreachable" too.
 fn is_connect_error(status: &tonic::Status) -> bool {
-    let mut source: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
-    while let Some(error) = source {
-        if let Some(io) = error.downcast_ref::<std::io::Error>() {
-            return matches!(
-                io.kind(),
-                std::io::ErrorKind::ConnectionRefused | std::io::ErrorKind::HostUnreachable
-            );
-        }
-        source = error.source();
-    }
-    false
+    let mut causes = std::iter::successors(status.source(), |error| (*error).source());
+    causes.any(|error| error.is::<tonic::ConnectError>())
 }
 
 /// The result of a proposal.
@@ -399,6 +392,19 @@ impl From<peer::ExecuteRequest> for Execute {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_connection_that_was_never_made_proves_that_nothing_was_sent() {
+        let unreachable = std::io::Error::from(std::io::ErrorKind::HostUnreachable);
+        let broken = tonic::Status::from_error(Box::new(unreachable));
+        assert_eq!(unanswered(&broken), ServiceError::OutcomeUnknown);
+
+        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let peers = crate::raft::peers::Peers::new(NodeId(1), None, Default::default());
+        let (addr, request) = (closed.to_string(), peer::ExecuteRequest::default());
+        let call = peers.call(NodeId(2), &addr, COMMAND_TIMEOUT, request, PeerClient::execute);
+        assert_eq!(unanswered(&call.await.unwrap_err()), ServiceError::NotLeader { leader: None });
+    }
 
     #[test]
     fn what_may_have_been_applied_stays_so_when_the_node_stops_meanwhile() {

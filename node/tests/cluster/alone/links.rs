@@ -160,3 +160,40 @@ mod long {
         lives_in_three_regions(Duration::from_millis(150)).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_accepts_no_connections_hands_over() {
+    let Some(mut cluster) = cluster(3).await else { return };
+    let witness = Witness::start(&mut cluster).await;
+    let deaf = cluster.leader().await;
+    // Its own connections work, so the followers get heartbeats and entries.
+    cluster.network().hold(|way| way.server() == deaf);
+    let served = timeout(SERVES_WITHIN, witness.served_by(others(&cluster, deaf)[0])).await;
+    served.expect("the followers reach each other, and do not serve");
+    cluster.network().heal();
+    cluster.ready().await;
+    witness.verify(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_distant_follower_is_ready_after_a_restart_while_clients_write() {
+    let Some(mut cluster) = cluster(3).await else { return };
+    let witness = Witness::start(&mut cluster).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    cluster.nodes[follower].kill().await;
+    // Commands overlap, so each request to a follower has entries that are not committed yet.
+    cluster.network().delay(Duration::from_millis(100), |_| true);
+    let is_ready = std::cell::Cell::new(false);
+    let writers = join_all((0..8).map(async |writer| {
+        tokio::time::sleep(Duration::from_millis(25) * writer).await;
+        while !is_ready.get() {
+            witness.fill(leader, 1, SERVES_WITHIN).await;
+        }
+    }));
+    cluster.nodes[follower].start();
+    tokio::join!(writers, async {
+        cluster.ready().await;
+        is_ready.set(true);
+    });
+    witness.verify(&cluster).await;
+}
