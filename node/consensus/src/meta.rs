@@ -95,9 +95,10 @@ pub enum Error {
     },
     /// The file is not as balsa wrote it.
     #[error(
-        "{} is damaged: {why}. Restore this file from a copy of this volume. If there is none, \
-         empty the data directory and start the node, which joins again (docs/operations.md, A \
-         lost node)", .path.display()
+        "{} is damaged: {why}. Restore this file from a copy of this volume. If there is none \
+         and the other members are a majority, empty the data directory and start the node, which \
+         joins again (docs/operations.md, A lost node). Otherwise move the directory elsewhere, \
+         and restore a backup", .path.display()
     )]
     Damaged {
         /// The file.
@@ -115,8 +116,9 @@ pub enum Error {
     /// There is an identity, but no log.
     #[error(
         "the data directory {} belongs to a cluster, and its log (log/) is missing. Restore the \
-         log. If it is lost, empty the data directory and start the node, which joins again \
-         (docs/operations.md, A lost node)", .0.display()
+         log. If it is lost and the other members are a majority, empty the data directory and \
+         start the node, which joins again (docs/operations.md, A lost node). Otherwise move the \
+         directory elsewhere, and restore a backup", .0.display()
     )]
     LostLog(PathBuf),
     /// A restore was interrupted.

@@ -37,6 +37,9 @@ const HEALED: &str = "healed";
 /// fault. In that time, the scrub reads a state of 84 GiB.
 const RETURN_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
+/// redb writes a snapshot only when its cache is full. Until then, a lack of room would not show.
+const CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
+
 /// A damaged state that the node cannot replace by itself.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -62,7 +65,10 @@ fn rebuild_in_words(state: &Path) -> String {
 /// Why a node does not heal, and the way out.
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
-    #[error("its cluster has no other member. Restore a backup")]
+    #[error(
+        "its cluster has no other member. Restore a backup. If you can repair the file instead, do \
+         that and delete state/damaged"
+    )]
     Alone,
     #[error(
         "no member gave it a snapshot ({0}). Start it again when a healthy member runs. If the \
@@ -154,8 +160,10 @@ pub async fn heal(
 /// Verifies the identity and the log, without reading the state.
 fn open(config: &Config) -> Result<(Meta, LogStore, Receiver), Error> {
     let (meta, log) = open_log(config, Arc::new(Files))?;
-    let options =
-        Options { cache_bytes: config.storage.cache_bytes, ..Options::new(&config.data_dir) };
+    let options = Options {
+        cache_bytes: config.storage.cache_bytes.min(CACHE_BYTES_MAX),
+        ..Options::new(&config.data_dir)
+    };
     Ok((meta, log, Receiver::replacing(Engine::new(1)?, &options)?))
 }
 

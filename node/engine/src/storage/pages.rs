@@ -145,7 +145,26 @@ impl Pages {
         self.read(offset, pages)
     }
 
+    /// Reads and verifies pages. One bad read may be a passing fault of the memory or of the way to
+    /// the disk, so only the second one counts. A page that cannot be read is damaged too, if the
+    /// disk itself works: that is a bad sector, or a checksum of the file system.
     fn read(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
+        if self.read_once(offset, pages).is_ok() {
+            return Ok(());
+        }
+        self.file.uncache(0, PAGE_BYTES as u64);
+        let disk_works = self.file.read_at(&mut [0], 0).is_ok();
+        self.file.uncache(offset, pages.len() as u64);
+        self.read_once(offset, pages).map_err(|error| match error {
+            Error::Io { path, source, .. } if disk_works && is_about_the_data(&source) => {
+                let page = offset / PAGE_BYTES as u64;
+                damaged(&path, format!("page {page} cannot be read: {source}"))
+            }
+            other => other,
+        })
+    }
+
+    fn read_once(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
         let path = || self.path.lock().clone();
         let read = self.file.read_at(pages, offset);
         read.map_err(|error| read_error(&path(), offset, error))?;
@@ -299,6 +318,12 @@ pub(super) fn read_error(path: &Path, offset: u64, error: io::Error) -> Error {
         }
         _ => io_error("read", path)(error),
     }
+}
+
+/// Whether Linux's disks or file systems use this error for data that is lost.
+fn is_about_the_data(error: &io::Error) -> bool {
+    use libc::{EBADMSG, EILSEQ, EIO, ENODATA, EUCLEAN};
+    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EILSEQ | ENODATA | EUCLEAN))
 }
 
 fn outdated(path: &Path, stamp: Stamp, commit: &Commit) -> Error {

@@ -48,6 +48,8 @@ struct State {
     reads: u64,
     syncs: u64,
     fault: Option<(Fault, u64)>,
+    /// Reads from this offset on fail, so many times.
+    bad_reads: (u64, u64),
 }
 
 type Names = BTreeMap<PathBuf, usize>;
@@ -106,6 +108,11 @@ impl SimDisk {
         let mut state = self.0.lock();
         let done = if fault == Fault::LostSync { state.syncs } else { state.operations };
         state.fault = Some((fault, done + skipped));
+    }
+
+    /// Lets the next `count` reads fail that begin at `offset` or later, in any file.
+    pub fn fail_reads(&self, offset: u64, count: u64) {
+        self.0.lock().bad_reads = (offset, count);
     }
 
     /// What is left if the power is cut now, on a disk that works.
@@ -306,6 +313,10 @@ impl File for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let mut state = self.disk.0.lock();
         state.reads += 1;
+        if offset >= state.bad_reads.0 && state.bad_reads.1 > 0 {
+            state.bad_reads.1 -= 1;
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
         let range = offset as usize..offset as usize + buffer.len();
         let bytes = state.inodes[self.inode].now.get(range);
         buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);

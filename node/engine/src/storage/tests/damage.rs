@@ -116,3 +116,22 @@ fn damage_in_a_replaced_file_fails_its_views_and_not_the_new_state() {
     let text = marked(&disk, store.database.view().and_then(|view| rows(&view)));
     assert!(text.starts_with(FILE), "{text}");
 }
+
+#[test]
+fn a_page_that_stays_unreadable_on_a_working_disk_is_damage() {
+    let history = history(2);
+    let (sound, _) = written(&history);
+    let read = |offset, count| {
+        let disk = sound.after_kill();
+        let store = Store::open(&disk).unwrap();
+        disk.fail_reads(offset, count);
+        (store.rows(), store.reports.try_recv().ok())
+    };
+    let (rows, report) = read(PAGE_BYTES as u64, 1);
+    assert_eq!((rows.unwrap(), report), (history[2].clone(), None), "a passing fault");
+    let (rows, report) = read(PAGE_BYTES as u64, u64::MAX);
+    assert!(matches!(rows, Err(Error::Damaged(_))), "{rows:?}");
+    assert!(report.unwrap().contains("cannot be read: Input/output error"));
+    let (rows, report) = read(0, u64::MAX);
+    assert!(rows.is_err() && report.is_none(), "the whole disk is gone, and may come back");
+}
