@@ -243,7 +243,7 @@ impl StateMachine {
             return Ok(None);
         }
         let pb::Call { method, request, key, caller, turn } = call;
-        let after = turn.as_ref().map_or("", |turn| &turn.after);
+        let after = turn.as_ref().map(|turn| turn.after.as_str());
         let attempt = Attempt { module, method, key, request, caller, after };
         let View { progress, limits, .. } = &mut self.view;
         self.sessions.check(&mut self.txn, progress, limits, &attempt).map(Some)

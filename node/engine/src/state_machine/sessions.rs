@@ -87,8 +87,8 @@ pub(super) struct Attempt<'a> {
     pub(super) key: &'a str,
     pub(super) request: &'a [u8],
     pub(super) caller: &'a str,
-    /// The key of a command that must have succeeded; empty: none.
-    pub(super) after: &'a str,
+    /// If it has a turn in a stream: the key of a command that must have succeeded; empty: none.
+    pub(super) after: Option<&'a str>,
 }
 
 /// What to do with an attempt.
@@ -112,6 +112,7 @@ pub(super) struct Slot {
     /// Milliseconds, for a UUIDv7.
     minted_ms: Option<u64>,
     request_hash: [u8; 32],
+    has_turn: bool,
 }
 
 /// When the oldest row in `view` that is not forgotten was made, by its key's time or by log time.
@@ -250,6 +251,7 @@ impl Sessions {
         outcome: pb::Outcome,
     ) -> bool {
         let is_small = outcome.encoded_len() <= SMALL_REPLY_BYTES;
+        let is_ok = matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_)));
         let time_ms = self.now_ms.max(progress.forgotten_before_ms);
         let request_hash = slot.request_hash.to_vec().into();
         let time_key =
@@ -262,6 +264,10 @@ impl Sessions {
         {
             if txn.has_written() {
                 return false;
+            }
+            if slot.has_turn && !is_ok {
+                // A row without its outcome would let the next command of the stream run.
+                return true;
             }
             row.outcome = None;
             value = row.encode_to_vec();
@@ -303,7 +309,7 @@ impl Slot {
         };
         let request_hash = *request_hash.as_bytes();
         let (key, minted_ms) = row_key(module, method, key);
-        Self { key, minted_ms, request_hash }
+        Self { key, minted_ms, request_hash, has_turn: attempt.after.is_some() }
     }
 }
 
@@ -319,10 +325,8 @@ fn row_key(module: &str, method: &str, key: &str) -> (Vec<u8>, Option<u64>) {
 /// was not kept counts, since it can never write.
 fn is_in_turn(txn: &Txn, progress: &Progress, attempt: &Attempt<'_>) -> Result<bool, HostFault> {
     use pb::outcome::Kind;
-    if attempt.after.is_empty() {
-        return Ok(true);
-    }
-    let (key, minted_ms) = row_key(attempt.module, attempt.method, attempt.after);
+    let Some(after) = attempt.after.filter(|after| !after.is_empty()) else { return Ok(true) };
+    let (key, minted_ms) = row_key(attempt.module, attempt.method, after);
     let Some(bytes) = txn.get(&key)? else { return Ok(false) };
     let row: pb::Session = decode(&bytes)?;
     let is_remembered = minted_ms.unwrap_or(row.time_ms) >= progress.forgotten_before_ms;

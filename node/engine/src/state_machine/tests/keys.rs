@@ -135,7 +135,7 @@ impl Cluster {
         }
         self.enter(EVICTED_PER_ENTRY);
         let attempt =
-            Attempt { module: "m", method: "/s/M", key, request: b"", caller: "", after: "" };
+            Attempt { module: "m", method: "/s/M", key, request: b"", caller: "", after: None };
         match self
             .sessions
             .check(&mut self.txn, &mut self.progress, &self.limits, &attempt)

@@ -1,13 +1,17 @@
 //! Streams of commands that are sent again after failures.
 
+use std::sync::Arc;
+
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::kvstore::{GetRequest, Operation, PutRequest, TxnRequest, operation};
 use balsa_protocol::limits::Replicated;
 use prost::Message;
 
-use super::super::{StateMachine, key_in_stream};
+use super::super::sessions::{Attempt, Sessions, Verdict};
+use super::super::{Progress, StateMachine, key_in_stream};
 use super::harness::{self, allow, key_at, outcome, tape_call};
-use crate::command::{Outcome, Reply};
+use crate::command::{Outcome, Refusal, Reply};
+use crate::storage::{Database, Txn};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, tape};
 use crate::wasm::embedded;
@@ -125,4 +129,29 @@ fn a_command_whose_reply_was_not_kept_keeps_its_place_in_its_stream() {
         let (indexes, _) = send();
         assert_eq!(send(), (indexes, vec![true, false, true]));
     });
+}
+
+#[test]
+fn an_error_that_is_too_large_to_be_kept_stops_its_stream_too() {
+    let database = Database::open(Arc::new(SimDisk::default()), "d".as_ref(), 0).unwrap();
+    let (txn, progress) = (&mut Txn::new(database.view().unwrap()), &mut Progress::default());
+    let limits = &Replicated { idempotency_bytes: 1, ..Replicated::default() };
+    let mut sessions = Sessions::default();
+    let attempt = |key, after| Attempt {
+        module: "m",
+        method: "/s/M",
+        key,
+        request: b"",
+        caller: "",
+        after: Some(after),
+    };
+    let Ok(Verdict::New(slot)) = sessions.check(txn, progress, limits, &attempt("k/0", "")) else {
+        panic!("the key is new");
+    };
+    let error = pb::Status { code: 9, message: "x".repeat(5000), ..pb::Status::default() };
+    let error = pb::Outcome { kind: Some(pb::outcome::Kind::Status(error)) };
+    assert!(sessions.remember(txn, progress, limits, slot, 1, error));
+    txn.merge(|_, _| ());
+    let next = sessions.check(txn, progress, limits, &attempt("k/1", "k/0")).unwrap();
+    assert!(matches!(next, Verdict::Refused(Refusal::OutOfTurn)), "{next:?}");
 }
