@@ -217,6 +217,8 @@ impl Node {
             };
             let error = match attempt {
                 Err(error) if is_transient(&error) => error,
+                // Other refusals are verdicts on the present state, which includes earlier attempts.
+                Err(error @ ServiceError::Overloaded(_)) => return Err(less_certain(last, error)),
                 done => return done,
             };
             let _ = stages.try_send(format!("waiting for the leader: {error}"));
@@ -258,6 +260,7 @@ impl Node {
         };
         tokio::select! {
             done = forward => done,
+            () = self.0.cluster.gone(self.0.cluster.term()) => Err(ServiceError::OutcomeUnknown),
             // The leader gives up the call when its stream is dropped.
             () = stages.closed() => Err(ServiceError::OutcomeUnknown),
         }

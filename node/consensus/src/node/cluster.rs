@@ -25,6 +25,9 @@ use crate::service::{Result, ServiceError};
 /// How long another voter may take to become the leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a leader that was replaced may take to answer what is under way.
+const FAREWELL: Duration = Duration::from_secs(1);
+
 /// Raft, and the connections to the other members.
 pub(super) struct Cluster {
     pub(super) raft: Raft,
@@ -145,8 +148,15 @@ impl Cluster {
         }
     }
 
+    /// Waits until the leader of `term` was replaced, and has had time for its last answers. One
+    /// that has handed over can still say what it did.
+    pub(super) async fn gone(&self, term: u64) {
+        self.replaced(term).await;
+        tokio::time::sleep(FAREWELL).await;
+    }
+
     /// Waits until a leader of another term is known.
-    pub(super) async fn replaced(&self, term: u64) {
+    async fn replaced(&self, term: u64) {
         let mut server = self.server.clone();
         while self.term() == term || self.leader() == Leader::Unknown {
             if server.changed().await.is_err() {

@@ -119,7 +119,9 @@ impl Node {
     pub(super) async fn leave_if_excluded(&self) {
         let voters = self.0.cluster.voters();
         let excluding = self.0.peer_status.fresh(&voters).filter(|(_, view)| view.excludes);
-        if self.0.cluster.is_leader() && excluding.count() > voters.len() / 2 {
+        // Reports from before the election may be about a restart.
+        let is_settled = self.0.cluster.leader_since.lock().elapsed() > 3 * INTERVAL;
+        if self.0.cluster.is_leader() && is_settled && excluding.count() > voters.len() / 2 {
             tracing::warn!("a majority of the voters cannot connect to this node");
             self.give_up_leadership().await;
         }

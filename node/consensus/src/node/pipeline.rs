@@ -50,10 +50,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// one could expire between their entries. Half of the shortest window.
 const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
 
-/// How long a forwarded stream waits for its leader after there is a new one. One that has handed
-/// over can say which commands were applied; one that is gone would take seconds to time out.
-const FAREWELL: Duration = Duration::from_secs(1);
-
 /// A command, and its permits.
 type Admitted = (Execute, Permits);
 
@@ -138,8 +134,7 @@ impl Node {
         let requests = requests.take_until(given_up.clone().cancelled_owned());
         let (node, term) = (self.clone(), self.0.cluster.term());
         let mut silence = Box::pin(async move {
-            node.0.cluster.replaced(term).await;
-            tokio::time::sleep(FAREWELL).await;
+            node.0.cluster.gone(term).await;
             given_up.cancel();
             tonic::Status::unavailable("there is a new leader")
         });

@@ -213,7 +213,12 @@ impl Node {
         let permits = match &kind {
             Kind::Call(call) => {
                 let (bytes, has_key) = (call.request.len(), !call.key.is_empty());
-                Some(proposals.admission.admit(bytes, has_key, deadline).await?)
+                tokio::select! {
+                    biased;
+                    permits = proposals.admission.admit(bytes, has_key, deadline) => Some(permits?),
+                    // If its disk hangs, no permits are released.
+                    () = self.until_deposed() => return Err(ServiceError::NotLeader { leader: None }),
+                }
             }
             _ => None,
         };
@@ -235,6 +240,13 @@ impl Node {
         let reply = applied(answer)?;
         proposals.meters.proposals.took(watch.stop().elapsed());
         Ok(reply)
+    }
+
+    async fn until_deposed(&self) {
+        // Raft does not announce it if this node resigns.
+        while self.0.cluster.is_leader() {
+            tokio::time::sleep(4 * RETRY_DELAY).await;
+        }
     }
 
     pub(super) async fn forward(
@@ -392,6 +404,7 @@ impl From<peer::ExecuteRequest> for Execute {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::pipeline::tests::{put, with_module};
 
     #[tokio::test]
     async fn only_a_connection_that_was_never_made_proves_that_nothing_was_sent() {
@@ -404,6 +417,16 @@ mod tests {
         let (addr, request) = (closed.to_string(), peer::ExecuteRequest::default());
         let call = peers.call(NodeId(2), &addr, COMMAND_TIMEOUT, request, PeerClient::execute);
         assert_eq!(unanswered(&call.await.unwrap_err()), ServiceError::NotLeader { leader: None });
+    }
+
+    #[tokio::test]
+    async fn a_command_does_not_wait_for_the_disk_of_a_leader_that_has_resigned() {
+        let (node, _dir) = with_module().await;
+        node.meters().log.backlog.add(balsa_protocol::limits::UNSYNCED_BYTES_MAX);
+        let (command, deadline) = (put("a=1"), Instant::now() + COMMAND_TIMEOUT);
+        let resign = async { node.0.cluster.resign(node.0.cluster.term()) };
+        let (done, ()) = tokio::join!(node.propose_call(&command, deadline), resign);
+        assert_eq!(done, Err(ServiceError::NotLeader { leader: None }));
     }
 
     #[test]

@@ -1,12 +1,13 @@
-//! What a node does when its disk or its apply thread is stuck.
+//! What a node does when its disk, its apply thread or its replication is stuck.
 //!
-//! Raft notices neither: heartbeats need no disk, and a majority commits without the leader.
+//! Raft notices none of them while heartbeats are answered, which need no disk and are small.
 //!
 //! | | |
 //! |---|---|
 //! | a follower has been further on for [`OUTRUN_MAX`] | the leader hands over to it |
 //! | the log's disk has not answered for [`LOG_STALL_MAX`] | the node is not ready |
-//! | both | it refuses calls, so that clients go to the others |
+//! | the same, and another member has synced more | it hands over, and refuses calls |
+//! | nothing was committed for [`COMMIT_STALL_MAX`], and the others are a majority | it hands over |
 //! | a disk has not answered for [`STALL_MAX`] | it fails its liveness probe |
 
 use std::sync::atomic::Ordering;
@@ -22,6 +23,11 @@ use crate::watched_disk::WatchedDisk;
 const OUTRUN_MAX: Duration = Duration::from_secs(3);
 /// Far longer than the sync of a disk that works.
 const LOG_STALL_MAX: Duration = Duration::from_secs(3);
+/// With a second for the next entry and two for an election, that stays below ten seconds.
+const COMMIT_STALL_MAX: Duration = Duration::from_secs(5);
+/// A message with entries gets extra time, as on a link of 4 Mbit/s. It has at most 4 MiB.
+const SLOW_BYTES_PER_MS: u64 = 512;
+const MESSAGE_BYTES: u64 = 4 * 1024 * 1024;
 /// Network volumes recover from pauses of half a minute, and a restart would not help then.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
@@ -61,6 +67,7 @@ impl Node {
     pub(super) async fn watch_stalls(&self) {
         let (cluster, disks) = (&self.0.cluster, &self.0.storage.disks);
         let (mut ticks, mut lag, mut was_stalled) = (every(lag::INTERVAL), Lag::default(), false);
+        let mut moved = (None, Instant::now());
         loop {
             ticks.tick().await;
             let (own, now) = (self.progress(), Instant::now());
@@ -73,11 +80,47 @@ impl Node {
                 (None, true) => tracing::info!("this node's disk answers again"),
                 _ => {}
             }
-            *self.0.lifecycle.stuck.lock() = stalled.filter(|_| is_outrun);
-            if is_outrun && cluster.is_leader() {
-                self.hand_over(own).await;
+            // Without this node's sync, an entry may never be committed, and so never applied.
+            let synced = self.0.storage.log.flushed();
+            let is_overtaken = cluster.matched().into_values().any(|matched| matched > synced);
+            let stuck = stalled.filter(|_| is_outrun || is_overtaken);
+            self.0.lifecycle.stuck.lock().clone_from(&stuck);
+            let replication = self.replication();
+            if replication != moved.0 || replication.is_none() {
+                moved = (replication, now);
+            }
+            if !cluster.is_leader() {
+                continue;
+            }
+            if is_outrun {
+                self.hand_over(own + 1, "it syncs or applies the log later than a follower").await;
+            } else if let Some(why) = stuck {
+                self.hand_over(0, &why).await;
+            } else if self.is_replication_stuck(now - moved.1) {
+                self.hand_over(0, "its heartbeats reach a majority, but its entries do not").await;
             }
         }
+    }
+
+    /// While this leader has entries to commit: its term, and a number that grows when one is
+    /// committed or a member catches up.
+    fn replication(&self) -> Option<(u64, u64)> {
+        let (cluster, committed) = (&self.0.cluster, self.committed()?);
+        let matched = cluster.matched().into_values().flatten();
+        let sum = matched.map(|id| id.index.min(committed)).fold(committed, u64::wrapping_add);
+        (cluster.is_leader() && cluster.last_index() > committed).then(|| (cluster.term(), sum))
+    }
+
+    /// Whether [`Self::replication`] has stood `still` for too long, and another leader could do
+    /// better: the others are a majority, without those that wait for a snapshot.
+    fn is_replication_stuck(&self, still: Duration) -> bool {
+        let (log, voters) = (&self.0.storage.log, self.0.cluster.voters());
+        let bytes = log.bytes_from(self.committed().unwrap_or(0) + 1).min(MESSAGE_BYTES);
+        let able = self.0.peer_status.fresh(&voters).filter(|(_, view)| {
+            !view.status.cannot_lead && view.status.last_index + 1 >= log.range().start
+        });
+        still >= COMMIT_STALL_MAX + Duration::from_millis(bytes / SLOW_BYTES_PER_MS)
+            && able.count() > voters.len() / 2
     }
 
     /// The last index that is both synced and applied here.
@@ -89,16 +132,12 @@ impl Node {
         applied.max(self.0.reads.published()).min(synced)
     }
 
-    /// Transfers leadership to a voter that has applied more than `index`.
-    async fn hand_over(&self, index: u64) {
+    /// Transfers leadership to a voter that has applied `index`. That ends this node's heartbeats,
+    /// so there is an election even if that voter lacks some entries.
+    async fn hand_over(&self, index: u64, why: &str) {
         let term = self.0.cluster.term();
-        if self.transfer_to_one_at(index + 1).await {
-            tracing::warn!(
-                index,
-                "this node has given up its leadership: it syncs or applies the log more than {} s \
-                 later than a follower",
-                OUTRUN_MAX.as_secs()
-            );
+        if self.transfer_to_one_at(index).await {
+            tracing::warn!("this node has given up its leadership: {why}");
             self.0.cluster.resign(term);
         }
     }

@@ -71,6 +71,21 @@ async fn a_leader_whose_disk_hangs_hands_over_and_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_hangs_hands_over_although_nothing_is_committed() {
+    let Some((cluster, witness)) = start(3).await else { return };
+    let old = cluster.leader().await;
+    let [near, far] = others(&cluster, old).try_into().unwrap();
+    cluster.network().hold(|way| way.touches(old) && way.touches(far));
+    cluster.nodes[old].set_disk(Disk::Hung);
+    let served = tokio::time::timeout(SERVES_WITHIN, witness.served_by(near)).await;
+    served.expect("the followers reach each other, and do not serve");
+    cluster.nodes[old].set_disk(Disk::Healthy);
+    cluster.network().heal();
+    cluster.ready().await;
+    witness.verify(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_hangs_has_bounded_memory() {
     let Some((cluster, witness)) = start(3).await else { return };
     assert_memory_is_bounded(&cluster, &witness, cluster.leader().await).await;

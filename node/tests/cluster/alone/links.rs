@@ -197,3 +197,17 @@ async fn a_distant_follower_is_ready_after_a_restart_while_clients_write() {
     });
     witness.verify(&cluster).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_large_packets_are_lost_hands_over() {
+    let Some(mut cluster) = cluster(3).await else { return };
+    let witness = Witness::start(&mut cluster).await;
+    let old = cluster.leader().await;
+    cluster.network().swallow_large(|way| way.from == old);
+    let large = witness.fill(old, 100_000, Duration::from_secs(1)).await;
+    assert_eq!(large, None, "it was committed");
+    assert!(witness.is_served().await, "the followers reach each other, and do not serve");
+    cluster.network().heal();
+    cluster.ready().await;
+    witness.verify(&cluster).await;
+}

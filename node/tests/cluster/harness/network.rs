@@ -50,6 +50,7 @@ struct Faults {
     bytes_per_second: Option<u32>,
     is_held: bool,
     is_cut: bool,
+    swallows_large: bool,
 }
 
 struct Wire {
@@ -111,6 +112,11 @@ impl Network {
     /// Nothing arrives, not even the end of a connection, until it is released.
     pub(crate) fn hold(&self, ways: impl Fn(Way) -> bool) {
         self.change(ways, |faults| faults.is_held = true);
+    }
+
+    /// Holds each connection from its first large chunk on, like a link with a wrong MTU.
+    pub(crate) fn swallow_large(&self, ways: impl Fn(Way) -> bool) {
+        self.change(ways, |faults| faults.swallows_large = true);
     }
 
     /// What was held arrives.
@@ -186,6 +192,7 @@ impl Wire {
         let write = async {
             while let Some((due, bytes, _room)) = in_flight.recv().await {
                 self.arrival(due).await;
+                self.until(|faults| !faults.swallows_large || bytes.len() < CHUNK_BYTES).await;
                 to.write_all(&bytes).await?;
             }
             self.arrival(self.due()).await;

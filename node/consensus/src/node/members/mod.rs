@@ -63,6 +63,7 @@ pub(super) struct Members {
 fn reason(error: ServiceError) -> String {
     match error {
         ServiceError::Member(why) | ServiceError::NotReady(why) => why,
+        ServiceError::OutcomeUnknown => "the membership change is not committed yet".into(),
         error => error.to_string(),
     }
 }

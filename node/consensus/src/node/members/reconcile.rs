@@ -11,8 +11,8 @@ use openraft::raft::Precondition;
 use super::decide::{ClusterView, MemberView, Step};
 use super::{Node, reason};
 use crate::raft::types::{Member, StoredMembership};
-use crate::service::Result;
 use crate::service::ServiceError::NotReady as Busy;
+use crate::service::{Result, ServiceError};
 
 /// Between two steps. A member that has what the leader's log had one interval ago has caught up:
 /// under load none ever has all of it.
@@ -198,7 +198,7 @@ impl Node {
             Ok(Ok(Ok(_))) => return Ok(()),
             Ok(Ok(Err(error))) => format!("the membership was not changed: {error}"),
             Ok(Err(stopped)) => stopped.to_string(),
-            Err(_) => "the membership change is not committed yet".into(),
+            Err(_) => return Err(ServiceError::OutcomeUnknown),
         };
         Err(Busy(why))
     }
