@@ -326,6 +326,9 @@ async fn a_panic_of_a_thread_or_task_of_the_node_ends_it() {
 #[tokio::test]
 async fn a_node_ends_when_a_background_task_ends() {
     let (node, _dir) = leader().await;
+    // Without a module, no entry follows that of the version, so Raft notices nothing.
+    let upgraded = |_: &u64| node.apply_version() == balsa_engine::command::APPLY_VERSION;
+    node.0.reads.published.clone().wait_for(upgraded).await.unwrap();
     // The next checkpoint is refused, which ends the task that asks for it.
     node.0.storage.applier.stop().await.unwrap();
     let why = timeout(Duration::from_secs(20), node.0.fatal.raised()).await.unwrap();
