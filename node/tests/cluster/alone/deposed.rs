@@ -11,9 +11,9 @@ use crate::witness::{KEYS, SERVES_WITHIN, Witness, leader_among, others, until_o
 
 /// Time for a message to be handled and answered.
 const STEP: Duration = Duration::from_millis(200);
-/// Queries wait this long for the old answers. By then, a confirmation of the leader that began
-/// before them has failed, and one for them has begun.
-const QUERIES_WAIT: Duration = Duration::from_millis(1300);
+/// Queries wait this long for the old answers. Each attempt to confirm the leader takes a second,
+/// so the first one that begins after a query is most likely running then.
+const QUERIES_WAIT: Duration = Duration::from_millis(900);
 
 /// Lets answers from before an election reach the old leader while it confirms queries. The history
 /// shows whether it takes them for a confirmation. No other client may write meanwhile: the answers
@@ -53,8 +53,9 @@ pub(super) async fn read_at_a_deposed_leader(cluster: &Cluster, witness: &Witnes
         println!("    the old answers arrive; their entry is applied: {}", applied.is_ok());
         sleep(2 * STEP).await;
     };
+    let queries = until_one_succeeds(|| witness.get(old, key, Read::Linearizable, SERVES_WITHIN));
     tokio::select! {
-        () = until_one_succeeds(|| witness.get(old, key, Read::Linearizable, SERVES_WITHIN)) => {}
+        () = queries => println!("    the old leader has answered a query"),
         () = release => {}
     }
 }

@@ -18,7 +18,7 @@ const CLIENTS: u64 = 8;
 const TIMEOUTS: [Duration; 2] = [Duration::from_millis(400), Duration::from_secs(3)];
 /// Of a command with an idempotency key.
 const ATTEMPTS: usize = 4;
-/// With commands of this size the log is trimmed every few seconds, so nodes need snapshots.
+/// With commands of this size the log is trimmed, so nodes that fall behind may need snapshots.
 const FILLER_BYTES: usize = 128 << 10;
 
 /// Running clients. Dropping it stops them, except for the watchers.

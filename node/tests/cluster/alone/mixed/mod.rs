@@ -62,17 +62,17 @@ impl Run {
                 self.inject(leader, faults).await;
                 tokio::time::sleep(*time).await;
             }
-            Step::UntilServed(faults) | Step::UntilSettled(faults) => {
+            Step::Lasting(faults, time) => {
                 self.inject(leader, faults).await;
-                self.expect_service(&format!("during step {number}")).await;
+                let late = tokio::time::Instant::now() + *time;
+                self.expect_service(&format!("early in step {number}")).await;
+                // Some faults stop a cluster only when a lease has ended.
+                tokio::time::sleep_until(late).await;
+                self.expect_service(&format!("late in step {number}")).await;
+                for node in self.witness.falsely_ready(&self.cluster).await {
+                    self.note(format!("in step {number}, node {node} is ready but does not serve"));
+                }
             }
-        }
-        if let Step::UntilSettled(_) = step {
-            for node in self.witness.falsely_ready(&self.cluster).await {
-                self.note(format!("during step {number}, node {node} is ready but does not serve"));
-            }
-            // Some faults stop a cluster only after a while.
-            self.expect_service(&format!("late in step {number}")).await;
         }
     }
 

@@ -19,10 +19,9 @@ pub(super) enum Step {
     DeposedLeader,
     /// Any nodes have faults, for this time.
     Brief(Vec<(usize, Fault)>, Duration),
-    /// A minority has faults, until the cluster has served.
-    UntilServed(Vec<(usize, Fault)>),
-    /// The same, and until each node has served or is not ready.
-    UntilSettled(Vec<(usize, Fault)>),
+    /// A minority has faults. The cluster must serve at first, and again after this time. Then each
+    /// node must serve, or stop being ready.
+    Lasting(Vec<(usize, Fault)>, Duration),
 }
 
 /// A fault of one node.
@@ -74,10 +73,9 @@ pub(super) fn schedule(seed: u64, nodes: usize, count: usize) -> Vec<Step> {
 }
 
 fn step(random: &mut Random, nodes: usize) -> Step {
-    match random.random_range(0..10) {
-        0..3 => Step::Brief(faults(random, nodes, nodes), millis(random, 100..2500)),
-        3..8 => Step::UntilServed(faults(random, nodes, nodes / 2)),
-        _ => Step::UntilSettled(faults(random, nodes, nodes / 2)),
+    match random.random_bool(0.4) {
+        true => Step::Brief(faults(random, nodes, nodes), millis(random, 100..2500)),
+        false => Step::Lasting(faults(random, nodes, nodes / 2), millis(random, 1500..6000)),
     }
 }
 
