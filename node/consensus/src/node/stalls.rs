@@ -8,6 +8,7 @@
 //! | the log's disk has not answered for [`LOG_STALL_MAX`] | the node is not ready |
 //! | the same, and another member has synced more | it hands over, and refuses calls |
 //! | nothing was committed for [`COMMIT_STALL_MAX`], and the others are a majority | it hands over |
+//! | a majority has answered later than the lease for [`LATE_MAX`] | it hands over |
 //! | a disk has not answered for [`STALL_MAX`] | it fails its liveness probe |
 
 use std::sync::atomic::Ordering;
@@ -28,6 +29,8 @@ const COMMIT_STALL_MAX: Duration = Duration::from_secs(5);
 /// A message with entries gets extra time, as on a link of 4 Mbit/s. It has at most 4 MiB.
 const SLOW_BYTES_PER_MS: u64 = 512;
 const MESSAGE_BYTES: u64 = 4 * 1024 * 1024;
+/// Longer than a burst of late answers after a pause.
+const LATE_MAX: Duration = Duration::from_secs(2);
 /// Network volumes recover from pauses of half a minute, and a restart would not help then.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
@@ -98,6 +101,35 @@ impl Node {
                 self.hand_over(0, &why).await;
             } else if self.is_replication_stuck(now - moved.1) {
                 self.hand_over(0, "its heartbeats reach a majority, but its entries do not").await;
+            }
+        }
+    }
+
+    /// Hands over if a majority answers, but always later than the lease. Raft would lead on: it
+    /// credits late answers to newer requests, and its entries keep the followers from an election.
+    /// Runs until the node stops.
+    pub(super) async fn watch_late_answers(&self) {
+        let cluster = &self.0.cluster;
+        let (mut ticks, mut in_time) = (every(lag::INTERVAL), (Instant::now(), None));
+        loop {
+            ticks.tick().await;
+            let (voters, ages, term) = (cluster.voters(), cluster.heartbeat_ages(), cluster.term());
+            let others = || voters.iter().map(|(id, _)| *id).filter(|id| *id != cluster.own_id());
+            let is_late = |id: &_| ages.get(id).is_none_or(|age| *age > cluster.election_timeout.1);
+            if !cluster.is_leader() || others().filter(is_late).count() * 2 < voters.len() {
+                in_time = (Instant::now(), self.committed());
+                continue;
+            }
+            // A leader without any answers commits nothing, and pauses its heartbeats by itself.
+            if in_time.0.elapsed() < LATE_MAX {
+                in_time.1 = self.committed();
+            } else if self.committed() > in_time.1 {
+                // Its calls for the others' status are too late as well.
+                let matched = cluster.matched();
+                let Some(to) = others().max_by_key(|id| matched.get(id).copied()) else { continue };
+                tracing::warn!(%to, "transferring leadership: a majority answers too late");
+                let _ = cluster.transfer_leadership(to).await;
+                cluster.resign(term);
             }
         }
     }

@@ -211,3 +211,33 @@ async fn a_leader_whose_large_packets_are_lost_hands_over() {
     cluster.ready().await;
     witness.verify(&cluster).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_round_trips_exceed_its_lease_is_replaced() {
+    let Some(mut cluster) = cluster(3).await else { return };
+    let witness = Witness::start(&mut cluster).await;
+    let old = cluster.leader().await;
+    let followers = others(&cluster, old);
+    cluster
+        .network()
+        .delay(Duration::from_millis(580), |way| way.touches(old) && way.server() != old);
+    // Their entries would keep the followers from an election.
+    let is_done = std::cell::Cell::new(false);
+    let writers = join_all((0..8).map(async |_| {
+        while !is_done.get() {
+            witness.fill(old, 1, Duration::from_secs(2)).await;
+            crate::load::pause().await;
+        }
+    }));
+    let election = async {
+        let elected =
+            until("another node leads", async || leader_among(&cluster, &followers).await);
+        let elected = timeout(SERVES_WITHIN, elected).await;
+        is_done.set(true);
+        elected
+    };
+    tokio::join!(writers, election).1.expect("the slow leader stays");
+    cluster.network().heal();
+    cluster.ready().await;
+    witness.verify(&cluster).await;
+}
