@@ -25,11 +25,15 @@ fn given_seed() -> Option<u64> {
     std::env::var("BALSA_SEED").ok().map(|seed| seed.parse().expect("BALSA_SEED is a number"))
 }
 
-async fn run(replicas: u16, steps: usize) {
+/// The short runs have one schedule, so that a failure is about the change under test. This one
+/// has a leader whose answers are later than its lease.
+const SEED: u64 = 3;
+
+async fn run(replicas: u16, steps: usize, seed: u64) {
     let raft = format!("{DEFAULT_TIMINGS}snapshot_log_bytes = \"1 MiB\"\nkeep_log_bytes = 0\n");
     let setup = Setup { replicas, raft: Some(&raft), ..Setup::default() };
     let Some(mut cluster) = Cluster::with_faults(setup).await else { return };
-    let seed = given_seed().unwrap_or_else(rand::random);
+    let seed = given_seed().unwrap_or(seed);
     let schedule = schedule(seed, replicas.into(), steps);
     println!("BALSA_SEED={seed} gives this schedule for {replicas} nodes:");
     schedule.iter().enumerate().for_each(|(number, step)| println!("{number:4}: {step:?}"));
@@ -128,19 +132,19 @@ impl Run {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_are_linearizable_and_serve_under_mixed_faults() {
-    run(3, 9).await;
+    run(3, 9, SEED).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_nodes_are_linearizable_and_serve_under_mixed_faults() {
-    run(5, 6).await;
+    run(5, 6, SEED).await;
 }
 
 mod long {
     /// The schedule of a short run is the start of the long one with its seed.
     async fn run_many(replicas: u16) {
         for _ in 0..super::given_seed().map_or(5, |_| 1) {
-            super::run(replicas, 40).await;
+            super::run(replicas, 40, rand::random()).await;
         }
     }
 
