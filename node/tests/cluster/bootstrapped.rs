@@ -18,8 +18,9 @@ async fn a_cluster_is_bootstrapped_once_all_its_first_nodes_run() {
     health(&cluster, &[]).await.ends(3);
     cluster.nodes[0].start();
     // Alone it is alive, and not ready.
-    let alone = until("it answers", async || {
-        Some(health(&cluster, &[]).await).filter(|health| health.code != 3)
+    let alone = until("it has opened its data", async || {
+        let health = health(&cluster, &[]).await;
+        (health.code != 3 && !health.out.contains("[-]open failed")).then_some(health)
     })
     .await;
     assert!(alone.ends(1).contains("[-]voter failed"));
