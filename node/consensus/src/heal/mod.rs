@@ -43,7 +43,7 @@ const CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A damaged state that the node cannot replace by itself.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{damage}. This node cannot heal itself: {obstacle}{} (docs/operations.md, A damaged state)",
+    "{damage}. {}This node cannot heal itself: {obstacle} (docs/operations.md, A damaged state)",
     .rebuild.as_deref().map(rebuild_in_words).unwrap_or_default()
 )]
 pub struct Unhealed {
@@ -56,8 +56,8 @@ pub struct Unhealed {
 
 fn rebuild_in_words(state: &Path) -> String {
     format!(
-        ". Its log is complete, so there is another way: move {} elsewhere and start the node, \
-         which computes its state from the log",
+        "The log is complete, so nothing need be lost: move {} elsewhere and start the node, which \
+         computes its state from the log. ",
         state.display()
     )
 }
@@ -66,8 +66,8 @@ fn rebuild_in_words(state: &Path) -> String {
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
     #[error(
-        "its cluster has no other member. Restore a backup. If you can repair the file instead, do \
-         that and delete state/damaged"
+        "its cluster has no other member. Restore a backup into an empty data directory. If you \
+         can repair the file instead, do that and delete state/damaged"
     )]
     Alone,
     #[error(
@@ -84,6 +84,8 @@ enum Obstacle {
     Returned(PathBuf),
     #[error("it has fenced itself. Empty its data directory, and it joins anew")]
     Fenced,
+    #[error("it belongs to no cluster yet. Empty its data directory, and start it again")]
+    Unjoined,
 }
 
 /// What is wrong with the state in `data_dir`, if it is marked as damaged. If the mark cannot be

@@ -58,7 +58,7 @@ impl Sources<'_> {
     /// Asks all members in turn, until one has sent a whole snapshot.
     pub(super) async fn pull(&self, report: &impl Fn(&str)) -> Result<Received, Obstacle> {
         if self.peers.cluster().is_none() {
-            return Err(Obstacle::Alone);
+            return Err(Obstacle::Unjoined);
         }
         let (expected, possible) = self.addrs();
         let (mut deadline, mut broken, mut logged) = (Instant::now() + PATIENCE, 0, String::new());
