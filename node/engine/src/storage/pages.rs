@@ -2,7 +2,7 @@
 //!
 //! redb verifies its own checksums only when it repairs a file, and panics on some damage. So the
 //! check is below it. The checksums are in memory, by the position of their page, and durable in a
-//! file of their own ([`sums`](super::sums)). An old, zeroed or misplaced page does not match them.
+//! file of their own ([`sums`]). An old, zeroed or misplaced page does not match them.
 //!
 //! **Commits.** redb commits by flipping one bit of its header, and never overwrites a page that
 //! the last commit uses. The header is kept with the checksums, so that both change together:

@@ -9,7 +9,7 @@
 //! When the file has doubled, a new one with a single record replaces it. So the cost of a commit
 //! depends on the pages that it writes, and not on the size of the state.
 //!
-//! Reading ends at the first unreadable frame. The state file's [`Stamp`](super::stamp::Stamp)
+//! Reading ends at the first unreadable frame. The state file's [`Stamp`]
 //! tells whether that is a torn write or damage.
 
 use std::collections::BTreeSet;
