@@ -176,6 +176,11 @@ async fn streams_of_a_module_that_was_stopped_end() {
     let modules = [file("abacus", &other), file(STORE, &store)];
     let setup = Setup { replicas: 1, ..Setup::default() };
     let cluster = Cluster::start(Setup { modules: Some(&modules), ..setup }).await;
+    // A new cluster is ready with its first module.
+    until("both modules are active", async || {
+        (cluster.nodes[0].own_status().await?.modules.len() == 2).then_some(())
+    })
+    .await;
     let client = cluster.client();
     let begun = keep_history(&client).await;
     let mut stream = open(&client, begun).await;
