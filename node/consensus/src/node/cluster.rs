@@ -177,7 +177,11 @@ impl Cluster {
         while server.changed().await.is_ok() {
             let (leader, term) = {
                 let metrics = server.borrow_watched();
-                (metrics.current_leader, metrics.vote.leader_id.term)
+                // A new member can get a heartbeat before the entry that names its sender.
+                let is_named = |id: &NodeId| {
+                    *id == self.own_id() || metrics.membership_config.get_node(id).is_some()
+                };
+                (metrics.current_leader.filter(is_named), metrics.vote.leader_id.term)
             };
             if leader != known {
                 known = leader;
