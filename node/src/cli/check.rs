@@ -17,6 +17,7 @@ use balsa_protocol::ids::{hex, short};
 use balsa_protocol::limits::VALUE_BYTES_MAX;
 use bytes::Bytes;
 use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -28,6 +29,9 @@ use super::{Error, Exit, Session, TIMEOUT, Terminal};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// For deleting the values, however the check ended.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Calls in flight to a node. One at a time would take too long with a slow disk or link.
+const AT_ONCE: usize = VALUES as usize;
 
 const VALUES: u32 = 20;
 const VALUE_BYTES: u32 = 64;
@@ -179,9 +183,10 @@ fn value(key: &str, size: usize) -> Bytes {
 
 /// The log index of the last value; `None` if there is no key/value store.
 async fn write_all(keys: &[String], size: usize, client: &Client) -> Result<Option<u64>, Error> {
-    let mut index = 0;
-    for key in keys {
-        match write(client, key.clone().into(), value(key, size)).await {
+    let write = |key: &String| write(client, key.clone().into(), value(key, size));
+    let (mut writes, mut index) = (stream::iter(keys).map(write).buffered(AT_ONCE), 0);
+    while let Some(written) = writes.next().await {
+        match written {
             Err(error) if is_unknown_method(&error) => return Ok(None),
             written => index = index.max(written?),
         }
@@ -210,9 +215,10 @@ async fn nodes(client: &Client) -> Result<(StatusResponse, Vec<Node>), Error> {
 }
 
 async fn read_back(keys: &[String], size: usize, node: &Node) -> Result<Vec<String>, Error> {
-    let mut differences = Vec::new();
+    let read = |key: &String| read(&node.client, key.clone().into(), Read::Linearizable);
+    let (mut reads, mut differences) = (stream::iter(keys).map(read).buffered(AT_ONCE), Vec::new());
     for key in keys {
-        let found = read(&node.client, key.clone().into(), Read::Linearizable).await?.kv;
+        let found = reads.try_next().await?.and_then(|response| response.kv);
         let what = match found {
             Some(kv) if kv.value == value(key, size) => continue,
             Some(_) => "has another value",
