@@ -25,6 +25,9 @@ pub const REQUEST_BYTES_MAX: usize = 1024 * 1024 + 256 * 1024;
 pub const RESULT_BYTES_MAX: usize = 4 * 1024 * 1024 - 64 * 1024;
 /// A response as JSON, which can take several times as much as in protobuf.
 pub const JSON_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Objects in a request or a response as JSON, or other values that cost as much to convert. Each
+/// takes about 800 bytes meanwhile.
+pub const JSON_OBJECTS_MAX: usize = 200_000;
 /// The output of a call that ends in a guest's status: headers carry it, and HTTP/2 peers cap
 /// headers at 8–16 KiB.
 pub const STATUS_BYTES_MAX: usize = 4 * 1024;

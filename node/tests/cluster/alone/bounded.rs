@@ -23,11 +23,11 @@ const CALLS: u32 = 4;
 const WIDE: u32 = 40;
 
 /// A control group with a limit of [`MEMORY_BYTES`]. Dropped after its processes, it is removed.
-struct Group(PathBuf);
+pub(super) struct Group(PathBuf);
 
 impl Group {
     /// `None` if this process cannot create one.
-    fn new(name: &str) -> Option<Self> {
+    pub(super) fn new(name: &str) -> Option<Self> {
         let name = format!("balsa-test-{}-{name}", std::process::id());
         let files = [("memory", "memory.limit_in_bytes"), ("", "memory.max")];
         files.into_iter().find_map(|(controller, limit)| {
@@ -41,7 +41,7 @@ impl Group {
     }
 
     /// A script that runs `balsa` in this group.
-    fn program(&self, dir: &Path) -> PathBuf {
+    pub(super) fn program(&self, dir: &Path) -> PathBuf {
         let (group, balsa) = (self.0.display(), env!("CARGO_BIN_EXE_balsa"));
         let path = dir.join(self.0.file_name().unwrap());
         fs::write(

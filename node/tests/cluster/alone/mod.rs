@@ -3,6 +3,7 @@
 
 mod amplified;
 mod bounded;
+mod converted;
 mod deposed;
 mod disks;
 mod links;

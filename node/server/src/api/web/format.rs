@@ -160,9 +160,9 @@ impl Format {
                     Source::Query(query) => query.message()?,
                     Source::Rest(call, query) => {
                         let body = message::collect(body, &mut charge).await?;
-                        let input = input.clone();
-                        json::convert(body.len(), move || call.message(&body, &query, &input))
-                            .await?
+                        let (kind, fields) = (call.body_kind(&input), input.clone());
+                        let join = move |body: &[u8]| call.message(body, &query, &fields);
+                        json::parse(body, kind, join).await?
                     }
                 };
                 self.to_grpc(sent, input).await.map(Frame::data)

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 use std::sync::LazyLock;
 
-use balsa_protocol::limits::JSON_BYTES_MAX;
+use balsa_protocol::limits::{JSON_BYTES_MAX, JSON_OBJECTS_MAX};
 use balsa_protocol::{Reason, code_name};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{BufMut, Bytes, BytesMut};
 use http::HeaderMap;
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::ser::{Formatter, Serializer};
@@ -22,10 +22,11 @@ use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 use tonic_types::{StatusExt, pb};
 
+use super::cost::{self, Refused};
 use crate::api::message;
 use crate::api::status::failure;
 
-/// Converting this much takes about a millisecond.
+/// Larger messages are never converted on the network thread.
 const SMALL_BYTES: usize = 64 * 1024;
 
 /// The types of the details that errors usually have.
@@ -35,8 +36,8 @@ static DETAILS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 
 /// Converts a request from JSON to protobuf. Without any text, it is an empty message.
 pub(super) async fn read(text: Bytes, descriptor: MessageDescriptor) -> Result<Bytes, Status> {
-    convert(text.len(), move || {
-        let text = if text.is_empty() { &b"{}"[..] } else { &text };
+    parse(text, Some(Kind::Message(descriptor.clone())), move |text| {
+        let text = if text.is_empty() { &b"{}"[..] } else { text };
         let mut json = serde_json::Deserializer::from_slice(text);
         let message = DynamicMessage::deserialize(descriptor.clone(), &mut json)
             .and_then(|message| json.end().map(|()| message));
@@ -50,11 +51,42 @@ pub(super) async fn read(text: Bytes, descriptor: MessageDescriptor) -> Result<B
     .await
 }
 
+/// Runs `work` on JSON of this kind, unless that would cost too much.
+pub(super) async fn parse(
+    text: Bytes,
+    kind: Option<Kind>,
+    work: impl FnOnce(&[u8]) -> Result<Bytes, Status> + Send + 'static,
+) -> Result<Bytes, Status> {
+    let is_cheap = text.len() <= SMALL_BYTES && cost::json_fits(&text, kind.clone(), cost::CHEAP);
+    convert(is_cheap, move || {
+        if is_cheap || cost::json_fits(&text, kind, cost::MAX) {
+            return work(&text);
+        }
+        let why = format!(
+            "the request has too many values for JSON, whose limit is that of {JSON_OBJECTS_MAX} \
+             objects; use protobuf"
+        );
+        Err(failure(Reason::RequestTooLarge, &why))
+    })
+    .await
+}
+
 /// Turns messages with prefixes into JSON with prefixes.
 pub(super) async fn write(mut data: Bytes, descriptor: MessageDescriptor) -> Result<Bytes, Status> {
-    convert(data.len(), move || {
+    let is_small = data.len() <= SMALL_BYTES;
+    let messages: Vec<_> = std::iter::from_fn(|| message::next(&mut data)).collect();
+    let all = messages.iter().map(|message| &message[..]);
+    let is_cheap = is_small && cost::check_messages(all, &descriptor, cost::CHEAP).is_ok();
+    convert(is_cheap, move || {
         let mut json = BytesMut::new();
-        while let Some(message) = message::next(&mut data) {
+        for message in messages {
+            if !is_cheap {
+                let checked = cost::check_messages([&message[..]], &descriptor, cost::MAX);
+                checked.map_err(|refused| match refused {
+                    Refused::TooCostly => too_large(),
+                    Refused::Malformed => not_json(descriptor.full_name(), "it is malformed"),
+                })?;
+            }
             message::frame(&text(message, descriptor.clone())?, &mut json);
         }
         Ok(json.freeze())
@@ -90,13 +122,9 @@ fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status
     let failed = |why: String, is_too_large: bool| {
         // prost's error for too many levels has no type.
         if is_too_large || why.ends_with("recursion limit reached") {
-            let why = format!(
-                "the call was successful, but its result has more than {JSON_BYTES_MAX} bytes or \
-                 too many levels as JSON; use protobuf"
-            );
-            return failure(Reason::ResultTooLarge, &why);
+            return too_large();
         }
-        Status::internal(format!("the call was successful, but its {name} cannot be JSON: {why}"))
+        not_json(&name, &why)
     };
     let message = DynamicMessage::decode(descriptor, message);
     let message = message.map_err(|error| failed(error.to_string(), false))?;
@@ -106,14 +134,26 @@ fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status
     Ok(json.into_inner().into_inner())
 }
 
-/// Runs a conversion of so many bytes. Large ones run on a blocking thread, so that they do not
-/// delay heartbeats, and one at a time, because each needs many times its size in memory.
+fn not_json(name: &str, why: &str) -> Status {
+    Status::internal(format!("the call was successful, but its {name} cannot be JSON: {why}"))
+}
+
+fn too_large() -> Status {
+    let why = format!(
+        "the call was successful, but as JSON its result has more than {JSON_BYTES_MAX} bytes, \
+         more than {JSON_OBJECTS_MAX} objects, or too many levels; use protobuf"
+    );
+    failure(Reason::ResultTooLarge, &why)
+}
+
+/// Runs a conversion. Those that are not cheap run on a blocking thread, so that they do not delay
+/// heartbeats, and one at a time, because each needs many times its size in memory.
 pub(super) async fn convert(
-    bytes: usize,
+    is_cheap: bool,
     work: impl FnOnce() -> Result<Bytes, Status> + Send + 'static,
 ) -> Result<Bytes, Status> {
     static TURN: Semaphore = Semaphore::const_new(1);
-    if bytes <= SMALL_BYTES {
+    if is_cheap {
         return work();
     }
     let turn = TURN.acquire().await;

@@ -4,9 +4,10 @@
 //! A request becomes the gRPC request of the same call, which [`GrpcService`] answers. So all
 //! limits, access rules and metrics are the same. The request is read when the call reads it. Its
 //! [`Format`] translates both ways, with messages in JSON by [`json`], and the parameters of a URL
-//! by [`query`]. Methods can also have [`rest`] paths, and [`openapi`] describes all of them.
-//! [`origins`] tells which web pages may call.
+//! by [`query`], within a [`cost`]. Methods can also have [`rest`] paths, and [`openapi`] describes
+//! all of them. [`origins`] tells which web pages may call.
 
+mod cost;
 mod format;
 mod json;
 mod openapi;
@@ -149,12 +150,12 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
         let table = self.grpc.table(usage)?;
         let mut charge = usage.take(Share::Bytes, CALL_BYTES)?;
         // The first request builds the document, which takes as long as a large conversion.
-        let size = if table.openapi.get().is_some() { 0 } else { usize::MAX };
+        let is_built = table.openapi.get().is_some();
         let document = move || {
             let document = || Bytes::from(openapi::document(&table).to_string());
             Ok(table.openapi.get_or_init(document).clone())
         };
-        let document = json::convert(size, document).await?;
+        let document = json::convert(is_built, document).await?;
         charge.cover(document.len())?;
         let mut response = Response::new(Body::new(Full::new(message::charged(document, charge))));
         let json = HeaderValue::from_static("application/json");

@@ -137,6 +137,14 @@ fn rules(method: &MethodDescriptor) -> Vec<Rule> {
 }
 
 impl Call {
+    /// What the body is in a request of this type.
+    pub(super) fn body_kind(&self, input: &MessageDescriptor) -> Option<Kind> {
+        match &*self.body {
+            "*" => Some(Kind::Message(input.clone())),
+            name => input.get_field_by_name(name).map(|field| field.kind()),
+        }
+    }
+
     /// The request in JSON.
     pub(super) fn message(
         &self,
