@@ -1,8 +1,8 @@
 /* ABI 1 of Balsa, for modules in C and C++. ABI.md is the complete specification.
  *
  * The host runs each call in a new instance, so only stored state survives it. Constructors run
- * first, and may only use balsa_context, balsa_running, balsa_caller, balsa_log and balsa_panic.
- * Exports return
+ * first, and may only use balsa_context, balsa_running, balsa_caller, balsa_claims, balsa_log and
+ * balsa_panic. Exports return
  *
  *   0         success
  *   1 to 16   a gRPC status code. The writes of the call are undone. The optional output is an
@@ -113,6 +113,10 @@ typedef struct {
 /* Copies up to `cap` bytes of the caller's name and its roles, as UTF-8 with a line break before
  * each role. Returns their full length, or -1 if the caller is not known. */
 BALSA_IMPORT(caller) int32_t balsa_caller(void *to, uint32_t cap);
+
+/* The same for the claims of the caller's JSON Web Token: a line for each, with its name, and a tab
+ * before each value. The first is `iss`. Returns -1 if the caller has no such token. */
+BALSA_IMPORT(claims) int32_t balsa_claims(void *to, uint32_t cap);
 
 /* Sets the module's alarm to a log time, in milliseconds since 1970: the export balsa_alarm runs
  * then, once. The last call counts; 0 cancels the alarm. Traps in a query. */

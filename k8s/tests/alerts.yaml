@@ -49,6 +49,11 @@ tests:
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000000x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000x120}
       - {series: 'balsa_certificate_expires_seconds{namespace="a",pod="balsa-0"}', values: 2000000x120}
+      - {series: 'balsa_cluster_shrunk{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_files_problems{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_files_differ{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_access_open{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_issuer_failing{namespace="a",pod="balsa-0",issuer="https://a"}', values: 0+0x120}
       - {series: 'kube_cronjob_created{namespace="a",cronjob="balsa-backup"}', values: -900000x120}
       - {series: 'kube_cronjob_status_last_successful_time{namespace="a",cronjob="balsa-backup"}', values: -86400x120}
     alert_rule_test: NONE
@@ -114,6 +119,11 @@ tests:
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000+60x120}
       - {series: 'balsa_certificate_expires_seconds{namespace="a",pod="balsa-0"}', values: 1000000x120}
+      - {series: 'balsa_cluster_shrunk{namespace="a",pod="balsa-0"}', values: 1x120}
+      - {series: 'balsa_files_problems{namespace="a",pod="balsa-0"}', values: 1x120}
+      - {series: 'balsa_files_differ{namespace="a",pod="balsa-0"}', values: 1x120}
+      - {series: 'balsa_access_open{namespace="a",pod="balsa-0"}', values: 1x120}
+      - {series: 'balsa_issuer_failing{namespace="a",pod="balsa-0",issuer="https://a"}', values: 1x120}
       - {series: 'kube_cronjob_created{namespace="a",cronjob="balsa-backup"}', values: -900000x120}
       - {series: 'kube_cronjob_status_last_successful_time{namespace="a",cronjob="balsa-backup"}', values: -180000x120}
       - {series: 'kube_cronjob_created{namespace="b",cronjob="balsa-backup"}', values: -180000x120}
@@ -126,6 +136,11 @@ tests:
       BalsaNodeLost: [{namespace: a, peer: balsa-1}]
       BalsaNodeNotReady: [{namespace: a, pod: balsa-0}]
       BalsaFewVoters: [{namespace: a, pod: balsa-0}]
+      BalsaShrunk: [{namespace: a}]
+      BalsaFileProblem: [{namespace: a, pod: balsa-0}]
+      BalsaFilesDiffer: [{namespace: a, pod: balsa-0}]
+      BalsaOpen: [{namespace: a}]
+      BalsaIssuerFailing: [{namespace: a, pod: balsa-0, issuer: "https://a"}]
       BalsaFenced: [{namespace: a, pod: balsa-0}]
       BalsaStateDamaged: [{namespace: a, pod: balsa-0}, {namespace: a, pod: balsa-2}]
       BalsaScrubStalled: [{namespace: a, pod: balsa-0}]

@@ -75,12 +75,12 @@ def test_an_alert_has_a_severity_and_texts(alert):
     assert alert["labels"]["severity"] in ("critical", "warning")
     assert annotations.keys() == {"summary", "description", "runbook"}
     assert "$labels.namespace" in annotations["summary"]
-    assert annotations["runbook"] == f"docs/operations.md#{alert['alert'].lower()}"
+    assert annotations["runbook"] == f"docs/alerts.md#{alert['alert'].lower()}"
 
 
-def test_operations_md_describes_all_alerts_in_order():
-    text = (ROOT / "docs/operations.md").read_text()
-    assert re.findall(r"^#### (Balsa\w+)$", text, re.MULTILINE) == list(ALERTS)
+def test_alerts_md_describes_all_alerts_in_order():
+    text = (ROOT / "docs/alerts.md").read_text()
+    assert re.findall(r"^## (Balsa\w+)$", text, re.MULTILINE) == list(ALERTS)
 
 
 def test_the_queries_of_the_dashboard_are_valid(write):

@@ -22,3 +22,31 @@ impl Caller {
         self.0.split('\n').skip(1).any(|of| of == role)
     }
 }
+
+/// The claims of the caller's JSON Web Token: its issuer, and those that `claims` of its
+/// `[[issuer]]` or a rule in `balsa.toml` names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claims(String);
+
+impl Claims {
+    /// `text` has a line for each claim: its name, and each value after a tab.
+    pub(crate) fn new(text: String) -> Self {
+        Self(text)
+    }
+
+    /// The claim `iss`. Subjects are unique only within an issuer.
+    pub fn issuer(&self) -> &str {
+        self.get("iss").unwrap_or_default()
+    }
+
+    /// The value of a claim, or the first one of a list. Numbers, booleans and objects are JSON.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.values(name).next()
+    }
+
+    /// All values of a claim; none if the token does not have it.
+    pub fn values<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let values = |line: &'a str| line.strip_prefix(name)?.strip_prefix('\t');
+        self.0.split('\n').find_map(values).into_iter().flat_map(|values| values.split('\t'))
+    }
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 use prost::bytes::Bytes;
 use prost_types::Timestamp;
 
-use crate::caller::Caller;
+use crate::caller::{Caller, Claims};
 use crate::imports;
 use crate::random::Random;
 use crate::scan::{Page, Pages, Range};
@@ -79,6 +79,11 @@ impl View {
     /// and the alarm. The result is the same on every node.
     pub fn caller(&self) -> Option<Caller> {
         imports::caller().map(Caller::new)
+    }
+
+    /// The claims of the caller's JSON Web Token, if it has one. They are the same on every node.
+    pub fn claims(&self) -> Option<Claims> {
+        imports::claims().map(Claims::new)
     }
 
     /// Returns a random number generator, seeded by the log entry. Its numbers are the same on

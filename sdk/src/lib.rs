@@ -66,7 +66,7 @@ pub mod testing;
 mod value;
 mod version;
 
-pub use caller::Caller;
+pub use caller::{Caller, Claims};
 pub use context::{Context, View};
 pub use item::Item;
 pub use key::{AsKey, Key, Prefix, Start};

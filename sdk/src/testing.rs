@@ -93,6 +93,7 @@ pub struct Host {
     backfill: Option<Bytes>,
     random: Option<[u8; 32]>,
     caller: Option<String>,
+    claims: Option<String>,
     logs: Vec<(Level, String)>,
     writes: usize,
     sent: Vec<Vec<u8>>,
@@ -345,6 +346,14 @@ impl Host {
     pub fn set_caller(&mut self, name: &str, roles: &[&str]) {
         let text = [&[name][..], roles].concat().join("\n");
         self.caller = Some(text).filter(|_| !name.is_empty());
+        self.claims = None;
+    }
+
+    /// Gives the caller a JSON Web Token of `issuer`, with these claims and their values, until the
+    /// next [`set_caller`](Self::set_caller).
+    pub fn set_claims(&mut self, issuer: &str, claims: &[(&str, &[&str])]) {
+        let lines = claims.iter().map(|(name, values)| [&[*name][..], values].concat().join("\t"));
+        self.claims = Some(lines.fold(format!("iss\t{issuer}"), |text, line| text + "\n" + &line));
     }
 
     /// The stored keys and values.
@@ -419,6 +428,7 @@ impl<'a> Entered<'a> {
             running_ms: host.time_ms.saturating_sub(host.outages_ms),
             random: host.seed(),
             caller: host.caller.clone(),
+            claims: host.claims.clone(),
             writable,
             resumed: host.resumed.take(),
             ..Call::default()

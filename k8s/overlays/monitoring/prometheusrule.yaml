@@ -1,4 +1,4 @@
-# Alerts for each namespace, which has one cluster. docs/operations.md describes what to do.
+# Alerts for each namespace, which has one cluster. docs/alerts.md describes what to do.
 #
 # `critical`: writes are refused or will be after one more failure, or data is at risk. `warning`:
 # look at it the same day.
@@ -23,7 +23,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} has no leader
             description: No majority has confirmed a leader for a minute. Commands and linearizable queries fail.
-            runbook: docs/operations.md#balsanoleader
+            runbook: docs/alerts.md#balsanoleader
 
         # Without pods there are no targets and no series for the other rules. This alert ends after
         # six hours; silence it before you delete a cluster.
@@ -37,7 +37,7 @@ spec:
           annotations:
             summary: All nodes of Balsa in {{ $labels.namespace }} are gone
             description: Prometheus finds no pod, but did within the last six hours. Nothing is served.
-            runbook: docs/operations.md#balsagone
+            runbook: docs/alerts.md#balsagone
 
         - alert: BalsaNodeDown
           expr: up{job="balsa-headless"} == 0
@@ -47,7 +47,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not answer
             description: Prometheus has received no metrics from it for two minutes. With three nodes, one more failure stops all commands.
-            runbook: docs/operations.md#balsanodedown
+            runbook: docs/alerts.md#balsanodedown
 
         # If any node reaches the peer, the network is at fault, not the peer.
         - alert: BalsaNodeLost
@@ -58,7 +58,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.peer }} in {{ $labels.namespace }} is unreachable
             description: No other node has heard from it for two minutes.
-            runbook: docs/operations.md#balsanodelost
+            runbook: docs/alerts.md#balsanodelost
 
         - alert: BalsaNodeNotReady
           expr: balsa_ready == 0
@@ -68,7 +68,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is not ready
             description: It runs, but has not been ready for clients for five minutes. balsa_ready_check and /readyz?verbose show why.
-            runbook: docs/operations.md#balsanodenotready
+            runbook: docs/alerts.md#balsanodenotready
 
         # Counted by the leader. Clusters of one or two nodes are excluded: they can never lose one.
         - alert: BalsaFewVoters
@@ -82,7 +82,17 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} cannot lose another node
             description: Only a bare majority of the voters is reachable, or less. One more failure stops all commands.
-            runbook: docs/operations.md#balsafewvoters
+            runbook: docs/alerts.md#balsafewvoters
+
+        - alert: BalsaShrunk
+          expr: max by (namespace) (balsa_cluster_shrunk) == 1
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            summary: Balsa in {{ $labels.namespace }} has shrunk, and survives no failure
+            description: It had three voters or more, and has one or two now. Check cluster.replicas.
+            runbook: docs/alerts.md#balsashrunk
 
         - alert: BalsaFenced
           expr: balsa_fenced == 1
@@ -91,7 +101,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has fenced itself
             description: Its state differs from the majority's, because of its disk, its memory or a bug in Balsa. It serves nothing.
-            runbook: docs/operations.md#balsafenced
+            runbook: docs/alerts.md#balsafenced
 
         # Healing often takes less than a scrape interval. For a day after it, more damage stops the node.
         - alert: BalsaStateDamaged
@@ -101,7 +111,7 @@ spec:
           annotations:
             summary: The state of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} was damaged
             description: It is healing, or has healed within the last day. Its disk or its memory may be failing.
-            runbook: docs/operations.md#balsastatedamaged
+            runbook: docs/alerts.md#balsastatedamaged
 
         - alert: BalsaScrubStalled
           expr: increase(balsa_scrub_read_bytes_total[1h]) == 0
@@ -111,7 +121,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not verify its state
             description: Its scrub has read nothing for an hour, so damage may go unnoticed.
-            runbook: docs/operations.md#balsascrubstalled
+            runbook: docs/alerts.md#balsascrubstalled
 
         - alert: BalsaStatesDiffer
           expr: max by (namespace) (balsa_states_undecided) == 1
@@ -120,7 +130,7 @@ spec:
           annotations:
             summary: The states of the Balsa nodes in {{ $labels.namespace }} differ
             description: None of the states has a majority, so the right one is unknown. No command is accepted.
-            runbook: docs/operations.md#balsastatesdiffer
+            runbook: docs/alerts.md#balsastatesdiffer
 
         - alert: BalsaLag
           expr: balsa_raft_lag_seconds > 5
@@ -130,7 +140,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is behind
             description: It has not applied entries that were committed {{ $value | humanizeDuration }} ago. Its queries wait.
-            runbook: docs/operations.md#balsalag
+            runbook: docs/alerts.md#balsalag
 
         # A lag that shrinks is a follower that is catching up.
         - alert: BalsaFollowerBehind
@@ -141,7 +151,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.peer }} in {{ $labels.namespace }} does not catch up with the log
             description: "{{ $value }} entries of the leader's log are not on its disk, and the number is not falling."
-            runbook: docs/operations.md#balsafollowerbehind
+            runbook: docs/alerts.md#balsafollowerbehind
 
         # Each command waits for at least two syncs.
         - alert: BalsaSlowDisk
@@ -152,7 +162,7 @@ spec:
           annotations:
             summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is slow
             description: One in a hundred syncs of its log takes {{ $value | humanizeDuration }} or more.
-            runbook: docs/operations.md#balsaslowdisk
+            runbook: docs/alerts.md#balsaslowdisk
 
         - alert: BalsaDiskStalled
           expr: balsa_disk_stall_seconds > 10
@@ -161,7 +171,7 @@ spec:
           annotations:
             summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not answer
             description: An operation on it has been waiting for {{ $value | humanizeDuration }}.
-            runbook: docs/operations.md#balsadiskstalled
+            runbook: docs/alerts.md#balsadiskstalled
 
         - alert: BalsaDiskFull
           expr: balsa_ready_check{check="disk_space"} == 0
@@ -171,7 +181,7 @@ spec:
           annotations:
             summary: The volume of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is full
             description: Less than storage.reserve_bytes is free. Commands that enlarge the state are refused.
-            runbook: docs/operations.md#balsadiskfull
+            runbook: docs/alerts.md#balsadiskfull
 
         # The log grows and is trimmed continuously, hence six hours. It needs up to 1.5 GiB, and a
         # snapshot as much as the state.
@@ -188,7 +198,48 @@ spec:
           annotations:
             summary: The volume of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} fills up
             description: Less than a tenth is free, or it will be full within a day at the rate of the last six hours.
-            runbook: docs/operations.md#balsadiskfilling
+            runbook: docs/alerts.md#balsadiskfilling
+
+        - alert: BalsaFileProblem
+          expr: balsa_files_problems > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: A file of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is wrong
+            description: It is invalid or was not reloaded. A revocation may have no effect, and the node may not start again. balsa status shows why.
+            runbook: docs/alerts.md#balsafileproblem
+
+        # The kubelet takes up to two minutes to update a pod.
+        - alert: BalsaFilesDiffer
+          expr: balsa_files_differ == 1
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: The files of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} differ from the majority's
+            description: Its modules, limits or access rules have no effect.
+            runbook: docs/alerts.md#balsafilesdiffer
+
+        - alert: BalsaOpen
+          expr: max by (namespace) (balsa_access_open) == 1
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: Balsa in {{ $labels.namespace }} has no access rules
+            description: Anyone who can reach its client port may call all modules.
+            runbook: docs/alerts.md#balsaopen
+
+        - alert: BalsaIssuerFailing
+          expr: balsa_issuer_failing == 1
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} cannot get the keys of {{ $labels.issuer }}
+            description: New keys are not known, and the last ones expire. balsa status shows why, and when.
+            runbook: docs/alerts.md#balsaissuerfailing
 
         - alert: BalsaModuleRefused
           expr: max by (namespace, module, by) (balsa_module_refused) == 1
@@ -198,7 +249,7 @@ spec:
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} was refused
             description: The files name it, but {{ $labels.by }} refused it. The active module stays. balsa status shows why.
-            runbook: docs/operations.md#balsamodulerefused
+            runbook: docs/alerts.md#balsamodulerefused
 
         # The hash of the built-in module is `embedded`, which never equals that of the active one.
         - alert: BalsaModuleNotActive
@@ -211,7 +262,7 @@ spec:
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} is not the desired one
             description: The files of node {{ $labels.pod }} have {{ $labels.hash }}, and may differ from the majority's.
-            runbook: docs/operations.md#balsamodulenotactive
+            runbook: docs/alerts.md#balsamodulenotactive
 
         - alert: BalsaClockOff
           expr: balsa_clock_off == 1 or abs(balsa_clock_offset_seconds) > 2
@@ -221,7 +272,7 @@ spec:
           annotations:
             summary: The clock of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is wrong
             description: It differs from the other nodes' clocks. Above five seconds, the node leads only if no other can.
-            runbook: docs/operations.md#balsaclockoff
+            runbook: docs/alerts.md#balsaclockoff
 
         # Each election counts twice: the old leader is lost, the new one is known.
         - alert: BalsaElections
@@ -231,7 +282,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} often changes its leader
             description: There were four or more elections in half an hour. Commands wait for one to two seconds in each.
-            runbook: docs/operations.md#balsaelections
+            runbook: docs/alerts.md#balsaelections
 
         - alert: BalsaOverloaded
           expr: balsa_pending / balsa_pending_limit > 0.8
@@ -241,7 +292,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has too many pending {{ $labels.queue }}
             description: "{{ $value | humanizePercentage }} of the limit is in use. At the limit, calls wait or are refused."
-            runbook: docs/operations.md#balsaoverloaded
+            runbook: docs/alerts.md#balsaoverloaded
 
         # Without the codes that modules return.
         - alert: BalsaCallsFail
@@ -256,7 +307,7 @@ spec:
           annotations:
             summary: "{{ $value | humanizePercentage }} of the commands of Balsa in {{ $labels.namespace }} fail"
             description: These are errors of the nodes and traps of modules. balsa_commands_total shows method and code.
-            runbook: docs/operations.md#balsacallsfail
+            runbook: docs/alerts.md#balsacallsfail
 
         - alert: BalsaKeysFull
           expr: max by (namespace) (balsa_sessions / balsa_sessions_limit) > 0.8
@@ -266,7 +317,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} has nearly reached its limit of idempotency keys
             description: "{{ $value | humanizePercentage }} of the limit is in use. Commands with keys are slower, or are refused."
-            runbook: docs/operations.md#balsakeysfull
+            runbook: docs/alerts.md#balsakeysfull
 
         # cert-manager renews certificates earlier. For certificates that are valid for less than
         # two months, use a shorter time.
@@ -278,7 +329,7 @@ spec:
           annotations:
             summary: Certificate of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} expires soon
             description: "Time left: {{ $value | humanizeDuration }}. Then other nodes and clients refuse to connect."
-            runbook: docs/operations.md#balsacertificateexpires
+            runbook: docs/alerts.md#balsacertificateexpires
 
         # The metrics are those of kube-state-metrics. Without any successful backup, the age of the
         # CronJob counts.
@@ -292,7 +343,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} has had no backup for {{ $value | humanizeDuration }}
             description: The CronJob balsa-backup has not succeeded for more than two days.
-            runbook: docs/operations.md#balsabackupold
+            runbook: docs/alerts.md#balsabackupold
 
         - alert: BalsaPanics
           expr: increase(balsa_panics_total[1h]) > 0
@@ -301,7 +352,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has met a bug
             description: A panic has ended a call or a connection. The node's log has the details.
-            runbook: docs/operations.md#balsapanics
+            runbook: docs/alerts.md#balsapanics
 
         - alert: BalsaRestarts
           expr: changes(process_start_time_seconds{job="balsa-headless"}[30m]) > 2
@@ -310,4 +361,4 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} restarts repeatedly
             description: It restarted more than twice in half an hour. The last lines of its log before each start show why.
-            runbook: docs/operations.md#balsarestarts
+            runbook: docs/alerts.md#balsarestarts

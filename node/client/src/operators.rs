@@ -56,7 +56,7 @@ impl Client {
 
     /// Stops a module and deletes its state.
     pub async fn module_drop(&self, name: &str) -> Result<(), Error> {
-        let request = admin::ModuleDropRequest { name: name.into() };
+        let request = admin::ModuleDropRequest { name: name.into(), ..Default::default() };
         let dropped = self.ask("Operator/ModuleDrop", &request, all).await;
         dropped.map(|admin::ModuleDropResponse {}| ())
     }

@@ -4,24 +4,45 @@
 
 use std::collections::BTreeMap;
 
+use balsa_engine::command::CLAIMS_APPLY_VERSION;
 use balsa_protocol::admin::DesiredState;
+use balsa_protocol::command::{Limits, Policy, Rule};
 use balsa_protocol::ids::ModuleHash;
+use balsa_tls::Mode;
 use bytes::Bytes;
+use prost::Message;
 use tracing::Level;
 
 /// The configuration and module files of this node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FileState {
-    /// The replicated part. Its hash is empty until all modules' files have been read once.
+    /// The replicated part. It has no hash and no modules until all modules' files were read once.
     pub desired: DesiredState,
     /// What is wrong with the files, one sentence each.
     pub problems: Vec<String>,
     /// Changed keys that need a restart: `raft.heartbeat_interval_ms: 125 -> 250`.
     pub restart_for: Vec<String>,
+    /// The issuers whose keys come from a URL.
+    pub issuers: Vec<IssuerState>,
+    /// The TLS on the client port.
+    pub clients: Mode,
+    /// Whether other machines can reach the client port, or a peer port that does not require TLS.
+    pub is_reachable: bool,
     /// The log level.
     pub level: Level,
     /// The desired modules.
     pub modules: Vec<Held>,
+}
+
+/// How fresh the keys of an issuer are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IssuerState {
+    /// The claim `iss` of its tokens.
+    pub url: String,
+    /// Until when its keys are used, in Unix milliseconds; 0: there are none.
+    pub keys_expire_ms: u64,
+    /// Why the last attempt to get them has failed.
+    pub problem: Option<String>,
 }
 
 /// A module's bytes and their hash.
@@ -53,6 +74,9 @@ impl FileState {
             desired: DesiredState { boot: rand::random(), ..DesiredState::default() },
             problems: Vec::new(),
             restart_for: Vec::new(),
+            issuers: Vec::new(),
+            clients: Mode::Off,
+            is_reachable: false,
             level,
             modules: Vec::new(),
         }
@@ -71,12 +95,10 @@ impl FileState {
 
 /// The state that more than half of `voters` desire. One without a hash is not known yet.
 pub fn agreed<'a>(
-    states: impl Iterator<Item = &'a DesiredState> + Clone,
+    states: impl Iterator<Item = &'a DesiredState>,
     voters: usize,
 ) -> Option<&'a DesiredState> {
-    let known = states.filter(|state| !state.hash.is_empty());
-    let hash = majority(known.clone().map(|state| &state.hash), voters)?;
-    known.clone().find(|state| state.hash == *hash)
+    majority(states.filter(|state| !state.hash.is_empty()), voters, |state| state.hash.clone())
 }
 
 /// The number of nodes that more than half of `voters` desire. It is separate, so that files with
@@ -85,17 +107,63 @@ pub fn agreed_replicas<'a>(
     states: impl Iterator<Item = &'a DesiredState>,
     voters: usize,
 ) -> Option<u32> {
-    majority(states.map(|state| state.replicas).filter(|replicas| *replicas > 0), voters)
+    let replicas = states.map(|state| state.replicas).filter(|replicas| *replicas > 0);
+    majority(replicas, voters, |replicas| *replicas)
 }
 
-fn majority<T: Ord>(votes: impl Iterator<Item = T>, voters: usize) -> Option<T> {
+/// The same for the limits.
+pub fn agreed_limits<'a>(
+    states: impl Iterator<Item = &'a DesiredState>,
+    voters: usize,
+) -> Option<Limits> {
+    majority(states.filter_map(|state| state.limits), voters, Message::encode_to_vec)
+}
+
+/// The policy after `in_force`, given the policies in the `files` of some of the voters. `None` if
+/// too few of them are known.
+pub fn next_policy(
+    in_force: &Policy,
+    files: &[Policy],
+    voters: usize,
+    version: u32,
+) -> Option<Policy> {
+    if files.len() <= voters / 2 {
+        return None;
+    }
+    let agreed = majority(files.iter(), voters, |policy| policy.encode_to_vec());
+    let mut next = agreed.cloned().unwrap_or_else(|| {
+        // Files that differ can still agree on what they revoke.
+        let stays = |is_in: &dyn Fn(&Policy) -> bool| {
+            files.iter().filter(|file| !is_in(file)).count() <= voters / 2
+        };
+        let mut left = in_force.clone();
+        left.tokens.retain(|token| stays(&|file| file.tokens.contains(token)));
+        left.rules.retain(|rule| stays(&|file| file.rules.contains(rule)));
+        left
+    });
+    let has_rules = |policy: &&Policy| !policy.rules.is_empty();
+    let is_closed = has_rules(&in_force) || files.iter().filter(has_rules).count() > voters / 2;
+    next.rules.retain(|rule| rule.people.is_none() || version >= CLAIMS_APPLY_VERSION);
+    if is_closed && next.rules.is_empty() {
+        next.rules.push(Rule::default());
+    }
+    Some(next)
+}
+
+/// One of the votes whose `key` more than half of `voters` have.
+fn majority<T, K: Ord>(
+    mut votes: impl Iterator<Item = T>,
+    voters: usize,
+    key: impl Fn(&T) -> K,
+) -> Option<T> {
     let mut counts = BTreeMap::new();
-    votes.for_each(|vote| *counts.entry(vote).or_insert(0) += 1);
-    counts.into_iter().find(|(_, count)| *count > voters / 2).map(|(vote, _)| vote)
+    votes.find(|vote| *counts.entry(key(vote)).and_modify(|n| *n += 1).or_insert(1) > voters / 2)
 }
 
 #[cfg(test)]
 mod tests {
+    use balsa_protocol::command::{People, Token};
+
     use super::*;
 
     #[test]
@@ -115,5 +183,48 @@ mod tests {
         assert_eq!(decided(&[&a, &a, &b, &b], 4), (None, None));
         assert_eq!(decided(&[&a, &a], 4), (None, None), "half is no majority");
         assert_eq!(decided(&[&unknown, &unknown, &a], 3), (None, None));
+    }
+
+    /// A rule and a token for each letter.
+    fn policy(callers: &str) -> Policy {
+        let rule = |who: char| Rule { who: vec![who.into()], ..Rule::default() };
+        let token = |name: char| Token { name: name.into(), ..Token::default() };
+        let (rules, tokens) = (callers.chars().map(rule), callers.chars().map(token));
+        Policy { rules: rules.collect(), tokens: tokens.collect() }
+    }
+
+    fn closed() -> Policy {
+        Policy { rules: vec![Rule::default()], ..Policy::default() }
+    }
+
+    #[test]
+    fn the_files_of_a_majority_decide_and_never_open_a_cluster() {
+        for (in_force, files, expected) in [
+            (policy(""), &["", ""][..], Some(policy(""))),
+            (policy(""), &["a", "a", ""], Some(policy("a"))),
+            (policy(""), &["a", "b", ""], Some(closed())),
+            (policy("a"), &["b"], None),
+            (policy("a"), &["a", "b"], Some(policy("a"))),
+            (policy("a"), &["", "", "a"], Some(closed())),
+            (closed(), &["", ""], Some(closed())),
+            (closed(), &["", "a"], Some(closed())),
+            (closed(), &["a", "a"], Some(policy("a"))),
+            // No two are the same, but two have revoked `b`.
+            (policy("ab"), &["ab", "ac", "ad"], Some(policy("a"))),
+            (policy("a"), &["b", "c"], Some(closed())),
+        ] {
+            let policies: Vec<_> = files.iter().copied().map(policy).collect();
+            assert_eq!(next_policy(&in_force, &policies, 3, 4), expected, "{files:?}");
+        }
+    }
+
+    #[test]
+    fn rules_for_people_wait_for_their_apply_version_and_revocations_do_not() {
+        let people = Rule { people: Some(People::default()), ..Rule::default() };
+        let file = [Policy { rules: vec![people], ..Policy::default() }];
+        for in_force in [policy(""), policy("a")] {
+            assert_eq!(next_policy(&in_force, &file, 1, 3), Some(closed()));
+            assert_eq!(next_policy(&in_force, &file, 1, 4).as_ref(), file.first());
+        }
     }
 }

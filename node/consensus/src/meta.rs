@@ -289,7 +289,7 @@ fn seal(text: &str) -> String {
 }
 
 /// Durably replaces the small file `name` in `dir`.
-pub(crate) fn replace(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
+pub fn replace(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
     let (path, new) = (dir.join(name), dir.join(format!("{name}.new")));
     let mut file = File::create(&new).map_err(io_error("create", &new))?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());

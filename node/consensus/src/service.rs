@@ -31,6 +31,8 @@ pub struct Execute {
     pub key: Option<String>,
     /// Name of the caller, as in a [`Policy`]; empty: none.
     pub caller: String,
+    /// The claims of its JWT, as in a [`Caller`](balsa_engine::policy::Caller).
+    pub claims: String,
     /// When the client stops waiting. A command that was proposed is not cancelled by it.
     pub deadline: Option<Instant>,
     /// The parent span, if the call is traced.
@@ -60,6 +62,8 @@ pub struct Query {
     pub consistency: Consistency,
     /// Name of the caller, as in a [`Policy`]; empty: none.
     pub caller: String,
+    /// The claims of its JWT, as in a [`Caller`](balsa_engine::policy::Caller).
+    pub claims: String,
     /// Tells clients apart: their queries take turns.
     pub client: usize,
     /// When the client stops waiting.
@@ -234,6 +238,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn catalog(&self) -> Arc<Registry>;
     /// The newest policy that was applied here. Cheap.
     fn policy(&self) -> Arc<Policy>;
+    /// Fails while that policy may be one that the files have replaced while the node was down.
+    fn rules_hold(&self) -> Result<()>;
     /// Waits until this node has caught up with the leader's commit, so that `catalog` is current.
     fn refresh(&self) -> impl Future<Output = Result<()>> + Send;
     /// Whether clients should be sent here.

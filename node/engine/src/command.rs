@@ -22,15 +22,26 @@ pub const BASE_APPLY_VERSION: u32 = 3;
 /// The version from which a command of a stream waits for its [turn](pb::Turn).
 pub const TURNS_APPLY_VERSION: u32 = 4;
 
+/// The version from which callers have claims, and rules can be for [people](pb::People).
+pub const CLAIMS_APPLY_VERSION: u32 = 4;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
 pub fn apply_version(kind: &Kind) -> u32 {
     match kind {
+        Kind::SetPolicy(pb::SetPolicy { policy: Some(policy) })
+            if policy.rules.iter().any(|rule| rule.people.is_some()) =>
+        {
+            CLAIMS_APPLY_VERSION
+        }
         Kind::SetPolicy(_) | Kind::Alarm(_) => 2,
         Kind::Activate(activate) => activate.apply_version.max(1),
         Kind::UseVersion(new) => new.apply_version,
         Kind::Call(call) | Kind::BoundedCall(call) if call.turn.is_some() => TURNS_APPLY_VERSION,
+        Kind::Call(call) | Kind::BoundedCall(call) if !call.claims.is_empty() => {
+            CLAIMS_APPLY_VERSION
+        }
         Kind::Call(call) | Kind::BoundedCall(call) if !call.caller.is_empty() => 2,
         Kind::Skip(skip) => match pb::Command::decode(skip.command.clone()) {
             Ok(pb::Command { kind: Some(skipped), .. }) => apply_version(&skipped),
@@ -363,7 +374,12 @@ mod tests {
             Kind::Activate(pb::Activate { apply_version, ..pb::Activate::default() })
         };
         let in_turn = pb::Call { turn: Some(pb::Turn::default()), ..pb::Call::default() };
+        let with_claims = pb::Call { claims: "iss\ta".into(), ..pb::Call::default() };
+        let of_people = pb::Rule { people: Some(pb::People::default()), ..pb::Rule::default() };
+        let policy = Some(pb::Policy { rules: vec![of_people], ..pb::Policy::default() });
         for (kind, version) in [
+            (Kind::Call(with_claims), 4),
+            (Kind::SetPolicy(pb::SetPolicy { policy }), 4),
             (Kind::Tick(pb::Tick {}), 1),
             (activate(0), 1),
             (activate(3), 3),

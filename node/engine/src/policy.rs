@@ -5,7 +5,8 @@
 //! semantics ([`APPLY_VERSION`](crate::command::APPLY_VERSION)).
 //!
 //! A caller's name is the URI of its certificate or `cert:CN`, `token:NAME` for a token,
-//! `jwt:SUBJECT` for a JWT, or [`OPERATOR`]. It is empty for anonymous callers.
+//! `jwt:SUBJECT` for a JWT, or [`OPERATOR`]. It is empty for anonymous callers. A caller with a JWT
+//! also has claims, which only the node that received the token has verified.
 
 use balsa_protocol::command as pb;
 
@@ -17,6 +18,44 @@ pub const OPERATOR: &str = "operator";
 
 /// The entry of a rule that stands for all callers, methods or operations.
 const ALL: &str = "*";
+
+/// Who makes a call.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Caller<'a> {
+    /// Empty: it is anonymous.
+    pub name: &'a str,
+    /// A line for each claim of its JWT: the name, and each value after a tab. The first is `iss`.
+    pub claims: &'a str,
+}
+
+impl<'a> From<&'a str> for Caller<'a> {
+    fn from(name: &'a str) -> Self {
+        Self { name, claims: "" }
+    }
+}
+
+impl<'a> Caller<'a> {
+    /// The issuer of its JWT.
+    pub fn issuer(self) -> Option<&'a str> {
+        self.values("iss").next()
+    }
+
+    fn values(self, claim: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let values = |line: &'a str| line.strip_prefix(claim)?.strip_prefix('\t');
+        self.claims.split('\n').find_map(values).into_iter().flat_map(|values| values.split('\t'))
+    }
+
+    fn is_among(self, people: &pb::People) -> bool {
+        let Some(subject) = self.name.strip_prefix("jwt:") else { return false };
+        let fits = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => subject.starts_with(prefix),
+            None => subject == pattern,
+        };
+        let is_named = |value| people.values.iter().any(|named| named == value);
+        self.issuer() == Some(&people.issuer)
+            && (people.subjects.iter().any(fits) || self.values(&people.claim).any(is_named))
+    }
+}
 
 /// Tokens and rules. Without rules, all callers may call modules.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -39,52 +78,81 @@ impl Policy {
         !self.0.rules.is_empty()
     }
 
+    /// Whether a rule names `caller`, other than by `"*"`.
+    pub fn names(&self, caller: Caller<'_>) -> bool {
+        self.0.rules.iter().any(|rule| names(rule, caller))
+    }
+
     /// Whether `caller` may call `method`, a full gRPC path.
-    pub fn may_call(&self, caller: &str, method: &str, kind: MethodKind) -> bool {
+    pub fn may_call<'a>(
+        &self,
+        caller: impl Into<Caller<'a>>,
+        method: &str,
+        kind: MethodKind,
+    ) -> bool {
         let method = method.trim_start_matches('/');
         let is_allowed = |rule: &pb::Rule| rule.call.iter().any(|call| covers(call, method, kind));
-        !self.has_rules() || self.rules_of(caller).any(is_allowed)
+        !self.has_rules() || self.rules_of(caller.into()).any(is_allowed)
     }
 
     /// Whether `caller` may use a group of operators' commands: `backup`, `modules` or `members`.
     /// Without rules, only [`OPERATOR`] may.
-    pub fn may_operate(&self, caller: &str, what: &str) -> bool {
+    pub fn may_operate<'a>(&self, caller: impl Into<Caller<'a>>, what: &str) -> bool {
+        let caller = caller.into();
         let is_allowed = |rule: &pb::Rule| rule.operate.iter().any(|of| of == what || of == ALL);
-        caller == OPERATOR || self.rules_of(caller).any(is_allowed)
+        caller.name == OPERATOR || self.rules_of(caller).any(is_allowed)
     }
 
     /// The roles of `caller`, ascending, without duplicates.
-    pub fn roles(&self, caller: &str) -> Vec<&str> {
-        let roles = self.rules_of(caller).map(|rule| rule.role.as_str());
+    pub fn roles<'a>(&'a self, caller: impl Into<Caller<'a>>) -> Vec<&'a str> {
+        let caller = caller.into();
+        let roles = self.rules_of(caller).flat_map(|rule| {
+            let claimed = rule.people.iter().flat_map(|people| caller.values(&people.roles_from));
+            claimed.chain([rule.role.as_str()])
+        });
         let mut roles: Vec<_> = roles.filter(|role| !role.is_empty()).collect();
         roles.sort_unstable();
         roles.dedup();
         roles
     }
 
-    /// The name of the caller with this token: `token:NAME`.
-    pub fn token(&self, token: &str) -> Option<String> {
-        let hash = blake3::hash(token.as_bytes());
+    /// The claims that rules read in tokens of this issuer.
+    pub fn claims_of(&self, issuer: &str) -> impl Iterator<Item = &str> {
+        let people = self.0.rules.iter().filter_map(|rule| rule.people.as_ref());
+        let people = people.filter(move |people| people.issuer == issuer);
+        let claims = people.flat_map(|people| [&*people.claim, &*people.roles_from]);
+        claims.filter(|claim| !claim.is_empty())
+    }
+
+    /// The name of the `[[token]]` with this hash.
+    pub fn token(&self, hash: &blake3::Hash) -> Option<&str> {
         let known = self.0.tokens.iter().find(|known| known.hash == hash.as_bytes()[..])?;
-        Some(format!("token:{}", known.name))
+        Some(&known.name)
     }
 
     /// The caller, as modules see it: its name, and each role after a line break. Empty: not known.
-    pub(crate) fn caller(&self, name: &str) -> String {
-        let roles = if name.is_empty() { Vec::new() } else { self.roles(name) };
+    pub(crate) fn caller<'a>(&'a self, caller: impl Into<Caller<'a>>) -> String {
+        let caller = caller.into();
+        let roles = if caller.name.is_empty() { Vec::new() } else { self.roles(caller) };
         // Modules take everything after a line break for a role.
-        let shown = name.replace('\n', "\u{fffd}");
+        let shown = caller.name.replace('\n', "\u{fffd}");
         roles.into_iter().fold(shown, |text, role| text + "\n" + role)
     }
 
-    fn rules_of(&self, caller: &str) -> impl Iterator<Item = &pb::Rule> {
-        let is_of = move |rule: &&pb::Rule| rule.who.iter().any(|who| who == caller || who == ALL);
+    fn rules_of(&self, caller: Caller<'_>) -> impl Iterator<Item = &pb::Rule> {
+        let is_of =
+            move |rule: &&pb::Rule| names(rule, caller) || rule.who.iter().any(|w| w == ALL);
         self.0.rules.iter().filter(is_of)
     }
 }
 
+fn names(rule: &pb::Rule, caller: Caller<'_>) -> bool {
+    rule.who.iter().any(|who| who == caller.name)
+        || rule.people.as_ref().is_some_and(|people| caller.is_among(people))
+}
+
 /// Whether an entry of a rule covers `method`, which has no leading slash.
-fn covers(entry: &str, method: &str, kind: MethodKind) -> bool {
+pub fn covers(entry: &str, method: &str, kind: MethodKind) -> bool {
     let is_of = |service: &str| service.ends_with('/') && method.starts_with(service);
     match entry {
         ALL => true,
@@ -106,7 +174,7 @@ mod tests {
 
     fn rule(who: &[&str], call: &[&str], operate: &[&str], role: &str) -> pb::Rule {
         let (who, call, operate) = (texts(who), texts(call), texts(operate));
-        pb::Rule { who, call, operate, role: role.into() }
+        pb::Rule { who, call, operate, role: role.into(), people: None }
     }
 
     fn policy(rules: impl Into<Vec<pb::Rule>>) -> Policy {
@@ -181,7 +249,54 @@ mod tests {
         let hash = blake3::hash(b"secret").as_bytes().to_vec().into();
         let tokens = vec![pb::Token { name: "ci".into(), hash }];
         let policy = Policy::from(pb::Policy { tokens, rules: Vec::new() });
-        assert_eq!(policy.token("secret").as_deref(), Some("token:ci"));
-        assert_eq!(policy.token("Secret"), None);
+        assert_eq!(policy.token(&blake3::hash(b"secret")), Some("ci"));
+        assert_eq!(policy.token(&blake3::hash(b"Secret")), None);
+    }
+
+    fn of_people(people: pb::People) -> Policy {
+        let people = Some(pb::People { issuer: "https://a".into(), ..people });
+        policy([pb::Rule { people, ..rule(&[], &["*"], &[], "") }])
+    }
+
+    #[test]
+    fn people_are_those_of_one_issuer_with_a_subject_or_a_value() {
+        let policy = of_people(pb::People {
+            subjects: texts(&["ann", "shop:*"]),
+            claim: "groups".into(),
+            values: texts(&["staff"]),
+            ..pb::People::default()
+        });
+        for (name, claims, may) in [
+            ("jwt:ann", "iss\thttps://a", true),
+            ("jwt:anna", "iss\thttps://a", false),
+            ("jwt:shop:cart", "iss\thttps://a", true),
+            ("jwt:shopping", "iss\thttps://a", false),
+            ("jwt:bob", "iss\thttps://a\ngroups\tguests\tstaff", true),
+            ("jwt:bob", "iss\thttps://a\ngroups\tstaffers\ngroups2\tstaff", false),
+            ("jwt:ann", "iss\thttps://b\ngroups\tstaff", false),
+            ("jwt:ann", "", false),
+            ("cert:ann", "iss\thttps://a\ngroups\tstaff", false),
+        ] {
+            let caller = Caller { name, claims };
+            assert_eq!(policy.may_call(caller, PUT, MethodKind::Command), may, "{caller:?}");
+        }
+    }
+
+    #[test]
+    fn a_star_in_a_name_is_no_pattern() {
+        let policy = policy([rule(&["jwt:*"], &["*"], &[], "")]);
+        let ann = Caller { name: "jwt:ann", claims: "iss\thttps://a" };
+        assert!(!policy.may_call(ann, PUT, MethodKind::Command));
+    }
+
+    #[test]
+    fn the_values_of_a_claim_can_be_roles() {
+        let (subjects, roles_from) = (texts(&["*"]), "realm_access.roles".into());
+        let policy = of_people(pb::People { subjects, roles_from, ..pb::People::default() });
+        assert_eq!(policy.claims_of("https://a").collect::<Vec<_>>(), ["realm_access.roles"]);
+        for (issuer, seen) in [("a", "jwt:ann\nauditor\nteller"), ("b", "jwt:ann")] {
+            let claims = format!("iss\thttps://{issuer}\nrealm_access.roles\tteller\tauditor");
+            assert_eq!(policy.caller(Caller { name: "jwt:ann", claims: &claims }), seen);
+        }
     }
 }

@@ -188,7 +188,7 @@ pub struct Tape<'a> {
     /// under `m`, or `i` under `i`), and after the same write `refuse`, `trap`, `spin`, or `flood`
     /// (writes without end).
     pub migrate: &'a str,
-    /// The import whose result `Now` returns: `context` or `caller`.
+    /// The import whose result `Now` returns: `context`, `caller` or `claims`.
     pub now: &'a str,
     /// Whether it has an alarm. `Put "@=.."` sets it to the value, 8 bytes. The alarm adds a letter
     /// to what is under `n`. Then it traps if there is something under `t`, and refuses if under

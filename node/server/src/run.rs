@@ -111,6 +111,9 @@ pub async fn serve(
         }
     };
     // The directory is locked by this process now.
+    let (remembering, dir) = (security.clone(), data_dir.clone());
+    // If this fails, the watcher of the files tries again, and reports it.
+    let _ = tokio::task::spawn_blocking(move || remembering.remember_in(dir)).await;
     let path = &config.node.socket;
     let addr = path.display().to_string();
     let socket =

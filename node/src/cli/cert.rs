@@ -106,9 +106,15 @@ impl Nodes {
 
 fn create(dir: &Path, nodes: &Nodes, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (cluster, path) = (&nodes.cluster, terminal.directory.join(dir));
+    let is_new = !path.join("ca.key").exists();
     let (names, expires) = issue(&path, cluster, nodes.names.clone())?;
+    if is_new {
+        terminal.note(&new_ca(dir));
+    }
     terminal.result(
-        &json!({ "dir": dir, "cluster": cluster, "names": names, "expires": expires }),
+        &json!({
+            "dir": dir, "cluster": cluster, "names": names, "expires": expires, "new_ca": is_new,
+        }),
         format!(
             "{dir}/tls.crt is valid for all nodes of {cluster}, at {}, until {expires}.\n\
              \n\
@@ -121,6 +127,14 @@ fn create(dir: &Path, nodes: &Nodes, terminal: &mut Terminal) -> Result<Exit, Er
         ),
     )?;
     Ok(Exit::Ok)
+}
+
+fn new_ca(dir: &Path) -> String {
+    format!(
+        "made a new CA in {}; nodes and clients with another ca.crt do not trust it. To renew a \
+         certificate, use the directory with its ca.key",
+        dir.display()
+    )
 }
 
 /// Writes the nodes' certificate into `dir`. Returns its names, and when it or its CA expires.
@@ -161,7 +175,11 @@ fn secret(
     });
     let names = nodes.names.into_iter().chain(services);
     let path = terminal.directory.join(dir);
+    let is_new = !path.join("ca.key").exists();
     let (_, expires) = issue(&path, &nodes.cluster, names)?;
+    if is_new {
+        terminal.note(&new_ca(dir));
+    }
     let read = |name: &str| {
         let path = path.join(name);
         fs::read(&path).map(|bytes| STANDARD.encode(bytes)).map_err(file_error("read", path))

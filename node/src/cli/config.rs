@@ -4,15 +4,17 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use balsa_consensus::meta;
+use balsa_engine::wasm::{Inspection, embedded};
 use balsa_server::config::{self, Config, Effect, Node, Source};
+use balsa_server::files::{self, binary};
 use serde_json::json;
 use toml::Value;
 
-use super::{Error, Exit, Terminal};
+use super::{Error, Exit, Terminal, module};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Check a file and the modules that it names; exit code 2 if anything is wrong
+    /// Check a file, and its modules, certificates and keys; exit code 2 if anything is wrong
     Check {
         #[arg(value_name = "FILE")]
         file: PathBuf,
@@ -39,14 +41,17 @@ pub(super) fn run(command: Command, terminal: &mut Terminal) -> Result<Exit, Err
     match command {
         Command::Check { file } => {
             let config = load(Some(file), None)?;
-            config.check_modules()?;
+            let warnings = check(&config)?;
             let names: Vec<_> = config.modules.iter().map(|module| &*module.name).collect();
-            let (nodes, warnings) = (config.cluster.nodes.len(), config.warnings());
+            let nodes = match config.cluster.nodes.len() {
+                1 => "1 node".to_owned(),
+                count => format!("{count} nodes"),
+            };
             let modules = match &names[..] {
                 [] => "the built-in key/value store".to_owned(),
                 names => names.join(", "),
             };
-            let text = format!("ok: {nodes} nodes, with {modules}");
+            let text = format!("ok: {nodes}, with {modules}");
             terminal.result(&json!({ "ok": true, "warnings": warnings }), text)?;
             if !terminal.is_json() {
                 warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
@@ -66,6 +71,39 @@ pub(super) fn run(command: Command, terminal: &mut Terminal) -> Result<Exit, Err
         }
     }
     Ok(Exit::Ok)
+}
+
+/// Fails for what would stop a node, a module or an issuer. Returns warnings about the rest.
+fn check(config: &Config) -> Result<Vec<String>, Error> {
+    let invalid = |why| Error::from(config::Error::Invalid(why));
+    if let Some(why) = config.no_tls_mode().filter(|_| !meta::has_cluster(&config.node.data_dir)) {
+        return Err(invalid(why));
+    }
+    let problems = files::check(config).map_err(invalid)?;
+    let built_in = Inspection::of(embedded::KVSTORE).ok().filter(|_| config.modules.is_empty());
+    let mut methods = built_in.map(|module| module.methods).unwrap_or_default();
+    for config::Module { name, path, .. } in &config.modules {
+        let wasm = binary::read(path);
+        let wasm = wasm.map_err(|error| config::Error::Module { path: path.clone(), error })?;
+        let path = path.display().to_string();
+        let module = module::load(&module::engine()?, &path, &wasm);
+        let module = module.map_err(|why| invalid(why.to_string()))?;
+        if module.name() != name {
+            let own = module.name();
+            return Err(invalid(format!(
+                "{path} is the module {own:?}, not {name:?}; set its `name`"
+            )));
+        }
+        let service =
+            |path: &str| path.rsplit_once('/').map(|(service, _)| service[1..].to_owned());
+        let own = || module.methods().iter().filter_map(|method| service(&method.path));
+        let mut others = methods.iter().filter_map(|method| service(&method.path));
+        if let Some(taken) = others.find(|other| own().any(|own| own == *other)) {
+            return Err(invalid(format!("{path} serves {taken}, and so does another [[module]]")));
+        }
+        methods.extend_from_slice(module.methods());
+    }
+    Ok([config.warnings(), problems, config.unknown_methods(&methods)].concat())
 }
 
 /// Loads a configuration for nodes with these data directories. Modules' files are checked only if

@@ -276,9 +276,9 @@ pub(super) async fn watch(args: &Watch, session: &mut Session<'_>) -> Result<Exi
     let client = session.client_within(STREAM_TIMEOUT)?;
     let prefix = Bytes::copy_from_slice(args.prefix.as_bytes());
     let mut request = WatchRequest { prefix, after_index: args.after.unwrap_or_default() };
-    let mut has_history = false;
+    let (mut has_history, mut has_begun) = (false, false);
     loop {
-        match follow(&client, &mut request, session.terminal).await {
+        match follow(&client, &mut request, &mut has_begun, session.terminal).await {
             Err(Error::Client(balsa_client::Error::Rejected(rejection)))
                 if rejection.code == Code::FailedPrecondition && !has_history =>
             {
@@ -290,6 +290,9 @@ pub(super) async fn watch(args: &Watch, session: &mut Session<'_>) -> Result<Exi
                 session.terminal.note(&format!("continuing after an interruption: {why}"));
                 tokio::time::sleep(WATCH_PAUSE).await;
             }
+            // The token has expired while the stream was open, and its file may have a new one.
+            Err(Error::Client(balsa_client::Error::Refused(refusal)))
+                if refusal.code == Code::Unauthenticated && std::mem::take(&mut has_begun) => {}
             ended => return ended.map(|()| Exit::Ok),
         }
     }
@@ -299,9 +302,11 @@ pub(super) async fn watch(args: &Watch, session: &mut Session<'_>) -> Result<Exi
 async fn follow(
     client: &Client,
     request: &mut WatchRequest,
+    has_begun: &mut bool,
     terminal: &mut Terminal,
 ) -> Result<(), Error> {
     let mut messages = client.query_stream(WATCH, request.encode_to_vec(), Read::default()).await?;
+    *has_begun = true;
     while let Some(message) = messages.next().await? {
         let response = WatchResponse::decode(message)
             .map_err(|source| balsa_client::Error::Undecodable { path: WATCH.into(), source })?;

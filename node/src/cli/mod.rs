@@ -38,6 +38,7 @@ use balsa_client::endpoint::{LOCAL_DIRECTORY, SOCKETS_FILE_NAME, Source};
 use balsa_client::{Client, ClientTls, Endpoint, Endpoints, Options};
 use balsa_tls::Mode;
 use clap::builder::Resettable;
+use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use error::{Error, Exit, file_error};
@@ -99,7 +100,7 @@ struct Global {
     /// Directory of a local cluster [default: .balsa]
     #[arg(long = "dir", global = true, env = "BALSA_DIR", value_name = "DIR")]
     local_dir: Option<PathBuf>,
-    /// A node's Unix socket, for operators' commands
+    /// A node's Unix socket, for operators' commands and status
     #[arg(
         long,
         global = true,
@@ -108,6 +109,9 @@ struct Global {
         conflicts_with = "peers"
     )]
     socket: Option<PathBuf>,
+    /// Whether `status` asks at the socket: it is an argument, or there are no endpoints.
+    #[arg(skip)]
+    prefers_socket: bool,
     /// Peer ports of one or several nodes, for operators' commands
     #[arg(
         long,
@@ -286,7 +290,11 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
 fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Args, clap::Error> {
     let mut command = without_empty_variables(Args::command());
     let mut matches = command.try_get_matches_from_mut(arguments)?;
-    Args::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+    let prefers_socket = matches.value_source("socket") > matches.value_source("endpoints")
+        || matches.value_source("socket") == Some(ValueSource::CommandLine);
+    let args = Args::from_arg_matches_mut(&mut matches);
+    let Args { global, command } = args.map_err(|error| error.format(&mut command))?;
+    Ok(Args { global: Global { prefers_socket, ..global }, command })
 }
 
 /// Ignores empty variables: scripts and manifests set them for values that they do not have.

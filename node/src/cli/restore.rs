@@ -34,6 +34,10 @@ pub(super) struct Args {
 pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     keep_private();
     let config = args.node.configuration()?;
+    // A backup does not say how its cluster was guarded.
+    if let Some(why) = config.no_tls_mode() {
+        return Err(balsa_server::config::Error::Invalid(why).into());
+    }
     let backup = Backup::open(&terminal.directory.join(&args.file))?;
     if !args.force {
         refuse_beside_others(&config).await?;

@@ -1,10 +1,12 @@
 //! `balsa status`: the nodes of the cluster, side by side.
 
+use std::collections::BTreeMap;
+
 use balsa_protocol::admin::{Change, ModuleStatus, NodeStatus, StatusResponse};
 use balsa_protocol::ids::{NodeId, short};
 
 use super::output::{BAD, GOOD, PLAIN, to_json};
-use super::{Error, Exit, Session};
+use super::{Error, Exit, Session, TIMEOUT};
 
 const HEADER: [&str; 11] = [
     "NAME",
@@ -21,7 +23,11 @@ const HEADER: [&str; 11] = [
 ];
 
 pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
-    let status = session.client()?.status().await?;
+    let client = match session.global.prefers_socket {
+        true => session.operator(TIMEOUT).await?,
+        false => session.client()?,
+    };
+    let status = client.status().await?;
     let terminal = &mut *session.terminal;
     if terminal.is_json() {
         return terminal.line(to_json(&status).to_string()).map(|()| Exit::Ok);
@@ -34,15 +40,33 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
         Some(node) if node.role == "leader" => GOOD,
         _ => PLAIN,
     })?;
-    let warnings = warnings(&status);
-    if !(status.changes.is_empty() && warnings.is_empty()) {
+    let (modes, warnings) = (tls_modes(&status.nodes), warnings(&status));
+    if !(modes.is_empty() && status.changes.is_empty() && warnings.is_empty()) {
         terminal.line("")?;
     }
+    modes.into_iter().try_for_each(|line| terminal.line(line))?;
     for Change { name, hash, wanted_by, stage, .. } in &status.changes {
         terminal.line(format!("module {name} {} (by {wanted_by}): {stage}", short(hash)))?;
     }
     warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
     Ok(Exit::Ok)
+}
+
+/// One line, or one for each group of nodes with the same modes.
+fn tls_modes(nodes: &[NodeStatus]) -> Vec<String> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| node.reachable && !node.tls_peers.is_empty()) {
+        groups.entry((&node.tls_clients, &node.tls_peers)).or_default().push(&*node.name);
+    }
+    let line = |((clients, peers), names): (_, Vec<&str>)| {
+        let on = if names.len() == nodes.len() {
+            String::new()
+        } else {
+            format!(" on {}", names.join(", "))
+        };
+        format!("TLS{on}: clients {clients}, peers {peers}")
+    };
+    groups.into_iter().map(line).collect()
 }
 
 /// The cluster's warnings, and those of single nodes that they do not repeat.

@@ -25,7 +25,7 @@ use crate::volume::Volume;
 const VALUE_BYTES: usize = 100;
 
 /// A new token: the file for its client, and the lines for `balsa.toml`.
-async fn token(cluster: &Cluster, name: &str) -> (PathBuf, String) {
+pub(crate) async fn token(cluster: &Cluster, name: &str) -> (PathBuf, String) {
     let made = balsa(cluster.dir(), &["token", "new", name]).await;
     assert_eq!(made.code, 0, "{made:?}");
     let file = cluster.dir().join(format!("{name}.token"));
@@ -34,7 +34,7 @@ async fn token(cluster: &Cluster, name: &str) -> (PathBuf, String) {
 }
 
 /// `[[allow]]`
-fn allow(who: &[&str], call: &str) -> String {
+pub(crate) fn allow(who: &[&str], call: &str) -> String {
     format!("[[allow]]\nwho = {who:?}\ncall = [{call:?}]\n")
 }
 

@@ -126,7 +126,7 @@ pub(crate) async fn retry(node: &Node, name: &str, without: &[&str]) -> Vec<Stri
 /// Rows that were deleted, once there is a leader to do so.
 pub(crate) async fn drop_module(node: &Node, name: &str) -> Result<(), Status> {
     until("a leader drops it, or refuses to", async || {
-        let request = ModuleDropRequest { name: name.into() };
+        let request = ModuleDropRequest { name: name.into(), ..Default::default() };
         match operator(node).await.unwrap().module_drop(request).await {
             Err(status) if status.code() == Code::Unavailable => None,
             told => Some(told.map(drop)),

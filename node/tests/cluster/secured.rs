@@ -77,7 +77,7 @@ async fn serves(node: &Node, tls: &ClientTls) -> bool {
 }
 
 /// Returns once a port asks for TLS.
-async fn refuses_plaintext(address: &str, method: &'static str) {
+pub(crate) async fn refuses_plaintext(address: &str, method: &'static str) {
     until(&format!("{address} refuses plaintext"), async || {
         let (code, why) = answer(format!("http://{address}"), method).await;
         (code == Code::Unauthenticated && why.contains("requires TLS")).then_some(())

@@ -14,7 +14,7 @@ use time::{Duration, OffsetDateTime};
 use x509_parser::parse_x509_certificate;
 
 use crate::Error;
-use crate::certificates::read_certificates;
+use crate::certificates::{read_certificates, read_key};
 use crate::subject::node_uri;
 
 const YEAR: Duration = Duration::days(365);
@@ -44,7 +44,7 @@ impl Authority {
     }
 
     fn open(path: &Path, key: &Path) -> Result<Self, Error> {
-        let pem = fs::read_to_string(key).map_err(|error| Error::new(key, error))?;
+        let pem = read_key(key)?;
         let pair = KeyPair::from_pem(&pem).map_err(|_| Error::missing(key, "private key"))?;
         // While a CA is being replaced, the file contains several.
         let public = pair.subject_public_key_info();

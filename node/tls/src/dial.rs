@@ -64,7 +64,12 @@ impl Service<Uri> for Identity {
 impl Identity {
     async fn connect(&self, uri: &Uri) -> io::Result<Stream> {
         let stream = connect(uri).await?;
-        let Some((own, mode)) = self.in_use() else { return Ok(Either::Left(stream)) };
+        let Some((own, mode)) = self.in_use() else {
+            return match self.mode() {
+                Mode::Required => Err(io::Error::other("this node has no valid certificates")),
+                _ => Ok(Either::Left(stream)),
+            };
+        };
         // The name is not used.
         let name = ServerName::try_from("node").expect("this is a DNS name");
         let client = Arc::clone(&own.client);
@@ -84,6 +89,12 @@ impl Identity {
     }
 }
 
+/// The file with the CAs that this system trusts, if it has one.
+pub fn system_cas() -> Option<PathBuf> {
+    let usual = || SYSTEM_CAS.map(PathBuf::from).into_iter().find(|path| path.exists());
+    env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(usual)
+}
+
 /// The files that a client uses for TLS. They are read again for each connection.
 #[derive(Debug, Clone, Default)]
 pub struct ClientTls {
@@ -97,11 +108,7 @@ pub struct ClientTls {
 
 impl ClientTls {
     fn ca(&self) -> PathBuf {
-        let given = self.ca.clone().or_else(|| env::var_os("SSL_CERT_FILE").map(PathBuf::from));
-        given.unwrap_or_else(|| {
-            let mut usual = SYSTEM_CAS.map(PathBuf::from).into_iter();
-            usual.find(|path| path.exists()).unwrap_or_else(|| SYSTEM_CAS[0].into())
-        })
+        self.ca.clone().or_else(system_cas).unwrap_or_else(|| SYSTEM_CAS[0].into())
     }
 
     /// Reads the files, to report mistakes early.

@@ -13,8 +13,8 @@ use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use crate::subject::name_of;
-use crate::{Certificates, Mode, handshakes};
+use crate::error::of_handshake;
+use crate::{Certificates, Mode, Presented, handshakes};
 
 /// Time for a handshake, and for the first byte before it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 10 });
@@ -31,7 +31,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
 /// The certificates and the mode of a port. Clones share them, and new connections use the newest.
-/// Without certificates, there is no TLS.
+/// Without certificates there is no TLS, so a port that requires it serves nobody.
 #[derive(Debug, Clone)]
 pub struct Identity {
     newest: Arc<RwLock<Newest>>,
@@ -62,6 +62,12 @@ impl Identity {
         }
     }
 
+    /// Sets the mode of a port that has no certificates yet.
+    pub fn set_without_certificates(&self, mode: Mode) {
+        let mut newest = self.newest.write();
+        newest.mode = if mode == Mode::Required { mode } else { Mode::Off };
+    }
+
     /// The newest certificates. There are none until the first are set.
     pub fn certificates(&self) -> Option<Arc<Certificates>> {
         self.newest.read().certificates.clone()
@@ -89,10 +95,10 @@ impl Identity {
         self.certificates().is_some_and(|own| own.name == name)
     }
 
-    /// Begins a connection, with TLS if the client does. Also returns the name in the client's
-    /// certificate, if it has one. Fails if the certificate is not valid, or if the first byte or
-    /// the handshake takes 10 seconds.
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<(Stream, Option<String>)> {
+    /// Begins a connection, with TLS if the client does. Also returns the client's certificate, if
+    /// it has one with a name. Fails if the first byte or the handshake takes 10 seconds, and with
+    /// `PermissionDenied` if one side refuses the other.
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<(Stream, Option<Presented>)> {
         let late = |_| io::Error::new(ErrorKind::TimedOut, "the client took too long to connect");
         let is_tls = self.mode() != Mode::Off
             && timeout(HANDSHAKE_TIMEOUT, is_tls(&stream)).await.map_err(late)??;
@@ -102,9 +108,10 @@ impl Identity {
         };
         let (turns, server) = (Arc::clone(&self.turns), Arc::clone(&own.server));
         let done = handshakes::run(stream, |stream| handshake(turns, server, stream));
-        let stream = timeout(HANDSHAKE_TIMEOUT, done).await.map_err(late)??;
-        let name = name_of(stream.get_ref().1.peer_certificates());
-        Ok((Either::Right(stream), name))
+        let stream = timeout(HANDSHAKE_TIMEOUT, done).await.map_err(late)?;
+        let stream = stream.map_err(of_handshake)?;
+        let presented = Presented::new(stream.get_ref().1.peer_certificates(), &own);
+        Ok((Either::Right(stream), presented))
     }
 }
 

@@ -19,18 +19,31 @@ mod dial;
 mod error;
 mod handshakes;
 mod identity;
+mod presented;
 mod subject;
 
 #[cfg(test)]
 mod tests;
 
-pub use certificates::{Certificates, FILES};
-pub use dial::ClientTls;
+pub use certificates::{Certificates, FILES, provider, read_certificates};
+pub use dial::{ClientTls, system_cas};
 pub use error::Error;
 pub use identity::{Identity, Stream};
+pub use presented::Presented;
 
 /// Whether a port uses TLS. The last is the strictest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Default,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     /// Plaintext only.
@@ -40,4 +53,14 @@ pub enum Mode {
     Optional,
     /// TLS only.
     Required,
+}
+
+impl std::fmt::Display for Mode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Off => "off",
+            Self::Optional => "optional",
+            Self::Required => "required",
+        })
+    }
 }

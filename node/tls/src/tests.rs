@@ -58,7 +58,7 @@ fn node(change: impl FnOnce(&mut CertificateParams)) -> CertificateParams {
 /// Answers each message of a connection with the client's name.
 async fn answer(stream: TcpStream, identity: Identity) -> io::Result<()> {
     let (mut stream, name) = identity.accept(stream).await?;
-    let name = name.unwrap_or("anonymous".into());
+    let name = name.map_or("anonymous".into(), |presented| presented.name);
     while stream.read_u8().await.is_ok() {
         stream.write_all(name.as_bytes()).await?;
         stream.flush().await?;
@@ -408,7 +408,7 @@ fn a_node_cannot_use_a_certificate_that_others_would_refuse() {
     // The node is a server for some peers and a client of others.
     for usage in [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth] {
         let half = issue(node(|params| params.extended_key_usages = vec![usage]));
-        assert!(half.contains("does not allow extended key usage"), "{half}");
+        assert!(half.contains("its extended key usage does not allow this"), "{half}");
     }
 }
 
@@ -525,5 +525,106 @@ async fn a_handshake_with_garbage_is_an_error() {
     client.write_all(&[0x16; 100]).await.unwrap();
     let (server, _) = listener.accept().await.unwrap();
     let error = required(&dir).accept(server).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::InvalidData);
+    assert_eq!(error.kind(), ErrorKind::PermissionDenied);
+}
+
+#[test]
+fn an_expired_ca_counts_only_if_it_is_the_node_s_own() {
+    let (dir, _) = files();
+    let before = Certificates::load(dir.path(), "shop").unwrap().expires_ms;
+    let mut bundle = fs::read_to_string(dir.path().join("ca.crt")).unwrap();
+    // The second one has the name of the node's CA.
+    for name in ["another", "test"] {
+        let mut expired = params(name, &[], DAY).unwrap();
+        (expired.not_before, expired.not_after) =
+            (expired.not_before - 9 * DAY, expired.not_before);
+        bundle += &expired.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem();
+    }
+    fs::write(dir.path().join("ca.crt"), bundle).unwrap();
+    assert_eq!(Certificates::load(dir.path(), "shop").unwrap().expires_ms, before);
+}
+
+#[test]
+fn files_that_cannot_be_used_have_a_cause_and_a_remedy() {
+    let key = |curve| format!("-newkey ec -pkeyopt ec_paramgen_curve:{curve} -nodes");
+    let ca =
+        |curve| format!("openssl req -x509 {} -subj /CN=ca -keyout ca.key -out ca.crt", key(curve));
+    let request =
+        |curve| format!("openssl req {} -subj /CN=n -keyout tls.key -out csr", key(curve));
+    let sign = "openssl x509 -req -in csr -CA ca.crt -CAkey ca.key -out tls.crt -extfile names";
+    let prefix = |bytes| format!("(printf '{bytes}'; cat tls.crt) >new; mv new tls.crt");
+    for (script, why) in [
+        (format!("{}; {sign}", request("P-521")), "such as P-521, is not supported; use P-256"),
+        (format!("{}; {sign}", ca("P-521")), "such as with P-521 or SHA-1; use a CA with"),
+        (
+            "openssl pkey -in tls.key -aes256 -passout pass:abcd -out new; mv new tls.key".into(),
+            "has a password",
+        ),
+        (
+            "openssl ec -in tls.key -aes256 -passout pass:abcd -out new; mv new tls.key".into(),
+            "has a password",
+        ),
+        ("cp ca.crt tls.crt; cp ca.key tls.key".into(), "as self-signed ones usually are"),
+        (prefix(r"\377\376"), "it is in UTF-16"),
+        (prefix(r"\357\273\277") + r"; sed -i 's/$/\r/' tls.crt tls.key ca.crt", "ok"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("names"), "subjectAltName=URI:spiffe://shop/node").unwrap();
+        let all = format!("set -e; {}; {}; {sign}; {script}", ca("P-256"), request("P-256"));
+        let ran = Command::new("sh").args(["-c", &all]).current_dir(dir.path()).output().unwrap();
+        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+        let said = Certificates::load(dir.path(), "shop")
+            .map_or_else(|it| it.to_string(), |_| "ok".into());
+        assert!(said.contains(why), "{script}: {said}");
+    }
+}
+
+#[test]
+fn a_certificate_of_version_1_has_a_remedy() {
+    let (dir, _) = files();
+    let path = dir.path().join("tls.crt");
+    let mut der = crate::read_certificates(&path).unwrap().remove(0).to_vec();
+    let version = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
+    der[version + 4] = 0;
+    let error = rustls::server::ParsedCertificate::try_from(&der.into()).err().unwrap();
+    assert!(crate::error::reason(&error, &"").contains("version 1; issue one of version 3"));
+}
+
+#[tokio::test]
+async fn a_presented_certificate_is_valid_until_it_expires() {
+    let (dir, authority) = files();
+    let mut brief = params("bob", &[], time::Duration::SECOND * 3).unwrap();
+    brief.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    authority.issue(dir.path(), "bob", &brief).unwrap();
+    let (tls, chain) = (required(&dir), crate::read_certificates(&dir.path().join("bob.crt")));
+    let own = tls.certificates().unwrap();
+    let bob = crate::Presented::new(Some(&chain.unwrap()), &own).unwrap();
+    assert_eq!(
+        bob.expires,
+        std::time::SystemTime::from(brief.not_after.replace_nanosecond(0).unwrap())
+    );
+    while bob.check(&tls).is_ok() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert!(std::time::SystemTime::now() > bob.expires);
+    assert_eq!(bob.check(&tls), Err("it has expired".into()));
+}
+
+#[tokio::test]
+async fn files_that_do_not_belong_together_only_remove_cas() {
+    let [(own, _), (other, _)] = [files(), files()];
+    let tls = required(&own);
+    let address = serve(&tls).await;
+    let before = tls.certificates().unwrap();
+    let alice = |dir: &TempDir| {
+        let chain = crate::read_certificates(&dir.path().join("alice.crt")).unwrap();
+        crate::Presented::new(Some(&chain), &before).unwrap()
+    };
+    let [ca, foreign] = [&own, &other].map(|dir| fs::read(dir.path().join("ca.crt")).unwrap());
+    let both = tempfile::tempdir().unwrap();
+    fs::write(both.path().join("ca.crt"), [ca, foreign].concat()).unwrap();
+    assert!(before.without_removed_cas(both.path()).is_none(), "none is added");
+    tls.set(before.without_removed_cas(other.path()).unwrap().into(), Mode::Required);
+    assert!(alice(&own).check(&tls).is_err() && alice(&other).check(&tls).is_err());
+    assert_eq!(as_client(&own, None, address, "localhost").await, "anonymous");
 }

@@ -33,6 +33,7 @@ pub(crate) struct Call {
     pub(crate) running_ms: u64,
     pub(crate) random: [u8; 32],
     pub(crate) caller: Option<String>,
+    pub(crate) claims: Option<String>,
     pub(crate) writable: bool,
     pub(crate) logs: Vec<(Level, String)>,
     /// The time that the call has set the alarm to; 0: it has cancelled it.
@@ -250,6 +251,10 @@ pub(crate) fn random() -> [u8; 32] {
 
 pub(crate) fn caller() -> Option<String> {
     with(|call| call.caller.clone())
+}
+
+pub(crate) fn claims() -> Option<String> {
+    with(|call| call.claims.clone())
 }
 
 pub(crate) fn log(level: Level, text: &str) {

@@ -40,6 +40,7 @@ mod raw {
         ) -> i64;
         pub(super) fn context(buffer: *mut u8, capacity: u32) -> u32;
         pub(super) fn caller(buffer: *mut u8, capacity: u32) -> i32;
+        pub(super) fn claims(buffer: *mut u8, capacity: u32) -> i32;
         pub(super) fn alarm(time_ms: i64);
         pub(super) fn backfill(token: *const u8, len: u32);
         pub(super) fn running() -> i64;
@@ -57,7 +58,7 @@ mod raw {
 /// Buffer for the result of `get` and `scan`. Larger results need a second call of the host.
 const GUESS_BYTES: usize = 1024;
 
-/// Buffer for the result of `caller` and `kept`. Longer ones need a second call of the host.
+/// Buffer for the result of `caller`, `claims` and `kept`. Longer ones need a second call.
 const SHORT_BYTES: usize = 64;
 
 const REVERSE: u32 = 1;
@@ -258,6 +259,13 @@ fn context<const N: usize>() -> [u8; N] {
 pub(crate) fn caller() -> Option<String> {
     // SAFETY: the host writes no more than the capacity it is given.
     let text = whole(|buffer, capacity| unsafe { raw::caller(buffer, capacity) })?;
+    Some(String::from_utf8(text).expect("the host writes UTF-8"))
+}
+
+/// The claims of the caller's token, each on its own line.
+pub(crate) fn claims() -> Option<String> {
+    // SAFETY: the host writes no more than the capacity it is given.
+    let text = whole(|buffer, capacity| unsafe { raw::claims(buffer, capacity) })?;
     Some(String::from_utf8(text).expect("the host writes UTF-8"))
 }
 

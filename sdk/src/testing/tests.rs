@@ -266,6 +266,23 @@ fn a_method_knows_its_caller() {
 }
 
 #[test]
+fn a_method_knows_the_claims_of_its_caller() {
+    let mut host = Host::new();
+    host.set_caller("jwt:ann", &[]);
+    host.set_claims("https://a", &[("email", &["ann@a"]), ("groups", &["staff", "it"])]);
+    let look = |ctx: &View, ()| {
+        let claims = ctx.claims().ok_or_else(|| Status::unauthenticated("no token"))?;
+        assert_eq!((claims.issuer(), claims.get("email")), ("https://a", Some("ann@a")));
+        assert_eq!(claims.values("groups").collect::<Vec<_>>(), ["staff", "it"]);
+        assert_eq!(claims.get("group"), None);
+        Ok(())
+    };
+    host.query(look, ()).unwrap();
+    host.set_caller("cert:bob", &[]);
+    host.query(look, ()).unwrap_err();
+}
+
+#[test]
 fn alarms_run_at_their_time() {
     /// Notes the time, and runs again after a second, three times in all.
     fn note(ctx: &mut Context) -> Result<(), Status> {

@@ -134,6 +134,7 @@ metrics! {
     raft_leader_changes: Counter, "Changes of the known leader, including its loss";
     raft_voters: Gauge, "Members with a vote";
     raft_learners: Gauge, "Members without a vote";
+    cluster_shrunk: Gauge, "1 if the cluster had three voters or more, and has fewer now";
     members_waiting: Gauge, "Membership changes that the leader cannot make yet";
     members_refused: Gauge, "Nodes that the leader did not admit in the last 30 seconds";
     raft_voters_reachable: Gauge, "Voters heard from in the last 5 seconds, including this node";
@@ -186,6 +187,13 @@ metrics! {
     clock_off: Gauge, "1 if the clock is so far off that the node leads only if no other can";
     log_time_seconds: Seconds, "Log time of the last applied entry, since 1970";
     certificate_expires_seconds: Gauges<Labels<0>>, "Earliest expiry of a certificate, since 1970";
+
+    files_problems: Gauge, "Files that are invalid or were not reloaded, and settings not in force";
+    files_differ: Gauge, "1 if this node's files differ from those of a majority of the voters";
+    tls_mode: Gauges<OwnedLabels<2>>, "1 for the TLS mode in force on each port";
+    access_open: Gauge, "1 if other machines can call modules here, and there are no rules";
+    issuer_failing: Gauges<OwnedLabels>, "1 if the last request for the issuer's keys has failed";
+    issuer_keys_expire_seconds: Gauges<OwnedLabels>, "Until when its keys are used, since 1970";
 
     build_info: Gauges<Labels<2>>, "1, with the version and architecture of the binary";
 }

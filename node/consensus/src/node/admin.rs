@@ -119,10 +119,7 @@ impl AdminBackend for Node {
     }
 
     fn module_push(&self, mut push: admin::ModulePushRequest, permit: PushPermit) -> Events {
-        push.pushed_by = match push.pushed_by.is_empty() {
-            true => format!("pushed through {}", self.0.cluster.own_name()),
-            false => format!("pushed by {}", push.pushed_by),
-        };
+        push.pushed_by = format!("pushed by {}", push.pushed_by);
         let (node, call) = (self.clone(), Call::PushModule(push));
         let events = run_call(|stages| async move {
             let _permit = permit;
@@ -277,7 +274,7 @@ impl Node {
             Call::ChangeMember(change) => names.push(self.change_members(&change).await?),
             Call::PushModule(push) => activation = Some(self.push_module(push, stages).await?),
             Call::RetryModules(request) => names = self.retry_modules(&request).await?,
-            Call::DropModule(request) => self.drop_module(&request.name).await?,
+            Call::DropModule(request) => self.drop_module(&request).await?,
         }
         Ok(Done { names, activation })
     }

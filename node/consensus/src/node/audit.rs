@@ -116,7 +116,7 @@ mod tests {
 
     fn call() -> Kind {
         let (method, key, caller) = ("/test.v1.Test/Put".into(), "k-1".into(), "cert:ann".into());
-        Kind::Call(pb::Call { method, key, caller, request: "secret".into(), turn: None })
+        Kind::Call(pb::Call { method, key, caller, request: "secret".into(), ..Default::default() })
     }
 
     fn entry_of_call(index: u64, kind: &str) -> AuditEntry {

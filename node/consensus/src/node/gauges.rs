@@ -35,6 +35,7 @@ impl Node {
         self.set_damage_gauges(metrics);
         self.set_queue_gauges(metrics);
         self.set_health_gauges(metrics);
+        self.set_guard_gauges(metrics, &status);
         self.set_module_gauges(metrics, &status);
     }
 
@@ -145,6 +146,26 @@ impl Node {
         }
         set(&metrics.fenced, i64::from(self.0.lifecycle.fenced.initialized()));
         set(&metrics.states_undecided, i64::from(self.0.lifecycle.undecided.lock().is_some()));
+    }
+
+    fn set_guard_gauges(&self, metrics: &Metrics, status: &admin::NodeStatus) {
+        let files = self.0.modules.files();
+        set(&metrics.files_problems, files.problems.len());
+        set(&metrics.files_differ, self.odd_files(std::slice::from_ref(status)).len());
+        set(&metrics.access_open, status.open);
+        set(&metrics.cluster_shrunk, self.shrunk().is_some());
+        metrics.tls_mode.clear();
+        for (port, mode) in [("clients", &status.tls_clients), ("peers", &status.tls_peers)] {
+            metrics.tls_mode.get_or_create(&[("port", port.into()), ("mode", mode.clone())]).set(1);
+        }
+        metrics.issuer_failing.clear();
+        metrics.issuer_keys_expire_seconds.clear();
+        for issuer in &files.issuers {
+            let labels = [("issuer", issuer.url.clone())];
+            set(&metrics.issuer_failing.get_or_create(&labels), issuer.problem.is_some());
+            let expire = metrics.issuer_keys_expire_seconds.get_or_create(&labels);
+            set(&expire, issuer.keys_expire_ms / 1000);
+        }
     }
 
     fn set_module_gauges(&self, metrics: &Metrics, status: &admin::NodeStatus) {

@@ -22,6 +22,10 @@ pub(super) struct Lifecycle {
     pub(super) retired: SetOnce<String>,
     /// It has applied what its log had at the start.
     pub(super) recovered: AtomicBool,
+    /// Since then, the access rules have been those that the files ask for.
+    pub(super) rules_held: AtomicBool,
+    /// Its cluster has had enough voters to survive a failure.
+    pub(super) was_redundant: AtomicBool,
     /// A probe found it ready.
     pub(super) was_ready: AtomicBool,
     /// New clients should go elsewhere.

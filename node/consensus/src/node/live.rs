@@ -31,6 +31,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use balsa_engine::command::Executed;
+use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{Changes, Listener, QueryError, View};
 use balsa_engine::wasm::{self, HostFault, KeyRange, Resumed, Waits};
 use balsa_protocol::limits::{LIVE_CALLS_MAX, LIVE_STREAM_BYTES, STREAM_BYTES_MAX};
@@ -96,6 +97,7 @@ pub(super) struct StandingQuery {
     pub(super) request: Bytes,
     pub(super) method: String,
     pub(super) caller: String,
+    pub(super) claims: String,
     /// The activation of its module.
     pub(super) generation: u64,
     pub(super) waits: Waits,
@@ -408,7 +410,8 @@ impl StandingQuery {
         let (kept, has_input) = (self.waits.kept.clone(), message.is_some());
         let resumed = Some(Resumed { kept, seen, has_input });
         let request = message.unwrap_or_else(|| self.request.clone());
-        view.query_stream(&self.method, &self.caller, request, None, sink, resumed)
+        let caller = Caller { name: &self.caller, claims: &self.claims };
+        view.query_stream(&self.method, caller, request, None, sink, resumed)
     }
 
     fn concerns(&self, changes: &Changes) -> bool {

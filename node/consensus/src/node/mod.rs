@@ -16,6 +16,7 @@
 //! | [`reads`] | the path of a query |
 //! | [`live`] | streams that wait for changes |
 //! | [`modules`] | changes of modules, for the files and operators |
+//! | [`rules`] | the access rules that the files ask for |
 //! | [`members`] | nodes that join, vote and leave |
 //! | [`versions`] | the apply version that all members know |
 //! | [`storage`] | checkpoints, the length of the log, free space |
@@ -47,6 +48,8 @@ mod pipeline;
 mod proposals;
 mod queries;
 mod reads;
+mod rules;
+mod shrunk;
 mod stalls;
 mod status;
 mod storage;
@@ -134,6 +137,7 @@ impl Backend for Node {
 
     async fn query(&self, query: Query) -> Result<Executed> {
         self.0.lifecycle.serving()?;
+        self.expect_rules()?;
         self.run_query(query).await
     }
 
@@ -145,6 +149,7 @@ impl Backend for Node {
         memory: Memory,
     ) -> Result<Streaming> {
         self.0.lifecycle.serving()?;
+        self.expect_rules()?;
         self.run_stream(query, requests, permit, memory).await
     }
 
@@ -154,6 +159,10 @@ impl Backend for Node {
 
     fn policy(&self) -> Arc<Policy> {
         self.0.reads.reader.policy()
+    }
+
+    fn rules_hold(&self) -> Result<()> {
+        self.expect_rules()
     }
 
     async fn refresh(&self) -> Result<()> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use balsa_engine::clock::{LogClock, wall_clock_ms};
-use balsa_engine::command::{Executed, Outcome, Refusal, Reply};
+use balsa_engine::command::{CLAIMS_APPLY_VERSION, Executed, Outcome, Refusal, Reply};
 use balsa_engine::measure::Stopwatch;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::NodeId;
@@ -61,7 +61,11 @@ impl Proposals {
 
     /// Adds the log's time and random bytes to an entry, and whether the state may grow. `in_use`
     /// is the cluster's apply version.
-    pub(super) fn stamp(&self, kind: Kind, in_use: u32) -> Command {
+    pub(super) fn stamp(&self, mut kind: Kind, in_use: u32) -> Command {
+        if let (Kind::Call(call), ..CLAIMS_APPLY_VERSION) = (&mut kind, in_use) {
+            // No rule and no module can read them yet.
+            call.claims.clear();
+        }
         let kind = if self.disk_full.load(Ordering::Relaxed) { bounded(kind) } else { kind };
         let stamp = self.clock.lock().stamp(wall_clock_ms(), Instant::now());
         Command::new(&pb::Command {
@@ -106,6 +110,7 @@ impl Node {
         if !self.0.reads.has_module() {
             return Err(ServiceError::NoModule);
         }
+        self.expect_rules()?;
         self.0.proposals.check_key(key)
     }
 
@@ -379,25 +384,25 @@ pub(super) fn decode(outcome: Bytes) -> Result<Outcome> {
 
 impl From<Execute> for pb::Call {
     fn from(command: Execute) -> Self {
-        let Execute { method, request, key, caller, .. } = command;
-        Self { method, request, key: key.unwrap_or_default(), caller, turn: None }
+        let Execute { method, request, key, caller, claims, .. } = command;
+        Self { method, request, key: key.unwrap_or_default(), caller, claims, turn: None }
     }
 }
 
 impl From<Execute> for peer::ExecuteRequest {
     fn from(command: Execute) -> Self {
         let parent = command.trace.as_ref().map(Parent::header).unwrap_or_default();
-        let pb::Call { method, request, key, caller, .. } = command.into();
-        Self { method, request, key, caller, number: 0, parent }
+        let pb::Call { method, request, key, caller, claims, .. } = command.into();
+        Self { method, request, key, caller, claims, number: 0, parent }
     }
 }
 
 impl From<peer::ExecuteRequest> for Execute {
     fn from(command: peer::ExecuteRequest) -> Self {
-        let peer::ExecuteRequest { method, request, key, caller, number: _, parent } = command;
+        let peer::ExecuteRequest { method, request, key, caller, claims, parent, .. } = command;
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
         let trace = given(parent).and_then(|parent| Parent::parse(&parent));
-        Self { method, request, key: given(key), caller, deadline: None, trace }
+        Self { method, request, key: given(key), caller, claims, deadline: None, trace }
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::Executed;
+use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{QueryError, Reader, View};
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::limits::{STREAMS_MAX, UNCONFIRMED_REPLY_BYTES_MAX};
@@ -129,11 +130,14 @@ impl Reads {
     /// Runs `query` in the newest state, on one of the threads for queries.
     async fn run(&self, query: Query, deadline: Instant) -> Result<Executed> {
         let reader = self.reader.clone();
-        let Query { method, request, caller, client, .. } = query;
-        let run = move || match reader.view().query(&method, &caller, request, Some(deadline)) {
-            Ok(executed) => Ok(Ok(executed)),
-            Err(QueryError::Fault(fault)) => Err(fault),
-            Err(error) => Ok(Err(refused(&error))),
+        let Query { method, request, caller, claims, client, .. } = query;
+        let run = move || {
+            let caller = Caller { name: &caller, claims: &claims };
+            match reader.view().query(&method, caller, request, Some(deadline)) {
+                Ok(executed) => Ok(Ok(executed)),
+                Err(QueryError::Fault(fault)) => Err(fault),
+                Err(error) => Ok(Err(refused(&error))),
+            }
         };
         self.queries.run(client, deadline, run).await?
     }

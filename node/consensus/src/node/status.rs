@@ -12,6 +12,7 @@ use balsa_protocol::{admin, command};
 use balsa_tls::Certificates;
 use openraft::ServerState;
 
+use super::rules::NO_RULES;
 use super::{Node, versions};
 use crate::readiness::{Check, Readiness};
 use crate::service::why_refused;
@@ -71,6 +72,9 @@ impl Node {
         warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));
         warnings.extend(nodes.iter().flat_map(warnings_of));
         warnings.extend(self.odd_files(nodes));
+        warnings.extend(self.shrunk());
+        warnings.extend(self.rules_warning());
+        warnings.extend(open_in_words(nodes));
         warnings.extend(versions::outdated(nodes, self.apply_version()));
         warnings
     }
@@ -90,7 +94,7 @@ impl Node {
     }
 
     /// Nodes whose files differ from those of a majority, or all nodes if there is no majority.
-    fn odd_files(&self, nodes: &[admin::NodeStatus]) -> Vec<String> {
+    pub(super) fn odd_files(&self, nodes: &[admin::NodeStatus]) -> Vec<String> {
         let (states, voters) = self.desired_states();
         let agreed = crate::desired::agreed(states.values(), voters).map(|state| &state.hash);
         let why = match agreed {
@@ -98,10 +102,13 @@ impl Node {
             None => format!("have no effect: no majority of the {voters} voters has the same"),
         };
         let is_odd = |node: &&admin::NodeStatus| {
-            let hash = node.desired.as_ref().map(|state| &state.hash);
+            let hash = node.desired.as_ref().map(|state| &state.hash).filter(|it| !it.is_empty());
             node.reachable && node.fenced.is_empty() && hash.is_some() && hash != agreed
         };
-        nodes.iter().filter(is_odd).map(|node| format!("{}'s files {why}", node.name)).collect()
+        let say = |node: &admin::NodeStatus| {
+            format!("{}'s files {why}; its own [tls], [web] and [[issuer]] apply", node.name)
+        };
+        nodes.iter().filter(is_odd).map(say).collect()
     }
 
     /// This node alone.
@@ -111,6 +118,7 @@ impl Node {
         let progress = self.0.reads.view().progress().clone();
         let files = self.0.modules.files();
         let certificates = self.0.storage.config.tls.certificates();
+        let issuers = files.issuers.iter().filter_map(|issuer| issuer.problem.clone());
         let expiry = certificates.and_then(|own| expires_soon(&own, wall_clock_ms()));
         admin::NodeStatus {
             name: member.name.clone(),
@@ -132,8 +140,8 @@ impl Node {
             fenced: self.0.lifecycle.fenced.get().cloned().unwrap_or_default(),
             time_ms: progress.time_ms,
             recent: self.0.reads.recent_digests(DIGESTS_SENT),
-            desired: files.is_known().then(|| files.desired.clone()),
-            problems: files.problems.iter().cloned().chain(expiry).collect(),
+            desired: Some(files.desired.clone()),
+            problems: files.problems.iter().cloned().chain(issuers).chain(expiry).collect(),
             restart_for: files.restart_for.clone(),
             changes: self.0.modules.running(),
             waiting: self.0.members.waiting(),
@@ -146,6 +154,11 @@ impl Node {
             not_ready: self.readiness().failures(),
             methods: self.method_status(),
             known_apply_version: APPLY_VERSION,
+            tls_clients: files.clients.to_string(),
+            tls_peers: self.0.storage.config.tls.mode().to_string(),
+            open: files.is_reachable
+                && self.0.reads.has_module()
+                && !self.0.reads.reader.policy().has_rules(),
         }
     }
 
@@ -241,6 +254,7 @@ impl Node {
             ("voter", expect(cluster.is_committed_voter(), &no_voter)),
             ("leader_known", self.expect_led()),
             ("module_active", expect(reads.has_module(), "no module is active yet")),
+            ("rules_hold", self.expect_rules().map_err(|_| NO_RULES.into())),
             ("caught_up", caught_up),
         ];
         // With a wrong clock its answers are right all the same, since log time is the majority's.
@@ -270,6 +284,18 @@ fn expires_soon(certificates: &Certificates, now_ms: u64) -> Option<String> {
         hours => format!("expires in {} days", hours / 24),
     };
     Some(format!("a certificate in tls.crt or ca.crt {when}; renew it"))
+}
+
+/// A warning if other machines can call modules without any rule.
+fn open_in_words(nodes: &[admin::NodeStatus]) -> Option<String> {
+    let open: Vec<_> = nodes.iter().filter(|node| node.open).map(|node| &*node.name).collect();
+    (!open.is_empty()).then(|| {
+        format!(
+            "the cluster is open: anyone who can reach {} may call all modules; add an [[allow]] \
+             to balsa.toml, with who = [\"*\"] if that is intended",
+            open.join(", ")
+        )
+    })
 }
 
 /// A warning if an alarm or a backfill keeps failing, or a backfill is under way.

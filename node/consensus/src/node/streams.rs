@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{QueryError, Reader, View};
 use balsa_engine::wasm::{self, HostFault, Interrupted, MethodKind};
 use balsa_protocol::limits::STREAM_BYTES_MAX;
@@ -87,10 +88,13 @@ pub(super) fn run(
     client: Client,
     unread: Permit,
 ) -> Result<(), HostFault> {
-    let Query { method, request, caller, .. } = query;
+    let Query { method, request, caller, claims, .. } = query;
     let is_allowed = {
-        let (method, caller) = (method.clone(), caller.clone());
-        move || reader.policy().may_call(&caller, &method, MethodKind::Query)
+        let (method, name, claims) = (method.clone(), caller.clone(), claims.clone());
+        move || {
+            let caller = Caller { name: &name, claims: &claims };
+            reader.policy().may_call(caller, &method, MethodKind::Query)
+        }
     };
     let (queue, may_go_on) = (client.sender.clone(), is_allowed.clone());
     let sink = move |message| {
@@ -101,7 +105,8 @@ pub(super) fn run(
         }
     };
     let sink = Box::new(sink);
-    let ended = view.query_stream(&method, &caller, request.clone(), Some(deadline), sink, None);
+    let who = Caller { name: &caller, claims: &claims };
+    let ended = view.query_stream(&method, who, request.clone(), Some(deadline), sink, None);
     let (seen, generation) = (view.index(), generation(&view, &method).unwrap_or_default());
     drop(view);
     client.sender.when_idle(move || drop(unread));
@@ -114,7 +119,7 @@ pub(super) fn run(
             // not get its first message again.
             let request = if inbox == 0 { Bytes::copy_from_slice(&request) } else { Bytes::new() };
             client.sender.pause();
-            let query = StandingQuery { inbox, method, caller, request, generation, waits };
+            let query = StandingQuery { inbox, method, caller, claims, request, generation, waits };
             live.wait(query, seen, vec![client]);
             return Ok(());
         }

@@ -27,6 +27,7 @@ use super::sessions::{self, Attempt, Slot, Verdict};
 use super::{StateMachine, View, alarms, settings};
 use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, Timing, TrapClass};
 use crate::guest_log;
+use crate::policy::Caller;
 use crate::storage::keys::{self, Key};
 use crate::wasm::{Call, CallResult, Context, HostFault, MethodKind, Module};
 
@@ -197,7 +198,8 @@ impl StateMachine {
         if method.kind != MethodKind::Command {
             return Ok(Reply::refused(Refusal::NotACommand, None));
         }
-        if !self.view.policy.may_call(&call.caller, &call.method, method.kind) {
+        let caller = Caller { name: &call.caller, claims: &call.claims };
+        if !self.view.policy.may_call(caller, &call.method, method.kind) {
             return Ok(Reply::refused(Refusal::NotAllowed, None));
         }
         let (slot, ran_at) = match self.check_key(name, call)? {
@@ -217,7 +219,8 @@ impl StateMachine {
         }
         let limits = active.limits(&self.view.limits);
         let run = Call {
-            caller: self.view.policy.caller(&call.caller),
+            caller: self.view.policy.caller(caller),
+            claims: call.claims.clone(),
             ..Call::new(method, call.request.clone(), context, &limits)
         };
         let result = self.run(name, &method.path, &active.module, run)?;
@@ -242,7 +245,8 @@ impl StateMachine {
         if call.key.is_empty() {
             return Ok(None);
         }
-        let pb::Call { method, request, key, caller, turn } = call;
+        let pb::Call { method, request, key, caller, turn, claims } = call;
+        let caller = Caller { name: caller, claims };
         let after = turn.as_ref().map(|turn| turn.after.as_str());
         let attempt = Attempt { module, method, key, request, caller, after };
         let View { progress, limits, .. } = &mut self.view;

@@ -29,7 +29,7 @@ use super::snapshot_at::{Requests, SnapshotAt};
 use super::{Progress, Registry, Snapshot, history, sessions, uploads};
 use crate::command::{Executed, Outcome, Refusal};
 use crate::guest_log::{self, GuestLog};
-use crate::policy::Policy;
+use crate::policy::{Caller, Policy};
 use crate::storage::{ReadView, Txn, keys};
 use crate::wasm::{
     Access, Call, CallResult, Context, HostFault, Interrupted, MethodKind, Resumed, Sink, Waits,
@@ -92,35 +92,35 @@ pub enum QueryError {
 impl View {
     /// Runs a query of `caller` in this state. Its `random` is the digest at this index:
     /// unpredictable before the entry, and no secret.
-    pub fn query(
+    pub fn query<'a>(
         &self,
         method: &str,
-        caller: &str,
+        caller: impl Into<Caller<'a>>,
         request: Bytes,
         deadline: Option<Instant>,
     ) -> Result<Executed, QueryError> {
-        self.run(method, caller, request, deadline, None).map(|(executed, _)| executed)
+        self.run(method, caller.into(), request, deadline, None).map(|(executed, _)| executed)
     }
 
     /// Runs a query that answers with a stream; `sink` gets its messages, and the outcome has none.
     /// All of them are of this one state. If the stream goes on, also returns what it waits for, in
     /// ranges of stored keys; it is `resumed` then.
-    pub fn query_stream(
+    pub fn query_stream<'a>(
         &self,
         method: &str,
-        caller: &str,
+        caller: impl Into<Caller<'a>>,
         request: Bytes,
         deadline: Option<Instant>,
         sink: Sink,
         resumed: Option<Resumed>,
     ) -> Result<(Executed, Option<Waits>), QueryError> {
-        self.run(method, caller, request, deadline, Some((sink, resumed)))
+        self.run(method, caller.into(), request, deadline, Some((sink, resumed)))
     }
 
     fn run(
         &self,
         path: &str,
-        caller: &str,
+        caller: Caller<'_>,
         request: Bytes,
         deadline: Option<Instant>,
         stream: Option<(Sink, Option<Resumed>)>,
@@ -150,6 +150,7 @@ impl View {
         let context = Context { index, time_ms, running_ms, random };
         let call = Call {
             caller: self.policy.caller(caller),
+            claims: caller.claims.to_owned(),
             access: Access::Read { deadline },
             sink,
             resumed: resumed.flatten(),

@@ -50,6 +50,7 @@ use prost::Message;
 use super::Progress;
 use super::rows::{corrupt, decode};
 use crate::command::Refusal;
+use crate::policy::Caller;
 use crate::storage::keys::{self, Key};
 use crate::storage::{ReadView, Txn};
 use crate::wasm::HostFault;
@@ -86,7 +87,7 @@ pub(super) struct Attempt<'a> {
     pub(super) method: &'a str,
     pub(super) key: &'a str,
     pub(super) request: &'a [u8],
-    pub(super) caller: &'a str,
+    pub(super) caller: Caller<'a>,
     /// If it has a turn in a stream: the key of a command that must have succeeded; empty: none.
     pub(super) after: Option<&'a str>,
 }
@@ -112,6 +113,8 @@ pub(super) struct Slot {
     /// Milliseconds, for a UUIDv7.
     minted_ms: Option<u64>,
     request_hash: [u8; 32],
+    /// The hash without the caller's issuer: that of an attempt before entries had claims.
+    earlier_hash: [u8; 32],
     has_turn: bool,
 }
 
@@ -223,7 +226,9 @@ impl Sessions {
         if let Some(bytes) = txn.get(&slot.key)? {
             let row: pb::Session = decode(&bytes)?;
             if slot.minted_ms.is_some() || row.time_ms >= progress.forgotten_before_ms {
-                return Ok(match (row.request_hash == slot.request_hash[..], &row.outcome) {
+                let hashes = [slot.request_hash, slot.earlier_hash];
+                let is_same = hashes.iter().any(|hash| row.request_hash == hash[..]);
+                return Ok(match (is_same, &row.outcome) {
                     (true, Some(_)) => Verdict::Replay(row),
                     (true, None) => Verdict::Again(row.index),
                     (false, _) => Verdict::Refused(Refusal::KeyReused),
@@ -303,13 +308,17 @@ impl Slot {
     fn of(attempt: &Attempt<'_>) -> Self {
         let Attempt { module, method, key, request, caller, .. } = *attempt;
         // The key of a caller belongs to it: others must not get its replies.
-        let request_hash = match caller {
+        let earlier_hash = *match caller.name {
             "" => blake3::hash(request),
-            _ => blake3::keyed_hash(blake3::hash(caller.as_bytes()).as_bytes(), request),
-        };
-        let request_hash = *request_hash.as_bytes();
+            name => blake3::keyed_hash(blake3::hash(name.as_bytes()).as_bytes(), request),
+        }
+        .as_bytes();
+        // Two issuers can have the same subject.
+        let request_hash = caller.issuer().map_or(earlier_hash, |issuer| {
+            *blake3::keyed_hash(&earlier_hash, issuer.as_bytes()).as_bytes()
+        });
         let (key, minted_ms) = row_key(module, method, key);
-        Self { key, minted_ms, request_hash, has_turn: attempt.after.is_some() }
+        Self { key, minted_ms, request_hash, earlier_hash, has_turn: attempt.after.is_some() }
     }
 }
 

@@ -81,6 +81,8 @@ pub struct Call {
     /// The caller's name, and each of its roles after a line break. Empty if it is not known, and
     /// for all exports but `balsa_call`.
     pub caller: String,
+    /// The claims of the caller's JWT, as in a [`Caller`](crate::policy::Caller).
+    pub claims: String,
     /// Fuel for all of it: instantiation, constructors, the call, and host functions. The first
     /// call of a stream gets the same amount again after each message that it sends.
     pub fuel: u64,
@@ -230,8 +232,8 @@ impl Call {
             MethodKind::Query => (limits.query_fuel, Access::Read { deadline: None }),
         };
         let (export, memory_bytes) = (Export::Call(method.index), limits.memory_bytes);
-        let (caller, sink, resumed) = (String::new(), None, None);
-        Self { export, input, context, caller, fuel, memory_bytes, access, sink, resumed }
+        let (caller, claims, sink, resumed) = (String::new(), String::new(), None, None);
+        Self { export, input, context, caller, claims, fuel, memory_bytes, access, sink, resumed }
     }
 
     /// `balsa_migrate` on the state of version `from`, or `balsa_init` if there is none.
@@ -241,6 +243,7 @@ impl Call {
             input: Bytes::copy_from_slice(from.unwrap_or_default().as_bytes()),
             context,
             caller: String::new(),
+            claims: String::new(),
             fuel: limits.migrate_fuel,
             memory_bytes: limits.memory_bytes,
             access: Access::Write {
@@ -275,6 +278,7 @@ impl Call {
             input: Bytes::new(),
             context: Context { index: 0, time_ms: 0, running_ms: 0, random: [0; 32] },
             caller: String::new(),
+            claims: String::new(),
             fuel: START_UP_FUEL,
             memory_bytes: MEMORY_BYTES_MAX,
             access: Access::Read { deadline: None },

@@ -24,7 +24,7 @@ use crate::measure::RunMeter;
 
 /// Imports that came after version 1 of the host's semantics, with their version. New ones need a
 /// new version.
-const LATER_IMPORTS: [(&str, u32); 10] = [
+const LATER_IMPORTS: [(&str, u32); 11] = [
     ("caller", 2),
     ("alarm", 2),
     ("running", 2),
@@ -35,6 +35,7 @@ const LATER_IMPORTS: [(&str, u32); 10] = [
     ("seen", 2),
     ("backfill", 3),
     ("has_input", 3),
+    ("claims", 4),
 ];
 
 /// A checked, instrumented and compiled module. Cheap to clone.

@@ -2,33 +2,35 @@
 //!
 //! Refused calls and operators' calls are logged with the target `balsa::audit`.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_engine::clock::wall_clock_ms;
+use balsa_consensus::service::ServiceError;
 use balsa_engine::policy::{OPERATOR, Policy};
-use balsa_engine::wasm::Method;
+use balsa_engine::wasm::{Method, MethodKind};
 use balsa_protocol::admin::operator_server;
 use balsa_protocol::limits::METHOD_BYTES_MAX;
 use balsa_protocol::peer::peer_server;
 use balsa_protocol::{DOMAIN, Reason};
-use balsa_tls::{Identity, Mode};
+use balsa_tls::{Identity, Mode, Presented};
 use http::HeaderMap;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-use super::issuers::Issuers;
+use super::credential::{Credential, Proof};
+use super::issuers::{Invalid, Issuers};
 use super::message::once;
 use super::routes::split;
 use super::sessions::Sessions;
-use super::status::failure;
+use super::status::{failure, of_error};
 use super::web::Origins;
 use crate::config::RIGHTS;
-use crate::transport::Usage;
+use crate::transport::{AUDIT, Refusals, Usage};
 
-const LOG_TARGET: &str = "balsa::audit";
-/// Refused calls that are logged per second. Without a limit, clients could fill the disk.
-const REFUSALS_LOGGED_MAX: u32 = 20;
+/// Reads the whole state.
+pub(super) const DEEP_CHECK: &str = "/balsa.admin.v1.Admin/DeepCheck";
+
 /// The longest name of a caller. It is in the log with each of its commands.
 const NAME_BYTES_MAX: usize = 1024;
 
@@ -56,46 +58,60 @@ impl Access {
         Err(failure(Reason::TlsRequired, message))
     }
 
-    /// Returns the caller's name, if it may call this method of a module.
+    /// Returns the caller, if it may call this method of a module.
     pub(super) fn admit(
         &self,
         headers: &HeaderMap,
         usage: &Usage,
         policy: &Policy,
         method: &Method,
-    ) -> Result<String, Status> {
-        let caller = self.caller(headers, usage, policy)?;
-        if policy.may_call(&caller, &method.path, method.kind) {
-            return Ok(caller);
+    ) -> Result<Credential, Status> {
+        let credential = self.identify(headers, usage, policy)?;
+        if policy.may_call(credential.caller(), &method.path, method.kind) {
+            return Ok(credential);
         }
         let method = method.path.trim_start_matches('/');
-        Err(not_allowed(&caller, method, &format!("call = [{method:?}]")))
+        Err(not_allowed(&credential.name, method, &format!("call = [{method:?}]")))
     }
 
-    /// Refuses a call to a service for operators or peers, if the caller has no right to it.
-    /// Returns the name of an operator.
-    pub(super) fn check(
+    /// Refuses a call to one of the node's own services, if the caller has no right to it. Returns
+    /// the caller, if the method needs a right.
+    pub(super) async fn check(
         &self,
         path: &str,
         headers: &HeaderMap,
         usage: &Usage,
         policy: &Policy,
-    ) -> Result<Option<String>, Status> {
+    ) -> Result<Option<Credential>, Status> {
         self.check_tls(usage)?;
+        let identify = async || {
+            self.look_for_key(headers).await;
+            self.identify(headers, usage, policy)
+        };
         match split(path) {
             Some((peer_server::SERVICE_NAME, _)) if self.requires_tls() => {
-                let subject = usage.connection().subject.as_deref();
-                if subject.is_some_and(|name| self.tls.is_node(name)) {
-                    return Ok(None);
+                let node = self.by_certificate(usage)?;
+                if self.tls.is_node(&node.name) {
+                    return Ok(Some(node));
                 }
                 let message = "only nodes with a certificate of this cluster may call this";
                 Err(failure(Reason::NotAllowed, message))
             }
             Some((operator_server::SERVICE_NAME, method)) => {
-                let operator = self.caller(headers, usage, policy)?;
-                self.check_operator(&operator, method, policy)?;
-                tracing::info!(target: LOG_TARGET, operator, method, "operator's call");
-                Ok(Some(operator))
+                let credential = identify().await?;
+                self.check_operator(&credential, method, policy)?;
+                let (operator, from) = (&credential.name, address(usage.connection().from));
+                tracing::info!(target: AUDIT, operator, method, from, "operator's call");
+                Ok(Some(credential))
+            }
+            _ if path == DEEP_CHECK && policy.has_rules() => {
+                let credential = identify().await?;
+                let caller = credential.caller();
+                let may = policy.names(caller)
+                    || policy.may_call(caller, path, MethodKind::Command)
+                    || self.may_operate(&credential, "backup", policy);
+                let refused = || not_allowed(caller.name, "DeepCheck", "its name");
+                if may { Ok(Some(credential)) } else { Err(refused()) }
             }
             _ => Ok(None),
         }
@@ -107,8 +123,8 @@ impl Access {
         &self,
         path: &str,
         headers: &HeaderMap,
-        policy: &Policy,
-    ) -> Result<Option<String>, Status> {
+        policy: &Arc<Policy>,
+    ) -> Result<Option<Credential>, Status> {
         let Some((operator_server::SERVICE_NAME, method)) = split(path) else { return Ok(None) };
         // Otherwise, a session could renew itself for ever.
         if method == "ConsoleToken" {
@@ -118,16 +134,20 @@ impl Access {
         let session = authorization.and_then(|value| value.strip_prefix("Bearer "));
         let operator = session.and_then(|it| self.sessions.operator(it, Instant::now()));
         let Some(operator) = operator else { return Ok(None) };
+        self.check_again(&operator, || Arc::clone(policy)).map_err(|lapsed| {
+            let why = format!("this session has ended: {}", lapsed.message());
+            failure(Reason::Unauthenticated, &why)
+        })?;
         self.check_operator(&operator, method, policy)?;
-        let name = format!("console:{operator}");
-        tracing::info!(target: LOG_TARGET, operator = name, method, "operator's call");
+        let name = format!("console:{}", operator.name);
+        tracing::info!(target: AUDIT, operator = name, method, "operator's call");
         Ok(Some(operator))
     }
 
     /// Refuses an operator without a right to the method.
     pub(super) fn check_operator(
         &self,
-        operator: &str,
+        operator: &Credential,
         method: &str,
         policy: &Policy,
     ) -> Result<(), Status> {
@@ -143,67 +163,131 @@ impl Access {
         if rights.iter().any(|right| self.may_operate(operator, right, policy)) {
             return Ok(());
         }
-        Err(not_allowed(operator, method, &format!("operate = [{:?}]", rights[0])))
+        Err(not_allowed(&operator.name, method, &format!("operate = [{:?}]", rights[0])))
     }
 
     /// Without rules, anyone may operate through a port that does not require TLS. Nodes always
     /// may, since they can do the same as peers.
-    pub(super) fn may_operate(&self, operator: &str, right: &str, policy: &Policy) -> bool {
+    pub(super) fn may_operate(&self, operator: &Credential, right: &str, policy: &Policy) -> bool {
         let is_open = !policy.has_rules() && !self.requires_tls();
-        is_open || self.tls.is_node(operator) || policy.may_operate(operator, right)
+        is_open || self.is_node(operator) || policy.may_operate(operator.caller(), right)
     }
 
-    /// The name of the caller: `token:NAME`, `jwt:SUBJECT`, the URI of a certificate, or
-    /// `cert:NAME`. It is empty for anonymous callers. A token takes precedence over a certificate,
-    /// and an invalid token is an error.
-    fn caller(
+    pub(super) fn is_node(&self, caller: &Credential) -> bool {
+        self.tls.is_node(&caller.name)
+    }
+
+    /// Whether a caller gets the text and the backtrace of a panic, which can show others' data.
+    pub(super) fn shows_traps(&self, caller: &Credential, policy: &Policy) -> bool {
+        !policy.has_rules() || self.may_operate(caller, "modules", policy)
+    }
+
+    /// Fails if a credential that was valid is not any more.
+    pub(super) fn check_again(
+        &self,
+        credential: &Credential,
+        policy: impl FnOnce() -> Arc<Policy>,
+    ) -> Result<(), Status> {
+        match &credential.proof {
+            None => Ok(()),
+            Some(Proof::Token(hash)) => {
+                let is_same = policy().token(hash) == credential.name.strip_prefix("token:");
+                let why = "the bearer token was removed from balsa.toml, or replaced";
+                if is_same { Ok(()) } else { Err(failure(Reason::Unauthenticated, why)) }
+            }
+            Some(Proof::Jwt(token)) => self.issuers.accepts(token).map_err(invalid_token),
+            Some(Proof::Certificate(certificate)) => self.check_certificate(certificate),
+        }
+    }
+
+    /// Waits for the keys of an issuer, if the request's token has an unknown one.
+    pub(super) async fn look_for_key(&self, headers: &HeaderMap) {
+        if let Ok(Some(token)) = bearer(headers) {
+            self.issuers.look_for_key(token).await;
+        }
+    }
+
+    /// The caller: `token:NAME`, `jwt:SUBJECT`, the URI of a certificate, `cert:NAME`, or an
+    /// anonymous one. A token takes precedence over a certificate, and an invalid token is an
+    /// error.
+    fn identify(
         &self,
         headers: &HeaderMap,
         usage: &Usage,
         policy: &Policy,
-    ) -> Result<String, Status> {
-        let connection = usage.connection();
-        if connection.is_local {
-            return Ok(OPERATOR.to_owned());
+    ) -> Result<Credential, Status> {
+        if usage.connection().is_local {
+            return Ok(OPERATOR.into());
         }
         // The header is ignored until callers are configured, because proxies can pass on tokens
         // that are for other services.
         let has_callers =
             policy.has_rules() || !policy.pb().tokens.is_empty() || !self.issuers.is_empty();
-        let authorization =
-            has_callers.then(|| once(headers, "authorization", Reason::Unauthenticated));
-        let name = match authorization.transpose()?.flatten() {
-            Some(value) => self.bearer(value, policy)?,
-            None => connection.subject.clone().unwrap_or_default(),
+        let credential = match has_callers.then(|| bearer(headers)).transpose()?.flatten() {
+            Some(token) => self.by_token(token, policy).map_err(invalid_token)?,
+            None => self.by_certificate(usage)?,
         };
-        if name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        if credential.name.len() > NAME_BYTES_MAX || credential.name.contains(char::is_control) {
             let message = format!(
                 "the caller's name has control characters or more than {NAME_BYTES_MAX} bytes"
             );
             return Err(failure(Reason::Unauthenticated, &message));
         }
-        Ok(name)
+        Ok(credential)
     }
 
-    /// The caller with this `authorization`.
-    fn bearer(&self, value: &str, policy: &Policy) -> Result<String, Status> {
-        let refuse = |message: &str| failure(Reason::Unauthenticated, message);
-        let (_, token) = value
-            .split_once(' ')
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-            .ok_or_else(|| refuse("authorization is not `Bearer TOKEN`"))?;
-        if let Some(name) = policy.token(token) {
-            return Ok(name);
-        }
-        match self.issuers.verify(token) {
-            Ok(subject) => Ok(format!("jwt:{subject}")),
-            Err(why) => Err(refuse(&format!("the bearer token is not valid: {why}"))),
-        }
+    fn by_token(&self, token: &str, policy: &Policy) -> Result<Credential, Invalid> {
+        let hash = blake3::hash(token.as_bytes());
+        let (name, claims, proof) = match policy.token(&hash) {
+            Some(name) => (format!("token:{name}"), String::new(), Proof::Token(hash)),
+            None => {
+                let token = self.issuers.verify(token)?;
+                let claims = self.issuers.claims(&token, policy)?;
+                (format!("jwt:{}", token.subject), claims, Proof::Jwt(token))
+            }
+        };
+        Ok(Credential { name, claims, proof: Some(proof) })
+    }
+
+    /// Closes the connection if its certificate is not valid any more.
+    fn by_certificate(&self, usage: &Usage) -> Result<Credential, Status> {
+        let Some(certificate) = &usage.connection().certificate else {
+            return Ok(Credential::default());
+        };
+        self.check_certificate(certificate).inspect_err(|_| usage.closing.cancel())?;
+        let proof = Some(Proof::Certificate(Arc::clone(certificate)));
+        Ok(Credential { proof, ..certificate.name.as_str().into() })
+    }
+
+    /// Clients retry this error: they may have a newer certificate for their next connection.
+    fn check_certificate(&self, certificate: &Presented) -> Result<(), Status> {
+        certificate.check(&self.tls).map_err(|why| {
+            let why = format!("the certificate of this connection is not valid any more: {why}");
+            of_error(ServiceError::StreamEnded(why))
+        })
     }
 
     fn requires_tls(&self) -> bool {
         self.tls.mode() == Mode::Required
     }
+}
+
+/// The token of a request, if it has `authorization`.
+fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Status> {
+    let value = once(headers, "authorization", Reason::Unauthenticated)?;
+    match value.map(|value| value.split_once(' ').unwrap_or_default()) {
+        None => Ok(None),
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(Some(token)),
+        Some(_) => Err(failure(Reason::Unauthenticated, "authorization is not `Bearer TOKEN`")),
+    }
+}
+
+fn invalid_token(why: Invalid) -> Status {
+    failure(Reason::Unauthenticated, &format!("the bearer token is not valid: {why}"))
+}
+
+fn address(from: Option<IpAddr>) -> Option<tracing::field::DisplayValue<IpAddr>> {
+    from.map(tracing::field::display)
 }
 
 /// The error for a caller without a rule that grants `right`.
@@ -216,20 +300,13 @@ fn not_allowed(caller: &str, method: &str, right: &str) -> Status {
 
 /// Logs a call that ended with `status`, if the node refused its caller. A module's own errors are
 /// not logged.
-pub(super) fn log_refusal(path: &str, status: &Status) {
-    static SECOND: AtomicU64 = AtomicU64::new(0);
-    static LOGGED: AtomicU32 = AtomicU32::new(0);
-    if !matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
-        || status.get_details_error_info().is_none_or(|info| info.domain != DOMAIN)
+pub(super) fn log_refusal(path: &str, from: Option<IpAddr>, status: &Status) {
+    static CALLS: Refusals = Refusals::per_second(20);
+    if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
+        && status.get_details_error_info().is_some_and(|info| info.domain == DOMAIN)
+        && CALLS.may_log()
     {
-        return;
-    }
-    let second = wall_clock_ms() / 1000;
-    if SECOND.swap(second, Ordering::Relaxed) != second {
-        LOGGED.store(0, Ordering::Relaxed);
-    }
-    if LOGGED.fetch_add(1, Ordering::Relaxed) < REFUSALS_LOGGED_MAX {
-        let method = &path[..path.floor_char_boundary(METHOD_BYTES_MAX)];
-        tracing::warn!(target: LOG_TARGET, method, why = status.message(), "call refused");
+        let (method, from) = (&path[..path.floor_char_boundary(METHOD_BYTES_MAX)], address(from));
+        tracing::warn!(target: AUDIT, method, from, why = status.message(), "call refused");
     }
 }

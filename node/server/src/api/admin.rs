@@ -28,10 +28,11 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use super::access::{Access, log_refusal};
+use super::access::{Access, DEEP_CHECK, log_refusal};
+use super::credential::{Credential, Lease};
 use super::examples::describe;
 use super::message::{self, RequestBody};
-use super::services::{Services, answer};
+use super::services::{Check, Services, answer};
 use super::sessions::Sessions;
 use super::status::{failure, of_error};
 use crate::config::RIGHTS;
@@ -84,23 +85,50 @@ pub(super) fn operators<B: AdminBackend>(backend: &B, access: &Access) -> Servic
     Services::default().with(OperatorServer::new(service).max_decoding_message_size(size_max))
 }
 
-/// The name of the operator that makes a call.
-#[derive(Clone)]
-struct Caller(String);
-
-/// Adds the operator's name to a request. `Backup` and `Audit` return all data, which may take
-/// long: the returned check ends their response when the operator loses the right to it.
-pub(super) fn called_by<T, B: Backend>(
-    operator: String,
-    request: &mut http::Request<T>,
+/// Checks a call to one of the node's own services, and returns its caller if it needs a right.
+pub(super) async fn admit(
+    path: &str,
+    headers: &http::HeaderMap,
     access: &Access,
-    backend: &B,
-) -> Option<impl Fn() -> Result<(), Status> + Send + use<T, B>> {
-    request.extensions_mut().insert(Caller(operator.clone()));
-    let path = request.uri().path();
-    let is_long = path.ends_with("/Backup") || path.ends_with("/Audit");
-    let (access, backend) = (access.clone(), backend.clone());
-    is_long.then_some(move || access.check_operator(&operator, "Backup", &backend.policy()))
+    usage: &Usage,
+    backend: &impl Backend,
+) -> Result<Option<Credential>, Status> {
+    let (holds, policy) = (backend.rules_hold(), backend.policy());
+    let checked = access.check(path, headers, usage, &policy).await;
+    let is_trusted = usage.connection().is_local
+        || checked.as_ref().is_ok_and(|it| it.as_ref().is_some_and(|it| access.is_node(it)));
+    if !is_trusted && (path == DEEP_CHECK || path.starts_with("/balsa.admin.v1.Operator/")) {
+        holds.map_err(of_error)?;
+    }
+    checked.inspect_err(|status| log_refusal(path, usage.connection().from, status))
+}
+
+/// Adds the caller to a request. The returned check ends a response that may take long: a stream
+/// between members, or all data for an operator.
+pub(super) fn called_by<T>(
+    caller: Credential,
+    request: &mut http::Request<T>,
+    (access, usage): (&Access, &Arc<Usage>),
+    backend: &impl Backend,
+) -> Option<Check> {
+    request.extensions_mut().insert(caller.clone());
+    let (path, lease) = (request.uri().path(), || Lease::new(caller, access, usage, backend));
+    if path.ends_with("/Backup") || path.ends_with("/Audit") {
+        let lease = lease();
+        Some(Box::new(move || lease.check_operator("Backup")))
+    } else if MEMBERS_STREAMS.contains(&path) || path == "/balsa.peer.v1.Peer/PullSnapshot" {
+        let lease = lease();
+        Some(Box::new(move || lease.check()))
+    } else {
+        None
+    }
+}
+
+/// The caller of a request, for the history: its name if it has proved one, and what it says.
+fn named<T>(request: &Request<T>, says: &str) -> String {
+    let name = request.extensions().get().map_or("", |caller: &Credential| &caller.name);
+    let name = if name.is_empty() { "an anonymous caller" } else { name };
+    if says.is_empty() { name.to_owned() } else { format!("{name} (says {says:?})") }
 }
 
 impl<B: Backend> Service for AdminApi<B> {
@@ -112,14 +140,10 @@ impl<B: Backend> Service for AdminApi<B> {
         if let Some(response) = not_grpc(&request) {
             return response;
         }
-        let path = request.uri().path();
-        let policy = self.backend.policy();
-        let operator = match self.access.check(path, request.headers(), usage, &policy) {
-            Ok(operator) => operator,
-            Err(status) => {
-                log_refusal(path, &status);
-                return status.into_http();
-            }
+        let (path, access) = (request.uri().path(), &self.access);
+        let caller = match admit(path, request.headers(), access, usage, &self.backend).await {
+            Ok(caller) => caller,
+            Err(status) => return status.into_http(),
         };
         let Some(service) = self.services.get(path) else {
             let message = format!("{path} is not served here; clients are served on client_addr");
@@ -133,8 +157,8 @@ impl<B: Backend> Service for AdminApi<B> {
             });
         let running = is_member.then(|| usage.running());
         let is_stream = is_member && MEMBERS_STREAMS.contains(&path);
-        let may_go_on = operator
-            .and_then(|operator| called_by(operator, &mut request, &self.access, &self.backend));
+        let may_go_on =
+            caller.and_then(|it| called_by(it, &mut request, (access, usage), &self.backend));
         let request = request.map(Either::Left).map(|body| match is_stream {
             true => RequestBody::unlimited(body),
             false => RequestBody::new(body, usage, CancellationToken::new()),
@@ -223,7 +247,7 @@ impl<B: Backend + AdminBackend> Admin for AdminService<B> {
         let policy = self.backend.policy();
         let rights = RIGHTS.iter().filter(|it| self.access.may_operate(&operator, it, &policy));
         let operate = rights.map(|right| (*right).to_owned()).collect();
-        Ok(Response::new(pb::ConsoleSessionResponse { session, operator, operate }))
+        Ok(Response::new(pb::ConsoleSessionResponse { session, operator: operator.name, operate }))
     }
 }
 
@@ -271,7 +295,9 @@ impl<B: AdminBackend> Operator for OperatorService<B> {
         &self,
         request: Request<pb::ModuleDropRequest>,
     ) -> Result<Response<pb::ModuleDropResponse>, Status> {
-        self.backend.operate(Call::DropModule(request.into_inner())).await.map_err(of_error)?;
+        let drop =
+            pb::ModuleDropRequest { dropped_by: named(&request, ""), ..request.into_inner() };
+        self.backend.operate(Call::DropModule(drop)).await.map_err(of_error)?;
         Ok(Response::new(pb::ModuleDropResponse {}))
     }
 
@@ -315,9 +341,9 @@ impl<B: AdminBackend> Operator for OperatorService<B> {
         &self,
         request: Request<pb::ConsoleTokenRequest>,
     ) -> Result<Response<pb::ConsoleTokenResponse>, Status> {
-        let operator = request.extensions().get().map_or("", |Caller(operator)| operator.as_str());
+        let operator: Credential = request.extensions().get().cloned().unwrap_or_default();
         Ok(Response::new(pb::ConsoleTokenResponse {
-            token: self.sessions.token(operator, Instant::now()),
+            token: self.sessions.token(&operator, Instant::now()),
             client_addr: self.sessions.client_addr.clone(),
             tls: self.sessions.require_tls(),
         }))
@@ -331,10 +357,11 @@ impl<B: AdminBackend> OperatorService<B> {
         request: Request<pb::ModulePushRequest>,
     ) -> Result<(pb::ModulePushRequest, PushPermit), Status> {
         let permit = self.backend.push_permit().map_err(of_error)?;
-        let mut push = request.into_inner();
-        if push.pushed_by.len() > PUSHED_BY_BYTES_MAX {
+        if request.get_ref().pushed_by.len() > PUSHED_BY_BYTES_MAX {
             return Err(refuse(format!("`pushed_by` has more than {PUSHED_BY_BYTES_MAX} bytes")));
         }
+        let pushed_by = named(&request, &request.get_ref().pushed_by);
+        let mut push = pb::ModulePushRequest { pushed_by, ..request.into_inner() };
         let file = std::mem::take(&mut push.wasm).into();
         let wasm = tokio::task::spawn_blocking(move || binary::module(file)).await;
         let wasm = wasm.map_err(|error| Status::internal(error.to_string()))?;

@@ -25,16 +25,17 @@ use tonic::{Code, Status};
 use tonic_health::pb::health_server::HealthServer;
 
 use super::STREAM_WINDOW_BYTES;
-use super::access::{Access, log_refusal};
-use super::admin::{AdminService, called_by, operators};
+use super::access::{Access, DEEP_CHECK, log_refusal};
+use super::admin::{self, AdminService, called_by, operators};
 use super::commands;
+use super::credential::{Credential, Lease};
 use super::health::HealthService;
 use super::message::{self, ClientBody, RECEIVE_TIMEOUT, RequestBody, Requests, late};
 use super::reflection::own_method;
 use super::routes::{CallRecord, Route, Routes, Table};
 use super::services::{Services, answer, within};
-use super::status::{failure, of_error, outcome};
-use super::stream::Stream;
+use super::status::{failure, of_error, outcome_for};
+use super::stream::{Client, Stream};
 use super::web::rest;
 use crate::transport::{Charge, Share, Usage};
 
@@ -133,7 +134,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         headers: &HeaderMap,
         usage: &Arc<Usage>,
     ) -> Result<(MethodKind, MethodDescriptor, Option<rest::Call>), Status> {
-        self.access.check_tls(usage).inspect_err(|status| log_refusal(path, status))?;
+        self.check_tls(path, usage)?;
         let table = self.core.table();
         if is_own(path) {
             let (kind, method) = own_method(path).ok_or_else(|| self.unknown(&table, path))?;
@@ -149,6 +150,11 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         Ok((route.method.kind, route.method.descriptor.clone(), rest))
     }
 
+    fn check_tls(&self, path: &str, usage: &Usage) -> Result<(), Status> {
+        let checked = self.access.check_tls(usage);
+        checked.inspect_err(|status| log_refusal(path, usage.connection().from, status))
+    }
+
     /// Rare steps are boxed: the future of every call would have room for theirs, and futures are
     /// copied.
     async fn respond(
@@ -157,7 +163,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         usage: &Arc<Usage>,
     ) -> Result<Response<Body>, Status> {
         let (path, started) = (request.uri().path(), Instant::now());
-        self.access.check_tls(usage).inspect_err(|status| log_refusal(path, status))?;
+        self.check_tls(path, usage)?;
         if let Some(route) = self.core.table().routes.get(path) {
             return self.call(Arc::clone(route), request, usage, started).await;
         }
@@ -207,13 +213,17 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     ) -> Result<Response<Body>, Status> {
         let (path, table, backend) = (request.uri().path(), self.core.table(), &self.core.backend);
         let session = self.access.check_session(path, request.headers(), &backend.policy());
-        let operator = session.inspect_err(|status| log_refusal(path, status))?;
+        let operator = session.inspect_err(|it| log_refusal(path, usage.connection().from, it))?;
+        if path == DEEP_CHECK {
+            admin::admit(path, request.headers(), &self.access, usage, backend).await?;
+        }
         let services = if operator.is_some() { &self.operators } else { &self.services };
         let service = services.get(path).or_else(|| table.reflection.get(path));
         let service = service.ok_or_else(|| self.unknown(&table, path))?;
         let place = (path != HEALTH_CHECK).then(|| usage.take(Share::Services, 1)).transpose()?;
         let stopping = self.core.stopping.clone();
-        let may_go_on = operator.and_then(|it| called_by(it, &mut request, &self.access, backend));
+        let may_go_on =
+            operator.and_then(|it| called_by(it, &mut request, (&self.access, usage), backend));
         let request = request.map(|body| RequestBody::new(body, usage, stopping));
         answer(service, request, usage, place, may_go_on).await
     }
@@ -228,10 +238,11 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     ) -> Result<Response<Body>, Status> {
         let (http::request::Parts { headers, .. }, body) = request.into_parts();
         let span = self.traces.call(&route.method.path, &headers, started.into_std());
-        let record = CallRecord { route, started, span, code: Code::Cancelled, counts: true };
-        let charge = usage.charge(Share::Bytes);
-        let caller = String::new();
-        let mut call = Call { headers, body, charge, deadline: None, caller, record };
+        let (from, code) = (usage.connection().from, Code::Cancelled);
+        let record = CallRecord { route, started, from, span, code, counts: true };
+        let (charge, caller) = (usage.charge(Share::Bytes), Credential::default());
+        let mut call =
+            Call { headers, body, charge, deadline: None, caller, shows_traps: false, record };
         let method = &call.record.route.method;
         match (method.client_streaming, method.streaming) {
             (true, false) => return Box::pin(self.commands(call, usage)).await,
@@ -255,7 +266,12 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     async fn commands(&self, mut call: Call, usage: &Arc<Usage>) -> Result<Response<Body>, Status> {
         let admitted = self.admit(&mut call, usage).await;
         admitted.inspect_err(|error| call.record.ends(Some(error)))?;
-        Ok(success(commands::run(call, usage, &self.core.backend)?, None, false))
+        let lease = self.lease(&call, usage);
+        Ok(success(commands::run(call, lease, usage, &self.core.backend)?, None, false))
+    }
+
+    fn lease(&self, call: &Call, usage: &Arc<Usage>) -> Arc<Lease> {
+        Lease::new(call.caller.clone(), &self.access, usage, &self.core.backend)
     }
 
     /// A query with streams in both directions. Its headers are sent at once, too.
@@ -266,7 +282,8 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     ) -> Result<Response<Body>, Status> {
         let admitted = self.admit(&mut call, usage).await.and_then(|()| call.query());
         let mut query = admitted.inspect_err(|error| call.record.ends(Some(error)))?;
-        let Call { body, mut record, .. } = call;
+        let lease = self.lease(&call, usage);
+        let Call { body, shows_traps, mut record, .. } = call;
         let (core, usage) = (Arc::clone(&self.core), Arc::clone(usage));
         let frames = async move {
             let begun = async {
@@ -274,11 +291,14 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
                 let never = CancellationToken::new();
                 let requests = Requests::open(body, &usage, never)?;
                 let (first, further, failure) = requests.split().await?;
+                lease.check()?;
                 query.request = first;
                 let _running = usage.running();
                 let begun = core.query_stream(query, Some(further), &usage).await?;
                 record.at(begun.index, false);
-                Stream::begin(begun.messages, core.stopping.clone(), failure, usage).await
+                let (stopping, client) =
+                    (core.stopping.clone(), Client { lease, shows_traps, usage });
+                Stream::begin(begun.messages, stopping, failure, client).await
             };
             match begun.await {
                 Ok(stream) => stream.frames(record),
@@ -298,18 +318,39 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     /// that of the state it reads.
     async fn admit(&self, call: &mut Call, usage: &Arc<Usage>) -> Result<(), Status> {
         call.read_headers()?;
+        self.core.backend.rules_hold().map_err(of_error)?;
         let admit = |call: &Call| {
             let (policy, method) = (self.core.backend.policy(), &call.record.route.method);
-            self.access.admit(&call.headers, usage, &policy, method)
+            let caller = self.access.admit(&call.headers, usage, &policy, method)?;
+            Ok::<_, Status>((self.access.shows_traps(&caller, &policy), caller))
         };
         let mut admitted = admit(call);
         if admitted.is_err() {
-            // The policy may have changed a moment ago, through another node.
-            Box::pin(self.refresh(call.deadline, usage)).await?;
+            Box::pin(self.catch_up(&call.headers, call.deadline, usage)).await?;
             admitted = admit(call);
         }
-        call.caller = admitted?;
+        (call.shows_traps, call.caller) = admitted?;
         Ok(())
+    }
+
+    /// An issuer's keys may have changed a moment ago, or the policy, through another node.
+    async fn catch_up(
+        &self,
+        headers: &HeaderMap,
+        deadline: Option<Instant>,
+        usage: &Arc<Usage>,
+    ) -> Result<(), Status> {
+        let window = usage.take(Share::Bytes, STREAM_WINDOW_BYTES as usize)?;
+        within(deadline, self.access.look_for_key(headers)).await?;
+        drop(window);
+        self.refresh(deadline, usage).await
+    }
+
+    /// The request message. While it arrives, the caller's credential may lapse.
+    async fn message(&self, call: &mut Call) -> Result<Bytes, Status> {
+        let message = call.message().await?;
+        self.access.check_again(&call.caller, || self.core.backend.policy())?;
+        Ok(message)
     }
 
     /// The reply, its index in the log, and whether it is a stored one.
@@ -325,9 +366,10 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
             MethodKind::Command => {
                 let command = Execute {
                     key: message::key(&call.headers)?,
-                    request: call.message().await?,
+                    request: self.message(call).await?,
                     method: call.record.route.method.path.clone(),
-                    caller: std::mem::take(&mut call.caller),
+                    caller: std::mem::take(&mut call.caller.name),
+                    claims: std::mem::take(&mut call.caller.claims),
                     deadline: call.deadline.map(Instant::into_std),
                     trace: call.record.span.as_ref().map(|span| span.parent()),
                 };
@@ -340,7 +382,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
             }
             MethodKind::Query => {
                 let mut query = call.query()?;
-                query.request = call.message().await?;
+                query.request = self.message(call).await?;
                 let _running = call.charge.running();
                 within(call.deadline, Box::pin(backend.query(query))).await?
             }
@@ -348,7 +390,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         .map_err(of_error)?;
         let (index, replayed) = (executed.index, executed.replayed);
         call.record.at(index, replayed);
-        let message = outcome(executed)?;
+        let message = outcome_for(executed, call.shows_traps)?;
         call.charge.cover(message.len()).map_err(|full| match kind {
             // It was applied, and a retry with its key gets the reply.
             MethodKind::Command => of_error(ServiceError::OutcomeUnknown),
@@ -361,12 +403,14 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     async fn stream(&self, call: &mut Call, usage: &Arc<Usage>) -> Result<(u64, Stream), Status> {
         self.admit(call, usage).await?;
         let mut query = call.query()?;
-        query.request = call.message().await?;
+        query.request = self.message(call).await?;
         let _running = call.charge.running();
         let Streaming { index, messages } = self.core.query_stream(query, None, usage).await?;
         call.record.at(index, false);
         let (stopping, failure) = (self.core.stopping.clone(), pending().boxed());
-        Ok((index, Stream::begin(messages, stopping, failure, Arc::clone(usage)).await?))
+        let (lease, shows_traps) = (self.lease(call, usage), call.shows_traps);
+        let client = Client { lease, shows_traps, usage: Arc::clone(usage) };
+        Ok((index, Stream::begin(messages, stopping, failure, client).await?))
     }
 }
 
@@ -382,8 +426,10 @@ pub(super) struct Call {
     charge: Charge,
     /// When the client stops waiting.
     pub(super) deadline: Option<Instant>,
-    /// The caller's name, once it is admitted.
-    pub(super) caller: String,
+    /// The caller, once it is admitted.
+    caller: Credential,
+    /// Whether it gets the text of a trap.
+    pub(super) shows_traps: bool,
     pub(super) record: CallRecord,
 }
 
@@ -397,12 +443,13 @@ impl Call {
     }
 
     /// The query, without its request.
-    fn query(&mut self) -> Result<Query, Status> {
+    fn query(&self) -> Result<Query, Status> {
         Ok(Query {
             consistency: message::consistency(&self.headers)?,
             request: Bytes::new(),
             method: self.record.route.method.path.clone(),
-            caller: std::mem::take(&mut self.caller),
+            caller: self.caller.name.clone(),
+            claims: self.caller.claims.clone(),
             client: self.charge.caller(),
             deadline: self.deadline.map(Instant::into_std),
         })

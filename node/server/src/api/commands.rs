@@ -14,6 +14,7 @@ use balsa_engine::command::Executed;
 use balsa_engine::state_machine::key_in_stream;
 use balsa_protocol::limits::STREAM_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::stream::{self, ReadyChunks, StreamExt};
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -24,10 +25,11 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::call::Call;
+use super::credential::Lease;
 use super::message::{self, Requests};
 use super::routes::CallRecord;
 use super::services::within;
-use super::status::{of_error, outcome};
+use super::status::{of_error, outcome_for};
 use crate::transport::{Share, Usage};
 
 /// Responses in one frame.
@@ -39,6 +41,8 @@ type Arrival = Result<Instant, Box<Status>>;
 /// Turns requests into commands.
 struct Reader {
     requests: Requests,
+    lease: Arc<Lease>,
+    lapsed: BoxFuture<'static, Status>,
     /// Bytes of responses that the client may still leave unread.
     room: Arc<Semaphore>,
     /// What all commands have in common.
@@ -58,13 +62,19 @@ struct Writer {
     arrivals: mpsc::UnboundedReceiver<Arrival>,
     usage: Arc<Usage>,
     record: CallRecord,
+    shows_traps: bool,
     /// The highest log index of a response.
     index: Option<u64>,
 }
 
 /// Runs the commands of `call`, whose caller was admitted. Returns the body of the response.
-pub(super) fn run(call: Call, usage: &Arc<Usage>, backend: &impl Backend) -> Result<Body, Status> {
-    let Call { headers, body, deadline, caller, mut record, .. } = call;
+pub(super) fn run(
+    call: Call,
+    lease: Arc<Lease>,
+    usage: &Arc<Usage>,
+    backend: &impl Backend,
+) -> Result<Body, Status> {
+    let Call { headers, body, deadline, shows_traps, mut record, .. } = call;
     let requests = Requests::open(body, usage, usage.closing.clone());
     let begun = message::key(&headers).and_then(|key| Ok((key, requests?)));
     let (key, requests) = begun.inspect_err(|error| record.ends(Some(error)))?;
@@ -80,10 +90,13 @@ pub(super) fn run(call: Call, usage: &Arc<Usage>, backend: &impl Backend) -> Res
             method,
             request: Bytes::new(),
             key: None,
-            caller,
+            caller: lease.credential.name.clone(),
+            claims: lease.credential.claims.clone(),
             deadline: None,
             trace: None,
         },
+        lapsed: lease.lapsed(),
+        lease,
         key,
         count: 0,
         arrivals: arrived,
@@ -94,7 +107,7 @@ pub(super) fn run(call: Call, usage: &Arc<Usage>, backend: &impl Backend) -> Res
     });
     let outcomes = backend.execute_many(commands.boxed());
     let usage = Arc::clone(usage);
-    let writer = Writer { frames, room, arrivals, usage, record, index: None };
+    let writer = Writer { frames, room, arrivals, usage, record, shows_traps, index: None };
     tokio::spawn(writer.run(outcomes.ready_chunks(BATCH_MAX), deadline));
     let responses = UnboundedReceiverStream::new(responses).map(Ok::<_, Status>);
     Ok(Body::new(StreamBody::new(responses)))
@@ -102,14 +115,15 @@ pub(super) fn run(call: Call, usage: &Arc<Usage>, backend: &impl Backend) -> Res
 
 impl Reader {
     async fn next(&mut self) -> Option<Execute> {
-        let Self { requests, room, arrivals, .. } = self;
+        let Self { requests, lease, lapsed, room, arrivals, .. } = self;
         let received = async {
             drop(room.acquire().await.expect("it is never closed"));
             requests.next().await
         };
         let received = tokio::select! {
             biased;
-            received = received => received,
+            received = received => received.and_then(|request| lease.check().map(|()| request)),
+            status = lapsed => Err(status),
             // The stream has ended, for example at its deadline. The connection to a leader
             // elsewhere still holds this reader.
             () = arrivals.closed() => return None,
@@ -167,7 +181,7 @@ impl Writer {
     ) -> Result<(), Status> {
         let executed = result.map_err(of_error)?;
         let (index, replayed) = (executed.index, executed.replayed);
-        message::frame(&outcome(executed)?, responses);
+        message::frame(&outcome_for(executed, self.shows_traps)?, responses);
         let meter = &self.record.route.meter;
         if let Ok(Ok(since)) = self.arrivals.try_recv() {
             meter.answered(Code::Ok, since.elapsed());

@@ -12,7 +12,7 @@
 //! The [`admin`] API changes the cluster. A response is a message, a [`stream`] of them, or a
 //! [`status`]. [`commands`] are streams in both directions.
 //!
-//! [`access`] decides who may call. The name of a caller can be from a token of one of the
+//! [`access`] decides who may call. A caller has a [`credential`], such as a token of one of the
 //! [`issuers`]. The console has [`sessions`] for operators, and [`examples`] of requests.
 //!
 //! Three rules hold everywhere here. A command that was handed to the backend is never cancelled.
@@ -22,6 +22,7 @@ mod access;
 mod admin;
 mod call;
 mod commands;
+mod credential;
 mod examples;
 mod health;
 mod issuers;
@@ -33,7 +34,7 @@ mod sessions;
 mod status;
 mod stream;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod web;
 
 use std::sync::Arc;
@@ -48,7 +49,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::access::Access;
 pub(crate) use self::admin::AdminApi;
-pub(crate) use self::issuers::{Issuers, Keys};
+pub(crate) use self::issuers::{Issuers, KeySet};
 pub(crate) use self::sessions::Sessions;
 pub(crate) use self::web::{ClientApi, Origins};
 use crate::transport::descriptors::connections;

@@ -4,6 +4,7 @@
 //! one hash look-up, and finds its counters without a lock.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -34,6 +35,8 @@ pub(super) struct Route {
 pub(super) struct CallRecord {
     pub(super) route: Arc<Route>,
     pub(super) started: Instant,
+    /// The client's address.
+    pub(super) from: Option<IpAddr>,
     /// If the call is traced.
     pub(super) span: Option<ActiveSpan>,
     /// The result; CANCELLED, if the client hung up or the deadline passed.
@@ -57,7 +60,7 @@ impl CallRecord {
     pub(super) fn ends(&mut self, error: Option<&Status>) {
         self.code = error.map_or(Code::Ok, Status::code);
         if let Some(error) = error {
-            log_refusal(&self.route.method.path, error);
+            log_refusal(&self.route.method.path, self.from, error);
         }
     }
 }

@@ -25,6 +25,9 @@ use crate::transport::{Share, Usage};
 type Handler =
     Arc<dyn Fn(Request<RequestBody>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
+/// Fails once a caller may not go on.
+pub(super) type Check = Box<dyn Fn() -> Result<(), Status> + Send>;
+
 /// gRPC services by name. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Services(HashMap<&'static str, Handler>);
@@ -63,7 +66,7 @@ pub(super) async fn answer(
     request: Request<RequestBody>,
     usage: &Arc<Usage>,
     held: impl Send + 'static,
-    may_go_on: Option<impl Fn() -> Result<(), Status> + Send + 'static>,
+    may_go_on: Option<Check>,
 ) -> Result<Response<Body>, Status> {
     let deadline = message::deadline(request.headers(), Instant::now())?;
     let response = within(deadline, service(request)).await?;

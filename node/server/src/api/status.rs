@@ -78,7 +78,7 @@ impl From<Full> for Status {
 }
 
 /// The message of a success, or the status of any other outcome.
-pub(super) fn outcome(executed: Executed) -> Result<Bytes, Status> {
+fn outcome(executed: Executed) -> Result<Bytes, Status> {
     let Executed { index, outcome, replayed, trap_detail } = executed;
     let mut status = match outcome {
         Outcome::Ok(message) if message.len() <= RESULT_BYTES_MAX => return Ok(message),
@@ -99,6 +99,15 @@ pub(super) fn outcome(executed: Executed) -> Result<Bytes, Status> {
         status.metadata_mut().insert("balsa-replayed", MetadataValue::from_static("true"));
     }
     Err(status)
+}
+
+/// The same. Unless it `shows_traps`, a trap has only the host's line about a limit.
+pub(super) fn outcome_for(mut executed: Executed, shows_traps: bool) -> Result<Bytes, Status> {
+    if let (Outcome::Trap(class), false) = (&executed.outcome, shows_traps) {
+        let detail = executed.trap_detail.take().filter(|_| class.is_limit());
+        executed.trap_detail = detail.and_then(|text| Some(text.lines().next()?.to_owned()));
+    }
+    outcome(executed)
 }
 
 /// A module's own error, with its details as the guest encoded them.

@@ -15,15 +15,16 @@ use std::sync::Arc;
 use balsa_consensus::service::ServiceError;
 use balsa_consensus::stream::{Event, Messages};
 use bytes::{Bytes, BytesMut};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt, select};
 use futures::stream::{self, BoxStream, StreamExt};
 use http_body::Frame;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use super::credential::Lease;
 use super::message::{self, PREFIX_BYTES};
 use super::routes::CallRecord;
-use super::status::{of_error, outcome};
+use super::status::{of_error, outcome_for};
 use crate::transport::{Share, Usage};
 
 /// The size of a batch: two HTTP/2 frames of the usual size.
@@ -41,9 +42,17 @@ pub(super) struct Stream {
     received: Option<Event>,
     /// Cancelled when the node stops.
     stopping: CancellationToken,
-    /// Completes with an error when the client's messages can no longer be read.
+    /// Completes with an error when the client's messages can no longer be read, or its credential
+    /// has lapsed.
     failure: BoxFuture<'static, Status>,
-    usage: Arc<Usage>,
+    client: Client,
+}
+
+/// Who reads a stream.
+pub(super) struct Client {
+    pub(super) lease: Arc<Lease>,
+    pub(super) shows_traps: bool,
+    pub(super) usage: Arc<Usage>,
 }
 
 impl Stream {
@@ -52,12 +61,13 @@ impl Stream {
         messages: Messages,
         stopping: CancellationToken,
         failure: BoxFuture<'static, Status>,
-        usage: Arc<Usage>,
+        client: Client,
     ) -> Result<Self, Status> {
-        let mut stream = Self { messages, received: None, stopping, failure, usage };
+        let failure = select(failure, client.lease.lapsed()).map(|it| it.factor_first().0).boxed();
+        let mut stream = Self { messages, received: None, stopping, failure, client };
         let first = stream.receive().await?;
         if let Event::End(end) = &first {
-            outcome(end.clone().map_err(of_error)?)?;
+            outcome_for(end.clone().map_err(of_error)?, stream.client.shows_traps)?;
         }
         stream.received = Some(first);
         Ok(stream)
@@ -94,7 +104,9 @@ impl Stream {
                     Ok(batch) => return Some((Ok(Frame::data(batch)), Some((stream, record)))),
                     Err(status) => Err(status),
                 },
-                Ok(Event::End(end)) => end.map_err(of_error).and_then(outcome),
+                Ok(Event::End(end)) => end
+                    .map_err(of_error)
+                    .and_then(|end| outcome_for(end, stream.client.shows_traps)),
                 Ok(Event::Idle) => unreachable!("`next` skips it"),
                 Err(status) => Err(status),
             };
@@ -106,7 +118,8 @@ impl Stream {
 
     /// `message`, with the small ones behind it.
     fn batch(&mut self, message: Bytes) -> Result<Bytes, Status> {
-        self.usage.use_now();
+        self.client.lease.check()?;
+        self.client.usage.use_now();
         let mut batch = BytesMut::new();
         message::frame(&message, &mut batch);
         let mut next = (message.len() <= SMALL_BYTES).then(|| self.messages.try_next()).flatten();
@@ -115,7 +128,7 @@ impl Stream {
             next = self.messages.try_next();
         }
         self.received = next;
-        let charge = self.usage.take(Share::Bytes, batch.len())?;
+        let charge = self.client.usage.take(Share::Bytes, batch.len())?;
         Ok(message::charged(batch.freeze(), charge))
     }
 }

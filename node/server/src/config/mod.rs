@@ -8,6 +8,8 @@
 //! Loading does not read the modules' files: a node that belongs to a cluster starts without them.
 //! [`Config::check_modules`] does.
 
+mod issuer;
+mod mistakes;
 mod nodes;
 mod policy;
 mod settings;
@@ -22,7 +24,8 @@ use std::time::Duration;
 use balsa_consensus::config as consensus;
 use serde::Deserialize;
 
-pub use self::policy::Issuer;
+pub use self::issuer::Issuer;
+pub(crate) use self::issuer::{Transport, is_loopback, one_or_more};
 pub(crate) use self::policy::RIGHTS;
 pub use self::settings::{Effect, Error, Settings, Source};
 use balsa_consensus::raft::types::Member;
@@ -234,6 +237,12 @@ pub struct Tls {
     /// Whether one of the two is set, even if to the default.
     #[serde(skip)]
     pub has_mode: bool,
+    /// Whether `clients` is set.
+    #[serde(skip)]
+    pub has_clients: bool,
+    /// Whether `peers` is set.
+    #[serde(skip)]
+    pub has_peers: bool,
 }
 
 /// `[web]`
@@ -243,13 +252,6 @@ pub struct Web {
     /// Web pages that may call this node: `scheme://host` or `scheme://host:port`.
     #[serde(deserialize_with = "policy::origins")]
     pub origins: Vec<String>,
-}
-
-impl Tls {
-    /// Whether a port needs certificates.
-    pub fn is_required(&self) -> bool {
-        [self.clients, self.peers].contains(&Mode::Required)
-    }
 }
 
 impl Module {
@@ -311,9 +313,8 @@ impl Config {
                 embedded::NAME
             )
         });
-        let unknown = policy::unknown_tokens(&self.policy)
-            .map(|name| format!("[[allow]] names token:{name}, but there is no such [[token]]"));
-        even.into_iter().chain(replaced).chain(self.no_tls_mode()).chain(unknown).collect()
+        let general = even.into_iter().chain(replaced).chain(self.no_tls_mode());
+        general.chain(self.access_warnings()).collect()
     }
 
     /// A message if others can reach this node, and `[tls]` sets no mode. A new node does not start

@@ -16,13 +16,13 @@ use balsa_tls::Mode;
 use http::uri::{Authority, Scheme, Uri};
 use serde::Deserialize;
 
-use super::policy::{Issuer, Rule, Token, policy};
+use super::policy::{Rule, Token, policy};
 use super::settings::DEFAULT;
 use super::template::Variables;
 use super::value::number;
 use super::{
-    Cluster, Config, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft, Settings, Storage, Tls,
-    Web, beside,
+    Cluster, Config, Issuer, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft, Settings,
+    Storage, Tls, Web, beside,
 };
 
 /// Ordinals that names are known for: nodes beyond [`REPLICAS_MAX`] may be added by operators.
@@ -102,10 +102,11 @@ impl File {
             module.path = beside(source.path.as_deref(), &module.path);
         }
         for issuer in &mut self.issuers {
-            issuer.jwks = beside(source.path.as_deref(), &issuer.jwks);
+            issuer.resolve(source.path.as_deref())?;
         }
         let is_set = |key| settings.origin("tls", key) != DEFAULT;
-        self.tls.has_mode = is_set("clients") || is_set("peers");
+        (self.tls.has_clients, self.tls.has_peers) = (is_set("clients"), is_set("peers"));
+        self.tls.has_mode = self.tls.has_clients || self.tls.has_peers;
         let names: Vec<_> =
             (0..ORDINALS_MAX).map(|ordinal| self.name(ordinal)).collect::<Result<_, _>>()?;
         let given = self.cluster.replicas.map(|replicas| replicas as u32);

@@ -1,8 +1,7 @@
-//! Access control: `[[token]]`, `[[allow]]`, `[[issuer]]` and `[web]`.
+//! Access control: `[[token]]`, `[[allow]]` and `[web]`.
 //!
-//! Tokens and rules are replicated. The others are local to each node.
-
-use std::path::PathBuf;
+//! Tokens and rules are replicated. Each key of a rule only adds callers or rights, so a rule that
+//! loses a line allows less, or is not valid.
 
 use balsa_engine::policy::Policy;
 use balsa_protocol::command as pb;
@@ -33,8 +32,18 @@ pub(super) struct Token {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rule {
-    #[serde(deserialize_with = "callers")]
+    #[serde(default, deserialize_with = "callers")]
     who: Vec<String>,
+    #[serde(default, deserialize_with = "name")]
+    issuer: String,
+    #[serde(default, deserialize_with = "names")]
+    subjects: Vec<String>,
+    #[serde(default, deserialize_with = "name")]
+    claim: String,
+    #[serde(default, deserialize_with = "names")]
+    values: Vec<String>,
+    #[serde(default, deserialize_with = "name")]
+    roles_from: String,
     #[serde(default, deserialize_with = "calls")]
     call: Vec<String>,
     #[serde(default, deserialize_with = "operations")]
@@ -43,38 +52,47 @@ pub(super) struct Rule {
     role: String,
 }
 
-/// `[[issuer]]`: whose JWTs this node accepts.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Issuer {
-    /// The claim `iss` of its tokens.
-    pub url: String,
-    /// The claim `aud` that they must have.
-    pub audience: String,
-    /// The file with its public keys, a JSON Web Key Set.
-    pub jwks: PathBuf,
+impl Rule {
+    fn check(self) -> Result<pb::Rule, String> {
+        let Self { who, issuer, subjects, claim, values, roles_from, call, operate, role } = self;
+        let grants = !(call.is_empty() && operate.is_empty() && role.is_empty());
+        let people = pb::People { issuer, subjects, claim, values, roles_from };
+        if people == pb::People::default() {
+            return match grants && !who.is_empty() {
+                true => Ok(pb::Rule { who, call, operate, role, people: None }),
+                false => Err(format!(
+                    "the [[allow]] with who = {who:?} allows nothing; it needs `who`, and `call`, \
+                     `operate` or `role`"
+                )),
+            };
+        }
+        let pb::People { issuer, subjects, claim, values, roles_from } = &people;
+        let why = if issuer.is_empty() {
+            let keys = "`subjects`, `claim`, `values` or `roles_from`";
+            return Err(format!(
+                "an [[allow]] with {keys} needs `issuer`, the url of an [[issuer]]"
+            ));
+        } else if !who.is_empty() {
+            "also has `who`; write two rules"
+        } else if claim.is_empty() != values.is_empty() {
+            "needs both `claim` and `values`, or neither"
+        } else if subjects.is_empty() == claim.is_empty() {
+            "needs either `subjects`, with [\"*\"] for all its users, or `claim` and `values`"
+        } else if !grants && roles_from.is_empty() {
+            "allows nothing; it needs `call`, `operate`, `role` or `roles_from`"
+        } else {
+            return Ok(pb::Rule { who, call, operate, role, people: Some(people) });
+        };
+        Err(format!("the [[allow]] with issuer = {issuer:?} {why}"))
+    }
 }
 
 /// The policy of these sections. It does not depend on their order.
 pub(super) fn policy(tokens: Vec<Token>, rules: Vec<Rule>) -> Result<Policy, String> {
     let token = |Token { name, hash }| pb::Token { name, hash };
     let mut tokens: Vec<_> = tokens.into_iter().map(token).collect();
-    tokens.sort_by(|a, b| a.name.cmp(&b.name));
-    if let Some(same) = tokens.windows(2).find(|pair| pair[0].name == pair[1].name) {
-        return Err(format!("two [[token]] have the name {:?}", same[0].name));
-    }
-    let rule = |Rule { who, call, operate, role }| pb::Rule { who, call, operate, role };
-    let mut rules: Vec<_> = rules.into_iter().map(rule).collect();
-    if let Some(idle) = rules.iter().find(|rule| {
-        rule.who.is_empty()
-            || (rule.call.is_empty() && rule.operate.is_empty() && rule.role.is_empty())
-    }) {
-        return Err(format!(
-            "the [[allow]] with who = {:?} allows nothing; it needs `who`, and `call`, `operate` \
-             or `role`",
-            idle.who
-        ));
-    }
+    tokens.sort_by(|a, b| (&a.name, &a.hash).cmp(&(&b.name, &b.hash)));
+    let mut rules = rules.into_iter().map(Rule::check).collect::<Result<Vec<_>, _>>()?;
     rules.sort_by_cached_key(Message::encode_to_vec);
     let policy = pb::Policy { tokens, rules };
     match policy.encoded_len() {
@@ -85,20 +103,17 @@ pub(super) fn policy(tokens: Vec<Token>, rules: Vec<Rule>) -> Result<Policy, Str
     }
 }
 
-/// Callers of the form `token:NAME` without a `[[token]]`.
-pub(super) fn unknown_tokens(policy: &Policy) -> impl Iterator<Item = &str> {
-    let pb::Policy { tokens, rules } = policy.pb();
-    let names =
-        rules.iter().flat_map(|rule| &rule.who).filter_map(|who| who.strip_prefix("token:"));
-    names.filter(move |name| !tokens.iter().any(|token| token.name == *name))
-}
-
-fn name<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+pub(super) fn name<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     let name = String::deserialize(from)?;
     match name.is_empty() || name.contains(char::is_control) {
         true => Err(D::Error::custom("must not be empty or contain control characters")),
         false => Ok(name),
     }
+}
+
+pub(super) fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let is_name = |name: &str| !name.is_empty() && !name.contains(char::is_control);
+    list(from, is_name, "a text that is not empty and has no control characters")
 }
 
 fn hash<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {

@@ -46,6 +46,8 @@ pub struct Settings {
     pub values: Table,
     /// By `section.key`: `default`, the file, a variable or an argument.
     origins: BTreeMap<String, String>,
+    /// Of the file.
+    text: String,
 }
 
 /// When a changed key takes effect.
@@ -130,7 +132,8 @@ impl Source {
             file = layers.add(name, DeTable::parse(line)).map_err(wrong)?;
         }
         let values = read(&layers.table).map_err(wrong)?;
-        let settings = Settings { source: self.clone(), values, origins: layers.origins };
+        let (source, origins) = (self.clone(), layers.origins);
+        let settings = Settings { source, values, origins, text: text.to_owned() };
         file.build(settings).map_err(Error::Invalid)
     }
 
@@ -200,6 +203,37 @@ impl<'a> Layers<'a> {
 
 fn read<'a, T: Deserialize<'a>>(table: &DeTable<'a>) -> Result<T, toml::de::Error> {
     T::deserialize(Deserializer::from(Spanned::new(0..0, table.clone())))
+}
+
+impl Config {
+    /// This configuration, with the access control that its file has now, as far as that is valid.
+    /// So no mistake delays a revocation, and an entry with a mistake allows nothing.
+    pub(crate) fn with_new_guards(&self) -> Self {
+        let (Settings { source, text, .. }, mut config) = (&self.settings, self.clone());
+        let new = source.path.as_ref().and_then(|path| fs::read_to_string(path).ok()?.parse().ok());
+        let (Some::<Table>(mut new), Ok(mut valid)) = (new, text.parse::<Table>()) else {
+            return config;
+        };
+        for name in ["tls", "web", "token", "allow", "issuer"] {
+            let mut tried = valid.clone();
+            tried.remove(name);
+            let is_valid = |entry: &Value| {
+                let alone = Table::from_iter([(name.to_owned(), vec![entry.clone()].into())]);
+                Source::default().parse(&alone.to_string()).is_ok()
+            };
+            match new.remove(name) {
+                Some(Value::Array(mut entries)) => {
+                    entries.retain(is_valid);
+                    tried.insert(name.into(), entries.into());
+                }
+                section => tried.extend(section.map(|section| (name.to_owned(), section))),
+            }
+            if let Ok(loaded) = source.parse(&tried.to_string()) {
+                (valid, config) = (tried, loaded);
+            }
+        }
+        config
+    }
 }
 
 impl Settings {

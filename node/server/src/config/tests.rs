@@ -265,6 +265,8 @@ fn a_port_that_others_can_reach_needs_a_tls_mode() {
     );
     assert_eq!(load(&format!("{open}[tls]\nclients = \"off\"")).no_tls_mode(), None);
     assert_eq!(load("").no_tls_mode(), None);
+    let half = load(&format!("{open}[tls]\npeers = \"off\"")).warnings();
+    assert_eq!(half, ["tls.clients is not set, so a new node has no TLS at 0.0.0.0:6000"]);
 }
 
 #[test]
@@ -277,7 +279,7 @@ fn callers_have_tokens_rules_and_issuers() {
     let config = source.parse(&[&*token, teller, readers, issuer].concat()).unwrap();
     assert_eq!(config.policy.pb().tokens[0].hash[..], [0x5f; 32]);
     assert_eq!(config.policy.roles("token:ci"), ["teller"]);
-    assert_eq!(config.issuers[0].jwks, Path::new("/etc/balsa/a.json"));
+    assert_eq!(config.issuers[0].jwks, Some("/etc/balsa/a.json".into()));
     let sorted = load(&[readers, teller, &token].concat()).policy;
     assert_eq!(config.policy, sorted, "whatever the order of the sections");
 }
@@ -379,4 +381,53 @@ fn the_examples_of_the_documents_and_the_shipped_files_are_accepted() {
     assert_eq!(env.len(), 5, "{env:?}");
     let expected = "balsa-2.balsa-headless.somewhere.svc.cluster.local.:6001";
     assert_eq!(peer("k8s/base/balsa.toml", env), expected);
+}
+
+#[test]
+fn a_rule_for_people_and_an_issuer_say_what_they_lack() {
+    let rule = "[[allow]]\ncall = [\"*\"]\n";
+    let issuer = "[[issuer]]\nurl = \"http://a\"\naudience = \"b\"\n";
+    for (section, lines, why) in [
+        (rule, "subjects = [\"*\"]", "needs `issuer`"),
+        (rule, "issuer = \"a\"", "needs either `subjects`"),
+        (rule, "issuer = \"a\"\nwho = [\"*\"]\nsubjects = [\"*\"]", "write two rules"),
+        (rule, "issuer = \"a\"\nclaim = \"groups\"", "both `claim` and `values`"),
+        (rule, "issuer = \"a\"\nsubjects = [\"*\"]\nclaim = \"a\"\nvalues = [\"b\"]", "either"),
+        (issuer, "", "exactly one of"),
+        (issuer, "discovery = true\njwks = \"a\"", "exactly one of"),
+        (issuer, "discovery = true", "use https"),
+        (issuer, "jwks_url = \"http://127.0.0.1.example.com/\"", "use https"),
+        (issuer, "jwks_url = \"http://[::1]/\"\nrefresh_ms = 9000\nkeep_ms = 9000", "twice"),
+    ] {
+        let refused = refused(&format!("{section}{lines}"));
+        assert!(refused.contains(why), "{lines}: {refused}");
+    }
+}
+
+#[test]
+fn access_that_is_ignored_or_can_never_match_has_a_warning() {
+    let who = |who| format!("[[allow]]\nwho = [\"{who}\"]\ncall = [\"*\"]\n");
+    let token = |name| format!("[[token]]\nname = \"{name}\"\nhash = \"{}\"\n", "5f".repeat(32));
+    let issuer = "[[issuer]]\nurl = \"a\"\naudience = \"b\"\njwks = \"c\"\n";
+    let people =
+        |subject| format!("[[allow]]\nissuer = \"a\"\nsubjects = [\"{subject}\"]\nrole = \"r\"\n");
+    for (text, warning) in [
+        (who("jwt:*") + issuer, "use issuer = \"URL\" and subjects = [\"*\"] instead"),
+        (who("jwt:ann"), "there is no [[issuer]]"),
+        (who("cert:*"), "`who` has no patterns"),
+        (who("cert:ann"), "TLS is off"),
+        (who("tokn:ci"), "only a certificate with this URI"),
+        (token("ci"), "no caller needs a token"),
+        (who("jwt:ann") + issuer + &token("ci"), "no [[allow]] names token:ci"),
+        (who("*") + &token("a") + &token("b"), "token:b is ignored"),
+        (people("*"), "no [[issuer]] has exactly this url"),
+        (people("jwt:a*") + issuer, "do not begin with jwt:"),
+        (people("*@shop") + issuer, "only a * at the end"),
+        (people("*") + issuer + "ca = \"ca.crt\"", "are ignored"),
+        ("[tls]\ndir = \"tls\"".into(), "tls.dir is ignored"),
+    ] {
+        let warnings = load(&text).warnings();
+        assert!(warnings.len() == 1 && warnings[0].contains(warning), "{text}: {warnings:?}");
+    }
+    assert_eq!(load(&(people("shop:*") + issuer)).warnings(), [""; 0]);
 }

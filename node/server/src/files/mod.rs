@@ -3,7 +3,7 @@
 //! The watcher polls once a second. After a change, it reads all files as soon as two polls agree.
 //! If none changed meanwhile, they become the node's new [`FileState`], so a directory that is
 //! replaced as a whole is also read as a whole. Invalid files appear in `balsa status`, and leave
-//! the desired state unchanged.
+//! the desired modules unchanged. Access control follows every section and file that is valid.
 //!
 //! Files only propose changes: each node announces its desired state, and the leader proposes what
 //! a majority of the voters agrees on ([`balsa_consensus::desired`]). The log level and
@@ -12,8 +12,11 @@
 //! Polling also works where inotify does not: links replaced by the kubelet, overlay file systems
 //! and network volumes. It has its own thread, in case a file system hangs.
 
+#[cfg(test)]
+mod accidents;
 pub mod binary;
 mod security;
+mod tls;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -27,20 +30,24 @@ use balsa_consensus::fatal::Fatal;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command::{ModuleLimits, Policy};
-use balsa_tls::FILES;
+use balsa_tls::{FILES, Mode};
 use bytes::Bytes;
 use prost::Message;
 use tokio::sync::watch;
 use tracing::Level;
 
 pub(crate) use self::security::Security;
-pub use self::security::tls_to_peers;
+pub use self::security::check;
+pub use self::tls::tls_to_peers;
 use crate::config::{self, Config, Module, Settings};
 
 /// Longer than a tick of any file system's clock.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Unusable files are read again after this time, even if none changes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// After so many polls, a file that keeps changing delays only modules, and no revocation.
+const UNSETTLED_MAX: u32 = 3;
 
 static EMBEDDED: LazyLock<Held> = LazyLock::new(|| Held::of(Bytes::from_static(embedded::KVSTORE)));
 
@@ -53,11 +60,16 @@ struct Watcher {
     config: Config,
     /// What the process started with.
     started: Settings,
+    node: config::Node,
     /// The files at the last poll, `balsa.toml` first.
     seen: Vec<(PathBuf, Stamp)>,
+    /// Polls in a row at which they had changed, and `balsa.toml` had not.
+    unsettled: u32,
     /// When to read them; `None`: `state` is current.
     read_at: Option<Instant>,
     state: FileState,
+    /// Those of the files when they were last read.
+    problems: Vec<String>,
     security: Security,
 }
 
@@ -99,10 +111,14 @@ pub(crate) fn watch(
 
 impl Watcher {
     fn new(config: Config, security: Security) -> Self {
-        let state = FileState::new(config.log.level);
+        let mut state = FileState::new(config.log.level);
+        // The first read may be given up, and the node must know its rules.
+        state.desired = DesiredState { boot: state.desired.boot, ..desired(&config, Vec::new()) };
         let (started, seen) = (config.settings.clone(), stamps(&config));
         let read_at = Some(Instant::now());
-        let mut watcher = Self { config, started, seen, read_at, state, security };
+        let (node, problems) = (config.node.clone(), Vec::new());
+        let mut watcher =
+            Self { config, started, node, seen, unsettled: 0, read_at, state, problems, security };
         watcher.poll();
         watcher
     }
@@ -111,17 +127,30 @@ impl Watcher {
     /// state is new.
     fn poll(&mut self) -> bool {
         let now = stamps(&self.config);
-        if now != self.seen {
-            (self.seen, self.read_at) = (now, Some(Instant::now()));
-        } else if self.read_at.is_some_and(|at| at <= Instant::now())
-            && let Some(state) = self.read()
-            && state != self.state
-        {
-            report(&self.state, &state);
-            self.state = state;
-            return true;
-        }
-        false
+        let others_changed = now != self.seen && now.first() == self.seen.first();
+        self.unsettled = if others_changed { self.unsettled + 1 } else { 0 };
+        let read = if now == self.seen {
+            self.read_at.filter(|at| *at <= Instant::now()).and_then(|_| self.read())
+        } else {
+            self.seen = now;
+            let read = (self.unsettled >= UNSETTLED_MAX).then(|| self.read()).flatten();
+            self.read_at = Some(Instant::now());
+            read
+        };
+        let config::Node { client_addr, peer_addr, .. } = &self.node;
+        let admits_peers =
+            !peer_addr.ip().is_loopback() && self.security.peers.mode() != Mode::Required;
+        let state = FileState {
+            problems: self.problems.iter().cloned().chain(self.security.remember()).collect(),
+            issuers: self.security.issuers.states(),
+            clients: self.security.clients.mode(),
+            is_reachable: admits_peers || !client_addr.ip().is_loopback(),
+            ..read.unwrap_or_else(|| self.state.clone())
+        };
+        let is_new = state != self.state;
+        report(&self.state, &state);
+        self.state = state;
+        is_new
     }
 
     /// `None` if files changed meanwhile.
@@ -130,11 +159,13 @@ impl Watcher {
         let config = self.config.settings.source.load().unwrap_or_else(|error| {
             retry |= matches!(error, config::Error::Unreadable { .. });
             problems.push(error.to_string());
-            self.config.clone()
+            self.config.with_new_guards()
         });
         let now = stamps(&config);
         let mut modules = Vec::new();
-        for Module { path, .. } in &config.modules {
+        let is_settled = self.unsettled < UNSETTLED_MAX;
+        problems.extend((!is_settled).then(|| "files keep changing, so modules wait".to_owned()));
+        for Module { path, .. } in config.modules.iter().filter(|_| is_settled) {
             match binary::read(path) {
                 Ok(wasm) => modules.push(Held::of(wasm)),
                 Err(error) => {
@@ -144,7 +175,7 @@ impl Watcher {
             }
         }
         let security = self.security.read(&config);
-        if now.first() != self.seen.first() || now != stamps(&config) {
+        if now.first() != self.seen.first() || (is_settled && now != stamps(&config)) {
             return None;
         }
         let mut state = FileState {
@@ -152,19 +183,17 @@ impl Watcher {
             level: config.log.level,
             ..self.state.clone()
         };
+        let DesiredState { boot, sequence, modules: mut wanted, .. } = state.desired;
         if problems.is_empty() {
-            state.desired = DesiredState {
-                boot: state.desired.boot,
-                sequence: state.desired.sequence,
-                ..desired(&config, &modules)
-            };
+            wanted = specs(&config, &modules);
             state.modules = if modules.is_empty() { vec![EMBEDDED.clone()] } else { modules };
         }
+        state.desired = DesiredState { boot, sequence, ..desired(&config, wanted) };
         let unused = self.security.apply(&config, security);
         // A certificate may become valid without a change of its file.
         retry |= !unused.is_empty();
         problems.extend(unused);
-        state.problems = problems;
+        self.problems = problems;
         state.desired.replicas = config.cluster.replicas.unwrap_or(0);
         if state.desired != self.state.desired {
             state.desired.sequence += 1;
@@ -175,10 +204,9 @@ impl Watcher {
     }
 }
 
-/// The desired state in the files, except for `replicas`. Nodes compare it by hash, which does not
-/// depend on paths, compression and the order of the sections. The built-in module has no hash of
-/// its own, so nodes of different releases agree on it.
-fn desired(config: &Config, files: &[Held]) -> DesiredState {
+/// The modules in the files. The built-in one has no hash of its own, so nodes of different
+/// releases agree on it.
+fn specs(config: &Config, files: &[Held]) -> Vec<ModuleSpec> {
     let spec = |(module, file): (&Module, &Held)| ModuleSpec {
         name: module.name.clone(),
         hash: file.hash.0.to_vec().into(),
@@ -193,11 +221,19 @@ fn desired(config: &Config, files: &[Held]) -> DesiredState {
     }
     modules.sort_by(|a, b| a.name.cmp(&b.name));
     modules.iter_mut().for_each(|module| module.spec_hash = digest(module));
+    modules
+}
+
+/// The desired state with these modules, except for `replicas`. Nodes compare it by hash, which
+/// does not depend on paths, compression and the order of the sections. It has none without
+/// modules.
+fn desired(config: &Config, modules: Vec<ModuleSpec>) -> DesiredState {
     let limits = Some(config.limits.into());
     // Without an empty policy, the hash is the same as in releases that have no policies.
     let policy = Some(config.policy.pb().clone()).filter(|policy| *policy != Policy::default());
     let state = DesiredState { modules, limits, policy, ..DesiredState::default() };
-    DesiredState { hash: digest(&state), ..state }
+    let hash = if state.modules.is_empty() { Bytes::new() } else { digest(&state) };
+    DesiredState { hash, ..state }
 }
 
 fn digest(message: &impl Message) -> Bytes {
@@ -211,7 +247,7 @@ fn stamps(config: &Config) -> Vec<(PathBuf, Stamp)> {
     };
     let modules = config.modules.iter().map(|module| module.path.clone());
     let certificates = config.tls.dir.iter().flat_map(|dir| FILES.map(|file| dir.join(file)));
-    let keys = config.issuers.iter().map(|issuer| issuer.jwks.clone());
+    let keys = config.issuers.iter().filter_map(|issuer| issuer.jwks.clone());
     let file = config.settings.source.path.iter().cloned();
     let files = file.chain(modules).chain(certificates).chain(keys);
     files.map(|path| (path.clone(), stamp(&path))).collect()
@@ -224,6 +260,17 @@ fn report(before: &FileState, now: &FileState) {
     }
     if now.problems.is_empty() && !before.problems.is_empty() {
         tracing::info!("files: no problems any more");
+    }
+    let failing = |state: &FileState| -> Vec<_> {
+        state.issuers.iter().filter_map(|it| Some((it.url.clone(), it.problem.clone()?))).collect()
+    };
+    let (failed, fails) = (failing(before), failing(now));
+    for (_, problem) in fails.iter().filter(|problem| !failed.contains(problem)) {
+        tracing::warn!("{problem}");
+    }
+    for (issuer, _) in failed.iter().filter(|(url, _)| fails.iter().all(|(other, _)| other != url))
+    {
+        tracing::info!(issuer, "no problem with its keys any more");
     }
     for change in now.restart_for.iter().filter(|change| !before.restart_for.contains(change)) {
         tracing::warn!("files: this change needs a restart: {change}");

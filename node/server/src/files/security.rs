@@ -1,20 +1,25 @@
-//! Certificates, TLS modes, issuers of JWTs and web pages that may call, which are reloaded while
-//! the node runs.
-//!
-//! Files that are invalid or do not belong together change nothing.
+//! What guards a node by itself: [TLS](super::tls), issuers of JWTs, and web pages that may call.
+//! Each is reloaded while the node runs, whatever is wrong with the others.
 
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use balsa_tls::{Certificates, Error, FILES, Identity};
+use balsa_consensus::meta;
+use balsa_tls::{Error, Identity};
+use parking_lot::Mutex;
 
-use crate::api::{Issuers, Keys, Origins};
+use super::tls::{self, Ports};
+use crate::api::{Issuers, KeySet, Origins};
 use crate::config::Config;
+
+/// The key sets from URLs, in the data directory.
+const KEYS_FILE: &str = "issuer-keys";
 
 /// What a node uses at present. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Security {
-    /// From the start of the node: later changes of the name have no effect.
-    cluster: String,
     /// TLS on the port for clients.
     pub(crate) clients: Identity,
     /// TLS on the port for peers, and on connections to them.
@@ -22,61 +27,92 @@ pub(crate) struct Security {
     pub(crate) issuers: Issuers,
     /// Web pages that may call the port for clients.
     pub(crate) origins: Origins,
+    ports: Arc<Mutex<Ports>>,
+    /// Set once this process has locked the data directory.
+    memory: Arc<Mutex<Option<Memory>>>,
 }
 
-/// The contents of the files.
-pub(super) struct Contents {
-    /// `None` if there are none, and none are required.
-    certificates: Result<Option<Certificates>, Error>,
-    keys: Result<Keys, String>,
+/// The data directory, and the files that were written there.
+struct Memory {
+    dir: PathBuf,
+    written: BTreeMap<&'static str, String>,
 }
 
 impl Security {
     /// Reads the files when the node starts. Fails if a port requires certificates, and there are
     /// no valid ones.
     pub(crate) fn open(config: &Config) -> Result<Self, Error> {
-        let security = Self { cluster: config.cluster.name.clone(), ..Self::default() };
-        let contents = security.read(config);
-        match contents.certificates {
-            Err(error) if config.tls.is_required() => Err(error),
-            _ => {
-                security.apply(config, contents);
-                Ok(security)
-            }
-        }
+        let (ports, _) = Ports::open(config)?;
+        let (clients, peers) = (ports.clients.clone(), ports.peers.clone());
+        let security = Self { clients, peers, ports: Arc::new(ports.into()), ..Self::default() };
+        // Without them, tokens are refused until their provider answers.
+        let saved = fs::read(config.node.data_dir.join(KEYS_FILE)).unwrap_or_default();
+        security.issuers.set(&config.issuers, &serde_json::from_slice(&saved).unwrap_or_default());
+        security.origins.set(config);
+        Ok(security)
     }
 
-    /// Reads the files that `config` names.
-    pub(super) fn read(&self, config: &Config) -> Contents {
-        let is_needed = config.tls.is_required() || self.peers.certificates().is_some();
-        let dir = config.tls.dir.as_deref();
-        let dir = dir.filter(|dir| is_needed || FILES.iter().any(|file| dir.join(file).exists()));
-        let load = |dir| Certificates::load(dir, &self.cluster);
-        Contents { certificates: dir.map(load).transpose(), keys: Keys::load(&config.issuers) }
+    /// Reads the certificates that `config` names.
+    pub(super) fn read(&self, config: &Config) -> tls::Contents {
+        self.ports.lock().read(&config.tls)
     }
 
-    /// Uses the valid contents, and returns the problems with the others. There is no TLS until
-    /// there are certificates.
-    pub(super) fn apply(&self, config: &Config, contents: Contents) -> Vec<String> {
-        let mut problems = Vec::new();
+    /// Uses what is valid, and returns the problems with the rest.
+    pub(super) fn apply(&self, config: &Config, contents: tls::Contents) -> Vec<String> {
         self.origins.set(config);
-        let certificates = contents.certificates.unwrap_or_else(|error| {
-            problems.push(format!("the certificates are not used: {error}"));
-            None
-        });
-        if let Some(newest) = certificates.map(Arc::new).or_else(|| self.peers.certificates()) {
-            self.clients.set(Arc::clone(&newest), config.tls.clients);
-            self.peers.set(newest, config.tls.peers);
-        }
-        match contents.keys {
-            Ok(keys) => self.issuers.set(keys),
-            Err(error) => problems.push(format!("the keys of [[issuer]] are not used: {error}")),
-        }
+        let mut problems = self.ports.lock().apply(contents);
+        problems.extend(self.issuers.set(&config.issuers, &self.issuers.saved()));
         problems
+    }
+
+    /// From now on, what must survive a restart is kept in this directory.
+    pub(crate) fn remember_in(&self, dir: PathBuf) {
+        *self.memory.lock() = Some(Memory { dir, written: BTreeMap::new() });
+        self.remember();
+    }
+
+    /// Writes what has changed. Returns why that has failed.
+    pub(super) fn remember(&self) -> Option<String> {
+        let mut memory = self.memory.lock();
+        let Memory { dir, written } = memory.as_mut()?;
+        let modes = serde_json::to_string(&self.ports.lock().modes);
+        let keys = serde_json::to_string(&self.issuers.saved());
+        let mut write = |(name, text): (&'static str, serde_json::Result<String>)| {
+            let text = text.map_err(|error| error.to_string())?;
+            if written.get(name) != Some(&text) {
+                meta::replace(dir, name, &text).map_err(|error| error.to_string())?;
+                written.insert(name, text);
+            }
+            Ok::<_, String>(())
+        };
+        let failed = [(tls::FILE, modes), (KEYS_FILE, keys)].into_iter().try_for_each(&mut write);
+        failed.err().map(|why| format!("TLS modes or keys would be lost in a restart: {why}"))
     }
 }
 
-/// The TLS of connections to peers, as a node with this configuration has it.
-pub fn tls_to_peers(config: &Config) -> Result<Identity, Error> {
-    Ok(Security::open(config)?.peers)
+/// Checks certificates and key sets without a node. Fails for those that would stop a node or an
+/// issuer, and returns the other problems.
+pub fn check(config: &Config) -> Result<Vec<String>, String> {
+    let opened = Ports::open(config);
+    let (ports, mut problems) =
+        opened.map_err(|why| format!("[tls] requires certificates: {why}"))?;
+    if let (Some(dir), None, true) =
+        (&config.tls.dir, ports.peers.certificates(), problems.is_empty())
+    {
+        problems.push(format!("{} has no certificates, so there is no TLS yet", dir.display()));
+    }
+    for issuer in &config.issuers {
+        issuer.jwks.as_deref().map(KeySet::read).transpose()?;
+        let ca = issuer.ca.as_deref().filter(|path| path.exists());
+        ca.map(balsa_tls::read_certificates).transpose().map_err(|error| error.to_string())?;
+        let missing = issuer.ca.iter().chain(&issuer.bearer_file).filter(|path| !path.exists());
+        problems.extend(missing.map(|path| {
+            format!(
+                "{} does not exist; nodes need it for the keys of {}",
+                path.display(),
+                issuer.url
+            )
+        }));
+    }
+    Ok(problems)
 }

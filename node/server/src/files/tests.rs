@@ -107,6 +107,21 @@ fn invalid_files_leave_the_desired_state_unchanged() {
 }
 
 #[test]
+fn a_file_that_keeps_changing_delays_modules_and_no_rule() {
+    let mut world = World::new(&[("balsa.toml", ONE.as_bytes()), ("a.wasm", &wasm(1))]);
+    let before = world.watcher.state.desired.modules.clone();
+    world.put("balsa.toml", format!("{ONE}[[allow]]\nwho = [\"cert:a\"]\ncall = [\"*\"]\n"));
+    for poll in 0..=UNSETTLED_MAX as usize {
+        world.put("a.wasm", &wasm(2)[..100 + poll]);
+        world.watcher.poll();
+    }
+    let desired = &world.watcher.state.desired;
+    assert!(desired.policy.is_some() && desired.modules == before);
+    world.put("a.wasm", wasm(2));
+    assert_eq!(world.settled(), (vec![2], String::new()));
+}
+
+#[test]
 fn a_node_without_its_module_file_has_no_desired_state() {
     let mut world = World::new(&[("balsa.toml", ONE.as_bytes())]);
     assert_eq!(world.settled(), (vec![], "module file a.wasm does not exist".into()));
@@ -169,7 +184,7 @@ fn certificates_are_used_once_they_fit() {
     world.put("balsa.toml", toml("required"));
     let (_, problems) = world.settled();
     assert!(problems.starts_with("the certificates are not used: tls/tls.crt: "), "{problems}");
-    assert_eq!(mode(), Mode::Off, "the node would be cut off");
+    assert_eq!(mode(), Mode::Required, "it serves nobody");
 
     let dir = world.dir.path().join("tls");
     let authority = Authority::open_or_create(&dir, "test").unwrap();
@@ -183,6 +198,33 @@ fn certificates_are_used_once_they_fit() {
     authority.issue_node(&dir, "balsa", &[]).unwrap();
     assert_eq!(world.settled().1, "");
     assert!(!Arc::ptr_eq(&first, &tls.certificates().unwrap()));
+}
+
+#[test]
+fn a_ca_is_removed_although_the_key_beside_it_is_broken() {
+    let mut world = World::new(&[("balsa.toml", ONE.as_bytes()), ("a.wasm", &wasm(1))]);
+    let [own, other] = ["tls", "other"].map(|name| {
+        let dir = world.dir.path().join(name);
+        Authority::open_or_create(&dir, name).unwrap().issue_node(&dir, "balsa", &[]).unwrap();
+        fs::read(dir.join("ca.crt")).unwrap()
+    });
+    world.put("tls/ca.crt", [&own[..], &other].concat());
+    world.put("balsa.toml", format!("{ONE}[tls]\ndir = \"tls\"\npeers = \"required\"\n"));
+    world.settled();
+    let outdated = world.watcher.security.peers.outdated();
+    world.put("tls/tls.key", "");
+    assert!(!world.settled().1.is_empty() && !outdated.is_cancelled());
+    world.put("tls/ca.crt", own);
+    assert!(!world.settled().1.is_empty() && outdated.is_cancelled());
+}
+
+#[test]
+fn a_node_does_not_start_if_its_last_tls_modes_cannot_be_read() {
+    let dir = tempfile::tempdir().unwrap();
+    put(dir.path(), "balsa.toml", b"[node]\ndata_dir = \".\"\n");
+    put(dir.path(), "tls-modes", br#"{"clients":"requirf"#);
+    let error = Security::open(&config(dir.path())).err().expect("it is damaged");
+    assert!(error.to_string().contains("tls-modes: the last TLS modes cannot be read"), "{error}");
 }
 
 #[test]

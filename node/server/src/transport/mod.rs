@@ -8,6 +8,7 @@
 
 mod closing;
 pub mod descriptors;
+mod refusals;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -17,7 +18,7 @@ use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use balsa_protocol::Coalesced;
 use balsa_protocol::limits::{
@@ -38,6 +39,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use self::closing::Closing;
+pub(crate) use self::refusals::{AUDIT, Refusals};
 use self::usage::OpenConnections;
 pub(crate) use self::usage::{Budgets, Charge, Connection, Full, Share, Usage};
 use crate::socket::Socket;
@@ -50,6 +52,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// The minimum time for running calls on an outdated connection.
 const TLS_GRACE: Duration = Duration::from_secs(10);
+
+static HANDSHAKES: Refusals = Refusals::per_second(5);
 
 /// The head of each HTTP/1.1 request.
 const HTTP1_HEAD_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 10 });
@@ -149,9 +153,10 @@ impl Listener for TcpListener {
     }
 
     async fn begin(stream: TcpStream, tls: &Identity) -> io::Result<(Self::Stream, Connection)> {
-        let (stream, subject) = tls.accept(stream).await?;
+        let (stream, certificate) = tls.accept(stream).await?;
         let encrypted = matches!(stream, Either::Right(_));
-        Ok((stream, Connection { encrypted, subject, is_local: false }))
+        let certificate = certificate.map(Arc::new);
+        Ok((stream, Connection { encrypted, certificate, ..Connection::default() }))
     }
 }
 
@@ -191,7 +196,7 @@ pub(crate) async fn serve<L: Listener>(
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) if let Some(usage) = open.add(from, &port) => {
                     let serving = serve_connection::<L, _>(
-                        stream,
+                        (stream, from.to_canonical()),
                         port.clone(),
                         Arc::clone(&service),
                         Arc::clone(&usage),
@@ -220,9 +225,10 @@ pub(crate) async fn serve<L: Listener>(
 }
 
 /// Serves one connection until it closes, reaches its age, or is outdated ([`Identity::outdated`]),
-/// or until the port stops. Then the client gets a GOAWAY, and running calls may end.
+/// until its certificate is about to expire, or until the port stops. Then the client gets a
+/// GOAWAY, and running calls may end.
 async fn serve_connection<L: Listener, S: Service>(
-    accepted: L::Accepted,
+    (accepted, from): (L::Accepted, IpAddr),
     port: Port,
     service: Arc<S>,
     usage: Arc<Usage>,
@@ -234,12 +240,22 @@ async fn serve_connection<L: Listener, S: Service>(
     };
     let (stream, connection) = match begun {
         Ok(begun) => begun,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && HANDSHAKES.may_log() => {
+            let (port, why) = (port.name, error.to_string());
+            return tracing::warn!(target: AUDIT, %from, port, why, "TLS handshake refused");
+        }
         Err(error) => {
             tracing::debug!(%error, port = port.name, "a connection ended before its first call");
             return;
         }
     };
-    usage.set_connection(connection);
+    // A client with a renewed certificate connects again in time.
+    let valid = connection.certificate.as_ref().map(|certificate| {
+        let left = certificate.expires.duration_since(SystemTime::now()).unwrap_or_default();
+        left - TLS_GRACE.min(left / 2)
+    });
+    let from = Some(from).filter(|_| !connection.is_local);
+    usage.set_connection(Connection { from, ..connection });
     let closing = usage.closing.clone();
     let service = service_fn(move |request| {
         let (service, usage) = (Arc::clone(&service), Arc::clone(&usage));
@@ -251,12 +267,7 @@ async fn serve_connection<L: Listener, S: Service>(
     let mut connection = std::pin::pin!(settings.serve_connection(stream, service));
     // Clients that reconnect spread over all nodes, including restarted ones. The jitter keeps them
     // from reconnecting at the same time.
-    let old = async {
-        match port.age {
-            Some(age) => sleep(age.mul_f64(rand::random_range(0.9..=1.1))).await,
-            None => pending().await,
-        }
-    };
+    let old = after(port.age.map(|age| age.mul_f64(rand::random_range(0.9..=1.1))));
     let mut grace = port.grace;
     tokio::select! {
         ended = connection.as_mut() => {
@@ -267,11 +278,21 @@ async fn serve_connection<L: Listener, S: Service>(
         }
         () = port.stopping.cancelled() => {}
         () = old => {}
+        () = closing.cancelled() => {}
         () = outdated.cancelled() => grace = grace.max(TLS_GRACE),
+        () = after(valid) => grace = grace.max(TLS_GRACE),
     }
     connection.as_mut().graceful_shutdown();
     closing.cancel();
     if timeout(grace, connection).await.is_err() {
         tracing::debug!(port = port.name, "a connection was closed with calls on it");
+    }
+}
+
+/// Completes after this time, or never.
+async fn after(time: Option<Duration>) {
+    match time {
+        Some(time) => sleep(time).await,
+        None => pending().await,
     }
 }

@@ -19,7 +19,9 @@ struct Mirror;
 
 impl Service for Mirror {
     async fn answer(&self, _: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
-        Response::new(Body::new(Full::from(format!("{:?}", usage.connection()))))
+        let Connection { encrypted, certificate, .. } = usage.connection();
+        let name = certificate.as_ref().map_or("", |certificate| &certificate.name);
+        Response::new(Body::new(Full::from(format!("{{{encrypted} {name}}}"))))
     }
 }
 
@@ -48,7 +50,7 @@ async fn serve_with(tls: &Identity, service: impl Service) -> SocketAddr {
 }
 
 /// Sends a request, and checks the end of the answer.
-async fn expect(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), connection: &Connection) {
+async fn expect(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), connection: &str) {
     stream.write_all(b"GET / HTTP/1.1\r\nhost: balsa\r\n\r\n").await.unwrap();
     stream.flush().await.unwrap();
     let mut answer = Vec::new();
@@ -56,22 +58,20 @@ async fn expect(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), connection: 
         assert_ne!(stream.read_buf(&mut answer).await.unwrap(), 0, "the connection ended");
     }
     let answer = String::from_utf8(answer).unwrap();
-    assert!(answer.ends_with(&format!("{connection:?}")), "{answer}");
+    assert!(answer.ends_with(&format!("{{{connection}}}")), "{answer}");
 }
 
 #[tokio::test]
 async fn a_port_has_plaintext_and_tls_and_knows_the_client_s_certificate() {
     let dir = files();
     let addr = serve_with(&identity(&dir, Mode::Optional), Mirror).await;
-    expect(&mut TcpStream::connect(addr).await.unwrap(), &Connection::default()).await;
+    expect(&mut TcpStream::connect(addr).await.unwrap(), "false ").await;
     let file = |name| Some(dir.path().join(name));
     let mut files =
         ClientTls { ca: file("ca.crt"), cert: file("alice.crt"), key: file("alice.key") };
     let uri = format!("https://{addr}").parse().unwrap();
     let mut stream = files.call(uri).await.unwrap().into_inner();
-    let subject = Some("cert:alice".to_owned());
-    let connection = Connection { encrypted: true, subject, is_local: false };
-    expect(&mut stream, &connection).await;
+    expect(&mut stream, "true cert:alice").await;
 }
 
 #[tokio::test]
@@ -146,6 +146,6 @@ async fn a_panic_ends_only_its_connection_and_is_counted() {
     stream.write_all(b"GET /panic HTTP/1.1\r\nhost: balsa\r\n\r\n").await.unwrap();
     assert_eq!(stream.read_to_end(&mut Vec::new()).await.unwrap_or(0), 0);
     assert!(metrics.panics.get() > before);
-    expect(&mut other, &Connection::default()).await;
-    expect(&mut TcpStream::connect(addr).await.unwrap(), &Connection::default()).await;
+    expect(&mut other, "false ").await;
+    expect(&mut TcpStream::connect(addr).await.unwrap(), "false ").await;
 }

@@ -84,12 +84,14 @@ impl Caller {
 }
 
 /// How a client is connected.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Connection {
+    /// Its address, unless it is local.
+    pub(crate) from: Option<IpAddr>,
     /// Whether it uses TLS.
     pub(crate) encrypted: bool,
-    /// The name in its certificate, if it has one.
-    pub(crate) subject: Option<String>,
+    /// Its certificate, if it has one.
+    pub(crate) certificate: Option<Arc<balsa_tls::Presented>>,
     /// Whether it came through the node's Unix socket.
     pub(crate) is_local: bool,
 }

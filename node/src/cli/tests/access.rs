@@ -100,7 +100,7 @@ fn a_secret_has_what_nodes_need_and_not_the_key_of_the_ca() {
 fn the_lines_of_a_new_token_fit_into_the_configuration() {
     let ran = balsa(&["token", "new", "ci"]).exits(Exit::Ok);
     let policy = config::Source::default().parse(&ran.err).unwrap().policy;
-    assert_eq!(policy.token(ran.text().trim_end()).as_deref(), Some("token:ci"));
+    assert_eq!(policy.token(&blake3::hash(ran.text().trim_end().as_bytes())), Some("ci"));
     assert_ne!(balsa(&["token", "new", "ci"]).out, ran.out);
 }
 
@@ -168,4 +168,46 @@ fn the_console_has_a_link_for_the_address_that_the_browser_uses() {
     let sockets = cluster.endpoints().replace(',', "\n");
     let ran = Shell::new(&["console"]).file(".balsa/sockets", sockets.as_bytes()).run();
     assert_eq!(ran.text(), "https://balsa-1:6000/#token=7f\n");
+}
+
+#[test]
+fn only_the_first_certificate_says_that_its_ca_is_new() {
+    for command in [&["cert", "create"][..], &["cert", "secret", "--dir"]] {
+        let (_directory, dir) = directory();
+        let says = || balsa(&[command, &[&dir]].concat()).exits(Exit::Ok).err.contains("a new CA");
+        assert_eq!([says(), says()], [true, false]);
+    }
+}
+
+#[test]
+fn a_restore_that_others_could_reach_needs_a_decision_about_tls() {
+    let toml = b"[node]\npeer_addr = \"0.0.0.0:6001\"\nadvertise_peer_addr = \"127.0.0.1:1\"\n";
+    let shell = Shell::new(&["restore", "state.backup"]).file("balsa.toml", toml);
+    let path = shell.directory.path().join("balsa.toml");
+    let arguments = [shell.arguments.clone(), vec!["--config".into(), path.into()]].concat();
+    let ran = Shell { arguments, ..shell }.run().exits(Exit::Usage);
+    assert!(ran.err.contains("[tls] sets neither"), "{}", ran.err);
+}
+
+#[test]
+fn a_check_of_a_configuration_fails_for_what_would_stop_a_node() {
+    let module = |name: &str| format!("[[module]]\nname = {name:?}\npath = \"{name}.wasm\"\n");
+    let rule = |call: &str| format!("[[allow]]\nwho = [\"*\"]\ncall = [{call:?}]\n");
+    let issuer = "[[issuer]]\nurl = \"a\"\naudience = \"b\"\njwks = \"keys.json\"\n";
+    let reachable = "[node]\npeer_addr = \"0.0.0.0:6001\"\nadvertise_peer_addr = \"a:6001\"\n";
+    for (toml, exit, says) in [
+        ("[tls]\ndir = \"gone\"\npeers = \"required\"".into(), Exit::Usage, "gone/tls.crt"),
+        ("[tls]\ndir = \"gone\"\npeers = \"optional\"".into(), Exit::Ok, "there is no TLS yet"),
+        (issuer.into(), Exit::Usage, "keys.json"),
+        (reachable.into(), Exit::Usage, "[tls] sets neither"),
+        (module("other"), Exit::Usage, "is the module \"tape\", not \"other\""),
+        (module("tape") + &rule("tape.v1.Tape/Pot"), Exit::Ok, "names tape.v1.Tape/Pot, but no"),
+        (rule("kvstore.v1.Kvstore/*"), Exit::Ok, "no module in this file has such a method"),
+    ] {
+        let wasm = balsa_engine::testing::tape("Tape", "");
+        let shell =
+            Shell::new(&["config", "check", "balsa.toml"]).file("balsa.toml", toml.as_bytes());
+        let ran = shell.file("tape.wasm", &wasm).file("other.wasm", &wasm).run().exits(exit);
+        assert!(format!("{}{}", ran.text(), ran.err).contains(says), "{} {}", ran.text(), ran.err);
+    }
 }

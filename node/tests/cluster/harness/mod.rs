@@ -20,7 +20,7 @@ pub(crate) use ports::{free_ports, reserve};
 pub(crate) use programs::{Ran, balsa, end_with_this_process, program, program_at, run};
 pub(crate) use shim::Disk;
 pub(crate) use turns::{turn, turn_alone};
-pub(crate) use waiting::{TIMEOUT, calm, stays, until, until_within};
+pub(crate) use waiting::{TIMEOUT, calm, stays, until, until_at_once, until_within};
 
 /// Prints a line even if the test succeeds: the test runner does not capture this.
 pub(crate) fn say(line: &str) {

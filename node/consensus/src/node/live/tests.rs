@@ -75,6 +75,7 @@ impl Rig {
             inbox: 0,
             method: FOLLOW.into(),
             caller: String::new(),
+            claims: String::new(),
             request: encoded(key),
             generation: generation(&view, FOLLOW).unwrap(),
             waits: waits.expect("it goes on"),
@@ -94,6 +95,7 @@ impl Rig {
             method: method.into(),
             request: encoded(key),
             consistency: Consistency::Linearizable,
+            claims: String::new(),
             caller: String::new(),
             client: 0,
             deadline: None,
@@ -169,6 +171,23 @@ async fn equal_streams_share_a_call() {
     }
     assert_eq!(rig.calls(), calls + 1);
     assert_eq!(rig.live.count(), 50);
+}
+
+#[tokio::test]
+async fn streams_of_one_name_with_other_claims_share_no_call() {
+    let mut rig = Rig::new();
+    let mut clients = ["iss\ta", "iss\ta", "iss\tb", "iss\ta\ngroups\tstaff"].map(|claims| {
+        let (client, received) = rig.client(plenty());
+        let query = StandingQuery { claims: claims.into(), ..rig.following("a") };
+        rig.live.wait(query, rig.machine.progress().index(), vec![client]);
+        received
+    });
+    let calls = rig.calls();
+    rig.put("a=one");
+    for client in &mut clients {
+        assert_eq!(text(client).await, "one");
+    }
+    assert_eq!(rig.calls(), calls + 3);
 }
 
 #[tokio::test]

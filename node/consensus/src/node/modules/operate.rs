@@ -89,7 +89,11 @@ impl Node {
     }
 
     /// Stops a module that is not in the files, and deletes its state. Succeeds again for a retry.
-    pub(in crate::node) async fn drop_module(&self, name: &str) -> Result<()> {
+    pub(in crate::node) async fn drop_module(
+        &self,
+        request: &admin::ModuleDropRequest,
+    ) -> Result<()> {
+        let name = &*request.name;
         self.0.reads.linearizable.read_index().await?;
         let view = self.0.reads.view();
         let Some(row) = view.registry().row(name) else {
@@ -110,7 +114,8 @@ impl Node {
                  first (without any [[module]], the built-in module is active)"
             )));
         }
-        let by = format!("an operator, through {}", self.0.cluster.own_name());
+        let by = if request.dropped_by.is_empty() { "an operator" } else { &request.dropped_by };
+        let by = format!("{by}, through {}", self.0.cluster.own_name());
         if row.serving() == pb::Serving::Serving {
             let stop = pb::Deactivate {
                 name: name.to_owned(),

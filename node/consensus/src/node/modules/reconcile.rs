@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use balsa_engine::policy::Policy;
 use balsa_engine::state_machine::{View, clamp};
 use balsa_engine::wasm::{Rejection, embedded};
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
@@ -24,8 +23,6 @@ enum Step {
     Activate(ModuleSpec),
     /// The module is not in the files any more.
     Stop(String),
-    SetLimits(Replicated),
-    SetPolicy(pb::Policy),
 }
 
 /// Whether the log has no decision about this entry of the files.
@@ -33,27 +30,17 @@ pub(super) fn is_undecided(spec: &ModuleSpec, decided: &BTreeMap<String, Decided
     decided.get(&spec.name).is_none_or(|last| last.spec_hash != spec.spec_hash)
 }
 
-/// The differences between `desired` and the log. The policy comes first, so that it applies to new
-/// modules; then limits, since migrations run under them; then modules, in order of their names.
+/// The differences between the `desired` modules and the log, in order of their names.
 ///
 /// Each entry of the files is decided once: it is activated or refused. So a module that an
 /// operator has pushed since stays, and a name that was never in the files is not touched.
-fn steps(
-    desired: &DesiredState,
-    decided: &BTreeMap<String, Decided>,
-    limits: &Replicated,
-    policy: &Policy,
-) -> Vec<Step> {
-    let new_policy = desired.policy.clone().unwrap_or_default();
-    let new_policy = Some(new_policy).filter(|new| new != policy.pb()).map(Step::SetPolicy);
-    let new_limits =
-        desired.limits.map(Replicated::from).filter(|new| new != limits).map(Step::SetLimits);
+fn steps(desired: &DesiredState, decided: &BTreeMap<String, Decided>) -> Vec<Step> {
     let open = desired.modules.iter().filter(|spec| is_undecided(spec, decided));
     let activate = open.cloned().map(Step::Activate);
     let is_listed = |name: &str| desired.modules.iter().any(|spec| spec.name == name);
     let gone = decided.iter().filter(|(name, last)| !last.spec_hash.is_empty() && !is_listed(name));
     let stop = gone.map(|(name, _)| Step::Stop(name.clone()));
-    new_policy.into_iter().chain(new_limits).chain(stop).chain(activate).collect()
+    stop.chain(activate).collect()
 }
 
 impl Node {
@@ -79,13 +66,16 @@ impl Node {
 
     /// On the leader: brings modules, limits and the policy to the desired state.
     pub(in crate::node) async fn reconcile_modules(&self) {
-        let Some(desired) = self.agreed_state() else { return };
-        let limits = desired.limits.map(|limits| clamp(limits.into()).into());
-        let desired = DesiredState { limits, ..desired };
         // The previous leader may have logged a decision that is not applied here yet.
         if let Err(error) = self.0.reads.linearizable.read_index().await {
             return tracing::debug!(%error, "the decisions in the log are not known here yet");
         }
+        // Before the policy is compared, so that no module starts under an older one.
+        let desired = self.agreed_state();
+        if let Err(error) = self.reconcile_settings().await {
+            return tracing::debug!(%error, "the policy or the limits were not logged");
+        }
+        let Some(desired) = desired else { return };
         let view = self.0.reads.view();
         let decided = match view.decisions() {
             Ok(decided) => decided,
@@ -101,10 +91,8 @@ impl Node {
                 return;
             }
         }
-        for step in steps(&desired, &decided, view.limits(), view.policy()) {
+        for step in steps(&desired, &decided) {
             let done = match step {
-                Step::SetLimits(limits) => self.set_limits(limits).await,
-                Step::SetPolicy(policy) => self.set_policy(policy).await,
                 Step::Stop(name) => self.stop_module(&name, &view).await,
                 Step::Activate(spec) => {
                     // The task of an older entry ends by itself.
@@ -116,11 +104,27 @@ impl Node {
                 }
             };
             if let Err(error) = done {
-                // The next step may depend on this one. A module would be refused for good under
-                // the old limits, or beside another module that still has its service.
+                // A module would be refused for good beside another one that still has its service.
                 return tracing::debug!(%error, "a step towards the desired state was not logged");
             }
         }
+    }
+
+    /// The policy and the limits need no agreement on modules. They come first, since new modules
+    /// and their migrations run under them.
+    async fn reconcile_settings(&self) -> Result<(), Undecided> {
+        let (view, (states, voters)) = (self.0.reads.view(), self.desired_states());
+        let policy = self.wanted_policy(view.policy().pb()).filter(|new| new != view.policy().pb());
+        let limits = desired::agreed_limits(states.values(), voters).map(|it| clamp(it.into()));
+        let limits = limits.filter(|new| new != view.limits());
+        drop(view);
+        if let Some(policy) = policy {
+            self.set_policy(policy).await?;
+        }
+        if let Some(limits) = limits {
+            self.set_limits(limits).await?;
+        }
+        Ok(())
     }
 
     /// Whether an older release refused the module for a feature that this one supports: during an
@@ -266,7 +270,7 @@ mod tests {
     }
 
     fn steps_of(files: &[(&str, &'static str)], log: &[(&str, &'static str)]) -> Vec<Step> {
-        steps(&desired(files), &decided(log), &Replicated::default(), &Policy::default())
+        steps(&desired(files), &decided(log))
     }
 
     #[test]
@@ -300,28 +304,5 @@ mod tests {
     fn modules_stop_before_others_start_so_that_a_service_can_move() {
         let open = steps_of(&[("new", "v1")], &[("old", "v1")]);
         assert_eq!(open, [Step::Stop("old".into()), Step::Activate(module("new", "v1"))]);
-    }
-
-    #[test]
-    fn limits_are_compared_with_those_in_force() {
-        let limits = Replicated { query_fuel: 1_000_000, ..Replicated::default() };
-        let open = steps(&desired(&[]), &decided(&[]), &limits, &Policy::default());
-        assert_eq!(open, [Step::SetLimits(Replicated::default())]);
-    }
-
-    #[test]
-    fn the_policy_is_compared_with_the_one_in_force_and_comes_first() {
-        let rule = pb::Rule { who: vec!["*".into()], ..pb::Rule::default() };
-        let policy = pb::Policy { rules: vec![rule], ..pb::Policy::default() };
-        let with = DesiredState { policy: Some(policy.clone()), ..desired(&[("new", "v1")]) };
-        let open = |desired: &DesiredState, policy: pb::Policy| {
-            steps(desired, &decided(&[]), &Replicated::default(), &policy.into())
-        };
-        let activate = || Step::Activate(module("new", "v1"));
-        let set = Step::SetPolicy(policy.clone());
-        assert_eq!(open(&with, pb::Policy::default()), [set, activate()]);
-        assert_eq!(open(&with, policy.clone()), [activate()]);
-        let gone = open(&desired(&[]), policy);
-        assert_eq!(gone, [Step::SetPolicy(pb::Policy::default())]);
     }
 }

@@ -39,6 +39,7 @@ pub(in crate::node) fn put(text: &str) -> Execute {
     Execute {
         method: PUT.into(),
         request,
+        claims: String::new(),
         key: None,
         caller: String::new(),
         deadline: None,

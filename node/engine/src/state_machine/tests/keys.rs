@@ -134,8 +134,14 @@ impl Cluster {
             return Answer::Refused;
         }
         self.enter(EVICTED_PER_ENTRY);
-        let attempt =
-            Attempt { module: "m", method: "/s/M", key, request: b"", caller: "", after: None };
+        let attempt = Attempt {
+            module: "m",
+            method: "/s/M",
+            key,
+            request: b"",
+            caller: "".into(),
+            after: None,
+        };
         match self
             .sessions
             .check(&mut self.txn, &mut self.progress, &self.limits, &attempt)

@@ -113,3 +113,22 @@ fn an_idempotency_key_belongs_to_its_caller() {
         }
     });
 }
+
+#[test]
+fn an_idempotency_key_belongs_to_a_subject_of_one_issuer() {
+    on_a_wasm_thread(|| {
+        let mut replica = Replica::new();
+        let mut put = |claims: &str, key| {
+            let Kind::Call(mut call) = called_by("jwt:ann", tape_call("Put", "a=1", key)) else {
+                unreachable!()
+            };
+            call.claims = claims.into();
+            replica.enter(Kind::Call(call))
+        };
+        put("iss\ta\ngroups\tstaff", "new");
+        assert!(put("iss\ta", "new").replayed, "a newer token can have other claims");
+        assert_eq!(outcome(&put("iss\tb", "new")), Outcome::Refused(Refusal::KeyReused));
+        put("", "old");
+        assert!(put("iss\ta", "old").replayed, "the cluster was upgraded between the attempts");
+    });
+}

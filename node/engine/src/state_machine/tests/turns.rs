@@ -142,7 +142,7 @@ fn an_error_that_is_too_large_to_be_kept_stops_its_stream_too() {
         method: "/s/M",
         key,
         request: b"",
-        caller: "",
+        caller: "".into(),
         after: Some(after),
     };
     let Ok(Verdict::New(slot)) = sessions.check(txn, progress, limits, &attempt("k/0", "")) else {

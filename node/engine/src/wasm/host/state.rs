@@ -38,7 +38,10 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
         host(&mut caller, |guest| context(guest, Span::new(ptr, cap)))
     })?;
     linker.func_wrap(ABI, "caller", |mut caller: Calling<'_>, ptr: u32, cap: u32| {
-        host(&mut caller, |guest| name_and_roles(guest, Span::new(ptr, cap)))
+        host(&mut caller, |guest| of_caller(guest, |call| &call.caller, Span::new(ptr, cap)))
+    })?;
+    linker.func_wrap(ABI, "claims", |mut caller: Calling<'_>, ptr: u32, cap: u32| {
+        host(&mut caller, |guest| of_caller(guest, |call| &call.claims, Span::new(ptr, cap)))
     })?;
     linker.func_wrap(
         ABI,
@@ -109,10 +112,14 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
     Ok(CONTEXT_BYTES as u32)
 }
 
-/// Writes the caller's name and its roles, as far as they fit. Returns their full length, or -1 if
-/// the caller is not known.
-fn name_and_roles(guest: &mut Guest<'_>, to: Span) -> Result<i32, HostError> {
-    let text = guest.run.call.caller.as_bytes();
+/// Writes a text about the caller, as far as it fits. Returns its full length, or -1 if it is
+/// empty.
+fn of_caller(
+    guest: &mut Guest<'_>,
+    text: fn(&crate::wasm::Call) -> &str,
+    to: Span,
+) -> Result<i32, HostError> {
+    let text = text(&guest.run.call).as_bytes();
     guest.meter.charge(cost::CALLER.call + cost::CALLER.byte * text.len() as u64)?;
     let to = to.of_mut(guest.memory)?;
     let fits = to.len().min(text.len());

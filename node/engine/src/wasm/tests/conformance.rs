@@ -154,6 +154,7 @@ struct Runner<'a> {
     rows: Rows,
     context: Context,
     caller: String,
+    claims: String,
     /// The token for the next step of a backfill.
     backfill: Option<Bytes>,
 }
@@ -169,6 +170,7 @@ impl goldenscript::Runner for Runner<'_> {
         }
         let parts = [args.take_key("caller"), args.take_key("role")];
         self.caller = parts.into_iter().flatten().collect::<Vec<_>>().join("\n");
+        self.claims = args.take_key("claims").unwrap_or_default().to_owned();
         let words: Vec<_> = std::iter::from_fn(|| args.next_pos().map(str::to_owned)).collect();
         args.reject_next()?;
         match (command.name.as_str(), words.as_slice()) {
@@ -194,7 +196,14 @@ impl goldenscript::Runner for Runner<'_> {
 impl<'a> Runner<'a> {
     fn new(module: &'a Module) -> Self {
         let context = Context { index: 0, ..context() };
-        Self { module, rows: Rows::new(), context, caller: String::new(), backfill: None }
+        Self {
+            module,
+            rows: Rows::new(),
+            context,
+            caller: String::new(),
+            claims: String::new(),
+            backfill: None,
+        }
     }
 
     fn run_json(&mut self, method: &str, json: &str) -> Result<String> {
@@ -211,6 +220,7 @@ impl<'a> Runner<'a> {
         let limits = Replicated { query_fuel: 50_000_000, ..Replicated::default() };
         let call = Call {
             caller: self.caller.clone(),
+            claims: self.claims.clone(),
             ..Call::new(method, request.to_vec().into(), self.context, &limits)
         };
         let json = |message: &Bytes| -> Result<String> {

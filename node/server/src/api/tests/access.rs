@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use balsa_engine::command::{Executed, Outcome, TrapClass};
+use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::command::{Policy, Rule, Token};
 use balsa_tls::create::Authority;
 use balsa_tls::{Certificates, ClientTls, Identity, Mode};
@@ -40,9 +42,9 @@ fn policy(rules: Vec<Rule>) -> Policy {
     Policy { tokens: vec![Token { name: "ci".into(), hash }], rules }
 }
 
-fn rule(who: &str, call: &str, operate: &str) -> Rule {
+pub(super) fn rule(who: &str, call: &str, operate: &str) -> Rule {
     let [who, call, operate] = [who, call, operate].map(|entry| vec![entry.to_owned()]);
-    Rule { who, call, operate, role: String::new() }
+    Rule { who, call, operate, ..Rule::default() }
 }
 
 async fn server(policy: Policy) -> Server {
@@ -156,6 +158,10 @@ impl Files {
         Self { dir, required }
     }
 
+    fn access(&self) -> Access {
+        Access { tls: self.required.clone(), ..Access::default() }
+    }
+
     /// A client over TLS, with the certificate `name`, if any.
     async fn client(&self, addr: SocketAddr, name: Option<&str>) -> Client {
         let file = |kind| name.map(|name| self.dir.path().join(format!("{name}.{kind}")));
@@ -206,12 +212,12 @@ async fn plaintext_gets_an_explanation_if_tls_is_required() {
 }
 
 /// A port for peers without the peer service: a call to it that is admitted is not found.
-async fn peers_port(policy: Policy, tls: Identity) -> (SocketAddr, Fake) {
+pub(super) async fn peers_port(policy: Policy, access: Access) -> (SocketAddr, Fake) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
-    let (fake, port) = (Fake::serving(&[]), Port { tls: tls.clone(), ..peer_port() });
+    let (fake, port) = (Fake::serving(&[]), Port { tls: access.tls.clone(), ..peer_port() });
     fake.set_policy(policy);
-    let service = AdminApi::new(fake.clone(), Access { tls, ..Access::default() });
+    let service = AdminApi::new(fake.clone(), access);
     tokio::spawn(transport::serve(listener, port, service, std::future::pending()));
     (addr, fake)
 }
@@ -219,7 +225,7 @@ async fn peers_port(policy: Policy, tls: Identity) -> (SocketAddr, Fake) {
 #[tokio::test]
 async fn only_nodes_are_peers_if_tls_is_required() {
     let files = Files::new();
-    let (addr, _) = peers_port(Policy::default(), files.required.clone()).await;
+    let (addr, _) = peers_port(Policy::default(), files.access()).await;
     let (not_allowed, not_found) = (
         failure(Code::PermissionDenied, "NOT_ALLOWED"),
         failure(Code::Unimplemented, "UNKNOWN_METHOD"),
@@ -232,7 +238,7 @@ async fn only_nodes_are_peers_if_tls_is_required() {
     ] {
         assert_eq!(client.call(IDENTIFY, &[], b"").await.failure(), identified);
     }
-    let (addr, _) = peers_port(Policy::default(), Identity::default()).await;
+    let (addr, _) = peers_port(Policy::default(), Access::default()).await;
     let identified = plaintext(addr).await.call(IDENTIFY, &[], b"").await;
     assert_eq!(identified.failure().0, Code::Unimplemented);
 }
@@ -247,7 +253,7 @@ async fn operators_at_the_port_for_peers_need_a_rule_or_the_certificate_of_a_nod
         (rules("members"), Code::PermissionDenied),
     ] {
         let policy = Policy { tokens: Vec::new(), rules };
-        let (addr, _) = peers_port(policy, files.required.clone()).await;
+        let (addr, _) = peers_port(policy, files.access()).await;
         for (name, code) in
             [(None, Code::PermissionDenied), (Some("ann"), ann), (Some("tls"), Code::Ok)]
         {
@@ -267,7 +273,7 @@ async fn each_method_for_operators_needs_one_right() {
     ];
     for (right, allowed) in rights {
         let rules = vec![rule("token:ci", "", right)];
-        let (addr, fake) = peers_port(policy(rules), Identity::default()).await;
+        let (addr, fake) = peers_port(policy(rules), Access::default()).await;
         fake.open();
         let client = plaintext(addr).await;
         for method in rights.iter().flat_map(|(_, methods)| *methods) {
@@ -283,7 +289,7 @@ async fn without_tls_anyone_may_operate_until_there_are_rules() {
     for (rules, code) in
         [(vec![], Code::Ok), (vec![rule("token:ci", "*", "")], Code::PermissionDenied)]
     {
-        let (addr, _) = peers_port(policy(rules), Identity::default()).await;
+        let (addr, _) = peers_port(policy(rules), Access::default()).await;
         assert_eq!(plaintext(addr).await.call(RETRY, &[], b"").await.code(), code);
     }
 }
@@ -291,7 +297,7 @@ async fn without_tls_anyone_may_operate_until_there_are_rules() {
 #[tokio::test]
 async fn an_audit_ends_when_the_right_to_it_is_gone() {
     let rules = |operate| policy(vec![rule("token:ci", "", operate)]);
-    let (addr, fake) = peers_port(rules("backup"), Identity::default()).await;
+    let (addr, fake) = peers_port(rules("backup"), Access::default()).await;
     let client = plaintext(addr).await;
     let audit = tokio::spawn(async move { client.call(AUDIT, SECRET, b"").await });
     fake.until_waiting(1).await;
@@ -300,4 +306,60 @@ async fn an_audit_ends_when_the_right_to_it_is_gone() {
     let answer = soon(audit).await.unwrap();
     assert!(!answer.body.is_empty(), "it has begun");
     assert_eq!(reason_of(&answer.status()).unwrap().0, "NOT_ALLOWED");
+}
+
+#[tokio::test]
+async fn where_there_are_rules_only_known_callers_can_have_the_state_hashed() {
+    let path = "/balsa.admin.v1.Admin/DeepCheck";
+    for (rules, anonymous, known) in [
+        (vec![], true, true),
+        (vec![rule("token:ci", "test.v1.Test/Put", "")], false, true),
+        (vec![rule("*", "queries", "")], false, false),
+        (vec![rule("*", "*", "")], true, true),
+    ] {
+        let clients = server(policy(rules.clone())).await;
+        let (peers, _) = peers_port(policy(rules.clone()), Access::default()).await;
+        for client in [clients.client().await, plaintext(peers).await] {
+            for (metadata, may) in [(NO_TOKEN, anonymous), (SECRET, known)] {
+                let code = client.call(path, metadata, b"").await.code();
+                assert_eq!(code != Code::PermissionDenied, may, "{rules:?} {metadata:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn where_there_are_rules_only_those_who_may_change_modules_get_the_text_of_a_trap() {
+    let for_all = || vec![rule("*", "*", ""), rule("token:ci", "", "modules")];
+    for (rules, metadata, shown) in
+        [(vec![], NO_TOKEN, true), (for_all(), NO_TOKEN, false), (for_all(), SECRET, true)]
+    {
+        let server = server(policy(rules)).await;
+        for class in [TrapClass::Unreachable, TrapClass::OutOfFuel] {
+            let limit = if class.is_limit() { "the limit is 7\n" } else { "" };
+            let (outcome, trap_detail) = (Outcome::Trap(class), Some(format!("{limit}secret")));
+            server.fake.answer(Ok(Executed { index: 7, outcome, replayed: false, trap_detail }));
+            let status = server.client().await.call(PUT, metadata, b"").await.status();
+            let detail = status.metadata().get_bin("balsa-trap-detail-bin");
+            let detail = detail.map(|it| it.to_bytes().unwrap()).unwrap_or_default();
+            assert_eq!(detail.ends_with(b"secret"), shown, "{class:?} {metadata:?}");
+            assert!(
+                status.message().ends_with(limit.trim()) && !status.message().contains("secret")
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_history_names_the_caller_before_what_it_says() {
+    let (addr, fake) = peers_port(policy(vec![rule("*", "", "modules")]), Access::default()).await;
+    let wasm = balsa_engine::testing::tape("Tape", "").into();
+    let push = ModulePushRequest { pushed_by: "ann\n".into(), wasm, ..Default::default() };
+    fake.open();
+    for metadata in [SECRET, NO_TOKEN] {
+        let path = "/balsa.admin.v1.Operator/ModulePush";
+        plaintext(addr).await.call(path, metadata, &push.encode_to_vec()).await;
+    }
+    let named: Vec<_> = fake.pushes().into_iter().map(|push| push.pushed_by).collect();
+    assert_eq!(named, [r#"token:ci (says "ann\n")"#, r#"an anonymous caller (says "ann\n")"#]);
 }

@@ -47,7 +47,7 @@ async fn a_session_has_the_current_rights_of_its_operator_at_the_client_port() {
     let (mut admin, mut operator) =
         (AdminClient::new(channel.clone()), OperatorClient::new(channel));
     server.fake.set_policy(policy(&["backup"]));
-    let token = sessions.token("cert:ann", Instant::now());
+    let token = sessions.token(&"cert:ann".into(), Instant::now());
     let request = || ConsoleSessionRequest { token: token.clone() };
     let begun = admin.console_session(request()).await.unwrap().into_inner();
     assert_eq!((&*begun.operator, &begun.operate[..]), ("cert:ann", &["backup".to_owned()][..]));

@@ -273,6 +273,10 @@ impl Backend for Fake {
         self.0.policy.load_full()
     }
 
+    fn rules_hold(&self) -> Result<(), ServiceError> {
+        Ok(())
+    }
+
     async fn refresh(&self) -> Result<(), ServiceError> {
         self.0.refreshes.lock().push(Instant::now());
         if let Some(policy) = self.0.policy_after_refresh.lock().take() {

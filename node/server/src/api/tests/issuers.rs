@@ -1,17 +1,22 @@
 //! JSON Web Tokens: valid ones, and the reasons for refusing others.
 
 use std::fs;
-use std::path::Path;
+use std::process::Command;
 use std::sync::LazyLock;
 
 use balsa_engine::clock::wall_clock_ms;
+use balsa_engine::policy::Policy;
+use balsa_protocol::ids::unhex;
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
+use ring::signature::{
+    ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
+    KeyPair,
+};
 use serde_json::{Value, json};
 
-use crate::api::issuers::{Invalid, Issuers, Keys};
+use crate::api::issuers::{Invalid, Issuers, SavedKeys};
 use crate::config::Issuer;
 
 const URL: &str = "https://issuer.test";
@@ -42,40 +47,58 @@ fn encode(bytes: impl AsRef<[u8]>) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// An issuer with a key of each kind, and one that cannot be used.
-pub(super) fn issuers() -> Issuers {
+/// A key of each kind, and some that cannot be used.
+pub(crate) fn key_set() -> Value {
     let point: &[u8] = P256.public_key().as_ref();
     let (x, y) = (encode(&point[1..33]), encode(&point[33..]));
-    let keys = json!({"keys": [
+    json!({"keys": [
         {"kty": "oct", "kid": "ed", "k": "c2VjcmV0"},
+        {"kty": "RSA", "kid": 7, "n": null},
         {"kty": "RSA", "kid": "rsa", "use": "sig", "alg": "RS256", "n": MODULUS, "e": "AQAB"},
         {"kty": "EC", "kid": "ec", "crv": "P-256", "x": x, "y": y},
         {"kty": "OKP", "kid": "ed", "crv": "Ed25519", "x": encode(ED25519.public_key())},
-    ]});
-    let dir = tempfile::tempdir().unwrap();
+    ]})
+}
+
+/// An issuer with those keys.
+pub(super) fn issuers() -> Issuers {
     let issuers = Issuers::default();
-    issuers.set(load(dir.path(), &keys.to_string()).unwrap());
+    assert_eq!(set(&issuers, &[("balsa", &key_set().to_string())]), "");
     issuers
 }
 
-/// The keys in a file with this text, or the error without the path of its directory.
-fn load(dir: &Path, text: &str) -> Result<Keys, String> {
-    let jwks = dir.join("jwks.json");
-    fs::write(&jwks, text).unwrap();
-    let issuer = Issuer { url: URL.into(), audience: "balsa".into(), jwks };
-    let prefix = format!("{}/", dir.display());
-    Keys::load(&[issuer]).map_err(|error| error.replace(&prefix, ""))
+/// Sets an `[[issuer]]` for each audience and the text of its keys. Returns the problems.
+fn set(issuers: &Issuers, all: &[(&str, &str)]) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    let issuer = |(audience, text): &(&str, &str)| {
+        let jwks = dir.path().join(format!("{audience}.json"));
+        fs::write(&jwks, text).unwrap();
+        let (url, audience) = (URL.into(), vec![(*audience).into()]);
+        Issuer { url, audience, jwks: Some(jwks), ..Issuer::default() }
+    };
+    let problems = issuers.set(&all.iter().map(issuer).collect::<Vec<_>>(), &SavedKeys::new());
+    problems.concat().replace(&format!("{}/", dir.path().display()), "")
 }
 
-fn now_s() -> u64 {
+/// The subject of a valid token.
+fn subject(issuers: &Issuers, token: &str) -> Result<String, Invalid> {
+    issuers.verify(token).map(|token| token.subject.clone())
+}
+
+/// The claims of a valid token.
+pub(crate) fn claims_in_log(issuers: &Issuers, token: &str, policy: &Policy) -> Option<String> {
+    issuers.claims(&*issuers.verify(token).ok()?, policy).ok()
+}
+
+pub(super) fn now_s() -> u64 {
     wall_clock_ms() / 1000
 }
 
-fn claims() -> Value {
+pub(crate) fn claims() -> Value {
     json!({"iss": URL, "sub": "ann", "aud": ["other", "balsa"], "exp": now_s() + 100})
 }
 
-fn jwt(header: &Value, claims: &Value) -> String {
+pub(crate) fn jwt(header: &Value, claims: &Value) -> String {
     let signed = format!("{}.{}", encode(header.to_string()), encode(claims.to_string()));
     let signature = match header["alg"].as_str() {
         Some("ES256") => P256.sign(&SystemRandom::new(), signed.as_bytes()).unwrap(),
@@ -87,15 +110,15 @@ fn jwt(header: &Value, claims: &Value) -> String {
 #[test]
 fn tokens_with_each_algorithm_are_valid() {
     let issuers = issuers();
-    assert_eq!(issuers.verify(RS256_TOKEN).as_deref(), Ok("ci"));
+    assert_eq!(subject(&issuers, RS256_TOKEN).as_deref(), Ok("ci"));
     for header in [
         json!({"alg": "EdDSA", "kid": "ed", "typ": "JWT"}),
         json!({"alg": "ES256", "kid": "ec"}),
         json!({"alg": "ES256"}),
     ] {
         let token = jwt(&header, &claims());
-        assert_eq!(issuers.verify(&token).as_deref(), Ok("ann"), "{header}");
-        assert_eq!(issuers.verify(&token).as_deref(), Ok("ann"), "it is remembered");
+        assert_eq!(subject(&issuers, &token).as_deref(), Ok("ann"), "{header}");
+        assert_eq!(subject(&issuers, &token).as_deref(), Ok("ann"), "it is remembered");
     }
 }
 
@@ -105,11 +128,11 @@ fn the_claims_of_a_token_must_fit() {
     let verify = |name: &str, value: Value| {
         let mut claims = claims();
         claims[name] = value;
-        issuers.verify(&jwt(&json!({"alg": "EdDSA"}), &claims))
+        subject(&issuers, &jwt(&json!({"alg": "EdDSA"}), &claims))
     };
     assert_eq!(verify("exp", json!(now_s() - 100)), Err(Invalid::Expired));
     assert_eq!(verify("nbf", json!(now_s() + 100)), Err(Invalid::Early));
-    assert_eq!(verify("aud", json!("other")), Err(Invalid::Audience("balsa".into())));
+    assert_eq!(verify("aud", json!("other")), Err(Invalid::Audience("\"balsa\"".into())));
     assert_eq!(verify("iss", json!("else")), Err(Invalid::Issuer("else".into())));
     for name in ["exp", "sub"] {
         let refused = verify(name, Value::Null);
@@ -123,14 +146,14 @@ fn the_claims_of_a_token_must_fit() {
 #[test]
 fn a_token_cannot_choose_another_algorithm_or_key() {
     let issuers = issuers();
-    for (alg, kid) in
-        [("none", "ed"), ("HS256", "ed"), ("ES256", "ed"), ("RS256", "ec"), ("EdDSA", "new")]
-    {
+    for (alg, kid) in [("HS256", "ed"), ("ES256", "ed"), ("RS256", "ec"), ("EdDSA", "new")] {
         let token = jwt(&json!({"alg": alg, "kid": kid}), &claims());
-        assert_eq!(issuers.verify(&token), Err(Invalid::Key(alg.into())), "{kid}");
+        assert_eq!(subject(&issuers, &token), Err(Invalid::Key(alg.into())), "{kid}");
     }
+    let unsigned = subject(&issuers, &jwt(&json!({"alg": "none"}), &claims()));
+    assert!(matches!(unsigned, Err(Invalid::Malformed("header", _))), "{unsigned:?}");
     let critical = jwt(&json!({"alg": "EdDSA", "crit": ["b64"], "b64": false}), &claims());
-    assert_eq!(issuers.verify(&critical), Err(Invalid::Critical));
+    assert_eq!(subject(&issuers, &critical), Err(Invalid::Critical));
 }
 
 #[test]
@@ -143,35 +166,96 @@ fn a_token_must_have_the_signature_of_its_issuer() {
     let signed = token.rsplit_once('.').unwrap().0;
     let signature = other.rsplit_once('.').unwrap().1;
     for forged in [format!("{signed}.{signature}"), format!("{signed}."), format!("{signed}.?")] {
-        assert_eq!(issuers.verify(&forged), Err(Invalid::Signature), "{forged}");
+        assert_eq!(subject(&issuers, &forged), Err(Invalid::Signature), "{forged}");
     }
     for text in ["", "secret", "a.b", "a.b.c", &format!("{token}.{signature}")] {
-        assert_eq!(issuers.verify(text), Err(Invalid::Unknown), "{text}");
+        assert_eq!(subject(&issuers, text), Err(Invalid::Unknown), "{text}");
     }
 }
 
 #[test]
-fn a_remembered_token_is_refused_once_its_issuer_is_removed() {
-    let issuers = issuers();
-    issuers.verify(RS256_TOKEN).unwrap();
-    issuers.set(Keys::default());
-    assert_eq!(issuers.verify(RS256_TOKEN), Err(Invalid::Issuer(URL.into())));
+fn a_remembered_token_is_refused_once_its_issuer_key_or_audience_is_removed() {
+    let (keys, mut others) = (key_set().to_string(), key_set());
+    others["keys"].as_array_mut().unwrap().remove(2);
+    for (left, why) in [
+        (&[][..], Invalid::Issuer(URL.into())),
+        (&[("balsa", "")], Invalid::NoKeys),
+        (&[("balsa", &*others.to_string())], Invalid::Key("RS256".into())),
+        (&[("shop", &*keys)], Invalid::Audience("\"shop\"".into())),
+    ] {
+        let issuers = issuers();
+        let verified = issuers.verify(RS256_TOKEN).unwrap();
+        set(&issuers, left);
+        assert_eq!(subject(&issuers, RS256_TOKEN), Err(why));
+        assert!(issuers.accepts(&verified).is_err(), "its streams end");
+        set(&issuers, &[("shop", "{}"), ("other", &keys), ("balsa", &keys)]);
+        assert_eq!(issuers.accepts(&verified), Ok(()), "each [[issuer]] works by itself");
+    }
 }
 
 #[test]
 fn a_file_without_keys_is_an_error_that_names_it() {
-    let dir = tempfile::tempdir().unwrap();
     for (text, error) in [
-        ("{}", "jwks.json is not a JSON Web Key Set: missing field `keys` at line 1 column 2"),
-        (r#"{"keys": []}"#, "jwks.json has no key for RS256, ES256 or EdDSA"),
-        (
-            r#"{"keys": [{"kty": "RSA", "use": "enc", "n": "AQAB", "e": "AQAB"}]}"#,
-            "jwks.json has no key for RS256, ES256 or EdDSA",
-        ),
+        ("{}", "balsa.json is not a JSON Web Key Set: missing field `keys` at line 1 column 2"),
+        (r#"{"keys": []}"#, "balsa.json has no key for RS256"),
+        (r#"{"keys": [{"kty": "RSA", "n": "AQAB", "e": "AQAB"}]}"#, "balsa.json has no key for"),
     ] {
-        assert_eq!(load(dir.path(), text).err().as_deref(), Some(error));
+        let problem = set(&Issuers::default(), &[("balsa", text)]);
+        assert!(
+            problem.starts_with(&format!("the tokens of {URL} are refused: {error}")),
+            "{problem}"
+        );
     }
-    let missing = Issuer { url: URL.into(), audience: "balsa".into(), jwks: "no.json".into() };
-    let error = Keys::load(&[missing]).err();
-    assert_eq!(error.as_deref(), Some("no.json: No such file or directory (os error 2)"));
+}
+
+#[test]
+fn a_modulus_can_have_a_leading_zero_padding_or_the_other_alphabet() {
+    let modulus = URL_SAFE_NO_PAD.decode(MODULUS).unwrap();
+    let signed = [&[0], &modulus[..]].concat();
+    for n in [encode(&signed), format!("{MODULUS}=="), STANDARD.encode(&signed)] {
+        let (issuers, key) = (Issuers::default(), json!({"kty": "RSA", "n": n, "e": "AAEAAQ=="}));
+        set(&issuers, &[("balsa", &format!("\u{feff}{}\r\n", json!({"keys": [key]})))]);
+        assert_eq!(subject(&issuers, RS256_TOKEN).as_deref(), Ok("ci"), "{n}");
+    }
+}
+
+#[test]
+fn the_usual_algorithms_work_unless_the_key_names_another_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let openssl = |arguments: &str| {
+        let mut openssl = Command::new("openssl");
+        let ran = openssl.args(arguments.split(' ')).current_dir(dir.path()).output().unwrap();
+        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+        ran.stdout
+    };
+    openssl("genrsa -out key 2048");
+    let modulus = String::from_utf8(openssl("rsa -in key -noout -modulus")).unwrap();
+    let n = encode(unhex(&modulus.trim()["Modulus=".len()..].to_lowercase()).unwrap());
+    let (algorithm, random) = (&ECDSA_P384_SHA384_FIXED_SIGNING, SystemRandom::new());
+    let p384 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
+    let p384 = EcdsaKeyPair::from_pkcs8(algorithm, p384.as_ref(), &random).unwrap();
+    let (x, y) = p384.public_key().as_ref()[1..].split_at(48);
+    let keys = json!({"keys": [
+        {"kty": "RSA", "kid": "any", "n": n, "e": "AQAB"},
+        {"kty": "RSA", "kid": "named", "alg": "PS384", "n": n, "e": "AQAB"},
+        {"kty": "RSA", "kid": "named", "use": "enc", "n": n, "e": "AQAB"},
+        {"kty": "EC", "kid": "any", "crv": "P-384", "x": encode(x), "y": encode(y)},
+    ]});
+    let issuers = Issuers::default();
+    set(&issuers, &[("balsa", &keys.to_string())]);
+    for alg in ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES384"] {
+        for kid in ["any", "named"] {
+            let header = json!({"alg": alg, "kid": kid, "typ": "at+jwt", "nonce": "n", "ver": 2});
+            let signed = format!("{}.{}", encode(header.to_string()), encode(claims().to_string()));
+            fs::write(dir.path().join("signed"), &signed).unwrap();
+            let pss = " -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest";
+            let signature = match alg.split_at(2) {
+                ("RS", bits) => openssl(&format!("dgst -sha{bits} -sign key signed")),
+                ("PS", bits) => openssl(&format!("dgst -sha{bits} -sign key{pss} signed")),
+                _ => p384.sign(&random, signed.as_bytes()).unwrap().as_ref().to_vec(),
+            };
+            let verified = subject(&issuers, &format!("{signed}.{}", encode(signature)));
+            assert_eq!(verified.is_ok(), kid == "any" || alg == "PS384", "{alg} {verified:?}");
+        }
+    }
 }

@@ -155,7 +155,7 @@ async fn a_module_of_the_largest_size_is_pushed_in_one_message() {
     push(&channel, push_of("ann", &large)).await.unwrap();
     let pushes = socket.fake.pushes();
     assert_eq!(pushes.len(), 1);
-    assert!(pushes[0].pushed_by == "ann" && pushes[0].wasm == large);
+    assert!(pushes[0].pushed_by == r#"operator (says "ann")"# && pushes[0].wasm == large);
 }
 
 #[tokio::test]

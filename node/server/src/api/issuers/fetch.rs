@@ -1,0 +1,248 @@
+//! Key sets from a URL, directly or by OpenID Connect's discovery.
+//!
+//! Each has a thread, so a provider that hangs delays no other one. It asks at intervals, and when
+//! a token names an unknown key. While the provider does not answer, the last keys stay for a time.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use balsa_consensus::desired::IssuerState;
+use balsa_engine::clock::wall_clock_ms;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::timeout_at;
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::{Agent, Proxy};
+
+use super::{KeySet, SavedKeys};
+use crate::config::{self, Transport};
+
+/// For one request.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The time after a failed request, and between two that clients cause.
+const PAUSE: Duration = Duration::from_secs(10);
+/// How long calls wait for a request that one of them has caused.
+const WAIT: Duration = Duration::from_secs(3);
+const ANSWER_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Where the keys of an issuer are, and how often to ask.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Remote {
+    issuer: String,
+    /// `None`: discovery tells.
+    url: Option<String>,
+    ca: Option<PathBuf>,
+    bearer_file: Option<PathBuf>,
+    refresh: Duration,
+    keep_ms: u64,
+}
+
+/// A key set as a provider has sent it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Saved {
+    fetched_ms: u64,
+    text: String,
+}
+
+/// The newest keys from one place. Its thread ends after it is dropped.
+pub(super) struct Fetcher {
+    pub(super) remote: Remote,
+    held: watch::Sender<Held>,
+    wake: SyncSender<()>,
+    /// When a client last caused a request.
+    asked: Mutex<Option<Instant>>,
+}
+
+#[derive(Default)]
+struct Held {
+    keys: Option<(Saved, Arc<KeySet>)>,
+    /// When the last finished request began, and why it failed.
+    attempted: Option<Instant>,
+    error: Option<String>,
+}
+
+impl Fetcher {
+    pub(super) fn start(remote: Remote, saved: &SavedKeys) -> Arc<Self> {
+        // A time in the future would keep them for too long.
+        let saved = saved.get(&remote.name()).filter(|saved| saved.fetched_ms <= wall_clock_ms());
+        let keys = saved.and_then(|it| Some((it.clone(), Arc::new(KeySet::parse(&it.text).ok()?))));
+        let (held, (wake, woken)) =
+            (watch::Sender::new(Held { keys, ..Held::default() }), sync_channel(1));
+        let fetcher = Arc::new(Self { remote, held, wake, asked: Mutex::default() });
+        let own = Arc::downgrade(&fetcher);
+        if let Err(error) =
+            thread::Builder::new().name("keys".into()).spawn(move || run(&own, &woken))
+        {
+            fetcher.held.send_modify(|held| held.error = Some(error.to_string()));
+        }
+        fetcher
+    }
+
+    /// The keys, unless they are too old.
+    pub(super) fn keys(&self) -> Option<Arc<KeySet>> {
+        let held = self.held.borrow();
+        let (saved, keys) = held.keys.as_ref()?;
+        (wall_clock_ms() < self.remote.expires_ms(saved)).then(|| Arc::clone(keys))
+    }
+
+    pub(super) fn saved(&self) -> Option<(String, Saved)> {
+        Some((self.remote.name(), self.held.borrow().keys.as_ref()?.0.clone()))
+    }
+
+    pub(super) fn state(&self) -> IssuerState {
+        let (held, url) = (self.held.borrow(), self.remote.issuer.clone());
+        let keys = held.keys.as_ref().filter(|(_, keys)| !keys.is_empty());
+        let keys_expire_ms = keys.map_or(0, |(saved, _)| self.remote.expires_ms(saved));
+        let effect = match keys_expire_ms.saturating_sub(wall_clock_ms()).div_ceil(3_600_000) {
+            0 => "its tokens are refused".to_owned(),
+            hours => format!("the last ones are used for up to {hours} h more"),
+        };
+        let say = |why| format!("cannot get the keys of {url}, so {effect}: {why}");
+        let problem = held.error.as_ref().map(say);
+        IssuerState { url, keys_expire_ms, problem }
+    }
+
+    /// Asks the provider, unless a client has caused that lately, and waits for its answer.
+    pub(super) async fn refresh(&self) {
+        let asked = {
+            let mut asked = self.asked.lock();
+            asked.take_if(|at| at.elapsed() >= PAUSE);
+            let is_new = asked.is_none();
+            let at = *asked.get_or_insert_with(Instant::now);
+            if is_new {
+                let _ = self.wake.try_send(());
+            }
+            at
+        };
+        let mut held = self.held.subscribe();
+        let answered = held.wait_for(|held| held.attempted >= Some(asked));
+        let _ = timeout_at((asked + WAIT).into(), answered).await;
+    }
+
+    /// Asks once, and returns the time until the next request.
+    fn attempt(&self) -> Duration {
+        let (begun, fetched_ms) = (Instant::now(), wall_clock_ms());
+        let (keys, error) = match self.remote.fetch() {
+            // A provider that has withdrawn all of its keys has answered, too.
+            Ok((text, keys)) => {
+                let error = keys.is_empty().then(|| format!("its key set {}", KeySet::EMPTY));
+                (Some((Saved { fetched_ms, text }, Arc::new(keys))), error)
+            }
+            Err(error) => (None, Some(error)),
+        };
+        let pause = if error.is_some() { PAUSE } else { Duration::MAX };
+        self.held.send_modify(|held| {
+            *held = Held { keys: keys.or(held.keys.take()), attempted: Some(begun), error };
+        });
+        pause.min(self.remote.refresh)
+    }
+}
+
+fn run(fetcher: &Weak<Fetcher>, woken: &Receiver<()>) {
+    while let Some(pause) = fetcher.upgrade().map(|fetcher| fetcher.attempt()) {
+        if woken.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
+    }
+}
+
+impl Remote {
+    pub(super) fn of(issuer: &config::Issuer) -> Self {
+        Self {
+            issuer: issuer.url.clone(),
+            url: issuer.jwks_url.clone(),
+            ca: issuer.ca.clone(),
+            bearer_file: issuer.bearer_file.clone(),
+            refresh: Duration::from_millis(issuer.refresh_ms()),
+            keep_ms: issuer.keep_ms(),
+        }
+    }
+
+    /// Saved keys are used only for the same place and the same CAs.
+    fn name(&self) -> String {
+        let ca = self.ca.clone().unwrap_or_default();
+        format!("{} {} {}", self.issuer, self.url.as_deref().unwrap_or("discovery"), ca.display())
+    }
+
+    fn expires_ms(&self, saved: &Saved) -> u64 {
+        saved.fetched_ms.saturating_add(self.keep_ms)
+    }
+
+    fn fetch(&self) -> Result<(String, KeySet), String> {
+        let url = self.url.clone().map_or_else(|| self.discover(), Ok)?;
+        let text = self.get(&url)?;
+        let keys = KeySet::parse(&text).map_err(|why| format!("{url} {why}"))?;
+        Ok((text, keys))
+    }
+
+    /// The URL of the key set.
+    fn discover(&self) -> Result<String, String> {
+        #[derive(Deserialize)]
+        struct Document {
+            issuer: String,
+            jwks_uri: String,
+        }
+        let url = format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/'));
+        let Document { issuer, jwks_uri } = serde_json::from_str(&self.get(&url)?)
+            .map_err(|error| format!("{url} is not an OpenID configuration: {error}"))?;
+        if issuer != self.issuer {
+            return Err(format!("{url} is for the issuer {issuer:?}; `url` must be exactly that"));
+        }
+        match Transport::of(&jwks_uri) {
+            Some(Transport::Https) => Ok(jwks_uri),
+            loopback if loopback == Transport::of(&url) => Ok(jwks_uri),
+            _ => Err(format!("{url} names {jwks_uri:?}, which is not a URL with https")),
+        }
+    }
+
+    /// The files are read each time, because Kubernetes replaces them.
+    fn get(&self, url: &str) -> Result<String, String> {
+        let is_https = Transport::of(url) == Some(Transport::Https);
+        let roots = match self.ca.clone().or_else(balsa_tls::system_cas).filter(|_| is_https) {
+            Some(path) => {
+                let cas = balsa_tls::read_certificates(&path).map_err(|error| error.to_string())?;
+                cas.iter().map(|ca| Certificate::from_der(ca).to_owned()).into()
+            }
+            // The server's image has no such file.
+            None => RootCerts::WebPki,
+        };
+        let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(balsa_tls::provider());
+        let agent = Agent::config_builder()
+            .tls_config(tls.root_certs(roots).build())
+            .proxy(Proxy::try_from_env().filter(|_| !config::is_loopback(url)))
+            .timeout_global(Some(TIMEOUT))
+            // One could lead to plaintext, or take the bearer token elsewhere.
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .user_agent(concat!("balsa/", env!("CARGO_PKG_VERSION")));
+        let mut request = agent.build().new_agent().get(url);
+        if let Some(path) = &self.bearer_file {
+            let token = fs::read_to_string(path);
+            let token = token.map_err(|error| format!("{}: {error}", path.display()))?;
+            let token = token.trim_start_matches('\u{feff}').trim();
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
+        let failed = |error: ureq::Error| match error.to_string() {
+            why if why.contains("UnknownIssuer") => {
+                format!("{url}: no trusted CA has issued its certificate; set `ca` in [[issuer]]")
+            }
+            why => format!("{url}: {why}"),
+        };
+        let mut response = request.call().map_err(failed)?;
+        let hint = match response.status().as_u16() {
+            200 => {
+                let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+                return body.read_to_string().map_err(failed);
+            }
+            300..=399 => "; redirects are not followed, so give the final URL in `jwks_url`",
+            401 | 403 => "; it needs a valid token in `bearer_file`",
+            _ => "",
+        };
+        Err(format!("{url} answers {}{hint}", response.status()))
+    }
+}

@@ -1,0 +1,115 @@
+//! Settings of access control that are valid, but are ignored or can never match.
+
+use balsa_engine::wasm::Method;
+use balsa_protocol::command::{People, Rule, Token};
+use balsa_tls::Mode;
+
+use super::Config;
+
+impl Config {
+    pub(super) fn access_warnings(&self) -> Vec<String> {
+        let (policy, mut warnings) = (self.policy.pb(), Vec::new());
+        for rule in &policy.rules {
+            warnings.extend(rule.who.iter().filter_map(|who| self.never_is(who)));
+            warnings.extend(rule.people.iter().flat_map(|people| self.never_are(people)));
+        }
+        if policy.rules.is_empty() && !(policy.tokens.is_empty() && self.issuers.is_empty()) {
+            warnings.push("there is no [[allow]], so no caller needs a token".into());
+        }
+        let is_for_all = |rule: &Rule| rule.who.iter().any(|who| who == "*");
+        for (at, token) in policy.tokens.iter().enumerate() {
+            let name = format!("token:{}", token.name);
+            if self.policy.has_rules()
+                && !self.policy.names((&*name).into())
+                && !policy.rules.iter().any(is_for_all)
+            {
+                warnings.push(format!("no [[allow]] names {name}, so it may do nothing"));
+            }
+            let is_same = |other: &&Token| other.hash == token.hash && other.name != token.name;
+            if let Some(first) = policy.tokens[..at].iter().find(is_same) {
+                warnings.push(format!("{name} is ignored: token:{} has its hash", first.name));
+            }
+        }
+        for issuer in self.issuers.iter().filter(|issuer| issuer.jwks.is_some()) {
+            let has_times = issuer.refresh_ms.or(issuer.keep_ms).is_some();
+            if has_times || issuer.ca.is_some() || issuer.bearer_file.is_some() {
+                warnings.push(format!(
+                    "the keys of {} are in a file, so its `ca`, `bearer_file`, `refresh_ms` and \
+                     `keep_ms` are ignored",
+                    issuer.url
+                ));
+            }
+        }
+        if self.tls.dir.is_some() && !self.tls.has_mode {
+            warnings.push("tls.dir is ignored: [tls] sets neither `clients` nor `peers`".into());
+        }
+        for (key, is_set, addr) in [
+            ("clients", self.tls.has_clients, self.node.client_addr),
+            ("peers", self.tls.has_peers, self.node.peer_addr),
+        ] {
+            if self.tls.has_mode && !is_set && !addr.ip().is_loopback() {
+                warnings.push(format!("tls.{key} is not set, so a new node has no TLS at {addr}"));
+            }
+        }
+        warnings.dedup();
+        warnings
+    }
+
+    /// Why no caller can have this name.
+    fn never_is(&self, who: &str) -> Option<String> {
+        let has_token = |name| self.policy.pb().tokens.iter().any(|token| token.name == name);
+        let why = match who.split_once(':')? {
+            ("token", name) if !has_token(name) => "there is no such [[token]]".into(),
+            ("token", _) => return None,
+            ("jwt", subject) if subject.ends_with('*') => format!(
+                "`who` has no patterns; use issuer = \"URL\" and subjects = [{subject:?}] instead"
+            ),
+            ("jwt", _) if self.issuers.is_empty() => "there is no [[issuer]]".into(),
+            ("jwt", _) => return None,
+            (_, name) if name.ends_with('*') => "`who` has no patterns".into(),
+            (kind, name) if !["cert", "urn"].contains(&kind) && !name.starts_with("//") => {
+                "only a certificate with this URI has that name; others begin with cert:, token: \
+                 or jwt:"
+                    .into()
+            }
+            _ if [self.tls.clients, self.tls.peers] == [Mode::Off; 2] => {
+                "TLS is off, so no client has a certificate".into()
+            }
+            _ => return None,
+        };
+        Some(format!("[[allow]] names {who}, but {why}"))
+    }
+
+    /// Why some of these people cannot call.
+    fn never_are(&self, people: &People) -> Vec<String> {
+        let is_known = self.issuers.iter().any(|issuer| issuer.url == people.issuer);
+        let unknown = format!(
+            "[[allow]] names the issuer {:?}, but no [[issuer]] has exactly this url",
+            people.issuer
+        );
+        let subjects = people.subjects.iter().filter_map(|subject| {
+            let why = match subject.strip_suffix('*').unwrap_or(subject) {
+                text if text.starts_with("jwt:") => "subjects do not begin with jwt:",
+                text if text.contains('*') => "only a * at the end is a pattern",
+                _ => return None,
+            };
+            Some(format!("[[allow]] names the subject {subject}, but {why}"))
+        });
+        (!is_known).then_some(unknown).into_iter().chain(subjects).collect()
+    }
+
+    /// Warnings about rules for methods that are not among these.
+    pub fn unknown_methods(&self, methods: &[Method]) -> Vec<String> {
+        let calls = self.policy.pb().rules.iter().flat_map(|rule| &rule.call);
+        let is_served = |call: &str| {
+            call.starts_with("balsa.")
+                || methods.iter().any(|method| {
+                    balsa_engine::policy::covers(call, &method.path[1..], method.kind)
+                })
+        };
+        let unknown = calls.filter(|call| call.contains('/') && !is_served(call));
+        let say =
+            |call| format!("[[allow]] names {call}, but no module in this file has such a method");
+        unknown.map(say).collect()
+    }
+}
