@@ -137,13 +137,14 @@ pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Reads the one message of a unary request.
 pub(super) async fn read(body: &mut ClientBody, charge: &mut Charge) -> Result<Bytes, Status> {
-    finish(collect(body, charge).await?)
+    finish(collect(body, charge, REQUEST_BYTES_MAX).await?)
 }
 
-/// Reads all of a request.
+/// Reads all of a request, whose message has at most `max` bytes.
 pub(super) async fn collect<E: Into<Box<dyn Error + Send + Sync>>>(
     mut body: impl http_body::Body<Data = Bytes, Error = E> + Unpin,
     charge: &mut Charge,
+    max: usize,
 ) -> Result<Bytes, Status> {
     let mut held = Bytes::new();
     while let Some(frame) = body.frame().await {
@@ -154,18 +155,14 @@ pub(super) async fn collect<E: Into<Box<dyn Error + Send + Sync>>>(
         // Trailers have no meaning in a request.
         if let Ok(chunk) = frame.into_data() {
             charge.add(chunk.len())?;
-            held = join(held, chunk)?;
+            held = append(held, chunk);
+            check_size(held.len().saturating_sub(PREFIX_BYTES), max)?;
         }
     }
     Ok(held)
 }
 
 /// Appends a chunk to the first part of a request. A single chunk is not copied.
-fn join(held: Bytes, chunk: Bytes) -> Result<Bytes, Status> {
-    let joined = append(held, chunk);
-    check_size(joined.len().saturating_sub(PREFIX_BYTES)).map(|()| joined)
-}
-
 fn append(held: Bytes, chunk: Bytes) -> Bytes {
     if held.is_empty() {
         return chunk;
@@ -175,11 +172,11 @@ fn append(held: Bytes, chunk: Bytes) -> Bytes {
     all.freeze()
 }
 
-fn check_size(message: usize) -> Result<(), Status> {
-    if message <= REQUEST_BYTES_MAX {
+fn check_size(message: usize, max: usize) -> Result<(), Status> {
+    if message <= max {
         return Ok(());
     }
-    let message = format!("the request message has more than {REQUEST_BYTES_MAX} bytes");
+    let message = format!("the request message has more than {max} bytes");
     Err(failure(Reason::RequestTooLarge, &message))
 }
 
@@ -340,7 +337,7 @@ impl Requests {
 /// Takes the first message out of `held`, if all of it is there.
 fn first(held: &mut Bytes) -> Result<Option<Bytes>, Status> {
     let Some(length) = length(held)? else { return Ok(None) };
-    check_size(length)?;
+    check_size(length, REQUEST_BYTES_MAX)?;
     if held.len() - PREFIX_BYTES < length {
         return Ok(None);
     }
@@ -556,7 +553,7 @@ mod tests {
     #[test]
     fn a_message_in_one_chunk_is_not_copied() {
         let chunk = Bytes::from(framed(b"balsa"));
-        let message = finish(join(Bytes::new(), chunk.clone()).unwrap()).unwrap();
+        let message = finish(append(Bytes::new(), chunk.clone())).unwrap();
         assert_eq!(message.as_ptr(), chunk[PREFIX_BYTES..].as_ptr());
     }
 

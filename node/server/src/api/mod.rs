@@ -24,6 +24,7 @@ mod call;
 mod commands;
 mod credential;
 mod examples;
+mod gzip;
 mod health;
 mod issuers;
 mod message;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use balsa_consensus::service::ServiceError;
 use balsa_engine::wasm::MethodKind;
 use balsa_protocol::Reason;
+use balsa_protocol::limits::REQUEST_BYTES_MAX;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
@@ -156,10 +157,10 @@ impl Format {
         request.map(|body| {
             let message = async move {
                 let sent = match source {
-                    Source::Body => message::collect(body, &mut charge).await?,
+                    Source::Body => message::collect(body, &mut charge, REQUEST_BYTES_MAX).await?,
                     Source::Query(query) => query.message()?,
                     Source::Rest(call, query) => {
-                        let body = message::collect(body, &mut charge).await?;
+                        let body = message::collect(body, &mut charge, REQUEST_BYTES_MAX).await?;
                         let (kind, fields) = (call.body_kind(&input), input.clone());
                         let join = move |body: &[u8]| call.message(body, &query, &fields);
                         json::parse(body, kind, join).await?
