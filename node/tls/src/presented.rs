@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::certificates::validity;
 use crate::error::reason;
-use crate::subject::name_of;
+use crate::subject::name_in;
 use crate::{Certificates, Identity};
 
 /// The certificate that a client has presented in a handshake.
@@ -24,12 +24,13 @@ pub struct Presented {
 }
 
 impl Presented {
-    /// `None` if the client has no certificate with a name.
+    /// `None` if the client has no certificate with a name. One that has expired keeps its name, so
+    /// that its client is refused, and is not taken for an anonymous one.
     pub(crate) fn new(
         chain: Option<&[CertificateDer<'static>]>,
         trusted_by: &Arc<Certificates>,
     ) -> Option<Self> {
-        let (name, chain) = (name_of(chain)?, chain?.to_vec());
+        let (name, chain) = (name_in(chain?.first()?)?, chain?.to_vec());
         let [_, expires_ms] = validity(&chain, None);
         let expires = UNIX_EPOCH + Duration::from_millis(expires_ms);
         Some(Self { name, expires, chain, trusted_by: Mutex::new(Arc::clone(trusted_by)) })

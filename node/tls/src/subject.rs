@@ -8,19 +8,20 @@ use x509_parser::parse_x509_certificate;
 /// `operator` needs no prefix, because every URI has a colon.
 const RESERVED: [&str; 3] = ["cert:", "jwt:", "token:"];
 
-/// The name in the first of these verified certificates: the first URI, such as
-/// `spiffe://CLUSTER/node`, else `cert:` and the common name.
-///
-/// `None` if it has no name, or if it has expired since: the server verifies it only once for all
-/// connections of a TLS session.
+/// The name in the first of these verified certificates. `None` if it has expired since: it is
+/// verified only once for all connections of a TLS session.
+pub(crate) fn name_of(chain: Option<&[CertificateDer<'_>]>) -> Option<String> {
+    let leaf = chain?.first()?;
+    name_in(leaf).filter(|_| parse_x509_certificate(leaf).is_ok_and(|it| it.1.validity.is_valid()))
+}
+
+/// The first URI in a certificate, such as `spiffe://CLUSTER/node`, else `cert:` and the common
+/// name.
 ///
 /// Names with control characters are skipped, because modules get the name and the roles as lines
 /// of one text.
-pub(crate) fn name_of(chain: Option<&[CertificateDer<'_>]>) -> Option<String> {
-    let (_, certificate) = parse_x509_certificate(chain?.first()?).ok()?;
-    if !certificate.validity().is_valid() {
-        return None;
-    }
+pub(crate) fn name_in(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, certificate) = parse_x509_certificate(certificate).ok()?;
     let alternatives = certificate.subject_alternative_name().ok().flatten();
     let alternatives = alternatives.iter().flat_map(|names| &names.value.general_names);
     let uris = alternatives.filter_map(|name| match name {

@@ -598,7 +598,8 @@ async fn a_presented_certificate_is_valid_until_it_expires() {
     authority.issue(dir.path(), "bob", &brief).unwrap();
     let (tls, chain) = (required(&dir), crate::read_certificates(&dir.path().join("bob.crt")));
     let own = tls.certificates().unwrap();
-    let bob = crate::Presented::new(Some(&chain.unwrap()), &own).unwrap();
+    let chain = chain.unwrap();
+    let bob = crate::Presented::new(Some(&chain), &own).unwrap();
     assert_eq!(
         bob.expires,
         std::time::SystemTime::from(brief.not_after.replace_nanosecond(0).unwrap())
@@ -608,6 +609,9 @@ async fn a_presented_certificate_is_valid_until_it_expires() {
     }
     assert!(std::time::SystemTime::now() > bob.expires);
     assert_eq!(bob.check(&tls), Err("it has expired".into()));
+    // A handshake still succeeds for the rest of this second, and when a session is resumed.
+    let late = crate::Presented::new(Some(&chain), &own).expect("it is not anonymous");
+    assert_eq!(late.check(&tls), Err("it has expired".into()));
 }
 
 #[tokio::test]

@@ -14,9 +14,19 @@ impl Config {
             warnings.extend(rule.people.iter().flat_map(|people| self.never_are(people)));
         }
         if policy.rules.is_empty() && !(policy.tokens.is_empty() && self.issuers.is_empty()) {
-            warnings.push("there is no [[allow]], so no caller needs a token".into());
+            let text = "there is no [[allow]], so no caller needs a token in a new cluster, and \
+                        nobody may call one that has had rules";
+            warnings.push(text.into());
         }
         let is_for_all = |rule: &Rule| rule.who.iter().any(|who| who == "*");
+        if policy.rules.iter().any(|rule| is_for_all(rule) && !rule.operate.is_empty()) {
+            warnings.push("an [[allow]] lets anyone operate the cluster, even anonymously".into());
+        }
+        for issuer in self.issuers.iter().filter(|issuer| issuer.url.contains("/.well-known/")) {
+            let url = &issuer.url;
+            warnings
+                .push(format!("{url} is no claim `iss`; an issuer's url ends before /.well-known"));
+        }
         for (at, token) in policy.tokens.iter().enumerate() {
             let name = format!("token:{}", token.name);
             if self.policy.has_rules()
@@ -95,7 +105,10 @@ impl Config {
             };
             Some(format!("[[allow]] names the subject {subject}, but {why}"))
         });
-        (!is_known).then_some(unknown).into_iter().chain(subjects).collect()
+        let values = people.values.iter().filter(|value| value.contains('*'));
+        let values = values
+            .map(|it| format!("[[allow]] names the value {it}, but `values` has no patterns"));
+        (!is_known).then_some(unknown).into_iter().chain(subjects).chain(values).collect()
     }
 
     /// Warnings about rules for methods that are not among these.

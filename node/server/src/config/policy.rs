@@ -15,6 +15,9 @@ use serde::{Deserialize, Deserializer};
 /// Nodes exchange their policies every second.
 const POLICY_BYTES_MAX: usize = 64 * 1024;
 
+/// How the tokens of `balsa token new` begin.
+const TOKEN_PREFIX: &str = "balsa_";
+
 /// What rules can allow operators to do. `*` stands for all of them.
 pub(crate) const RIGHTS: [&str; 3] = ["backup", "modules", "members"];
 
@@ -103,6 +106,25 @@ pub(super) fn policy(tokens: Vec<Token>, rules: Vec<Rule>) -> Result<Policy, Str
     }
 }
 
+/// These tokens, with a rule that allows nothing.
+pub(super) fn closed(policy: &Policy) -> Policy {
+    pb::Policy { rules: vec![pb::Rule::default()], ..policy.pb().clone() }.into()
+}
+
+/// A message about the file, without the tokens that were pasted into it: anyone can see the
+/// status.
+pub(super) fn without_tokens(message: &str) -> String {
+    let mut parts = message.split(TOKEN_PREFIX);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |said, part| {
+        let rest = part.trim_start_matches(|letter: char| letter.is_ascii_hexdigit());
+        match part.len() - rest.len() {
+            0..16 => said + TOKEN_PREFIX + part,
+            _ => said + TOKEN_PREFIX + "..." + rest,
+        }
+    })
+}
+
 pub(super) fn name<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     let name = String::deserialize(from)?;
     match name.is_empty() || name.contains(char::is_control) {
@@ -117,8 +139,12 @@ pub(super) fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D
 }
 
 fn hash<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-    let hash = unhex(&String::deserialize(from)?).filter(|hash| hash.len() == blake3::OUT_LEN);
-    let expected = "must be the 64 hex digits that `balsa token new NAME` prints";
+    let text = String::deserialize(from)?;
+    let hash = unhex(&text).filter(|hash| hash.len() == blake3::OUT_LEN);
+    let expected = match text.starts_with(TOKEN_PREFIX) {
+        true => "this is the token, not its hash, which `balsa token new` prints on standard error",
+        false => "must be the 64 hex digits that `balsa token new NAME` prints",
+    };
     hash.map(Bytes::from).ok_or_else(|| D::Error::custom(expected))
 }
 

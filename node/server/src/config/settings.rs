@@ -10,6 +10,7 @@ use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Table, Value};
 
 use super::nodes::File;
+use super::policy::{closed, without_tokens};
 use super::value::MIB;
 use super::{Config, beside};
 use crate::files::binary;
@@ -111,7 +112,7 @@ impl Source {
             let at = text.bytes().take(start).filter(|byte| *byte == b'\n').count();
             let line = text.lines().nth(at).unwrap_or_default();
             let place = format!("{path}:{}: {line}", at + 1);
-            Error::Value { place, problem: error.message().to_owned() }
+            Error::Value { place: without_tokens(&place), problem: without_tokens(error.message()) }
         };
         let mut layers = Layers::default();
         layers.add(DEFAULT, DeTable::parse(DEFAULTS)).map_err(wrong)?;
@@ -134,7 +135,7 @@ impl Source {
         let values = read(&layers.table).map_err(wrong)?;
         let (source, origins) = (self.clone(), layers.origins);
         let settings = Settings { source, values, origins, text: text.to_owned() };
-        file.build(settings).map_err(Error::Invalid)
+        file.build(settings).map_err(|why| Error::Invalid(without_tokens(&why)))
     }
 
     /// Relative paths in the file start from its directory.
@@ -207,13 +208,12 @@ fn read<'a, T: Deserialize<'a>>(table: &DeTable<'a>) -> Result<T, toml::de::Erro
 
 impl Config {
     /// This configuration, with the access control that its file has now, as far as that is valid.
-    /// So no mistake delays a revocation, and an entry with a mistake allows nothing.
-    pub(crate) fn with_new_guards(&self) -> Self {
+    /// So no mistake delays a revocation, and an entry with a mistake allows nothing. `None` if
+    /// there is no file of TOML.
+    pub(crate) fn with_new_guards(&self) -> Option<Self> {
         let (Settings { source, text, .. }, mut config) = (&self.settings, self.clone());
-        let new = source.path.as_ref().and_then(|path| fs::read_to_string(path).ok()?.parse().ok());
-        let (Some::<Table>(mut new), Ok(mut valid)) = (new, text.parse::<Table>()) else {
-            return config;
-        };
+        let mut new: Table = fs::read_to_string(source.path.as_ref()?).ok()?.parse().ok()?;
+        let (mut valid, wants_rules) = (text.parse::<Table>().ok()?, new.contains_key("allow"));
         for name in ["tls", "web", "token", "allow", "issuer"] {
             let mut tried = valid.clone();
             tried.remove(name);
@@ -226,13 +226,19 @@ impl Config {
                     entries.retain(is_valid);
                     tried.insert(name.into(), entries.into());
                 }
-                section => tried.extend(section.map(|section| (name.to_owned(), section))),
+                Some(section) if ["tls", "web"].contains(&name) => {
+                    tried.insert(name.into(), section);
+                }
+                _ => {}
             }
             if let Ok(loaded) = source.parse(&tried.to_string()) {
                 (valid, config) = (tried, loaded);
             }
         }
-        config
+        if wants_rules && !config.policy.has_rules() {
+            config.policy = closed(&config.policy);
+        }
+        Some(config)
     }
 }
 

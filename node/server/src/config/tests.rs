@@ -423,6 +423,9 @@ fn access_that_is_ignored_or_can_never_match_has_a_warning() {
         (people("*"), "no [[issuer]] has exactly this url"),
         (people("jwt:a*") + issuer, "do not begin with jwt:"),
         (people("*@shop") + issuer, "only a * at the end"),
+        (people("*").replace("subjects", "claim = \"c\"\nvalues") + issuer, "has no patterns"),
+        (who("*") + &issuer.replace("\"a\"", "\"a/.well-known/x\""), "ends before /.well-known"),
+        (who("*") + "operate = [\"backup\"]", "lets anyone operate"),
         (people("*") + issuer + "ca = \"ca.crt\"", "are ignored"),
         ("[tls]\ndir = \"tls\"".into(), "tls.dir is ignored"),
     ] {
@@ -430,4 +433,18 @@ fn access_that_is_ignored_or_can_never_match_has_a_warning() {
         assert!(warnings.len() == 1 && warnings[0].contains(warning), "{text}: {warnings:?}");
     }
     assert_eq!(load(&(people("shop:*") + issuer)).warnings(), [""; 0]);
+}
+
+#[test]
+fn errors_do_not_repeat_a_token_that_was_pasted_into_the_file() {
+    let token = format!("balsa_{}", "5f".repeat(32));
+    for (text, cause) in [
+        (format!("[[token]]\nname = \"ci\"\nhash = \"{token}\""), "the token, not its hash"),
+        (format!("[[allow]]\nwho = [\"{token}\"]"), "\"balsa_...\" is not valid"),
+        (format!("[[allow]]\nwho = [\"token:{token}\"]"), "allows nothing"),
+        (token.clone(), ":1: balsa_...: "),
+    ] {
+        let error = Source::default().parse(&text).unwrap_err().to_string();
+        assert!(error.contains(cause) && !error.contains("5f5f"), "{error}");
+    }
 }

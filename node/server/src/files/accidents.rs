@@ -254,6 +254,27 @@ fn a_broken_file_of_keys_locks_out_only_its_own_issuer() {
     }
 }
 
+#[test]
+fn an_entry_in_single_brackets_allows_nothing() {
+    let mut node = Node::new();
+    let rule = "[allow]\nwho = [\"token:ci\"]\ncall = [\"a.B/Put\"]\n";
+    node.edit(|text| text[..text.find("[[allow]]").unwrap()].to_owned() + rule);
+    node.suffer(&Accident::LoseLines(Vec::new()));
+    assert_eq!(node.access(), BTreeSet::new());
+}
+
+#[test]
+fn a_first_rule_with_a_mistake_closes_the_cluster() {
+    let mut node = Node::new();
+    node.edit(|text| text[..text.find("[[allow]]").unwrap()].into());
+    node.in_force = Policy::default();
+    node.suffer(&Accident::Restart);
+    assert!(node.access().contains(" Put"));
+    node.edit(|text| text + "[[allow]]\nwho = [\"token:ci\"]\ncal = [\"*\"]\n");
+    node.suffer(&Accident::LoseLines(Vec::new()));
+    assert_eq!(node.access(), BTreeSet::new());
+}
+
 mod long {
     #[test]
     #[ignore = "long"]

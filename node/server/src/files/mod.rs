@@ -158,8 +158,12 @@ impl Watcher {
         let (mut problems, mut retry) = (Vec::new(), false);
         let config = self.config.settings.source.load().unwrap_or_else(|error| {
             retry |= matches!(error, config::Error::Unreadable { .. });
-            problems.push(error.to_string());
-            self.config.with_new_guards()
+            let guarded = self.config.with_new_guards();
+            problems.push(match guarded {
+                Some(_) => error.to_string(),
+                None => format!("{error}; so the node keeps the tokens and rules that it had"),
+            });
+            guarded.unwrap_or_else(|| self.config.clone())
         });
         let now = stamps(&config);
         let mut modules = Vec::new();

@@ -252,7 +252,7 @@ async fn serve_connection<L: Listener, S: Service>(
     // A client with a renewed certificate connects again in time.
     let valid = connection.certificate.as_ref().map(|certificate| {
         let left = certificate.expires.duration_since(SystemTime::now()).unwrap_or_default();
-        left - TLS_GRACE.min(left / 2)
+        left.checked_sub(TLS_GRACE).unwrap_or(left)
     });
     let from = Some(from).filter(|_| !connection.is_local);
     usage.set_connection(Connection { from, ..connection });

@@ -88,8 +88,8 @@ pub(super) enum Invalid {
     Key(String),
     #[error("its signature is wrong")]
     Signature,
-    #[error("its audience is not {0}")]
-    Audience(String),
+    #[error("its audience is not {wanted}, but {found}")]
+    Audience { wanted: String, found: String },
     #[error("the key that signed it, or its audience, is not accepted any more")]
     Withdrawn,
     #[error("its {0} cannot be read: {1}")]
@@ -265,7 +265,8 @@ impl Issuer {
                 ErrorKind::ImmatureSignature => Invalid::Early,
                 ErrorKind::InvalidAudience => {
                     let quoted = self.config.audience.iter().map(|it| format!("{it:?}"));
-                    Invalid::Audience(quoted.collect::<Vec<_>>().join(" or "))
+                    let found = parse(token)?.1["aud"].to_string().chars().take(200).collect();
+                    Invalid::Audience { wanted: quoted.collect::<Vec<_>>().join(" or "), found }
                 }
                 _ => Invalid::Malformed("claims", error.to_string()),
             });

@@ -132,7 +132,8 @@ fn the_claims_of_a_token_must_fit() {
     };
     assert_eq!(verify("exp", json!(now_s() - 100)), Err(Invalid::Expired));
     assert_eq!(verify("nbf", json!(now_s() + 100)), Err(Invalid::Early));
-    assert_eq!(verify("aud", json!("other")), Err(Invalid::Audience("\"balsa\"".into())));
+    let foreign = verify("aud", json!("other")).unwrap_err().to_string();
+    assert_eq!(foreign, "its audience is not \"balsa\", but \"other\"");
     assert_eq!(verify("iss", json!("else")), Err(Invalid::Issuer("else".into())));
     for name in ["exp", "sub"] {
         let refused = verify(name, Value::Null);
@@ -181,7 +182,10 @@ fn a_remembered_token_is_refused_once_its_issuer_key_or_audience_is_removed() {
         (&[][..], Invalid::Issuer(URL.into())),
         (&[("balsa", "")], Invalid::NoKeys),
         (&[("balsa", &*others.to_string())], Invalid::Key("RS256".into())),
-        (&[("shop", &*keys)], Invalid::Audience("\"shop\"".into())),
+        (
+            &[("shop", &*keys)],
+            Invalid::Audience { wanted: "\"shop\"".into(), found: "\"balsa\"".into() },
+        ),
     ] {
         let issuers = issuers();
         let verified = issuers.verify(RS256_TOKEN).unwrap();
