@@ -547,6 +547,10 @@ mod tests {
 
     fn assemble<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> Result<Bytes, Code> {
         let mut chunks = chunks.into_iter().map(Bytes::copy_from_slice);
+        let join = |held, chunk| {
+            let held = append(held, chunk);
+            check_size(held.len().saturating_sub(PREFIX_BYTES), REQUEST_BYTES_MAX).map(|()| held)
+        };
         chunks.try_fold(Bytes::new(), join).and_then(finish).map_err(|status| status.code())
     }
 
