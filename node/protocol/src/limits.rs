@@ -23,6 +23,8 @@ pub const REQUEST_BYTES_MAX: usize = 1024 * 1024 + 256 * 1024;
 /// An encoded response: gRPC clients refuse messages above 4 MiB unless told otherwise, and framing
 /// needs some of it.
 pub const RESULT_BYTES_MAX: usize = 4 * 1024 * 1024 - 64 * 1024;
+/// A request as JSON or in base64: the largest message, also if JSON escapes all that is not ASCII.
+pub const REQUEST_TEXT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A response as JSON, which can take several times as much as in protobuf.
 pub const JSON_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Objects in a request or a response as JSON, or other values that cost as much to convert. Each

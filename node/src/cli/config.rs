@@ -220,6 +220,7 @@ mod tests {
         peers = "off"                                     # default; reload
 
         [web]
+        hosts = []                                        # default; reload
         origins = []                                      # default; reload
 
         # Nodes: clients, peers, HTTP; as others reach them

@@ -64,7 +64,7 @@ def check(client, name, has_get):
 def main(url):
     for codec in (google_protobuf_binary_codec(), google_protobuf_json_codec()):
         for protocol in (ProtocolType.CONNECT, ProtocolType.GRPC_WEB):
-            client = ConnectClientSync(url, codec=codec, protocol=protocol, send_compression=None)
+            client = ConnectClientSync(url, codec=codec, protocol=protocol)
             client.execute_unary(method=HISTORY, request=pb.KeepHistoryRequest(changes=2500))
             name = f"python-{protocol.name}-{codec.name()}"
             check(client, name, has_get=protocol == ProtocolType.CONNECT)

@@ -26,7 +26,7 @@ use super::sessions::Sessions;
 use super::status::{failure, of_error};
 use super::web::Origins;
 use crate::config::RIGHTS;
-use crate::transport::{AUDIT, Refusals, Usage};
+use crate::transport::{AUDIT, Refusals, Share, Usage};
 
 /// Reads the whole state.
 pub(super) const DEEP_CHECK: &str = "/balsa.admin.v1.Admin/DeepCheck";
@@ -205,6 +205,20 @@ impl Access {
         if let Ok(Some(token)) = bearer(headers) {
             self.issuers.look_for_key(token).await;
         }
+    }
+
+    /// Whether a request has a valid token. Fails for an invalid one, unless tokens are ignored.
+    pub(super) async fn has_token(
+        &self,
+        headers: &HeaderMap,
+        usage: &Arc<Usage>,
+        policy: &Policy,
+    ) -> Result<bool, Status> {
+        // The request is not read meanwhile, and this much of it may come.
+        let _window = usage.take(Share::Bytes, super::STREAM_WINDOW_BYTES as usize)?;
+        self.look_for_key(headers).await;
+        let proof = self.identify(headers, usage, policy)?.proof;
+        Ok(matches!(proof, Some(Proof::Token(_) | Proof::Jwt(_))))
     }
 
     /// The caller: `token:NAME`, `jwt:SUBJECT`, the URI of a certificate, `cert:NAME`, or an

@@ -52,6 +52,7 @@ pub(crate) use self::access::Access;
 pub(crate) use self::admin::AdminApi;
 pub(crate) use self::issuers::{Issuers, KeySet};
 pub(crate) use self::sessions::Sessions;
+pub use self::web::rest::RestPaths;
 pub(crate) use self::web::{ClientApi, Origins};
 use crate::transport::descriptors::connections;
 use crate::transport::{Budgets, Port};

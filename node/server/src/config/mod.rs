@@ -252,6 +252,9 @@ pub struct Web {
     /// Web pages that may call this node: `scheme://host` or `scheme://host:port`.
     #[serde(deserialize_with = "policy::origins")]
     pub origins: Vec<String>,
+    /// Further host names of the nodes.
+    #[serde(deserialize_with = "policy::hosts")]
+    pub hosts: Vec<String>,
 }
 
 impl Module {

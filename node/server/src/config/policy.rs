@@ -184,6 +184,12 @@ pub(super) fn origins<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>,
     list(from, is_origin, "what browsers send, such as \"https://app.example.com\"")
 }
 
+pub(super) fn hosts<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let is_in_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_name = |name: &str| !name.is_empty() && name.bytes().all(is_in_name);
+    list(from, is_name, "a host name without a scheme and a port, such as \"balsa.example.com\"")
+}
+
 /// A list of texts, each of which `is_valid`.
 fn list<'de, D: Deserializer<'de>>(
     from: D,

@@ -132,6 +132,13 @@ impl Usage {
         usage
     }
 
+    /// A connection with budgets of its own.
+    #[cfg(test)]
+    pub(crate) fn for_test() -> Arc<Self> {
+        let budgets = crate::api::client_port().budgets;
+        Arc::new(Self::new(Caller::new(Ipv6Addr::LOCALHOST.into(), budgets)))
+    }
+
     /// A charge of nothing yet.
     pub(crate) fn charge(self: &Arc<Self>, share: Share) -> Charge {
         Charge { usage: Arc::clone(self), share, amount: 0 }

@@ -13,6 +13,7 @@ use balsa_engine::wasm::{Engine, Method, MethodKind, Module};
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::ModuleHash;
+use balsa_server::api::RestPaths;
 use serde_json::json;
 
 use super::dry_run::refused;
@@ -100,15 +101,17 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     };
     let (terminal, failure) = (&mut *session.terminal, objection.map(|why| refused(&why)));
     let (ok, warnings) = (failure.is_none(), warnings(&module));
+    let paths = RestPaths::of(&module).served;
     if terminal.is_json() {
         let json = json!({
             "ok": ok, "name": name, "version": version, "hash": module.hash().to_string(),
-            "failure": failure, "warnings": warnings,
+            "failure": failure, "warnings": warnings, "rest_paths": paths,
         });
         terminal.line(json.to_string())?;
     } else {
         terminal
             .line(format!("{name} {version} {hash}: {methods} methods, {size} bytes; valid"))?;
+        paths.iter().try_for_each(|path| terminal.line(format!("  {path}")))?;
         failure.iter().try_for_each(|failure| terminal.styled(BAD, failure))?;
         warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
         terminal.verdict(ok)?;
@@ -132,7 +135,8 @@ pub(crate) fn older(engine: &Engine, wasm: &[u8]) -> Result<Module, Error> {
         .map_err(|why| Error::Module { name: "the other version".into(), why: why.into() })
 }
 
-/// What the author may not have meant: commands that sound like queries.
+/// What the author may not have meant: commands that sound like queries, and REST rules that cannot
+/// work.
 pub(super) fn warnings(module: &Module) -> Vec<String> {
     let commands = module.methods().iter().filter(|method| method.kind == MethodKind::Command);
     let suspects = commands.filter(|method| {
@@ -146,5 +150,5 @@ pub(super) fn warnings(module: &Module) -> Vec<String> {
              option idempotency_level = NO_SIDE_EFFECTS;"
         )
     };
-    suspects.map(|method| warn(&method.path)).collect()
+    suspects.map(|method| warn(&method.path)).chain(RestPaths::of(module).problems).collect()
 }

@@ -81,6 +81,37 @@ fn a_module_that_a_node_takes_passes_the_check() {
 }
 
 #[test]
+fn the_check_lists_rest_paths_and_warns_of_those_that_cannot_work() {
+    use balsa_engine::testing::{COMMAND, MethodRow, ModuleSection};
+    const GOOGLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../sdk/build/proto");
+    let proto = r#"syntax = "proto3"; package a; import "google/api/annotations.proto";
+        message M {}
+        service S { rpc Put(M) returns (M) {
+          option (google.api.http) = { put: "/m" additional_bindings { put: "/m/{id}" } };
+        } }"#;
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("a.proto"), proto).unwrap();
+    let mut compiler = protox::Compiler::new([directory.path(), GOOGLE.as_ref()]).unwrap();
+    let files = compiler.include_imports(true).open_file("a.proto").unwrap();
+    let mut module = wasm(
+        r#"(module (memory (export "memory") 1) (func (export "balsa_abi_1"))
+            (func (export "balsa_call") (param i32 i32) (result i32) unreachable))"#,
+    );
+    let section = ModuleSection {
+        abi: 1,
+        name: "a".into(),
+        version: "0.1.0".into(),
+        file_descriptor_set: files.encode_file_descriptor_set(),
+        methods: vec![MethodRow { path: "/a.S/Put".into(), kind: COMMAND }],
+    };
+    section.append_to(&mut module);
+    let ran = shell(&["module", "check", "a.wasm"], "a.wasm", &module).run().exits(Exit::Ok);
+    assert!(ran.text().contains("valid\n  PUT /m  a.S/Put\n"), "{}", ran.text());
+    let warning = "a.S/Put: the REST rule `PUT /m/{id}` cannot work: a.M has no field id";
+    assert!(ran.text().contains(warning), "{}", ran.text());
+}
+
+#[test]
 fn a_refused_module_is_reported_with_a_remedy() {
     let bare = wasm("(module)");
     let ran = shell(&["module", "check", "s.wasm"], "s.wasm", &bare).run().exits(Exit::No);

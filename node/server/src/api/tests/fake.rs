@@ -442,12 +442,12 @@ const ATTIC_PROTO: &str = r#"
     }"#;
 
 /// A module with this `.proto`, which can import Google's files.
-fn compiled(name: &str, proto: &str, methods: Vec<MethodRow>) -> Module {
+pub(super) fn compiled(name: &str, proto: &str, methods: Vec<MethodRow>) -> Module {
     const GOOGLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/build/proto");
     let (directory, file) = (tempfile::tempdir().unwrap(), format!("{name}.proto"));
     std::fs::write(directory.path().join(&file), proto).unwrap();
     let mut compiler = protox::Compiler::new([directory.path(), GOOGLE.as_ref()]).unwrap();
-    let files = compiler.include_imports(true).open_file(&file).unwrap();
+    let files = compiler.include_imports(true).include_source_info(true).open_file(&file).unwrap();
     load(name, files.encode_file_descriptor_set(), methods)
 }
 

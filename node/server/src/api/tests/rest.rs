@@ -101,9 +101,10 @@ async fn other_requests_are_refused() {
         ("GET", &deep, "", failure(400, "invalid_argument", "INVALID_MESSAGE")),
         ("PUT", "/v1/books/a", "[7]", failure(400, "invalid_argument", "INVALID_MESSAGE")),
         ("PUT", "/v1/books/a", "nonsense", failure(400, "invalid_argument", "INVALID_MESSAGE")),
-        ("DELETE", "/v1/books/a", "", failure(404, "unimplemented", "UNKNOWN_METHOD")),
-        ("PUT", "/v1/books/a/b", "", failure(404, "unimplemented", "UNKNOWN_METHOD")),
-        ("POST", "/v1/never/a", "", failure(404, "unimplemented", "UNKNOWN_METHOD")),
+        ("DELETE", "/v1/books/a", "", failure(405, "unimplemented", "UNKNOWN_METHOD")),
+        ("PUT", "/v1/books/a/b", "", failure(405, "unimplemented", "UNKNOWN_METHOD")),
+        ("POST", "/v2/books/a", "", failure(404, "unimplemented", "UNKNOWN_METHOD")),
+        ("POST", "/v1/never/a", "", failure(405, "unimplemented", "UNKNOWN_METHOD")),
     ] {
         let refused = curl(&server, verb, path, &[], body).await;
         assert_eq!(refused.failure(), status, "{verb} {path}");
@@ -136,17 +137,17 @@ async fn openapi_describes_all_methods_and_their_paths() {
         "/test.v1.Test/Get",
         "/test.v1.Test/Put",
         "/v1/books/first",
-        "/v1/books/{name}",
+        "/v1/books/{booksId}",
+        "/v1/books/{booksId}:archive",
         "/v1/books/{name}/next",
         "/v1/{name}",
-        "/v1/{name}:archive",
     ];
     assert_eq!(paths, expected);
     let book = json!({"$ref": "#/components/schemas/shelf.v1.Book"});
-    let put = &document["paths"]["/v1/{name}"]["put"];
+    let put = &document["paths"]["/v1/books/{booksId}"]["put"];
     assert_eq!(put["requestBody"]["content"]["application/json"]["schema"], book);
-    assert_eq!(put["parameters"].as_array().unwrap().len(), 1);
-    let get = &document["paths"]["/v1/books/{name}"]["get"];
+    assert_eq!(put["parameters"].as_array().unwrap().len(), 2);
+    let get = &document["paths"]["/v1/books/{booksId}"]["get"];
     assert_eq!(get["parameters"][0]["in"], "path");
     assert_eq!(
         get["parameters"][1],

@@ -18,6 +18,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::fake::{Fake, GET, LATE, PUT, STREAM, TEST, WAIT, WATCH};
@@ -33,22 +34,22 @@ pub(super) const JSON: Headers<'_> = &[("content-type", "application/json")];
 pub(super) struct Reply {
     pub(super) code: u16,
     headers: HeaderMap,
-    body: Bytes,
+    pub(super) body: Bytes,
 }
 
 impl Reply {
-    async fn read(response: Response<Incoming>) -> Self {
+    pub(super) async fn read(response: Response<Incoming>) -> Self {
         let (head, body) = response.into_parts();
         let body = soon(body.collect()).await.unwrap();
         assert!(body.trailers().is_none());
         Self { code: head.status.as_u16(), headers: head.headers, body: body.to_bytes() }
     }
 
-    fn header(&self, name: &str) -> &str {
+    pub(super) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 
-    fn text(&self) -> &str {
+    pub(super) fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap()
     }
 
@@ -86,7 +87,27 @@ pub(super) async fn curl(
     headers: Headers<'_>,
     body: impl Into<Bytes>,
 ) -> Reply {
-    let stream = TcpStream::connect(server.addr).await.unwrap();
+    Reply::read(send(server, method, path, headers, body).await).await
+}
+
+/// The same, without reading the response.
+pub(super) async fn send(
+    server: &Server,
+    method: &str,
+    path: &str,
+    headers: Headers<'_>,
+    body: impl Into<Bytes>,
+) -> Response<Incoming> {
+    send_over(TcpStream::connect(server.addr).await.unwrap(), method, path, headers, body).await
+}
+
+pub(super) async fn send_over(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    method: &str,
+    path: &str,
+    headers: Headers<'_>,
+    body: impl Into<Bytes>,
+) -> Response<Incoming> {
     let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
     let mut request = Request::builder().method(method).uri(path);
@@ -97,7 +118,7 @@ pub(super) async fn curl(
         request = request.header(*name, *value);
     }
     let request = request.body(Full::new(body.into())).unwrap();
-    Reply::read(soon(requests.send_request(request)).await.unwrap()).await
+    soon(requests.send_request(request)).await.unwrap()
 }
 
 async fn post(server: &Server, path: &str, headers: Headers<'_>, body: impl Into<Bytes>) -> Reply {
@@ -108,7 +129,7 @@ async fn server() -> Server {
     Server::start(Fake::serving(&[&*TEST, &*STREAM])).await
 }
 
-fn text(text: &str) -> Vec<u8> {
+pub(super) fn text(text: &str) -> Vec<u8> {
     Text { text: text.to_owned() }.encode_to_vec()
 }
 
@@ -241,7 +262,7 @@ async fn an_invalid_request_is_explained_and_nothing_runs() {
             failure(400, "invalid_argument", "INVALID_METADATA"),
         ),
         (("idempotency-key", "two words"), failure(400, "invalid_argument", "KEY_INVALID")),
-        (("content-encoding", "gzip"), failure(501, "unimplemented", "")),
+        (("content-encoding", "br"), failure(501, "unimplemented", "")),
     ] {
         assert_eq!(post(&server, PUT, &[JSON[0], header], "").await.failure(), status);
     }
@@ -281,7 +302,7 @@ async fn a_request_that_is_not_a_call_gets_help() {
         assert!(method == "HEAD" || help.text().contains("\n  curl -H 'content-type: "));
     }
     assert!(server.fake.queries().is_empty());
-    let stream = post(&server, WATCH, JSON, "{}").await;
+    let stream = post(&server, WATCH, &[("content-type", "application/proto")], "").await;
     assert!(stream.code == 415 && stream.text().contains("returns a stream"), "{stream:?}");
     let single = post(&server, GET, &[("content-type", "application/connect+json")], "").await;
     assert!(single.code == 415 && single.text().contains("returns one message"), "{single:?}");
@@ -310,7 +331,7 @@ async fn watch(server: &Server, content_type: &str, body: Vec<u8>, end: Outcome)
         sender.end(Ok(Executed { index: 7, outcome: end, replayed: false, trap_detail }));
     });
     assert_eq!((reply.code, reply.header("content-type")), (200, content_type));
-    assert_eq!(reply.header("balsa-index"), "7");
+    assert_eq!((reply.header("balsa-index"), reply.header("x-accel-buffering")), ("7", "no"));
     assert_eq!(&server.fake.queries().pop().unwrap().request[..], text("hi"));
     reply
 }
@@ -534,7 +555,7 @@ async fn pages_call_only_their_own_host_unless_they_are_allowed() {
         let is_foreign = code == 200 && !origin.ends_with(host);
         let allowed = if is_foreign { origin } else { "" };
         assert_eq!(reply.header("access-control-allow-origin"), allowed);
-        assert!(code == 200 || reply.text().contains("`origins` of [web]"), "{reply:?}");
+        assert!(code == 200 || reply.text().contains("` of [web]"), "{reply:?}");
     }
     assert_eq!(server.fake.commands().len(), 4);
 }

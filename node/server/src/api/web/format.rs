@@ -5,42 +5,48 @@
 //! | Connect, one message | the message | HTTP's status, and JSON |
 //! | Connect, a stream | messages with gRPC's prefix | the last message, with flag 2 |
 //! | gRPC-Web | the same | the last message, with flag 128 |
+//! | JSON lines | `{"result": message}` on each line | the last line |
+//! | server-sent events | an event for each message | the event `end` |
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use balsa_consensus::service::ServiceError;
 use balsa_engine::wasm::MethodKind;
 use balsa_protocol::Reason;
-use balsa_protocol::limits::REQUEST_BYTES_MAX;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use futures::stream;
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use http_body::Frame;
-use http_body_util::{BodyExt, Either, Full, StreamBody};
-use hyper::body::Incoming;
-use prost_reflect::MessageDescriptor;
+use http_body_util::{BodyExt, Full, StreamBody};
+use prost_reflect::{FieldDescriptor, MessageDescriptor};
+use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::query::Query;
-use super::{json, rest};
-use crate::api::message::{self, ClientBody};
-use crate::api::status::{failure, of_error};
+use super::{SMALL_BYTES, json, part, raw};
+use crate::api::message;
+use crate::api::status::of_error;
 use crate::transport::{Share, Usage};
+
+/// After this long without a message, a stream sends its filler. Proxies usually close a response
+/// that is silent for 30 or 60 seconds.
+const QUIET_MAX: Duration = Duration::from_secs(15);
 
 /// The encoding of a request and of its response.
 #[derive(Debug)]
 pub(super) struct Format {
     content_type: &'static str,
-    protocol: Protocol,
-    is_json: bool,
+    pub(super) protocol: Protocol,
+    pub(super) is_json: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Protocol {
+pub(super) enum Protocol {
     /// For methods that return one message.
     Connect,
     /// For those that return a stream.
@@ -48,6 +54,9 @@ enum Protocol {
     GrpcWeb,
     /// The same in base64.
     GrpcWebText,
+    /// Streams of responses to requests in plain JSON.
+    Lines,
+    Events,
 }
 
 const fn format(content_type: &'static str, protocol: Protocol, is_json: bool) -> Format {
@@ -56,6 +65,8 @@ const fn format(content_type: &'static str, protocol: Protocol, is_json: bool) -
 
 pub(super) static JSON: Format = format("application/json", Protocol::Connect, true);
 static PROTO: Format = format("application/proto", Protocol::Connect, false);
+static LINES: Format = format("application/x-ndjson", Protocol::Lines, true);
+static EVENTS: Format = format("text/event-stream", Protocol::Events, true);
 static OTHERS: [Format; 7] = [
     format("application/connect+json", Protocol::ConnectStream, true),
     format("application/connect+proto", Protocol::ConnectStream, false),
@@ -66,17 +77,13 @@ static OTHERS: [Format; 7] = [
     format("application/grpc-web-text+proto", Protocol::GrpcWebText, false),
 ];
 
-/// Where the message of a request is.
-pub(super) enum Source {
-    Body,
-    Query(Query),
-    /// Fields in the path, in the query and in the body, which is JSON.
-    Rest(rest::Call, Query),
-}
-
 /// What the conversion of a response needs.
 pub(super) struct Output {
     pub(super) message: MessageDescriptor,
+    /// The only field of it that is sent.
+    pub(super) field: Option<FieldDescriptor>,
+    /// Whether that, or else the message, is sent as a [`raw`] body.
+    pub(super) is_raw: bool,
     pub(super) kind: MethodKind,
     /// Of the client.
     pub(super) usage: Arc<Usage>,
@@ -116,75 +123,22 @@ impl Format {
         self.protocol == Protocol::Connect && self.is_json
     }
 
+    /// The format of a stream of responses to a request with this format and these headers.
+    pub(super) fn of_stream(&'static self, headers: &HeaderMap) -> &'static Self {
+        let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
+        match self.is_plain_json() {
+            true if accepted.any(|it| it.contains(EVENTS.content_type)) => &EVENTS,
+            true => &LINES,
+            false => self,
+        }
+    }
+
     pub(super) fn has_streams(&self) -> bool {
-        self.protocol != Protocol::Connect
+        self.protocol != Protocol::Connect || self.is_json
     }
 
     pub(super) fn has_single_messages(&self) -> bool {
         self.protocol != Protocol::ConnectStream
-    }
-
-    /// Refuses a compressed request, and sets gRPC's timeout to that of Connect.
-    pub(super) fn read_headers(&self, headers: &mut HeaderMap) -> Result<(), Status> {
-        let encoding = match self.protocol {
-            Protocol::ConnectStream => headers.get("connect-content-encoding"),
-            _ => headers.get(CONTENT_ENCODING),
-        };
-        if let Some(encoding) = encoding.filter(|encoding| *encoding != "identity") {
-            return Err(compressed(encoding.as_bytes()));
-        }
-        let timeout = message::once(headers, "connect-timeout-ms", Reason::InvalidMetadata)?;
-        if let Some(timeout) = timeout.map(grpc_timeout) {
-            headers.insert("grpc-timeout", timeout?);
-        }
-        Ok(())
-    }
-
-    /// The same request in gRPC. Its body is read and converted when the call needs it.
-    pub(super) fn request(
-        &'static self,
-        request: Request<Incoming>,
-        source: Source,
-        input: MessageDescriptor,
-        usage: &Arc<Usage>,
-    ) -> Request<ClientBody> {
-        let has_prefixes = matches!(self.protocol, Protocol::ConnectStream | Protocol::GrpcWeb);
-        if has_prefixes && !self.is_json && matches!(source, Source::Body) {
-            // As in gRPC. It can be larger than messages that are converted: a pushed module.
-            return request.map(Either::Left);
-        }
-        let mut charge = usage.charge(Share::Bytes);
-        request.map(|body| {
-            let message = async move {
-                let sent = match source {
-                    Source::Body => message::collect(body, &mut charge, REQUEST_BYTES_MAX).await?,
-                    Source::Query(query) => query.message()?,
-                    Source::Rest(call, query) => {
-                        let body = message::collect(body, &mut charge, REQUEST_BYTES_MAX).await?;
-                        let (kind, fields) = (call.body_kind(&input), input.clone());
-                        let join = move |body: &[u8]| call.message(body, &query, &fields);
-                        json::parse(body, kind, join).await?
-                    }
-                };
-                self.to_grpc(sent, input).await.map(Frame::data)
-            };
-            Either::Right(StreamBody::new(stream::once(message)).boxed_unsync())
-        })
-    }
-
-    /// The message with its prefix.
-    async fn to_grpc(&self, sent: Bytes, input: MessageDescriptor) -> Result<Bytes, Status> {
-        let mut message = match self.protocol {
-            Protocol::Connect => sent,
-            Protocol::ConnectStream | Protocol::GrpcWeb => message::finish(sent)?,
-            Protocol::GrpcWebText => return from_base64(&sent),
-        };
-        if self.is_json {
-            message = json::read(message, input).await?;
-        }
-        let mut framed = BytesMut::with_capacity(message::PREFIX_BYTES + message.len());
-        message::frame(&message, &mut framed);
-        Ok(framed.freeze())
     }
 
     /// The response for this format.
@@ -199,9 +153,11 @@ impl Format {
         }
         head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         if self.protocol != Protocol::Connect {
-            return Response::from_parts(head, self.stream(body, output));
+            // Otherwise, nginx holds messages back until its buffer is full.
+            head.headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+            return Response::from_parts(head, self.stream(body, output, QUIET_MAX));
         }
-        match self.single_message(body, &output).await {
+        match self.single_message(body, &output, &mut head.headers).await {
             Ok(message) => Response::from_parts(head, Body::new(Full::from(message))),
             Err(status) => self.failure(status, head.headers),
         }
@@ -213,7 +169,7 @@ impl Format {
         let mut response = Response::new(Body::empty());
         let mut content_type = self.content_type;
         match self.protocol {
-            Protocol::Connect => {
+            Protocol::Connect | Protocol::Lines | Protocol::Events => {
                 content_type = JSON.content_type;
                 *response.status_mut() = http_status(&status);
                 *response.body_mut() = Body::new(Full::from(json::error(&status)));
@@ -231,20 +187,45 @@ impl Format {
         response
     }
 
-    /// The message of a successful call.
-    async fn single_message(&self, body: Body, output: &Output) -> Result<Bytes, Status> {
+    /// The message of a successful call. Its trailers are added to `headers`.
+    async fn single_message(
+        &'static self,
+        body: Body,
+        output: &Output,
+        headers: &mut HeaderMap,
+    ) -> Result<Bytes, Status> {
         let body = body.collect().await?;
         let status = body.trailers().and_then(Status::from_header_map);
-        match status.filter(|status| status.code() != Code::Ok) {
-            Some(status) => Err(status),
-            None => message::finish(self.messages(body.to_bytes(), output).await?),
+        let status = status.unwrap_or_else(|| Status::ok(""));
+        if status.code() != Code::Ok {
+            return Err(status);
         }
+        for (name, value) in &status.metadata().clone().into_headers() {
+            if let Ok(name) = HeaderName::try_from(format!("trailer-{name}")) {
+                headers.append(name, value.clone());
+            }
+        }
+        if !output.is_raw {
+            return message::finish(self.messages(body.to_bytes(), output).await?);
+        }
+        let message = message::finish(body.to_bytes())?;
+        let (content_type, data) = raw::of_response(message, output.field.as_ref())?;
+        headers.insert(CONTENT_TYPE, content_type);
+        // A page of a module must not run with the origin of the console.
+        headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+        Ok(data)
     }
 
-    fn stream(&'static self, body: Body, output: Output) -> Body {
+    fn stream(&'static self, body: Body, output: Output, quiet_max: Duration) -> Body {
         let next = move |open: Option<(Body, Output)>| async move {
             let (mut body, output) = open?;
-            let frame = body.frame().await?;
+            let frame = match self.filler() {
+                None => body.frame().await?,
+                Some(filler) => match timeout(quiet_max, body.frame()).await {
+                    Ok(frame) => frame?,
+                    Err(_) => return Some((Ok(Frame::data(filler)), Some((body, output)))),
+                },
+            };
             let frame = frame.unwrap_or_else(|status| message::trailers(Some(status)));
             let trailers = match frame.into_data() {
                 Ok(data) => match self.messages(data, &output).await {
@@ -258,10 +239,27 @@ impl Format {
         Body::new(StreamBody::new(stream::unfold(Some((body, output)), next)))
     }
 
+    /// What clients ignore between two messages. Connect and gRPC-Web have nothing of the kind.
+    fn filler(&self) -> Option<Bytes> {
+        match self.protocol {
+            // Not an empty line, which is not JSON.
+            Protocol::Lines => Some(" ".into()),
+            Protocol::Events => Some(":\n\n".into()),
+            _ => None,
+        }
+    }
+
     /// Messages with their prefixes, converted to this format.
-    async fn messages(&self, data: Bytes, output: &Output) -> Result<Bytes, Status> {
+    async fn messages(&'static self, data: Bytes, output: &Output) -> Result<Bytes, Status> {
         if self.is_json {
-            output.charge(json::write(data, output.message.clone()).await?)
+            let texts = output.charge(json::write(data, output.message.clone()).await?)?;
+            let field = output.field.clone();
+            if field.is_none() && !matches!(self.protocol, Protocol::Lines | Protocol::Events) {
+                return Ok(texts);
+            }
+            let is_cheap = texts.len() <= SMALL_BYTES;
+            let arrange = move || Ok(self.arrange(texts, field.as_ref()));
+            output.charge(json::convert(is_cheap, arrange).await?)
         } else if self.protocol == Protocol::GrpcWebText {
             output.charge(STANDARD.encode(data).into())
         } else {
@@ -269,13 +267,37 @@ impl Format {
         }
     }
 
+    /// Turns JSON with prefixes into lines or events, and leaves only `field` of each message.
+    fn arrange(&self, mut texts: Bytes, field: Option<&FieldDescriptor>) -> Bytes {
+        let mut all = BytesMut::new();
+        while let Some(mut text) = message::next(&mut texts) {
+            if let Some(field) = field {
+                text = part::of(text, field);
+            }
+            let parts: [&[u8]; 3] = match self.protocol {
+                Protocol::Lines => [b"{\"result\":", &text, b"}\n"],
+                Protocol::Events => [b"data: ", &text, b"\n\n"],
+                _ => {
+                    message::frame(&text, &mut all);
+                    continue;
+                }
+            };
+            parts.iter().for_each(|part| all.extend_from_slice(part));
+        }
+        all.freeze()
+    }
+
     /// The message that ends a stream.
     fn end(&self, trailers: Frame<Bytes>) -> Bytes {
         let trailers = trailers.into_trailers().unwrap_or_default();
         let (flag, text) = match self.protocol {
+            Protocol::Lines => return [&json::end(&trailers)[..], b"\n"].concat().into(),
+            Protocol::Events => {
+                return [b"event: end\ndata: ", &json::end(&trailers)[..], b"\n\n"].concat().into();
+            }
             Protocol::Connect | Protocol::ConnectStream => (2, json::end(&trailers)),
             Protocol::GrpcWeb | Protocol::GrpcWebText => {
-                let line = |(name, value): (&http::HeaderName, &HeaderValue)| {
+                let line = |(name, value): (&HeaderName, &HeaderValue)| {
                     [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat()
                 };
                 (128, trailers.iter().flat_map(line).collect())
@@ -289,33 +311,6 @@ impl Format {
             _ => framed.freeze(),
         }
     }
-}
-
-/// The error for a compressed request.
-pub(super) fn compressed(encoding: &[u8]) -> Status {
-    let encoding = String::from_utf8_lossy(encoding);
-    Status::unimplemented(format!("the request has the encoding {encoding}; use identity"))
-}
-
-fn from_base64(text: &[u8]) -> Result<Bytes, Status> {
-    STANDARD.decode(text).map(Bytes::from).map_err(|error| {
-        failure(Reason::InvalidMessage, &format!("the request is not in base64: {error}"))
-    })
-}
-
-/// Converts a timeout of Connect, up to ten digits of milliseconds, to that of gRPC, up to eight
-/// digits and a unit.
-fn grpc_timeout(milliseconds: &str) -> Result<HeaderValue, Status> {
-    let is_valid = milliseconds.bytes().all(|byte| byte.is_ascii_digit());
-    let timeout = match milliseconds.len() {
-        1..=8 if is_valid => format!("{milliseconds}m"),
-        9..=10 if is_valid => format!("{}S", &milliseconds[..milliseconds.len() - 3]),
-        _ => {
-            let message = "connect-timeout-ms is not one to ten digits";
-            return Err(failure(Reason::InvalidMetadata, message));
-        }
-    };
-    Ok(HeaderValue::try_from(timeout).expect("digits and a letter are valid"))
 }
 
 /// The HTTP status of an error, as Connect defines it.
@@ -336,4 +331,44 @@ fn http_status(status: &Status) -> StatusCode {
         Code::DeadlineExceeded => 504,
     };
     StatusCode::from_u16(code).expect("it is a valid one")
+}
+
+#[cfg(test)]
+mod tests {
+    use prost_reflect::DescriptorPool;
+
+    use super::*;
+
+    fn output() -> Output {
+        let message = DescriptorPool::global().get_message_by_name("google.protobuf.Empty");
+        let (message, usage) = (message.unwrap(), Usage::for_test());
+        Output { message, field: None, is_raw: false, kind: MethodKind::Query, usage }
+    }
+
+    #[tokio::test]
+    async fn a_quiet_stream_sends_what_its_clients_ignore() {
+        for (format, filler) in [(&LINES, " "), (&EVENTS, ":\n\n")] {
+            let quiet = StreamBody::new(stream::pending::<Result<Frame<Bytes>, Status>>());
+            let mut body = format.stream(Body::new(quiet), output(), Duration::from_millis(1));
+            for _ in 0..2 {
+                assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), filler);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn trailers_of_a_single_message_are_headers_with_a_prefix() {
+        let mut trailers = message::trailers(None).into_trailers().unwrap();
+        trailers.append("cost", 1.into());
+        trailers.append("cost", 2.into());
+        let frames = [Frame::data(Bytes::from_static(&[0; 5])), Frame::trailers(trailers)];
+        let body = Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>))));
+        let response = Response::builder().header("shard", "a").body(body).unwrap();
+        let response = JSON.response(response, output()).await;
+        let header =
+            |(name, value): (_, &HeaderValue)| format!("{name}: {}", value.to_str().unwrap());
+        let headers: Vec<_> = response.headers().iter().map(header).collect();
+        let json = "content-type: application/json";
+        assert_eq!(headers, ["shard: a", json, "trailer-cost: 1", "trailer-cost: 2"]);
+    }
 }

@@ -2,31 +2,43 @@
 //! gRPC-Web, over HTTP/1.1 and HTTP/2.
 //!
 //! A request becomes the gRPC request of the same call, which [`GrpcService`] answers. So all
-//! limits, access rules and metrics are the same. The request is read when the call reads it. Its
-//! [`Format`] translates both ways, with messages in JSON by [`json`], and the parameters of a URL
-//! by [`query`], within a [`cost`]. Methods can also have [`rest`] paths, and [`openapi`] describes
-//! all of them. [`origins`] tells which web pages may call.
+//! limits, access rules and metrics are the same. The [`request`] is read when the call reads it,
+//! or else left [`unread`]. A [`Format`] translates the response. Messages in JSON are converted by
+//! [`json`], within a [`cost`], and a URL's [`query`] can set their [`fields`].
+//!
+//! Methods can also have [`rest`] paths, each with a [`template`]. Their bodies can be a [`part`]
+//! of a message, or [`raw`]. [`openapi`] describes all paths, with [`schemas`]. [`origins`] tells
+//! which web pages may call.
 
 mod cost;
+mod fields;
 mod format;
 mod json;
 mod openapi;
 mod origins;
+mod part;
 mod query;
+mod raw;
+mod request;
 pub(super) mod rest;
+mod schemas;
+mod template;
+mod unread;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use balsa_consensus::metrics::Metrics;
 use balsa_consensus::service::{AdminBackend, Backend};
 use balsa_consensus::traces::Traces;
 use balsa_engine::wasm::MethodKind;
+use balsa_protocol::Reason;
 use balsa_protocol::limits::CALL_BYTES;
 use bytes::Bytes;
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, ALLOW, CACHE_CONTROL, CONTENT_TYPE, IF_NONE_MATCH,
+    ACCESS_CONTROL_REQUEST_METHOD, ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, IF_NONE_MATCH,
     X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
@@ -37,14 +49,21 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 
-use self::format::{Format, JSON, Output, Source};
+use self::format::{Format, JSON, Output};
 pub(crate) use self::origins::Origins;
 use self::query::Query;
+use self::request::Source;
+use self::unread::Sent;
 use super::access::Access;
 use super::call::GrpcService;
 use super::message;
+use super::status::failure;
 use crate::console;
 use crate::transport::{Service, Share, Usage};
+
+const OPENAPI: &str = "/openapi.json";
+/// More is not copied or encoded on the network thread.
+const SMALL_BYTES: usize = 64 * 1024;
 
 const HELP: &str = "\
 This port serves gRPC over HTTP/2, and JSON, Connect and gRPC-Web also over HTTP/1.1:
@@ -58,7 +77,8 @@ Probes and metrics are at http_addr, port 6080 unless configured otherwise.
 /// The API for clients.
 pub(crate) struct ClientApi<B: Backend> {
     grpc: GrpcService<B>,
-    origins: Origins,
+    backend: B,
+    access: Access,
 }
 
 impl<B: Backend + AdminBackend> ClientApi<B> {
@@ -70,22 +90,41 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
         stopping: CancellationToken,
         access: Access,
     ) -> Self {
-        let origins = access.origins.clone();
-        Self { grpc: GrpcService::new(backend, traces, metrics, stopping, access), origins }
+        let grpc = GrpcService::new(backend.clone(), traces, metrics, stopping, access.clone());
+        Self { grpc, backend, access }
     }
 
     /// Answers a request that is not gRPC.
     async fn web(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
-        let page = self.origins.check(&request);
+        let is_head = request.method() == Method::HEAD;
+        let (request, unread) = unread::watch(request);
+        let mut response = self.respond(request, usage).await;
+        if is_head {
+            *response.body_mut() = Body::empty();
+        }
+        if !unread.discard().await {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+
+    async fn respond(&self, request: Request<Sent>, usage: &Arc<Usage>) -> Response<Body> {
+        let origins = &self.access.origins;
+        let is_safe = match usage.connection().encrypted || !origins.may_be_rebound(&request) {
+            true => Ok(true),
+            false => self.access.has_token(request.headers(), usage, &self.backend.policy()).await,
+        };
+        let page = origins.check(&request, is_safe.as_ref().is_ok_and(|is_safe| *is_safe));
         let file = console_file(&request);
         // A console in plaintext would send its token before a port that requires TLS refuses it.
         if let Some(file) = file.filter(|_| page.is_ok() && self.grpc.table(usage).is_ok()) {
             return file;
         }
-        let mut response = match &page {
-            Err(why) => text(StatusCode::FORBIDDEN, why.clone()),
-            Ok(Some(_)) if request.method() == Method::OPTIONS => preflight(request.headers()),
-            Ok(_) => self.call(request, usage).await,
+        let mut response = match (&page, is_safe) {
+            (Err(_), Err(invalid_token)) => JSON.failure(invalid_token, HeaderMap::new()),
+            (Err(why), _) => text(StatusCode::FORBIDDEN, why.clone()),
+            (Ok(Some(_)), _) if request.method() == Method::OPTIONS => preflight(request.headers()),
+            (Ok(_), _) => self.call(request, usage).await,
         };
         let headers = response.headers_mut();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -97,11 +136,11 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
         response
     }
 
-    async fn call(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
+    async fn call(&self, request: Request<Sent>, usage: &Arc<Usage>) -> Response<Body> {
         let format = Format::in_headers(request.headers());
         let is_get = request.method() == Method::GET;
         let called = match request.uri().path() {
-            "/openapi.json" if is_get => {
+            OPENAPI if is_get => {
                 // Its headers would be held meanwhile.
                 drop(request);
                 self.openapi(usage).await
@@ -114,36 +153,67 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
     /// Calls the method at the path of a request, whose headers have this format.
     async fn call_method(
         &self,
-        mut request: Request<Incoming>,
+        mut request: Request<Sent>,
         format: Option<&'static Format>,
         usage: &Arc<Usage>,
     ) -> Result<Response<Body>, Status> {
-        format.unwrap_or(&JSON).read_headers(request.headers_mut())?;
+        request::set_timeout(request.headers_mut())?;
         let (verb, path, headers) = (request.method(), request.uri().path(), request.headers());
-        let (kind, method, rest) = self.grpc.method(verb, path, headers, usage).await?;
-        let query = Query::of(request.uri());
+        let (kind, method, rest) = match self.grpc.method(verb, path, headers, usage).await {
+            Ok(found) => found,
+            Err(status) if format.is_some_and(|it| !it.is_plain_json()) => return Err(status),
+            Err(status) => return self.wrong_verb(verb, path, status, usage),
+        };
+        let (query, is_stream) = (Query::of(request.uri()), method.is_server_streaming());
+        let field = rest.as_ref().and_then(|call| call.response.clone());
+        let is_raw = rest.is_some() && !is_stream && raw::is_raw(&method.output(), field.as_ref());
         let (format, source) = match (rest, verb) {
             (Some(call), _) => {
-                let is_json = !headers.contains_key(CONTENT_TYPE)
-                    || format.is_some_and(Format::is_plain_json);
-                (Some(&JSON).filter(|_| is_json), Source::Rest(call, query))
+                let fits = !headers.contains_key(CONTENT_TYPE)
+                    || format.is_some_and(Format::is_plain_json)
+                    || call.takes_raw(&method.input());
+                (Some(&JSON).filter(|_| fits), Source::Rest(call, query))
             }
             (None, &Method::GET) => (Format::in_query(&query), Source::Query(query)),
             (None, &Method::POST) => (format, Source::Body),
-            _ => return Ok(text(StatusCode::METHOD_NOT_ALLOWED, HELP.into())),
+            _ => {
+                let verbs = if kind == MethodKind::Query { "GET, POST" } else { "POST" };
+                return Ok(not_allowed(text(StatusCode::OK, HELP.into()), verbs));
+            }
         };
         let Some(format) = format else {
             return Ok(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, HELP.into()));
         };
-        if let Err((code, why)) = check(format, matches!(source, Source::Query(_)), kind, &method) {
-            return Ok(text(code, why));
+        if let Some(refusal) = refusal(format, matches!(source, Source::Query(_)), kind, &method) {
+            return Ok(refusal);
         }
+        let answer = if is_stream { format.of_stream(headers) } else { format };
         if let Source::Rest(call, _) = &source {
             *request.uri_mut() = call.method.parse().expect("`Binding::new` has parsed it");
         }
-        let output = Output { message: method.output(), kind, usage: Arc::clone(usage) };
-        let request = format.request(request, source, method.input(), usage);
-        Ok(format.response(self.grpc.answer(request, usage).await, output).await)
+        let request = request::to_grpc(request, (format, source), method.input(), usage)?;
+        let (message, client) = (method.output(), Arc::clone(usage));
+        let output = Output { message, field, is_raw, kind, usage: client };
+        Ok(answer.response(self.grpc.answer(request, usage).await, output).await)
+    }
+
+    /// Turns the error for an unknown method into 405, if other verbs have this REST path.
+    fn wrong_verb(
+        &self,
+        verb: &Method,
+        path: &str,
+        status: Status,
+        usage: &Usage,
+    ) -> Result<Response<Body>, Status> {
+        let table = self.grpc.table(usage)?;
+        let verbs: BTreeSet<_> = table.rest.iter().filter_map(|it| it.verb_at(path)).collect();
+        let is_wrong = !verbs.is_empty() && !verbs.contains(verb.as_str());
+        if !is_wrong || !json::has_reason(&status, Reason::UnknownMethod) {
+            return Err(status);
+        }
+        let verbs = Vec::from_iter(verbs).join(", ");
+        let status = failure(Reason::UnknownMethod, &format!("this path takes only {verbs}"));
+        Ok(not_allowed(JSON.failure(status, HeaderMap::new()), &verbs))
     }
 
     async fn openapi(&self, usage: &Arc<Usage>) -> Result<Response<Body>, Status> {
@@ -202,39 +272,44 @@ fn preflight(asked: &HeaderMap) -> Response<Body> {
 }
 
 /// Refuses a format that does not fit the method, and GET for commands.
-fn check(
+fn refusal(
     format: &Format,
     is_get: bool,
     kind: MethodKind,
     method: &MethodDescriptor,
-) -> Result<(), (StatusCode, String)> {
-    let unsupported = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    let (code, why) = match method.is_server_streaming() {
+) -> Option<Response<Body>> {
+    let refuse =
+        |why| text(StatusCode::UNSUPPORTED_MEDIA_TYPE, format!("{} {why}\n", method.full_name()));
+    Some(match method.is_server_streaming() {
         _ if method.is_client_streaming() => {
-            (unsupported, "takes a stream of requests, which only gRPC clients can send")
+            refuse("takes a stream of requests, which only gRPC clients can send")
         }
         true if !format.has_streams() => {
-            (unsupported, "returns a stream: use `balsa call`, or application/connect+json")
+            refuse("returns a stream: use application/json or application/connect+proto")
         }
         false if !format.has_single_messages() => {
-            (unsupported, "returns one message: use application/json or application/proto")
+            refuse("returns one message: use application/json or application/proto")
         }
         _ if is_get && kind == MethodKind::Command => {
-            (StatusCode::METHOD_NOT_ALLOWED, "is a command: use POST")
+            not_allowed(refuse("is a command: use POST"), "POST")
         }
-        _ => return Ok(()),
-    };
-    Err((code, format!("{} {why}\n", method.full_name())))
+        _ => return None,
+    })
 }
 
 /// A response in plain text.
 fn text(code: StatusCode, text: String) -> Response<Body> {
     let mut response = Response::new(Body::new(Full::from(text)));
     *response.status_mut() = code;
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    if code == StatusCode::METHOD_NOT_ALLOWED {
-        headers.insert(ALLOW, HeaderValue::from_static("POST"));
-    }
+    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, plain);
+    response
+}
+
+/// The same response with status 405, for a path that takes these verbs.
+fn not_allowed(mut response: Response<Body>, verbs: &str) -> Response<Body> {
+    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+    let verbs = HeaderValue::try_from(verbs).expect("methods of HTTP are valid in a header");
+    response.headers_mut().insert(ALLOW, verbs);
     response
 }

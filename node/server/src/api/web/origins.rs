@@ -7,7 +7,8 @@
 //!
 //! With DNS rebinding, the host name of a page resolves to the node after the page was loaded, and
 //! the page seems to be from the node. So browsers may only use host names that an attacker cannot
-//! register.
+//! register. A request with TLS or with a valid token can have any name: the browser has checked it
+//! against the node's certificate, or the caller knows a secret that the page does not.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use http::{HeaderValue, Method, Request};
 use crate::config::Config;
 
 /// Names in private networks.
-const PRIVATE: [&str; 3] = [".localhost", ".local", ".internal"];
+const PRIVATE: [&str; 4] = [".localhost", ".local", ".internal", ".svc"];
 
 /// The pages of `[web]`, and the hosts that browsers may use. Clones share them.
 #[derive(Clone, Default)]
@@ -29,7 +30,7 @@ pub(crate) struct Origins(Arc<ArcSwap<Known>>);
 #[derive(Default)]
 struct Known {
     origins: Vec<String>,
-    /// Those of the nodes and of `origins`.
+    /// Those of the nodes, of `origins` and of `hosts`.
     hosts: Vec<String>,
 }
 
@@ -39,21 +40,35 @@ impl Origins {
         let nodes = nodes.chain(&config.cluster.beyond).map(|member| &*member.client_addr);
         let origins = config.web.origins.clone();
         let pages = origins.iter().filter_map(|origin| Some(origin.split_once("://")?.1));
-        let hosts = nodes.chain(pages).filter_map(|host| host.parse().ok());
+        let hosts = nodes.chain(pages).chain(config.web.hosts.iter().map(String::as_str));
+        let hosts = hosts.filter_map(|host| host.parse().ok());
         let hosts = hosts.map(|host| host_name(&host)).collect();
         self.0.store(Arc::new(Known { origins, hosts }));
     }
 
+    /// Whether a request can be from a page whose host name was made to resolve to this node.
+    pub(super) fn may_be_rebound<T>(&self, request: &Request<T>) -> bool {
+        // Browsers send `Origin` with all other methods.
+        let may_be_page = request.headers().contains_key(ORIGIN)
+            || [Method::GET, Method::HEAD].contains(request.method());
+        may_be_page && !host(request).is_some_and(|host| self.0.load().is_safe(&host_name(&host)))
+    }
+
     /// Returns the origin of an allowed page that is not from this node, and refuses other pages.
-    pub(super) fn check<T>(&self, request: &Request<T>) -> Result<Option<HeaderValue>, String> {
+    /// `is_safe`: DNS rebinding is ruled out.
+    pub(super) fn check<T>(
+        &self,
+        request: &Request<T>,
+        is_safe: bool,
+    ) -> Result<Option<HeaderValue>, String> {
         let origin = request.headers().get(ORIGIN);
         if origin.is_none() && ![Method::GET, Method::HEAD].contains(request.method()) {
             return Ok(None);
         }
         let known = self.0.load();
-        let host = host(request).filter(|host| known.is_safe(&host_name(host))).ok_or(
-            "This is not a host name of the node. To use it in a browser, add its URL to `origins` \
-             of [web] in balsa.toml.\n",
+        let host = host(request).filter(|_| is_safe).ok_or(
+            "This is not a host name of the node. Add it to `hosts` of [web] in balsa.toml, or use \
+             TLS or a token.\n",
         )?;
         let Some(origin) = origin else {
             let header = |name: &'static str| request.headers().get(name)?.to_str().ok();

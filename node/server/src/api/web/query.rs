@@ -6,10 +6,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::Uri;
 use percent_encoding::percent_decode;
+use prost_reflect::MessageDescriptor;
 use tonic::Status;
 
-use super::format::compressed;
+use super::fields;
 use crate::api::status::failure;
+
+/// The parameters of a GET request of Connect.
+const CONNECT: [&str; 5] = ["message", "encoding", "base64", "compression", "connect"];
 
 /// Decoded parameters, which need not be UTF-8.
 pub(super) struct Query(Vec<(Vec<u8>, Vec<u8>)>);
@@ -27,16 +31,47 @@ impl Query {
         found.map(|(_, value)| &**value)
     }
 
-    /// All parameters, if they are text.
-    pub(super) fn fields(&self) -> Result<Vec<(&str, &str)>, Status> {
-        self.0.iter().map(|(name, value)| Ok((text(name)?, text(value)?))).collect()
+    /// The fields in a request to a REST path.
+    pub(super) fn fields(&self) -> Result<Vec<(String, String)>, Status> {
+        self.texts(|_| true)
+    }
+
+    /// The fields in a GET request to the path of a method, whose request is `input`.
+    ///
+    /// A misspelt field must not go unnoticed. Other parameters are ignored only where Connect
+    /// prescribes it, where no field can be meant, and if they begin with `_`, as those do that
+    /// clients add to bypass caches.
+    pub(super) fn fields_of(
+        &self,
+        input: &MessageDescriptor,
+    ) -> Result<Vec<(String, String)>, Status> {
+        let has_message = self.get("message").is_some();
+        let is_strict = !has_message && self.get("connect").is_none() && input.fields().len() > 0;
+        let fields = self.texts(|name| {
+            let is_field = fields::find(input, name.split('.').next().unwrap_or(name)).is_ok();
+            !CONNECT.contains(&name) && (is_field || (is_strict && !name.starts_with('_')))
+        })?;
+        match fields.first().filter(|_| has_message) {
+            Some((name, _)) => {
+                let why = format!("the URL has both `message` and the field {name}");
+                Err(failure(Reason::InvalidMessage, &why))
+            }
+            None => Ok(fields),
+        }
+    }
+
+    /// The chosen parameters, without those by which Google's clients ask for JSON.
+    fn texts(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<(String, String)>, Status> {
+        let chosen = self.0.iter().filter(|(name, value)| {
+            let asks_for_json =
+                name == b"$prettyPrint" || (name == b"$alt" && value.starts_with(b"json"));
+            !asks_for_json && is_chosen(&String::from_utf8_lossy(name))
+        });
+        chosen.map(|(name, value)| Ok((text(name)?.into(), text(value)?.into()))).collect()
     }
 
     /// The message of a Connect request. Without one, it is empty.
     pub(super) fn message(&self) -> Result<Bytes, Status> {
-        if let Some(encoding) = self.get("compression").filter(|name| *name != b"identity") {
-            return Err(compressed(encoding));
-        }
         let message = self.get("message").unwrap_or_default();
         if self.get("base64") != Some(b"1") {
             return Ok(Bytes::copy_from_slice(message));

@@ -1,26 +1,23 @@
 //! REST paths of methods: their option `google.api.http`.
 //!
-//! A template has fields of the request: `/v1/{name}`, `/v1/{name=shelves/*/books/*}` or
-//! `/v1/files/{path=**}`, and possibly an action: `/v1/{name}:archive`. Other fields are in the
-//! body or in the query. All of them become the request in JSON.
+//! Some fields of the request are in the path ([`Template`]), others in the body or in the query.
+//! All of them become the request in JSON.
 
-use std::cmp::Reverse;
-use std::ops::Range;
+use std::collections::{HashMap, VecDeque};
 
-use balsa_engine::wasm::{Method, MethodKind};
+use balsa_engine::wasm::{Method, MethodKind, Module};
 use balsa_protocol::Reason;
 use bytes::Bytes;
-use percent_encoding::percent_decode_str;
 use prost::Message;
-use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value};
 use tonic::Status;
 
-use super::query::Query;
+use super::template::Template;
+use super::{OPENAPI, fields, raw};
 use crate::api::status::failure;
+use crate::console;
 
-/// Levels of nested messages whose fields a URL can set.
-const DEPTH_MAX: usize = 16;
 /// Paths of one method. Each request that is not gRPC is compared with those of all methods.
 const PATHS_MAX: usize = 16;
 
@@ -39,28 +36,81 @@ struct Rule {
     patch: String,
     #[prost(string, tag = "7")]
     body: String,
+    #[prost(message, optional, tag = "8")]
+    custom: Option<Custom>,
     #[prost(message, repeated, tag = "11")]
     additional_bindings: Vec<Rule>,
+    #[prost(string, tag = "12")]
+    response_body: String,
+}
+
+/// `google.api.CustomHttpPattern`
+#[derive(Clone, PartialEq, Message)]
+struct Custom {
+    #[prost(string, tag = "1")]
+    kind: String,
+    #[prost(string, tag = "2")]
+    path: String,
+}
+
+impl Rule {
+    /// Its HTTP method and its path.
+    fn pattern(&self) -> Option<(&str, &str)> {
+        let Self { get, put, post, delete, patch, custom, .. } = self;
+        let usual =
+            [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete), ("PATCH", patch)];
+        let usual = usual.into_iter().find(|(_, path)| !path.is_empty());
+        let custom = custom.as_ref().map(|custom| (&*custom.kind, &custom.path));
+        usual.or(custom).map(|(verb, path)| (verb, &**path))
+    }
+}
+
+/// What the REST rules of a module come to.
+#[derive(Debug)]
+pub struct RestPaths {
+    /// The HTTP method, the path and the method of each rule that works.
+    pub served: Vec<String>,
+    /// Each rule that cannot work, with the cause.
+    pub problems: Vec<String>,
+}
+
+impl RestPaths {
+    /// Those of a module by itself. Another module can have the same paths.
+    pub fn of(module: &Module) -> Self {
+        let (mut bindings, problems) = bindings(module.methods().iter());
+        bindings.retain(|binding| binding.flaw.is_none());
+        bindings.sort_by_key(|binding| (binding.method.index, binding.number));
+        let line = |binding: &Binding| format!("{}  {}", binding.pattern, name(&binding.method));
+        Self { served: bindings.iter().map(line).collect(), problems }
+    }
 }
 
 /// A REST path of a method.
 #[derive(Debug)]
 pub(in crate::api) struct Binding {
-    pub(super) verb: http::Method,
-    /// As in the `.proto`.
-    path: String,
-    template: Template,
+    /// `None`: any.
+    pub(super) verb: Option<http::Method>,
+    /// The verb and the path, as in the `.proto`.
+    pattern: String,
+    pub(super) template: Template,
     /// The field that the body sets, `*` for the whole message, or nothing.
     pub(super) body: String,
-    /// The method's gRPC path.
-    pub(super) method: String,
+    /// The field of the response that is sent instead of all of it.
+    pub(super) response: Option<FieldDescriptor>,
+    pub(super) method: Method,
+    /// Its position among the rules of the method, from 1.
+    pub(super) number: usize,
+    /// Why it does not do what its rule says. It is still served, because some requests may work.
+    pub(super) flaw: Option<String>,
 }
 
 /// A request to a REST path.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::api) struct Call {
+    /// The method's gRPC path.
     pub(in crate::api) method: String,
     body: String,
+    pub(super) response: Option<FieldDescriptor>,
     fields: Vec<(String, String)>,
 }
 
@@ -68,56 +118,117 @@ impl Binding {
     /// The REST paths of all methods, in order of precedence: text comes before a field at the same
     /// place.
     pub(in crate::api) fn all<'a>(methods: impl Iterator<Item = &'a Method>) -> Vec<Self> {
-        let rules = methods.flat_map(|method| {
-            rules(&method.descriptor).into_iter().map(move |rule| (method, rule))
-        });
-        let mut all: Vec<_> = rules.filter_map(|(method, rule)| Self::new(method, rule)).collect();
-        all.sort_by_cached_key(|binding| binding.template.order());
+        let (all, problems) = bindings(methods);
+        problems.iter().for_each(|problem| tracing::warn!("{problem}"));
         all
     }
 
-    /// Streams have no REST path, and commands none for GET, which any web page can send.
-    fn new(method: &Method, rule: Rule) -> Option<Self> {
-        let Rule { get, put, post, delete, patch, body, .. } = rule;
-        let paths =
-            [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete), ("PATCH", patch)];
-        let (verb, path) = paths.into_iter().find(|(_, path)| !path.is_empty())?;
+    fn new(method: &Method, number: usize, rule: &Rule) -> Result<Self, String> {
+        let (name, path) = rule.pattern().ok_or("it has no path")?;
+        let verb = (name != "*").then(|| name.to_ascii_uppercase().parse::<http::Method>());
+        let verb = verb.transpose().map_err(|_| format!("{name:?} is not a method of HTTP"))?;
+        if number > PATHS_MAX {
+            return Err(format!("a method has at most {PATHS_MAX} paths"));
+        }
+        if method.client_streaming {
+            return Err("only gRPC clients can send a stream of requests".into());
+        }
         // A module's descriptors can have names that no URL has.
-        let is_supported = method.is_unary()
-            && (verb != "GET" || method.kind == MethodKind::Query)
-            && method.path.parse::<http::Uri>().is_ok();
-        let template = Template::parse(&path).filter(|_| is_supported);
-        if template.is_none() {
-            tracing::warn!(method = %method.path, "the REST path {verb} {path:?} is not supported");
+        method.path.parse::<http::Uri>().map_err(|_| "the method's name is not valid in a URL")?;
+        if verb.as_ref().is_some_and(|verb| !may_call(verb, method)) {
+            return Err(format!(
+                "any web page can send {name}, so it cannot call a command; use `post`, or if the \
+                 method only reads, add: option idempotency_level = NO_SIDE_EFFECTS;"
+            ));
         }
-        let (verb, template) = (verb.parse().expect("these are methods of HTTP"), template?);
-        Some(Self { verb, path, template, body, method: method.path.clone() })
+        let output = method.descriptor.output();
+        let response = fields::find(&output, &rule.response_body).ok();
+        let mut binding = Self {
+            verb,
+            pattern: format!("{name} {path}"),
+            template: Template::parse(path)?,
+            body: rule.body.clone(),
+            response: response.filter(|_| !fields::is_well_known(&output)),
+            method: method.clone(),
+            number,
+            flaw: None,
+        };
+        binding.flaw = binding.check(path, rule).err();
+        Ok(binding)
     }
 
-    /// The fields in the path.
-    pub(super) fn fields(&self) -> impl Iterator<Item = &str> {
-        self.template.fields.iter().map(|(name, _)| name.as_str())
-    }
-
-    /// The path as OpenAPI has it: without patterns for fields.
-    pub(super) fn openapi_path(&self) -> String {
-        let mut parts = self.path.split('{');
-        let mut path = parts.next().unwrap_or_default().to_owned();
-        for (field, rest) in parts.filter_map(|part| part.split_once('}')) {
-            let name = field.split('=').next().unwrap_or_default();
-            path += &format!("{{{name}}}{rest}");
+    /// Fails if the rule names what does not exist, or its path has another use.
+    fn check(&self, path: &str, rule: &Rule) -> Result<(), String> {
+        if let Some(stray) = self.template.stray_character() {
+            return Err(format!("a path cannot have {stray:?} there"));
         }
-        path
+        let is_file = path == OPENAPI || console::asset(path, None).is_some();
+        let is_own = ["/grpc.", "/balsa."].iter().any(|own| path.starts_with(own));
+        if is_own || (is_file && self.verb == Some(http::Method::GET)) {
+            return Err("the node itself answers this path".into());
+        }
+        let input = self.method.descriptor.input();
+        for (name, _) in &self.template.fields {
+            if !fields::resolve(&input, name)?.last().is_some_and(fields::takes_text) {
+                return Err(format!("{name} is a message or a map, which a path cannot have"));
+            }
+        }
+        if !matches!(&*self.body, "" | "*") {
+            fields::find(&input, &self.body).map_err(|why| format!("`body`: {why}"))?;
+        }
+        if self.response.is_none() && !matches!(&*rule.response_body, "" | "*") {
+            let (output, name) = (self.method.descriptor.output(), &rule.response_body);
+            return Err(format!("`response_body`: {} has no field {name}", output.full_name()));
+        }
+        Ok(())
     }
 
-    /// The call of a request, if its path matches.
+    /// The call of a request, if its verb and its path match.
     pub(in crate::api) fn call(&self, verb: &http::Method, path: &str) -> Option<Call> {
-        if *verb != self.verb {
+        if self.verb.as_ref().is_some_and(|own| own != verb) || !may_call(verb, &self.method) {
             return None;
         }
-        let fields = self.template.fields(path)?;
-        Some(Call { method: self.method.clone(), body: self.body.clone(), fields })
+        let (fields, method) = (self.template.values(path)?, self.method.path.clone());
+        Some(Call { method, body: self.body.clone(), response: self.response.clone(), fields })
     }
+
+    /// A verb for this path, if it matches.
+    pub(super) fn verb_at(&self, path: &str) -> Option<&str> {
+        self.template.values(path)?;
+        Some(self.verb.as_ref().map_or("POST", http::Method::as_str))
+    }
+}
+
+/// The paths of these methods in order of precedence, and why rules cannot work.
+fn bindings<'a>(methods: impl Iterator<Item = &'a Method>) -> (Vec<Binding>, Vec<String>) {
+    let problem = |method: &Method, pattern: &str, why: &str| {
+        format!("{}: the REST rule `{pattern}` cannot work: {why}", name(method))
+    };
+    let (mut all, mut problems) = (Vec::new(), Vec::new());
+    for method in methods {
+        for (number, rule) in (1..).zip(rules(&method.descriptor)) {
+            let (verb, path) = rule.pattern().unwrap_or_default();
+            match Binding::new(method, number, &rule) {
+                Ok(binding) => all.push(binding),
+                Err(why) => problems.push(problem(method, format!("{verb} {path}").trim(), &why)),
+            }
+        }
+    }
+    all.sort_by_cached_key(|it| (it.template.order(), it.verb.is_none(), it.method.streaming));
+    let mut taken = HashMap::new();
+    for binding in &mut all {
+        let Template { segments, action, .. } = &binding.template;
+        let own = format!("`{}` of {}", binding.pattern, name(&binding.method));
+        let key = (binding.verb.clone(), segments.clone(), action.clone());
+        match taken.get(&key) {
+            Some(first) => binding.flaw = Some(format!("{first} gets all of its requests")),
+            None => _ = taken.insert(key, own),
+        }
+        let flaw = binding.flaw.as_ref();
+        problems.extend(flaw.map(|why| problem(&binding.method, &binding.pattern, why)));
+    }
+    problems.sort();
+    (all, problems)
 }
 
 fn rules(method: &MethodDescriptor) -> Vec<Rule> {
@@ -125,15 +236,24 @@ fn rules(method: &MethodDescriptor) -> Vec<Rule> {
     let mut options = options.extensions();
     let option = options.find(|(option, _)| option.full_name() == "google.api.http");
     let rule = option.and_then(|(_, rule)| rule.as_message()?.transcode_to::<Rule>().ok());
-    let Some(mut rule) = rule else { return Vec::new() };
-    let mut rules = std::mem::take(&mut rule.additional_bindings);
-    rules.insert(0, rule);
-    if rules.len() > PATHS_MAX {
-        let name = method.full_name();
-        tracing::warn!(method = name, "only the first {PATHS_MAX} REST paths are supported");
-        rules.truncate(PATHS_MAX);
+    let (mut rules, mut next) = (Vec::new(), VecDeque::from_iter(rule));
+    while let Some(mut rule) = next.pop_front() {
+        let others = std::mem::take(&mut rule.additional_bindings);
+        if rule.pattern().is_some() || others.is_empty() {
+            rules.push(rule);
+        }
+        next.extend(others);
     }
     rules
+}
+
+fn name(method: &Method) -> &str {
+    method.path.trim_start_matches('/')
+}
+
+/// Browsers send GET and HEAD for any web page, and proxies repeat them.
+fn may_call(verb: &http::Method, method: &Method) -> bool {
+    method.kind == MethodKind::Query || !verb.is_safe()
 }
 
 impl Call {
@@ -141,15 +261,20 @@ impl Call {
     pub(super) fn body_kind(&self, input: &MessageDescriptor) -> Option<Kind> {
         match &*self.body {
             "*" => Some(Kind::Message(input.clone())),
-            name => input.get_field_by_name(name).map(|field| field.kind()),
+            name => fields::find(input, name).ok().map(|field| field.kind()),
         }
+    }
+
+    /// Whether the body is a `google.api.HttpBody`.
+    pub(super) fn takes_raw(&self, input: &MessageDescriptor) -> bool {
+        raw::is_raw(input, fields::find(input, &self.body).ok().as_ref()) && !self.body.is_empty()
     }
 
     /// The request in JSON.
     pub(super) fn message(
         &self,
         body: &[u8],
-        query: &Query,
+        query: &[(String, String)],
         input: &MessageDescriptor,
     ) -> Result<Bytes, Status> {
         let invalid = |why: String| failure(Reason::InvalidMessage, &why);
@@ -158,136 +283,21 @@ impl Call {
             let body = serde_json::from_slice::<Value>(body);
             match body.map_err(|error| invalid(format!("the body is not JSON: {error}")))? {
                 Value::Object(all) if self.body == "*" => message = all,
+                // Such as a `ListValue`, or a wrapper.
+                all if self.body == "*" && fields::is_well_known(input) => {
+                    return Ok(all.to_string().into());
+                }
                 _ if self.body == "*" => return Err(invalid("the body is not an object".into())),
                 field => _ = message.insert(self.body.clone(), field),
             }
         }
-        let in_path = self.fields.iter().map(|(name, value)| (&**name, &**value));
-        for (name, value) in query.fields()?.into_iter().chain(in_path) {
-            set(&mut message, input, name, value, DEPTH_MAX).map_err(invalid)?;
+        for (name, value) in query.iter().chain(&self.fields) {
+            fields::set(&mut message, input, name, value).map_err(invalid)?;
         }
-        Ok(serde_json::to_vec(&message).expect("its keys are text").into())
-    }
-}
-
-/// Sets `field` or `field.field` to a text of the URL. JSON accepts text for all but booleans.
-fn set(
-    message: &mut Map<String, Value>,
-    descriptor: &MessageDescriptor,
-    path: &str,
-    text: &str,
-    depth: usize,
-) -> Result<(), String> {
-    let (name, rest) = path.split_once('.').unwrap_or((path, ""));
-    let field = descriptor.get_field_by_name(name);
-    let field = field.or_else(|| descriptor.get_field_by_json_name(name)).filter(|_| depth > 0);
-    let field = field.ok_or_else(|| format!("{} has no field {path}", descriptor.full_name()))?;
-    // The body can use either name of the field.
-    if let Some(value) = message.remove(field.name()) {
-        message.insert(field.json_name().to_owned(), value);
-    }
-    let value = match (field.kind(), text) {
-        (Kind::Message(inner), _) if !rest.is_empty() => {
-            let slot = message.entry(field.json_name()).or_insert_with(|| Map::new().into());
-            let slot = slot.as_object_mut().ok_or_else(|| format!("{name} is not an object"))?;
-            return set(slot, &inner, rest, text, depth - 1);
-        }
-        _ if !rest.is_empty() => return Err(format!("{name} has no fields")),
-        (Kind::Bool, "true" | "false") => Value::Bool(text == "true"),
-        _ => text.into(),
-    };
-    if field.is_list() {
-        let slot = message.entry(field.json_name()).or_insert_with(|| Vec::<Value>::new().into());
-        slot.as_array_mut().ok_or_else(|| format!("{name} is not a list"))?.push(value);
-    } else {
-        message.insert(field.json_name().to_owned(), value);
-    }
-    Ok(())
-}
-
-/// A path with fields.
-#[derive(Debug)]
-struct Template {
-    segments: Vec<Segment>,
-    /// With its colon.
-    action: String,
-    /// Each field, and the segments that it covers.
-    fields: Vec<(String, Range<usize>)>,
-}
-
-/// The part of a path between two slashes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Segment {
-    Text(String),
-    /// `*`
-    One,
-    /// `**`: all that follow.
-    Rest,
-}
-
-impl Template {
-    fn parse(text: &str) -> Option<Self> {
-        let (mut rest, action) = match text.rfind(':') {
-            Some(at) if !text[at..].contains(['/', '}']) => text.split_at(at),
-            _ => (text, ""),
+        let json = match fields::wrapped(input).and_then(|value| message.get(value.json_name())) {
+            Some(value) => serde_json::to_vec(value),
+            None => serde_json::to_vec(&message),
         };
-        let (mut segments, mut fields) = (Vec::new(), Vec::new());
-        while !rest.is_empty() {
-            rest = rest.strip_prefix('/')?;
-            let end = rest.find('/').unwrap_or(rest.len());
-            let (mut pattern, mut behind) = rest.split_at(end);
-            let begin = segments.len();
-            if let Some(field) = rest.strip_prefix('{') {
-                let name;
-                (pattern, behind) = field.split_once('}')?;
-                (name, pattern) = pattern.split_once('=').unwrap_or((pattern, "*"));
-                fields.push((name.to_owned(), begin..begin + pattern.split('/').count()));
-            }
-            segments.extend(pattern.split('/').map(|segment| match segment {
-                "*" => Segment::One,
-                "**" => Segment::Rest,
-                text => Segment::Text(text.to_owned()),
-            }));
-            rest = behind;
-        }
-        let (_, before) = segments.split_last()?;
-        let is_valid = !before.contains(&Segment::Rest);
-        is_valid.then(|| Self { segments, action: action.to_owned(), fields })
-    }
-
-    /// More specific templates come first.
-    fn order(&self) -> impl Ord + use<> {
-        let segments = self.segments.iter().map(|segment| match segment {
-            Segment::Text(_) => 0,
-            Segment::One => 1,
-            Segment::Rest => 2,
-        });
-        (Reverse(self.action.len()), segments.collect::<Vec<_>>())
-    }
-
-    /// The fields in a path, if it matches.
-    fn fields(&self, path: &str) -> Option<Vec<(String, String)>> {
-        let is_open = self.segments.last() == Some(&Segment::Rest);
-        let fixed = self.segments.len() - usize::from(is_open);
-        let path = path.strip_suffix(&*self.action)?.strip_prefix('/')?;
-        // A path can have many more slashes than this.
-        let parts: Vec<_> = path.splitn(fixed + 1, '/').collect();
-        let fits = |(segment, part): (&Segment, &&str)| match segment {
-            Segment::Text(text) => text == part,
-            Segment::One => !part.is_empty(),
-            Segment::Rest => true,
-        };
-        if parts.len() < fixed
-            || !is_open && parts.len() > fixed
-            || !self.segments.iter().zip(&parts).all(fits)
-        {
-            return None;
-        }
-        let field = |(name, range): &(String, Range<usize>)| {
-            let end = if range.end > fixed { parts.len() } else { range.end };
-            let value = parts[range.start..end].join("/");
-            Some((name.clone(), percent_decode_str(&value).decode_utf8().ok()?.into_owned()))
-        };
-        self.fields.iter().map(field).collect()
+        Ok(json.expect("its keys are text").into())
     }
 }
