@@ -161,7 +161,7 @@ test-cargo:
 
 # Other ignored tests measure, and have no `long::` in their path. TEST_ARGS are those of the test
 # programs, such as `--skip NAME`.
-test-long: setup-test setup-long modules previous ## Run the long tests, which `make test` leaves out
+test-long: setup-test setup-long modules previous ## Run the long tests that `make test` leaves out
 	$(call say,running the long tests)
 	@BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" \
 		$(CARGO) test $(LOCKED) --workspace --tests --no-fail-fast -- --ignored long:: $(TEST_ARGS)
