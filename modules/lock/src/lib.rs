@@ -77,6 +77,10 @@ impl Lock for Locks {
     ) -> Result<(), Status> {
         check_text("name", &request.name)?;
         let lease = lease::held(ctx, &request.name)?;
+        // The alarm that deletes it can be late.
+        if let Some(lease) = &lease {
+            out.wait_until(ctx.now_ms() + (lease.expires_ms - ctx.running_ms()));
+        }
         // A renewed lease has the same token. 0 means that the lock is free.
         let token = lease.as_ref().map_or(0, |lease| lease.token);
         if out.kept()? != Some(token) {

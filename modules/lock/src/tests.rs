@@ -176,6 +176,16 @@ fn a_follower_is_sent_each_new_lease_and_its_end() {
 }
 
 #[test]
+fn a_follower_is_sent_the_end_of_a_lease_before_a_late_alarm() {
+    let (mut cluster, mut follower) = (Cluster::new(), Follower::new("db"));
+    cluster.0.on_alarm(|_| Ok(()));
+    cluster.acquire("db", "ann");
+    assert_eq!(follower.owners(&mut cluster), ["ann"]);
+    cluster.0.advance(10 * SECOND);
+    assert_eq!(follower.owners(&mut cluster), [""]);
+}
+
+#[test]
 fn a_follower_is_not_sent_renewals() {
     let (mut cluster, mut follower) = (Cluster::new(), Follower::new("db"));
     let token = cluster.token("db", "ann").unwrap();

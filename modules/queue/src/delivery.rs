@@ -100,7 +100,7 @@ pub(crate) fn ack(ctx: &mut Context, request: AckRequest) -> Result<AckResponse,
         }
     }
     if asks {
-        workers::ask(ctx, &queue, &worker, wait_ms)?;
+        workers::ask(ctx, &mut queue, &worker, wait_ms)?;
     }
     queue.save(ctx)?;
     Ok(AckResponse { acked })
@@ -142,7 +142,7 @@ pub(crate) fn time_out(ctx: &mut Context) -> Result<(), Status> {
     for (name, id) in TIMEOUTS.due(ctx, limits::TIMEOUTS_MAX)? {
         let mut queue = Open::existing(ctx, name)?;
         let message = queue.message(ctx, id)?;
-        let expired = message.filter(|message| message.in_flight && message.since_ms <= now_ms);
+        let expired = message.filter(|message| message.is_overdue(now_ms));
         if let Some(message) = expired {
             queue.time_out(ctx, id, message)?;
         }

@@ -64,6 +64,11 @@ pub(crate) struct MessageRow {
 }
 
 impl MessageRow {
+    /// Whether its timeout has ended, and the alarm has not returned it to the queue yet.
+    pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
+        self.in_flight && self.since_ms <= now_ms
+    }
+
     /// Clears the fields that apply only in flight or after a timeout.
     pub(crate) fn at_rest(self) -> Self {
         Self { in_flight: false, timed_out: false, worker: String::new(), ..self }

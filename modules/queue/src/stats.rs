@@ -45,6 +45,10 @@ pub(crate) fn message(
     let queue = Open::existing(ctx, request.queue)?;
     let key = (&queue.name, request.id);
     let message = match (queue.message(ctx, request.id)?, DEAD.get(ctx, &key)?) {
+        (Some(row), _) if row.is_overdue(ctx.now_ms()) => {
+            let is_last = row.attempts >= queue.row.max_attempts;
+            shown(request.id, row, if is_last { State::Dead } else { State::Waiting })
+        }
         (Some(row), _) if row.in_flight => shown(request.id, row, State::InFlight),
         (Some(row), _) => shown(request.id, row, State::Waiting),
         (None, Some(row)) => shown(request.id, row, State::Dead),

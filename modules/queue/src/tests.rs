@@ -560,6 +560,23 @@ fn a_late_alarm_ignores_what_was_delivered_meanwhile() {
 }
 
 #[test]
+fn a_timeout_ends_before_a_late_alarm() {
+    for (max_attempts, state) in [(2, State::Waiting), (1, State::Dead)] {
+        let mut mail = Mail::new();
+        mail.0.on_alarm(|_| Ok(()));
+        mail.configure(max_attempts);
+        let id = mail.enqueue("a", Duration::ZERO);
+        let mut worker = mail.worker("ann");
+        assert_eq!(worker.bodies(&mut mail), ["a"]);
+        mail.0.advance(30 * SECOND);
+        assert_eq!(mail.message(id).unwrap().state(), state);
+        assert!(worker.has_ended(&mut mail));
+        let again = mail.worker("ann").deliveries(&mut mail);
+        assert_eq!(again.first().map(|it| it.attempt), (state == State::Waiting).then_some(2));
+    }
+}
+
+#[test]
 fn workers_that_do_not_ask_again_are_removed() {
     let mut mail = Mail::new();
     for number in 0..100 {

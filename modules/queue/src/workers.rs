@@ -13,7 +13,7 @@ use crate::{ReceiveRequest, ReceiveResponse, delivery, limits};
 /// Adds a worker to those that wait for a message, unless it has one in flight.
 pub(crate) fn ask(
     ctx: &mut Context,
-    queue: &Open,
+    queue: &mut Open,
     worker: &str,
     wait_ms: u64,
 ) -> Result<(), Status> {
@@ -21,8 +21,10 @@ pub(crate) fn ask(
     let now_ms = ctx.now_ms();
     let until_ms = now_ms + limits::wait(wait_ms)?;
     let row = WORKERS.get_or_default(ctx, &(&queue.name, worker))?;
-    if in_flight(ctx, queue, worker, &row)?.is_some() {
-        return Ok(());
+    match in_flight(ctx, queue, worker, &row)? {
+        Some(message) if message.is_overdue(now_ms) => queue.time_out(ctx, row.id, message)?,
+        Some(_) => return Ok(()),
+        None => {}
     }
     IDLE.remove(ctx, &(&queue.name, row.until_ms, worker));
     remove_expired(ctx, &queue.name, now_ms)?;
@@ -91,7 +93,9 @@ pub(crate) fn receive(
     let queue = Open::existing(ctx, queue)?;
     let key = (&queue.name, &worker);
     let row = WORKERS.get_or_default(ctx, &key)?;
-    if let Some(message) = in_flight(ctx, &queue, &worker, &row)? {
+    let message = in_flight(ctx, &queue, &worker, &row)?;
+    if let Some(message) = message.filter(|message| !message.is_overdue(ctx.now_ms())) {
+        out.wait_until(message.since_ms);
         let body = BODIES.get_or_default(ctx, &(&queue.name, row.id))?;
         let delivery = delivery::delivery(row.id, &message, body);
         if out.kept()?.as_ref() != Some(&delivery.receipt) {
