@@ -25,13 +25,13 @@ pub(crate) fn put(
     limits::check_value(&request.value)?;
     let key = key::stored(&request.key)?;
     let needs_value = request.prev_kv || matches!(request.condition, Some(Condition::IfValue(_)));
-    let found = if needs_value { find(ctx, &key)? } else { find_header(ctx, &key)? };
+    let found = find(ctx, &key, needs_value, history)?;
 
     let succeeded = request.condition.is_none_or(|condition| holds(&condition, &found));
     let mut header = found.header;
     if succeeded {
         header = header.next(ctx.index(), expiry::after(ctx, request.ttl_ms));
-        history.add(ctx, &key, header.version, Some(&request.value))?;
+        history.add(ctx, &key, Some((header, &request.value)))?;
         row::put(ctx, &key, header, &request.value);
         expiry::change(ctx, &key, found.header, header)?;
     }
@@ -45,15 +45,33 @@ pub(crate) fn put(
     })
 }
 
-fn find(ctx: &View, key: &[u8]) -> Result<Found, Status> {
-    Ok(match row::get(ctx, key)? {
-        Some((header, value)) => Found { header, value: Some(value) },
-        None => Found { header: Header::ABSENT, value: None },
-    })
+/// Reads a row before a change. One whose time to live has ended is deleted, as the alarm would do.
+fn find(
+    ctx: &mut Context,
+    key: &[u8],
+    needs_value: bool,
+    history: &mut History,
+) -> Result<Found, Status> {
+    let (header, value) = match needs_value {
+        true => row::get(ctx, key)?.map_or((Header::ABSENT, None), |row| (row.0, Some(row.1))),
+        false => (row::header(ctx, key)?, None),
+    };
+    if header.has_ended(ctx) {
+        remove(ctx, key, header, history)?;
+        return Ok(Found { header: Header::ABSENT, value: None });
+    }
+    Ok(Found { header, value })
 }
 
-fn find_header(ctx: &View, key: &[u8]) -> Result<Found, Status> {
-    Ok(Found { header: row::header(ctx, key)?, value: None })
+fn remove(
+    ctx: &mut Context,
+    key: &[u8],
+    header: Header,
+    history: &mut History,
+) -> Result<(), Status> {
+    history.add(ctx, key, None)?;
+    ctx.delete(key);
+    expiry::change(ctx, key, header, Header::ABSENT)
 }
 
 fn holds(condition: &Condition, found: &Found) -> bool {
@@ -67,7 +85,7 @@ fn holds(condition: &Condition, found: &Found) -> bool {
 
 pub(crate) fn get(ctx: &View, request: GetRequest) -> Result<GetResponse, Status> {
     let key = key::stored(&request.key)?;
-    let found = row::get(ctx, &key)?;
+    let found = expiry::live_row(ctx, &key)?;
     Ok(GetResponse { kv: found.map(|(header, value)| row::key_value(request.key, header, value)) })
 }
 
@@ -77,13 +95,10 @@ pub(crate) fn delete(
     history: &mut History,
 ) -> Result<DeleteResponse, Status> {
     let key = key::stored(&request.key)?;
-    let Found { header, value } =
-        if request.prev_kv { find(ctx, &key)? } else { find_header(ctx, &key)? };
+    let Found { header, value } = find(ctx, &key, request.prev_kv, history)?;
     let deleted = header != Header::ABSENT;
     if deleted {
-        history.add(ctx, &key, 0, None)?;
-        ctx.delete(&key);
-        expiry::change(ctx, &key, header, Header::ABSENT)?;
+        remove(ctx, &key, header, history)?;
     }
     let prev_kv = value.map(|value| row::key_value(request.key, header, value));
     Ok(DeleteResponse { deleted, prev_kv })

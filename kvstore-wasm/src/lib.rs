@@ -5,6 +5,7 @@
 //! - [`entry`]: put, get and delete of one key
 //! - [`expiry`]: keys with a time to live
 //! - [`history`]: the history of changes, and streams of them
+//! - [`usage`]: the rows of the history, and their size
 //! - [`range`]: list, count and delete of ranges, and page tokens
 //! - [`txn`]: comparisons and operations in one step
 //! - [`limits`]: limits of requests and responses
@@ -21,6 +22,7 @@ mod range;
 mod rewrite;
 mod row;
 mod txn;
+mod usage;
 
 #[cfg(test)]
 mod tests;
@@ -35,7 +37,7 @@ struct Kv;
 
 impl KvStore for Kv {
     fn put(ctx: &mut Context, request: PutRequest) -> Result<PutResponse, Status> {
-        entry::put(ctx, request, &mut History::default())
+        History::record(ctx, |ctx, history| entry::put(ctx, request, history))
     }
 
     fn load(ctx: &mut Context, request: PutRequest) -> Result<PutResponse, Status> {
@@ -47,14 +49,14 @@ impl KvStore for Kv {
     }
 
     fn delete(ctx: &mut Context, request: DeleteRequest) -> Result<DeleteResponse, Status> {
-        entry::delete(ctx, request, &mut History::default())
+        History::record(ctx, |ctx, history| entry::delete(ctx, request, history))
     }
 
     fn delete_range(
         ctx: &mut Context,
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Status> {
-        range::delete(ctx, request)
+        History::record(ctx, |ctx, history| range::delete(ctx, &request, history))
     }
 
     fn list(ctx: &View, request: ListRequest) -> Result<ListResponse, Status> {
@@ -66,7 +68,7 @@ impl KvStore for Kv {
     }
 
     fn txn(ctx: &mut Context, request: TxnRequest) -> Result<TxnResponse, Status> {
-        txn::run(ctx, request)
+        History::record(ctx, |ctx, history| txn::run(ctx, request, history))
     }
 
     fn watch(

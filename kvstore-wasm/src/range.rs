@@ -6,10 +6,11 @@
 use balsa_sdk::prost::Message;
 use balsa_sdk::{Bytes, Context, Page, Range, Status, View, page_limit};
 
+use crate::expiry::Backlog;
 use crate::history::History;
 use crate::limits::{
     COUNT_PAGE_BYTES, COUNT_PAGES_MAX, DELETE_BYTES_KEPT_MAX, DELETE_ITEMS_KEPT_MAX,
-    DELETE_ITEMS_MAX, LIST_ITEMS_MAX,
+    DELETE_ITEMS_MAX, LIST_ITEMS_MAX, SKIPPED_BYTES_MAX, SKIPPED_ITEMS_MAX,
 };
 use crate::{
     CountRequest, CountResponse, DeleteRangeRequest, DeleteRangeResponse, KeyValue, ListRequest,
@@ -42,38 +43,54 @@ pub(crate) fn list(
     let limit = page_limit(request.limit, LIST_ITEMS_MAX);
 
     let mut kvs = Vec::new();
-    let complete = fill(ctx, range, request.keys_only, limit, bytes_max, &mut kvs)?;
-    let next_page_token = match kvs.last() {
-        Some(last) if !complete => token(direction, &last.key),
-        None if !complete => return Err(limits::response_too_large()),
-        _ => Bytes::new(),
-    };
+    let last = fill(ctx, range, request.keys_only, limit, bytes_max, &mut kvs)?;
+    let next_page_token = last.map_or_else(Bytes::new, |last| token(direction, key::client(&last)));
     Ok(ListResponse { kvs, next_page_token })
 }
 
-/// Reads up to `limit` items of at most `bytes_max` bytes into `kvs`. Returns whether they are the
-/// whole range.
+/// Reads up to `limit` items of at most `bytes_max` bytes into `kvs`. Unless they are the whole
+/// range, returns the state key after which it continues.
 fn fill(
     ctx: &View,
-    range: Range,
+    mut range: Range,
     keys_only: bool,
     limit: usize,
     mut bytes_max: usize,
     kvs: &mut Vec<KeyValue>,
-) -> Result<bool, Status> {
-    let mut complete = true;
-    // Keys alone fit one page. If the host ends it earlier, it has read enough values for one call.
-    let pages_max = if keys_only { 1 } else { usize::MAX };
-    for page in ctx.pages(range.limit(limit)).take(pages_max) {
-        complete = !page.has_more();
+) -> Result<Option<Vec<u8>>, Status> {
+    let backlog = Backlog::read(ctx);
+    let (mut skipped, mut skipped_bytes, mut last) = (0, 0, None::<Vec<u8>>);
+    loop {
+        // The more keys were skipped, the more are read at once.
+        let asked = (limit - kvs.len() + skipped).min(LIST_ITEMS_MAX);
+        let page = ctx.scan(&range.clone().limit(asked));
+        let mut previous = last.as_deref();
         for (stored, row) in &page {
-            let kv = item(&page, stored, row, keys_only)?;
-            let Some(rest) = bytes_max.checked_sub(framed_len(&kv)) else { return Ok(false) };
-            bytes_max = rest;
-            kvs.push(kv);
+            if kvs.len() == limit || skipped == SKIPPED_ITEMS_MAX {
+                return Ok(previous.map(<[u8]>::to_vec));
+            }
+            if backlog.has_ended(ctx, stored, row)? {
+                skipped += 1;
+                skipped_bytes += stored.len() + row.len();
+            } else {
+                let kv = item(&page, stored, row, keys_only)?;
+                let Some(rest) = bytes_max.checked_sub(framed_len(&kv)) else {
+                    return Ok(Some(previous.ok_or_else(limits::response_too_large)?.to_vec()));
+                };
+                bytes_max = rest;
+                kvs.push(kv);
+            }
+            previous = Some(stored);
+        }
+        let Some(end) = previous.filter(|_| page.has_more()) else { return Ok(None) };
+        range = range.behind(end);
+        last = Some(end.to_vec());
+        // Keys alone fit one page. If the host ends it early, it has read enough values for a call.
+        let is_spent = skipped_bytes > SKIPPED_BYTES_MAX || keys_only && page.len() < asked;
+        if kvs.len() == limit || is_spent {
+            return Ok(last);
         }
     }
-    Ok(complete)
 }
 
 fn item(page: &Page, stored: &[u8], row: &[u8], keys_only: bool) -> Result<KeyValue, Status> {
@@ -91,13 +108,13 @@ pub(crate) fn framed_len(message: &impl Message) -> usize {
 }
 
 pub(crate) fn count(ctx: &View, request: CountRequest) -> Result<CountResponse, Status> {
-    let range = bounds(&request.prefix, &request.start, &request.end)?
-        .keys_only()
-        .page_bytes(COUNT_PAGE_BYTES);
+    let range = bounds(&request.prefix, &request.start, &request.end)?.page_bytes(COUNT_PAGE_BYTES);
+    let backlog = Backlog::read(ctx);
+    let range = if backlog.is_long() { range } else { range.keys_only() };
     let range = after_token(range, &request.page_token, FORWARD)?;
     let mut response = CountResponse::default();
     for page in ctx.pages(range).take(COUNT_PAGES_MAX) {
-        response.count += page.len() as u64;
+        response.count += backlog.count_live(ctx, &page)?;
         response.next_page_token = if page.has_more() { page_token(&page) } else { Bytes::new() };
     }
     Ok(response)
@@ -105,13 +122,16 @@ pub(crate) fn count(ctx: &View, request: CountRequest) -> Result<CountResponse, 
 
 pub(crate) fn delete(
     ctx: &mut Context,
-    request: DeleteRangeRequest,
+    request: &DeleteRangeRequest,
+    history: &mut History,
 ) -> Result<DeleteRangeResponse, Status> {
-    let mut history = History::default();
-    let (items_max, bytes_max) = delete_limits(ctx, &mut history)?;
-    let page = keys_to_delete(ctx, &request, items_max, bytes_max)?;
-    delete_page(ctx, &page, &mut history)?;
-    Ok(DeleteRangeResponse { deleted: page.len() as u64, more: page.has_more() })
+    let (items_max, bytes_max) = delete_limits(ctx, history)?;
+    let backlog = Backlog::read(ctx);
+    // Reading each row takes fuel, too.
+    let items_max = if backlog.is_long() { DELETE_ITEMS_KEPT_MAX } else { items_max };
+    let page = keys_to_delete(ctx, request, items_max, bytes_max)?;
+    let deleted = delete_page(ctx, &page, &backlog, history)?;
+    Ok(DeleteRangeResponse { deleted, more: page.has_more() })
 }
 
 /// The keys to delete: at most `items_max`, and `bytes_max` together.
@@ -138,16 +158,19 @@ pub(crate) fn delete_limits(ctx: &View, history: &mut History) -> Result<(usize,
     })
 }
 
+/// Returns the number of deleted keys, without those that counted as absent already.
 pub(crate) fn delete_page(
     ctx: &mut Context,
     page: &Page,
+    backlog: &Backlog,
     history: &mut History,
-) -> Result<(), Status> {
+) -> Result<u64, Status> {
+    let deleted = backlog.count_live(ctx, page)?;
     for (stored, _) in page {
-        history.add(ctx, stored, 0, None)?;
+        history.add(ctx, stored, None)?;
         ctx.delete(stored);
     }
-    Ok(())
+    Ok(deleted)
 }
 
 /// The range of state keys for the common fields of all range requests.

@@ -36,6 +36,11 @@ impl Header {
         Self { version: self.version + 1, create_index, mod_index: index, expires_ms }
     }
 
+    /// Whether its time to live has ended. Then the key counts as absent.
+    pub(crate) fn has_ended(self, ctx: &View) -> bool {
+        self.expires_ms > 0 && self.expires_ms <= ctx.now_ms()
+    }
+
     /// Decodes a header, and advances `bytes` to the value.
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let (&layout, rest) = bytes.split_first()?;
@@ -76,11 +81,22 @@ pub(crate) fn get(ctx: &View, key: &[u8]) -> Result<Option<(Header, Bytes)>, Sta
     Ok(Some((header, row.slice_ref(value))))
 }
 
-/// Reads the value under a state key, unless it has more than `max` bytes.
-pub(crate) fn short_value(ctx: &View, key: &[u8], max: usize) -> Result<Option<Bytes>, Status> {
-    let Some(row) = ctx.get_head(key, HEADER_BYTES_MAX + max + 1) else { return Ok(None) };
+/// Reads the value under a state key, unless it has more than `max` bytes. Also returns how many
+/// bytes the key and its row have at least; 0 if there is none.
+pub(crate) fn short_value(
+    ctx: &View,
+    key: &[u8],
+    max: usize,
+) -> Result<(Option<Bytes>, usize), Status> {
+    let Some(row) = ctx.get_head(key, HEADER_BYTES_MAX + max + 1) else { return Ok((None, 0)) };
+    let row = Bytes::from(row);
     let (_, value) = decode(&row)?;
-    Ok((value.len() <= max).then(|| Bytes::copy_from_slice(value)))
+    Ok(((value.len() <= max).then(|| row.slice_ref(value)), key.len() + row.len()))
+}
+
+/// How many bytes a state key and its row have at most.
+pub(crate) fn bytes_max(key: &[u8], value: &[u8]) -> usize {
+    key.len() + HEADER_BYTES_MAX + value.len()
 }
 
 /// Stores a row under a state key.

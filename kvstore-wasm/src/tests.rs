@@ -323,7 +323,7 @@ fn the_longest_keys_can_have_a_time_to_live() {
     }
     store.0.advance(Duration::from_secs(5));
     store.0.change(expiry::expire).unwrap();
-    let left = store.list(ListRequest { keys_only: true, ..Default::default() }).kvs.len();
+    let left = store.0.state().keys().filter(|key| key.starts_with(b"k")).count();
     assert_eq!((left, store.0.alarm()), (24, Some(Duration::from_secs(5))), "in several steps");
     store.wait(0);
     assert_eq!(store.0.dump(), "");

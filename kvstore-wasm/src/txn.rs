@@ -9,6 +9,7 @@ use std::cmp::Ordering;
 use balsa_sdk::{Context, Status, View};
 
 use crate::compare::Target;
+use crate::expiry::Backlog;
 use crate::history::History;
 use crate::limits::{RESPONSE_BYTES_MAX, TXN_OPERATIONS_MAX};
 use crate::operation::Operation as Kind;
@@ -18,9 +19,13 @@ use crate::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, Operation, OperationResponse, Operator,
 };
 use crate::{TxnRequest, TxnResponse};
-use crate::{entry, key, limits, range, row};
+use crate::{entry, expiry, key, limits, range};
 
-pub(crate) fn run(ctx: &mut Context, request: TxnRequest) -> Result<TxnResponse, Status> {
+pub(crate) fn run(
+    ctx: &mut Context,
+    request: TxnRequest,
+    history: &mut History,
+) -> Result<TxnResponse, Status> {
     let sizes = [request.compare.len(), request.success.len(), request.failure.len()];
     if sizes.into_iter().any(|size| size > TXN_OPERATIONS_MAX) {
         return Err(Status::invalid_argument(
@@ -30,7 +35,7 @@ pub(crate) fn run(ctx: &mut Context, request: TxnRequest) -> Result<TxnResponse,
     let succeeded = all_hold(ctx, &request.compare)?;
     let operations = if succeeded { request.success } else { request.failure };
 
-    let mut budget = Budget::new(ctx)?;
+    let mut budget = Budget::new(ctx, history)?;
     let mut responses = Vec::with_capacity(operations.len());
     for operation in operations {
         let response = OperationResponse { response: Some(perform(ctx, operation, &mut budget)?) };
@@ -58,12 +63,12 @@ fn holds(ctx: &View, compare: &Compare) -> Result<bool, Status> {
     let operator = Operator::try_from(compare.operator);
     let operator =
         operator.map_err(|_| Status::invalid_argument("a comparison has an unknown operator"))?;
-    let header = || row::header(ctx, &key);
+    let header = || expiry::live_header(ctx, &key);
     let ordering = match target {
         Target::Version(version) => header()?.version.cmp(version),
         Target::CreateIndex(index) => header()?.create_index.cmp(index),
         Target::ModIndex(index) => header()?.mod_index.cmp(index),
-        Target::Value(value) => match row::get(ctx, &key)? {
+        Target::Value(value) => match expiry::live_row(ctx, &key)? {
             Some((_, found)) => found.cmp(value),
             None => return Ok(false),
         },
@@ -79,16 +84,14 @@ fn holds(ctx: &View, compare: &Compare) -> Result<bool, Status> {
 fn perform(
     ctx: &mut Context,
     operation: Operation,
-    budget: &mut Budget,
+    budget: &mut Budget<'_>,
 ) -> Result<Response, Status> {
     let kind =
         operation.operation.ok_or_else(|| Status::invalid_argument("an operation is empty"))?;
     Ok(match kind {
-        Kind::Put(request) => Response::Put(entry::put(ctx, request, &mut budget.history)?),
+        Kind::Put(request) => Response::Put(entry::put(ctx, request, budget.history)?),
         Kind::Get(request) => Response::Get(entry::get(ctx, request)?),
-        Kind::Delete(request) => {
-            Response::Delete(entry::delete(ctx, request, &mut budget.history)?)
-        }
+        Kind::Delete(request) => Response::Delete(entry::delete(ctx, request, budget.history)?),
         Kind::DeleteRange(request) => Response::DeleteRange(delete_range(ctx, &request, budget)?),
         Kind::List(request) => Response::List(range::list(ctx, request, budget.response_bytes)?),
     })
@@ -98,27 +101,26 @@ fn perform(
 fn delete_range(
     ctx: &mut Context,
     request: &DeleteRangeRequest,
-    budget: &mut Budget,
+    budget: &mut Budget<'_>,
 ) -> Result<DeleteRangeResponse, Status> {
     // Read one key more than allowed, to detect that there are more.
     let page = range::keys_to_delete(ctx, request, budget.delete_items + 1, budget.delete_bytes)?;
     budget.take_deletes(&page)?;
-    range::delete_page(ctx, &page, &mut budget.history)?;
-    Ok(DeleteRangeResponse { deleted: page.len() as u64, more: false })
+    let deleted = range::delete_page(ctx, &page, &Backlog::read(ctx), budget.history)?;
+    Ok(DeleteRangeResponse { deleted, more: false })
 }
 
 /// What is left for the remaining operations of a transaction.
-struct Budget {
+struct Budget<'a> {
     response_bytes: usize,
     delete_items: usize,
     delete_bytes: usize,
-    history: History,
+    history: &'a mut History,
 }
 
-impl Budget {
-    fn new(ctx: &View) -> Result<Self, Status> {
-        let mut history = History::default();
-        let (delete_items, delete_bytes) = range::delete_limits(ctx, &mut history)?;
+impl<'a> Budget<'a> {
+    fn new(ctx: &View, history: &'a mut History) -> Result<Self, Status> {
+        let (delete_items, delete_bytes) = range::delete_limits(ctx, history)?;
         Ok(Self { response_bytes: RESPONSE_BYTES_MAX, delete_items, delete_bytes, history })
     }
 

@@ -60,6 +60,7 @@ mod random;
 mod scan;
 mod sender;
 mod service;
+mod situation;
 pub mod status;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod testing;

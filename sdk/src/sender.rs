@@ -127,6 +127,13 @@ impl<T> Sender<T> {
         imports::wait_range(&range.into());
     }
 
+    /// Calls the method again some time after this raw key is written or deleted, for example to
+    /// report progress. Unlike with [`wait_for`](Self::wait_for), that change does not hold back
+    /// [`seen`](Self::seen), and one that comes during a call can be missed. Counts as a range.
+    pub fn wait_for_signal(&mut self, key: &[u8]) {
+        self.wait_for(Range::between(key, key));
+    }
+
     /// Calls the method again at this log time, in milliseconds since 1970. The earliest one
     /// counts.
     pub fn wait_until(&mut self, time_ms: u64) {

@@ -62,6 +62,7 @@ use crate::status::Status;
 use crate::version::Version;
 
 mod live;
+mod situation;
 
 pub use live::Live;
 
@@ -87,6 +88,9 @@ pub struct Host {
     time_ms: u64,
     /// How much of it has passed in outages.
     outages_ms: u64,
+    /// Without the room, which depends on the state.
+    situation: crate::situation::Situation,
+    quota: Option<u64>,
     alarm_ms: Option<u64>,
     on_alarm: Option<Alarm>,
     /// The token of the next step of a backfill, if there is one.
@@ -422,6 +426,7 @@ struct Entered<'a> {
 impl<'a> Entered<'a> {
     fn new(host: &'a mut Host, writable: bool) -> Self {
         let call = Call {
+            situation: host.situation(writable),
             state: std::mem::take(&mut host.state),
             index: host.index,
             time_ms: host.time_ms,

@@ -71,7 +71,7 @@ impl Target {
             let message = etcd::WatchRequest { create };
             connection.send(Request::new("etcdserverpb.Watch/Watch", &message), true).await?
         } else {
-            let message = WatchRequest { prefix: key(at), after_index: 0 };
+            let message = WatchRequest { prefix: key(at), ..WatchRequest::default() };
             connection.send(Request::new("kvstore.v1.KvStore/Watch", &message), true).await?
         };
         self.changes(&mut stream).await?;

@@ -25,6 +25,9 @@ pub const TURNS_APPLY_VERSION: u32 = 4;
 /// The version from which callers have claims, and rules can be for [people](pb::People).
 pub const CLAIMS_APPLY_VERSION: u32 = 4;
 
+/// The version from which commands and alarms get a [`Situation`](crate::wasm::Situation).
+pub const SITUATION_APPLY_VERSION: u32 = 4;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.

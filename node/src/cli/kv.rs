@@ -10,8 +10,8 @@ use balsa_protocol::ids::hex;
 use balsa_protocol::kvstore::put_request::Condition;
 use balsa_protocol::kvstore::{
     DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse, Event, GetRequest,
-    GetResponse, KeepHistoryRequest, ListRequest, ListResponse, PutRequest, PutResponse,
-    WatchRequest, WatchResponse,
+    GetResponse, KeepHistoryRequest, KeepHistoryResponse, ListRequest, ListResponse, PutRequest,
+    PutResponse, WatchRequest, WatchResponse,
 };
 use balsa_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use bytes::Bytes;
@@ -30,6 +30,7 @@ const KEEP_HISTORY: &str = "/kvstore.v1.KvStore/KeepHistory";
 
 /// The size of a history that `watch` switches on.
 const HISTORY_CHANGES: u64 = 10_000;
+const HISTORY_MIB: u64 = 64;
 /// Before a stream is opened again.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
 
@@ -118,7 +119,10 @@ A line is a log index, `put` or `delete`, the key, and the new value, with tabs 
 with \\n, \\t, \\r, \\\\ and \\xNN for what is not printable.
 
 If the connection breaks, the watch continues after the last change. This needs a history of
-changes. The first watch switches one on, of 10 000 changes.")]
+changes. The first watch switches one on, of at most 10 000 changes and 64 MiB, which yields to
+the keys under a quota. It stays on until `balsa call KvStore/KeepHistory '{}'`.
+
+The watch fails with OUT_OF_RANGE if it cannot continue, for example after a restore.")]
 pub(super) struct Watch {
     /// Only keys that begin with this
     #[arg(default_value = "")]
@@ -275,15 +279,15 @@ pub(super) async fn list(args: &List, session: &mut Session<'_>) -> Result<Exit,
 pub(super) async fn watch(args: &Watch, session: &mut Session<'_>) -> Result<Exit, Error> {
     let client = session.client_within(STREAM_TIMEOUT)?;
     let prefix = Bytes::copy_from_slice(args.prefix.as_bytes());
-    let mut request = WatchRequest { prefix, after_index: args.after.unwrap_or_default() };
+    let after_index = args.after.unwrap_or_default();
+    let mut request = WatchRequest { prefix, after_index, history_id: 0 };
     let (mut has_history, mut has_begun) = (false, false);
     loop {
         match follow(&client, &mut request, &mut has_begun, session.terminal).await {
             Err(Error::Client(balsa_client::Error::Rejected(rejection)))
                 if rejection.code == Code::FailedPrecondition && !has_history =>
             {
-                let changes = KeepHistoryRequest { changes: HISTORY_CHANGES };
-                client.command(KEEP_HISTORY, changes.encode_to_vec()).await?;
+                keep_history(&client, session.terminal).await?;
                 has_history = true;
             }
             Err(Error::Client(balsa_client::Error::Interrupted(why))) => {
@@ -296,6 +300,22 @@ pub(super) async fn watch(args: &Watch, session: &mut Session<'_>) -> Result<Exi
             ended => return ended.map(|()| Exit::Ok),
         }
     }
+}
+
+/// Switches the history on, and says so.
+async fn keep_history(client: &Client, terminal: &mut Terminal) -> Result<(), Error> {
+    let request = KeepHistoryRequest { changes: HISTORY_CHANGES, max_bytes: HISTORY_MIB << 20 };
+    let reply = client.command(KEEP_HISTORY, request.encode_to_vec()).await?;
+    let response: KeepHistoryResponse = decode(KEEP_HISTORY, reply)?;
+    let size = match response.history_id {
+        0 => "of any size, since the store is an older one (see `balsa status`)".to_owned(),
+        _ => format!("at most {HISTORY_MIB} MiB"),
+    };
+    terminal.note(&format!(
+        "switched on a history of the last {HISTORY_CHANGES} changes, {size}; it stays on until \
+         `balsa call KvStore/KeepHistory '{{}}'`"
+    ));
+    Ok(())
 }
 
 /// Prints changes until the stream ends. Then `request` asks for the next ones.
@@ -315,7 +335,7 @@ async fn follow(
             terminal.line(text)?;
         }
         terminal.flush()?;
-        request.after_index = response.index;
+        (request.after_index, request.history_id) = (response.index, response.history_id);
     }
     Ok(())
 }

@@ -67,6 +67,7 @@ mod released;
 mod removed;
 mod resent;
 mod restored;
+mod resumed;
 mod retried;
 mod rolling;
 mod secured;

@@ -47,12 +47,12 @@ fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> PutRequest {
 
 /// Switches the history on. Returns the log index at which it begins.
 async fn keep_history(client: &Client) -> u64 {
-    let request = KeepHistoryRequest { changes: 10_000 }.encode_to_vec();
+    let request = KeepHistoryRequest { changes: 10_000, max_bytes: 0 }.encode_to_vec();
     client.command(KEEP_HISTORY, request).await.unwrap().index.unwrap()
 }
 
 async fn open(client: &Client, after_index: u64) -> Stream {
-    let request = WatchRequest { prefix: "w/".into(), after_index }.encode_to_vec();
+    let request = WatchRequest { prefix: "w/".into(), after_index, history_id: 0 }.encode_to_vec();
     client.query_stream(WATCH, request, Read::Linearizable).await.unwrap()
 }
 

@@ -84,7 +84,7 @@ impl Witness {
     pub(crate) async fn start(cluster: &mut Cluster) -> Self {
         cluster.start_all();
         cluster.ready().await;
-        let keep = KeepHistoryRequest { changes: 1_000_000 }.encode_to_vec();
+        let keep = KeepHistoryRequest { changes: 1_000_000, max_bytes: 0 }.encode_to_vec();
         let kept = cluster.client().command("/kvstore.v1.KvStore/KeepHistory", keep).await.unwrap();
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
@@ -262,7 +262,8 @@ impl Witness {
         node: usize,
         after_index: u64,
     ) -> Result<Streaming<Bytes>, Status> {
-        let request = WatchRequest { prefix: "h/".into(), after_index }.encode_to_vec();
+        let request =
+            WatchRequest { prefix: "h/".into(), after_index, history_id: 0 }.encode_to_vec();
         let (mut grpc, request) = (self.grpc(node).await?, Request::new(request.into()));
         Ok(grpc.server_streaming(request, path("Watch"), RawCodec).await?.into_inner())
     }

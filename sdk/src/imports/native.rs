@@ -15,6 +15,7 @@ use crate::limits::{
 };
 use crate::log::Level;
 use crate::scan::{Page, Range, items_max};
+use crate::situation::Situation;
 
 pub(crate) type State = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -31,6 +32,7 @@ pub(crate) struct Call {
     pub(crate) index: u64,
     pub(crate) time_ms: u64,
     pub(crate) running_ms: u64,
+    pub(crate) situation: Situation,
     pub(crate) random: [u8; 32],
     pub(crate) caller: Option<String>,
     pub(crate) claims: Option<String>,
@@ -221,6 +223,10 @@ pub(crate) fn has_input() -> bool {
 
 pub(crate) fn index_and_time() -> (u64, u64) {
     with(|call| (call.index, call.time_ms))
+}
+
+pub(crate) fn situation() -> Situation {
+    with(|call| call.situation.clone())
 }
 
 pub(crate) fn running_ms() -> u64 {

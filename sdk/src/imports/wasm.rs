@@ -15,6 +15,7 @@ use crate::log::Level;
 use crate::private::{Backfill, Init, Migrate};
 use crate::scan::{Page, Range, items_max};
 use crate::service::Reply;
+use crate::situation::Situation;
 use crate::status::Status;
 use crate::version::Version;
 
@@ -226,6 +227,20 @@ pub(crate) fn index_and_time() -> (u64, u64) {
     let bytes = context::<16>();
     let (words, _) = bytes.as_chunks();
     (u64::from_le_bytes(words[0]), u64::from_le_bytes(words[1]))
+}
+
+pub(crate) fn situation() -> Situation {
+    // Six words of the context, three of the situation, and two for each of 16 gaps.
+    let mut words = [0_u64; 41];
+    // SAFETY: the host writes no more than the capacity it is given, and wasm is little-endian.
+    let len = unsafe { raw::context(words.as_mut_ptr().cast(), size_of_val(&words) as u32) };
+    let [_, _, _, _, _, _, flags, room, count, gaps @ ..] = words;
+    let gaps = gaps.as_chunks().0.iter().take(count as usize);
+    Situation {
+        is_stale: flags & 1 != 0,
+        room: (len > 48 && room != u64::MAX).then_some(room),
+        gaps: gaps.map(|[start, end]| *start..*end).collect(),
+    }
 }
 
 pub(crate) fn running_ms() -> u64 {

@@ -150,9 +150,14 @@ impl<T: Value> Journal<T> {
     }
 
     /// Returns the changes after a log index, in order: at most `bytes`, but all of at least one
-    /// command. Changes of one command stay together. Fails with OUT_OF_RANGE if some of them were
-    /// deleted by [`trim`](Self::trim).
+    /// command. Changes of one command stay together.
+    ///
+    /// Fails with OUT_OF_RANGE if some of them were deleted by [`trim`](Self::trim), if a restore
+    /// has lost `index`, or if `index` is ahead of the log and the read is not a stale one. A
+    /// cluster that was set up again can reach `index` anew. To detect that too, store a random
+    /// number with the journal, and let clients send it back with the index.
     pub fn after(&self, view: &View, index: u64, bytes: usize) -> Result<Changes<T>, Status> {
+        view.check_index(index)?;
         let mut found = Changes { changes: Vec::new(), index: view.index(), has_more: false };
         let (mut read, mut change) = (0, Vec::new());
         // Looks no further back than needed: deleted rows take time, too.
@@ -255,6 +260,29 @@ mod tests {
         append(&mut host, &["z"]);
         let last = after(&mut host, 11, 1000).unwrap();
         assert_eq!(lines(&last), [(13, "z")]);
+    }
+
+    #[test]
+    fn an_index_that_a_restore_has_lost_is_out_of_range() {
+        let mut host = Host::new();
+        append(&mut host, &["in the backup"]);
+        host.restore_at(1000);
+        append(&mut host, &["new"]);
+        for lost in [2, 999] {
+            assert_eq!(after(&mut host, lost, 1000).unwrap_err().code(), Code::OutOfRange);
+        }
+        for kept in [1, 1000] {
+            assert_eq!(lines(&after(&mut host, kept, 1000).unwrap()), [(1001, "new")]);
+        }
+    }
+
+    #[test]
+    fn only_a_stale_read_can_be_behind_an_index() {
+        let mut host = Host::new();
+        append(&mut host, &["a"]);
+        assert_eq!(after(&mut host, 2, 1000).unwrap_err().code(), Code::OutOfRange);
+        host.set_stale(true);
+        assert_eq!(after(&mut host, 2, 1000).unwrap().changes, []);
     }
 
     #[test]

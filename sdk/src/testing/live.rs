@@ -77,8 +77,12 @@ impl<Request: Clone, Response: Message + Default> Live<Request, Response> {
         let mut later = host.changed.iter().filter(|(index, _)| *index > self.index);
         let is_time = waits.until_ms.is_some_and(|until_ms| until_ms <= host.time_ms);
         let is_called = is_time || !self.messages.is_empty();
-        match later.find(|(_, key)| is_awaited(key)) {
+        let is_signal = |key: &Vec<u8>| {
+            waits.ranges.iter().any(|range| range.start == *key && range.end.as_ref() == Some(key))
+        };
+        match later.clone().find(|(_, key)| is_awaited(key)) {
             Some((index, _)) => Some(index - 1),
+            None if later.any(|(_, key)| is_signal(key)) => Some(host.index),
             None => is_called.then_some(self.index),
         }
     }

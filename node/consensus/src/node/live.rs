@@ -7,7 +7,11 @@
 //! same request and wait for the same changes share one call.
 //!
 //! A bidirectional query is also called for each further request message, in order. It shares no
-//! calls with other streams. A message is read only after the call for the previous one.
+//! calls with other streams. A message is read only after the call for the previous one. Each is a
+//! read of its own, with the consistency of its stream.
+//!
+//! A query can also wait for a *signal*: a key whose change is no news to it. The stream waits on
+//! until a thread is free, so however late that is, it knows that its ranges have not changed.
 //!
 //! ```text
 //! apply thread ─▶ recent changes ─▶ threads `live-N`: call queries that wait for them ─▶ clients
@@ -37,15 +41,16 @@ use balsa_engine::wasm::{self, HostFault, KeyRange, Resumed, Waits};
 use balsa_protocol::limits::{LIVE_CALLS_MAX, LIVE_STREAM_BYTES, STREAM_BYTES_MAX};
 use bytes::Bytes;
 use crossbeam_channel::Receiver;
-use futures::StreamExt;
+use futures::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use self::recent::Recent;
 use self::waiting::Waiting;
-use super::reads::refused;
+use super::Node;
+use super::reads::{QUERY_TIMEOUT, refused};
 use crate::fatal::Fatal;
-use crate::service::{Memory, Permit, Requests, ServiceError};
+use crate::service::{Memory, Permit, Query, Requests, ServiceError};
 use crate::stream::{Sender, room_of};
 
 /// In a debug build with this variable, streams miss changes. The tests must notice that.
@@ -82,6 +87,8 @@ enum Job {
     Call(Arc<StandingQuery>, u64),
     /// A message has arrived in the inbox with this number.
     Message(u64),
+    /// Calls a query whose signal has come, if it still waits.
+    Signal(Arc<StandingQuery>),
     /// Ends waiting streams that are past their deadline or have no client any more; all of them if
     /// this says why the node is not ready.
     Tidy(Option<String>),
@@ -98,6 +105,8 @@ pub(super) struct StandingQuery {
     pub(super) method: String,
     pub(super) caller: String,
     pub(super) claims: String,
+    /// Whether the client has asked for stale reads.
+    pub(super) is_stale: bool,
     /// The activation of its module.
     pub(super) generation: u64,
     pub(super) waits: Waits,
@@ -119,14 +128,39 @@ pub(super) struct Client {
 /// The request messages of a bidirectional query, after the first. Buffers one.
 pub(super) struct Inbox {
     pub(super) number: u64,
-    messages: mpsc::Receiver<Bytes>,
+    messages: mpsc::Receiver<Incoming>,
 }
+
+/// A request message for which this node's state is new enough, or why it is not.
+type Incoming = Result<Bytes, ServiceError>;
 
 /// What one call has sent.
 #[derive(Default)]
 struct Output {
     messages: Vec<Bytes>,
     room: usize,
+}
+
+impl Node {
+    /// Holds each message back until a query could read with the consistency of `query`. Otherwise
+    /// its call could miss a write that its client has seen acknowledged: replies leave before
+    /// their batch is published, and before followers have applied it.
+    pub(super) fn consistent(
+        &self,
+        requests: Requests,
+        query: &Query,
+    ) -> BoxStream<'static, Incoming> {
+        let (node, consistency) = (self.clone(), query.consistency);
+        let wait = move |message| {
+            let node = node.clone();
+            async move {
+                let waited = node.wait_consistent(consistency, Instant::now() + QUERY_TIMEOUT);
+                let ended = |error: ServiceError| ServiceError::StreamEnded(error.to_string());
+                waited.await.map(|_| message).map_err(ended)
+            }
+        };
+        requests.then(wait).boxed()
+    }
 }
 
 impl Live {
@@ -170,7 +204,7 @@ impl Live {
     }
 
     /// Receives the further messages of a client.
-    pub(super) fn inbox(&self, mut requests: Requests) -> Inbox {
+    pub(super) fn inbox(&self, mut requests: BoxStream<'static, Incoming>) -> Inbox {
         let number = self.inboxes.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, messages) = mpsc::channel(1);
         let jobs = self.jobs.clone();
@@ -255,13 +289,14 @@ impl Live {
         let (index, time_ms) = (recent.view.index(), recent.view.progress().time_ms);
         let changes = recent.after(waiting.index);
         drop(recent);
+        let signalled = waiting.signalled(changes.as_deref().unwrap_or_default());
         let woken = waiting.concerned(changes, time_ms);
         let seen = std::mem::replace(&mut waiting.index, index);
         let calls = woken.into_iter().filter_map(|query| {
             let clients = waiting.remove(&query);
             self.add_due(query, seen, clients)
         });
-        calls.collect()
+        calls.chain(signalled.into_iter().map(Job::Signal)).collect()
     }
 
     /// Has a thread call `query`, after the jobs that are queued: clients for which it is due at
@@ -311,6 +346,13 @@ impl Live {
                     self.call(query, waiting.index, clients);
                 }
             }
+            Job::Signal(query) => {
+                let mut waiting = self.waiting.lock();
+                self.queue(self.wake(&mut waiting));
+                let (seen, clients) = (waiting.index, waiting.remove(&query));
+                drop(waiting);
+                self.run_query(&query, seen, clients)?;
+            }
             Job::Tidy(problem) => self.waiting.lock().tidy(problem.as_deref()),
         }
         Ok(())
@@ -338,9 +380,17 @@ impl Live {
         if clients.is_empty() {
             return Ok(());
         }
-        let view = self.recent.lock().view.clone();
-        let output = Arc::new(Mutex::new(Output::default()));
         let message = clients[0].inbox.as_mut().and_then(|inbox| inbox.messages.try_recv().ok());
+        let message = match message.transpose() {
+            Ok(message) => message,
+            Err(error) => {
+                clients[0].sender.end(Err(error));
+                return Ok(());
+            }
+        };
+        // Only now: an earlier state may be too old for the message.
+        let view = self.recent.lock().view.clone().for_reads(query.is_stale);
+        let output = Arc::new(Mutex::new(Output::default()));
         let ended = query.call(&view, seen, message, &output);
         let index = view.index();
         drop(view);

@@ -130,10 +130,12 @@ impl Reads {
     /// Runs `query` in the newest state, on one of the threads for queries.
     async fn run(&self, query: Query, deadline: Instant) -> Result<Executed> {
         let reader = self.reader.clone();
+        let is_stale = query.consistency != Consistency::Linearizable;
         let Query { method, request, caller, claims, client, .. } = query;
         let run = move || {
             let caller = Caller { name: &caller, claims: &claims };
-            match reader.view().query(&method, caller, request, Some(deadline)) {
+            match reader.view().for_reads(is_stale).query(&method, caller, request, Some(deadline))
+            {
                 Ok(executed) => Ok(Ok(executed)),
                 Err(QueryError::Fault(fault)) => Err(fault),
                 Err(error) => Ok(Err(refused(&error))),

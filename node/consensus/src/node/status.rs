@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::command::{APPLY_VERSION, Refusal, TrapClass};
 use balsa_engine::state_machine::ActiveModule;
+use balsa_engine::wasm::embedded;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::{admin, command};
@@ -70,6 +71,8 @@ impl Node {
         let view = self.0.reads.view();
         let serves = |alarm: &&command::NextAlarm| view.registry().get(&alarm.module).is_some();
         warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));
+        let store = view.registry().get(embedded::NAME);
+        warnings.extend(store.and_then(|store| older_store(store.module.version())));
         warnings.extend(nodes.iter().flat_map(warnings_of));
         warnings.extend(self.odd_files(nodes));
         warnings.extend(self.shrunk());
@@ -298,6 +301,21 @@ fn open_in_words(nodes: &[admin::NodeStatus]) -> Option<String> {
     })
 }
 
+/// A warning if this version of the built-in store is older than the one in the binary.
+fn older_store(version: &str) -> Option<String> {
+    let numbers = |version: &str| -> Vec<u64> {
+        version.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect()
+    };
+    (numbers(version) < numbers(embedded::VERSION)).then(|| {
+        format!(
+            "module {} is {version}, older than the {} in this binary; `balsa module push \
+             k8s/base/kvstore.wasm` activates that one",
+            embedded::NAME,
+            embedded::VERSION
+        )
+    })
+}
+
 /// A warning if an alarm or a backfill keeps failing, or a backfill is under way.
 fn alarm_in_words(alarm: &command::NextAlarm) -> Option<String> {
     let command::NextAlarm { module, failures, backfill, .. } = alarm;
@@ -362,6 +380,14 @@ mod tests {
         let method = |number: u64| admin::MethodStatus { runs: number % 2, ..Default::default() };
         let counts = [100, 1000].map(|methods| sent((0..methods).map(method)).len());
         assert_eq!(counts, [50, 256]);
+    }
+
+    #[test]
+    fn the_status_warns_of_a_store_that_is_older_than_the_built_in_one() {
+        assert!(older_store("0.1.0").unwrap().starts_with("module kvstore-wasm is 0.1.0, older"));
+        for version in [embedded::VERSION, "0.100.0", "7.0.0-rc.1"] {
+            assert_eq!(older_store(version), None);
+        }
     }
 
     #[test]

@@ -17,7 +17,9 @@ use super::background::every;
 use super::live::{Client, FULL, Live, StandingQuery, generation};
 use super::reads::{QUERY_TIMEOUT, refused};
 use super::{Node, acquire};
-use crate::service::{Memory, Permit, Query, Requests, Result, ServiceError, Streaming};
+use crate::service::{
+    Consistency, Memory, Permit, Query, Requests, Result, ServiceError, Streaming,
+};
 use crate::stream;
 
 /// How long a stream waits for its client to take a message.
@@ -52,7 +54,7 @@ impl Node {
             (reads.live.clone(), reads.reader.clone(), self.0.fatal.clone());
         let (view, listening) = live.listen();
         let index = view.index();
-        let inbox = requests.map(|requests| live.inbox(requests));
+        let inbox = requests.map(|requests| live.inbox(self.consistent(requests, &query)));
         let client = live.client(sender, query.deadline, memory, inbox, listening);
         let run = move || {
             if let Err(fault) = run(&live, reader, view, query, deadline, client, unread) {
@@ -88,6 +90,8 @@ pub(super) fn run(
     client: Client,
     unread: Permit,
 ) -> Result<(), HostFault> {
+    let is_stale = query.consistency != Consistency::Linearizable;
+    let view = view.for_reads(is_stale);
     let Query { method, request, caller, claims, .. } = query;
     let is_allowed = {
         let (method, name, claims) = (method.clone(), caller.clone(), claims.clone());
@@ -119,7 +123,16 @@ pub(super) fn run(
             // not get its first message again.
             let request = if inbox == 0 { Bytes::copy_from_slice(&request) } else { Bytes::new() };
             client.sender.pause();
-            let query = StandingQuery { inbox, method, caller, claims, request, generation, waits };
+            let query = StandingQuery {
+                inbox,
+                is_stale,
+                method,
+                caller,
+                claims,
+                request,
+                generation,
+                waits,
+            };
             live.wait(query, seen, vec![client]);
             return Ok(());
         }

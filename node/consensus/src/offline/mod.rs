@@ -12,7 +12,8 @@
 //! Clients use log indexes for compare-and-swap and as fencing tokens, so an index must never be
 //! reused. But a backup or a surviving node may lack the last entries of its cluster. So the new
 //! log begins at the time in microseconds since 1970, which no log reaches by counting: that would
-//! take a million entries a second. The number is exact in JSON until the year 2255.
+//! take a million entries a second. The number is exact in JSON until the year 2255. The state
+//! records the indexes in between as a gap, so that modules can refuse to continue from one.
 
 pub mod recover;
 pub mod restore;

@@ -138,7 +138,8 @@ impl StateMachine {
             Some(token) => ("backfill", Call::backfill(token.clone(), context, &limits)),
             None => ("alarm", Call::alarm(context, &limits)),
         };
-        let result = self.run(name, method, &active.module, call)?;
+        let situation = self.situation(name, active.limits.max_bytes, !alarm.bounded)?;
+        let result = self.run(name, method, &active.module, Call { situation, ..call })?;
         let refused = self.refuse_writes(name, active.limits.max_bytes, false, !alarm.bounded)?;
         let succeeded = matches!(result.outcome, Outcome::Ok(_)) && refused.is_none();
         let reply = match refused {

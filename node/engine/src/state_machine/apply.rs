@@ -221,6 +221,7 @@ impl StateMachine {
         let run = Call {
             caller: self.view.policy.caller(caller),
             claims: call.claims.clone(),
+            situation: self.situation(name, active.limits.max_bytes, may_grow)?,
             ..Call::new(method, call.request.clone(), context, &limits)
         };
         let result = self.run(name, &method.path, &active.module, run)?;

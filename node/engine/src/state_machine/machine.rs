@@ -25,7 +25,7 @@ use super::sessions::Sessions;
 use super::snapshot_at::Requests;
 use super::uploads::{self, Uploads};
 use super::{
-    Progress, Reader, Received, Receiver, Registry, Snapshot, View, alarms, rows, settings,
+    Progress, Reader, Received, Receiver, Registry, Snapshot, View, alarms, gaps, rows, settings,
 };
 use crate::guest_log::GuestLog;
 use crate::storage::keys::Key;
@@ -216,6 +216,7 @@ impl StateMachine {
     /// whose log continues after `last`.
     pub fn begin_anew(&mut self, last: LogId, membership: Membership) -> Result<(), HostFault> {
         self.begin_change()?;
+        self.add_gap(last.index);
         self.view.progress.last_applied = Some(last);
         self.set_membership(last, membership);
         self.commit();
@@ -264,6 +265,8 @@ impl View {
             policy: Arc::new(settings::load_policy(&state)?),
             registry: Arc::new(registry),
             alarms: Arc::new(alarms::load(&state)?),
+            gaps: gaps::load(&state)?,
+            is_stale: false,
             guest_log,
             state,
         })

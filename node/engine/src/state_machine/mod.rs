@@ -30,6 +30,7 @@
 //! | `changes` | which keys each batch changes, for streams that wait for them |
 //! | `settings` | the replicated limits and the policy |
 //! | `progress` | the row that changes with every batch |
+//! | `gaps` | log indexes that restores have skipped |
 //! | `rows` | rows as messages |
 //! | `digest` | the rolling digest and the deep hash |
 //! | `query` | reading: views, queries |
@@ -44,6 +45,7 @@ mod apply;
 mod changes;
 mod checkpoint;
 pub mod digest;
+mod gaps;
 mod history;
 mod machine;
 mod module_lifecycle;

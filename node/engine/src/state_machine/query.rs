@@ -32,7 +32,8 @@ use crate::guest_log::{self, GuestLog};
 use crate::policy::{Caller, Policy};
 use crate::storage::{ReadView, Txn, keys};
 use crate::wasm::{
-    Access, Call, CallResult, Context, HostFault, Interrupted, MethodKind, Resumed, Sink, Waits,
+    Access, Call, CallResult, Context, HostFault, Interrupted, MethodKind, Resumed, Sink,
+    Situation, Waits,
 };
 
 /// The state right after one batch, unchanged by later ones. It keeps the changes of its time in
@@ -46,6 +47,9 @@ pub struct View {
     pub(super) policy: Arc<Policy>,
     pub(super) registry: Arc<Registry>,
     pub(super) alarms: Arc<Alarms>,
+    pub(super) gaps: Arc<[std::ops::Range<u64>]>,
+    /// See [`View::for_reads`].
+    pub(super) is_stale: bool,
     pub(super) guest_log: Arc<GuestLog>,
 }
 
@@ -152,6 +156,7 @@ impl View {
             caller: self.policy.caller(caller),
             claims: caller.claims.to_owned(),
             access: Access::Read { deadline },
+            situation: Situation { is_stale: self.is_stale, room: None, gaps: self.gaps.clone() },
             sink,
             resumed: resumed.flatten(),
             ..Call::new(method, request, context, &active.limits(&self.limits))
@@ -165,6 +170,11 @@ impl View {
             Some(why) => Err(why.into()),
             None => Ok((executed, waits.map(|waits| stored(waits, name)))),
         }
+    }
+
+    /// The same state, for queries that are told whether their read is stale.
+    pub fn for_reads(self: Arc<Self>, is_stale: bool) -> Arc<Self> {
+        if is_stale { Arc::new(Self { is_stale, ..(*self).clone() }) } else { self }
     }
 
     /// Hashes everything in this state. Takes as long as reading it.

@@ -12,11 +12,33 @@ use balsa_protocol::limits::{DROP_BYTES_MAX, DROP_ROWS_MAX};
 use prost::Message;
 
 use super::{StateMachine, View, rows};
+use crate::command::SITUATION_APPLY_VERSION;
 use crate::storage::Txn;
 use crate::storage::keys::{self, Key};
-use crate::wasm::HostFault;
+use crate::wasm::{HostFault, Situation};
 
 impl StateMachine {
+    /// What the next command or alarm of a module is told.
+    pub(super) fn situation(
+        &self,
+        name: &str,
+        max_bytes: Option<u64>,
+        may_grow: bool,
+    ) -> Result<Situation, HostFault> {
+        if self.view.progress.apply_version() < SITUATION_APPLY_VERSION {
+            return Ok(Situation::default());
+        }
+        let room = match max_bytes {
+            _ if !may_grow => Some(0),
+            Some(max_bytes) => {
+                let row = self.txn.get(&Key::Usage(name).encode())?.unwrap_or_default();
+                Some(max_bytes.saturating_sub(rows::decode::<Usage>(&row)?.bytes))
+            }
+            None => None,
+        };
+        Ok(Situation { is_stale: false, room, gaps: self.view.gaps.clone() })
+    }
+
     /// Adds to the count by how much the running command let the module's state grow. Returns a
     /// message if that exceeds the quota; the command must be rolled back then.
     pub(super) fn charge_quota(

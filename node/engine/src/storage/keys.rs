@@ -14,6 +14,7 @@
 //! - `0x02`: nothing. `balsa.raft.v1.StoredMembership`.
 //! - `0x03`: nothing. `Limits`; absent: the defaults of apply version 1.
 //! - `0x04`: nothing. `Policy`; absent: an empty one.
+//! - `0x05`: nothing. Log indexes that restores have skipped; absent: none.
 //! - `0x10`: module name. `ActiveModule`.
 //! - `0x11`: hash of a wasm (32), number of the part (u32). `MODULE_PART_BYTES_MAX` bytes of it,
 //!   uncompressed; the last part has the rest.
@@ -40,6 +41,8 @@ pub enum Key<'a> {
     Limits,
     /// Who may do what.
     Policy,
+    /// Log indexes that restores have skipped.
+    Gaps,
     /// A row of the module registry.
     Module(&'a str),
     /// A part of a module's code.
@@ -107,6 +110,7 @@ mod space {
     pub(super) const MEMBERSHIP: u8 = 0x02;
     pub(super) const LIMITS: u8 = 0x03;
     pub(super) const POLICY: u8 = 0x04;
+    pub(super) const GAPS: u8 = 0x05;
     pub(super) const MODULE: u8 = 0x10;
     pub(super) const WASM: u8 = 0x11;
     pub(super) const UPLOAD: u8 = 0x12;
@@ -128,6 +132,7 @@ impl<'a> Key<'a> {
             Self::Membership => vec![space::MEMBERSHIP],
             Self::Limits => vec![space::LIMITS],
             Self::Policy => vec![space::POLICY],
+            Self::Gaps => vec![space::GAPS],
             Self::Module(name) => join(space::MODULE, &[name.as_bytes()]),
             Self::Wasm { hash, part } => join(space::WASM, &[&hash.0, &part.to_be_bytes()]),
             Self::Upload(hash) => join(space::UPLOAD, &[&hash.0]),
@@ -168,6 +173,7 @@ impl<'a> Key<'a> {
             space::MEMBERSHIP => rest.is_empty().then_some(Self::Membership),
             space::LIMITS => rest.is_empty().then_some(Self::Limits),
             space::POLICY => rest.is_empty().then_some(Self::Policy),
+            space::GAPS => rest.is_empty().then_some(Self::Gaps),
             space::MODULE => text(rest).map(Self::Module),
             space::WASM => {
                 let (hash, part) = rest.split_first_chunk()?;
@@ -329,6 +335,7 @@ mod tests {
                 Key::Membership,
                 Key::Limits,
                 Key::Policy,
+                Key::Gaps,
                 Key::Module(&module),
                 Key::Wasm { hash, part: index as u32 },
                 Key::Upload(hash),

@@ -78,6 +78,8 @@ pub struct Call {
     pub input: Bytes,
     /// Index, time and randomness.
     pub context: Context,
+    /// What follows them in the import `context`.
+    pub situation: super::Situation,
     /// The caller's name, and each of its roles after a line break. Empty if it is not known, and
     /// for all exports but `balsa_call`.
     pub caller: String,
@@ -233,7 +235,20 @@ impl Call {
         };
         let (export, memory_bytes) = (Export::Call(method.index), limits.memory_bytes);
         let (caller, claims, sink, resumed) = (String::new(), String::new(), None, None);
-        Self { export, input, context, caller, claims, fuel, memory_bytes, access, sink, resumed }
+        let situation = super::Situation::default();
+        Self {
+            export,
+            input,
+            context,
+            situation,
+            caller,
+            claims,
+            fuel,
+            memory_bytes,
+            access,
+            sink,
+            resumed,
+        }
     }
 
     /// `balsa_migrate` on the state of version `from`, or `balsa_init` if there is none.
@@ -242,6 +257,7 @@ impl Call {
             export: if from.is_some() { Export::Migrate } else { Export::Init },
             input: Bytes::copy_from_slice(from.unwrap_or_default().as_bytes()),
             context,
+            situation: super::Situation::default(),
             caller: String::new(),
             claims: String::new(),
             fuel: limits.migrate_fuel,
@@ -277,6 +293,7 @@ impl Call {
             export: Export::Init,
             input: Bytes::new(),
             context: Context { index: 0, time_ms: 0, running_ms: 0, random: [0; 32] },
+            situation: super::Situation::default(),
             caller: String::new(),
             claims: String::new(),
             fuel: START_UP_FUEL,

@@ -6,3 +6,6 @@ pub const KVSTORE: &[u8] = include_bytes!("../../../../k8s/base/kvstore.wasm");
 
 /// The name it carries.
 pub const NAME: &str = "kvstore-wasm";
+
+/// The version it carries. It is raised with each change that clusters should get.
+pub const VERSION: &str = "0.2.0";

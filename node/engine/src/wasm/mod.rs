@@ -53,6 +53,7 @@ mod reuse;
 mod run;
 mod self_test;
 mod services;
+mod situation;
 mod stack;
 mod thread;
 
@@ -68,4 +69,5 @@ pub use engine::Engine;
 pub use metadata::SECTION as METADATA_SECTION;
 pub use module::{Method, MethodKind, Module};
 pub use outcome::{HostFault, Interrupted};
+pub use situation::Situation;
 pub use thread::{on_a_deep_stack, spawn};

@@ -214,7 +214,7 @@ fn a_watch_switches_a_history_on_and_continues_after_an_interruption() {
     let response = |index, value: Option<&'static [u8]>| {
         let event =
             Event { key: "a".into(), value: value.map(Into::into), index, ..Default::default() };
-        WatchResponse { events: vec![event], index }.encode_to_vec()
+        WatchResponse { events: vec![event], index, history_id: 9 }.encode_to_vec()
     };
     let answer = move |attempt| match attempt {
         0 => Err(module_error(Code::FailedPrecondition, "there is no history", 5)),
@@ -245,10 +245,11 @@ fn a_watch_switches_a_history_on_and_continues_after_an_interruption() {
         assert!(ran.err.contains("NOT_READY"), "{}", ran.err);
         let asked = cluster.asked();
         let history = KeepHistoryRequest::decode(asked[1].message.clone()).unwrap();
-        assert_eq!(history.changes, 10_000);
+        assert_eq!((history.changes, history.max_bytes), (10_000, 64 << 20));
+        assert!(ran.err.contains("switched on a history of the last 10000"), "{}", ran.err);
         let after = |at: usize| WatchRequest::decode(asked[at].message.clone()).unwrap();
         assert_eq!([0, 2, 3].map(|at| after(at).after_index), [3, 3, 7]);
-        assert_eq!(after(3).prefix, "a");
+        assert_eq!((after(3).prefix, after(3).history_id), ("a".into(), 9));
     }
 }
 

@@ -72,7 +72,7 @@ fn a_file_that_is_no_module_is_refused_with_the_reason() {
 #[test]
 fn a_module_that_a_node_takes_passes_the_check() {
     let ran = shell(&["module", "check", "kv.wasm"], "kv.wasm", KVSTORE).run().exits(Exit::Ok);
-    assert!(ran.text().starts_with("kvstore-wasm 0.1.0 "), "{}", ran.text());
+    assert!(ran.text().starts_with("kvstore-wasm 0.2.0 "), "{}", ran.text());
     assert!(ran.text().ends_with("; valid\nOK\n"), "{}", ran.text());
     let ran = shell(&["module", "check", "kv.wasm", "-o", "json"], "kv.wasm", KVSTORE)
         .run()

@@ -127,7 +127,7 @@ pub(super) struct Traffic {
 
 impl Traffic {
     pub(super) async fn start(cluster: &Cluster) -> Self {
-        let history = KeepHistoryRequest { changes: 10_000 }.encode_to_vec();
+        let history = KeepHistoryRequest { changes: 10_000, max_bytes: 0 }.encode_to_vec();
         let begun = cluster.client().command(KEEP_HISTORY, history).await.unwrap().index.unwrap();
         let (options, stop) = (cluster.options(), Arc::<AtomicBool>::default());
         let writers = (0..CLIENTS).map(|number| {
@@ -193,7 +193,8 @@ async fn watch(options: Options, mut node: usize, mut after_index: u64) -> Vec<C
     let mut changes = Vec::new();
     loop {
         let (client, enough) = (client(&options, node, TIMEOUT), changes.len() + WATCHED);
-        let request = WatchRequest { prefix: "w/".into(), after_index }.encode_to_vec();
+        let request =
+            WatchRequest { prefix: "w/".into(), after_index, history_id: 0 }.encode_to_vec();
         let mut stream = client.query_stream(WATCH, request, Read::Linearizable).await.unwrap();
         while changes.len() < enough
             && let Ok(Some(message)) = stream.next().await

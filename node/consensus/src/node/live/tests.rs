@@ -73,6 +73,7 @@ impl Rig {
         let (_, waits) = called.unwrap();
         StandingQuery {
             inbox: 0,
+            is_stale: false,
             method: FOLLOW.into(),
             caller: String::new(),
             claims: String::new(),
@@ -109,7 +110,7 @@ impl Rig {
     fn hear(&self, key: &str) -> (mpsc::Sender<Bytes>, Messages) {
         let (requests, further) = mpsc::channel(9);
         let (mut client, received) = self.client(plenty());
-        client.inbox = Some(self.live.inbox(ReceiverStream::new(further).boxed()));
+        client.inbox = Some(self.live.inbox(ReceiverStream::new(further).map(Ok).boxed()));
         self.begin(HEAR, key, client, Box::new(()));
         (requests, received)
     }
@@ -284,6 +285,29 @@ async fn each_message_has_its_own_call_in_order() {
         assert_eq!(text(&mut received).await, key);
     }
     assert_eq!(received.try_next(), None);
+}
+
+#[tokio::test]
+async fn a_message_that_the_node_cannot_read_for_ends_its_stream() {
+    let rig = Rig::new();
+    let error = ServiceError::StreamEnded("no leader".into());
+    let (mut client, mut received) = rig.client(plenty());
+    client.inbox = Some(rig.live.inbox(futures::stream::iter([Err(error.clone())]).boxed()));
+    rig.begin(HEAR, "a", client, Box::new(()));
+    assert_eq!(next(&mut received).await, Event::Idle);
+    assert_eq!(next(&mut received).await, Event::End(Err(error)));
+}
+
+#[tokio::test]
+async fn a_signal_calls_a_stream_without_a_change_in_its_ranges() {
+    let mut rig = Rig::new();
+    rig.put("a=one");
+    let (mut query, signal) = (rig.following("a"), rig.following("s").waits.ranges.remove(0).start);
+    query.waits.ranges.push(KeyRange { start: signal.clone(), end: Some(signal) });
+    let (client, mut received) = rig.client(plenty());
+    rig.live.wait(query, rig.machine.progress().index(), vec![client]);
+    rig.put("s=now");
+    assert_eq!(text(&mut received).await, "one");
 }
 
 #[tokio::test]

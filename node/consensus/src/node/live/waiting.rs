@@ -13,6 +13,8 @@ use balsa_engine::wasm::KeyRange;
 use super::{Client, StandingQuery};
 use crate::service::ServiceError;
 
+type Index = BTreeMap<Vec<u8>, BTreeSet<Arc<StandingQuery>>>;
+
 /// Indexes streams by the keys they wait for, so that a change is not compared with each stream.
 #[derive(Default)]
 pub(super) struct Waiting {
@@ -20,9 +22,11 @@ pub(super) struct Waiting {
     pub(super) index: u64,
     clients: BTreeMap<Arc<StandingQuery>, Vec<Client>>,
     /// Queries that wait for a key, or for all keys with a prefix, by that key or prefix.
-    prefixes: BTreeMap<Vec<u8>, BTreeSet<Arc<StandingQuery>>>,
+    prefixes: Index,
     /// Queries that wait for other ranges.
     ranges: BTreeSet<Arc<StandingQuery>>,
+    /// Queries that wait for a signal that has not come yet, by its key.
+    signals: Index,
     /// Queries that wait for a log time.
     times: BTreeSet<(u64, Arc<StandingQuery>)>,
 }
@@ -30,10 +34,8 @@ pub(super) struct Waiting {
 impl Waiting {
     pub(super) fn add(&mut self, query: Arc<StandingQuery>, clients: Vec<Client>) {
         for range in &query.waits.ranges {
-            match prefix(range) {
-                Some(prefix) => {
-                    self.prefixes.entry(prefix.to_vec()).or_default().insert(query.clone())
-                }
+            match self.index_of(range) {
+                Some(index) => index.entry(range.start.clone()).or_default().insert(query.clone()),
                 None => self.ranges.insert(query.clone()),
             };
         }
@@ -44,11 +46,13 @@ impl Waiting {
     }
 
     pub(super) fn remove(&mut self, query: &Arc<StandingQuery>) -> Vec<Client> {
-        for prefix in query.waits.ranges.iter().filter_map(prefix) {
-            if let Some(queries) = self.prefixes.get_mut(prefix) {
+        for range in &query.waits.ranges {
+            if let Some(index) = self.index_of(range)
+                && let Some(queries) = index.get_mut(&range.start)
+            {
                 queries.remove(query);
                 if queries.is_empty() {
-                    self.prefixes.remove(prefix);
+                    index.remove(&range.start);
                 }
             }
         }
@@ -57,6 +61,20 @@ impl Waiting {
             self.times.remove(&(until_ms, query.clone()));
         }
         self.clients.remove(query).unwrap_or_default()
+    }
+
+    /// Where queries that wait for `range` are kept under its start.
+    fn index_of(&mut self, range: &KeyRange) -> Option<&mut Index> {
+        if range.end.as_ref() == Some(&range.start) {
+            return Some(&mut self.signals);
+        }
+        prefix(range).map(|_| &mut self.prefixes)
+    }
+
+    /// The queries whose signal is among these changes. They go on waiting for all else.
+    pub(super) fn signalled(&mut self, changes: &[Arc<Changes>]) -> Vec<Arc<StandingQuery>> {
+        let keys = changes.iter().filter_map(|changes| changes.keys()).flatten();
+        keys.filter_map(|key| self.signals.remove(key)).flatten().collect()
     }
 
     /// The waiting query of the client with this inbox, if the inbox has a message.
@@ -89,7 +107,8 @@ impl Waiting {
     /// for the answer, so it does not look at each query.
     pub(super) fn may_concern(&self, changes: Option<Vec<Arc<Changes>>>, time_ms: u64) -> bool {
         let is_due = self.times.first().is_some_and(|(until_ms, _)| *until_ms <= time_ms);
-        let has_candidate = |key: &Vec<u8>| self.candidates(key).next().is_some();
+        let has_candidate =
+            |key: &Vec<u8>| self.candidates(key).next().is_some() || self.signals.contains_key(key);
         let is_changed =
             |changes: &Arc<Changes>| changes.keys().is_none_or(|mut keys| keys.any(has_candidate));
         is_due || !self.ranges.is_empty() || changes.is_none_or(|all| all.iter().any(is_changed))
@@ -188,6 +207,7 @@ mod tests {
             prop_assert_eq!(found, expected.collect::<BTreeSet<_>>());
             queries.iter().for_each(|query| drop(waiting.remove(query)));
             prop_assert!(waiting.prefixes.is_empty() && waiting.ranges.is_empty());
+            prop_assert!(waiting.signals.is_empty());
         }
     }
 }

@@ -10,6 +10,7 @@ mod policy;
 mod replay;
 mod rows;
 mod scripts;
+mod situation;
 mod skipped;
 mod snapshot;
 mod snapshot_at;

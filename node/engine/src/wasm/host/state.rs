@@ -19,8 +19,6 @@ use crate::wasm::call::ScanRange;
 use crate::wasm::outcome::{HostError, bad_result};
 use crate::wasm::run::Run;
 
-/// The context: `u64 index, u64 time_ms, 32 bytes`, little-endian. Later versions may append.
-const CONTEXT_BYTES: usize = 48;
 /// `scan` flag: descending.
 const REVERSE: u32 = 1;
 /// `scan` flag: values are left empty.
@@ -105,11 +103,12 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
     guest.meter.charge(cost::CONTEXT.call)?;
     let context = &guest.run.call.context;
     let (index, time) = (context.index.to_le_bytes(), context.time_ms.to_le_bytes());
-    let bytes = [&index[..], &time, &context.random].concat();
+    let mut bytes = [&index[..], &time, &context.random].concat();
+    guest.run.call.situation.encode(&mut bytes);
     let to = to.of_mut(guest.memory)?;
-    let fits = to.len().min(CONTEXT_BYTES);
+    let fits = to.len().min(bytes.len());
     to[..fits].copy_from_slice(&bytes[..fits]);
-    Ok(CONTEXT_BYTES as u32)
+    Ok(bytes.len() as u32)
 }
 
 /// Writes a text about the caller, as far as it fits. Returns its full length, or -1 if it is

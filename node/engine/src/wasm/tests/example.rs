@@ -38,6 +38,7 @@ fn the_embedded_module_puts_and_gets() {
         (module.name(), module.method(PUT).unwrap().kind),
         ("kvstore-wasm", MethodKind::Command)
     );
+    assert_eq!(module.version(), embedded::VERSION);
     let put = call(&module, PUT, message(&[b"key", b"the value"]), Rows::new());
     assert!(matches!(put.outcome, Outcome::Ok(_)), "{put:?}");
     let get = call(&module, GET, message(&[b"key"]), put.rows());

@@ -1,0 +1,27 @@
+//! The fields of the import `context` after its first 48 bytes.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+/// What a call may have to know about the node and the log.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Situation {
+    /// A query whose state may lack commands that were acknowledged before it.
+    pub is_stale: bool,
+    /// Bytes by which a command may enlarge its module's state; `None`: there is no limit.
+    pub room: Option<u64>,
+    /// Log indexes that restores have skipped, in ascending order.
+    pub gaps: Arc<[Range<u64>]>,
+}
+
+impl Situation {
+    /// Appends the fields as `sdk/ABI.md` describes them, unless all have their defaults.
+    pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
+        let Self { is_stale, room, gaps } = self;
+        if *is_stale || room.is_some() || !gaps.is_empty() {
+            let head = [u64::from(*is_stale), room.unwrap_or(u64::MAX), gaps.len() as u64];
+            let gaps = gaps.iter().flat_map(|gap| [gap.start, gap.end]);
+            bytes.extend(head.into_iter().chain(gaps).flat_map(u64::to_le_bytes));
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! What the host says about the node and the log.
+
+use std::ops::Range;
+
+use crate::context::{Context, View};
+use crate::imports;
+use crate::status::Status;
+
+/// The fields of the import `context` after its first 48 bytes.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Situation {
+    /// A query that is not linearizable.
+    pub(crate) is_stale: bool,
+    /// See [`Context::room`].
+    pub(crate) room: Option<u64>,
+    /// Log indexes that restores have skipped.
+    pub(crate) gaps: Vec<Range<u64>>,
+}
+
+impl View {
+    /// Fails with OUT_OF_RANGE if a client cannot have `index` from the log that led to this state.
+    pub(crate) fn check_index(&self, index: u64) -> Result<(), Status> {
+        let Situation { is_stale, gaps, .. } = imports::situation();
+        let why = if gaps.iter().any(|gap| gap.contains(&index)) {
+            "was lost when the cluster was restored or recovered"
+        } else if index > self.index() && !is_stale {
+            "is ahead of this cluster's log, which may have been set up again"
+        } else {
+            return Ok(());
+        };
+        Err(Status::out_of_range(format!("log index {index} {why}; read the state again")))
+    }
+}
+
+impl Context {
+    /// By how many bytes of keys and values this command may enlarge the state: what is left of the
+    /// module's quota, or 0 while a disk is full. The command's own writes do not change it. A
+    /// module can delete what it does not need, instead of being refused.
+    ///
+    /// `None` if there is no such limit, in `init` and `migrate`, and until the cluster uses apply
+    /// version 4.
+    pub fn room(&self) -> Option<u64> {
+        imports::situation().room
+    }
+}

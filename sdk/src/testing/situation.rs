@@ -1,0 +1,34 @@
+//! Stale reads, restores and quotas in tests.
+
+use super::Host;
+use crate::situation::Situation;
+
+impl Host {
+    /// Makes later queries stale reads, or linearizable ones again.
+    pub fn set_stale(&mut self, is_stale: bool) {
+        self.situation.is_stale = is_stale;
+    }
+
+    /// Continues the log at `index`, as after a restore of the present state. The indexes in
+    /// between are lost.
+    pub fn restore_at(&mut self, index: u64) {
+        self.situation.gaps.push(self.index + 1..index);
+        self.index = index;
+    }
+
+    /// Sets the quota from which [`Context::room`](crate::Context::room) follows. Unlike a node,
+    /// this host does not refuse commands that exceed it.
+    pub fn set_quota(&mut self, max_bytes: Option<u64>) {
+        self.quota = max_bytes;
+    }
+
+    /// What the next call is told.
+    pub(super) fn situation(&self, is_command: bool) -> Situation {
+        let used = || self.state.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        Situation {
+            is_stale: self.situation.is_stale && !is_command,
+            room: self.quota.filter(|_| is_command).map(|quota| quota.saturating_sub(used())),
+            gaps: self.situation.gaps.clone(),
+        }
+    }
+}
