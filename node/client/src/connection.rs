@@ -7,9 +7,9 @@
 //! expire.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use balsa_protocol::socket::Address;
 use parking_lot::Mutex;
@@ -117,9 +117,10 @@ impl Connections {
             return Err(Error::TokenWithoutTls(endpoint.clone()));
         }
         let unreadable = |error| Error::Token { path: path.clone(), error };
-        let token = fs::read_to_string(path).map_err(unreadable)?;
+        let token = balsa_protocol::text::read(path).map_err(unreadable)?;
         let value = AsciiMetadataValue::try_from(format!("Bearer {}", token.trim()));
-        let mut value = value.map_err(|error| unreadable(io::Error::other(error)))?;
+        let why = "it must have only the token, on one line";
+        let mut value = value.map_err(|_| unreadable(io::Error::other(why)))?;
         value.set_sensitive(true);
         Ok(Some(value))
     }

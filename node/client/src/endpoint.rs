@@ -1,11 +1,11 @@
 //! Addresses of nodes, from the command line, the environment, a local cluster's file, or the
 //! default.
 
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::{fmt, fs};
 
 use http::uri::Authority;
 
@@ -196,7 +196,7 @@ impl Endpoints {
 
 /// The addresses in a file, one a line.
 fn read(path: &Path) -> io::Result<Vec<Endpoint>> {
-    let text = fs::read_to_string(path)?;
+    let text = balsa_protocol::text::read(path)?;
     let lines = text.lines().map(str::trim);
     let addresses = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     let list: Result<Vec<_>, _> = addresses.map(str::parse).collect();
@@ -357,6 +357,15 @@ mod tests {
             std::fs::write(directory.path().join(".balsa/endpoints"), text).unwrap();
             let error = Endpoints::find(&[], None, directory.path()).unwrap_err().to_string();
             assert!(error.contains(".balsa/endpoints: ") && error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_file_is_read_as_windows_saves_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in balsa_protocol::text::saved_forms("a:1\nb:2\n") {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(read(file.path()).unwrap(), [Endpoint::new("a", 1), Endpoint::new("b", 2)]);
         }
     }
 }

@@ -135,6 +135,13 @@ impl Call {
     pub fn query(path: &str, request: impl Into<Bytes>, read: Read) -> Self {
         Self { path: path.into(), request: request.into(), kind: Kind::Query(read) }
     }
+
+    fn key(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Command { key } => Some(key),
+            Kind::Query(_) => None,
+        }
+    }
 }
 
 /// The response to a call.
@@ -185,9 +192,9 @@ impl Client {
         &self.options.endpoints
     }
 
-    /// Runs a command exactly once.
+    /// Runs a command exactly once. Its key is new, so its outcome never counts as replayed.
     pub async fn command(&self, path: &str, request: impl Into<Bytes>) -> Result<Reply, Error> {
-        self.call(&Call::command(path, request)).await
+        not_replayed(self.call(&Call::command(path, request)).await)
     }
 
     /// Runs a query.
@@ -224,6 +231,15 @@ impl Client {
         self.unary(attempt_timeout, call).await
     }
 
+    /// The same, but the outcome does not count as replayed if an attempt of this call may have
+    /// stored it.
+    pub async fn call_as_one(&self, call: &Call) -> Result<Reply, Error> {
+        let mut attempts = Attempts::new(self, call.key());
+        let operation = |node, timeout| raw::unary(node, call, timeout);
+        let outcome = self.go_on(&mut attempts, attempt_timeout, operation).await;
+        if attempts.may_have_run { not_replayed(outcome) } else { outcome }
+    }
+
     /// The deadline of a call that begins now.
     fn deadline(&self) -> Instant {
         self.deadline_in(self.options.timeout)
@@ -241,11 +257,7 @@ impl Client {
 
     /// A call with one request and one response message.
     async fn unary(&self, share: fn(Duration) -> Duration, call: &Call) -> Result<Reply, Error> {
-        let key = match &call.kind {
-            Kind::Command { key } => Some(key.as_str()),
-            Kind::Query(_) => None,
-        };
-        self.retry(key, share, |node, timeout| raw::unary(node, call, timeout)).await
+        self.retry(call.key(), share, |node, timeout| raw::unary(node, call, timeout)).await
     }
 
     /// Tries `operation` at one node after the other until it succeeds, fails for good, or the
@@ -263,7 +275,19 @@ impl Client {
     where
         Attempt: Future<Output = Result<T, Status>> + Send,
     {
-        let mut attempts = Attempts::new(self, key);
+        self.go_on(&mut Attempts::new(self, key), share, operation).await
+    }
+
+    /// The same, which records its attempts in `attempts`.
+    async fn go_on<T, Attempt>(
+        &self,
+        attempts: &mut Attempts<'_>,
+        share: fn(Duration) -> Duration,
+        operation: impl Fn(Connection, Duration) -> Attempt,
+    ) -> Result<T, Error>
+    where
+        Attempt: Future<Output = Result<T, Status>> + Send,
+    {
         loop {
             let timeout = attempts.left().min(share(self.options.timeout));
             let failure = match self.attempt(timeout, &operation).await {
@@ -299,6 +323,15 @@ impl Client {
             Err(_) => Err(Failure::silent(at, timeout)),
         }
     }
+}
+
+fn not_replayed(mut outcome: Result<Reply, Error>) -> Result<Reply, Error> {
+    match &mut outcome {
+        Ok(reply) => reply.replayed = false,
+        Err(Error::Rejected(rejection) | Error::Refused(rejection)) => rejection.replayed = false,
+        Err(_) => {}
+    }
+    outcome
 }
 
 /// No attempt starts with less time than this: its timeout would replace the known error, and turn
@@ -378,15 +411,14 @@ impl<'a> Attempts<'a> {
         pause.mul_f64(rand::random_range(0.5..=1.0))
     }
 
-    fn give_up(self) -> Error {
+    fn give_up(&self) -> Error {
+        let last = self.last.clone();
         match self.key {
-            Some(key) if self.may_have_run => {
-                Error::OutcomeUnknown { key: key.into(), last: self.last }
-            }
+            Some(key) if self.may_have_run => Error::OutcomeUnknown { key: key.into(), last },
             _ => Error::Unavailable {
                 tried: self.client.options.endpoints.clone(),
                 connected: self.client.connections.ever_answered(),
-                last: self.last,
+                last,
             },
         }
     }

@@ -375,6 +375,11 @@ async fn a_token_is_read_for_each_call_and_never_sent_over_a_network_in_plaintex
         let expected = format!("Bearer {token}");
         assert_eq!(node.asked().last().unwrap().text("authorization"), Some(&*expected));
     }
+    for bytes in balsa_protocol::text::saved_forms("three\n") {
+        std::fs::write(file.path(), bytes).unwrap();
+        client.command(PATH, "").await.unwrap();
+        assert_eq!(node.asked().last().unwrap().text("authorization"), Some("Bearer three"));
+    }
     let endpoints = vec![Endpoint::new("192.0.2.1", 6000)];
     let error = Client::new(Options { endpoints, ..options }).command(PATH, "").await.unwrap_err();
     assert_eq!(error.to_string(), "tokens are only sent with TLS: use https://192.0.2.1:6000");

@@ -12,6 +12,7 @@ mod reason;
 pub mod socket;
 #[cfg(feature = "grpc")]
 mod stream;
+pub mod text;
 
 #[cfg(feature = "grpc")]
 pub use code::code_name;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 use balsa_protocol::limits::STATE_CACHE_BYTES;
+use balsa_protocol::text;
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Table, Value};
@@ -101,7 +102,7 @@ impl Source {
     pub fn load(&self) -> Result<Config, Error> {
         let Some(path) = &self.path else { return self.parse("") };
         let unreadable = |error| Error::Unreadable { path: path.clone(), error };
-        self.parse(&fs::read_to_string(path).map_err(unreadable)?)
+        self.parse(&text::read(path).map_err(unreadable)?)
     }
 
     /// The same, with `text` as the file's contents.
@@ -212,7 +213,7 @@ impl Config {
     /// there is no file of TOML.
     pub(crate) fn with_new_guards(&self) -> Option<Self> {
         let (Settings { source, text, .. }, mut config) = (&self.settings, self.clone());
-        let mut new: Table = fs::read_to_string(source.path.as_ref()?).ok()?.parse().ok()?;
+        let mut new: Table = text::read(source.path.as_ref()?).ok()?.parse().ok()?;
         let (mut valid, wants_rules) = (text.parse::<Table>().ok()?, new.contains_key("allow"));
         for name in ["tls", "web", "token", "allow", "issuer"] {
             let mut tried = valid.clone();

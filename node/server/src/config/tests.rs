@@ -139,7 +139,7 @@ fn an_error_has_the_line_and_the_remedy() {
         "[log]\nlevel = \"loud\"",
         "[log]\nformat = \"xml\"",
         "[node]\nclient_addr = 6000",
-        "[storage]\ncache_bytes = \"64 MB\"",
+        "[storage]\ncache_bytes = \"64 KB\"",
         "[storage]\ncache_bytes = true",
         "[raft]\nheartbeat_interval_ms = 5",
         "[[module]]\nname = \"a\"",
@@ -160,8 +160,8 @@ fn an_error_has_the_line_and_the_remedy() {
     balsa.toml:2: format = \"xml\": unknown variant `xml`, expected `text` or `json`
     balsa.toml:2: client_addr = 6000: expected an address in quotes, or a list with one for each \
         node
-    balsa.toml:2: cache_bytes = \"64 MB\": must be 1 MiB to 1 TiB
-    balsa.toml:2: cache_bytes = true: must be 1 MiB to 1 TiB
+    balsa.toml:2: cache_bytes = \"64 KB\": must be 1 MiB to 1 TiB
+    balsa.toml:2: cache_bytes = true: must be 1 MiB to 1 TiB, written like \"1.5 GiB\" or \"64 MB\"
     balsa.toml:2: heartbeat_interval_ms = 5: must be 10 to 60000
     balsa.toml:1: [[module]]: missing field `path`
     balsa.toml:2: peers = \"on\": unknown variant `on`, expected one of `off`, `optional`, \
@@ -447,4 +447,19 @@ fn errors_do_not_repeat_a_token_that_was_pasted_into_the_file() {
         let error = Source::default().parse(&text).unwrap_err().to_string();
         assert!(error.contains(cause) && !error.contains("5f5f"), "{error}");
     }
+}
+
+#[test]
+fn the_file_is_read_as_windows_saves_it() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let load = |bytes: &[u8]| {
+        std::fs::write(&file, bytes).unwrap();
+        Source { path: Some(file.path().into()), ..Source::default() }.load()
+    };
+    let text = "# café\n[storage]\ncache_bytes = \"1.5 GiB\"\n";
+    for bytes in balsa_protocol::text::saved_forms(text) {
+        assert_eq!(load(&bytes).unwrap().storage.cache_bytes as u64, 1536 << 20);
+    }
+    let refused = load(b"\n# caf\xe9\n").unwrap_err().to_string();
+    assert!(refused.ends_with("line 2 is not UTF-8; save it as UTF-8"), "{refused}");
 }

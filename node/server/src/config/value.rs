@@ -45,7 +45,11 @@ where
     T: TryFrom<u64>,
     D: Deserializer<'de>,
 {
-    within(MIN, MAX, parse_size(&text(from)?), size)
+    let bytes = parse_size(&text(from)?).ok_or_else(|| {
+        let (min, max) = (size(MIN), size(MAX));
+        D::Error::custom(format!("must be {min} to {max}, written like \"1.5 GiB\" or \"64 MB\""))
+    })?;
+    within(MIN, MAX, Some(bytes), size)
 }
 
 fn within<T: TryFrom<u64>, E: Error>(
@@ -68,10 +72,46 @@ fn size(bytes: u64) -> String {
     format!("{} {unit}", bytes / size)
 }
 
+/// `64 MiB` and `64Mi` are powers of 1024. `64 MB` and `64M` are powers of 1000, as in Kubernetes.
 fn parse_size(text: &str) -> Option<u64> {
-    let (number, size) = UNITS
-        .into_iter()
-        .find_map(|(unit, size)| Some((text.trim().strip_suffix(unit)?, size)))
-        .unwrap_or((text, 1));
-    number.trim().parse::<u64>().ok()?.checked_mul(size)
+    let text = text.trim().to_ascii_uppercase();
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit = &text[number.len()..];
+    let unit = unit.strip_suffix('B').unwrap_or(unit);
+    let (prefix, base) = match unit.strip_suffix('I').filter(|prefix| !prefix.is_empty()) {
+        Some(prefix) => (prefix, 1024_u128),
+        None => (unit, 1000),
+    };
+    let power = ["", "K", "M", "G", "T"].into_iter().position(|known| known == prefix)?;
+    let number = number.trim_end();
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits = u128::from(format!("{whole}{fraction}").parse::<u64>().ok()?);
+    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    // There are no parts of a byte, so a unit is missing.
+    let lacks_unit = power == 0 && !digits.is_multiple_of(divisor);
+    (digits * base.pow(power as u32) / divisor).try_into().ok().filter(|_| !lacks_unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_read_as_people_write_them() {
+        for (texts, bytes) in [
+            (&["64 MiB", " 64MiB ", "64Mi", "64 mib", "64\u{a0}MiB", "67108864"][..], 64 * MIB),
+            (&["64 MB", "64mb", "64M", "64000 kB", "0.064 GB", "64000000.0"], 64_000_000),
+            (&["1.5 GiB", "1.50Gi", "1536 MiB"], 3 * GIB / 2),
+            (&["0.1 KiB", "102 B", "+102"], 102),
+        ] {
+            for text in texts {
+                assert_eq!(parse_size(text), Some(bytes), "{text}");
+            }
+        }
+        for text in
+            ["", "MiB", "1.5", "1,5 GiB", "1.2.3 GB", "-1 MB", "1 iB", "1 XB", "99999999 TB"]
+        {
+            assert_eq!(parse_size(text), None, "{text}");
+        }
+    }
 }

@@ -64,7 +64,7 @@ impl Plan {
         if args.fresh {
             remove_data(dir).map_err(file_error("empty", dir))?;
         }
-        let old = fs::read_to_string(&own).ok();
+        let old = balsa_protocol::text::read(&own).ok();
         if args.config.is_none() {
             let text = match &old {
                 Some(old) => resized(old, before, args, dir)?,

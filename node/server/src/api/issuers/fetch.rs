@@ -3,7 +3,6 @@
 //! Each has a thread, so a provider that hangs delays no other one. It asks at intervals, and when
 //! a token names an unknown key. While the provider does not answer, the last keys stay for a time.
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
@@ -222,9 +221,9 @@ impl Remote {
             .user_agent(concat!("balsa/", env!("CARGO_PKG_VERSION")));
         let mut request = agent.build().new_agent().get(url);
         if let Some(path) = &self.bearer_file {
-            let token = fs::read_to_string(path);
+            let token = balsa_protocol::text::read(path);
             let token = token.map_err(|error| format!("{}: {error}", path.display()))?;
-            let token = token.trim_start_matches('\u{feff}').trim();
+            let token = token.trim();
             request = request.header("authorization", format!("Bearer {token}"));
         }
         let failed = |error: ureq::Error| match error.to_string() {

@@ -1,8 +1,8 @@
 //! JSON Web Key Sets (RFC 7517), as providers and other programs write them.
 
-use std::fs;
 use std::path::Path;
 
+use balsa_protocol::text;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
@@ -48,7 +48,7 @@ impl KeySet {
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
         let hint = if name.contains("://") { "; a URL belongs in `jwks_url`" } else { "" };
-        let text = fs::read_to_string(path).map_err(|error| format!("{name}: {error}{hint}"))?;
+        let text = text::read(path).map_err(|error| format!("{name}: {error}{hint}"))?;
         let keys = Self::parse(&text).map_err(|why| format!("{name} {why}"))?;
         if keys.is_empty() { Err(format!("{name} {}", Self::EMPTY)) } else { Ok(keys) }
     }
@@ -165,5 +165,22 @@ impl Verifier<Vec<u8>> for Ring {
             _ => None,
         };
         verified.ok_or_else(signature::Error::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_read_as_windows_saves_it() {
+        let x = URL_SAFE_NO_PAD.encode([7; 32]);
+        let set =
+            format!("{{\"keys\":\n[{{\"kty\":\"OKP\",\"crv\":\"Ed25519\",\"x\":\"{x}\"}}]}}\n");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in text::saved_forms(&set) {
+            std::fs::write(&file, bytes).unwrap();
+            assert!(KeySet::read(file.path()).unwrap().has(&blake3::hash(&[7; 32])));
+        }
     }
 }
