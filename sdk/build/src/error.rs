@@ -8,7 +8,7 @@ use std::{fmt, io};
 /// `Debug`.
 #[derive(thiserror::Error)]
 pub enum Error {
-    /// A syntax error, a missing import or an unknown name, with its position.
+    /// A syntax error, a missing import, an unknown name or a wrong setting, with its position.
     // Only its `Debug` has the position.
     #[error("{0:?}")]
     Proto(#[from] protox::Error),
@@ -25,8 +25,9 @@ pub enum Error {
     /// A command with a stream of responses.
     #[error(
         "method {method} returns a stream and is a command, which has one response for each \
-         request: if it only reads, add `option idempotency_level = NO_SIDE_EFFECTS;`; if it \
-         writes, remove `stream` from its response, or add it to its request"
+         request: if it only reads, add `option idempotency_level = NO_SIDE_EFFECTS;`, or list it \
+         in `queries` under [package.metadata.balsa] in Cargo.toml; if it writes, remove `stream` \
+         from its response, or add it to its request"
     )]
     StreamingCommand {
         /// The gRPC path.
@@ -47,4 +48,19 @@ impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
+}
+
+/// An error of [`Error::Proto`] that `protox` does not find itself.
+pub(crate) fn mistake(text: String) -> protox::Error {
+    #[derive(thiserror::Error)]
+    #[error("{0}")]
+    struct Mistake(String);
+
+    impl fmt::Debug for Mistake {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str(&self.0)
+        }
+    }
+
+    protox::Error::new(Mistake(text))
 }

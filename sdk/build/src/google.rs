@@ -1,20 +1,100 @@
-//! The import `google/api/annotations.proto`, for REST paths. Modules need no copy of it.
+//! Google's common imports, so that modules need no copy of them.
+
+use std::collections::BTreeSet;
 
 use protox::Error;
 use protox::file::{File, FileResolver};
+use protox::prost_reflect::{DescriptorPool, FileDescriptor, Kind, MessageDescriptor};
 
-/// Both files, by name.
-pub(crate) const FILES: [(&str, &str); 2] = [
-    ("google/api/annotations.proto", include_str!("../proto/google/api/annotations.proto")),
-    ("google/api/http.proto", include_str!("../proto/google/api/http.proto")),
+macro_rules! files {
+    ($($name:literal,)*) => {
+        &[$((
+            concat!("google/", $name, ".proto"),
+            include_str!(concat!("../proto/google/", $name, ".proto")),
+        )),*]
+    };
+}
+
+/// Each file, by name.
+pub(crate) const FILES: &[(&str, &str)] = files![
+    "api/annotations",
+    "api/client",
+    "api/field_behavior",
+    "api/field_info",
+    "api/http",
+    "api/httpbody",
+    "api/launch_stage",
+    "api/resource",
+    "api/routing",
+    "api/visibility",
+    "longrunning/operations",
+    "rpc/code",
+    "rpc/error_details",
+    "rpc/status",
+    "type/color",
+    "type/date",
+    "type/datetime",
+    "type/dayofweek",
+    "type/decimal",
+    "type/expr",
+    "type/interval",
+    "type/latlng",
+    "type/localized_text",
+    "type/money",
+    "type/phone_number",
+    "type/postal_address",
+    "type/timeofday",
 ];
 
-pub(crate) struct Annotations;
+pub(crate) struct Common;
 
-impl FileResolver for Annotations {
+impl FileResolver for Common {
     fn open_file(&self, name: &str) -> Result<File, Error> {
         let file = FILES.iter().find(|(found, _)| *found == name);
         let (name, source) = file.ok_or_else(|| Error::file_not_found(name))?;
         File::from_source(name, source)
+    }
+}
+
+/// The files that are imported only for their options, which the node reads. The module needs no
+/// code for them. `own` has the names of the project's files.
+pub(crate) fn only_options(pool: &DescriptorPool, own: &BTreeSet<String>) -> BTreeSet<String> {
+    let has_options = |name: &str| match name.strip_prefix("google/api/") {
+        Some("annotations.proto" | "http.proto") => true,
+        rest => rest.is_some() && !own.contains(name),
+    };
+    let mut unused = BTreeSet::new();
+    let mut needed = BTreeSet::new();
+    // A file comes after its imports.
+    for file in pool.files().collect::<Vec<_>>().into_iter().rev() {
+        if has_options(file.name()) && !needed.contains(file.name()) {
+            unused.insert(file.name().to_owned());
+        } else {
+            needed.extend(types(&file).iter().filter_map(file_of));
+        }
+    }
+    unused
+}
+
+/// The types of a file's fields, requests and responses.
+fn types(file: &FileDescriptor) -> Vec<Kind> {
+    let mut kinds = Vec::new();
+    for service in file.services() {
+        let messages = service.methods().flat_map(|method| [method.input(), method.output()]);
+        kinds.extend(messages.map(Kind::Message));
+    }
+    let mut messages: Vec<MessageDescriptor> = file.messages().collect();
+    while let Some(message) = messages.pop() {
+        kinds.extend(message.fields().map(|field| field.kind()));
+        messages.extend(message.child_messages());
+    }
+    kinds
+}
+
+fn file_of(kind: &Kind) -> Option<String> {
+    match kind {
+        Kind::Message(message) => Some(message.parent_file().name().to_owned()),
+        Kind::Enum(values) => Some(values.parent_file().name().to_owned()),
+        _ => None,
     }
 }

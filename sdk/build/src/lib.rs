@@ -17,28 +17,38 @@
 //! request. For `balsa_sdk::export!`, each file also has the list of all services and the module's
 //! metadata: descriptors and method table.
 //!
+//! `[package.metadata.balsa]` in a module's `Cargo.toml` can list more `queries`, and leave out the
+//! `comments` of its descriptors. Google's common imports need no copy.
+//!
 //! The method table lists the methods of all services of the given files, in order of definition;
 //! a file comes after its imports. Services of files that are only imported are not served. The
 //! dispatcher and the metadata take method numbers from the same `Table`.
 
 #![deny(missing_docs)]
 
+mod descriptors;
 mod error;
 mod generator;
 mod google;
 mod metadata;
+mod project;
+mod sources;
 mod table;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use protox::Compiler;
-use protox::file::{ChainFileResolver, GoogleFileResolver, IncludeFileResolver};
+use protox::file::{ChainFileResolver, GoogleFileResolver};
 
+use descriptors::Descriptors;
 pub use error::Error;
 use generator::Generator;
+use project::{Files, Settings};
+use sources::Directory;
 use table::Table;
 
 /// Stack of the module in linear memory. Each call pays for the memory that it touches. With Rust's
@@ -48,7 +58,10 @@ const STACK_BYTES: u32 = 64 * 1024;
 /// Generates code in a build script, for `balsa_sdk::include_proto!`.
 pub fn compile(protos: &[impl AsRef<Path>], includes: &[impl AsRef<Path>]) -> Result<(), Error> {
     let out_dir = env::var_os("OUT_DIR").ok_or(Error::NotABuildScript)?;
-    for path in generate(protos, includes, Path::new(&out_dir))? {
+    // A build script runs in the directory of its package.
+    let manifest = PathBuf::from("Cargo.toml");
+    let read = generate_with(&Settings::read(&manifest)?, protos, includes, Path::new(&out_dir))?;
+    for path in read.into_iter().chain([manifest]) {
         println!("cargo:rerun-if-changed={}", path.display());
     }
     if env::var_os("CARGO_CFG_TARGET_ARCH").is_some_and(|arch| arch == "wasm32") {
@@ -64,27 +77,56 @@ pub fn generate(
     includes: &[impl AsRef<Path>],
     out_dir: &Path,
 ) -> Result<Vec<PathBuf>, Error> {
+    generate_with(&Settings::default(), protos, includes, out_dir)
+}
+
+/// Generates code for the folder `proto` of a project, with the settings in its `Cargo.toml`.
+/// Returns the files whose services are not served, unless the settings say so.
+pub fn generate_project(project: &Path, out_dir: &Path) -> Result<Vec<PathBuf>, Error> {
+    let (settings, folder) = (Settings::read(&project.join("Cargo.toml"))?, project.join("proto"));
+    let Files { served, overlooked } = Files::find(&folder, &settings)?;
+    let served: Vec<_> = served.iter().map(|file| folder.join(file)).collect();
+    generate_with(&settings, &served, &[folder], out_dir)?;
+    Ok(overlooked)
+}
+
+fn generate_with(
+    settings: &Settings,
+    protos: &[impl AsRef<Path>],
+    includes: &[impl AsRef<Path>],
+    out_dir: &Path,
+) -> Result<Vec<PathBuf>, Error> {
     let mut files = ChainFileResolver::new();
     for include in includes {
-        files.add(IncludeFileResolver::new(include.as_ref().to_owned()));
+        files.add(Directory(include.as_ref().to_owned()));
     }
     files.add(GoogleFileResolver::new());
-    files.add(google::Annotations);
+    files.add(google::Common);
     let mut compiler = Compiler::with_file_resolver(files);
     compiler.include_imports(true).include_source_info(true).open_files(protos)?;
-    let mut descriptors = compiler.file_descriptor_set();
     let served = compiler
         .files()
         .filter(|file| !file.is_import())
         .map(|file| file.name().to_owned())
         .collect();
+    let mut all = Descriptors::new(&compiler.encode_file_descriptor_set());
+    for query in &settings.queries {
+        all.mark_query(query, &served)?;
+    }
+    let mut descriptors = all.typed();
     let table = Table::new(&descriptors, &served)?;
-    // The node reads options. The module's code does not need their types.
-    descriptors.file.retain(|file| google::FILES.iter().all(|(name, _)| file.name() != *name));
 
-    // Comments go into the Rust code, but not into the metadata, which is replicated.
-    compiler.include_source_info(false);
-    let metadata = metadata::encode(&table, compiler.encode_file_descriptor_set());
+    let on_disk = |name: &str| {
+        let mut paths = includes.iter().map(|include| include.as_ref().join(name));
+        Some((name.to_owned(), paths.find(|path| path.is_file())?))
+    };
+    let (mut own, read): (BTreeSet<_>, Vec<_>) =
+        compiler.files().filter_map(|file| on_disk(file.name())).unzip();
+    let only_options = google::only_options(&compiler.descriptor_pool(), &own);
+    descriptors.file.retain(|file| !only_options.contains(file.name()));
+    // Copies of Google's files have long comments, which say nothing about the module.
+    own.retain(|name| settings.comments && (served.contains(name) || !name.starts_with("google/")));
+    let metadata = metadata::encode(&table, all.encode(&own));
     fs::create_dir_all(out_dir).map_err(Error::Generate)?;
     prost_build::Config::new()
         .out_dir(out_dir)
@@ -96,7 +138,7 @@ pub fn generate(
         .service_generator(Box::new(Generator { table, metadata }))
         .compile_fds(descriptors)
         .map_err(Error::Generate)?;
-    Ok(compiler.files().filter_map(|file| file.path().map(Path::to_owned)).collect())
+    Ok(read)
 }
 
 /// The path of a protobuf package in the generated code: `counter::v1` for `counter.v1`.

@@ -1,5 +1,7 @@
 //! Tests of generated code and errors.
 
+mod projects;
+
 use std::fs;
 use std::path::Path;
 
@@ -75,7 +77,7 @@ fn only_no_side_effects_makes_a_query() {
 }
 
 #[test]
-fn the_metadata_has_descriptors_without_source_info() {
+fn the_metadata_has_descriptors_with_comments_and_no_other_source_info() {
     let crate_ = Crate::new(&[("counter.proto", COUNTER)]);
     crate_.build(&["counter.proto"]).unwrap();
     let module = crate_.module("counter.v1");
@@ -83,11 +85,9 @@ fn the_metadata_has_descriptors_without_source_info() {
     assert!(module.sdk.starts_with("balsa-sdk "), "{}", module.sdk);
     let files = FileDescriptorSet::decode(module.file_descriptor_set.as_slice()).unwrap().file;
     assert_eq!(files.len(), 1);
-    assert!(files[0].source_code_info.is_none());
-    assert!(
-        crate_.text("counter.v1.rs").contains("/// Counts."),
-        "the comments are in the Rust code instead"
-    );
+    let [place] = &files[0].source_code_info.as_ref().unwrap().location[..] else { panic!() };
+    assert_eq!((&place.path[..], place.leading_comments()), (&[6, 0][..], " Counts.\n"));
+    assert!(crate_.text("counter.v1.rs").contains("/// Counts."));
 }
 
 #[test]
@@ -184,8 +184,9 @@ fn other_streams_are_refused_with_a_remedy() {
     assert_eq!(
         refused("(M) returns (stream M);"),
         "method /s.v1.S/Watch returns a stream and is a command, which has one response for each \
-         request: if it only reads, add `option idempotency_level = NO_SIDE_EFFECTS;`; if it \
-         writes, remove `stream` from its response, or add it to its request"
+         request: if it only reads, add `option idempotency_level = NO_SIDE_EFFECTS;`, or list it \
+         in `queries` under [package.metadata.balsa] in Cargo.toml; if it writes, remove `stream` \
+         from its response, or add it to its request"
     );
     assert_eq!(
         refused("(stream M) returns (M);"),

@@ -83,7 +83,14 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
     match command {
         Command::New(args) => new::run(&args, session.terminal),
         Command::Generate { path } => {
-            generate(&project(&path, session.terminal)).map(|()| Exit::Ok)
+            for file in generate(&project(&path, session.terminal))? {
+                session.terminal.note(&format!(
+                    "the services of proto/{} are not served, since files directly in proto/ have \
+                     some; to choose, list `protos` under [package.metadata.balsa] in Cargo.toml",
+                    file.display()
+                ));
+            }
+            Ok(Exit::Ok)
         }
         Command::Inspect { file } => check::inspect(&file, session.terminal),
         Command::Check(args) => check::run(&args, session).await,

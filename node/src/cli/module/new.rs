@@ -73,17 +73,9 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     Ok(Exit::Ok)
 }
 
-/// Generates `src/proto` from `proto/*.proto`. Services of files in folders below are only
-/// imported.
-pub(crate) fn generate(project: &Path) -> Result<(), Error> {
-    let folder = project.join("proto");
-    let files = fs::read_dir(&folder).and_then(|entries| {
-        entries.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()
-    });
-    let mut protos = files.map_err(file_error("read", &folder))?;
-    protos.retain(|file| file.extension().is_some_and(|extension| extension == "proto"));
-    protos.sort();
-    Ok(balsa_build::generate(&protos, &[folder], &project.join(CODE)).map(drop)?)
+/// Generates `src/proto` from `proto/`. Returns the files whose services may have been overlooked.
+pub(crate) fn generate(project: &Path) -> Result<Vec<PathBuf>, Error> {
+    Ok(balsa_build::generate_project(project, &project.join(CODE))?)
 }
 
 fn write(name: &str, snake: &str, project: &Path) -> io::Result<()> {

@@ -1,0 +1,133 @@
+//! Projects with `.proto` files that were written for other servers.
+
+use std::path::PathBuf;
+
+use super::*;
+use crate::{generate_project, google};
+
+const SHOP: &str = r#"syntax = "proto3";
+package shop.v1;
+// A thing.
+message M {
+  // Its café.
+  string a = 1;
+}
+service Shop {
+  rpc Put(M) returns (M);
+  rpc Get(M) returns (M);
+}
+"#;
+const OTHER: &str = r#"syntax = "proto3"; package other; message N {}
+    service Other { rpc Do(N) returns (N); }"#;
+
+/// Generates a project with these settings and these files in `proto/`.
+fn project(settings: &str, files: &[(&str, &[u8])]) -> Result<(Crate, Vec<PathBuf>), String> {
+    let crate_ = Crate::new(&[]);
+    let root = crate_.protos.path();
+    fs::write(root.join("Cargo.toml"), format!("[package.metadata.balsa]\n{settings}")).unwrap();
+    for (name, bytes) in files {
+        let path = root.join("proto").join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+    let overlooked =
+        generate_project(root, crate_.out.path()).map_err(|error| error.to_string())?;
+    Ok((crate_, overlooked))
+}
+
+fn shop(settings: &str, text: impl AsRef<[u8]>) -> Result<Crate, String> {
+    project(settings, &[("shop/v1/shop.proto", text.as_ref())]).map(|(crate_, _)| crate_)
+}
+
+fn files(crate_: &Crate) -> Vec<prost_types::FileDescriptorProto> {
+    FileDescriptorSet::decode(&*crate_.module("shop.v1").file_descriptor_set).unwrap().file
+}
+
+#[test]
+fn services_in_folders_are_served_unless_they_were_only_imported_before() {
+    let served = |settings, shop, other| {
+        let files = [(shop, SHOP.as_bytes()), (other, OTHER.as_bytes())];
+        let (crate_, overlooked) = project(settings, &files).unwrap();
+        (crate_.module("shop.v1").methods.len(), overlooked)
+    };
+    assert_eq!(served("", "shop/v1/s.proto", "other/o.proto"), (3, vec![]));
+    assert_eq!(served("", "shop/v1/s.proto", "google/o.proto"), (2, vec![]));
+    assert_eq!(served("", "google/s.proto", "google/o.proto"), (3, vec![]));
+    assert_eq!(served("", "s.proto", "other/o.proto"), (2, vec!["other/o.proto".into()]));
+    assert_eq!(served("protos = ['s.proto', 'other']", "s.proto", "other/o.proto"), (3, vec![]));
+    assert_eq!(served("protos = ['shop/']", "shop/v1/s.proto", "o.proto"), (2, vec![]));
+}
+
+#[test]
+fn listed_methods_are_queries_in_the_table_and_in_the_descriptors() {
+    let watch = r#"rpc Watch(M) returns (stream M) { option (google.api.http).get = "/v1/w"; }"#;
+    let text = SHOP.replace("service Shop {", &format!("service Shop {{ {watch}"))
+        + r#"import "google/api/annotations.proto";"#;
+    assert!(shop("", &text).err().unwrap().contains("list it in `queries`"));
+    let crate_ = shop("queries = ['shop.v1.Shop/Watch', 'Shop/Get']", &text).unwrap();
+    let module = crate_.module("shop.v1");
+    assert_eq!(module.methods.iter().map(|method| method.kind).collect::<Vec<_>>(), [2, 1, 2]);
+    let methods = files(&crate_).pop().unwrap().service.remove(0).method;
+    let levels = methods.into_iter().map(|method| method.options?.idempotency_level);
+    assert_eq!(levels.collect::<Vec<_>>(), [Some(1), None, Some(1)]);
+    assert!(module.file_descriptor_set.windows(5).any(|bytes| bytes == b"/v1/w"));
+}
+
+#[test]
+fn a_wrong_setting_is_named() {
+    for (settings, why) in [
+        ("queries = ['Shop/Gte']", "lists Shop/Gte, which names no method"),
+        ("queries = 'Shop/Get'", "`queries` in [package.metadata.balsa] must be a list"),
+        ("querys = []", "`querys` in [package.metadata.balsa] is unknown"),
+        ("protos = ['store']", "lists store, which is not in"),
+    ] {
+        let error = shop(settings, SHOP).err().unwrap();
+        assert!(error.contains(why), "{error}");
+    }
+}
+
+#[test]
+fn googles_common_imports_need_no_copy_and_get_code_only_for_their_messages() {
+    let imports = google::FILES.iter().map(|(name, _)| format!("import \"{name}\";"));
+    let text = SHOP.to_owned()
+        + &imports.collect::<String>()
+        + r#"message Book {
+            option (google.api.resource) = { type: "shop/Book" pattern: "books/{book}" };
+            string name = 1 [(google.api.field_behavior) = IDENTIFIER];
+            google.api.HttpBody cover = 2;
+            google.rpc.Status error = 3;
+        }"#;
+    let crate_ = shop("", text).unwrap();
+    let api = crate_.text("google.api.rs");
+    assert!(api.contains("struct HttpBody") && !api.contains("FieldBehavior"), "{api}");
+    assert!(crate_.text("google.rpc.rs").contains("struct Status"));
+}
+
+#[test]
+fn comments_are_left_out_on_request_or_if_nodes_would_refuse_their_size() {
+    let count = |settings, text: &str| {
+        let info = files(&shop(settings, text).unwrap()).remove(0).source_code_info;
+        info.map_or(0, |info| info.location.len())
+    };
+    assert_eq!(count("", SHOP), 2);
+    assert_eq!(count("comments = false", SHOP), 0);
+    assert_eq!(count("", &SHOP.replace("A thing.", &"long".repeat(270_000))), 0);
+}
+
+#[test]
+fn a_file_gives_the_same_code_however_windows_saves_it() {
+    let expected = shop("", SHOP).unwrap().text("shop.v1.rs");
+    let saved = format!("\u{feff}{}", SHOP.replace('\n', "\r\n"));
+    let wide = |order: fn(u16) -> [u8; 2]| saved.encode_utf16().flat_map(order).collect();
+    for bytes in [saved.as_bytes().to_vec(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
+        assert_eq!(shop("", bytes).unwrap().text("shop.v1.rs"), expected);
+    }
+    let error = shop("", b"\n// caf\xe9\n").err().unwrap();
+    assert_eq!(error, "shop/v1/shop.proto: line 2 is not UTF-8; save it as UTF-8");
+}
+
+#[test]
+fn an_edition_is_refused_with_the_cause() {
+    let error = shop("", SHOP.replace("syntax = \"proto3\"", "edition = \"2023\"")).err().unwrap();
+    assert!(error.starts_with("shop/v1/shop.proto:1: editions are not supported"), "{error}");
+}
