@@ -10,6 +10,7 @@ pub mod console;
 pub mod files;
 pub mod http;
 mod listeners;
+pub mod protojson;
 pub mod run;
 pub mod socket;
 pub mod transport;

@@ -9,12 +9,11 @@ use std::io;
 
 use balsa_client::{Call, Client, Kind, Read};
 use balsa_protocol::limits::REQUEST_BYTES_MAX;
+use balsa_protocol::text;
+use balsa_server::protojson::{self, Shown};
 use bytes::Bytes;
 use futures::{FutureExt, stream};
-use prost::Message as _;
-use prost_reflect::{
-    DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
-};
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
 use prost_types::method_options::IdempotencyLevel;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
@@ -141,7 +140,7 @@ async fn call(
     };
     let path = format!("/{}", name(method));
     let refuse = |why| Err(Error::Method { method: name(method), why });
-    let call = match (is_query(method), &args.idempotency_key, args.freshness.read()) {
+    let reply = match (is_query(method), &args.idempotency_key, args.freshness.read()) {
         (true, Some(_), _) => return refuse("is a query, which has no idempotency key"),
         (false, _, Read::Stale { .. }) => return refuse("is a command, which is never stale"),
         (is_query, key, read) if method.is_client_streaming() => {
@@ -154,13 +153,17 @@ async fn call(
         (true, None, read) if method.is_server_streaming() => {
             return print(method, client.query_stream(&path, request, read).await?, terminal).await;
         }
-        (true, None, read) => Call::query(&path, request, read),
-        (false, None, _) => Call::command(&path, request),
-        (false, Some(key), _) => Call { path, request, kind: Kind::Command { key: key.clone() } },
+        (true, None, read) => client.query(&path, request, read).await?,
+        (false, None, _) => client.command(&path, request).await?,
+        (false, Some(key), _) => {
+            let kind = Kind::Command { key: key.clone() };
+            client.call_as_one(&Call { path, request, kind }).await?
+        }
     };
-    let reply = client.call(&call).await?;
     terminal.line(decode(method, reply.message, !terminal.is_json())?)?;
     if reply.replayed {
+        // The note follows the reply, also where both outputs go to one file.
+        terminal.flush()?;
         terminal.note(REPLAYED);
     }
     Ok(())
@@ -180,10 +183,13 @@ async fn exchange(
     let descriptor = method.input();
     // Reads of a terminal block, so they need their own thread.
     std::thread::spawn(move || {
-        let mut from = serde_json::Deserializer::from_reader(io::BufReader::new(input));
+        let mut from = match value::as_utf8(input) {
+            Ok(input) => serde_json::Deserializer::from_reader(io::BufReader::new(input)),
+            Err(error) => return drop(failed.send(serde_json::Error::io(error))),
+        };
         while from.end().is_err() {
-            match DynamicMessage::deserialize(descriptor.clone(), &mut from) {
-                Ok(message) if sender.blocking_send(message.encode_to_vec().into()).is_ok() => {}
+            match protojson::read(&descriptor, &mut from).map(Bytes::from) {
+                Ok(message) if sender.blocking_send(message.clone()).is_ok() => {}
                 Ok(_) => return,
                 Err(error) => return drop(failed.send(error)),
             }
@@ -234,17 +240,19 @@ fn is_query(method: &MethodDescriptor) -> bool {
 
 fn encode(
     method: &MethodDescriptor,
-    text: &OsStr,
+    given: &OsStr,
     terminal: &mut Terminal,
 ) -> Result<Bytes, Error> {
     // Bytes are base64 in JSON, which may be indented.
-    let json = value::read("message", text, 8 * REQUEST_BYTES_MAX, terminal)?;
+    let json = value::read("message", given, 8 * REQUEST_BYTES_MAX, terminal)?;
     let descriptor = method.input();
-    let mut from = serde_json::Deserializer::from_slice(&json);
-    let message = DynamicMessage::deserialize(descriptor.clone(), &mut from)
-        .and_then(|message| from.end().map(|()| message));
-    let message = message.map_err(|error| not_json(&descriptor, error))?;
-    Ok(message.encode_to_vec().into())
+    let json = text::decode(&json).map_err(|why| serde_json::Error::io(why.into()));
+    let message = json.and_then(|json| {
+        let mut from = serde_json::Deserializer::from_str(&json);
+        let message = protojson::read(&descriptor, &mut from)?;
+        from.end().map(|()| message.into())
+    });
+    message.map_err(|error| not_json(&descriptor, error))
 }
 
 fn not_json(descriptor: &MessageDescriptor, error: serde_json::Error) -> Error {
@@ -256,14 +264,8 @@ fn not_json(descriptor: &MessageDescriptor, error: serde_json::Error) -> Error {
 fn decode(method: &MethodDescriptor, reply: Bytes, pretty: bool) -> Result<String, Error> {
     let message = DynamicMessage::decode(method.output(), reply)
         .map_err(|source| balsa_client::Error::Undecodable { path: name(method), source })?;
-    let (mut text, options) = (Vec::new(), SerializeOptions::new().skip_default_fields(false));
-    let written =
-        match pretty {
-            true => message
-                .serialize_with_options(&mut serde_json::Serializer::pretty(&mut text), &options),
-            false => message
-                .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options),
-        };
-    written.map_err(Error::Unprintable)?;
-    Ok(String::from_utf8(text).expect("JSON is UTF-8"))
+    let shown = Shown { message: &message, has_defaults: true };
+    let text =
+        if pretty { serde_json::to_string_pretty(&shown) } else { serde_json::to_string(&shown) };
+    text.map_err(Error::Unprintable)
 }

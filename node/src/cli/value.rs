@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use balsa_protocol::ids::unhex;
+use balsa_protocol::text;
 use bytes::Bytes;
 
 use super::{Error, Terminal, file_error};
@@ -52,4 +53,17 @@ pub(super) fn open(text: &OsStr, terminal: &mut Terminal) -> Result<Box<dyn Read
         }
         text => Box::new(Cursor::new(text.strip_prefix(b"@").unwrap_or(text).to_vec())),
     })
+}
+
+/// Text of any length, in UTF-8 without a byte order mark. Only UTF-16 is read to its end first.
+pub(super) fn as_utf8(mut input: impl Read) -> io::Result<impl Read> {
+    let mut start = Vec::new();
+    input.by_ref().take(2).read_to_end(&mut start)?;
+    let more = match start[..] {
+        [0xef, 0xbb] => 1,
+        _ if text::is_utf16(&start) => u64::MAX,
+        _ => return Ok(Cursor::new(start).chain(input)),
+    };
+    input.by_ref().take(more).read_to_end(&mut start)?;
+    Ok(Cursor::new(text::decode(&start)?.into_owned().into_bytes()).chain(input))
 }

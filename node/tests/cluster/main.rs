@@ -42,6 +42,7 @@ mod bootstrapped;
 mod clients;
 mod clock;
 mod command_line;
+mod conformance;
 mod console;
 mod containers;
 mod edited;

@@ -207,6 +207,40 @@ fn a_command_has_the_given_key_and_a_replayed_answer_is_marked() {
 }
 
 #[test]
+fn the_answer_to_an_own_retry_is_not_marked_as_replayed() {
+    let says_replayed = |first: &'static str, code, arguments: &[&str]| {
+        let cluster = FakeCluster::answering(move |asked| {
+            if asked.attempt == 0 {
+                return Err(refuse(code, first, &[]));
+            }
+            let mut answer = reply("", 5)?;
+            answer.metadata_mut().insert("balsa-replayed", MetadataValue::from_static("true"));
+            Ok(answer)
+        });
+        Shell::on(&cluster, arguments).run().exits(Exit::Ok).err.contains("replayed")
+    };
+    let with_key = ["call", "Notes/Write", "--idempotency-key", "k"];
+    assert!(!says_replayed("OUTCOME_UNKNOWN", Code::Unknown, &with_key));
+    assert!(says_replayed("NOT_READY", Code::Unavailable, &with_key), "that attempt has not run");
+    assert!(!says_replayed("NOT_READY", Code::Unavailable, &with_key[..2]), "the key is new");
+}
+
+#[test]
+fn messages_are_read_as_windows_saves_them() {
+    let cluster = notes();
+    for json in balsa_protocol::text::saved_forms("{\"text\":\n\"é\"}\n") {
+        for method in ["Write", "Load"] {
+            let ran = Shell::on(&cluster, &["call", method, "@m"]).file("m", &json).run();
+            assert_eq!(ran.exits(Exit::Ok).json()["text"], "é");
+        }
+        let ran = Shell::on(&cluster, &["call", "Write", "-"]).stdin(&json).run();
+        assert_eq!(ran.exits(Exit::Ok).json()["text"], "é");
+    }
+    let ran = Shell::on(&cluster, &["call", "Write", "-"]).stdin(b"{\"text\":\"\xe9\"}").run();
+    assert!(ran.exits(Exit::Usage).err.contains("line 1 is not UTF-8"));
+}
+
+#[test]
 fn a_key_that_no_node_would_take_and_a_key_of_a_query_are_refused_before_anything_is_sent() {
     let cluster = notes();
     let ran = Shell::on(&cluster, &["call", "Notes/Read", "--idempotency-key", "k"])
@@ -235,7 +269,8 @@ fn details_of_a_status_are_shown_as_json_if_their_type_is_known() {
         status.metadata_mut().insert("balsa-replayed", MetadataValue::from_static("true"));
         Err(status)
     });
-    let ran = Shell::on(&cluster, &["call", "Notes/Write"]).run().exits(Exit::Rejected);
+    let arguments = ["call", "Notes/Write", "--idempotency-key", "k"];
+    let ran = Shell::on(&cluster, &arguments).run().exits(Exit::Rejected);
     insta::assert_snapshot!(ran.err, @r#"
     error: rejected by the module: FAILED_PRECONDITION: too late
       detail: test.types.Note {"at":"7","text":"hi"}

@@ -3,12 +3,13 @@
 //! Messages have the form that protobuf defines, so 64-bit integers are strings, bytes are base64,
 //! and fields with their default value are left out. Unknown fields in a request are errors.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 use std::sync::LazyLock;
 
 use balsa_protocol::limits::{JSON_BYTES_MAX, JSON_OBJECTS_MAX};
-use balsa_protocol::{Reason, code_name};
+use balsa_protocol::{Reason, code_name, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -25,6 +26,7 @@ use tonic_types::{StatusExt, pb};
 use super::cost::{self, Refused};
 use crate::api::message;
 use crate::api::status::failure;
+use crate::protojson::{self, Shown};
 
 /// Larger messages are never converted on the network thread.
 const SMALL_BYTES: usize = 64 * 1024;
@@ -39,9 +41,9 @@ pub(super) async fn read(text: Bytes, descriptor: MessageDescriptor) -> Result<B
     parse(text, Some(Kind::Message(descriptor.clone())), move |text| {
         let text = if text.is_empty() { &b"{}"[..] } else { text };
         let mut json = serde_json::Deserializer::from_slice(text);
-        let message = DynamicMessage::deserialize(descriptor.clone(), &mut json)
+        let message = protojson::read(&descriptor, &mut json)
             .and_then(|message| json.end().map(|()| message));
-        message.map(|message| message.encode_to_vec().into()).map_err(|error| {
+        message.map(Bytes::from).map_err(|error| {
             let fields = descriptor.fields().map(|field| field.json_name().to_owned());
             let (name, fields) = (descriptor.full_name(), fields.collect::<Vec<_>>().join(", "));
             let why = format!("the request is not a {name} in JSON: {error}; its fields: {fields}");
@@ -51,16 +53,18 @@ pub(super) async fn read(text: Bytes, descriptor: MessageDescriptor) -> Result<B
     .await
 }
 
-/// Runs `work` on JSON of this kind, unless that would cost too much.
+/// Runs `work` on JSON of this kind, in UTF-8, unless that would cost too much.
 pub(super) async fn parse(
     text: Bytes,
     kind: Option<Kind>,
     work: impl FnOnce(&[u8]) -> Result<Bytes, Status> + Send + 'static,
 ) -> Result<Bytes, Status> {
-    let is_cheap = text.len() <= SMALL_BYTES && cost::json_fits(&text, kind.clone(), cost::CHEAP);
+    let is_cheap = text.len() <= SMALL_BYTES
+        && cost::json_fits(decode(&text)?.as_bytes(), kind.clone(), cost::CHEAP);
     convert(is_cheap, move || {
-        if is_cheap || cost::json_fits(&text, kind, cost::MAX) {
-            return work(&text);
+        let text = decode(&text)?;
+        if is_cheap || cost::json_fits(text.as_bytes(), kind, cost::MAX) {
+            return work(text.as_bytes());
         }
         let why = format!(
             "the request has too many values for JSON, whose limit is that of {JSON_OBJECTS_MAX} \
@@ -69,6 +73,11 @@ pub(super) async fn parse(
         Err(failure(Reason::RequestTooLarge, &why))
     })
     .await
+}
+
+fn decode(body: &[u8]) -> Result<Cow<'_, str>, Status> {
+    text::decode(body)
+        .map_err(|why| failure(Reason::InvalidMessage, &format!("the request is not JSON: {why}")))
 }
 
 /// Turns messages with prefixes into JSON with prefixes.
@@ -129,7 +138,8 @@ fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status
     let message = DynamicMessage::decode(descriptor, message);
     let message = message.map_err(|error| failed(error.to_string(), false))?;
     let mut json = Vec::<u8>::new().limit(JSON_BYTES_MAX).writer();
-    let written = message.serialize(&mut Serializer::with_formatter(&mut json, depth));
+    let shown = Shown { message: &message, has_defaults: false };
+    let written = shown.serialize(&mut Serializer::with_formatter(&mut json, depth));
     written.map_err(|error| failed(error.to_string(), error.is_io()))?;
     Ok(json.into_inner().into_inner())
 }
@@ -242,6 +252,16 @@ mod tests {
 
     fn google(name: &str) -> MessageDescriptor {
         DescriptorPool::global().get_message_by_name(&format!("google.protobuf.{name}")).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_request_is_read_as_windows_saves_it() {
+        let read = |json: Vec<u8>| read(json.into(), google("StringValue"));
+        for json in text::saved_forms("\"é\"\n") {
+            assert_eq!(read(json).await.unwrap(), "\n\x02é");
+        }
+        let refused = read(b"\"\xe9\"".into()).await.unwrap_err();
+        assert!(refused.message().contains("line 1 is not UTF-8"), "{refused:?}");
     }
 
     #[tokio::test]

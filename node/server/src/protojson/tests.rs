@@ -1,0 +1,120 @@
+//! Cases that protobuf's conformance tests lack. Those run in `tests/cluster/conformance`.
+
+use std::sync::LazyLock;
+
+use prost::Message;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
+
+use super::{Shown, read};
+
+const PROTO: &str = r#"
+    syntax = "proto3";
+    import "google/protobuf/any.proto";
+    import "google/protobuf/empty.proto";
+    import "google/protobuf/struct.proto";
+    import "google/protobuf/wrappers.proto";
+    message M {
+      double d = 1;
+      float f = 2;
+      int64 i = 3;
+      uint64 u = 4;
+      map<string, string> labels = 5;
+      map<sint32, M> children = 6;
+      google.protobuf.Struct extra = 7;
+      google.protobuf.Any any = 8;
+      google.protobuf.DoubleValue maybe = 9;
+      repeated google.protobuf.Value values = 10;
+      repeated M items = 11;
+      repeated sint32 numbers = 12;
+      optional bytes data = 13;
+    }"#;
+
+static M: LazyLock<MessageDescriptor> = LazyLock::new(|| {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("m.proto"), PROTO).unwrap();
+    let files = protox::compile(["m.proto"], [dir.path()]).unwrap();
+    DescriptorPool::from_file_descriptor_set(files).unwrap().get_message_by_name("M").unwrap()
+});
+
+fn encode(json: &str) -> Result<Vec<u8>, String> {
+    read(&M, &mut serde_json::Deserializer::from_str(json)).map_err(|error| error.to_string())
+}
+
+fn echo(json: &str) -> String {
+    let message = DynamicMessage::decode(M.clone(), &*encode(json).unwrap()).unwrap();
+    serde_json::to_string(&Shown { message: &message, has_defaults: false }).unwrap()
+}
+
+#[test]
+fn numbers_come_back_unchanged() {
+    for json in [
+        r#"{"d":0.9999999999999999}"#,
+        r#"{"d":-0.0,"f":-0.0,"maybe":-0.0}"#,
+        r#"{"f":7.038531e-26}"#,
+        r#"{"maybe":"NaN"}"#,
+        r#"{"maybe":"-Infinity"}"#,
+    ] {
+        assert_eq!(echo(json), json);
+    }
+    assert_eq!(encode(r#"{"f":3.4028235e38}"#).unwrap()[1..], f32::MAX.to_le_bytes());
+    assert_eq!(
+        echo(r#"{"i":"-9.223372036854775807e18","u":1e19}"#),
+        r#"{"i":"-9223372036854775807","u":"10000000000000000000"}"#
+    );
+}
+
+#[test]
+fn a_number_that_does_not_fit_is_refused() {
+    for json in [
+        r#"{"u":18446744073709551616}"#,
+        r#"{"i":-9223372036854775809}"#,
+        r#"{"i":"15e-1"}"#,
+        r#"{"i":".-5e2"}"#,
+        r#"{"d":"1e999"}"#,
+        r#"{"f":"1e39"}"#,
+    ] {
+        assert!(encode(json).is_err(), "{json}");
+    }
+}
+
+#[test]
+fn equal_messages_have_equal_bytes_in_any_order() {
+    let message = |keys: [i32; 6]| {
+        let object = |value| keys.map(|key| format!(r#""{key}":{value}"#)).join(",");
+        let (labels, children) = (object(r#""x""#), object("{}"));
+        let maps =
+            format!(r#""labels":{{{labels}}},"children":{{{children}}},"extra":{{{labels}}}"#);
+        format!(r#"{{"any":{{{maps},"@type":"/M"}},{maps}}}"#)
+    };
+    let [one, other] = [[-1, 0, 2, 10, 11, 300], [300, 2, 11, -1, 10, 0]].map(message);
+    assert_eq!(encode(&one).unwrap(), encode(&other).unwrap());
+    assert!(echo(&other).contains(r#"{"-1":{},"0":{},"2":{},"10":{},"11":{},"300":{}}"#));
+}
+
+/// Releases have encoded requests with `prost-reflect`.
+#[test]
+fn a_retry_has_the_same_bytes_after_an_upgrade() {
+    for json in [
+        r#"{"u":"7","i":-1,"f":0.1,"d":0,"maybe":0,"data":"","numbers":[0,-1,70000]}"#,
+        r#"{"labels":{"":""},"children":{"0":{}},"extra":{"":[null,0,"",false,{}]}}"#,
+        r#"{"any":{"@type":"/M"},"items":[{},{"i":1,"i":"+02"}],"numbers":[],"data":"-_8"}"#,
+        r#"{"any":{"value":{},"@type":"/google.protobuf.Empty"},"values":[null],"d":"inf"}"#,
+    ] {
+        let mut from = serde_json::Deserializer::from_str(json);
+        let before = DynamicMessage::deserialize(M.clone(), &mut from).unwrap();
+        assert_eq!(encode(json).unwrap(), before.encode_to_vec(), "{json}");
+    }
+}
+
+#[test]
+fn null_leaves_out_a_list_of_values() {
+    assert_eq!(echo(r#"{"values":null}"#), "{}");
+}
+
+#[test]
+fn an_error_names_the_field() {
+    assert_eq!(
+        encode(r#"{"items":[{},{"children":{"7":{"labels":[]}}}]}"#).unwrap_err(),
+        r#"in items[1].children["7"].labels: invalid value, expected an object"#
+    );
+}
