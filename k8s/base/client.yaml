@@ -48,6 +48,7 @@ spec:
             exec:
               command: ["test", "-e", "/tmp/checked"]
             periodSeconds: 2
+            timeoutSeconds: 10
           resources:
             requests:
               cpu: 10m

@@ -48,7 +48,7 @@ $DOCKER start $nodes >/dev/null
 
 nodes_are_ready() {
     # shellcheck disable=SC2086 # words
-    error=$(kube wait --for=condition=Ready --timeout=1s node $nodes 2>&1) && return
+    error=$(kube wait --for=condition=Ready --timeout=0 node $nodes 2>&1) && return
     case $error in
         *NotFound*)
             fail "the kind cluster $cluster is incomplete (close_cl.sh deletes it)," \

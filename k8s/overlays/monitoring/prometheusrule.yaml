@@ -207,7 +207,7 @@ spec:
             severity: warning
           annotations:
             summary: A file of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is wrong
-            description: It is invalid or was not reloaded. A revocation may have no effect, and the node may not start again. balsa status shows why.
+            description: A revocation may have no effect, and the node may not start again. balsa status shows what is wrong.
             runbook: docs/alerts.md#balsafileproblem
 
         # The kubelet takes up to two minutes to update a pod.
