@@ -43,8 +43,16 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::Promote { name } => (Kind::Promote, name, false),
         Command::TransferLeader { name } => (Kind::TransferLeader, name.unwrap_or_default(), false),
     };
-    let change = MemberChange { kind: kind.into(), name, yes, ..MemberChange::default() };
-    let done = session.operator(TIMEOUT).await?.change_member(&change).await?;
+    let operator = session.operator(TIMEOUT).await?;
+    let mut change = MemberChange { kind: kind.into(), name, yes, ..MemberChange::default() };
+    // If an answer is lost, the next node does not know the name of a removed member any more.
+    if kind == Kind::Remove
+        && let Ok(known) = operator.members().await
+    {
+        let mut named = known.members.iter().filter(|member| member.name == change.name);
+        change.id = named.next().filter(|_| named.next().is_none()).map_or(0, |only| only.id);
+    }
+    let done = operator.change_member(&change).await?;
     session.terminal.result(&json!({ "done": done }), &done)?;
     Ok(Exit::Ok)
 }

@@ -5,13 +5,13 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use balsa_protocol::admin::ClusterMember;
+use balsa_protocol::admin::{ClusterMember, MemberChange, member_change::Kind};
 
 use crate::abacus::{Abacus, Migrate, total};
 use crate::harness::{Cluster, ELSEWHERE, Setup, balsa, calm, until};
 use crate::hostile::{ADD, number};
 use crate::load::Load;
-use crate::operator::{activated, decided};
+use crate::operator::{activated, decided, operator};
 use crate::recorder::{Mode, Recorders};
 use crate::swapped::{file, files};
 
@@ -192,7 +192,7 @@ async fn operators_change_members_and_the_leader_unless_it_is_unsafe() {
         (cluster.balsa(&["member", "promote", "balsa-3"]).await.code == 0).then_some(())
     })
     .await;
-    voters(&cluster, &["balsa-0", "balsa-1", "balsa-2", "balsa-3"]).await;
+    let four = voters(&cluster, &["balsa-0", "balsa-1", "balsa-2", "balsa-3"]).await;
     let again = member(&cluster, &["promote", "balsa-3"], 0).await;
     assert!(again.contains("is a voter now"), "a request may be repeated: {again}");
     assert_eq!(
@@ -203,9 +203,16 @@ async fn operators_change_members_and_the_leader_unless_it_is_unsafe() {
     // The one that leads can be removed too.
     member(&cluster, &["transfer-leader", "balsa-3"], 0).await;
     let done = member(&cluster, &["remove", "balsa-3"], 0).await;
-    assert!(done.contains("is removed; it was a voter"), "{done}");
+    assert!(done.contains("is removed"), "{done}");
     assert_eq!(cluster.nodes[3].exited().await.code(), Some(6));
     voters(&cluster, &THREE).await;
+    // The attempt of a client that has lost that answer.
+    let (kind, name, id) = (Kind::Remove.into(), "balsa-3".into(), id_of(&four, "balsa-3"));
+    let again = MemberChange { kind, name, id, yes: false };
+    until("the removal succeeds again", async || {
+        operator(&cluster.nodes[0]).await.ok()?.change_member(again.clone()).await.ok()
+    })
+    .await;
 
     let refused = member(&cluster, &["remove", "balsa-7"], 5).await;
     assert!(

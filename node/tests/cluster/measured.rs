@@ -191,12 +191,14 @@ async fn documents_and_rules_name_what_is_there(leader: &Node) {
             "{name} in docs/metrics.md"
         );
     }
-    // Families without series are left out: here nodes have no certificates, no module was refused,
+    // Families without series are left out: here nodes have no certificates or issuers, no module was refused,
     // and none has an alarm or a quota.
     let absent: Vec<_> = documented.keys().filter(|name| !families.contains_key(*name)).collect();
     let expected = [
         "balsa_alarms",
         "balsa_certificate_expires_seconds",
+        "balsa_issuer_failing",
+        "balsa_issuer_keys_expire_seconds",
         "balsa_module_quota_bytes",
         "balsa_module_refused",
         "balsa_module_state_bytes",

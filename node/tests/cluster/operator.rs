@@ -26,7 +26,7 @@ async fn admin(node: &Node) -> Result<AdminClient<Channel>, Status> {
 }
 
 /// At the node's socket.
-async fn operator(node: &Node) -> Result<OperatorClient<Channel>, Status> {
+pub(crate) async fn operator(node: &Node) -> Result<OperatorClient<Channel>, Status> {
     Ok(OperatorClient::new(connect(format!("unix:{}", node.socket().display())).await?))
 }
 

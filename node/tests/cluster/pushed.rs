@@ -47,7 +47,7 @@ async fn a_pushed_module_stays_active_after_restarts_until_the_files_change() {
     let row = Push::begin(through, &large, header).await.unwrap().done().await.unwrap();
     assert_eq!(
         (activated(&row).writes, &*row.proposed_by, row.source()),
-        (1, "pushed by ada", Source::Push)
+        (1, "pushed by operator (says \"ada\")", Source::Push)
     );
     recorders.go_on(50).await;
 

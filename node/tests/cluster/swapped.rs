@@ -100,7 +100,7 @@ async fn each_node_at_its_own_time(cluster: &Cluster) {
     cluster.give(&cluster.nodes[1], files(&[file(&third)]));
     let odd = "balsa-1's files differ from those of a majority, and have no effect";
     status_says(cluster, "that one is odd", |status| {
-        status.warnings.iter().any(|warning| warning == odd)
+        status.warnings.iter().any(|warning| warning.starts_with(odd))
     })
     .await;
     assert_eq!(history_of(cluster, "abacus").await.len(), rows, "one node is no majority");

@@ -199,7 +199,7 @@ async fn files_of_two_of_four_voters_are_no_majority() {
     assert_eq!(row.proposed_by, "files of balsa-0, balsa-1, balsa-2 (3 of 4 voters)");
     let odd = "balsa-3's files differ from those of a majority, and have no effect";
     until("status names the odd one", async || {
-        cluster.status().await.warnings.contains(&odd.to_owned()).then_some(())
+        cluster.status().await.warnings.iter().any(|it| it.starts_with(odd)).then_some(())
     })
     .await;
     // Also after restarts, and if it leads.

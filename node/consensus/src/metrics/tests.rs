@@ -24,6 +24,9 @@ fn full() -> Metrics {
     metrics.peer_lag_entries.get_or_create(&[("peer", "balsa-1".into())]).set(1);
     metrics.storage_bytes.get_or_create(&[("store", "log")]).set(9);
     metrics.certificate_expires_seconds.get_or_create(&[]).set(1);
+    metrics.tls_mode.get_or_create(&[("port", "peers".into()), ("mode", "off".into())]).set(1);
+    metrics.issuer_failing.get_or_create(&[("issuer", "a".into())]).set(1);
+    metrics.issuer_keys_expire_seconds.get_or_create(&[("issuer", "a".into())]).set(1);
     let module = || [("module", "kvstore-wasm".into()), ("hash", "0123456789ab".into())];
     metrics.module_active.get_or_create(&module()).set(7);
     metrics.module_state_bytes.get_or_create(&module()).set(7);

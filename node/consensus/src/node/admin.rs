@@ -150,7 +150,9 @@ impl AdminBackend for Node {
     }
 
     async fn operate(&self, mut call: Call) -> Result<Done> {
-        if let Call::ChangeMember(change) = &mut call {
+        if let Call::ChangeMember(change) = &mut call
+            && (change.id == 0 || change.kind() != admin::member_change::Kind::Remove)
+        {
             change.id = self.identify_member(change);
         }
         let (stages, _unread) = mpsc::channel(1);
