@@ -118,6 +118,15 @@ BALSA_IMPORT(caller) int32_t balsa_caller(void *to, uint32_t cap);
  * before each value. The first is `iss`. Returns -1 if the caller has no such token. */
 BALSA_IMPORT(claims) int32_t balsa_claims(void *to, uint32_t cap);
 
+/* The same for the metadata of the request that `request_metadata` in module.proto names. Returns
+ * -1 if it has none of them. */
+BALSA_IMPORT(metadata) int32_t balsa_metadata(void *to, uint32_t cap);
+
+/* Adds a header (`place` 0) or a trailer (1) to the response. ABI.md has the limits. */
+BALSA_IMPORT(set_metadata)
+void balsa_set_metadata(uint32_t place, const void *name, uint32_t name_len, const void *value,
+                        uint32_t value_len);
+
 /* Sets the module's alarm to a log time, in milliseconds since 1970: the export balsa_alarm runs
  * then, once. The last call counts; 0 cancels the alarm. Traps in a query. */
 BALSA_IMPORT(alarm) void balsa_alarm(int64_t time_ms);

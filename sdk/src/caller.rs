@@ -46,7 +46,12 @@ impl Claims {
 
     /// All values of a claim; none if the token does not have it.
     pub fn values<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let values = |line: &'a str| line.strip_prefix(name)?.strip_prefix('\t');
-        self.0.split('\n').find_map(values).into_iter().flat_map(|values| values.split('\t'))
+        values(&self.0, name)
     }
+}
+
+/// The values in the line of `text` that has this name, each after a tab.
+pub(crate) fn values<'a>(text: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let values = |line: &'a str| line.strip_prefix(name)?.strip_prefix('\t');
+    text.split('\n').find_map(values).into_iter().flat_map(|values| values.split('\t'))
 }

@@ -28,10 +28,13 @@ macro_rules! include_proto {
 /// - `backfill = k` with `fn k(ctx: &mut Context, token: Bytes) -> Result<Bytes, Status>` is a step
 ///   of a long migration: see [`Context::start_backfill`](crate::Context::start_backfill).
 ///
-/// The first two run before any call, on every node at one log index. If they fail, panic, or
-/// exceed a limit of fuel or writes, their writes are undone, the previous module stays active, and
-/// the operator sees the error. To change a larger state, convert values when they are read (see
-/// [`Versioned`](crate::Versioned)), or in a backfill.
+/// `metadata = ["x-tenant"]` names the [metadata](crate::View::metadata) of requests that the
+/// module reads.
+///
+/// `init` and `migrate` run before any call, on every node at one log index. If they fail, panic,
+/// or exceed a limit of fuel or writes, their writes are undone, the previous module stays active,
+/// and the operator sees the error. To change a larger state, convert values when they are read
+/// (see [`Versioned`](crate::Versioned)), or in a backfill.
 #[macro_export]
 macro_rules! export {
     ($($part:tt)+) => {
@@ -112,9 +115,22 @@ macro_rules! export_function {
             BACKFILL: Backfill = $function; balsa_backfill(len) => enter_backfill
         );
     };
+    (metadata = $names:expr) => {
+        #[cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]
+        const METADATA: &[&str] = &$names;
+
+        // The linker joins it with the rest of the section.
+        #[cfg(target_arch = "wasm32")]
+        #[allow(unsafe_code)]
+        #[used]
+        #[unsafe(link_section = "balsa.module")]
+        static NAMES: [u8; $crate::private::names_len(METADATA)] =
+            $crate::private::names_section(METADATA);
+    };
     ($name:ident = $function:expr) => {
         compile_error!(concat!(
-            "export! takes `init = f`, `migrate = g`, `alarm = h` and `backfill = k`, not `",
+            "export! takes `init = f`, `migrate = g`, `alarm = h`, `backfill = k` and `metadata = \
+             [..]`, not `",
             stringify!($name),
             "`"
         ));

@@ -55,6 +55,7 @@ mod key;
 pub mod limits;
 mod log;
 mod map;
+mod metadata;
 mod name;
 mod random;
 mod scan;
@@ -76,6 +77,7 @@ pub use map::{
     Changes, Entries, EntryPage, Index, IndexedMap, Journal, Keys, Map, Schedule, Upgraded,
     Versions, page_limit,
 };
+pub use metadata::Metadata;
 pub use prost;
 pub use prost::bytes::{self, Bytes};
 pub use prost_types::{self, Any};
@@ -96,7 +98,10 @@ pub mod private {
         transition,
     };
     pub use crate::log::line;
-    pub use crate::service::{Module, answer, check, listen, section, stream, unknown_method};
+    pub use crate::service::{
+        Module, answer, answer_all, check, listen, names_len, names_section, section, stream,
+        unknown_method,
+    };
 
     /// The type of `init` and `alarm` in `export!`.
     pub type Init = fn(&mut crate::Context) -> Result<(), crate::Status>;

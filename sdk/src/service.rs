@@ -4,7 +4,7 @@
 //! method table, which is the same as the one in the metadata section.
 
 use prost::Message;
-use prost::bytes::Bytes;
+use prost::bytes::{Buf, Bytes};
 
 use crate::context::Context;
 use crate::imports;
@@ -79,9 +79,27 @@ pub const fn section<const N: usize>(metadata: &[u8], name: &str, version: &str)
     section
 }
 
+/// The bytes of [`names_section`].
+pub const fn names_len(names: &[&str]) -> usize {
+    match names {
+        [] => 0,
+        [name, others @ ..] => 2 + name.len() + names_len(others),
+    }
+}
+
+/// More of the custom section: the names of the metadata that the module reads (field 7).
+pub const fn names_section<const N: usize>(mut names: &[&str]) -> [u8; N] {
+    let mut section = [0; N];
+    let mut rest = section.as_mut_slice();
+    while let [name, others @ ..] = names {
+        (rest, names) = (put_string(rest, 7, name), others);
+    }
+    section
+}
+
 /// Encodes a field, and returns the rest of `output`.
 const fn put_string<'a>(output: &'a mut [u8], number: u8, text: &str) -> &'a mut [u8] {
-    assert!(text.len() < 128, "the package's name or version is longer than 127 bytes");
+    assert!(text.len() < 128, "a name or the package's version is longer than 127 bytes");
     let (field, rest) = output.split_at_mut(2 + text.len());
     (field[0], field[1]) = ((number << 3) | 2, text.len() as u8);
     field.split_at_mut(2).1.copy_from_slice(text.as_bytes());
@@ -104,6 +122,23 @@ where
     #[cfg(target_arch = "wasm32")]
     std::mem::forget(response);
     Ok(Reply::Message(output))
+}
+
+/// The same for a method that gets all requests of a stream, each as a field with the number 1.
+pub fn answer_all<Request, Response>(
+    mut input: Bytes,
+    method: impl FnOnce(Vec<Request>) -> Result<Response, Status>,
+) -> Result<Reply, Status>
+where
+    Request: Message + Default,
+    Response: Message,
+{
+    let mut requests = Vec::new();
+    while input.try_get_u8().is_ok() {
+        let request = Request::decode_length_delimited(&mut input);
+        requests.push(request.map_err(|error| undecodable(&error))?);
+    }
+    Ok(Reply::Message(method(requests)?.encode_to_vec()))
 }
 
 /// Runs a streaming query on encoded messages. Called by generated code.

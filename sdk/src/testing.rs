@@ -98,6 +98,9 @@ pub struct Host {
     random: Option<[u8; 32]>,
     caller: Option<String>,
     claims: Option<String>,
+    metadata: Option<String>,
+    /// The headers and the trailers of the last call.
+    response_metadata: [Vec<(String, String)>; 2],
     logs: Vec<(Level, String)>,
     writes: usize,
     sent: Vec<Vec<u8>>,
@@ -360,6 +363,23 @@ impl Host {
         self.claims = Some(lines.fold(format!("iss\t{issuer}"), |text, line| text + "\n" + &line));
     }
 
+    /// Sets the [metadata](View::metadata) of all later calls: names, and their values.
+    pub fn set_metadata(&mut self, metadata: &[(&str, &[&str])]) {
+        let lines =
+            metadata.iter().map(|(name, values)| [&[*name][..], values].concat().join("\t"));
+        self.metadata = lines.reduce(|text, line| text + "\n" + &line);
+    }
+
+    /// The [headers](View::add_header) of the last call's response.
+    pub fn headers(&self) -> &[(String, String)] {
+        &self.response_metadata[0]
+    }
+
+    /// Its [trailers](View::add_trailer).
+    pub fn trailers(&self) -> &[(String, String)] {
+        &self.response_metadata[1]
+    }
+
     /// The stored keys and values.
     pub fn state(&self) -> &BTreeMap<Vec<u8>, Vec<u8>> {
         &self.state
@@ -434,6 +454,7 @@ impl<'a> Entered<'a> {
             random: host.seed(),
             caller: host.caller.clone(),
             claims: host.claims.clone(),
+            metadata: host.metadata.clone(),
             writable,
             resumed: host.resumed.take(),
             ..Call::default()
@@ -448,6 +469,7 @@ impl Drop for Entered<'_> {
     fn drop(&mut self) {
         let mut call = imports::replace(None).expect("entered by new");
         self.host.sent = std::mem::take(&mut call.sent);
+        self.host.response_metadata = std::mem::take(&mut call.response_metadata);
         self.host.writes = call.undo.len();
         // In large calls, the module's own code takes an eighth to two thirds of this.
         let fuel = call.fuel.max(call.fuel_max);

@@ -15,13 +15,14 @@ use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 use balsa_protocol::{admin, command};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::stream::Messages;
 use crate::traces::Parent;
 
 /// A client's command.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Execute {
     /// Full gRPC path.
     pub method: String,
@@ -33,6 +34,10 @@ pub struct Execute {
     pub caller: String,
     /// The claims of its JWT, as in a [`Caller`](balsa_engine::policy::Caller).
     pub claims: String,
+    /// The metadata that the module declares, in the same form.
+    pub metadata: String,
+    /// As in a [`Call`](balsa_protocol::command::Call); empty: none.
+    pub canonical_hash: Bytes,
     /// When the client stops waiting. A command that was proposed is not cancelled by it.
     pub deadline: Option<Instant>,
     /// The parent span, if the call is traced.
@@ -64,6 +69,8 @@ pub struct Query {
     pub caller: String,
     /// The claims of its JWT, as in a [`Caller`](balsa_engine::policy::Caller).
     pub claims: String,
+    /// The metadata that the module declares, in the same form.
+    pub metadata: String,
     /// Tells clients apart: their queries take turns.
     pub client: usize,
     /// When the client stops waiting.
@@ -185,6 +192,9 @@ pub type Events = BoxStream<'static, Result<admin::ModulePushResponse>>;
 /// Counts a stream against a limit until it is dropped.
 pub type Permit = Box<dyn Any + Send>;
 
+/// Completes when the first call of a stream may run.
+pub type Turn = BoxFuture<'static, Result<Permit>>;
+
 /// Takes bytes of a client's share of the memory for live streams, until the permit is dropped.
 /// `None`: its share is used up.
 pub type Memory = Arc<dyn Fn(usize) -> Option<Permit> + Send + Sync>;
@@ -224,14 +234,15 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn execute_many(&self, commands: Commands) -> Outcomes;
     /// Runs a query on this node.
     fn query(&self, query: Query) -> impl Future<Output = Result<Executed>> + Send;
-    /// Runs a query that answers with a stream on this node, and drops `permit` when it has ended,
-    /// or waits for changes. Then the stream uses `memory`. Dropping the stream stops the query.
-    /// `requests` has the messages after the first, if the method takes a stream of them.
+    /// Runs a query that answers with a stream on this node, in its `turn`, which lasts until it
+    /// has ended, or waits for changes. Then the stream uses `memory`. Dropping the stream stops
+    /// the query. `requests` has the messages after the first, if the method takes a stream of
+    /// them.
     fn query_stream(
         &self,
         query: Query,
         requests: Option<Requests>,
-        permit: Permit,
+        turn: Turn,
         memory: Memory,
     ) -> impl Future<Output = Result<Streaming>> + Send;
     /// The active modules. Cheap.

@@ -113,6 +113,11 @@ impl Sender {
         self.room.available_permits() == STREAM_BYTES_MAX
     }
 
+    /// The room that is taken by messages which the client has not taken yet.
+    pub fn unread(&self) -> usize {
+        STREAM_BYTES_MAX - self.room.available_permits()
+    }
+
     /// Whether the client has disconnected.
     pub fn is_gone(&self) -> bool {
         self.room.is_closed()
@@ -208,7 +213,7 @@ mod tests {
         sender.send("a".into(), soon()).unwrap();
         sender.send("b".into(), soon()).unwrap();
         let outcome = Outcome::Ok(Bytes::new());
-        let end = Ok(Executed { index: 7, outcome, replayed: false, trap_detail: None });
+        let end = Ok(Executed::new(7, outcome));
         sender.end(end.clone());
         drop(sender);
         assert_eq!(messages.try_next(), Some(Event::Message("a".into())));

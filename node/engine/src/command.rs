@@ -28,6 +28,10 @@ pub const CLAIMS_APPLY_VERSION: u32 = 4;
 /// The version from which commands and alarms get a [`Situation`](crate::wasm::Situation).
 pub const SITUATION_APPLY_VERSION: u32 = 4;
 
+/// The version from which a call has metadata and a canonical hash, and a method can answer a
+/// stream of requests with one response.
+pub const METADATA_APPLY_VERSION: u32 = 4;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
@@ -44,6 +48,11 @@ pub fn apply_version(kind: &Kind) -> u32 {
         Kind::Call(call) | Kind::BoundedCall(call) if call.turn.is_some() => TURNS_APPLY_VERSION,
         Kind::Call(call) | Kind::BoundedCall(call) if !call.claims.is_empty() => {
             CLAIMS_APPLY_VERSION
+        }
+        Kind::Call(call) | Kind::BoundedCall(call)
+            if !(call.metadata.is_empty() && call.canonical_hash.is_empty()) =>
+        {
+            METADATA_APPLY_VERSION
         }
         Kind::Call(call) | Kind::BoundedCall(call) if !call.caller.is_empty() => 2,
         Kind::Skip(skip) => match pb::Command::decode(skip.command.clone()) {
@@ -259,7 +268,7 @@ impl From<&Outcome> for pb::Outcome {
             Outcome::Trap(class) => Kind::Trap(*class as u32),
             Outcome::Refused(refusal) => Kind::Refusal(*refusal as u32),
         };
-        Self { kind: Some(kind) }
+        Self { kind: Some(kind), metadata: Vec::new() }
     }
 }
 
@@ -295,6 +304,15 @@ pub struct Executed {
     pub replayed: bool,
     /// Text of a trap, for the author.
     pub trap_detail: Option<String>,
+    /// The headers and trailers that the module has set.
+    pub metadata: Vec<pb::Metadatum>,
+}
+
+impl Executed {
+    /// An outcome at this index that is not replayed, and has nothing else.
+    pub fn new(index: u64, outcome: Outcome) -> Self {
+        Self { index, outcome, replayed: false, trap_detail: None, metadata: Vec::new() }
+    }
 }
 
 /// What a proposer gets back through Raft.
@@ -382,6 +400,8 @@ mod tests {
         let policy = Some(pb::Policy { rules: vec![of_people], ..pb::Policy::default() });
         for (kind, version) in [
             (Kind::Call(with_claims), 4),
+            (Kind::Call(pb::Call { metadata: "a\tb".into(), ..pb::Call::default() }), 4),
+            (Kind::Call(pb::Call { canonical_hash: "a".into(), ..pb::Call::default() }), 4),
             (Kind::SetPolicy(pb::SetPolicy { policy }), 4),
             (Kind::Tick(pb::Tick {}), 1),
             (activate(0), 1),

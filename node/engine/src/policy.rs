@@ -26,11 +26,13 @@ pub struct Caller<'a> {
     pub name: &'a str,
     /// A line for each claim of its JWT: the name, and each value after a tab. The first is `iss`.
     pub claims: &'a str,
+    /// In the same form: the metadata of its request that the module declares. No rule reads it.
+    pub metadata: &'a str,
 }
 
 impl<'a> From<&'a str> for Caller<'a> {
     fn from(name: &'a str) -> Self {
-        Self { name, claims: "" }
+        Self { name, ..Self::default() }
     }
 }
 
@@ -277,7 +279,7 @@ mod tests {
             ("jwt:ann", "", false),
             ("cert:ann", "iss\thttps://a\ngroups\tstaff", false),
         ] {
-            let caller = Caller { name, claims };
+            let caller = Caller { claims, ..name.into() };
             assert_eq!(policy.may_call(caller, PUT, MethodKind::Command), may, "{caller:?}");
         }
     }
@@ -285,7 +287,7 @@ mod tests {
     #[test]
     fn a_star_in_a_name_is_no_pattern() {
         let policy = policy([rule(&["jwt:*"], &["*"], &[], "")]);
-        let ann = Caller { name: "jwt:ann", claims: "iss\thttps://a" };
+        let ann = Caller { claims: "iss\thttps://a", .."jwt:ann".into() };
         assert!(!policy.may_call(ann, PUT, MethodKind::Command));
     }
 
@@ -296,7 +298,7 @@ mod tests {
         assert_eq!(policy.claims_of("https://a").collect::<Vec<_>>(), ["realm_access.roles"]);
         for (issuer, seen) in [("a", "jwt:ann\nauditor\nteller"), ("b", "jwt:ann")] {
             let claims = format!("iss\thttps://{issuer}\nrealm_access.roles\tteller\tauditor");
-            assert_eq!(policy.caller(Caller { name: "jwt:ann", claims: &claims }), seen);
+            assert_eq!(policy.caller(Caller { claims: &claims, .."jwt:ann".into() }), seen);
         }
     }
 }

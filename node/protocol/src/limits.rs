@@ -20,6 +20,9 @@ pub const STORED_KEY_BYTES_MAX: usize = KEY_BYTES_MAX + 64;
 pub const STORED_VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX + 64;
 /// A client's request message: one value, its key, and room for a transaction's framing.
 pub const REQUEST_BYTES_MAX: usize = 1024 * 1024 + 256 * 1024;
+/// Names and values of the metadata that a module gets with a request, and of those that it gives a
+/// response. gRPC clients accept 8 KiB of headers.
+pub const METADATA_BYTES_MAX: usize = 4 * 1024;
 /// An encoded response: gRPC clients refuse messages above 4 MiB unless told otherwise, and framing
 /// needs some of it.
 pub const RESULT_BYTES_MAX: usize = 4 * 1024 * 1024 - 64 * 1024;
@@ -131,6 +134,9 @@ pub const CHANGES_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes of calls at one time, over all connections to the clients' port: requests until they are
 /// answered, and replies until they are written to the socket.
 pub const CALLS_BYTES_MAX: usize = 40 * 1024 * 1024;
+/// The memory for clients that [`CALLS_BYTES_MAX`], [`LIVE_BYTES_MAX`], [`SERVICE_CALLS_MAX`] and
+/// [`CONNECTIONS_MAX`] are for. They grow with `node.client_memory_bytes`.
+pub const CLIENT_MEMORY_BYTES: usize = 128 * 1024 * 1024;
 /// The same at the port for peers; a reply there may be a whole module.
 pub const PEER_CALLS_BYTES_MAX: usize = 2 * 64 * 1024 * 1024;
 /// What a call takes beside its headers and messages: its task, and its stream in HTTP/2.

@@ -129,7 +129,9 @@ pub async fn serve(
         origins: security.origins.clone(),
     };
     let (tls, access_of_clients) = (security.clients.clone(), access(&security.clients));
-    let port = Port { age: config.node.connection_age, tls, ..api::client_port() };
+    let (age, spares_streams) = (config.node.connection_age, !config.sets_connection_age());
+    let port = api::client_port_with(config.node.client_memory_bytes);
+    let port = Port { age, spares_streams, tls, ..port };
     let (traces, stopping) = (node.traces().clone(), port.stopping.clone());
     let service =
         ClientApi::new(node.clone(), traces, Arc::clone(&metrics), stopping, access_of_clients);

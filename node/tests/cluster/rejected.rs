@@ -66,7 +66,8 @@ async fn trace(client: &Client) -> Option<Bytes> {
 async fn failed_commands_and_overload_have_their_status_and_leave_no_trace() {
     // A leader without a majority refuses writes after an election timeout. This one must accept
     // them until its queue is full.
-    let setup = Setup { hostile: true, raft: Some(SLOW_ELECTIONS), ..Setup::default() };
+    let node = "client_memory_bytes = \"128 MiB\"\n";
+    let setup = Setup { hostile: true, node, raft: Some(SLOW_ELECTIONS), ..Setup::default() };
     let mut cluster = Cluster::start(setup).await;
     every_failure_has_its_status_and_leaves_no_trace(&cluster).await;
     requests_have_a_size_limit(&cluster).await;

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use balsa_client::{Client, Code, Error, RawCodec, Read};
+use balsa_client::{Client, Error, RawCodec, Read};
 use bytes::Bytes;
 use futures::future::join_all;
 use prost::Message;
@@ -71,18 +71,19 @@ async fn large_and_slow_streams_delay_no_other_call() {
     // As many slow clients as possible. All other calls are served.
     let slow = join_all((1..=STREAMS_MAX).map(|client| unread(follower, client))).await;
     let mut slow: Vec<_> = slow.into_iter().map(Result::unwrap).collect();
-    let refused = unread(follower, STREAMS_MAX + 1).await.unwrap_err();
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
-    assert_eq!(total(&client, Read::Linearizable).await.unwrap(), 42);
-    client.command(ADD, number(1)).await.unwrap();
+    let others = async {
+        assert_eq!(total(&client, Read::Linearizable).await.unwrap(), 42);
+        client.command(ADD, number(1)).await.unwrap();
+        drop(slow.pop());
+    };
+    // Another stream waits, until a client hangs up.
+    let (another, ()) = tokio::join!(unread(follower, STREAMS_MAX + 1), others);
+    let another = another.unwrap();
 
-    // One that goes on gets all, and a client that hangs up makes room for another.
+    // One that goes on gets all.
     let rest = slow.pop().unwrap().collect::<Result<Vec<_>, _>>();
     let rest = tokio::time::timeout(2 * TIMEOUT, rest).await.expect("the rest of a stream comes");
     assert_eq!(rest.unwrap().len(), 49);
-    drop(slow.pop());
-    let another =
-        until("a stream is free", async || unread(follower, STREAMS_MAX + 1).await.ok()).await;
     drop((slow, another));
     until("all streams are free", async || read(&client, 3, 10).await.ok()).await;
 }

@@ -12,12 +12,9 @@ pub enum Error {
     // Only its `Debug` has the position.
     #[error("{0:?}")]
     Proto(#[from] protox::Error),
-    /// A method with a stream of requests and one response.
-    #[error(
-        "method {method} takes a stream of requests and returns one response: add `stream` to its \
-         response (a command answers each request, and a query any number of times), or remove \
-         `stream` from its request"
-    )]
+    /// Never returned: such methods are supported.
+    #[doc(hidden)]
+    #[error("method {method} takes a stream of requests and returns one response")]
     OneResponse {
         /// The gRPC path.
         method: String,

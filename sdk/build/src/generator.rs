@@ -44,6 +44,7 @@ fn write_trait(service: &Service, rows: &table::Service, code: &mut String) {
         method.comments.append_with_indent(1, code);
         let input = match listens(method, row) {
             true => format!("::core::option::Option<{}>", method.input_type),
+            false if collects(method) => format!("::std::vec::Vec<{}>", method.input_type),
             false => method.input_type.clone(),
         };
         let (sender, output) = if row.streaming {
@@ -63,6 +64,11 @@ fn write_trait(service: &Service, rows: &table::Service, code: &mut String) {
 /// Whether the method is a query with a stream of requests. It gets `None` without a new request.
 fn listens(method: &Method, row: &table::Method) -> bool {
     row.streaming && method.client_streaming
+}
+
+/// Whether the method answers a stream of requests with one response. It gets all of them at once.
+fn collects(method: &Method) -> bool {
+    method.client_streaming && !method.server_streaming
 }
 
 fn write_server(service: &Service, rows: &table::Service, code: &mut String) -> std::fmt::Result {
@@ -102,6 +108,7 @@ fn write_server(service: &Service, rows: &table::Service, code: &mut String) -> 
         let (run, given) = match row.streaming {
             true if listens(method, row) => ("listen", "request, out"),
             true => ("stream", "request, out"),
+            false if collects(method) => ("answer_all", "request"),
             false => ("answer", "request"),
         };
         writeln!(

@@ -90,7 +90,6 @@ impl Method {
         let path = format!("/{service}/{}", method.name());
         let kind = Kind::of(method);
         match (method.client_streaming(), method.server_streaming(), kind) {
-            (true, false, _) => Err(Error::OneResponse { method: path }),
             (false, true, Kind::Command) => Err(Error::StreamingCommand { method: path }),
             (_, streaming, Kind::Query) => Ok(Self { path, kind, streaming }),
             (_, _, Kind::Command) => Ok(Self { path, kind, streaming: false }),

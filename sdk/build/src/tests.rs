@@ -188,12 +188,6 @@ fn other_streams_are_refused_with_a_remedy() {
          in `queries` under [package.metadata.balsa] in Cargo.toml; if it writes, remove `stream` \
          from its response, or add it to its request"
     );
-    assert_eq!(
-        refused("(stream M) returns (M);"),
-        "method /s.v1.S/Watch takes a stream of requests and returns one response: add `stream` to \
-         its response (a command answers each request, and a query any number of times), or \
-         remove `stream` from its request"
-    );
 }
 
 #[test]

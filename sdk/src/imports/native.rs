@@ -36,6 +36,9 @@ pub(crate) struct Call {
     pub(crate) random: [u8; 32],
     pub(crate) caller: Option<String>,
     pub(crate) claims: Option<String>,
+    pub(crate) metadata: Option<String>,
+    /// The headers and the trailers of the response.
+    pub(crate) response_metadata: [Vec<(String, String)>; 2],
     pub(crate) writable: bool,
     pub(crate) logs: Vec<(Level, String)>,
     /// The time that the call has set the alarm to; 0: it has cancelled it.
@@ -261,6 +264,18 @@ pub(crate) fn caller() -> Option<String> {
 
 pub(crate) fn claims() -> Option<String> {
     with(|call| call.claims.clone())
+}
+
+pub(crate) fn metadata() -> Option<String> {
+    with(|call| call.metadata.clone())
+}
+
+pub(crate) fn set_metadata(is_trailer: bool, name: &str, value: &str) {
+    let is_letter = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
+    assert!(!name.is_empty() && name.bytes().all(is_letter), "bad_host_call: the name {name:?}");
+    let is_text = value.bytes().all(|byte| (b' '..=b'~').contains(&byte)) && value.trim() == value;
+    assert!(is_text, "bad_host_call: the value {value:?} of {name}");
+    with(|call| call.response_metadata[usize::from(is_trailer)].push((name.into(), value.into())));
 }
 
 pub(crate) fn log(level: Level, text: &str) {

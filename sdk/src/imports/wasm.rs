@@ -42,6 +42,14 @@ mod raw {
         pub(super) fn context(buffer: *mut u8, capacity: u32) -> u32;
         pub(super) fn caller(buffer: *mut u8, capacity: u32) -> i32;
         pub(super) fn claims(buffer: *mut u8, capacity: u32) -> i32;
+        pub(super) fn metadata(buffer: *mut u8, capacity: u32) -> i32;
+        pub(super) fn set_metadata(
+            place: u32,
+            name: *const u8,
+            name_len: u32,
+            value: *const u8,
+            value_len: u32,
+        );
         pub(super) fn alarm(time_ms: i64);
         pub(super) fn backfill(token: *const u8, len: u32);
         pub(super) fn running() -> i64;
@@ -59,7 +67,7 @@ mod raw {
 /// Buffer for the result of `get` and `scan`. Larger results need a second call of the host.
 const GUESS_BYTES: usize = 1024;
 
-/// Buffer for the result of `caller`, `claims` and `kept`. Longer ones need a second call.
+/// Buffer for the result of `caller`, `kept` and the like. Longer ones need a second call.
 const SHORT_BYTES: usize = 64;
 
 const REVERSE: u32 = 1;
@@ -282,6 +290,19 @@ pub(crate) fn claims() -> Option<String> {
     // SAFETY: the host writes no more than the capacity it is given.
     let text = whole(|buffer, capacity| unsafe { raw::claims(buffer, capacity) })?;
     Some(String::from_utf8(text).expect("the host writes UTF-8"))
+}
+
+/// The metadata of the request, each name on its own line.
+pub(crate) fn metadata() -> Option<String> {
+    // SAFETY: the host writes no more than the capacity it is given.
+    let text = whole(|buffer, capacity| unsafe { raw::metadata(buffer, capacity) })?;
+    Some(String::from_utf8(text).expect("the host writes UTF-8"))
+}
+
+pub(crate) fn set_metadata(is_trailer: bool, name: &str, value: &str) {
+    let (name_len, len) = (name.len() as u32, value.len() as u32);
+    // SAFETY: both texts are borrowed for the call, and the host only reads them.
+    unsafe { raw::set_metadata(is_trailer.into(), name.as_ptr(), name_len, value.as_ptr(), len) };
 }
 
 /// All of a result, of which `read` writes as much as fits, and returns the length or -1.

@@ -105,6 +105,7 @@ pub(super) struct StandingQuery {
     pub(super) method: String,
     pub(super) caller: String,
     pub(super) claims: String,
+    pub(super) metadata: String,
     /// Whether the client has asked for stale reads.
     pub(super) is_stale: bool,
     /// The activation of its module.
@@ -236,7 +237,7 @@ impl Live {
     /// Lets streams wait that were called in the state of index `seen`.
     pub(super) fn wait(&self, query: StandingQuery, seen: u64, mut clients: Vec<Client>) {
         let ranges = query.waits.range_bytes() + RANGE_BYTES * query.waits.ranges.len();
-        let bytes = query.request.len() + query.waits.kept.len() + ranges;
+        let bytes = query.request.len() + query.metadata.len() + query.waits.kept.len() + ranges;
         clients.retain_mut(|client| client.hold(bytes.max(LIVE_STREAM_BYTES)));
         if clients.is_empty() {
             return;
@@ -460,7 +461,7 @@ impl StandingQuery {
         let (kept, has_input) = (self.waits.kept.clone(), message.is_some());
         let resumed = Some(Resumed { kept, seen, has_input });
         let request = message.unwrap_or_else(|| self.request.clone());
-        let caller = Caller { name: &self.caller, claims: &self.claims };
+        let caller = Caller { name: &self.caller, claims: &self.claims, metadata: &self.metadata };
         view.query_stream(&self.method, caller, request, None, sink, resumed)
     }
 
@@ -485,6 +486,12 @@ impl Client {
             self.sender.end(Err(FULL));
         }
         self.held.is_some()
+    }
+
+    /// Of `unread`, keeps only as much as the messages take that the client has not read yet.
+    pub(super) fn keep_until_read(&self, unread: Permit) {
+        let unread = (self.memory)(self.sender.unread()).unwrap_or(unread);
+        self.sender.when_idle(move || drop(unread));
     }
 
     fn has_message(&self) -> bool {

@@ -71,8 +71,8 @@ use crate::fatal::Fatal;
 use crate::metrics::Meters;
 use crate::raft::peers::Peers;
 use crate::service::{
-    Backend, Commands, Execute, Memory, Outcomes, Permit, Query, Requests, Result, ServiceError,
-    Streaming,
+    Backend, Commands, Execute, Memory, Outcomes, Query, Requests, Result, ServiceError, Streaming,
+    Turn,
 };
 use crate::traces::Traces;
 
@@ -145,12 +145,12 @@ impl Backend for Node {
         &self,
         query: Query,
         requests: Option<Requests>,
-        permit: Permit,
+        turn: Turn,
         memory: Memory,
     ) -> Result<Streaming> {
         self.0.lifecycle.serving()?;
         self.expect_rules()?;
-        self.run_stream(query, requests, permit, memory).await
+        self.run_stream(query, requests, turn, memory).await
     }
 
     fn catalog(&self) -> Arc<Registry> {

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use balsa_engine::clock::{LogClock, wall_clock_ms};
-use balsa_engine::command::{CLAIMS_APPLY_VERSION, Executed, Outcome, Refusal, Reply};
+use balsa_engine::command::{
+    CLAIMS_APPLY_VERSION, Executed, METADATA_APPLY_VERSION, Outcome, Refusal, Reply,
+};
 use balsa_engine::measure::Stopwatch;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::NodeId;
@@ -65,6 +67,10 @@ impl Proposals {
         if let (Kind::Call(call), ..CLAIMS_APPLY_VERSION) = (&mut kind, in_use) {
             // No rule and no module can read them yet.
             call.claims.clear();
+        }
+        if let (Kind::Call(call), ..METADATA_APPLY_VERSION) = (&mut kind, in_use) {
+            call.metadata.clear();
+            call.canonical_hash.clear();
         }
         let kind = if self.disk_full.load(Ordering::Relaxed) { bounded(kind) } else { kind };
         let stamp = self.clock.lock().stamp(wall_clock_ms(), Instant::now());
@@ -358,17 +364,19 @@ pub(super) fn applied<E>(answer: Result<ClientWriteResult<TypeConfig>, E>) -> Re
 /// The result of a client's command.
 pub(super) fn executed(reply: Reply) -> Result<Executed> {
     let Reply { index, outcome, replayed, trap_detail, .. } = reply;
-    Ok(Executed { index, outcome: decode(outcome)?, replayed, trap_detail })
+    let (outcome, metadata) = with_metadata(outcome)?;
+    Ok(Executed { index, outcome, replayed, trap_detail, metadata })
 }
 
 /// The result of a forwarded command, from the leader's response.
 pub(super) fn answered(response: peer::ExecuteResponse) -> Result<Executed> {
     match response.result {
-        Some(Answer::Executed(done)) => Ok(Executed {
+        Some(Answer::Executed(done)) => executed(Reply {
             index: done.index,
-            outcome: decode(done.outcome)?,
+            outcome: done.outcome,
             replayed: done.replayed,
             trap_detail: Some(done.trap_detail).filter(|text| !text.is_empty()),
+            ..Reply::default()
         }),
         Some(Answer::Failure(failure)) => Err(failure.into()),
         None => Err(ServiceError::OutcomeUnknown),
@@ -378,31 +386,41 @@ pub(super) fn answered(response: peer::ExecuteResponse) -> Result<Executed> {
 /// An outcome that a newer leader wrote and this version cannot read was applied all the same:
 /// unknown here, not lost.
 pub(super) fn decode(outcome: Bytes) -> Result<Outcome> {
-    let decoded = pb::Outcome::decode(outcome).map_err(|_| ServiceError::OutcomeUnknown)?;
-    Outcome::try_from(decoded).map_err(|_| ServiceError::OutcomeUnknown)
+    with_metadata(outcome).map(|(outcome, _)| outcome)
+}
+
+fn with_metadata(outcome: Bytes) -> Result<(Outcome, Vec<pb::Metadatum>)> {
+    let mut decoded = pb::Outcome::decode(outcome).map_err(|_| ServiceError::OutcomeUnknown)?;
+    let metadata = std::mem::take(&mut decoded.metadata);
+    Ok((decoded.try_into().map_err(|_| ServiceError::OutcomeUnknown)?, metadata))
 }
 
 impl From<Execute> for pb::Call {
     fn from(command: Execute) -> Self {
-        let Execute { method, request, key, caller, claims, .. } = command;
-        Self { method, request, key: key.unwrap_or_default(), caller, claims, turn: None }
+        let Execute { method, request, key, caller, claims, metadata, canonical_hash, .. } =
+            command;
+        let key = key.unwrap_or_default();
+        Self { method, request, key, caller, claims, metadata, canonical_hash, turn: None }
     }
 }
 
 impl From<Execute> for peer::ExecuteRequest {
     fn from(command: Execute) -> Self {
         let parent = command.trace.as_ref().map(Parent::header).unwrap_or_default();
-        let pb::Call { method, request, key, caller, claims, .. } = command.into();
-        Self { method, request, key, caller, claims, number: 0, parent }
+        let pb::Call { method, request, key, caller, claims, metadata, canonical_hash, .. } =
+            command.into();
+        Self { method, request, key, caller, claims, metadata, canonical_hash, number: 0, parent }
     }
 }
 
 impl From<peer::ExecuteRequest> for Execute {
     fn from(command: peer::ExecuteRequest) -> Self {
         let peer::ExecuteRequest { method, request, key, caller, claims, parent, .. } = command;
+        let (metadata, canonical_hash) = (command.metadata, command.canonical_hash);
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
         let trace = given(parent).and_then(|parent| Parent::parse(&parent));
-        Self { method, request, key: given(key), caller, claims, deadline: None, trace }
+        let (key, deadline) = (given(key), None);
+        Self { method, request, key, caller, claims, metadata, canonical_hash, deadline, trace }
     }
 }
 

@@ -131,9 +131,9 @@ impl Reads {
     async fn run(&self, query: Query, deadline: Instant) -> Result<Executed> {
         let reader = self.reader.clone();
         let is_stale = query.consistency != Consistency::Linearizable;
-        let Query { method, request, caller, claims, client, .. } = query;
+        let Query { method, request, caller, claims, metadata, client, .. } = query;
         let run = move || {
-            let caller = Caller { name: &caller, claims: &claims };
+            let caller = Caller { name: &caller, claims: &claims, metadata: &metadata };
             match reader.view().for_reads(is_stale).query(&method, caller, request, Some(deadline))
             {
                 Ok(executed) => Ok(Ok(executed)),
@@ -297,7 +297,7 @@ mod tests {
     /// The result of a query that read at `index`.
     fn executed(index: u64, bytes: usize) -> Executed {
         let outcome = Outcome::Ok(vec![0; bytes].into());
-        Executed { index, outcome, replayed: false, trap_detail: None }
+        Executed::new(index, outcome)
     }
 
     #[test]

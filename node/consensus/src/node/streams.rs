@@ -13,12 +13,12 @@ use balsa_engine::wasm::{self, HostFault, Interrupted, MethodKind};
 use balsa_protocol::limits::STREAM_BYTES_MAX;
 use bytes::Bytes;
 
+use super::Node;
 use super::background::every;
 use super::live::{Client, FULL, Live, StandingQuery, generation};
 use super::reads::{QUERY_TIMEOUT, refused};
-use super::{Node, acquire};
 use crate::service::{
-    Consistency, Memory, Permit, Query, Requests, Result, ServiceError, Streaming,
+    Consistency, Memory, Permit, Query, Requests, Result, ServiceError, Streaming, Turn,
 };
 use crate::stream;
 
@@ -37,19 +37,20 @@ impl Node {
         &self,
         query: Query,
         requests: Option<Requests>,
-        permit: Permit,
+        turn: Turn,
         memory: Memory,
     ) -> Result<Streaming> {
-        let begun = Instant::now();
-        let ready_by = query.deadline.unwrap_or(begun + QUERY_TIMEOUT);
+        let ready_by = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
         self.wait_consistent(query.consistency, ready_by).await?;
         let reads = &self.0.reads;
-        let own_permit = acquire(&reads.streams, "too many streams are being read")?;
+        // Only now, so that all streams that wait for their turn share one read index.
+        let permit = turn.await?;
+        let own_permit = reads.streams.clone().acquire_owned().await;
         let unread = memory(STREAM_BYTES_MAX).ok_or(FULL)?;
-        let longest = begun + STREAM_TIMEOUT;
+        let longest = Instant::now() + STREAM_TIMEOUT;
         let deadline = query.deadline.map_or(longest, |deadline| deadline.min(longest));
         let (sender, messages) =
-            stream::channel(Box::new((permit, own_permit)), reads.queries.deliver.clone());
+            stream::channel(Box::new((own_permit, permit)), reads.queries.deliver.clone());
         let (live, reader, fatal) =
             (reads.live.clone(), reads.reader.clone(), self.0.fatal.clone());
         let (view, listening) = live.listen();
@@ -92,11 +93,11 @@ pub(super) fn run(
 ) -> Result<(), HostFault> {
     let is_stale = query.consistency != Consistency::Linearizable;
     let view = view.for_reads(is_stale);
-    let Query { method, request, caller, claims, .. } = query;
+    let Query { method, request, caller, claims, metadata, .. } = query;
     let is_allowed = {
         let (method, name, claims) = (method.clone(), caller.clone(), claims.clone());
         move || {
-            let caller = Caller { name: &name, claims: &claims };
+            let caller = Caller { name: &name, claims: &claims, metadata: "" };
             reader.policy().may_call(caller, &method, MethodKind::Query)
         }
     };
@@ -109,11 +110,11 @@ pub(super) fn run(
         }
     };
     let sink = Box::new(sink);
-    let who = Caller { name: &caller, claims: &claims };
+    let who = Caller { name: &caller, claims: &claims, metadata: &metadata };
     let ended = view.query_stream(&method, who, request.clone(), Some(deadline), sink, None);
     let (seen, generation) = (view.index(), generation(&view, &method).unwrap_or_default());
     drop(view);
-    client.sender.when_idle(move || drop(unread));
+    client.keep_until_read(unread);
     let end = match ended {
         Err(QueryError::Fault(fault)) => return Err(fault),
         _ if !is_allowed() => Err(refused(&QueryError::NotAllowed)),
@@ -129,6 +130,7 @@ pub(super) fn run(
                 method,
                 caller,
                 claims,
+                metadata,
                 request,
                 generation,
                 waits,

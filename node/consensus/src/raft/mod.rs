@@ -29,7 +29,8 @@ pub type Raft = openraft::Raft<types::TypeConfig, apply::Applier>;
 
 impl codec::ToPb<pb::Executed> for Executed {
     fn pb(&self) -> pb::Executed {
-        let outcome = balsa_protocol::command::Outcome::from(&self.outcome);
+        let mut outcome = balsa_protocol::command::Outcome::from(&self.outcome);
+        outcome.metadata.clone_from(&self.metadata);
         pb::Executed {
             index: self.index,
             outcome: prost::Message::encode_to_vec(&outcome).into(),

@@ -198,7 +198,7 @@ impl StateMachine {
         if method.kind != MethodKind::Command {
             return Ok(Reply::refused(Refusal::NotACommand, None));
         }
-        let caller = Caller { name: &call.caller, claims: &call.claims };
+        let caller = Caller { name: &call.caller, claims: &call.claims, metadata: "" };
         if !self.view.policy.may_call(caller, &call.method, method.kind) {
             return Ok(Reply::refused(Refusal::NotAllowed, None));
         }
@@ -212,7 +212,8 @@ impl StateMachine {
         // An expired session that is replaced was deleted. That stays, also if the call fails.
         self.merge(fold);
         let Some(context) = context else {
-            return Ok(self.remember(slot, index, &Outcome::Trap(TrapClass::Skipped), None));
+            let skipped = &Outcome::Trap(TrapClass::Skipped);
+            return Ok(self.remember(slot, index, skipped.into(), None));
         };
         if self.view.is_backfilling(name) {
             return Ok(Reply::refused(Refusal::Backfilling, None));
@@ -222,6 +223,7 @@ impl StateMachine {
             caller: self.view.policy.caller(caller),
             claims: call.claims.clone(),
             situation: self.situation(name, active.limits.max_bytes, may_grow)?,
+            metadata: call.metadata.clone(),
             ..Call::new(method, call.request.clone(), context, &limits)
         };
         let result = self.run(name, &method.path, &active.module, run)?;
@@ -232,7 +234,8 @@ impl StateMachine {
                 Reply::refused(refusal, detail)
             }
             None => {
-                let reply = self.remember(slot, index, &result.outcome, result.trap_detail);
+                let outcome = pb::Outcome { metadata: result.metadata, ..(&result.outcome).into() };
+                let reply = self.remember(slot, index, outcome, result.trap_detail);
                 // It ran again only for its reply, and keeps its place in the order of its stream.
                 let keeps_place = call.turn.is_some() && matches!(result.outcome, Outcome::Ok(_));
                 Reply { index: ran_at.filter(|_| keeps_place).unwrap_or(0), ..reply }
@@ -246,10 +249,10 @@ impl StateMachine {
         if call.key.is_empty() {
             return Ok(None);
         }
-        let pb::Call { method, request, key, caller, turn, claims } = call;
-        let caller = Caller { name: caller, claims };
+        let pb::Call { method, request, key, caller, turn, claims, canonical_hash, .. } = call;
+        let caller = Caller { name: caller, claims, metadata: "" };
         let after = turn.as_ref().map(|turn| turn.after.as_str());
-        let attempt = Attempt { module, method, key, request, caller, after };
+        let attempt = Attempt { module, method, key, request, canonical_hash, caller, after };
         let View { progress, limits, .. } = &mut self.view;
         self.sessions.check(&mut self.txn, progress, limits, &attempt).map(Some)
     }
@@ -313,14 +316,15 @@ impl StateMachine {
         &mut self,
         slot: Option<Slot>,
         index: u64,
-        outcome: &Outcome,
+        outcome: pb::Outcome,
         trap_detail: Option<String>,
     ) -> Reply {
-        let reply = Reply { trap_detail, ..Reply::with(outcome) };
+        let reply =
+            Reply { outcome: outcome.encode_to_vec().into(), trap_detail, ..Reply::default() };
         let Some(slot) = slot else { return reply };
         let View { progress, limits, .. } = &mut self.view;
         let (sessions, txn) = (&mut self.sessions, &mut self.txn);
-        if sessions.remember(txn, progress, limits, slot, index, outcome.into()) {
+        if sessions.remember(txn, progress, limits, slot, index, outcome) {
             return reply;
         }
         txn.roll_back();

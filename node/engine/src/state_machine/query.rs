@@ -146,7 +146,7 @@ impl View {
         let index = self.index();
         if self.is_backfilling(name) {
             let outcome = Outcome::Refused(Refusal::Backfilling);
-            return Ok((Executed { index, outcome, replayed: false, trap_detail: None }, None));
+            return Ok((Executed::new(index, outcome), None));
         }
         let (sink, resumed) = stream.unzip();
         let random = self.progress.digest().0;
@@ -155,6 +155,7 @@ impl View {
         let call = Call {
             caller: self.policy.caller(caller),
             claims: caller.claims.to_owned(),
+            metadata: caller.metadata.to_owned(),
             access: Access::Read { deadline },
             situation: Situation { is_stale: self.is_stale, room: None, gaps: self.gaps.clone() },
             sink,
@@ -164,8 +165,8 @@ impl View {
         let result = active.module.call(call, Txn::new(self.state.clone()).lend(name))?;
         let call = guest_log::Call { module: name, method: path, index };
         self.guest_log.finished(call, &result);
-        let CallResult { outcome, interrupted, trap_detail, waits, .. } = result;
-        let executed = Executed { index, outcome, replayed: false, trap_detail };
+        let CallResult { outcome, interrupted, trap_detail, waits, metadata, .. } = result;
+        let executed = Executed { index, outcome, replayed: false, trap_detail, metadata };
         match interrupted {
             Some(why) => Err(why.into()),
             None => Ok((executed, waits.map(|waits| stored(waits, name)))),

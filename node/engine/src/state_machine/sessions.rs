@@ -4,6 +4,9 @@
 //! and the outcome. A retry gets the first outcome, and nothing runs. Every outcome of a command
 //! that ran is kept: a response, a guest's error, a trap. A refusal is not, since nothing happened.
 //!
+//! **Equal requests.** Libraries encode a map in any order. So a call can also have the hash of a
+//! canonical form, and is a retry if either hash is that of the row.
+//!
 //! **UUIDv7 keys** contain the time of their creation. Keys older than `forgotten_before` are
 //! refused without a lookup, and only their rows are ever deleted. Hence the invariant: **no key
 //! that is still accepted has lost its row**, so no command runs twice. A key from the future keeps
@@ -87,6 +90,8 @@ pub(super) struct Attempt<'a> {
     pub(super) method: &'a str,
     pub(super) key: &'a str,
     pub(super) request: &'a [u8],
+    /// Empty: it has none.
+    pub(super) canonical_hash: &'a [u8],
     pub(super) caller: Caller<'a>,
     /// If it has a turn in a stream: the key of a command that must have succeeded; empty: none.
     pub(super) after: Option<&'a str>,
@@ -115,6 +120,7 @@ pub(super) struct Slot {
     request_hash: [u8; 32],
     /// The hash without the caller's issuer: that of an attempt before entries had claims.
     earlier_hash: [u8; 32],
+    canonical_hash: Option<[u8; 32]>,
     has_turn: bool,
 }
 
@@ -227,7 +233,8 @@ impl Sessions {
             let row: pb::Session = decode(&bytes)?;
             if slot.minted_ms.is_some() || row.time_ms >= progress.forgotten_before_ms {
                 let hashes = [slot.request_hash, slot.earlier_hash];
-                let is_same = hashes.iter().any(|hash| row.request_hash == hash[..]);
+                let is_same = hashes.iter().any(|hash| row.request_hash == hash[..])
+                    || slot.canonical_hash.is_some_and(|hash| row.canonical_hash == hash[..]);
                 return Ok(match (is_same, &row.outcome) {
                     (true, Some(_)) => Verdict::Replay(row),
                     (true, None) => Verdict::Again(row.index),
@@ -261,7 +268,9 @@ impl Sessions {
         let request_hash = slot.request_hash.to_vec().into();
         let time_key =
             slot.minted_ms.is_none().then(|| Key::OpaqueTime { time_ms, index }.encode());
-        let mut row = pb::Session { request_hash, index, time_ms, outcome: Some(outcome) };
+        let canonical_hash = slot.canonical_hash.map_or_else(Vec::new, Vec::from).into();
+        let mut row =
+            pb::Session { request_hash, index, time_ms, outcome: Some(outcome), canonical_hash };
         let mut value = row.encode_to_vec();
         let cost = |value: &[u8]| row_bytes(&slot.key, value.len(), time_key.as_deref());
         if !is_small
@@ -306,19 +315,23 @@ impl Sessions {
 
 impl Slot {
     fn of(attempt: &Attempt<'_>) -> Self {
-        let Attempt { module, method, key, request, caller, .. } = *attempt;
+        let Attempt { module, method, key, request, canonical_hash, caller, after } = *attempt;
         // The key of a caller belongs to it: others must not get its replies.
-        let earlier_hash = *match caller.name {
-            "" => blake3::hash(request),
-            name => blake3::keyed_hash(blake3::hash(name.as_bytes()).as_bytes(), request),
-        }
-        .as_bytes();
+        let of_caller = |bytes| match caller.name {
+            "" => blake3::hash(bytes).into(),
+            name => blake3::keyed_hash(blake3::hash(name.as_bytes()).as_bytes(), bytes).into(),
+        };
         // Two issuers can have the same subject.
-        let request_hash = caller.issuer().map_or(earlier_hash, |issuer| {
-            *blake3::keyed_hash(&earlier_hash, issuer.as_bytes()).as_bytes()
-        });
+        let of_issuer = |hash: [u8; 32]| {
+            caller.issuer().map_or(hash, |it| blake3::keyed_hash(&hash, it.as_bytes()).into())
+        };
+        let earlier_hash = of_caller(request);
+        let request_hash = of_issuer(earlier_hash);
+        let canonical_hash =
+            (!canonical_hash.is_empty()).then(|| of_issuer(of_caller(canonical_hash)));
         let (key, minted_ms) = row_key(module, method, key);
-        Self { key, minted_ms, request_hash, earlier_hash, has_turn: attempt.after.is_some() }
+        let has_turn = after.is_some();
+        Self { key, minted_ms, request_hash, earlier_hash, canonical_hash, has_turn }
     }
 }
 

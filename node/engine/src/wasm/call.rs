@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::time::Instant;
 
+use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::{MEMORY_BYTES_MAX, Replicated};
 use bytes::Bytes;
 use wasmtime::Store;
@@ -85,6 +86,8 @@ pub struct Call {
     pub caller: String,
     /// The claims of the caller's JWT, as in a [`Caller`](crate::policy::Caller).
     pub claims: String,
+    /// The metadata of the request that the module declares, in the same form.
+    pub metadata: String,
     /// Fuel for all of it: instantiation, constructors, the call, and host functions. The first
     /// call of a stream gets the same amount again after each message that it sends.
     pub fuel: u64,
@@ -188,6 +191,8 @@ pub struct CallResult {
     pub took: Span,
     /// The text of a trap, for the module's author. Never replicated.
     pub trap_detail: Option<String>,
+    /// The headers and trailers that it has set; none after a trap.
+    pub metadata: Vec<Metadatum>,
     /// What it logged on this node.
     pub logs: Vec<LogLine>,
     /// A warning for the log if it used much of its fuel. It is not repeated for similar calls.
@@ -234,21 +239,7 @@ impl Call {
             MethodKind::Query => (limits.query_fuel, Access::Read { deadline: None }),
         };
         let (export, memory_bytes) = (Export::Call(method.index), limits.memory_bytes);
-        let (caller, claims, sink, resumed) = (String::new(), String::new(), None, None);
-        let situation = super::Situation::default();
-        Self {
-            export,
-            input,
-            context,
-            situation,
-            caller,
-            claims,
-            fuel,
-            memory_bytes,
-            access,
-            sink,
-            resumed,
-        }
+        Self { export, input, context, fuel, memory_bytes, access, ..Self::none() }
     }
 
     /// `balsa_migrate` on the state of version `from`, or `balsa_init` if there is none.
@@ -257,17 +248,13 @@ impl Call {
             export: if from.is_some() { Export::Migrate } else { Export::Init },
             input: Bytes::copy_from_slice(from.unwrap_or_default().as_bytes()),
             context,
-            situation: super::Situation::default(),
-            caller: String::new(),
-            claims: String::new(),
             fuel: limits.migrate_fuel,
             memory_bytes: limits.memory_bytes,
             access: Access::Write {
                 writes_max: limits.migrate_writes,
                 bytes_max: limits.migrate_bytes,
             },
-            sink: None,
-            resumed: None,
+            ..Self::none()
         }
     }
 
@@ -296,6 +283,7 @@ impl Call {
             situation: super::Situation::default(),
             caller: String::new(),
             claims: String::new(),
+            metadata: String::new(),
             fuel: START_UP_FUEL,
             memory_bytes: MEMORY_BYTES_MAX,
             access: Access::Read { deadline: None },
@@ -418,6 +406,7 @@ impl Module {
         let may_warn = refuelled == 0 && !matches!(outcome, Outcome::Trap(_));
         let fuel_warning = may_warn.then(|| self.fuel_warning(&run.call, fuel_used)).flatten();
         Ok(CallResult {
+            metadata: if trap_detail.is_none() { run.metadata } else { Vec::new() },
             outcome,
             interrupted,
             fuel_used,
@@ -536,6 +525,7 @@ impl CallResult {
             fuel_used: 0,
             took: Stopwatch::start().stop(),
             trap_detail: None,
+            metadata: Vec::new(),
             logs: Vec::new(),
             fuel_warning: None,
             written: Written::default(),

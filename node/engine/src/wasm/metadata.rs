@@ -28,6 +28,9 @@ pub struct Metadata {
     /// The tool that built the module; informative.
     #[prost(string, tag = "6")]
     pub sdk: String,
+    /// The names of the metadata of requests that the module gets, as UTF-8.
+    #[prost(bytes = "vec", repeated, tag = "7")]
+    pub request_metadata: Vec<Vec<u8>>,
 }
 
 /// `balsa.module.v1.Method`.

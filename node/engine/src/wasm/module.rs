@@ -1,6 +1,6 @@
 //! A module that can be called.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use super::call::Export;
 use super::check::{self, Inspection, Rejection, refuse};
 use super::engine::Engine;
 use super::host::ABI;
+use super::host::headers;
 use super::image;
 use super::metadata::Metadata;
 use super::outcome::HostFault;
@@ -20,11 +21,12 @@ use super::reuse::InitialMemory;
 use super::run::Run;
 use super::stack;
 use super::thread::on_a_deep_stack;
+use crate::command::METADATA_APPLY_VERSION;
 use crate::measure::RunMeter;
 
 /// Imports that came after version 1 of the host's semantics, with their version. New ones need a
 /// new version.
-const LATER_IMPORTS: [(&str, u32); 11] = [
+const LATER_IMPORTS: [(&str, u32); 13] = [
     ("caller", 2),
     ("alarm", 2),
     ("running", 2),
@@ -36,6 +38,8 @@ const LATER_IMPORTS: [(&str, u32); 11] = [
     ("backfill", 3),
     ("has_input", 3),
     ("claims", 4),
+    ("metadata", METADATA_APPLY_VERSION),
+    ("set_metadata", METADATA_APPLY_VERSION),
 ];
 
 /// A checked, instrumented and compiled module. Cheap to clone.
@@ -65,6 +69,7 @@ pub struct Method {
     pub streaming: bool,
     /// Whether it takes a stream of requests. A command runs once for each request and answers it
     /// with one message. A query runs again for each request that arrives while its stream is open.
+    /// Either runs only once if it [collects](Self::collects).
     pub client_streaming: bool,
     /// Position in the module's method table: what `balsa_call` gets.
     pub index: u32,
@@ -76,6 +81,12 @@ impl Method {
     /// Whether it gets one message and answers with one.
     pub fn is_unary(&self) -> bool {
         !self.streaming && !self.client_streaming
+    }
+
+    /// Whether it answers a stream of requests with one message. Its input has all of them, each as
+    /// a field with the number 1.
+    pub fn collects(&self) -> bool {
+        self.client_streaming && !self.descriptor.is_server_streaming()
     }
 }
 
@@ -93,6 +104,7 @@ pub(super) struct Compiled {
     pub(super) instance: InstancePre<Run>,
     pub(super) initial_memory: InitialMemory,
     imports: Imports,
+    request_metadata: Vec<String>,
     apply_version: u32,
     /// The fuel that the log last warned of, by export.
     pub(super) warned_fuel: Mutex<BTreeMap<Export, u64>>,
@@ -103,6 +115,7 @@ struct Imports {
     alarm: bool,
     running: bool,
     backfill: bool,
+    set_metadata: bool,
 }
 
 impl Module {
@@ -184,6 +197,16 @@ impl Module {
         self.compiled.imports.running
     }
 
+    /// The names of the metadata that it gets with requests, in ascending order.
+    pub fn request_metadata(&self) -> &[String] {
+        &self.compiled.request_metadata
+    }
+
+    /// Whether its responses can have metadata.
+    pub fn sets_metadata(&self) -> bool {
+        self.compiled.imports.set_metadata
+    }
+
     /// The first version of the host's semantics that accepts it.
     pub fn apply_version(&self) -> u32 {
         self.compiled.apply_version
@@ -243,9 +266,17 @@ impl Compiled {
             ..
         } = inspection;
         let does_import = |name: &str| imports.contains(&format!("{ABI}.{name}"));
-        let [alarm, running, backfill] = ["alarm", "running", "backfill"].map(does_import);
-        // Streams of requests came with version 3.
-        let oldest = if methods.iter().any(|method| method.client_streaming) { 3 } else { 1 };
+        let [alarm, running, backfill, set_metadata] =
+            ["alarm", "running", "backfill", "set_metadata"].map(does_import);
+        // Older nodes accept any names in a module that cannot read them.
+        let request_metadata =
+            if does_import("metadata") { declared(&metadata)? } else { Vec::new() };
+        let version = |method: &Method| match method.client_streaming {
+            true if method.collects() => METADATA_APPLY_VERSION,
+            true => 3,
+            false => 1,
+        };
+        let oldest = methods.iter().map(version).fold(1, u32::max);
         let later = LATER_IMPORTS.into_iter().filter(|(name, _)| does_import(name));
         let apply_version = later.map(|(_, version)| version).fold(oldest, u32::max);
         if is_new {
@@ -271,11 +302,28 @@ impl Compiled {
             descriptors,
             instance,
             initial_memory,
-            imports: Imports { alarm, running, backfill },
+            imports: Imports { alarm, running, backfill, set_metadata },
+            request_metadata,
             apply_version,
             warned_fuel: Mutex::default(),
         })
     }
+}
+
+/// The names of the metadata that a module reads, in ascending order.
+fn declared(metadata: &Metadata) -> Result<Vec<String>, Rejection> {
+    let names = metadata.request_metadata.iter().map(|name| headers::checked(name).map(Into::into));
+    let why = match names.collect::<Result<BTreeSet<String>, _>>() {
+        Ok(names) if (1..=headers::NAMES_MAX).contains(&names.len()) => {
+            return Ok(names.into_iter().collect());
+        }
+        Ok(names) => format!("declares {} names, and not 1 to {}", names.len(), headers::NAMES_MAX),
+        Err(why) => why,
+    };
+    refuse(format!(
+        "the module reads metadata of requests, but {why}: see `metadata = [\"x-tenant\"]` in \
+         balsa_sdk::export!"
+    ))
 }
 
 fn refused_import(error: wasmtime::Error) -> Rejection {

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use balsa_protocol::command::Metadatum;
 use blake3::OutputReader;
 use bytes::Bytes;
 use wasmtime::{Instance, Memory, ResourceLimiter};
@@ -28,6 +29,8 @@ pub(super) struct Run {
     pub(super) random: Option<Box<OutputReader>>,
     pub(super) logs: Logs,
     pub(super) written: Written,
+    /// Of the response.
+    pub(super) metadata: Vec<Metadatum>,
     /// Fuel that a stream got in addition, after its messages.
     pub(super) refuelled: u64,
     pub(super) waits: Waits,
@@ -54,6 +57,7 @@ impl Run {
             random: None,
             logs: Logs::default(),
             written: Written::default(),
+            metadata: Vec::new(),
             refuelled: 0,
             waits: Waits { kept, ..Waits::default() },
             denied: None,

@@ -228,13 +228,6 @@ fn method(
     }
     let [client_streaming, server_streaming] =
         [descriptor.is_client_streaming(), descriptor.is_server_streaming()];
-    if client_streaming && !server_streaming {
-        return refuse(format!(
-            "`{path}` takes a stream of requests and answers with one message: make its response a \
-             stream, too (a command answers each request, and a query any number of times), or \
-             its request a single message"
-        ));
-    }
     if server_streaming && !client_streaming && kind == MethodKind::Command {
         return refuse(format!(
             "`{path}` is a command and answers with a stream; only a query may: make its response \

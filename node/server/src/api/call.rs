@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use balsa_consensus::metrics::Metrics;
 use balsa_consensus::service::{
@@ -11,12 +12,15 @@ use balsa_consensus::traces::Traces;
 use balsa_engine::wasm::MethodKind;
 use balsa_protocol::Reason;
 use balsa_protocol::admin::admin_server::AdminServer;
-use balsa_protocol::limits::{CALL_BYTES, METHOD_BYTES_MAX, SERVICE_REQUEST_BYTES_MAX};
+use balsa_protocol::command::Metadatum;
+use balsa_protocol::limits::{
+    CALL_BYTES, LIVE_STREAM_BYTES, METHOD_BYTES_MAX, SERVICE_REQUEST_BYTES_MAX,
+};
 use bytes::Bytes;
 use futures::future::pending;
 use futures::{FutureExt, StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
-use http_body_util::StreamBody;
+use http_body_util::{Either, StreamBody};
 use prost_reflect::MethodDescriptor;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -27,21 +31,25 @@ use tonic_health::pb::health_server::HealthServer;
 use super::STREAM_WINDOW_BYTES;
 use super::access::{Access, DEEP_CHECK, log_refusal};
 use super::admin::{self, AdminService, called_by, operators};
-use super::commands;
 use super::credential::{Credential, Lease};
 use super::health::HealthService;
-use super::message::{self, ClientBody, RECEIVE_TIMEOUT, RequestBody, Requests, late};
+use super::message::{self, ClientBody, RECEIVE_TIMEOUT, RequestBody, late};
 use super::reflection::own_method;
+use super::requests::Requests;
 use super::routes::{CallRecord, Route, Routes, Table};
 use super::services::{Services, answer, within};
 use super::status::{failure, of_error, outcome_for};
 use super::stream::{Client, Stream};
 use super::web::rest;
+use super::{canonical, commands, metadata};
 use crate::transport::{Charge, Share, Usage};
 
 /// Load balancers ask this, so it is answered even when all places for calls of the node's own
 /// services are taken.
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+
+/// A stream is refused when none of its client's has begun for so long.
+const TURN_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 5 } else { 30 });
 
 const BALSA_INDEX: HeaderName = HeaderName::from_static("balsa-index");
 const BALSA_NODE: HeaderName = HeaderName::from_static("balsa-node");
@@ -67,9 +75,14 @@ impl<B: Backend> Core<B> {
         usage: &Arc<Usage>,
     ) -> Result<Streaming, Status> {
         let deadline = query.deadline.map(Instant::from_std);
-        let (permit, share) = (Box::new(usage.take(Share::Streams, 1)?), Arc::clone(usage));
+        let _waiting = usage.take(Share::Live, LIVE_STREAM_BYTES + query.request.len())?;
+        let (waiter, share) = (Arc::clone(usage), Arc::clone(usage));
+        let turn = async move {
+            let turn = waiter.turn(TURN_TIMEOUT).await.map(|turn| Box::new(turn) as Permit);
+            turn.map_err(|_| ServiceError::Overloaded("too many streams are being read"))
+        };
         let memory = move |bytes| Some(Box::new(share.take(Share::Live, bytes).ok()?) as Permit);
-        let begun = self.backend.query_stream(query, requests, permit, Arc::new(memory));
+        let begun = self.backend.query_stream(query, requests, turn.boxed(), Arc::new(memory));
         within(deadline, begun).await?.map_err(of_error)
     }
 }
@@ -224,7 +237,12 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         let stopping = self.core.stopping.clone();
         let may_go_on =
             operator.and_then(|it| called_by(it, &mut request, (&self.access, usage), backend));
-        let request = request.map(|body| RequestBody::new(body, usage, stopping));
+        let (mut head, mut body) = request.into_parts();
+        if message::is_gzip(&head.headers) {
+            body = Requests::open(body, &head.headers, usage, CancellationToken::new())?.inflated();
+            head.headers.remove(message::ENCODING);
+        }
+        let request = Request::from_parts(head, RequestBody::new(body, usage, stopping));
         answer(service, request, usage, place, may_go_on).await
     }
 
@@ -241,10 +259,11 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         let (from, code) = (usage.connection().from, Code::Cancelled);
         let record = CallRecord { route, started, from, span, code, counts: true };
         let (charge, caller) = (usage.charge(Share::Bytes), Credential::default());
+        let (deadline, metadata) = (None, String::new());
         let mut call =
-            Call { headers, body, charge, deadline: None, caller, shows_traps: false, record };
+            Call { headers, body, charge, deadline, metadata, caller, shows_traps: false, record };
         let method = &call.record.route.method;
-        match (method.client_streaming, method.streaming) {
+        match (method.client_streaming && !method.collects(), method.streaming) {
             (true, false) => return Box::pin(self.commands(call, usage)).await,
             (true, true) => return Box::pin(self.bidirectional_query(call, usage)).await,
             (false, true) => {
@@ -257,17 +276,23 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         }
         let executed = self.unary(&mut call, usage).await;
         call.record.ends(executed.as_ref().err());
-        let (message, index, replayed) = executed?;
-        Ok(success(message::reply(&message, call.charge), Some(index), replayed))
+        let (message, set, index, replayed) = executed?;
+        let mut response =
+            success(message::reply(&message, &set, call.charge), Some(index), replayed);
+        metadata::append(response.headers_mut(), set.iter().filter(|it| !it.is_trailer));
+        Ok(response)
     }
 
-    /// A stream of commands. The response's headers are sent at once: clients can wait for them
-    /// before they send a request.
+    /// A stream of commands. The response's headers are sent at once, unless the module can set
+    /// any: clients can wait for them before they send a request.
     async fn commands(&self, mut call: Call, usage: &Arc<Usage>) -> Result<Response<Body>, Status> {
         let admitted = self.admit(&mut call, usage).await;
         admitted.inspect_err(|error| call.record.ends(Some(error)))?;
         let lease = self.lease(&call, usage);
-        Ok(success(commands::run(call, lease, usage, &self.core.backend)?, None, false))
+        let (body, headers) = commands::run(call, lease, usage, &self.core.backend).await?;
+        let mut response = success(body, None, false);
+        response.headers_mut().extend(headers);
+        Ok(response)
     }
 
     fn lease(&self, call: &Call, usage: &Arc<Usage>) -> Arc<Lease> {
@@ -283,13 +308,14 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         let admitted = self.admit(&mut call, usage).await.and_then(|()| call.query());
         let mut query = admitted.inspect_err(|error| call.record.ends(Some(error)))?;
         let lease = self.lease(&call, usage);
-        let Call { body, shows_traps, mut record, .. } = call;
+        let Call { body, headers, shows_traps, mut record, .. } = call;
         let (core, usage) = (Arc::clone(&self.core), Arc::clone(usage));
         let frames = async move {
             let begun = async {
                 // The query continues while its connection closes.
                 let never = CancellationToken::new();
-                let requests = Requests::open(body, &usage, never)?;
+                let requests = Requests::open(body, &headers, &usage, never)?;
+                drop(headers);
                 let (first, further, failure) = requests.split().await?;
                 lease.check()?;
                 query.request = first;
@@ -347,26 +373,36 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     }
 
     /// The request message. While it arrives, the caller's credential may lapse.
-    async fn message(&self, call: &mut Call) -> Result<Bytes, Status> {
-        let message = call.message().await?;
+    async fn message(&self, call: &mut Call, usage: &Arc<Usage>) -> Result<Bytes, Status> {
+        let message = match call.record.route.method.collects() {
+            true => Box::pin(call.messages(usage)).await?,
+            false => call.message().await?,
+        };
         self.access.check_again(&call.caller, || self.core.backend.policy())?;
         Ok(message)
     }
 
-    /// The reply, its index in the log, and whether it is a stored one.
+    /// The reply, its metadata, its index in the log, and whether it is a stored one.
     async fn unary(
         &self,
         call: &mut Call,
         usage: &Arc<Usage>,
-    ) -> Result<(Bytes, u64, bool), Status> {
+    ) -> Result<(Bytes, Vec<Metadatum>, u64, bool), Status> {
         let backend = self.core.backend.clone();
         let kind = call.record.route.method.kind;
         self.admit(call, usage).await?;
         let executed = match kind {
             MethodKind::Command => {
+                let (key, request) =
+                    (message::key(&call.headers)?, self.message(call, usage).await?);
                 let command = Execute {
-                    key: message::key(&call.headers)?,
-                    request: self.message(call).await?,
+                    canonical_hash: match key {
+                        Some(_) => canonical::hash(&call.record.route, &request).await,
+                        None => Bytes::new(),
+                    },
+                    key,
+                    request,
+                    metadata: std::mem::take(&mut call.metadata),
                     method: call.record.route.method.path.clone(),
                     caller: std::mem::take(&mut call.caller.name),
                     claims: std::mem::take(&mut call.caller.claims),
@@ -382,7 +418,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
             }
             MethodKind::Query => {
                 let mut query = call.query()?;
-                query.request = self.message(call).await?;
+                query.request = self.message(call, usage).await?;
                 let _running = call.charge.running();
                 within(call.deadline, Box::pin(backend.query(query))).await?
             }
@@ -390,21 +426,23 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         .map_err(of_error)?;
         let (index, replayed) = (executed.index, executed.replayed);
         call.record.at(index, replayed);
-        let message = outcome_for(executed, call.shows_traps)?;
+        let (message, metadata) = outcome_for(executed, call.shows_traps)?;
         call.charge.cover(message.len()).map_err(|full| match kind {
             // It was applied, and a retry with its key gets the reply.
             MethodKind::Command => of_error(ServiceError::OutcomeUnknown),
             MethodKind::Query => full.into(),
         })?;
-        Ok((message, index, replayed))
+        Ok((message, metadata, index, replayed))
     }
 
     /// A query that answers with a stream, and the index it reads at.
     async fn stream(&self, call: &mut Call, usage: &Arc<Usage>) -> Result<(u64, Stream), Status> {
         self.admit(call, usage).await?;
         let mut query = call.query()?;
-        query.request = self.message(call).await?;
+        query.request = self.message(call, usage).await?;
         let _running = call.charge.running();
+        // Thousands of streams may wait for their turn, so they are charged as live ones.
+        (call.charge, call.headers) = (usage.charge(Share::Bytes), HeaderMap::new());
         let Streaming { index, messages } = self.core.query_stream(query, None, usage).await?;
         call.record.at(index, false);
         let (stopping, failure) = (self.core.stopping.clone(), pending().boxed());
@@ -426,6 +464,8 @@ pub(super) struct Call {
     charge: Charge,
     /// When the client stops waiting.
     pub(super) deadline: Option<Instant>,
+    /// What the module gets of the headers.
+    pub(super) metadata: String,
     /// The caller, once it is admitted.
     caller: Credential,
     /// Whether it gets the text of a trap.
@@ -434,11 +474,12 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// Charges the headers, and sets the deadline.
+    /// Charges the headers, and sets the deadline and the metadata.
     fn read_headers(&mut self) -> Result<(), Status> {
         let header = |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len();
         self.charge.add(CALL_BYTES + self.headers.iter().map(header).sum::<usize>())?;
         self.deadline = message::deadline(&self.headers, self.record.started)?;
+        self.metadata = metadata::of_request(&self.record.route.request_metadata, &self.headers)?;
         Ok(())
     }
 
@@ -450,14 +491,26 @@ impl Call {
             method: self.record.route.method.path.clone(),
             caller: self.caller.name.clone(),
             claims: self.caller.claims.clone(),
+            metadata: self.metadata.clone(),
             client: self.charge.caller(),
             deadline: self.deadline.map(Instant::into_std),
         })
     }
 
+    /// All messages of a stream of requests, as one. Its client may pause between them.
+    async fn messages(&mut self, usage: &Arc<Usage>) -> Result<Bytes, Status> {
+        let body = std::mem::replace(&mut self.body, Either::Right(Default::default()));
+        let requests = Requests::open(body, &self.headers, usage, usage.closing.clone())?;
+        self.charge = usage.charge(Share::Bytes);
+        let all = within(self.deadline, requests.collect()).await??;
+        self.charge.add(CALL_BYTES + all.len())?;
+        Ok(all)
+    }
+
     /// The request message, unless it takes too long.
     async fn message(&mut self) -> Result<Bytes, Status> {
-        let mut reading = std::pin::pin!(message::read(&mut self.body, &mut self.charge));
+        let mut reading =
+            std::pin::pin!(message::read(&mut self.body, &self.headers, &mut self.charge));
         // The message of most calls came with their headers: no need for a timer then.
         if let Poll::Ready(message) = futures::poll!(reading.as_mut()) {
             return message;

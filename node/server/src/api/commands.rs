@@ -12,13 +12,15 @@ use std::sync::Arc;
 use balsa_consensus::service::{Backend, Execute, Outcomes, ServiceError};
 use balsa_engine::command::Executed;
 use balsa_engine::state_machine::key_in_stream;
+use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::STREAM_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::{self, ReadyChunks, StreamExt};
+use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::StreamBody;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::body::Body;
@@ -26,10 +28,11 @@ use tonic::{Code, Status};
 
 use super::call::Call;
 use super::credential::Lease;
-use super::message::{self, Requests};
-use super::routes::CallRecord;
+use super::requests::Requests;
+use super::routes::{CallRecord, Route};
 use super::services::within;
 use super::status::{of_error, outcome_for};
+use super::{canonical, message, metadata};
 use crate::transport::{Share, Usage};
 
 /// Responses in one frame.
@@ -41,6 +44,7 @@ type Arrival = Result<Instant, Box<Status>>;
 /// Turns requests into commands.
 struct Reader {
     requests: Requests,
+    route: Arc<Route>,
     lease: Arc<Lease>,
     lapsed: BoxFuture<'static, Status>,
     /// Bytes of responses that the client may still leave unread.
@@ -65,35 +69,40 @@ struct Writer {
     shows_traps: bool,
     /// The highest log index of a response.
     index: Option<u64>,
+    /// Takes the headers that the module sets for the first command.
+    headers: Option<oneshot::Sender<HeaderMap>>,
+    /// Those of the last command that has set any.
+    trailers: Vec<Metadatum>,
 }
 
-/// Runs the commands of `call`, whose caller was admitted. Returns the body of the response.
-pub(super) fn run(
+/// Runs the commands of `call`, whose caller was admitted. Returns the body of the response, and
+/// the headers from its module. Those of a module that can set any wait for the first outcome.
+pub(super) async fn run(
     call: Call,
     lease: Arc<Lease>,
     usage: &Arc<Usage>,
     backend: &impl Backend,
-) -> Result<Body, Status> {
-    let Call { headers, body, deadline, shows_traps, mut record, .. } = call;
-    let requests = Requests::open(body, usage, usage.closing.clone());
+) -> Result<(Body, HeaderMap), Status> {
+    let Call { headers, body, deadline, shows_traps, metadata, mut record, .. } = call;
+    let requests = Requests::open(body, &headers, usage, usage.closing.clone());
     let begun = message::key(&headers).and_then(|key| Ok((key, requests?)));
     let (key, requests) = begun.inspect_err(|error| record.ends(Some(error)))?;
     record.counts = false;
     let room = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
     let (arrived, arrivals) = mpsc::unbounded_channel();
     let (frames, responses) = mpsc::unbounded_channel();
-    let method = record.route.method.path.clone();
+    let (method, route) = (record.route.method.path.clone(), Arc::clone(&record.route));
+    let (headers, first) = route.sets_metadata.then(oneshot::channel).unzip();
     let reader = Reader {
         requests,
+        route,
         room: Arc::clone(&room),
         template: Execute {
             method,
-            request: Bytes::new(),
-            key: None,
             caller: lease.credential.name.clone(),
             claims: lease.credential.claims.clone(),
-            deadline: None,
-            trace: None,
+            metadata,
+            ..Execute::default()
         },
         lapsed: lease.lapsed(),
         lease,
@@ -107,10 +116,16 @@ pub(super) fn run(
     });
     let outcomes = backend.execute_many(commands.boxed());
     let usage = Arc::clone(usage);
-    let writer = Writer { frames, room, arrivals, usage, record, shows_traps, index: None };
+    let (index, trailers) = (None, Vec::new());
+    let writer =
+        Writer { frames, room, arrivals, usage, record, shows_traps, index, headers, trailers };
     tokio::spawn(writer.run(outcomes.ready_chunks(BATCH_MAX), deadline));
     let responses = UnboundedReceiverStream::new(responses).map(Ok::<_, Status>);
-    Ok(Body::new(StreamBody::new(responses)))
+    let headers = match first {
+        Some(first) => first.await.unwrap_or_default(),
+        None => HeaderMap::new(),
+    };
+    Ok((Body::new(StreamBody::new(responses)), headers))
 }
 
 impl Reader {
@@ -138,7 +153,11 @@ impl Reader {
         arrivals.send(Ok(Instant::now())).ok()?;
         let key = self.key.as_deref().map(|key| key_in_stream(key, self.count));
         self.count += 1;
-        Some(Execute { request, key, ..self.template.clone() })
+        let canonical_hash = match key {
+            Some(_) => canonical::hash(&self.route, &request).await,
+            None => Bytes::new(),
+        };
+        Some(Execute { request, key, canonical_hash, ..self.template.clone() })
     }
 }
 
@@ -150,7 +169,10 @@ impl Writer {
         }
         self.record.ends(ended.as_ref().err());
         let index = self.index.filter(|_| ended.is_ok());
-        let mut end = message::trailers(ended.err());
+        let mut end = match ended {
+            Ok(()) => message::success(&self.trailers),
+            Err(status) => message::trailers(Some(status)),
+        };
         if let (Some(trailers), Some(index)) = (end.trailers_mut(), index) {
             self.record.at(index, false);
             trailers.insert("balsa-index", index.into());
@@ -181,7 +203,17 @@ impl Writer {
     ) -> Result<(), Status> {
         let executed = result.map_err(of_error)?;
         let (index, replayed) = (executed.index, executed.replayed);
-        message::frame(&outcome_for(executed, self.shows_traps)?, responses);
+        let (response, mut set) = outcome_for(executed, self.shows_traps)?;
+        message::frame(&response, responses);
+        if let Some(first) = self.headers.take() {
+            let mut headers = HeaderMap::new();
+            metadata::append(&mut headers, set.iter().filter(|it| !it.is_trailer));
+            let _ = first.send(headers);
+        }
+        set.retain(|it| it.is_trailer);
+        if !set.is_empty() {
+            self.trailers = set;
+        }
         let meter = &self.record.route.meter;
         if let Ok(Ok(since)) = self.arrivals.try_recv() {
             meter.answered(Code::Ok, since.elapsed());

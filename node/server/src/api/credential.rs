@@ -36,7 +36,7 @@ pub(super) enum Proof {
 
 impl Credential {
     pub(super) fn caller(&self) -> Caller<'_> {
-        Caller { name: &self.name, claims: &self.claims }
+        Caller { name: &self.name, claims: &self.claims, metadata: "" }
     }
 }
 

@@ -16,7 +16,6 @@ const SMALL_BYTES: usize = 32 * 1024;
 /// Inflates `data` to at most `max` bytes. Large results are made on a blocking thread, one at a
 /// time. The caller charges the result to its client.
 pub(super) async fn inflate(data: Bytes, max: usize) -> Result<Bytes, Status> {
-    static TURN: Semaphore = Semaphore::const_new(1);
     let too_large = || {
         let why = format!("the request has more than {max} bytes once it is inflated");
         failure(Reason::RequestTooLarge, &why)
@@ -27,12 +26,20 @@ pub(super) async fn inflate(data: Bytes, max: usize) -> Result<Bytes, Status> {
     {
         return Ok(small);
     }
+    one_at_a_time(move || up_to(&data, max)).await??.ok_or_else(too_large)
+}
+
+/// Runs `work`, which takes milliseconds and megabytes, on a blocking thread.
+pub(super) async fn one_at_a_time<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    static TURN: Semaphore = Semaphore::const_new(1);
     let turn = TURN.acquire().await;
-    let inflated = tokio::task::spawn_blocking(move || {
+    let done = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        up_to(&data, max)
+        work()
     });
-    inflated.await.map_err(|error| Status::internal(error.to_string()))??.ok_or_else(too_large)
+    done.await.map_err(|error| Status::internal(error.to_string()))
 }
 
 /// `None` if there are more than `max` bytes.

@@ -15,27 +15,26 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use balsa_consensus::service::{Consistency, ServiceError};
+use balsa_consensus::service::Consistency;
 use balsa_protocol::Reason;
-use balsa_protocol::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PUSHBACK_MS, REQUEST_BYTES_MAX};
+use balsa_protocol::command::Metadatum;
+use balsa_protocol::limits::{IDEMPOTENCY_KEY_BYTES_MAX, REQUEST_BYTES_MAX};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::future::{BoxFuture, pending};
-use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt};
+use futures::future::BoxFuture;
+use futures::{FutureExt, stream};
 use http::{HeaderMap, HeaderValue};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either, StreamBody};
 use hyper::body::Incoming;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 
-use super::STREAM_WINDOW_BYTES;
-use super::status::{failure, of_error};
+use super::status::failure;
+use super::{gzip, metadata};
 use crate::transport::{Charge, Share, Usage};
 
 /// How long a request message may take to arrive, whatever the client's deadline: the largest one
@@ -43,6 +42,9 @@ use crate::transport::{Charge, Share, Usage};
 pub(super) const RECEIVE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 5 } else { 30 });
 /// Requests to the node's own services have a second more for as many bytes: a module is large.
 const RECEIVE_BYTES_PER_SECOND: u32 = 32 * 1024;
+
+/// The header that says how messages are compressed.
+pub(super) const ENCODING: &str = "grpc-encoding";
 
 /// The body of a gRPC request, as received or as translated by [`web`](super::web).
 pub(super) type ClientBody = Either<Incoming, UnsyncBoxBody<Bytes, Status>>;
@@ -135,9 +137,39 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 /// Flag and length before a message.
 pub(super) const PREFIX_BYTES: usize = 5;
 
+/// Whether messages of this request may be compressed, with gzip.
+pub(super) fn is_gzip(headers: &HeaderMap) -> bool {
+    headers.get(ENCODING).is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"gzip"))
+}
+
 /// Reads the one message of a unary request.
-pub(super) async fn read(body: &mut ClientBody, charge: &mut Charge) -> Result<Bytes, Status> {
-    finish(collect(body, charge, REQUEST_BYTES_MAX).await?)
+pub(super) async fn read(
+    body: &mut ClientBody,
+    headers: &HeaderMap,
+    charge: &mut Charge,
+) -> Result<Bytes, Status> {
+    let framed = only(collect(body, charge, REQUEST_BYTES_MAX).await?)?;
+    if framed[0] == 0 {
+        return Ok(framed.slice(PREFIX_BYTES..));
+    }
+    let message = Box::pin(inflate(framed, is_gzip(headers))).await?;
+    charge.add(message.len())?;
+    Ok(message)
+}
+
+/// The message in these bytes, whose prefix says that it is compressed.
+pub(super) async fn inflate(framed: Bytes, is_gzip: bool) -> Result<Bytes, Status> {
+    match is_gzip {
+        true => gzip::inflate(framed.slice(PREFIX_BYTES..), REQUEST_BYTES_MAX).await,
+        false => Err(compressed()),
+    }
+}
+
+fn compressed() -> Status {
+    let mut status = Status::unimplemented("the request message is compressed, and not with gzip");
+    let accepted = MetadataValue::from_static("identity,gzip");
+    status.metadata_mut().insert("grpc-accept-encoding", accepted);
+    status
 }
 
 /// Reads all of a request, whose message has at most `max` bytes.
@@ -163,7 +195,7 @@ pub(super) async fn collect<E: Into<Box<dyn Error + Send + Sync>>>(
 }
 
 /// Appends a chunk to the first part of a request. A single chunk is not copied.
-fn append(held: Bytes, chunk: Bytes) -> Bytes {
+pub(super) fn append(held: Bytes, chunk: Bytes) -> Bytes {
     if held.is_empty() {
         return chunk;
     }
@@ -180,11 +212,17 @@ fn check_size(message: usize, max: usize) -> Result<(), Status> {
     Err(failure(Reason::RequestTooLarge, &message))
 }
 
-/// The only message in a body. For none or several, gRPC prescribes UNIMPLEMENTED.
+/// The only message in a body, which is not compressed.
 pub(super) fn finish(body: Bytes) -> Result<Bytes, Status> {
+    let framed = only(body)?;
+    if framed[0] == 0 { Ok(framed.slice(PREFIX_BYTES..)) } else { Err(compressed()) }
+}
+
+/// The body, if it is one message. For none or several, gRPC prescribes UNIMPLEMENTED.
+fn only(body: Bytes) -> Result<Bytes, Status> {
     let not_one = || Status::unimplemented("the call takes one message, and got none or several");
     match length(&body)?.map(|length| (body.len() - PREFIX_BYTES).cmp(&length)) {
-        Some(Ordering::Equal) => Ok(body.slice(PREFIX_BYTES..)),
+        Some(Ordering::Equal) => Ok(body),
         Some(Ordering::Greater) => Err(not_one()),
         None if body.is_empty() => Err(not_one()),
         _ => Err(malformed()),
@@ -192,16 +230,10 @@ pub(super) fn finish(body: Bytes) -> Result<Bytes, Status> {
 }
 
 /// The length in the prefix of a message, once the prefix is there.
-fn length(bytes: &[u8]) -> Result<Option<usize>, Status> {
+pub(super) fn length(bytes: &[u8]) -> Result<Option<usize>, Status> {
     match bytes {
-        [0, a, b, c, d, ..] => Ok(Some(u32::from_be_bytes([*a, *b, *c, *d]) as usize)),
-        [] | [0, ..] => Ok(None),
-        [1, ..] => {
-            let mut status = Status::unimplemented("the request message is compressed");
-            let identity = MetadataValue::from_static("identity");
-            status.metadata_mut().insert("grpc-accept-encoding", identity);
-            Err(status)
-        }
+        [0 | 1, a, b, c, d, ..] => Ok(Some(u32::from_be_bytes([*a, *b, *c, *d]) as usize)),
+        [] | [0 | 1, ..] => Ok(None),
         _ => Err(malformed()),
     }
 }
@@ -217,132 +249,14 @@ fn malformed() -> Status {
     Status::internal("the request body is not one message with a valid prefix")
 }
 
-/// See [`Requests::split`].
-type Split = (Bytes, BoxStream<'static, Bytes>, BoxFuture<'static, Status>);
-
-/// The messages of a stream of requests.
-pub(super) struct Requests {
-    body: ClientBody,
-    usage: Arc<Usage>,
-    /// Once this is cancelled, no more messages are read.
-    closing: CancellationToken,
-    /// Received parts of the next messages.
-    held: Bytes,
-    /// Of `held`.
-    charge: Charge,
-    /// What can arrive while no message is read.
-    _window: Charge,
-}
-
-impl Requests {
-    pub(super) fn open(
-        body: ClientBody,
-        usage: &Arc<Usage>,
-        closing: CancellationToken,
-    ) -> Result<Self, Status> {
-        let window = usage.take(Share::Live, STREAM_WINDOW_BYTES as usize)?;
-        let (usage, charge) = (Arc::clone(usage), usage.charge(Share::Bytes));
-        Ok(Self { body, usage, closing, held: Bytes::new(), charge, _window: window })
-    }
-
-    /// The next message; `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        if let Some(message) = first(&mut self.held)? {
-            return Ok(Some(message));
-        }
-        // A client may pause between two messages. Only the window is charged then.
-        self.charge = self.usage.charge(Share::Bytes);
-        if self.held.is_empty() && !self.receive().await? {
-            return Ok(None);
-        }
-        self.charge().await?;
-        if let Some(message) = first(&mut self.held)? {
-            return Ok(Some(message));
-        }
-        let rest = async {
-            while self.receive().await? {
-                self.charge().await?;
-                if let Some(message) = first(&mut self.held)? {
-                    return Ok(Some(message));
-                }
-            }
-            Err(Status::internal("the stream of requests ended in the middle of a message"))
-        };
-        timeout(RECEIVE_TIMEOUT, rest).await.unwrap_or_else(|_| Err(late()))
-    }
-
-    /// Returns the first message, a stream of the others, and the error if that stream fails.
-    pub(super) async fn split(mut self) -> Result<Split, Status> {
-        let first = timeout(RECEIVE_TIMEOUT, self.next()).await.map_err(|_| late())??;
-        let (failed, failure) = oneshot::channel();
-        let further = stream::unfold((self, failed), async |(mut requests, failed)| {
-            let next = requests.next().await;
-            match next {
-                Ok(message) => Some((message?, (requests, failed))),
-                Err(status) => {
-                    let _ = failed.send(status);
-                    None
-                }
-            }
-        });
-        let failure = async {
-            match failure.await {
-                Ok(status) => status,
-                Err(_) => pending().await,
-            }
-        };
-        let first = first.ok_or_else(|| Status::internal("the stream has no request message"))?;
-        Ok((first, further.boxed(), failure.boxed()))
-    }
-
-    /// Receives another part; `false` at the end.
-    async fn receive(&mut self) -> Result<bool, Status> {
-        loop {
-            let frame = tokio::select! {
-                biased;
-                () = self.closing.cancelled() => {
-                    let why = "its connection is closing".into();
-                    return Err(of_error(ServiceError::StreamEnded(why)));
-                }
-                frame = self.body.frame() => frame,
-            };
-            let Some(frame) = frame else { return Ok(false) };
-            let frame = frame.map_err(|_| Status::cancelled("the request body ended early"))?;
-            if let Ok(chunk) = frame.into_data()
-                && !chunk.is_empty()
-            {
-                self.held = append(std::mem::take(&mut self.held), chunk);
-                return Ok(true);
-            }
-        }
-    }
-
-    /// Charges what is held, and the rest of a message that has begun. Waits while the client's
-    /// share is used up. Meanwhile, flow control holds back the rest.
-    async fn charge(&mut self) -> Result<(), Status> {
-        let message = length(&self.held)?.unwrap_or(0).min(REQUEST_BYTES_MAX);
-        let bytes = self.held.len().max(PREFIX_BYTES + message);
-        let deadline = Instant::now() + RECEIVE_TIMEOUT;
-        loop {
-            match self.charge.cover(bytes) {
-                Err(full) if Instant::now() >= deadline => return Err(full.into()),
-                Err(_) => self.charge = self.usage.charge(Share::Bytes),
-                Ok(()) => return Ok(()),
-            }
-            sleep(Duration::from_millis(PUSHBACK_MS)).await;
-        }
-    }
-}
-
-/// Takes the first message out of `held`, if all of it is there.
-fn first(held: &mut Bytes) -> Result<Option<Bytes>, Status> {
+/// Takes the first message out of `held`, with its prefix, if all of it is there.
+pub(super) fn first(held: &mut Bytes) -> Result<Option<Bytes>, Status> {
     let Some(length) = length(held)? else { return Ok(None) };
     check_size(length, REQUEST_BYTES_MAX)?;
     if held.len() - PREFIX_BYTES < length {
         return Ok(None);
     }
-    held.advance(PREFIX_BYTES);
-    Ok(Some(held.split_to(length)))
+    Ok(Some(held.split_to(PREFIX_BYTES + length)))
 }
 
 /// Appends `message` behind its prefix.
@@ -363,12 +277,20 @@ pub(super) fn charged(bytes: Bytes, charge: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Charged(bytes, charge))
 }
 
-/// The body of a success.
-pub(super) fn reply(message: &[u8], charge: Charge) -> Body {
+/// The body of a success, with the trailers among the module's `metadata`.
+pub(super) fn reply(message: &[u8], metadata: &[Metadatum], charge: Charge) -> Body {
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
     frame(message, &mut framed);
-    let frames = [Frame::data(charged(framed.freeze(), charge)), trailers(None)];
+    let end = success(metadata.iter().filter(|it| it.is_trailer));
+    let frames = [Frame::data(charged(framed.freeze(), charge)), end];
     Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>))))
+}
+
+/// The last frame of a success, with these trailers of its module.
+pub(super) fn success<'a>(set: impl IntoIterator<Item = &'a Metadatum>) -> Frame<Bytes> {
+    let mut end = trailers(None);
+    metadata::append(end.trailers_mut().expect("they are trailers"), set);
+    end
 }
 
 /// The last frame of a response.
@@ -630,7 +552,7 @@ mod tests {
             for chunk in wire.chunks(cut) {
                 held = append(held, Bytes::copy_from_slice(chunk));
                 while let Some(message) = first(&mut held).unwrap() {
-                    taken.push(message.to_vec());
+                    taken.push(message[PREFIX_BYTES..].to_vec());
                 }
             }
             prop_assert_eq!((taken, held.len()), (messages, 0));

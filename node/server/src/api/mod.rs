@@ -10,7 +10,8 @@
 //!    never retry.
 //!
 //! The [`admin`] API changes the cluster. A response is a message, a [`stream`] of them, or a
-//! [`status`]. [`commands`] are streams in both directions.
+//! [`status`]. [`commands`] are streams in both directions. [`requests`] reads what clients stream.
+//! Modules can have their own [`metadata`], and retries of a map have a [`canonical`] hash.
 //!
 //! [`access`] decides who may call. A caller has a [`credential`], such as a token of one of the
 //! [`issuers`]. The console has [`sessions`] for operators, and [`examples`] of requests.
@@ -21,6 +22,7 @@
 mod access;
 mod admin;
 mod call;
+mod canonical;
 mod commands;
 mod credential;
 mod examples;
@@ -28,7 +30,9 @@ mod gzip;
 mod health;
 mod issuers;
 mod message;
+mod metadata;
 mod reflection;
+mod requests;
 mod routes;
 mod services;
 mod sessions;
@@ -42,8 +46,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use balsa_protocol::limits::{
-    CALLS_BYTES_MAX, CONNECTIONS_MAX, LIVE_BYTES_MAX, OPERATOR_CONNECTIONS_MAX,
-    PEER_CALLS_BYTES_MAX, PEER_CONNECTIONS_MAX, SERVICE_CALLS_MAX, STREAMS_MAX,
+    CALLS_BYTES_MAX, CLIENT_MEMORY_BYTES, CONNECTIONS_MAX, LIVE_BYTES_MAX,
+    OPERATOR_CONNECTIONS_MAX, PEER_CALLS_BYTES_MAX, PEER_CONNECTIONS_MAX, SERVICE_CALLS_MAX,
+    STREAMS_MAX,
 };
 use balsa_tls::Identity;
 use tokio_util::sync::CancellationToken;
@@ -63,22 +68,29 @@ const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 /// Time for running calls at a shutdown.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The port for clients, without TLS.
+/// The port for clients, without TLS, on a node with little memory.
 pub(crate) fn client_port() -> Port {
+    client_port_with(CLIENT_MEMORY_BYTES)
+}
+
+/// The same with budgets for this `node.client_memory_bytes`.
+pub(crate) fn client_port_with(memory_bytes: usize) -> Port {
+    let grown = |limit: usize| limit * (memory_bytes >> 20) / (CLIENT_MEMORY_BYTES >> 20);
     Port {
         name: "clients",
-        connections_max: connections(2, CONNECTIONS_MAX),
+        connections_max: connections(2, grown(CONNECTIONS_MAX)),
         budgets: Arc::new(Budgets::new(
-            CALLS_BYTES_MAX,
-            SERVICE_CALLS_MAX,
+            grown(CALLS_BYTES_MAX),
+            grown(SERVICE_CALLS_MAX),
             STREAMS_MAX as usize,
-            LIVE_BYTES_MAX,
+            grown(LIVE_BYTES_MAX),
         )),
         stream_window_bytes: STREAM_WINDOW_BYTES,
         // HTTP/2 also derives from it how many tiny frames may come at once.
         connection_window_bytes: 4 * 1024 * 1024,
         keepalive: Duration::from_secs(20),
         age: None,
+        spares_streams: false,
         // The longest stream that does not wait for changes.
         grace: Duration::from_secs(300),
         drain: DRAIN_TIMEOUT,
@@ -108,6 +120,7 @@ pub(crate) fn peer_port() -> Port {
         connection_window_bytes: 16 * 1024 * 1024,
         keepalive: Duration::from_secs(5),
         age: None,
+        spares_streams: false,
         grace: Duration::ZERO,
         drain: Duration::ZERO,
         stopping: CancellationToken::new(),

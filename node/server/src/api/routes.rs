@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::access::log_refusal;
+use super::canonical::can_hold_map;
 use super::reflection::reflection;
 use super::services::Services;
 use super::web::rest::{self, Binding};
@@ -28,6 +29,18 @@ pub(super) struct Route {
     pub(super) method: Method,
     /// Counts its calls.
     pub(super) meter: Arc<CallMeter>,
+    /// The names of the metadata that its module reads.
+    pub(super) request_metadata: Vec<String>,
+    /// Whether its module can set metadata.
+    pub(super) sets_metadata: bool,
+    can_hold_map: OnceLock<bool>,
+}
+
+impl Route {
+    /// Whether equal requests can have different bytes.
+    pub(super) fn can_hold_map(&self) -> bool {
+        *self.can_hold_map.get_or_init(|| can_hold_map(self.method.descriptor.input()))
+    }
 }
 
 /// One call of a method. It is counted, timed and traced when this is dropped.
@@ -100,7 +113,13 @@ impl Table {
                 let Some((service, name)) = split(&method.path) else { continue };
                 services.entry(service.to_owned()).or_default().push(name.to_owned());
                 let meter = metrics.calls(module.name(), method);
-                let route = Arc::new(Route { method: method.clone(), meter });
+                let route = Arc::new(Route {
+                    method: method.clone(),
+                    meter,
+                    request_metadata: module.request_metadata().into(),
+                    sets_metadata: module.sets_metadata(),
+                    can_hold_map: OnceLock::new(),
+                });
                 routes.insert(method.path.clone(), route);
             }
         }

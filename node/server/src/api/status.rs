@@ -12,6 +12,7 @@ use std::collections::HashMap;
 
 use balsa_consensus::service::ServiceError;
 use balsa_engine::command::{Executed, GuestStatus, Outcome, Refusal, TrapClass};
+use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::{PUSHBACK_MS, RESULT_BYTES_MAX};
 use balsa_protocol::{DOMAIN, Reason};
 use bytes::Bytes;
@@ -77,11 +78,13 @@ impl From<Full> for Status {
     }
 }
 
-/// The message of a success, or the status of any other outcome.
-fn outcome(executed: Executed) -> Result<Bytes, Status> {
-    let Executed { index, outcome, replayed, trap_detail } = executed;
+/// The message and the metadata of a success, or the status of any other outcome.
+fn outcome(executed: Executed) -> Result<(Bytes, Vec<Metadatum>), Status> {
+    let Executed { index, outcome, replayed, trap_detail, metadata } = executed;
     let mut status = match outcome {
-        Outcome::Ok(message) if message.len() <= RESULT_BYTES_MAX => return Ok(message),
+        Outcome::Ok(message) if message.len() <= RESULT_BYTES_MAX => {
+            return Ok((message, metadata));
+        }
         Outcome::Ok(message) => failure(
             Reason::ResultTooLarge,
             &format!(
@@ -94,6 +97,7 @@ fn outcome(executed: Executed) -> Result<Bytes, Status> {
         Outcome::Trap(class) => of_trap(class, trap_detail.as_deref()),
         Outcome::Refused(refusal) => of_refusal(refusal, trap_detail),
     };
+    super::metadata::append(status.metadata_mut().as_mut(), &metadata);
     status.metadata_mut().insert("balsa-index", index.into());
     if replayed {
         status.metadata_mut().insert("balsa-replayed", MetadataValue::from_static("true"));
@@ -102,7 +106,10 @@ fn outcome(executed: Executed) -> Result<Bytes, Status> {
 }
 
 /// The same. Unless it `shows_traps`, a trap has only the host's line about a limit.
-pub(super) fn outcome_for(mut executed: Executed, shows_traps: bool) -> Result<Bytes, Status> {
+pub(super) fn outcome_for(
+    mut executed: Executed,
+    shows_traps: bool,
+) -> Result<(Bytes, Vec<Metadatum>), Status> {
     if let (Outcome::Trap(class), false) = (&executed.outcome, shows_traps) {
         let detail = executed.trap_detail.take().filter(|_| class.is_limit());
         executed.trap_detail = detail.and_then(|text| Some(text.lines().next()?.to_owned()));
@@ -199,7 +206,8 @@ mod tests {
 
     fn failed(outcome: Outcome, trap_detail: Option<&str>) -> Status {
         let trap_detail = trap_detail.map(str::to_owned);
-        super::outcome(Executed { index: 7, outcome, replayed: true, trap_detail }).unwrap_err()
+        super::outcome(Executed { replayed: true, trap_detail, ..Executed::new(7, outcome) })
+            .unwrap_err()
     }
 
     #[test]

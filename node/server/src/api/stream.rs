@@ -23,6 +23,7 @@ use tonic::Status;
 
 use super::credential::Lease;
 use super::message::{self, PREFIX_BYTES};
+use super::requests::closing;
 use super::routes::CallRecord;
 use super::status::{of_error, outcome_for};
 use crate::transport::{Share, Usage};
@@ -46,6 +47,7 @@ pub(super) struct Stream {
     /// has lapsed.
     failure: BoxFuture<'static, Status>,
     client: Client,
+    _open: Arc<()>,
 }
 
 /// Who reads a stream.
@@ -64,7 +66,8 @@ impl Stream {
         client: Client,
     ) -> Result<Self, Status> {
         let failure = select(failure, client.lease.lapsed()).map(|it| it.factor_first().0).boxed();
-        let mut stream = Self { messages, received: None, stopping, failure, client };
+        let _open = client.usage.streaming();
+        let mut stream = Self { messages, received: None, stopping, failure, client, _open };
         let first = stream.receive().await?;
         if let Event::End(end) = &first {
             outcome_for(end.clone().map_err(of_error)?, stream.client.shows_traps)?;
@@ -90,6 +93,7 @@ impl Stream {
         let next = tokio::select! {
             next = self.messages.next() => next,
             () = self.stopping.cancelled() => None,
+            () = self.client.usage.ending.cancelled() => return Err(closing()),
             status = &mut self.failure => return Err(status),
         };
         Ok(next.unwrap_or(Event::End(Err(ServiceError::ShuttingDown))))
@@ -111,7 +115,11 @@ impl Stream {
                 Err(status) => Err(status),
             };
             record.ends(ended.as_ref().err());
-            Some((Ok(message::trailers(ended.err())), None))
+            let end = match ended {
+                Ok((_, metadata)) => message::success(&metadata),
+                Err(status) => message::trailers(Some(status)),
+            };
+            Some((Ok(end), None))
         });
         frames.boxed()
     }

@@ -98,6 +98,8 @@ pub struct Node {
     pub query_threads: usize,
     /// Age at which clients' connections are closed, if any.
     pub connection_age: Option<Duration>,
+    /// What the budgets of the client port grow with.
+    pub client_memory_bytes: usize,
     /// How long clients are served after SIGTERM.
     pub drain_wait: Duration,
 }

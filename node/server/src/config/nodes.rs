@@ -19,7 +19,7 @@ use serde::Deserialize;
 use super::policy::{Rule, Token, policy};
 use super::settings::DEFAULT;
 use super::template::Variables;
-use super::value::number;
+use super::value::{GIB, MIB, bytes, number};
 use super::{
     Cluster, Config, Issuer, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft, Settings,
     Storage, Tls, Web, beside,
@@ -70,6 +70,8 @@ struct NodeSection {
     query_threads: usize,
     #[serde(deserialize_with = "number::<0, 86_400_000, _, _>")]
     max_connection_age_ms: u64,
+    #[serde(deserialize_with = "bytes::<{ 128 * MIB }, { 16 * GIB }, _, _>")]
+    client_memory_bytes: usize,
     #[serde(deserialize_with = "number::<0, 45_000, _, _>")]
     drain_wait_ms: u64,
 }
@@ -208,6 +210,7 @@ impl File {
             connection_age: Some(section.max_connection_age_ms)
                 .filter(|age| *age > 0)
                 .map(Duration::from_millis),
+            client_memory_bytes: section.client_memory_bytes,
             drain_wait: Duration::from_millis(section.drain_wait_ms),
         })
     }

@@ -35,7 +35,7 @@ pub struct Source {
     pub data_dir: Option<PathBuf>,
     /// The host's name: which node this is, if nothing else says so. `None`: the first node.
     pub host_name: Option<String>,
-    /// The available memory, for the default of `storage.cache_bytes`. `None`: the lowest default.
+    /// The available memory, for defaults that grow with it. `None`: the lowest ones.
     pub memory_bytes: Option<u64>,
 }
 
@@ -118,7 +118,10 @@ impl Source {
         let mut layers = Layers::default();
         layers.add(DEFAULT, DeTable::parse(DEFAULTS)).map_err(wrong)?;
         let cache = (self.memory_bytes.unwrap_or(0) / 8).max(STATE_CACHE_BYTES) / MIB;
-        let cache = format!("storage.cache_bytes = \"{cache} MiB\"");
+        let clients = (self.memory_bytes.unwrap_or(0) / 4 / MIB).clamp(128, 2048);
+        let cache = format!(
+            "storage.cache_bytes = \"{cache} MiB\"\nnode.client_memory_bytes = \"{clients} MiB\""
+        );
         layers.add(DEFAULT, DeTable::parse(&cache)).map_err(wrong)?;
         let keys = DeTable::parse(text).map(|mut keys| {
             self.resolve_paths(keys.get_mut());
@@ -208,6 +211,11 @@ fn read<'a, T: Deserialize<'a>>(table: &DeTable<'a>) -> Result<T, toml::de::Erro
 }
 
 impl Config {
+    /// Whether the age of connections is not just the default.
+    pub(crate) fn sets_connection_age(&self) -> bool {
+        self.settings.origin("node", "max_connection_age_ms") != DEFAULT
+    }
+
     /// This configuration, with the access control that its file has now, as far as that is valid.
     /// So no mistake delays a revocation, and an entry with a mistake allows nothing. `None` if
     /// there is no file of TOML.

@@ -51,6 +51,15 @@ fn the_cache_is_an_eighth_of_the_memory() {
 }
 
 #[test]
+fn clients_get_a_quarter_of_the_memory_and_only_a_set_age_ends_their_streams() {
+    let of = |memory: u64| Source { memory_bytes: Some(memory * MIB), ..Source::default() };
+    let clients = |memory| of(memory).parse("").unwrap().node.client_memory_bytes as u64 / MIB;
+    assert_eq!([256, 512, 2048, 65_536].map(clients), [128, 128, 512, 2048]);
+    assert!(!load("").sets_connection_age());
+    assert!(load("[node]\nmax_connection_age_ms = 300000").sets_connection_age());
+}
+
+#[test]
 fn one_file_serves_all_nodes() {
     let config = named(THREE, "balsa-2").unwrap();
     assert_eq!((config.node.ordinal, config.node.http_addr.port()), (2, 6280));

@@ -168,7 +168,7 @@ impl Node {
             );
         }
         for (label, name, claims) in &callers {
-            let caller = Caller { name, claims };
+            let caller = Caller { name, claims, metadata: "" };
             let rights = [
                 ("Put", policy.may_call(caller, "/a.B/Put", MethodKind::Command)),
                 ("Get", policy.may_call(caller, "/a.B/Get", MethodKind::Query)),

@@ -52,6 +52,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// The minimum time for running calls on an outdated connection.
 const TLS_GRACE: Duration = Duration::from_secs(10);
+/// Time for the status of streams whose connection is closed.
+const ENDING_TIMEOUT: Duration = Duration::from_secs(5);
 
 static HANDSHAKES: Refusals = Refusals::per_second(5);
 
@@ -76,6 +78,8 @@ pub(crate) struct Port {
     pub(crate) keepalive: Duration,
     /// Age at which a connection ends, a tenth more or less.
     pub(crate) age: Option<Duration>,
+    /// Whether a connection with streams stays open beyond its age, until it has none.
+    pub(crate) spares_streams: bool,
     /// Time for running calls on a connection that ends.
     pub(crate) grace: Duration,
     /// Time for running calls after the shutdown signal.
@@ -256,8 +260,8 @@ async fn serve_connection<L: Listener, S: Service>(
     });
     let from = Some(from).filter(|_| !connection.is_local);
     usage.set_connection(Connection { from, ..connection });
-    let closing = usage.closing.clone();
-    let service = service_fn(move |request| {
+    let closing = &usage.closing;
+    let service = service_fn(|request| {
         let (service, usage) = (Arc::clone(&service), Arc::clone(&usage));
         usage.use_now();
         // Boxed, because hyper moves this future several times, and it is large.
@@ -267,7 +271,12 @@ async fn serve_connection<L: Listener, S: Service>(
     let mut connection = std::pin::pin!(settings.serve_connection(stream, service));
     // Clients that reconnect spread over all nodes, including restarted ones. The jitter keeps them
     // from reconnecting at the same time.
-    let old = after(port.age.map(|age| age.mul_f64(rand::random_range(0.9..=1.1))));
+    let old = async {
+        after(port.age.map(|age| age.mul_f64(rand::random_range(0.9..=1.1)))).await;
+        while port.spares_streams && usage.has_streams() {
+            after(port.age.map(|age| age / 10)).await;
+        }
+    };
     let mut grace = port.grace;
     tokio::select! {
         ended = connection.as_mut() => {
@@ -284,8 +293,12 @@ async fn serve_connection<L: Listener, S: Service>(
     }
     connection.as_mut().graceful_shutdown();
     closing.cancel();
-    if timeout(grace, connection).await.is_err() {
-        tracing::debug!(port = port.name, "a connection was closed with calls on it");
+    if timeout(grace, connection.as_mut()).await.is_err() {
+        tracing::debug!(port = port.name, "a connection is closed with calls on it");
+        if usage.has_streams() {
+            usage.ending.cancel();
+            let _ = timeout(ENDING_TIMEOUT, connection).await;
+        }
     }
 }
 

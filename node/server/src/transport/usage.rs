@@ -7,8 +7,11 @@ use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
+use tokio::sync::{Mutex, Notify};
 use tokio::task::AbortHandle;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::Port;
@@ -28,7 +31,7 @@ pub(crate) enum Share {
     Services,
     /// Queries that answer with a stream, while they run.
     Streams,
-    /// Bytes of streams that wait for changes.
+    /// Bytes of streams that wait: for their turn, for changes, or for requests.
     Live,
 }
 
@@ -45,6 +48,7 @@ pub(crate) struct Budgets {
     held: [AtomicUsize; SHARES],
     /// Counts uses of connections, to order them by their last use.
     uses: AtomicUsize,
+    turn_ended: Notify,
 }
 
 impl Budgets {
@@ -53,6 +57,7 @@ impl Budgets {
             max: [bytes, services, streams, live],
             held: Default::default(),
             uses: AtomicUsize::new(0),
+            turn_ended: Notify::new(),
         }
     }
 }
@@ -63,11 +68,14 @@ pub(super) struct Caller {
     pub(super) address: IpAddr,
     budgets: Arc<Budgets>,
     held: [AtomicUsize; SHARES],
+    /// When it last got a [`Turn`]. Locked by its next stream, and the others wait in order.
+    last_turn: Mutex<Instant>,
 }
 
 impl Caller {
     pub(super) fn new(address: IpAddr, budgets: Arc<Budgets>) -> Arc<Self> {
-        Arc::new(Self { address, budgets, held: Default::default() })
+        let last_turn = Mutex::new(Instant::now());
+        Arc::new(Self { address, budgets, held: Default::default(), last_turn })
     }
 
     /// The part of an address that identifies a host, which may use all of an IPv6 /64.
@@ -103,6 +111,8 @@ pub(crate) struct Usage {
     held: [AtomicUsize; SHARES],
     /// Has a clone for each running call.
     running: Arc<()>,
+    /// Has a clone for each open stream.
+    streams: Arc<()>,
     /// Number of its last use.
     used: AtomicUsize,
     /// Counts received parts of requests, and charges that ended.
@@ -113,6 +123,8 @@ pub(crate) struct Usage {
     connection: OnceLock<Connection>,
     /// Cancelled when the connection takes no new calls. Streams of requests end then.
     pub(crate) closing: CancellationToken,
+    /// Cancelled just before it is closed with calls on it. Streams of responses end then.
+    pub(crate) ending: CancellationToken,
 }
 
 impl Usage {
@@ -127,6 +139,8 @@ impl Usage {
             task: OnceLock::new(),
             connection: OnceLock::new(),
             closing: CancellationToken::new(),
+            ending: CancellationToken::new(),
+            streams: Arc::default(),
         };
         usage.use_now();
         usage
@@ -149,6 +163,30 @@ impl Usage {
         let mut charge = self.charge(share);
         charge.add(amount)?;
         Ok(charge)
+    }
+
+    /// Waits for a place in [`Share::Streams`], behind earlier streams of its caller. Fails once
+    /// none of them has got one for the time of `patience`.
+    pub(crate) async fn turn(self: &Arc<Self>, patience: Duration) -> Result<Turn, Full> {
+        let asked = Instant::now();
+        let mut last = self.caller.last_turn.lock().await;
+        loop {
+            let ended = self.caller.budgets.turn_ended.notified();
+            if let Ok(place) = self.take(Share::Streams, 1) {
+                *last = Instant::now();
+                return Ok(Turn(Some(place)));
+            }
+            timeout_at(asked.max(*last) + patience, ended).await.map_err(|_| Full)?;
+        }
+    }
+
+    /// The connection has a stream until the token is dropped.
+    pub(crate) fn streaming(&self) -> Arc<()> {
+        Arc::clone(&self.streams)
+    }
+
+    pub(super) fn has_streams(&self) -> bool {
+        Arc::strong_count(&self.streams) > 1
     }
 
     /// Identifies its caller.
@@ -268,6 +306,19 @@ impl Drop for Charge {
             held[share].fetch_sub(self.amount, Ordering::Relaxed);
         }
         self.usage.progress.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// A place in [`Share::Streams`], until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Turn(Option<Charge>);
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        // The place must be free before others look for it.
+        if let Some(usage) = self.0.take().map(|place| Arc::clone(&place.usage)) {
+            usage.caller.budgets.turn_ended.notify_waiters();
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 mod amplified;
 mod bounded;
 mod converted;
+mod crowded;
 mod deposed;
 mod disks;
 mod links;

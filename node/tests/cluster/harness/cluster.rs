@@ -28,6 +28,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) spare: u16,
     /// Runs the hostile module instead of the key/value store.
     pub(crate) hostile: bool,
+    /// Lines for `[node]`.
+    pub(crate) node: &'a str,
     /// Lines for `[raft]`. If they have timings, those replace [`TIMINGS`].
     pub(crate) raft: Option<&'a str>,
     /// Lines for `[limits]`.
@@ -57,6 +59,7 @@ impl Default for Setup<'_> {
             replicas: 3,
             spare: 0,
             hostile: false,
+            node: "",
             raft: None,
             limits: "",
             otlp: None,
@@ -391,9 +394,10 @@ fn toml(dir: &Path, base: u16, setup: Setup<'_>) -> String {
     format!(
         "[cluster]\nreplicas = {}\n\n[node]\ndata_dir = \"{}/data/{{name}}\"\n\
          client_addr = {client}\npeer_addr = {peer}\n\
-         http_addr = {http}\n\n[raft]\n{timings}{raft}\n[limits]\n{}\n{otlp}{}{modules}",
+         http_addr = {http}\n{}\n[raft]\n{timings}{raft}\n[limits]\n{}\n{otlp}{}{modules}",
         setup.replicas,
         dir.display(),
+        setup.node,
         setup.limits,
         setup.security
     )

@@ -36,15 +36,7 @@ pub(in crate::node) async fn with_module() -> (Node, TempDir) {
 
 pub(in crate::node) fn put(text: &str) -> Execute {
     let request = Text { text: text.into() }.encode_to_vec().into();
-    Execute {
-        method: PUT.into(),
-        request,
-        claims: String::new(),
-        key: None,
-        caller: String::new(),
-        deadline: None,
-        trace: None,
-    }
+    Execute { method: PUT.into(), request, ..Execute::default() }
 }
 
 fn puts(count: usize) -> Commands {

@@ -136,6 +136,7 @@ impl Cluster {
         self.enter(EVICTED_PER_ENTRY);
         let attempt = Attempt {
             module: "m",
+            canonical_hash: b"",
             method: "/s/M",
             key,
             request: b"",

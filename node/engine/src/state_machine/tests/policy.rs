@@ -115,6 +115,29 @@ fn an_idempotency_key_belongs_to_its_caller() {
 }
 
 #[test]
+fn a_retry_has_the_same_bytes_or_the_same_canonical_hash_and_the_same_caller() {
+    on_a_wasm_thread(|| {
+        let mut replica = Replica::new();
+        let mut put = |caller, text, hash: &'static str, key| {
+            let Kind::Call(mut call) = called_by(caller, tape_call("Put", text, key)) else {
+                unreachable!()
+            };
+            call.canonical_hash = hash.into();
+            let reply = replica.enter(Kind::Call(call));
+            (outcome(&reply) != Outcome::Refused(Refusal::KeyReused)).then_some(reply.replayed)
+        };
+        assert_eq!(put("cert:ann", "a=1", "one", "new"), Some(false));
+        assert_eq!(put("cert:ann", "a=01", "one", "new"), Some(true));
+        assert_eq!(put("cert:ann", "a=1", "", "new"), Some(true), "through an older node");
+        assert_eq!(put("cert:ann", "a=2", "two", "new"), None);
+        assert_eq!(put("cert:bob", "a=1", "one", "new"), None);
+        assert_eq!(put("", "a=1", "", "old"), Some(false));
+        assert_eq!(put("", "a=1", "one", "old"), Some(true), "the cluster was upgraded");
+        assert_eq!(put("", "a=2", "", "old"), None);
+    });
+}
+
+#[test]
 fn an_idempotency_key_belongs_to_a_subject_of_one_issuer() {
     on_a_wasm_thread(|| {
         let mut replica = Replica::new();

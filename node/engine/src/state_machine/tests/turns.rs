@@ -139,6 +139,7 @@ fn an_error_that_is_too_large_to_be_kept_stops_its_stream_too() {
     let mut sessions = Sessions::default();
     let attempt = |key, after| Attempt {
         module: "m",
+        canonical_hash: b"",
         method: "/s/M",
         key,
         request: b"",
@@ -149,7 +150,7 @@ fn an_error_that_is_too_large_to_be_kept_stops_its_stream_too() {
         panic!("the key is new");
     };
     let error = pb::Status { code: 9, message: "x".repeat(5000), ..pb::Status::default() };
-    let error = pb::Outcome { kind: Some(pb::outcome::Kind::Status(error)) };
+    let error = pb::Outcome::from(&Outcome::Status(error));
     assert!(sessions.remember(txn, progress, limits, slot, 1, error));
     txn.merge(|_, _| ());
     let next = sessions.check(txn, progress, limits, &attempt("k/1", "k/0")).unwrap();

@@ -107,6 +107,10 @@ impl Comparison {
         if was.is_client_streaming() && !is.is_client_streaming() {
             self.found.push(format!("{path} took a stream of requests and takes one request"));
         }
+        // Its input has another form, and a call may be under way.
+        if !was.is_client_streaming() && is.is_client_streaming() && !is.is_server_streaming() {
+            self.found.push(format!("{path} took one request and takes a stream of requests"));
+        }
         let messages =
             [("request", was.input(), is.input()), ("response", was.output(), is.output())];
         for (what, was, is) in messages {

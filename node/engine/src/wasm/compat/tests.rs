@@ -101,6 +101,8 @@ fn one_message_that_became_a_stream_and_back() {
     files(&hears, many, &["t.S/A took a stream of requests and takes one request"]);
     // Clients that send one request are not affected.
     files(many, &hears, &[]);
+    let collects = one.replace("A(M)", "A(stream M)");
+    files(one, &collects, &["t.S/A took one request and takes a stream of requests"]);
 }
 
 #[test]

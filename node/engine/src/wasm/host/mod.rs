@@ -8,6 +8,7 @@
 //! `APPLY_VERSION`.
 
 mod alarm;
+pub(super) mod headers;
 mod live;
 pub(super) mod log;
 mod state;
@@ -61,6 +62,7 @@ pub(super) mod cost {
     pub(super) const ALARM: Cost = cost(2_000, 0, 0);
     pub(super) const BACKFILL: Cost = cost(2_000, 2, 0);
     pub(super) const CALLER: Cost = cost(100, 1, 0);
+    pub(super) const SET_METADATA: Cost = cost(500, 2, 0);
     /// What a stream waits for, and keeps.
     pub(super) const LIVE: Cost = cost(200, 1, 0);
     pub(super) const LOG: Cost = cost(500, 1, 0);
@@ -77,6 +79,7 @@ pub(super) fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<Run>>
     let mut linker = Linker::new(engine);
     state::link(&mut linker)?;
     alarm::link(&mut linker)?;
+    headers::link(&mut linker)?;
     live::link(&mut linker)?;
     log::link(&mut linker)?;
     wasi::link(&mut linker)?;

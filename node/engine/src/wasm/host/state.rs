@@ -113,7 +113,7 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
 
 /// Writes a text about the caller, as far as it fits. Returns its full length, or -1 if it is
 /// empty.
-fn of_caller(
+pub(super) fn of_caller(
     guest: &mut Guest<'_>,
     text: fn(&crate::wasm::Call) -> &str,
     to: Span,

@@ -12,6 +12,7 @@ mod engine;
 mod example;
 mod fixture;
 mod fuel;
+mod headers;
 mod hostile;
 mod hosts;
 mod imports;

@@ -182,11 +182,6 @@ fn what_streams_in_another_way_is_refused_by_name() {
     let refused = |client, server, reads_only| {
         refusal(&wasm("(i32.const 0)", &described(client, server, reads_only))).to_string()
     };
-    let requests = "`/test.v1.Test/Watch` takes a stream of requests and answers with one message: \
-        make its response a stream, too (a command answers each request, and a query any number \
-        of times), or its request a single message";
-    assert_eq!(refused(true, false, true), requests);
-    assert_eq!(refused(true, false, false), requests);
     assert_eq!(
         refused(false, true, false),
         "`/test.v1.Test/Watch` is a command and answers with a stream; only a query may: make its \
@@ -205,6 +200,16 @@ fn a_command_with_a_stream_of_requests_answers_each_with_one_message() {
     assert_eq!(module.apply_version(), 3);
     let finished = module.call(call(&module, WATCH, vec![0; 3].into()), map(Rows::new())).unwrap();
     assert_eq!(finished.output(), b"abc");
+}
+
+#[test]
+fn a_method_that_collects_its_requests_needs_version_4() {
+    for reads_only in [false, true] {
+        let module = load(&wasm("(i32.const 0)", &described(true, false, reads_only)));
+        let method = module.method(WATCH).unwrap();
+        assert!(method.collects() && !method.streaming && !method.is_unary());
+        assert_eq!(module.apply_version(), 4);
+    }
 }
 
 #[test]

@@ -338,7 +338,7 @@ async fn where_there_are_rules_only_those_who_may_change_modules_get_the_text_of
         for class in [TrapClass::Unreachable, TrapClass::OutOfFuel] {
             let limit = if class.is_limit() { "the limit is 7\n" } else { "" };
             let (outcome, trap_detail) = (Outcome::Trap(class), Some(format!("{limit}secret")));
-            server.fake.answer(Ok(Executed { index: 7, outcome, replayed: false, trap_detail }));
+            server.fake.answer(Ok(Executed { trap_detail, ..Executed::new(7, outcome) }));
             let status = server.client().await.call(PUT, metadata, b"").await.status();
             let detail = status.metadata().get_bin("balsa-trap-detail-bin");
             let detail = detail.map(|it| it.to_bytes().unwrap()).unwrap_or_default();

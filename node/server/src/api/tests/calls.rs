@@ -57,7 +57,7 @@ async fn commands_are_executed_and_queries_are_queried() {
 async fn a_reply_says_where_and_when_it_took_effect() {
     let server = server().await;
     let outcome = Outcome::Ok(Bytes::new());
-    server.fake.answer(Ok(Executed { index: 1234, outcome, replayed: true, trap_detail: None }));
+    server.fake.answer(Ok(Executed { replayed: true, ..Executed::new(1234, outcome) }));
     let client = server.client().await;
     let replayed = client.call(PUT, &[], b"").await;
     assert_eq!(replayed.message(), b"", "an empty message is a message");

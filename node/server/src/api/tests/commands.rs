@@ -119,7 +119,7 @@ async fn the_first_error_comes_behind_the_responses_before_it() {
         (Err(ServiceError::OutcomeUnknown), (Code::Unknown, "OUTCOME_UNKNOWN")),
     ] {
         server.fake.outcome(first.clone());
-        let executed = |outcome| Executed { index: 8, outcome, replayed: false, trap_detail: None };
+        let executed = |outcome| Executed::new(8, outcome);
         server.fake.answer(error.map(executed));
         let requests = stream::iter(["a", "b", "c"].map(Bytes::from)).chain(stream::pending());
         let mut responses = open(&server, &[], requests).await.unwrap();
@@ -177,6 +177,27 @@ async fn requests_wait_for_a_client_that_does_not_read_its_responses() {
         assert_eq!(next(&mut responses).await.len(), BYTES);
     }
     assert_eq!(end(responses).await.0, Code::Ok);
+}
+
+#[tokio::test]
+async fn only_a_stream_whose_requests_are_not_read_is_charged_its_window() {
+    // One address has half of it: less than a window.
+    let budgets = std::sync::Arc::new(crate::transport::Budgets::new(1 << 30, 0, 8, 400_000));
+    let small = |options: &mut Options| options.port.budgets = budgets;
+    let server = Server::with(Fake::serving(&[&*TEST, &*MANY]), small).await;
+    let mut quiet = Vec::new();
+    for _ in 0..20 {
+        let (requests, mut responses) = open_slowly(&server).await;
+        requests.send("one".into()).await.unwrap();
+        assert_eq!(next(&mut responses).await, "one");
+        quiet.push((requests, responses));
+    }
+    let flood = stream::iter([WAIT.into()]).chain(stream::repeat(vec![7; 10_000].into()));
+    let responses = open(&server, &[], flood).await.unwrap();
+    server.fake.until_waiting(1).await;
+    server.fake.open();
+    let mut errors = responses.filter_map(|response| ready(response.err()));
+    assert_eq!(reason_of(&soon(errors.next()).await.unwrap()).unwrap().0, "OVERLOADED");
 }
 
 #[tokio::test]
@@ -252,7 +273,7 @@ async fn a_query_receives_messages_and_continues_after_the_last_one() {
     query.send("more".into(), Instant::now()).unwrap();
     assert_eq!(next(&mut responses).await, "more");
     let outcome = Outcome::Ok(Bytes::new());
-    query.end(Ok(Executed { index: 7, outcome, replayed: false, trap_detail: None }));
+    query.end(Ok(Executed::new(7, outcome)));
     assert_eq!(end(responses).await.0, Code::Ok);
 }
 

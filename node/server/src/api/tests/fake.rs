@@ -8,8 +8,8 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use balsa_consensus::deliver::Deliver;
 use balsa_consensus::service::{
-    AdminBackend, Backend, BackupStream, Commands, Events, Execute, Memory, Outcomes, Permit,
-    PushPermit, Query, Requests, ServiceError, Streaming,
+    AdminBackend, Backend, BackupStream, Commands, Events, Execute, Memory, Outcomes, PushPermit,
+    Query, Requests, ServiceError, Streaming, Turn,
 };
 use balsa_consensus::stream::{self, Sender};
 use balsa_engine::command::Executed;
@@ -111,12 +111,8 @@ impl Fake {
     }
 
     pub(super) fn outcome(&self, outcome: Outcome) {
-        self.answer(Ok(Executed {
-            index: 7,
-            outcome,
-            replayed: false,
-            trap_detail: Some("at lib.rs:1".into()),
-        }));
+        let trap_detail = Some("at lib.rs:1".into());
+        self.answer(Ok(Executed { trap_detail, ..Executed::new(7, outcome) }));
     }
 
     pub(super) fn refresh_brings(&self, result: Result<&[&Module], ServiceError>) {
@@ -192,12 +188,7 @@ impl Fake {
         if request == WAIT {
             self.wait().await;
         }
-        let echo = Executed {
-            index: 7,
-            outcome: Outcome::Ok(request),
-            replayed: false,
-            trap_detail: None,
-        };
+        let echo = Executed::new(7, Outcome::Ok(request));
         self.0.answers.lock().pop_front().unwrap_or(Ok(echo))
     }
 }
@@ -249,14 +240,14 @@ impl Backend for Fake {
         &self,
         query: Query,
         requests: Option<Requests>,
-        permit: Permit,
+        turn: Turn,
         _: Memory,
     ) -> Result<Streaming, ServiceError> {
         self.0.queries.lock().push(query);
         if let Some(Err(error)) = self.0.answers.lock().pop_front() {
             return Err(error);
         }
-        let (sender, messages) = stream::channel(permit, Deliver::start(&Default::default()));
+        let (sender, messages) = stream::channel(turn.await?, Deliver::start(&Default::default()));
         let sender = Arc::new(sender);
         if let Some(requests) = requests {
             tokio::spawn(echo(requests, sender.clone()));

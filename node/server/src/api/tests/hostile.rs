@@ -46,13 +46,28 @@ async fn a_body_must_be_one_message() {
 }
 
 #[tokio::test]
-async fn a_compressed_message_is_refused_with_the_accepted_encoding() {
+async fn gzip_is_inflated_up_to_the_limit_and_other_encodings_are_refused() {
     let server = server().await;
     let (client, gzip) = (server.client().await, [("grpc-encoding", "gzip")]);
     assert_eq!(client.call(PUT, &gzip, b"not compressed").await.message(), b"not compressed");
-    let answer = client.send(PUT, &gzip, Bytes::from_static(b"\x01\0\0\0\x01a")).await.unwrap();
+    let send = async |path, encoding: &[_], message: &[u8]| {
+        let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut packed, message).unwrap();
+        let body = [&[1], &framed(&packed.finish().unwrap())[1..]].concat();
+        client.send(path, encoding, body.into()).await.unwrap()
+    };
+    let largest = vec![7; REQUEST_BYTES_MAX];
+    assert_eq!(send(PUT, &gzip, &largest).await.message(), largest);
+    assert_eq!(
+        send(PUT, &gzip, &[&largest[..], b"7"].concat()).await.failure().1,
+        "REQUEST_TOO_LARGE"
+    );
+    assert_eq!(send("/grpc.health.v1.Health/Check", &gzip, b"").await.message(), b"\x08\x01");
+    let broken = client.send(PUT, &gzip, Bytes::from_static(b"\x01\0\0\0\x01a")).await.unwrap();
+    assert_eq!(broken.failure().1, "INVALID_MESSAGE");
+    let answer = send(PUT, &[("grpc-encoding", "snappy")], b"a").await;
     assert_eq!(answer.failure().0, Code::Unimplemented);
-    assert_eq!(answer.header("grpc-accept-encoding"), Some("identity"));
+    assert_eq!(answer.header("grpc-accept-encoding"), Some("identity,gzip"));
 }
 
 #[tokio::test]

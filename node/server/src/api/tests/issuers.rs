@@ -184,7 +184,7 @@ fn a_remembered_token_is_refused_once_its_issuer_key_or_audience_is_removed() {
         (&[("balsa", &*others.to_string())], Invalid::Key("RS256".into())),
         (
             &[("shop", &*keys)],
-            Invalid::Audience { wanted: "\"shop\"".into(), found: "\"balsa\"".into() },
+            Invalid::Audience { wanted: "\"shop\"".into(), found: "[\"balsa\"]".into() },
         ),
     ] {
         let issuers = issuers();

@@ -44,7 +44,7 @@ fn compressed_frame(message: &[u8]) -> Vec<u8> {
 /// Ends a stream without an error.
 pub(super) fn succeed(sender: &Sender) {
     let outcome = Outcome::Ok(Bytes::new());
-    sender.end(Ok(Executed { index: 7, outcome, replayed: false, trap_detail: None }));
+    sender.end(Ok(Executed::new(7, outcome)));
 }
 
 /// Reads a response until it has `text`, and returns it without fillers.

@@ -35,7 +35,7 @@ fn in_time() -> Instant {
 }
 
 fn ended(outcome: Outcome) -> Executed {
-    Executed { index: 7, outcome, replayed: false, trap_detail: Some("at lib.rs:1".into()) }
+    Executed { trap_detail: Some("at lib.rs:1".into()), ..Executed::new(7, outcome) }
 }
 
 fn well() -> Executed {
@@ -302,9 +302,48 @@ async fn a_live_stream_ends_when_its_connection_is_too_old() {
     sender.pause();
     assert_eq!(stream.next().await.unwrap(), "one");
     assert!(!sender.is_gone());
-    let next = soon(stream.body.frame()).await;
-    assert!(!matches!(next, Some(Ok(_))), "neither a message nor a status: {next:?}");
+    let end = soon(stream.body.frame()).await.unwrap().unwrap().into_trailers().unwrap();
+    assert_eq!(Status::from_header_map(&end).unwrap().code(), Code::Unavailable);
     until(|| sender.is_gone()).await;
+}
+
+#[tokio::test]
+async fn the_default_age_spares_a_connection_with_a_live_stream() {
+    let short = |options: &mut Options| {
+        (options.port.age, options.port.grace) = (Some(Duration::from_secs(2)), Duration::ZERO);
+        options.port.spares_streams = true;
+    };
+    let server = Server::with(Fake::serving(&[&STREAM]), short).await;
+    let (_, mut stream, sender) = watch(&server, &[]).await.begin_with_one(&server).await;
+    sender.pause();
+    assert_eq!(stream.next().await.unwrap(), "one");
+    // One after the other, so they are open for twice the age.
+    for _ in 0..2 {
+        let idle = server.client().await;
+        until(|| idle.requests.is_closed()).await;
+    }
+    sender.resume(&["two".into()], Box::new(()));
+    assert_eq!(stream.next().await.unwrap(), "two");
+}
+
+#[tokio::test]
+async fn streams_wait_for_their_turn_as_long_as_others_get_one() {
+    let server = server().await;
+    let mut running = Vec::new();
+    for _ in 0..STREAMS_MAX / 2 {
+        running.push(watch(&server, &[]).await.begin_with_one(&server).await);
+    }
+    let waiting = tokio::spawn(watch(&server, &[]).await.begin());
+    until(|| server.fake.queries().len() > running.len()).await;
+    running[0].2.pause();
+    let sender = server.fake.next_stream().await;
+    sender.send("one".into(), in_time()).unwrap();
+    let (_, mut stream) = soon(waiting).await.unwrap();
+    assert_eq!(stream.next().await.unwrap(), "one");
+
+    let client = server.client().await;
+    let refused = futures::future::join_all((0..20).map(|_| client.call(WATCH, &[], b"")));
+    assert!(soon(refused).await.iter().all(|answer| answer.failure().1 == "OVERLOADED"));
 }
 
 #[tokio::test]

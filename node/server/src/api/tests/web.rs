@@ -328,7 +328,7 @@ async fn watch(server: &Server, content_type: &str, body: Vec<u8>, end: Outcome)
             sender.send(text(message).into(), Instant::now() + TIMEOUT).unwrap();
         }
         let trap_detail = Some("at lib.rs:1".into());
-        sender.end(Ok(Executed { index: 7, outcome: end, replayed: false, trap_detail }));
+        sender.end(Ok(Executed { trap_detail, ..Executed::new(7, end) }));
     });
     assert_eq!((reply.code, reply.header("content-type")), (200, content_type));
     assert_eq!((reply.header("balsa-index"), reply.header("x-accel-buffering")), ("7", "no"));
