@@ -97,7 +97,7 @@ async fn a_url_sets_fields_of_all_types() {
                 "at": "2020-01-02T03:04:05Z",
             }),
         ),
-        ("/google.api.Shop/Get?name=a&_=1700000000", json!({"name": "a"})),
+        ("/google.api.Shop/Get?name=a&_=1700000000&t=1", json!({"name": "a"})),
         ("/google.api.Shop/Get?message=%7B%7D&other=1", json!({})),
     ] {
         let reply = curl(&server, "GET", path, &[], "").await;

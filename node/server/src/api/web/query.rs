@@ -38,18 +38,19 @@ impl Query {
 
     /// The fields in a GET request to the path of a method, whose request is `input`.
     ///
-    /// A misspelt field must not go unnoticed. Other parameters are ignored only where Connect
-    /// prescribes it, where no field can be meant, and if they begin with `_`, as those do that
-    /// clients add to bypass caches.
+    /// A misspelt field must not go unnoticed. Other parameters are ignored: Connect prescribes it,
+    /// and clients add them to bypass caches.
     pub(super) fn fields_of(
         &self,
         input: &MessageDescriptor,
     ) -> Result<Vec<(String, String)>, Status> {
         let has_message = self.get("message").is_some();
-        let is_strict = !has_message && self.get("connect").is_none() && input.fields().len() > 0;
+        let is_strict = !has_message && self.get("connect").is_none();
         let fields = self.texts(|name| {
-            let is_field = fields::find(input, name.split('.').next().unwrap_or(name)).is_ok();
-            !CONNECT.contains(&name) && (is_field || (is_strict && !name.starts_with('_')))
+            let first = name.split('.').next().unwrap_or(name);
+            let is_meant =
+                fields::find(input, first).is_ok() || is_strict && resembles(input, first);
+            is_meant && !CONNECT.contains(&name)
         })?;
         match fields.first().filter(|_| has_message) {
             Some((name, _)) => {
@@ -87,5 +88,14 @@ impl Query {
 fn text(bytes: &[u8]) -> Result<&str, Status> {
     std::str::from_utf8(bytes).map_err(|error| {
         failure(Reason::InvalidMessage, &format!("the URL's query is not UTF-8: {error}"))
+    })
+}
+
+/// Whether a field has nearly this name.
+fn resembles(message: &MessageDescriptor, name: &str) -> bool {
+    let name = name.to_lowercase();
+    message.fields().any(|field| {
+        field.name().len().abs_diff(name.len()) <= 3
+            && strsim::normalized_damerau_levenshtein(field.name(), &name) > 0.7
     })
 }
