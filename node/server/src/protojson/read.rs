@@ -280,7 +280,7 @@ fn payload(kind: &Kind, json: &Json) -> Encoded {
         Kind::Bytes => bytes(text(json)?)?,
         Kind::Bool => match json {
             Json::Bool(flag) => vec![u8::from(*flag)],
-            _ => return Err(Wrong::expected("true or false")),
+            _ => return Err(Wrong::expected("a boolean")),
         },
         Kind::Enum(values) => signed(match json {
             Json::Null if is_null_value(kind) => 0,
