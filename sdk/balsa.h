@@ -118,8 +118,8 @@ BALSA_IMPORT(caller) int32_t balsa_caller(void *to, uint32_t cap);
  * before each value. The first is `iss`. Returns -1 if the caller has no such token. */
 BALSA_IMPORT(claims) int32_t balsa_claims(void *to, uint32_t cap);
 
-/* The same for the metadata of the request that `request_metadata` in module.proto names. Returns
- * -1 if it has none of them. */
+/* The same for the metadata of the request that `request_metadata` in module.proto names. A name
+ * without a value has a line, too. */
 BALSA_IMPORT(metadata) int32_t balsa_metadata(void *to, uint32_t cap);
 
 /* Adds a header (`place` 0) or a trailer (1) to the response. ABI.md has the limits. */

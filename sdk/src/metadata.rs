@@ -4,7 +4,7 @@ use crate::caller::values;
 use crate::context::View;
 use crate::imports;
 
-/// The metadata of a request, as far as `metadata = [..]` in [`export!`](crate::export) names them.
+/// The metadata of a request, as far as `metadata = [..]` in `export!` names them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Metadata(String);
 

@@ -227,6 +227,9 @@ pub enum Refusal {
     /// The command before it in its stream has not succeeded, or that is forgotten.
     #[error("the command before this one in its stream is not known to have succeeded")]
     OutOfTurn = 21,
+    /// The node that received the call did not know yet which metadata the module reads.
+    #[error("the module was replaced by one that reads other metadata; send the call again")]
+    LacksMetadata = 22,
 }
 
 impl Refusal {
@@ -378,7 +381,7 @@ mod tests {
 
     #[test]
     fn trap_classes_and_refusals_are_read_back_from_their_numbers() {
-        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 21));
+        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 22));
         assert!(TrapClass::all().all(|class| TrapClass::from_number(class as u32) == Some(class)));
         assert_eq!((TrapClass::from_number(0), Refusal::from_number(0)), (None, None));
     }

@@ -245,7 +245,8 @@ pub(crate) fn situation() -> Situation {
     let [_, _, _, _, _, _, flags, room, count, gaps @ ..] = words;
     let gaps = gaps.as_chunks().0.iter().take(count as usize);
     Situation {
-        is_stale: flags & 1 != 0,
+        // Older hosts do not say.
+        is_stale: flags & 1 != 0 || len <= 48,
         room: (len > 48 && room != u64::MAX).then_some(room),
         gaps: gaps.map(|[start, end]| *start..*end).collect(),
     }

@@ -325,12 +325,12 @@ fn in_order(outcomes: impl Stream<Item = Result<Executed>> + Send + 'static) -> 
 /// Whether this end of a stream tells its client to go on after the last response, which is right
 /// only if no later command was applied.
 fn invites_retry(result: &Result<Executed>) -> bool {
-    use Refusal::{Backfilling, KeysFull, NotACommand, OutOfTurn};
+    use Refusal::{Backfilling, KeysFull, LacksMetadata, NotACommand, OutOfTurn};
     match result {
         Ok(done) => {
             matches!(
                 done.outcome,
-                Outcome::Refused(Backfilling | KeysFull | NotACommand | OutOfTurn)
+                Outcome::Refused(Backfilling | KeysFull | LacksMetadata | NotACommand | OutOfTurn)
             )
         }
         Err(error) => *error != ServiceError::OutcomeUnknown,

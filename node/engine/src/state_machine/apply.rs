@@ -218,6 +218,9 @@ impl StateMachine {
         if self.view.is_backfilling(name) {
             return Ok(Reply::refused(Refusal::Backfilling, None));
         }
+        if active.module.misses_any(&call.metadata) {
+            return Ok(Reply::refused(Refusal::LacksMetadata, None));
+        }
         let limits = active.limits(&self.view.limits);
         let run = Call {
             caller: self.view.policy.caller(caller),

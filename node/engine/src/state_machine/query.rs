@@ -148,6 +148,9 @@ impl View {
             let outcome = Outcome::Refused(Refusal::Backfilling);
             return Ok((Executed::new(index, outcome), None));
         }
+        if active.module.misses_any(caller.metadata) {
+            return Ok((Executed::new(index, Outcome::Refused(Refusal::LacksMetadata)), None));
+        }
         let (sink, resumed) = stream.unzip();
         let random = self.progress.digest().0;
         let (time_ms, running_ms) = (self.progress.time_ms, self.progress.running_ms());

@@ -202,6 +202,12 @@ impl Module {
         &self.compiled.request_metadata
     }
 
+    /// Whether `metadata` has no line for one of them, so that its value is not known.
+    pub fn misses_any(&self, metadata: &str) -> bool {
+        let names = || metadata.split('\n').filter_map(|line| line.split('\t').next());
+        self.request_metadata().iter().any(|name| !names().any(|given| given == name))
+    }
+
     /// Whether its responses can have metadata.
     pub fn sets_metadata(&self) -> bool {
         self.compiled.imports.set_metadata

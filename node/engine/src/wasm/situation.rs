@@ -15,10 +15,11 @@ pub struct Situation {
 }
 
 impl Situation {
-    /// Appends the fields as `sdk/ABI.md` describes them, unless all have their defaults.
-    pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
+    /// Appends the fields as `sdk/ABI.md` describes them, unless all have their defaults in a
+    /// command. A query without them cannot know whether it is stale.
+    pub(super) fn encode(&self, is_query: bool, bytes: &mut Vec<u8>) {
         let Self { is_stale, room, gaps } = self;
-        if *is_stale || room.is_some() || !gaps.is_empty() {
+        if is_query || room.is_some() || !gaps.is_empty() {
             let head = [u64::from(*is_stale), room.unwrap_or(u64::MAX), gaps.len() as u64];
             let gaps = gaps.iter().flat_map(|gap| [gap.start, gap.end]);
             bytes.extend(head.into_iter().chain(gaps).flat_map(u64::to_le_bytes));

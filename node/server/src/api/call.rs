@@ -461,7 +461,7 @@ fn is_own(path: &str) -> bool {
 pub(super) struct Call {
     pub(super) headers: HeaderMap,
     pub(super) body: ClientBody,
-    charge: Charge,
+    pub(super) charge: Charge,
     /// When the client stops waiting.
     pub(super) deadline: Option<Instant>,
     /// What the module gets of the headers.
@@ -501,7 +501,7 @@ impl Call {
     async fn messages(&mut self, usage: &Arc<Usage>) -> Result<Bytes, Status> {
         let body = std::mem::replace(&mut self.body, Either::Right(Default::default()));
         let requests = Requests::open(body, &self.headers, usage, usage.closing.clone())?;
-        self.charge = usage.charge(Share::Bytes);
+        (self.charge, self.headers) = (usage.charge(Share::Bytes), HeaderMap::new());
         let all = within(self.deadline, requests.collect()).await??;
         self.charge.add(CALL_BYTES + all.len())?;
         Ok(all)

@@ -83,11 +83,13 @@ pub(super) async fn run(
     usage: &Arc<Usage>,
     backend: &impl Backend,
 ) -> Result<(Body, HeaderMap), Status> {
-    let Call { headers, body, deadline, shows_traps, metadata, mut record, .. } = call;
+    let Call { headers, charge, body, deadline, shows_traps, metadata, mut record, .. } = call;
     let requests = Requests::open(body, &headers, usage, usage.closing.clone());
     let begun = message::key(&headers).and_then(|key| Ok((key, requests?)));
     let (key, requests) = begun.inspect_err(|error| record.ends(Some(error)))?;
     record.counts = false;
+    // The first request can be far off.
+    drop((headers, charge));
     let room = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
     let (arrived, arrivals) = mpsc::unbounded_channel();
     let (frames, responses) = mpsc::unbounded_channel();

@@ -9,11 +9,11 @@ use tonic::Status;
 use super::status::failure;
 
 /// The headers with these names, as a module gets them: a line for each name, with each of its
-/// values after a tab.
+/// values after a tab. By the lines without values, replicas see that this node has looked.
 pub(super) fn of_request(names: &[String], headers: &HeaderMap) -> Result<String, Status> {
     let invalid = |why: String| failure(Reason::InvalidMetadata, &why);
     let mut lines = Vec::new();
-    for name in names.iter().filter(|name| headers.contains_key(*name)) {
+    for name in names {
         let mut line = name.clone();
         for value in headers.get_all(name) {
             let value = value.to_str().ok().filter(|value| !value.contains('\t'));

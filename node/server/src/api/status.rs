@@ -154,7 +154,7 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         Refusal::NotACommand => Reason::NotReady,
         // A stream ends at its first failure, so the command before has succeeded, and its key has
         // expired since.
-        Refusal::OutOfTurn => Reason::NotReady,
+        Refusal::OutOfTurn | Refusal::LacksMetadata => Reason::NotReady,
         Refusal::KeyForgotten => Reason::KeyForgotten,
         Refusal::KeyReused => Reason::KeyReused,
         Refusal::KeysFull => Reason::KeysFull,
@@ -251,6 +251,7 @@ mod tests {
             (Refusal::UnknownMethod, Code::Unimplemented, Reason::UnknownMethod),
             (Refusal::NotACommand, Code::Unavailable, Reason::NotReady),
             (Refusal::OutOfTurn, Code::Unavailable, Reason::NotReady),
+            (Refusal::LacksMetadata, Code::Unavailable, Reason::NotReady),
             (Refusal::KeyForgotten, Code::FailedPrecondition, Reason::KeyForgotten),
             (Refusal::KeyReused, Code::InvalidArgument, Reason::KeyReused),
             (Refusal::KeysFull, Code::ResourceExhausted, Reason::KeysFull),

@@ -115,6 +115,26 @@ fn an_idempotency_key_belongs_to_its_caller() {
 }
 
 #[test]
+fn a_module_does_not_run_for_a_call_whose_node_did_not_look_for_its_metadata() {
+    on_a_wasm_thread(|| {
+        let (mut replica, name) = (Replica::new(), "balsa-sdk-fixture");
+        install(name, &crate::testing::module_wasm(name), 0).for_each(|it| drop(replica.enter(it)));
+        let all = "x-grpc-test-echo-initial\ta\nx-grpc-test-echo-trailing-bin";
+        for (metadata, runs) in [("", false), ("x-grpc-test-echo-initial\ta", false), (all, true)] {
+            let (method, lines) = ("/fixture.v1.Echoes/Fill".into(), metadata.into());
+            let call =
+                balsa_protocol::command::Call { method, metadata: lines, ..Default::default() };
+            let caller = crate::policy::Caller { metadata, .."".into() };
+            let view = replica.machine.reader().view();
+            let read = view.query("/fixture.v1.Story/Tell", caller, Bytes::new(), None).unwrap();
+            for outcome in [outcome(&replica.enter(Kind::Call(call))), read.outcome] {
+                assert_eq!(outcome == Outcome::Refused(Refusal::LacksMetadata), !runs);
+            }
+        }
+    });
+}
+
+#[test]
 fn a_retry_has_the_same_bytes_or_the_same_canonical_hash_and_the_same_caller() {
     on_a_wasm_thread(|| {
         let mut replica = Replica::new();

@@ -15,7 +15,7 @@ use wasmtime::{Caller, Linker};
 
 use super::{ABI, Guest, Meter, Span, bad_host_call, cost, host};
 use crate::command::TrapClass;
-use crate::wasm::call::ScanRange;
+use crate::wasm::call::{Access, Call, Export, ScanRange};
 use crate::wasm::outcome::{HostError, bad_result};
 use crate::wasm::run::Run;
 
@@ -104,7 +104,9 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
     let context = &guest.run.call.context;
     let (index, time) = (context.index.to_le_bytes(), context.time_ms.to_le_bytes());
     let mut bytes = [&index[..], &time, &context.random].concat();
-    guest.run.call.situation.encode(&mut bytes);
+    let Call { situation, export, access, .. } = &guest.run.call;
+    situation
+        .encode(matches!((export, access), (Export::Call(_), Access::Read { .. })), &mut bytes);
     let to = to.of_mut(guest.memory)?;
     let fits = to.len().min(bytes.len());
     to[..fits].copy_from_slice(&bytes[..fits]);
@@ -115,7 +117,7 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
 /// empty.
 pub(super) fn of_caller(
     guest: &mut Guest<'_>,
-    text: fn(&crate::wasm::Call) -> &str,
+    text: fn(&Call) -> &str,
     to: Span,
 ) -> Result<i32, HostError> {
     let text = text(&guest.run.call).as_bytes();

@@ -108,6 +108,14 @@ async fn a_url_sets_fields_of_all_types() {
 }
 
 #[tokio::test]
+async fn a_stream_refuses_any_parameter_that_may_be_meant_as_its_cursor() {
+    use super::fake::{STREAM, WATCH};
+    let server = Server::start(Fake::serving(&[&STREAM])).await;
+    let reply = curl(&server, "GET", &format!("{WATCH}?after=44"), &[], "").await;
+    assert!(reply.text().contains("has no field after"), "{}", reply.text());
+}
+
+#[tokio::test]
 async fn no_field_of_a_url_is_ignored() {
     let server = server().await;
     for (path, why) in [

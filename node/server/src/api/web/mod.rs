@@ -174,7 +174,7 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
                     || call.takes_raw(&method.input());
                 (Some(&JSON).filter(|_| fits), Source::Rest(call, query))
             }
-            (None, &Method::GET) => (Format::in_query(&query), Source::Query(query)),
+            (None, &Method::GET) => (Format::in_query(&query), Source::Query { query, is_stream }),
             (None, &Method::POST) => (format, Source::Body),
             _ => {
                 let verbs = if kind == MethodKind::Query { "GET, POST" } else { "POST" };
@@ -184,7 +184,9 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
         let Some(format) = format else {
             return Ok(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, HELP.into()));
         };
-        if let Some(refusal) = refusal(format, matches!(source, Source::Query(_)), kind, &method) {
+        if let Some(refusal) =
+            refusal(format, matches!(source, Source::Query { .. }), kind, &method)
+        {
             return Ok(refusal);
         }
         let answer = if is_stream { format.of_stream(headers) } else { format };

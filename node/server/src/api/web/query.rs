@@ -39,17 +39,19 @@ impl Query {
     /// The fields in a GET request to the path of a method, whose request is `input`.
     ///
     /// A misspelt field must not go unnoticed. Other parameters are ignored: Connect prescribes it,
-    /// and clients add them to bypass caches.
+    /// and clients add them to bypass caches. For a stream, whose cursor may be meant, only those
+    /// are ignored that begin with `_`.
     pub(super) fn fields_of(
         &self,
         input: &MessageDescriptor,
+        is_stream: bool,
     ) -> Result<Vec<(String, String)>, Status> {
         let has_message = self.get("message").is_some();
         let is_strict = !has_message && self.get("connect").is_none();
         let fields = self.texts(|name| {
             let first = name.split('.').next().unwrap_or(name);
-            let is_meant =
-                fields::find(input, first).is_ok() || is_strict && resembles(input, first);
+            let is_meant = fields::find(input, first).is_ok()
+                || is_strict && (resembles(input, first) || is_stream && !name.starts_with('_'));
             is_meant && !CONNECT.contains(&name)
         })?;
         match fields.first().filter(|_| has_message) {

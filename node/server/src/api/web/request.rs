@@ -29,7 +29,10 @@ use crate::transport::{Charge, Share, Usage};
 pub(super) enum Source {
     Body,
     /// In the parameter `message`, or each field in a parameter.
-    Query(Query),
+    Query {
+        query: Query,
+        is_stream: bool,
+    },
     /// Fields in the path, in the query and in the body.
     Rest(rest::Call, Query),
 }
@@ -76,7 +79,7 @@ pub(super) fn to_grpc(
         let framed = async move {
             let message = match source {
                 Source::Body => reader.of_body(body).await?,
-                Source::Query(query) => reader.of_query(&query).await?,
+                Source::Query { query, is_stream } => reader.of_query(&query, is_stream).await?,
                 Source::Rest(call, query) => {
                     reader.of_rest(call, &query, content_type, body).await?
                 }
@@ -100,8 +103,8 @@ impl Reader {
         self.decode(message).await
     }
 
-    async fn of_query(&mut self, query: &Query) -> Result<Bytes, Status> {
-        let fields = query.fields_of(&self.input)?;
+    async fn of_query(&mut self, query: &Query, is_stream: bool) -> Result<Bytes, Status> {
+        let fields = query.fields_of(&self.input, is_stream)?;
         if !fields.is_empty() {
             return self.join(rest::Call::default(), Bytes::new(), fields).await;
         }
