@@ -12,7 +12,7 @@ use balsa_protocol::limits::REQUEST_BYTES_MAX;
 use balsa_protocol::text;
 use balsa_server::protojson::{self, Shown};
 use bytes::Bytes;
-use futures::{FutureExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
 use prost_types::method_options::IdempotencyLevel;
 use serde_json::json;
@@ -195,13 +195,26 @@ async fn exchange(
             }
         }
     });
-    let requests = stream::poll_fn(move |context| requests.poll_recv(context));
-    let responses = client.stream(call, requests).await?;
     let wrong = |error| Err(not_json(&method.input(), error));
+    // With one response, the requests are one atomic call: none is sent if one is wrong. Nodes
+    // refuse more than the limit, so the rest need not be read.
+    let (mut checked, mut bytes) = (Vec::new(), 0);
+    while !method.is_server_streaming() && bytes <= REQUEST_BYTES_MAX {
+        let Some(request) = requests.recv().await else {
+            if let Ok(error) = failure.try_recv() {
+                return wrong(error);
+            }
+            break;
+        };
+        bytes += request.len() + 2;
+        checked.push(request);
+    }
+    let others = stream::poll_fn(move |context| requests.poll_recv(context));
+    let responses = client.stream(call, stream::iter(checked).chain(others)).await?;
     tokio::select! {
         printed = print(method, responses, terminal) => printed?,
         // A query can go on after its last request, so an error in the input has to end it.
-        Ok(error) = &mut failure, if is_query(method) => return wrong(error),
+        Ok(error) = &mut failure, if is_query(method) && method.is_server_streaming() => return wrong(error),
     }
     failure.try_recv().map_or(Ok(()), wrong)
 }

@@ -159,5 +159,6 @@ async fn requests_are_collected_whole_or_not_at_all(cluster: &Cluster, node: &No
     send(node, "Measure", &[], broken).await.unwrap_err();
     let json = r#"{"payload": {"body": "AAA="}} {"payload": {"body": "AA=="}}"#;
     assert_eq!(cluster.balsa(&["call", "Echoes/Measure", json]).await.ends(0), "{\"size\":3}\n");
+    cluster.balsa(&["call", "Echoes/Measure", &json[..json.len() - 3]]).await.ends(2);
     assert_eq!(call(node, "Count", &[], &[vec![]]).await.sizes(), [7 + 10 + 3]);
 }

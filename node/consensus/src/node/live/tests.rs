@@ -356,9 +356,13 @@ async fn a_client_without_memory_for_its_stream_is_told() {
 async fn what_a_client_has_not_read_takes_memory_though_the_first_call_has_ended() {
     let mut rig = Rig::new();
     rig.put("a=one");
-    let (unread, (client, mut received)) = (Arc::new(()), rig.client(plenty()));
-    rig.begin(FOLLOW, "a", client, Box::new(unread.clone()));
-    assert_eq!(Arc::strong_count(&unread), 2);
+    let (all, unread) = (Arc::new(()), Arc::new(()));
+    let held = Arc::downgrade(&unread);
+    // A stream that waits takes more than this one message.
+    let memory = move |bytes| Some(Box::new(held.upgrade().filter(|_| bytes < 100)) as Permit);
+    let (client, mut received) = rig.client(Arc::new(memory));
+    rig.begin(FOLLOW, "a", client, Box::new(all.clone()));
+    assert_eq!([&all, &unread].map(Arc::strong_count), [1, 2], "only what is there");
     assert_eq!(text(&mut received).await, "one");
     let released = async {
         while Arc::strong_count(&unread) > 1 {
