@@ -224,8 +224,9 @@ def check_files(o, server, config, toml):
     files = {*texts, *binaries} - {"balsa.toml"}
     o.expect(files == named, f"{sorted(files ^ named)} is not in both ConfigMap and balsa.toml")
     # A plain `kubectl apply` copies the ConfigMap to an annotation, which may have 256 KiB.
+    # Binary files are counted in base64, as they are there.
     size = sum(map(len, [*texts.values(), *binaries.values()]))
-    o.expect(size < 190 * 1024, f"the ConfigMap has {size} bytes, too many for kubectl apply")
+    o.expect(size < 250 * 1024, f"the ConfigMap has {size} bytes, too many for kubectl apply")
 
 
 def secret_of(server):
