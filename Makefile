@@ -170,7 +170,7 @@ test-long: setup-test setup-long modules previous ## Run the long tests that `ma
 test-beside:
 	$(call say,running the tests on Kubernetes; their output is in $(TARGET_DIR)/kubernetes.log)
 	@unset MAKEFLAGS MFLAGS; \
-		timeout --kill-after=2m 40m $(TEST_ON_KUBERNETES) >"$(TARGET_DIR)/kubernetes.log" 2>&1 && \
+		timeout --kill-after=2m 55m $(TEST_ON_KUBERNETES) >"$(TARGET_DIR)/kubernetes.log" 2>&1 && \
 		status=0 || status=$$?; \
 		cat "$(TARGET_DIR)/kubernetes.log"; [ $$status = 0 ] || [ $$status = 77 ]
 

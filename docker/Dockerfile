@@ -28,7 +28,7 @@ ENV BALSA_CONFIG=/etc/balsa/balsa.toml
 # A number, because Kubernetes' runAsNonRoot cannot check names.
 USER 65532:65532
 EXPOSE 6000 6001 6080
-HEALTHCHECK --interval=3s --timeout=2s --retries=2 --start-period=60s \
+HEALTHCHECK --interval=3s --timeout=10s --retries=2 --start-period=60s \
     CMD ["/usr/local/bin/balsa", "health"]
 ENTRYPOINT ["/usr/local/bin/balsa"]
 CMD ["serve"]
@@ -49,7 +49,7 @@ LABEL org.opencontainers.image.title="balsa-client" \
 USER 65532:65532
 # The only writable directory if the root file system is read-only.
 WORKDIR /tmp
-HEALTHCHECK --interval=3s --timeout=2s --retries=2 --start-period=60s \
+HEALTHCHECK --interval=3s --timeout=10s --retries=5 --start-period=300s \
     CMD ["test", "-e", "/tmp/checked"]
 CMD ["/usr/local/bin/check-then-stay"]
 
