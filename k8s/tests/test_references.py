@@ -175,7 +175,7 @@ MISTAKES = [
     (f"{CLIENT_CONTAINER} env 1 value", "balsa:6000"),
     (f"{CLIENT_CONTAINER} volumeMounts", []),
     (MODULE, None),
-    (MODULE, "A" * 200_000),
+    (MODULE, "A" * 262_144),
     ("ConfigMap balsa binaryData other.wasm", "AA=="),
     (TOML, ("replicas = 3", "replicas = 5")),
     (TOML, ("0.0.0.0:6001", "0.0.0.0:6002")),
