@@ -44,6 +44,8 @@
 
 #![deny(missing_docs)]
 
+#[doc(hidden)]
+pub mod abi;
 #[cfg(any(target_arch = "wasm32", test))]
 mod arena;
 mod caller;

@@ -31,6 +31,9 @@ pub struct Metadata {
     /// The names of the metadata of requests that the module gets, as UTF-8.
     #[prost(bytes = "vec", repeated, tag = "7")]
     pub request_metadata: Vec<Vec<u8>>,
+    /// An encoded `balsa.module.v1.Declaration`.
+    #[prost(bytes = "vec", optional, tag = "8")]
+    pub declaration: Option<Vec<u8>>,
 }
 
 /// `balsa.module.v1.Method`.

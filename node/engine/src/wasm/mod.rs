@@ -42,6 +42,7 @@ mod call;
 mod check;
 pub mod compat;
 mod compile_memory;
+mod declaration;
 pub mod embedded;
 mod engine;
 mod host;

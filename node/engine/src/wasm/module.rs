@@ -96,6 +96,7 @@ pub(super) struct Compiled {
     /// Bytes of wasm, as the author built it.
     pub(super) size: usize,
     pub(super) metadata: Metadata,
+    pub(super) declaration: Option<balsa_sdk::abi::Declaration>,
     pub(super) methods: Vec<Method>,
     /// Of each method.
     pub(super) meters: Vec<Arc<RunMeter>>,
@@ -301,6 +302,7 @@ impl Compiled {
         Ok(Self {
             hash,
             size,
+            declaration: metadata.declaration().and_then(Result::ok),
             metadata,
             methods,
             meters,

@@ -1,0 +1,36 @@
+//! The collections that a module declares in its metadata. No outcome of an entry depends on them.
+
+use balsa_sdk::abi::{Collection, Declaration};
+use prost::Message;
+use prost_reflect::{DescriptorPool, MessageDescriptor};
+
+use super::metadata::Metadata;
+use super::module::Module;
+
+impl Metadata {
+    /// `None` without a declaration. A module that is active must load, so one whose declaration
+    /// does not decode is only refused when it is new.
+    pub fn declaration(&self) -> Option<Result<Declaration, prost::DecodeError>> {
+        self.declaration.as_deref().map(Declaration::decode)
+    }
+}
+
+impl Module {
+    /// Its collections, if it declares them.
+    pub fn declaration(&self) -> Option<&Declaration> {
+        self.compiled.declaration.as_ref()
+    }
+
+    /// The message of a collection's values, if the module's descriptors have exactly one with that
+    /// name, or if it is a well-known type.
+    pub fn value_type(&self, collection: &Collection) -> Option<MessageDescriptor> {
+        let (package, name) = collection.value.rsplit_once('.')?;
+        if package == "google.protobuf" {
+            return DescriptorPool::global().get_message_by_name(&collection.value);
+        }
+        let mut named = self.descriptors().all_messages().filter(|message| {
+            message.name() == name && message.package_name() == package && !message.is_map_entry()
+        });
+        named.next().filter(|_| named.next().is_none())
+    }
+}

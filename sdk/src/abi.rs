@@ -1,0 +1,187 @@
+//! The declaration of a module's collections, and the rows about them that the SDK and hosts share.
+//! `module.proto` and `ABI.md` specify both. Hosts use this; modules do not need it.
+
+#![allow(missing_docs)]
+
+use prost::bytes::Bytes;
+use prost::{Enumeration, Message};
+
+/// How the names of the SDK's own collections begin.
+pub const RESERVED: &str = "balsa.";
+/// The item with the [`Record`].
+pub const RECORD: &str = "balsa.record";
+/// The map with the [`Work`] on each collection, by its name.
+pub const WORK: &str = "balsa.work";
+/// The map with a [`Failure`] for each entry of a schedule that waits for a retry. Its key is the
+/// name of the schedule, and then the entry's key in it: the time, and the module's own key.
+pub const FAILED: &str = "balsa.failed";
+/// The same keys, each after the time of its retry.
+pub const RETRIES: &str = "balsa.retries";
+/// The timer of [`Context::alarm_at`](crate::Context::alarm_at).
+pub const ALARM: &str = "balsa.alarm";
+
+/// The type of a detail of UNAVAILABLE: the call needs an index that is being built.
+pub const BUILDING: &str = "type.googleapis.com/balsa.module.v1.Building";
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Declaration {
+    #[prost(message, repeated, tag = "1")]
+    pub collections: Vec<Collection>,
+    /// Earlier collections whose rows are to be deleted.
+    #[prost(string, repeated, tag = "2")]
+    pub deleting: Vec<String>,
+    /// The newest version of the module whose data this one understands, if that is a later one.
+    #[prost(string, tag = "3")]
+    pub understands: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Collection {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(enumeration = "Kind", tag = "2")]
+    pub kind: i32,
+    /// The parts of a key, separated by `, `: `u8` to `u128`, `i8` to `i128`, `bool`, `string`,
+    /// `bytes`, `bytes16` for 16 of them, and `?` for one of another type. In an index, only its
+    /// own parts; in a schedule, those after the time. Empty if there are none.
+    #[prost(string, tag = "3")]
+    pub key: String,
+    /// The package of the values' message, a dot, and its name without those of enclosing messages.
+    /// Empty if it is not known.
+    #[prost(string, tag = "4")]
+    pub value: String,
+    /// Of the values that are written, or of an index.
+    #[prost(uint32, tag = "5")]
+    pub version: u32,
+    /// The highest version of values that can be read. In a [`Record`]: that can be stored.
+    #[prost(uint32, tag = "6")]
+    pub newest: u32,
+    /// Of an index or a feed: the name of its map.
+    #[prost(string, tag = "7")]
+    pub map: String,
+    /// Of an index.
+    #[prost(bool, tag = "8")]
+    pub unique: bool,
+    /// Of a schedule: its times are those of the import `running`.
+    #[prost(bool, tag = "9")]
+    pub running: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
+#[repr(i32)]
+pub enum Kind {
+    Unspecified = 0,
+    Item = 1,
+    Map = 2,
+    Index = 3,
+    Versions = 4,
+    Journal = 5,
+    /// A journal of [`Change`]s, and an item with the log index at which it began.
+    Feed = 6,
+    Schedule = 7,
+    /// A schedule without a key, and with at most one entry.
+    Timer = 8,
+}
+
+/// What the state holds, as of the last activation.
+#[derive(Clone, PartialEq, Message)]
+pub struct Record {
+    /// Of the module.
+    #[prost(string, tag = "1")]
+    pub version: String,
+    /// The last version that has converted or deleted data.
+    #[prost(string, tag = "2")]
+    pub migrated_by: String,
+    /// The log index of its activation.
+    #[prost(uint64, tag = "3")]
+    pub migrated_index: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub collections: Vec<Collection>,
+}
+
+/// Work on a collection that is done in steps.
+#[derive(Clone, PartialEq, Message)]
+pub struct Work {
+    #[prost(enumeration = "Phase", tag = "1")]
+    pub phase: i32,
+    /// The last state key that this phase has read; empty: none.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub after: Bytes,
+    /// How many rows it has read.
+    #[prost(uint64, tag = "3")]
+    pub rows: u64,
+    /// The log time of the next step.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+    /// That of the last step that succeeded, or of the activation.
+    #[prost(uint64, tag = "5")]
+    pub progress_ms: u64,
+    /// Rows of the next step.
+    #[prost(uint32, tag = "6")]
+    pub step: u32,
+    /// Since a step last succeeded.
+    #[prost(uint32, tag = "7")]
+    pub failures: u32,
+    /// Of the last one.
+    #[prost(string, tag = "8")]
+    pub error: String,
+    /// The state keys of two rows of a unique index that have the same key in it.
+    #[prost(bytes = "bytes", repeated, tag = "9")]
+    pub duplicates: Vec<Bytes>,
+}
+
+/// An index is built in the first three phases, and only a unique one needs the third.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
+#[repr(i32)]
+pub enum Phase {
+    Unspecified = 0,
+    /// Deletes rows of an index that no entry has.
+    Sweep = 1,
+    /// Adds those that are missing.
+    Fill = 2,
+    /// Looks for duplicates.
+    Verify = 3,
+    /// Rewrites the values of a map that have another version.
+    Rewrite = 4,
+    /// Deletes all rows.
+    Delete = 5,
+}
+
+/// An entry of a schedule whose handler has failed.
+#[derive(Clone, PartialEq, Message)]
+pub struct Failure {
+    #[prost(uint32, tag = "1")]
+    pub failures: u32,
+    /// The log time of the next attempt.
+    #[prost(uint64, tag = "2")]
+    pub retry_ms: u64,
+    /// Of the last one.
+    #[prost(string, tag = "3")]
+    pub error: String,
+}
+
+/// A change of a map, in its feed.
+#[derive(Clone, PartialEq, Message)]
+pub struct Change {
+    /// The state key, without the prefix of the map.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// As it is stored; `None`: the entry was removed.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: Option<Bytes>,
+}
+
+impl Declaration {
+    /// The collection with this name that is not an item, or else the item.
+    pub fn get(&self, name: &str) -> Option<&Collection> {
+        let named = self.collections.iter().filter(|collection| collection.name == name);
+        named.min_by_key(|collection| collection.kind() == Kind::Item)
+    }
+}
+
+impl Collection {
+    /// Whether both have the same rows. An item and a map with the same name do not.
+    pub fn is_stored_like(&self, other: &Self) -> bool {
+        self.name == other.name && (self.kind() == Kind::Item) == (other.kind() == Kind::Item)
+    }
+}
