@@ -37,6 +37,7 @@ tests:
       - {series: 'balsa_module_desired{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 1x120}
       - {series: 'balsa_module_active{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 7x120}
       - {series: 'balsa_module_desired{namespace="a",pod="balsa-0",module="built-in",hash="embedded"}', values: 1x120}
+      - {series: 'balsa_module_stalled{namespace="a",pod="balsa-0",module="kv",task="timer"}', values: 0+0x120}
       - {series: 'balsa_clock_off{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_clock_offset_seconds{namespace="a",pod="balsa-0"}', values: -0.03x120}
       - {series: 'balsa_raft_leader_changes_total{namespace="a",pod="balsa-0"}', values: 1x120}
@@ -107,6 +108,7 @@ tests:
       - {series: 'balsa_filesystem_available_bytes{namespace="a",pod="balsa-0"}', values: 300-2x120}
       - {series: 'balsa_module_refused{namespace="a",pod="balsa-0",module="kv",by="check"}', values: 1x120}
       - {series: 'balsa_module_desired{namespace="a",pod="balsa-0",module="kv",hash="22"}', values: 1x120}
+      - {series: 'balsa_module_stalled{namespace="a",pod="balsa-0",module="kv",task="index"}', values: 1x120}
       - {series: 'balsa_module_active{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 7x120}
       - {series: 'balsa_clock_off{namespace="a",pod="balsa-0"}', values: 1x120}
       - {series: 'balsa_clock_offset_seconds{namespace="a",pod="balsa-2"}', values: -3x120}
@@ -153,6 +155,7 @@ tests:
       BalsaDiskFilling: [{namespace: a, pod: balsa-0}]
       BalsaModuleRefused: [{namespace: a, module: kv, by: check}]
       BalsaModuleNotActive: [{namespace: a, pod: balsa-0, module: kv, hash: "22"}]
+      BalsaModuleStalled: [{namespace: a, module: kv, task: index}]
       BalsaClockOff: [{namespace: a, pod: balsa-0}, {namespace: a, pod: balsa-2}]
       BalsaElections: [{namespace: a}]
       BalsaOverloaded: [{namespace: a, pod: balsa-0, queue: commands}]

@@ -264,6 +264,16 @@ spec:
             description: The files of node {{ $labels.pod }} have {{ $labels.hash }}, and may differ from the majority's.
             runbook: docs/alerts.md#balsamodulenotactive
 
+        - alert: BalsaModuleStalled
+          expr: max by (namespace, module, task) (balsa_module_stalled) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} has stalled
+            description: A task of the kind {{ $labels.task }} keeps failing, or is overdue. balsa module list shows why.
+            runbook: docs/alerts.md#balsamodulestalled
+
         - alert: BalsaClockOff
           expr: balsa_clock_off == 1 or abs(balsa_clock_offset_seconds) > 2
           for: 5m

@@ -4,6 +4,7 @@
 mod board;
 mod rows;
 mod section;
+pub mod shelf;
 pub mod sim_disk;
 
 use std::fs;

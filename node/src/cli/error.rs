@@ -104,6 +104,8 @@ pub(super) enum Error {
          see `balsa module list`"
     )]
     Undecided { stage: String, last: String },
+    #[error("the node that answered is too old to look up a key; upgrade it, or leave out the key")]
+    NoLookup,
     #[error("{} is not empty; choose another name or --dir", .0.display())]
     NotEmpty(PathBuf),
     #[error(transparent)]

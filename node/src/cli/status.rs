@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use balsa_protocol::admin::{Change, ModuleStatus, NodeStatus, StatusResponse};
+use balsa_protocol::admin::{Change, ModuleStatus, NodeStatus, StatusResponse, Task};
 use balsa_protocol::ids::{NodeId, short};
 
-use super::output::{BAD, GOOD, PLAIN, to_json};
+use super::output::{BAD, GOOD, PLAIN, printable, to_json};
 use super::{Error, Exit, Session, TIMEOUT};
 
 const HEADER: [&str; 11] = [
@@ -41,12 +41,16 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
         _ => PLAIN,
     })?;
     let (modes, warnings) = (tls_modes(&status.nodes), warnings(&status));
-    if !(modes.is_empty() && status.changes.is_empty() && warnings.is_empty()) {
+    let is_idle = status.changes.is_empty() && status.tasks.is_empty();
+    if !(modes.is_empty() && is_idle && warnings.is_empty()) {
         terminal.line("")?;
     }
     modes.into_iter().try_for_each(|line| terminal.line(line))?;
     for Change { name, hash, wanted_by, stage, .. } in &status.changes {
         terminal.line(format!("module {name} {} (by {wanted_by}): {stage}", short(hash)))?;
+    }
+    for task in &status.tasks {
+        terminal.line(format!("module {}: {}", task.module, describe_task(task)))?;
     }
     warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
     Ok(Exit::Ok)
@@ -111,6 +115,12 @@ pub(super) fn describe(module: &ModuleStatus) -> String {
         0 => title,
         _ => format!("{title} ({at_least}{} of {})", mib(*state_bytes), mib(*max_bytes)),
     }
+}
+
+/// What a module does by itself, in one line.
+pub(super) fn describe_task(Task { text, detail, .. }: &Task) -> String {
+    let colon = if detail.is_empty() { "" } else { ": " };
+    printable(&format!("{text}{colon}{detail}")).into_owned()
 }
 
 pub(super) fn mib(bytes: u64) -> String {

@@ -63,6 +63,7 @@ mod poisoned;
 mod pushed;
 mod python;
 mod read;
+mod readable;
 mod recovered;
 mod rejected;
 mod released;

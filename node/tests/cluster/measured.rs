@@ -199,9 +199,12 @@ async fn documents_and_rules_name_what_is_there(leader: &Node) {
         "balsa_certificate_expires_seconds",
         "balsa_issuer_failing",
         "balsa_issuer_keys_expire_seconds",
+        "balsa_module_failing_entries",
         "balsa_module_quota_bytes",
         "balsa_module_refused",
+        "balsa_module_stalled",
         "balsa_module_state_bytes",
+        "balsa_module_work_rows",
     ];
     assert_eq!(absent, expected, "they are in docs/metrics.md");
     let samples: BTreeMap<_, _> = documented

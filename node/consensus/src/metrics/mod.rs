@@ -182,6 +182,9 @@ metrics! {
     module_wanted: Gauges<OwnedLabels<2>>, "Another name of `balsa_module_desired`";
     module_refused: Gauges<OwnedLabels<2>>, "1 for each module in the files that was rejected";
     module_changes: Gauge, "Module changes in progress on this leader";
+    module_stalled: Gauges<OwnedLabels<2>>, "Work and timers that keep failing, or are overdue";
+    module_work_rows: Gauges<OwnedLabels<2>>, "Rows that work in steps has read in its phase";
+    module_failing_entries: Gauges<OwnedLabels>, "Entries of schedules that fail, at most 100";
 
     clock_offset_seconds: Seconds, "This node's clock minus the median of the voters' clocks";
     clock_off: Gauge, "1 if the clock is so far off that the node leads only if no other can";

@@ -32,6 +32,10 @@ fn full() -> Metrics {
     metrics.module_state_bytes.get_or_create(&module()).set(7);
     metrics.module_quota_bytes.get_or_create(&module()).set(8);
     metrics.module_desired.get_or_create(&module()).set(1);
+    let lock = || ("module", "lock".into());
+    metrics.module_stalled.get_or_create(&[lock(), ("task", "timer".into())]).set(1);
+    metrics.module_work_rows.get_or_create(&[lock(), ("collection", "locks".into())]).set(1);
+    metrics.module_failing_entries.get_or_create(&[lock()]).set(1);
     metrics
         .module_refused
         .get_or_create(&[("module", "kvstore-wasm".into()), ("by", "check".into())])

@@ -39,7 +39,7 @@ impl Node {
         start!(keep: compare_with_peers, watch_live_streams, watch_for_rivals, watch_stalls);
         start!(keep: note_members);
         start!(spawn: note_redundancy);
-        start!(keep: watch_late_answers);
+        start!(keep: watch_late_answers, watch_tasks);
         start!(keep: lead, run_alarms, reconcile_members, maintain_storage, adapt_limits);
     }
 

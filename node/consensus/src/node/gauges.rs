@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use balsa_engine::clock::wall_clock_ms;
+use balsa_engine::state_machine::collections::kind;
 use balsa_protocol::admin;
 use balsa_protocol::ids::short;
 use balsa_protocol::limits::{PENDING_COMMANDS_MAX, PENDING_QUERIES_MAX, STREAMS_MAX};
@@ -37,6 +38,7 @@ impl Node {
         self.set_health_gauges(metrics);
         self.set_guard_gauges(metrics, &status);
         self.set_module_gauges(metrics, &status);
+        self.set_task_gauges(metrics);
     }
 
     fn set_raft_gauges(&self, metrics: &Metrics, status: &admin::NodeStatus) {
@@ -192,6 +194,27 @@ impl Node {
             metrics.module_refused.get_or_create(&labels).set(1);
         }
         set(&metrics.module_changes, status.changes.len());
+    }
+
+    fn set_task_gauges(&self, metrics: &Metrics) {
+        metrics.module_stalled.clear();
+        metrics.module_work_rows.clear();
+        metrics.module_failing_entries.clear();
+        for task in self.tasks() {
+            let module = ("module", task.module);
+            let labels = [module.clone(), ("task", task.kind.clone())];
+            metrics.module_stalled.get_or_create(&labels).inc_by(task.stalled.into());
+            match &*task.kind {
+                kind::INDEX | kind::REWRITE | kind::DELETE => {
+                    let labels = [module, ("collection", task.collection)];
+                    set(&metrics.module_work_rows.get_or_create(&labels), task.count);
+                }
+                kind::RETRY => {
+                    set(&metrics.module_failing_entries.get_or_create(&[module]), task.count);
+                }
+                _ => {}
+            }
+        }
     }
 }
 

@@ -16,6 +16,7 @@
 //! | [`reads`] | the path of a query |
 //! | [`live`] | streams that wait for changes |
 //! | [`modules`] | changes of modules, for the files and operators |
+//! | [`tasks`] | what modules do by themselves, and whether it has stalled |
 //! | [`rules`] | the access rules that the files ask for |
 //! | [`members`] | nodes that join, vote and leave |
 //! | [`versions`] | the apply version that all members know |
@@ -54,6 +55,7 @@ mod stalls;
 mod status;
 mod storage;
 mod streams;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod versions;

@@ -14,7 +14,7 @@ use balsa_tls::Certificates;
 use openraft::ServerState;
 
 use super::rules::NO_RULES;
-use super::{Node, versions};
+use super::{Node, tasks, versions};
 use crate::readiness::{Check, Readiness};
 use crate::service::why_refused;
 
@@ -22,8 +22,6 @@ use crate::service::why_refused;
 const DIGESTS_SENT: usize = 64;
 /// Methods in a status, which nodes exchange each second.
 const METHODS_SENT: usize = 256;
-/// So many failures of an alarm, one after the other, are not a coincidence.
-const ALARM_FAILURES: u32 = 3;
 /// A node that has not answered for this long is shown as unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
@@ -53,17 +51,19 @@ impl Node {
             node.desired.iter_mut().for_each(|desired| desired.policy = None);
         }
         nodes.sort_by(|left, right| left.name.cmp(&right.name));
+        let tasks = self.tasks();
         admin::StatusResponse {
             cluster_id: self.0.cluster.peers.cluster().map(|id| id.to_string()).unwrap_or_default(),
             answered_by: self.0.cluster.own_name().to_owned(),
-            warnings: self.warnings(&nodes),
+            warnings: self.warnings(&nodes, &tasks),
             changes: nodes.iter().flat_map(|node| node.changes.clone()).collect(),
             apply_version: self.apply_version(),
             nodes,
+            tasks,
         }
     }
 
-    fn warnings(&self, nodes: &[admin::NodeStatus]) -> Vec<String> {
+    fn warnings(&self, nodes: &[admin::NodeStatus], tasks: &[admin::Task]) -> Vec<String> {
         let mut warnings: Vec<_> = self.0.lifecycle.undecided.lock().clone().into_iter().collect();
         warnings.extend(self.expect_led().err());
         warnings.extend(self.0.members.rival());
@@ -71,6 +71,7 @@ impl Node {
         let view = self.0.reads.view();
         let serves = |alarm: &&command::NextAlarm| view.registry().get(&alarm.module).is_some();
         warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));
+        warnings.extend(tasks.iter().filter_map(tasks::warning));
         let store = view.registry().get(embedded::NAME);
         warnings.extend(store.and_then(|store| older_store(store.module.version())));
         warnings.extend(nodes.iter().flat_map(warnings_of));
@@ -319,7 +320,7 @@ fn older_store(version: &str) -> Option<String> {
 /// A warning if an alarm or a backfill keeps failing, or a backfill is under way.
 fn alarm_in_words(alarm: &command::NextAlarm) -> Option<String> {
     let command::NextAlarm { module, failures, backfill, .. } = alarm;
-    if *failures >= ALARM_FAILURES {
+    if *failures >= tasks::FAILURES {
         let what = if backfill.is_some() { "backfill" } else { "alarm" };
         return Some(format!(
             "module {module}: its {what} has failed {failures} times; the leader's log says why"

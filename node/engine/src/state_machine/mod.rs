@@ -34,6 +34,8 @@
 //! | `rows` | rows as messages |
 //! | `digest` | the rolling digest and the deep hash |
 //! | `query` | reading: views, queries |
+//! | `collections` | what modules do by themselves, for the status |
+//! | `typed_keys` | the keys of declared collections, for people |
 //! | `snapshot_at` | the state right after one entry |
 //! | `precheck` | whether a module can be activated: checked before it is logged |
 //! | `snapshot` | the state as a stream |
@@ -44,6 +46,7 @@ mod alarms;
 mod apply;
 mod changes;
 mod checkpoint;
+pub mod collections;
 pub mod digest;
 mod gaps;
 mod history;
@@ -59,6 +62,7 @@ mod sessions;
 mod settings;
 mod snapshot;
 mod snapshot_at;
+pub mod typed_keys;
 mod uploads;
 
 #[cfg(test)]

@@ -273,7 +273,7 @@ impl View {
             }
             bytes += key.len() + value.len();
             let (key, value) = (key[prefix.len()..].to_vec().into(), value.to_vec().into());
-            page.rows.push(admin::Row { key, value });
+            page.rows.push(admin::Row { key, value, ..Default::default() });
             ControlFlow::Continue(())
         })?;
         Ok(page)

@@ -10,7 +10,7 @@ use super::module::Module;
 impl Metadata {
     /// `None` without a declaration. A module that is active must load, so one whose declaration
     /// does not decode is only refused when it is new.
-    pub fn declaration(&self) -> Option<Result<Declaration, prost::DecodeError>> {
+    pub fn declared(&self) -> Option<Result<Declaration, prost::DecodeError>> {
         self.declaration.as_deref().map(Declaration::decode)
     }
 }

@@ -302,7 +302,7 @@ impl Compiled {
         Ok(Self {
             hash,
             size,
-            declaration: metadata.declaration().and_then(Result::ok),
+            declaration: metadata.declared().and_then(Result::ok),
             metadata,
             methods,
             meters,

@@ -182,6 +182,23 @@ impl Access {
         !policy.has_rules() || self.may_operate(caller, "modules", policy)
     }
 
+    /// Whether the status shows keys and errors of modules to a caller, or to a console's session.
+    pub(super) fn shows_data(
+        &self,
+        headers: &HeaderMap,
+        usage: &Usage,
+        policy: &Arc<Policy>,
+    ) -> bool {
+        let caller = || {
+            let token = bearer(headers).ok().flatten();
+            match token.and_then(|it| self.sessions.operator(it, Instant::now())) {
+                Some(it) => self.check_again(&it, || Arc::clone(policy)).map(|()| it),
+                None => self.identify(headers, usage, policy),
+            }
+        };
+        !policy.has_rules() || caller().is_ok_and(|it| self.may_operate(&it, "backup", policy))
+    }
+
     /// Fails if a credential that was valid is not any more.
     pub(super) fn check_again(
         &self,

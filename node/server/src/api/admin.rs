@@ -32,6 +32,7 @@ use super::access::{Access, DEEP_CHECK, log_refusal};
 use super::credential::{Credential, Lease};
 use super::examples::describe;
 use super::message::{self, RequestBody};
+use super::rows;
 use super::services::{Check, Services, answer};
 use super::sessions::Sessions;
 use super::status::{failure, of_error};
@@ -79,7 +80,7 @@ impl AdminApi<Node> {
 }
 
 /// `balsa.admin.v1.Operator`.
-pub(super) fn operators<B: AdminBackend>(backend: &B, access: &Access) -> Services {
+pub(super) fn operators<B: Backend + AdminBackend>(backend: &B, access: &Access) -> Services {
     let service = OperatorService { backend: backend.clone(), sessions: access.sessions.clone() };
     let size_max = MODULE_BYTES_MAX + SERVICE_REQUEST_BYTES_MAX;
     Services::default().with(OperatorServer::new(service).max_decoding_message_size(size_max))
@@ -124,6 +125,24 @@ pub(super) fn called_by<T>(
     }
 }
 
+/// Marks a request for the status whose caller may see the keys and errors of modules' tasks.
+#[derive(Clone)]
+struct SeesData;
+
+/// Any client may ask for the status, but keys and errors are data of clients.
+pub(super) fn note_reader<T>(
+    request: &mut http::Request<T>,
+    (access, usage): (&Access, &Usage),
+    backend: &impl Backend,
+) {
+    if request.uri().path() == "/balsa.admin.v1.Admin/Status"
+        && (usage.connection().is_local || backend.rules_hold().is_ok())
+        && access.shows_data(request.headers(), usage, &backend.policy())
+    {
+        request.extensions_mut().insert(SeesData);
+    }
+}
+
 /// The caller of a request, for the history: its name if it has proved one, and what it says.
 fn named<T>(request: &Request<T>, says: &str) -> String {
     let name = request.extensions().get().map_or("", |caller: &Credential| &caller.name);
@@ -159,6 +178,7 @@ impl<B: Backend> Service for AdminApi<B> {
         let is_stream = is_member && MEMBERS_STREAMS.contains(&path);
         let may_go_on =
             caller.and_then(|it| called_by(it, &mut request, (access, usage), &self.backend));
+        note_reader(&mut request, (access, usage), &self.backend);
         let request = request.map(Either::Left).map(|body| match is_stream {
             true => RequestBody::unlimited(body),
             false => RequestBody::new(body, usage, CancellationToken::new()),
@@ -195,9 +215,13 @@ pub(super) struct AdminService<B> {
 impl<B: Backend + AdminBackend> Admin for AdminService<B> {
     async fn status(
         &self,
-        _request: Request<pb::StatusRequest>,
+        request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        Ok(Response::new(self.backend.status().await))
+        let mut status = self.backend.status().await;
+        if request.extensions().get::<SeesData>().is_none() {
+            status.tasks.iter_mut().for_each(|task| task.detail.clear());
+        }
+        Ok(Response::new(status))
     }
 
     async fn deep_check(
@@ -258,7 +282,7 @@ struct OperatorService<B> {
 }
 
 #[tonic::async_trait]
-impl<B: AdminBackend> Operator for OperatorService<B> {
+impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
     type ModulePushStream = BoxStream<'static, Result<pb::ModulePushResponse, Status>>;
     type ModuleCheckStream = BoxStream<'static, Result<pb::ModulePushResponse, Status>>;
     type BackupStream = BoxStream<'static, Result<pb::BackupChunk, Status>>;
@@ -334,7 +358,7 @@ impl<B: AdminBackend> Operator for OperatorService<B> {
         &self,
         request: Request<pb::RowsRequest>,
     ) -> Result<Response<pb::RowsResponse>, Status> {
-        self.backend.rows(request.into_inner()).await.map(Response::new).map_err(of_error)
+        rows::page(&self.backend, request.into_inner()).await.map(Response::new)
     }
 
     async fn console_token(

@@ -237,6 +237,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         let stopping = self.core.stopping.clone();
         let may_go_on =
             operator.and_then(|it| called_by(it, &mut request, (&self.access, usage), backend));
+        admin::note_reader(&mut request, (&self.access, usage), backend);
         let (mut head, mut body) = request.into_parts();
         if message::is_gzip(&head.headers) {
             body = Requests::open(body, &head.headers, usage, CancellationToken::new())?.inflated();

@@ -3,6 +3,13 @@
 // `page` is the state. `draw` renders the open page from it, and `morph` applies the differences to
 // the document. Data from the cluster is inserted as text, never as HTML.
 
+import { ROW_ACTIONS, ROW_INPUTS, rows } from "./console-rows.js";
+
+export {
+  base64, button, bytes, count, decode, draw, encode, h, hex, joined, may, operator, plural, save,
+  shown, time,
+};
+
 const ADMIN = "balsa.admin.v1.Admin/";
 const OPERATOR = "balsa.admin.v1.Operator/";
 /** Time between two requests for the status. */
@@ -16,7 +23,6 @@ const POINTS_SHOWN = 10;
 const LATENCY_MS = [0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10000];
 /** A smaller lag is not shown: members do not report their indexes at the same moment. */
 const LAG_SHOWN = 100;
-const ROWS_SHOWN = 50;
 const MESSAGES_SHOWN = 200;
 const TEXT_SHOWN = 100_000;
 /** The largest module that fits in a node's memory for the calls of one client. */
@@ -39,7 +45,6 @@ const page = {
   push: undefined,
   backup: undefined,
   call: { requests: new Map(), token: "", asText: true },
-  rows: { starts: [] },
   session: JSON.parse(sessionStorage.getItem("session") ?? "null"),
 };
 
@@ -147,7 +152,7 @@ function printable(bytes) {
   }
 }
 
-/** Bytes as `balsa module rows` prints them. */
+/** Bytes as text, with `\xNN` if they are not all printable. */
 function escaped(bytes) {
   const byte = (it) => (it > 31 && it < 127 ? String.fromCharCode(it) : `\\x${hex([it])}`);
   return printable(bytes) ?? [...bytes].map(byte).join("");
@@ -321,53 +326,6 @@ function shownField({ type, value }) {
   return message ? `{ ${listed(message, "  ")} }` : escaped(value);
 }
 
-// ---- Stored keys, as sdk/ABI.md defines them
-
-/** Splits a key into the name of its map or item, and the rest. */
-function named(key) {
-  const end = key.findIndex((byte) => byte < 2);
-  const name = decode(key.subarray(0, Math.max(end, 0)));
-  return /^[\w.-]{1,31}$/.test(name) ? { name, rest: key.subarray(end + 1) } : { rest: key };
-}
-
-/** Guesses the parts of a key in a map: strings end with 0, numbers do not. */
-function parts(key) {
-  const found = [];
-  while (key.length) {
-    const end = key.indexOf(0);
-    const text = end > 0 ? printable(key.subarray(0, end)) : undefined;
-    const length = text === undefined ? [8, 4, 2, 1].find((it) => it <= key.length) : end;
-    const number = text ?? bigEndian(key.subarray(0, length));
-    // Hashes and other bytes are not numbers.
-    if (typeof number === "bigint" && number > 1n << 60n) return [...found, `0x${hex(key)}`];
-    found.push(text === undefined ? `${number}` : JSON.stringify(text));
-    key = key.subarray(text === undefined ? length : end + 1);
-  }
-  return found;
-}
-
-/** Signed numbers have the highest bit inverted, so small ones begin with 80 or 7f. */
-function bigEndian(bytes) {
-  const number = bytes.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
-  const isSigned = bytes[0] === 0x80 || bytes[0] === 0x7f;
-  return isSigned ? number - (1n << BigInt(8 * bytes.length - 1)) : number;
-}
-
-/** A key as text, with the name of its map unless that `isClear` from the page. */
-function shownKey(key, isClear) {
-  const { name, rest } = named(key);
-  if (!name) return escaped(key);
-  if (!rest.length) return name;
-  return `${isClear ? "" : `${name}: `}${parts(rest).join(", ")}`;
-}
-
-/** The first key after all keys with this prefix. */
-function after(prefix) {
-  const end = prefix.slice(0, prefix.findLastIndex((byte) => byte < 255) + 1);
-  if (end.length) end[end.length - 1] += 1;
-  return end;
-}
-
 // ---- The status
 
 /** Adds a sample: what the members have done since the previous status. */
@@ -470,7 +428,9 @@ async function poll() {
   if (!document.hidden) {
     try {
       const signal = AbortSignal.timeout(4 * INTERVAL_MS);
-      page.status = { nodes: [], ...await call(`${ADMIN}Status`, {}, { signal }) };
+      // With access rules, only operators get the keys and errors of tasks.
+      const token = page.status?.tasks && page.session?.session;
+      page.status = { nodes: [], ...await call(`${ADMIN}Status`, {}, { signal, token }) };
       page.isSilent = false;
       measure(page.status.nodes, performance.now());
       // This fails without a leader. The next poll repeats it.
@@ -576,6 +536,13 @@ function backupHeader() {
   return joined(encode("balsa backup 1\n"), word(header.length), header, word(crc32c(header)));
 }
 
+/** Has the browser save these blobs as one file. */
+function save(blobs, name) {
+  const file = h("a", { href: URL.createObjectURL(new Blob(blobs)), download: name });
+  file.click();
+  setTimeout(() => URL.revokeObjectURL(file.href), 60_000);
+}
+
 async function download() {
   // Browsers can move blobs to the disk, so the backup need not fit in memory.
   const received = [new Blob([backupHeader()])];
@@ -588,12 +555,7 @@ async function download() {
         page.backup += data.length;
       }
     });
-    const file = h("a", {
-      href: URL.createObjectURL(new Blob(received)),
-      download: `balsa-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.backup`,
-    });
-    file.click();
-    setTimeout(() => URL.revokeObjectURL(file.href), 60_000);
+    save(received, `balsa-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.backup`);
   } finally {
     page.backup = undefined;
   }
@@ -615,6 +577,7 @@ function modules() {
 function section(module) {
   const used = Number(module.stateBytes ?? 0);
   const methods = page.methods.filter((method) => method.module === module.name);
+  const tasks = (page.status.tasks ?? []).filter((task) => task.module === module.name);
   const columns =
     ["Method", "Calls per second", "Errors per second", "Median", "p99", "Fuel of a call"];
   return h("section", { "data-key": module.name },
@@ -625,6 +588,8 @@ function section(module) {
     module.maxBytes && h("p", {},
       `${module.counting ? "At least " : ""}${size(used)} stored of ${size(module.maxBytes)} `,
       h("meter", { max: module.maxBytes, value: used, high: module.maxBytes * 0.8 })),
+    h("ul", { class: "tasks", "aria-label": "Work and timers" }, tasks.map((task) =>
+      h("li", { class: task.stalled && "bad" }, task.text, task.detail && `: ${task.detail}`))),
     h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Methods" },
       h("table", {},
         h("thead", {}, h("tr", {}, columns.map((title) => h("th", { scope: "col" }, title)))),
@@ -890,123 +855,14 @@ async function send() {
   draw();
 }
 
-// ---- Rows
-
-function rows(module) {
-  const { module: shownModule, groups = [], group, page: rows, error } = page.rows;
-  const all = [...new Set(page.history.map((row) => row.name))].sort();
-  if (!may("backup")) {
-    return [
-      h("h1", { tabindex: -1 }, "Rows"),
-      h("p", {}, "Only operators can see what modules have stored. Open the link of ",
-        h("code", {}, "balsa console"), "."),
-    ];
-  }
-  if (module && module !== shownModule) openModule(module);
-  return [
-    h("h1", { tabindex: -1 }, "Rows"),
-    h("nav", { class: "chips", "aria-label": "Modules" }, all.map((name) =>
-      h("a", { href: `#rows/${name}`, "aria-current": name === module && "true" }, name))),
-    error && h("pre", { class: "bad" }, error),
-    module && h("section", { "data-key": module },
-      h("div", { class: "chips", role: "group", "aria-label": "Maps and items" },
-        groups.map((it, at) =>
-          button(it.title, "group", { "data-at": at, "aria-pressed": `${it === group}` }))),
-      h("label", {}, "Start of a key, or its first number ",
-        h("input", { type: "search", "data-on": "find", "data-key": group?.title })),
-      rows && [
-        h("ul", { class: "rows" }, rows.rows.map(stored)),
-        rows.rows.length === 0 && h("p", { class: "quiet" }, "There are no rows."),
-        h("p", {},
-          button("Back", "back", { disabled: page.rows.starts.length < 2 && "" }),
-          button("Next", "next", { disabled: !rows.more && "" }),
-          button("Read again", "again"),
-          h("span", { class: "quiet" }, ` At index ${count(rows.index)}`)),
-      ]),
-  ];
-}
-
-function stored(row) {
-  const [key, value] = [bytes(row.key), bytes(row.value)];
-  const text = shown(value);
-  const name = shownKey(key, page.rows.group?.start.length);
-  // Since 2017, a time in milliseconds has these digits.
-  const times = (text.match(/\b1[5-9]\d{11}\b/g) ?? []).map((ms) => `${ms} is ${time(ms)} UTC. `);
-  return h("li", {}, h("details", { "data-key": row.key },
-    h("summary", {}, h("code", {}, name), h("code", {}, text.slice(0, 200))),
-    h("pre", {}, shown(value, "\n").slice(0, TEXT_SHOWN)),
-    h("p", { class: "quiet" }, times, `${plural(value.length, "byte")}, under the key `,
-      h("code", {}, escaped(key)))));
-}
-
-/** Finds the maps and items of a module, by reading one row of each. */
-async function openModule(module) {
-  Object.assign(page.rows, { module, groups: [], group: undefined, page: undefined, starts: [] });
-  await reading(async () => {
-    const groups = [{ title: "All", start: new Uint8Array(), end: new Uint8Array() }];
-    for (let start = new Uint8Array(); groups.length < 64;) {
-      const { rows: [row] = [] } =
-        await operator("Rows", { module, start: base64(start), limit: 1 });
-      if (!row) break;
-      const key = bytes(row.key);
-      const { name } = named(key);
-      // Keys without a name are grouped by their first byte.
-      const from = name ? encode(`${name}\0`) : key.slice(0, 1);
-      start = name ? encode(`${name}\x02`) : after(from);
-      groups.push({ title: name ?? `${escaped(from)}…`, start: from, end: start });
-      if (!start.length) break;
-    }
-    if (page.rows.module !== module) return;
-    page.rows.groups = groups;
-    await openGroup(groups[0]);
-  });
-}
-
-async function openGroup(group) {
-  Object.assign(page.rows, { group, range: group, starts: [group.start] });
-  await read();
-}
-
-/** Reads the page that begins at the last start. */
-async function read() {
-  await reading(async () => {
-    const { module, starts, range } = page.rows;
-    const request = {
-      module, start: base64(starts.at(-1)), end: base64(range.end), limit: ROWS_SHOWN,
-    };
-    const answer = { rows: [], ...await operator("Rows", request) };
-    if (page.rows.starts === starts) page.rows.page = answer;
-  });
-}
-
-async function reading(work) {
-  page.rows.error = undefined;
-  await work().catch((error) => { page.rows.error = error.message; });
-  draw();
-}
-
-/** Shows the rows whose keys start with this text, or the rows from this number on. */
-async function find(text) {
-  const { group } = page.rows;
-  const { rest } = named(bytes(page.rows.page?.rows[0]?.key));
-  const isNumber = /^\d+$/.test(text) && group.start.length > 1
-    && rest?.length && !parts(rest)[0].startsWith('"');
-  let [start, end] = [group.start, group.end];
-  if (text) {
-    const prefix = group.start.at(-1) === 0 ? joined(group.start.slice(0, -1), [1]) : group.start;
-    const length = [8, 4, 2, 1].find((it) => it <= rest?.length);
-    const number = isNumber && Uint8Array.from({ length }, (_, at) =>
-      Number((BigInt(text) >> BigInt(8 * (length - 1 - at))) & 255n));
-    start = joined(prefix, number || encode(text));
-    if (!number) end = after(start);
-  }
-  Object.assign(page.rows, { range: { start, end }, starts: [start] });
-  await read();
-}
-
 // ---- The page
 
-const PAGES = { cluster, modules, call: calls, rows };
+const PAGES = {
+  cluster,
+  modules,
+  call: calls,
+  rows: (module) => rows(module, [...new Set(page.history.map((row) => row.name))].sort()),
+};
 
 /** The page in the address, and its argument, such as a method. */
 function route() {
@@ -1070,17 +926,7 @@ const ACTIONS = {
   forget: () => { page.push = undefined; },
   send,
   stop: () => page.call.running.abort(),
-  group: ({ at }) => openGroup(page.rows.groups[at]),
-  again: read,
-  back: () => {
-    page.rows.starts = page.rows.starts.slice(0, -1);
-    return read();
-  },
-  next: () => {
-    const last = bytes(page.rows.page.rows.at(-1).key);
-    page.rows.starts = [...page.rows.starts, joined(last, [0])];
-    return read();
-  },
+  ...ROW_ACTIONS,
 };
 
 /** The handlers of changed inputs, by `data-on`. */
@@ -1089,7 +935,7 @@ const INPUTS = {
   request: (input) => page.call.requests.set(route()[1], input.value),
   asText: (input) => { page.call.asText = input.checked; },
   token: (input) => { page.call.token = input.value; },
-  find: (input) => find(input.value),
+  ...ROW_INPUTS,
 };
 
 async function act(work) {

@@ -17,7 +17,7 @@ use balsa_server::api::RestPaths;
 use serde_json::json;
 
 use super::dry_run::refused;
-use super::{engine, load, push, read};
+use super::{collections, engine, load, push, read};
 use crate::cli::output::BAD;
 use crate::cli::{Error, Exit, Session, Terminal};
 
@@ -38,6 +38,7 @@ pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Erro
     let wasm = read(path, terminal)?;
     let module = super::inspect(path, &wasm)?;
     let (metadata, hash) = (&module.metadata, ModuleHash::of(&wasm).to_string());
+    let declaration = metadata.declared().and_then(Result::ok);
     if terminal.is_json() {
         let methods = module.methods.iter().map(|method| {
             json!({
@@ -51,6 +52,7 @@ pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Erro
             "name": metadata.name, "version": metadata.version, "abi": metadata.abi,
             "sdk": metadata.sdk, "hash": hash, "size": wasm.len(),
             "methods": methods.collect::<Vec<_>>(), "imports": module.imports,
+            "collections": declaration.as_ref().map(collections::to_json),
         });
         return terminal.line(json.to_string()).map(|()| Exit::Ok);
     }
@@ -77,6 +79,7 @@ pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Erro
             response.full_name()
         ))?;
     }
+    declaration.iter().try_for_each(|declaration| collections::print(declaration, terminal))?;
     terminal.line("\nimports")?;
     module.imports.iter().try_for_each(|import| terminal.line(format!("  {import}")))?;
     Ok(Exit::Ok)

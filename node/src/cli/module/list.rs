@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use balsa_protocol::admin::{Change, ModuleStatus, StatusResponse};
+use balsa_protocol::admin::{Change, ModuleStatus, StatusResponse, Task};
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activation, Source};
 use balsa_protocol::ids::short;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{is_refused, outcome, title};
 use crate::cli::output::{BAD, GOOD, PLAIN, WARNING, time, to_json};
-use crate::cli::status::describe;
+use crate::cli::status::{describe, describe_task};
 use crate::cli::{Error, Exit, Session, Terminal};
 
 pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
@@ -45,6 +45,7 @@ struct Module<'a> {
     change: Option<&'a Change>,
     last: Option<&'a Activation>,
     has_state: bool,
+    tasks: Vec<&'a Task>,
 }
 
 impl<'a> Module<'a> {
@@ -73,6 +74,7 @@ impl<'a> Module<'a> {
             change: status.changes.iter().find(|change| change.name == name),
             last,
             has_state: settled.is_some_and(|row| !matches!(row.outcome, Some(Outcome::Dropped(_)))),
+            tasks: status.tasks.iter().filter(|task| task.module == name).collect(),
         }
     }
 
@@ -90,6 +92,10 @@ impl<'a> Module<'a> {
                 terminal.line(format!("{}: stopped; its state is kept", self.name))?;
             }
             None => terminal.line(format!("{}: not active", self.name))?,
+        }
+        for task in &self.tasks {
+            let style = if task.stalled { BAD } else { PLAIN };
+            terminal.styled(style, format!("  {}", describe_task(task)))?;
         }
         for (hash, nodes) in &self.desired {
             terminal.line(format!("  desired: {} on {}", short(hash), nodes.join(", ")))?;
@@ -112,6 +118,7 @@ impl<'a> Module<'a> {
             "active": self.active.map(to_json),
             "change": self.change.map(to_json),
             "last": self.last.map(to_json),
+            "tasks": self.tasks.iter().copied().map(to_json).collect::<Value>(),
         })
     }
 }

@@ -3,6 +3,7 @@
 //! The checks are the node's own code on the node's own engine: what passes here passes there.
 
 pub(super) mod check;
+mod collections;
 mod dry_run;
 mod list;
 mod new;

@@ -1,8 +1,8 @@
-//! `balsa module rows NAME [MAP]`: what a module has stored.
+//! `balsa module rows NAME [COLLECTION [KEY]...]`: what a module has stored.
 
-use balsa_protocol::admin::{Row, RowsRequest};
+use balsa_protocol::admin::{Row, RowPart, RowsRequest};
 use bytes::Bytes;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::output::escape;
 use crate::cli::{Error, Exit, Session, TIMEOUT};
@@ -11,40 +11,105 @@ use crate::cli::{Error, Exit, Session, TIMEOUT};
 pub(crate) struct Args {
     /// The module
     name: String,
-    /// Only rows of this map or item of the SDK
-    map: Option<String>,
+    /// Only rows of this collection, such as a map or an item
+    collection: Option<String>,
+    /// Only rows with this key, or with these first parts of a tuple; bytes in base64
+    #[arg(allow_negative_numbers = true)]
+    key: Vec<String>,
+    /// Print escaped bytes, even if the module declares its collections
+    #[arg(long)]
+    raw: bool,
 }
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let client = session.operator(TIMEOUT).await?;
-    let terminal = &mut *session.terminal;
-    let (start, end) = args.bounds();
-    let mut request = RowsRequest { module: args.name.clone(), start, end, limit: 0 };
-    let mut found = false;
+    let (terminal, mut request) = (&mut *session.terminal, args.request());
+    let hides_own = args.collection.is_none() && !terminal.is_json();
+    let (mut shown, mut hidden) = (0_u64, 0_u64);
     loop {
         let page = client.rows(&request).await?;
-        for Row { key, value } in &page.rows {
-            let (key, value) = (escape(key), escape(value));
-            terminal.result(&json!({ "key": key, "value": value }), format!("{key} = {value}"))?;
+        if !args.key.is_empty() && page.collections.is_empty() {
+            return Err(Error::NoLookup);
         }
-        found |= !page.rows.is_empty();
+        for row in &page.rows {
+            if hides_own && is_own(row) {
+                hidden += 1;
+                continue;
+            }
+            let raw = Row { key: row.key.clone(), value: row.value.clone(), ..Row::default() };
+            let row = if args.raw { &raw } else { row };
+            terminal.line(if terminal.is_json() { to_json(row) } else { text(row) })?;
+            shown += 1;
+        }
         match page.rows.last().filter(|_| page.more) {
             Some(last) => request.start = [&last.key[..], &[0]].concat().into(),
             None => break,
         }
     }
-    if !found {
-        let place = args.map.as_ref().map(|map| format!(" in {map}")).unwrap_or_default();
-        terminal.note(&format!("{} has no rows{place}", args.name));
+    if shown == 0 {
+        let place = args.collection.as_ref().map(|it| format!(" in {it}")).unwrap_or_default();
+        let key = if args.key.is_empty() { "" } else { " with this key" };
+        let besides = if hidden == 0 { "" } else { ", besides the SDK's own" };
+        terminal.note(&format!("{} has no rows{place}{key}{besides}", args.name));
     }
-    Ok(if found { Exit::Ok } else { Exit::No })
+    Ok(if shown > 0 { Exit::Ok } else { Exit::No })
 }
 
 impl Args {
-    /// After the name, an item's key has a byte 0 and a map's a byte 1 (`sdk/src/name.rs`).
-    fn bounds(&self) -> (Bytes, Bytes) {
-        let Some(map) = &self.map else { return Default::default() };
-        let after_name = |last: u8| [map.as_bytes(), &[last]].concat().into();
-        (after_name(0), after_name(2))
+    fn request(&self) -> RowsRequest {
+        // After the name, an item's key has a byte 0 and a map's a byte 1 (`sdk/src/name.rs`).
+        let after_name = |last: u8| {
+            let name = self.collection.as_ref();
+            name.map_or_else(Bytes::new, |name| [name.as_bytes(), &[last]].concat().into())
+        };
+        RowsRequest {
+            module: self.name.clone(),
+            start: after_name(0),
+            end: after_name(2),
+            decode: !self.raw,
+            collection: self.collection.clone().unwrap_or_default(),
+            key: self.key.clone(),
+            ..RowsRequest::default()
+        }
     }
+}
+
+/// Whether this is a valid row of one of the SDK's own collections.
+pub(super) fn is_own(row: &Row) -> bool {
+    row.problem.is_empty() && row.collection.starts_with(balsa_sdk::abi::RESERVED)
+}
+
+/// A row in one line, such as `seats ["a",7] = {"owner":"ann"}`. One that
+/// [`RowDecoder`](balsa_server::api::RowDecoder) has not decoded is shown as escaped bytes.
+pub(super) fn text(row: &Row) -> String {
+    let raw = || format!("{} = {}", escape(&row.key), escape(&row.value));
+    if !row.problem.is_empty() {
+        return format!("{}  (not decoded: {})", raw(), escape(row.problem.as_bytes()));
+    }
+    if row.collection.is_empty() {
+        return raw();
+    }
+    let parts = row.parts.iter().map(|RowPart { name, json }| match &**name {
+        "key" => format!(" {json}"),
+        "value" => format!(" = {json}"),
+        _ => format!("  {name}={json}"),
+    });
+    escape(row.collection.as_bytes()) + &parts.collect::<String>()
+}
+
+/// The parts are copied as they are, which keeps the order of fields.
+fn to_json(row: &Row) -> String {
+    let object = |members: &mut dyn Iterator<Item = (&str, &str)>| {
+        let members = members.map(|(name, json)| format!("{}:{json}", Value::from(name)));
+        format!("{{{}}}", members.collect::<Vec<_>>().join(","))
+    };
+    let mut members = vec![("key", json!(escape(&row.key))), ("value", json!(escape(&row.value)))];
+    for (name, text) in [("collection", &row.collection), ("problem", &row.problem)] {
+        members.extend((!text.is_empty()).then(|| (name, json!(text))));
+    }
+    let mut members: Vec<_> = members.iter().map(|(name, it)| (*name, it.to_string())).collect();
+    if !row.collection.is_empty() && row.problem.is_empty() {
+        members.push(("decoded", object(&mut row.parts.iter().map(|it| (&*it.name, &*it.json)))));
+    }
+    object(&mut members.iter().map(|(name, json)| (*name, &**json)))
 }

@@ -496,8 +496,11 @@ fn an_operators_command_at_the_ports_of_clients_goes_on_to_those_for_peers() {
 #[test]
 fn the_rows_of_a_module_are_printed_all_or_those_of_one_map() {
     let cluster = FakeCluster::of(1);
-    let row =
-        |(key, value): (&'static [u8], &'static str)| Row { key: key.into(), value: value.into() };
+    let row = |(key, value): (&'static [u8], &'static str)| Row {
+        key: key.into(),
+        value: value.into(),
+        ..Row::default()
+    };
     let all: [(&[u8], _); 4] = [(b"a", "1"), (b"a\0", "2"), (b"a\x01b\0", "3"), (b"ab\x01", "4")];
     cluster.change(|cluster| cluster.rows = all.map(row).into());
     let rows =
@@ -509,4 +512,18 @@ fn the_rows_of_a_module_are_printed_all_or_those_of_one_map() {
     let ran = rows(&["tape", "b"]).exits(Exit::No);
     assert_eq!((ran.text(), &*ran.err), ("", "tape has no rows in b\n"));
     assert_eq!(rows(&["other"]).exits(Exit::No).err, "other has no rows\n");
+    // This node ignores the key, as older ones do.
+    let ran = rows(&["tape", "a", "b"]).exits(Exit::Usage);
+    assert!(ran.text().is_empty() && ran.err.contains("too old to look up a key"), "{}", ran.err);
+}
+
+#[test]
+fn an_inspection_lists_the_declared_collections() {
+    let wasm = balsa_engine::testing::shelf::wasm();
+    let inspect = |format| shell(&["module", "inspect", "a", "-o", format], "a", &wasm).run();
+    let ran = inspect("text").exits(Exit::Ok);
+    let expected = "  map      seats (string, u16) -> shelf.v1.ShelfText, version 2\n  \
+                    index    owners (string) of seats, unique\n";
+    assert!(ran.text().contains(expected), "{}", ran.text());
+    assert_eq!(inspect("json").json()["collections"][3]["kind"], "index");
 }

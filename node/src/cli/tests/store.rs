@@ -240,7 +240,7 @@ impl Cluster {
         };
         let all: Vec<_> = self.rows.iter().filter(is_requested).cloned().collect();
         let (more, rows) = (all.len() > PAGE, all.into_iter().take(PAGE).collect());
-        self.reply(&RowsResponse { rows, more, index: self.index })
+        self.reply(&RowsResponse { rows, more, index: self.index, collections: Vec::new() })
     }
 
     fn digest(&self, node: usize) -> Bytes {
@@ -259,6 +259,7 @@ impl Cluster {
             nodes,
             warnings,
             changes: self.changes.clone(),
+            tasks: Vec::new(),
         }
     }
 

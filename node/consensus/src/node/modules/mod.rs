@@ -54,6 +54,7 @@ pub(super) struct Modules {
     failures: Mutex<BTreeMap<String, String>>,
     /// By name of a module: the entry of the files whose change does not wait for these nodes.
     excused: Mutex<BTreeMap<String, (Bytes, Vec<String>)>>,
+    pub(super) due: Mutex<super::tasks::Due>,
 }
 
 impl Modules {
@@ -67,6 +68,7 @@ impl Modules {
             running: Mutex::default(),
             failures: Mutex::default(),
             excused: Mutex::default(),
+            due: Mutex::default(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod alarms;
 mod backfills;
+mod collections;
 mod crash;
 mod damage;
 mod harness;

@@ -19,8 +19,8 @@ fn the_rows_of_one_module_are_read_in_pages() {
         let view = machine.reader().view();
         let page = |module: &str, start: &'static str, end: &'static str, limit| {
             let (start, end) = (start.into(), end.into());
-            let page =
-                view.rows(&RowsRequest { module: module.into(), start, end, limit }).unwrap();
+            let all = RowsRequest { module: module.into(), ..RowsRequest::default() };
+            let page = view.rows(&RowsRequest { start, end, limit, ..all }).unwrap();
             assert_eq!(page.index, log.len() as u64);
             let rows = page.rows.iter().map(|row| [&row.key[..], b"=", &row.value].concat());
             let rows: Vec<_> = rows.map(|row| String::from_utf8(row).unwrap()).collect();

@@ -6,6 +6,7 @@ use balsa_protocol::admin::admin_client::AdminClient;
 use balsa_protocol::admin::operator_client::OperatorClient;
 use balsa_protocol::admin::{
     ConsoleSessionRequest, ConsoleTokenRequest, MethodsRequest, ModuleRetryRequest, RowsRequest,
+    StatusRequest,
 };
 use balsa_protocol::command::{Policy, Rule};
 use balsa_tls::Identity;
@@ -100,4 +101,26 @@ async fn methods_are_listed_with_examples() {
     ];
     assert_eq!(told.collect::<Vec<_>>(), expected);
     assert!(methods.iter().all(|method| method.example == r#"{"text":""}"#));
+}
+
+#[tokio::test]
+async fn with_rules_the_status_has_keys_only_for_those_who_may_read_rows() {
+    let sessions = sessions();
+    let server = server(&sessions).await;
+    let admin = AdminClient::new(server.channel().await);
+    let token = sessions.token(&"cert:ann".into(), Instant::now());
+    let (session, _) = sessions.begin(&token, Instant::now()).unwrap();
+    let detail = async |mut admin: AdminClient<_>, request: Request<StatusRequest>| {
+        admin.status(request).await.unwrap().into_inner().tasks.remove(0).detail
+    };
+    let anonymous = || Request::new(StatusRequest {});
+    assert_eq!(detail(admin.clone(), anonymous()).await, "a key");
+    for (right, shown) in [("backup", "a key"), ("modules", "")] {
+        server.fake.set_policy(policy(&[right]));
+        assert_eq!(detail(admin.clone(), anonymous()).await, "");
+        assert_eq!(detail(admin.clone(), with_session(StatusRequest {}, "other")).await, "");
+        assert_eq!(detail(admin.clone(), with_session(StatusRequest {}, &session)).await, shown);
+    }
+    let socket = AdminSocket::open(server.fake.clone(), Access::default());
+    assert_eq!(detail(AdminClient::new(socket.channel().await), anonymous()).await, "a key");
 }

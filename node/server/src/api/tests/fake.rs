@@ -288,7 +288,9 @@ impl Backend for Fake {
 
 impl AdminBackend for Fake {
     async fn status(&self) -> admin::StatusResponse {
-        admin::StatusResponse { answered_by: self.node_name().to_owned(), ..Default::default() }
+        let tasks = vec![admin::Task { detail: "a key".into(), ..Default::default() }];
+        let answered_by = self.node_name().to_owned();
+        admin::StatusResponse { answered_by, tasks, ..Default::default() }
     }
 
     async fn deep_check(&self, index: u64) -> Result<admin::DeepCheckResponse, ServiceError> {
@@ -354,7 +356,7 @@ impl AdminBackend for Fake {
     /// One row, which has the name of the module.
     async fn rows(&self, request: admin::RowsRequest) -> Result<admin::RowsResponse, ServiceError> {
         let row = admin::Row { key: request.module.into(), ..admin::Row::default() };
-        Ok(admin::RowsResponse { rows: vec![row], more: false, index: 7 })
+        Ok(admin::RowsResponse { rows: vec![row], index: 7, ..Default::default() })
     }
 
     async fn members(&self) -> admin::MembersResponse {

@@ -426,7 +426,7 @@ async fn grpc_web_text_is_base64() {
 async fn the_node_s_own_services_speak_json_too() {
     let server = server().await;
     let status = curl(&server, "GET", "/balsa.admin.v1.Admin/Status", &[], "").await;
-    assert_eq!(status.json(), json!({"answeredBy": "balsa-0"}));
+    assert_eq!(status.json(), json!({"answeredBy": "balsa-0", "tasks": [{"detail": "a key"}]}));
     let session = curl(&server, "GET", "/balsa.admin.v1.Admin/ConsoleSession", &[], "").await;
     assert_eq!(session.code, 405, "it changes something");
     let health = r#"{"service": "test.v1.Test"}"#;

@@ -24,7 +24,7 @@ const DEPTH_MAX: usize = 256;
 /// What may be converted on the network thread: a third of a millisecond.
 pub(super) const CHEAP: usize = 400 * MESSAGE;
 /// What may be converted at all.
-pub(super) const MAX: usize = JSON_OBJECTS_MAX * MESSAGE;
+pub(crate) const MAX: usize = JSON_OBJECTS_MAX * MESSAGE;
 
 /// What is left; `None` if more was needed.
 struct Budget(Cell<Option<usize>>);
@@ -55,14 +55,14 @@ pub(super) fn json_fits(text: &[u8], kind: Option<Kind>, budget: usize) -> bool 
 
 /// Why messages are not converted.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(crate) enum Refused {
     TooCostly,
     /// Their cost is not known, since the conversion may read on where the count cannot.
     Malformed,
 }
 
 /// Fails unless `budget` is enough to convert all of these messages.
-pub(super) fn check_messages<'a>(
+pub(crate) fn check_messages<'a>(
     messages: impl IntoIterator<Item = &'a [u8]>,
     descriptor: &MessageDescriptor,
     budget: usize,

@@ -125,7 +125,7 @@ impl Formatter for Depth {
     }
 }
 
-fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status> {
+pub(crate) fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status> {
     let depth = Depth::of(&message);
     let name = descriptor.full_name().to_owned();
     let failed = |why: String, is_too_large: bool| {
@@ -158,10 +158,10 @@ fn too_large() -> Status {
 
 /// Runs a conversion. Those that are not cheap run on a blocking thread, so that they do not delay
 /// heartbeats, and one at a time, because each needs many times its size in memory.
-pub(super) async fn convert(
+pub(crate) async fn convert<T: Send + 'static>(
     is_cheap: bool,
-    work: impl FnOnce() -> Result<Bytes, Status> + Send + 'static,
-) -> Result<Bytes, Status> {
+    work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
     static TURN: Semaphore = Semaphore::const_new(1);
     if is_cheap {
         return work();

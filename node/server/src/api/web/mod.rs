@@ -10,10 +10,10 @@
 //! of a message, or [`raw`]. [`openapi`] describes all paths, with [`schemas`]. [`origins`] tells
 //! which web pages may call.
 
-mod cost;
+pub(super) mod cost;
 mod fields;
 mod format;
-mod json;
+pub(super) mod json;
 mod openapi;
 mod origins;
 mod part;
