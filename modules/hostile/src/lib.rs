@@ -130,7 +130,7 @@ impl Hostile for Fixture {
     fn oversize_output(_: &mut Context, request: OversizeOutputRequest) -> Result<Payload, Status> {
         // The tag, and a length of one to five bytes.
         let bytes = request.bytes as usize;
-        let length_bytes = (1..=5).find(|n| bytes < 2 + n + (1 << (7 * n))).unwrap_or(5);
+        let length_bytes = (1..5).find(|n| bytes < 2 + n + (1 << (7 * n))).unwrap_or(5);
         let payload = vec![b'x'; bytes.saturating_sub(1 + length_bytes)];
         Ok(Payload { payload: payload.into() })
     }
