@@ -10,7 +10,7 @@ use balsa_protocol::limits::{MEMORY_BYTES_MAX, Replicated};
 use bytes::Bytes;
 use wasmtime::Store;
 
-use super::check::{Rejection, refuse};
+use super::check::{CANNOT_START, Rejection, refuse};
 use super::module::{Method, MethodKind, Module};
 use super::outcome::{self, HostError, HostFault, Interrupted};
 use super::reuse::{Entry, Idle};
@@ -446,10 +446,14 @@ impl Module {
             HostError::Trap { class, detail } if class.is_limit() => format!("{class}: {detail}"),
             stopped => stopped.to_string(),
         };
-        refuse(format!(
-            "the module cannot start: {why}; constructors and `_initialize` must do without input \
-             and state, and be quick"
-        ))
+        let why = format!(
+            "{CANNOT_START}: {why}; constructors and `_initialize` must do without input and \
+             state, and be quick"
+        );
+        let mut logs = store.into_data().logs;
+        let panic = logs.panic.take().map(|message| format!("panic: {message}"));
+        let lines = logs.into_lines().into_iter().map(|line| format!("output: {}", line.text));
+        refuse(describe([Some(why), panic, lines.reduce(|all, line| all + "\n" + &line)]))
     }
 
     fn store(&self, call: Call, state: Box<dyn State>) -> Result<Store<Run>, HostFault> {

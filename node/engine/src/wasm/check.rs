@@ -51,16 +51,25 @@ impl Rejection {
         matches!(self, Self::Host(_))
     }
 
-    /// The import, such as `balsa_v1.get`, that the host did not offer, if `text` says so.
+    /// The import, such as `balsa_v1.get`, that the host did not offer, if `text` says so. Of
+    /// several, the last one.
     pub fn missing_import(text: &str) -> Option<&str> {
-        let (before, _) = text.split_once("`, which the host does not offer")?;
+        let (before, _) = of_the_host(text).split_once("`, which the host does not offer")?;
         Some(before.rsplit_once('`')?.1)
     }
 
     /// Whether `text` is from an older host, which refused all methods with streams of requests.
     pub fn is_for_request_streams(text: &str) -> bool {
-        text.contains("` takes a stream of requests, which is not served")
+        of_the_host(text).contains("` takes a stream of requests, which is not served")
     }
+}
+
+/// Begins the refusal of a module that fails at its start.
+pub(super) const CANNOT_START: &str = "the module cannot start";
+
+/// The text of a refusal without what the module has printed, which can say anything.
+fn of_the_host(text: &str) -> &str {
+    text.split_once(CANNOT_START).map_or(text, |(before, _)| before)
 }
 
 /// Refuses the module, with a sentence that says what to do.

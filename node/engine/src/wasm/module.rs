@@ -7,7 +7,7 @@ use std::sync::Arc;
 use balsa_protocol::ids::ModuleHash;
 use parking_lot::Mutex;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
-use wasmtime::{ExternType, FuncType, InstancePre, UnknownImportError, ValType};
+use wasmtime::{ExternType, FuncType, InstancePre, ValType};
 
 use super::call::Export;
 use super::check::{self, Inspection, Rejection, refuse};
@@ -293,7 +293,11 @@ impl Compiled {
             Rejection::Module(format!("the module cannot be instrumented: {error}"))
         })?;
         let module = image::ensure(compile(&engine.shared.wasmtime, &instrumented)?)?;
-        let instance = engine.shared.linker.instantiate_pre(&module).map_err(refused_import)?;
+        let instance = engine
+            .shared
+            .linker
+            .instantiate_pre(&module)
+            .map_err(|error| refused_imports(engine, &imports, &error))?;
         check_exports(&module, alarm, backfill)?;
         let meters = &engine.shared.meters;
         let meters = methods.iter().map(|method| meters.of(&metadata.name, &method.path)).collect();
@@ -334,20 +338,28 @@ fn declared(metadata: &Metadata) -> Result<Vec<String>, Rejection> {
     ))
 }
 
-fn refused_import(error: wasmtime::Error) -> Rejection {
+/// Names all `imports` that the host does not offer. Without any, one has another type.
+fn refused_imports(engine: &Engine, imports: &[String], error: &wasmtime::Error) -> Rejection {
     if error.is::<wasmtime::OutOfMemory>() {
-        return cannot_load(&error);
+        return cannot_load(error);
     }
-    Rejection::Module(match error.downcast_ref::<UnknownImportError>() {
-        Some(import) => format!(
-            "the module imports `{}.{}`, which the host does not offer; it may import from \
-             `balsa_v1` and a part of `wasi_snapshot_preview1` (see sdk/ABI.md): remove what needs \
-             it (files, sockets, threads, sleeping)",
-            import.module(),
-            import.name()
-        ),
-        None => format!("the module has an {error:#}: build it with the balsa-sdk of this ABI"),
-    })
+    let missing: BTreeSet<_> = imports.iter().filter(|import| !engine.offers(import)).collect();
+    // `Rejection::missing_import` finds a name between backticks, also in older releases.
+    let names: Vec<_> =
+        missing.iter().map(|name| format!("`{}`", name.replace('`', "'"))).collect();
+    let Some((last, others)) = names.split_last() else {
+        let remedy = "build it with the balsa-sdk of this ABI";
+        return Rejection::Module(format!("the module has an {error:#}: {remedy}"));
+    };
+    let (list, pronoun) = match others {
+        [] => (last.clone(), "it"),
+        _ => (format!("{} and {last}", others.join(", ")), "them"),
+    };
+    Rejection::Module(format!(
+        "the module imports {list}, which the host does not offer; it may import from `balsa_v1` \
+         and a part of `wasi_snapshot_preview1` (see sdk/ABI.md): remove what needs {pronoun} \
+         (files, sockets, threads, sleeping)"
+    ))
 }
 
 /// Refuses a module whose exports are not those of the ABI. One that imports `alarm` must

@@ -121,6 +121,17 @@ fn an_import_that_is_not_offered_is_refused_by_name() {
 }
 
 #[test]
+fn all_imports_that_are_not_offered_are_named() {
+    let imports = r#"(import "balsa_v1" "get" (func)) (import "env" "a" (func))
+        (import "env" "b" (global i32)) (import "env" "a" (func))
+        (import "env" "c`balsa_v1.get" (func)) (import "balsa_v1" "running" (func (result i64)))"#;
+    let text = refusal(&bare(&format!("{imports} {MINIMAL}"))).to_string();
+    let start = "the module imports `env.a`, `env.b` and `env.c'balsa_v1.get`, which the host does";
+    assert!(text.starts_with(start), "{text}");
+    assert_eq!(Rejection::missing_import(&text), Some("env.c'balsa_v1.get"));
+}
+
+#[test]
 fn a_refusal_tells_whether_a_newer_host_would_take_the_module() {
     let unknown = r#"(import "balsa_v1" "sing" (func))"#;
     let text = refusal(&bare(&format!("{unknown} {MINIMAL}"))).to_string();
@@ -474,6 +485,25 @@ fn a_module_that_can_not_start_is_refused() {
     for (items, why) in cases {
         let wasm = with_items(&format!("{items} {}", function("(i32.const 5)")));
         refused(&wasm, &format!("the module cannot start: {why}{end}"));
+    }
+}
+
+#[test]
+fn a_module_that_can_not_start_is_refused_with_what_it_has_said() {
+    // It logs, prints without a line break, and panics.
+    let data = r#"(data (i32.const 0) "\0b\00\00\00\05\00\00\00onesetupno key")
+        (data (i32.const 100) "`balsa_v1.get`, which the host does not offer")"#;
+    let body = "(call $log (i32.const 3) (i32.const 8) (i32.const 3))
+        (call $log (i32.const 3) (i32.const 100) (i32.const 45))
+        (drop (call $fd_write (i32.const 2) (i32.const 0) (i32.const 1) (i32.const 200)))
+        (call $panic (i32.const 16) (i32.const 6)) unreachable";
+    for start in [r#"(export "_initialize" (func $up))"#, "(start $up)"] {
+        let items = format!("{data} (func $up {body}) {start} {}", function("(i32.const 5)"));
+        let text = refusal(&with_items(&items)).to_string();
+        let end = "be quick\npanic: no key\noutput: one\n\
+            output: `balsa_v1.get`, which the host does not offer\noutput: setup";
+        assert!(text.ends_with(end), "{text}");
+        assert_eq!(Rejection::missing_import(&text), None, "the leader would try it for ever");
     }
 }
 
