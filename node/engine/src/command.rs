@@ -32,6 +32,9 @@ pub const SITUATION_APPLY_VERSION: u32 = 4;
 /// stream of requests with one response.
 pub const METADATA_APPLY_VERSION: u32 = 4;
 
+/// The version from which an activation keeps the code that it replaces.
+pub const ROLLBACK_APPLY_VERSION: u32 = 4;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.

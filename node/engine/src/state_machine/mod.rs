@@ -38,6 +38,7 @@
 //! | `typed_keys` | the keys of declared collections, for people |
 //! | `snapshot_at` | the state right after one entry |
 //! | `precheck` | whether a module can be activated: checked before it is logged |
+//! | `rollback` | whether a module can go back to the code that it has replaced |
 //! | `snapshot` | the state as a stream |
 
 #![deny(clippy::iter_over_hash_type, clippy::disallowed_methods)]
@@ -57,6 +58,7 @@ mod precheck;
 mod progress;
 mod query;
 mod quota;
+mod rollback;
 mod rows;
 mod sessions;
 mod settings;

@@ -30,9 +30,10 @@ use balsa_protocol::limits::{DROP_BYTES_MAX, DROP_ROWS_MAX};
 use bytes::Bytes;
 use prost::Message;
 
+use super::modules::kept_code;
 use super::rows::corrupt;
 use super::{Registry, StateMachine, history, uploads};
-use crate::command::{Outcome, Refusal, Reply};
+use crate::command::{Outcome, ROLLBACK_APPLY_VERSION, Refusal, Reply};
 use crate::storage::keys::{self, Key};
 use crate::wasm::{Call, CallResult, Context, HostFault, Module, Rejection};
 
@@ -100,6 +101,7 @@ impl StateMachine {
         let (fuel, writes, bytes) = migrated.as_ref().map_or((0, 0, 0), |migrated| {
             (migrated.fuel_used, migrated.written.count, migrated.written.bytes)
         });
+        let previous = self.previous(change, migrated.as_ref());
         if let Some(failed) = migrated.filter(|result| !matches!(result.outcome, Outcome::Ok(_))) {
             let refused = match failed.outcome {
                 Outcome::Trap(class) => pb::Refused { trap: class as u32, ..Default::default() },
@@ -120,7 +122,6 @@ impl StateMachine {
             self.txn.roll_back();
             return self.refuse(change, version, Refusal::QuotaExceeded, exceeded);
         }
-        self.settle_parts(change);
         let old = change.row.clone().unwrap_or_default();
         let row = pb::ActiveModule {
             name: name.to_owned(),
@@ -133,7 +134,12 @@ impl StateMachine {
             // over. What `balsa_init` writes is not a migration.
             migrated: module.has_migrate() && (old.migrated || change.row.is_some() && writes > 0),
             limits: change.activate.limits,
+            previous,
         };
+        if let Some(old) = &change.row {
+            self.delete_code(old, Some(&row));
+        }
+        self.end_upload(change.hash);
         let (from_version, from_hash) = (old.version, old.hash);
         let activated = pb::Activated { from_version, from_hash, fuel, writes, bytes };
         // A desired state that was refused may have needed this module.
@@ -174,21 +180,33 @@ impl StateMachine {
         Ok(Some(result))
     }
 
-    /// Keeps the new code's parts and deletes the old code's.
-    fn settle_parts(&mut self, change: &Change<'_>) {
-        if let Some(old) = change.row.as_ref().filter(|row| row.hash != change.hash.0[..]) {
-            self.delete_code(old);
-        }
-        self.end_upload(change.hash);
+    /// The code to keep for a rollback. The same code with other limits keeps what it had.
+    fn previous(
+        &self,
+        change: &Change<'_>,
+        migrated: Option<&CallResult>,
+    ) -> Option<pb::PreviousModule> {
+        let old = change.row.as_ref()?;
+        let Some(CallResult { written, .. }) = migrated else { return old.previous.clone() };
+        // An alarm is how a long migration continues while the module serves.
+        let schedules = written.backfill.is_some() || written.alarm.is_some_and(|time| time > 0);
+        let keeps = self.view.progress.apply_version() >= ROLLBACK_APPLY_VERSION;
+        keeps.then(|| pb::PreviousModule {
+            hash: old.hash.clone(),
+            version: old.version.clone(),
+            size: old.size,
+            converted: written.count > 0 || schedules || self.view.is_backfilling(&old.name),
+        })
     }
 
-    /// Deletes the code of a module, unless another has the same.
-    fn delete_code(&mut self, row: &pb::ActiveModule) {
-        let mut others = self.view.registry.rows().filter(|other| other.name != row.name);
-        if let Ok(hash) = ModuleHash::try_from(&row.hash[..])
-            && !others.any(|other| other.hash == row.hash)
-        {
-            uploads::delete_parts(&mut self.txn, hash, row.size);
+    /// Deletes the code that `old` has kept, unless its successor or another module keeps it.
+    fn delete_code(&mut self, old: &pb::ActiveModule, new: Option<&pb::ActiveModule>) {
+        for (code, size) in kept_code(old) {
+            let others = self.view.registry.rows().filter(|other| other.name != old.name);
+            let is_kept = others.chain(new).flat_map(kept_code).any(|(kept, _)| kept == code);
+            if !is_kept && let Ok(hash) = ModuleHash::try_from(&code[..]) {
+                uploads::delete_parts(&mut self.txn, hash, size);
+            }
         }
     }
 
@@ -312,7 +330,7 @@ impl StateMachine {
         } else {
             self.forget_usage(&row.name)?;
             self.set_alarm(&row.name, 0)?;
-            self.delete_code(&row);
+            self.delete_code(&row, None);
             self.txn.delete(Key::Module(&row.name).encode());
             self.txn.delete(Key::Decided(&row.name).encode());
             Arc::make_mut(&mut self.view.registry).remove(&row.name);

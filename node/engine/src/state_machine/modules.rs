@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use balsa_protocol::command as pb;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::{METHOD_BYTES_MAX, Replicated};
+use bytes::Bytes;
 
 use super::module_lifecycle::cannot_load;
 use super::rows::{self, corrupt, hash_of};
@@ -106,9 +107,9 @@ impl Registry {
         self.rows.values()
     }
 
-    /// The size of the code with this hash, if a module has it, whether it serves or not.
+    /// The size of the code with this hash, if a module keeps it, whether it serves or not.
     pub(super) fn size_of(&self, hash: ModuleHash) -> Option<u64> {
-        self.rows.values().find(|row| row.hash == hash.0[..]).map(|row| row.size)
+        self.rows().flat_map(kept_code).find(|(kept, _)| **kept == hash.0[..]).map(|(_, size)| size)
     }
 
     /// Whether none is active: the genesis entry is not applied yet, or all were stopped.
@@ -158,6 +159,12 @@ impl Registry {
             ))
         })
     }
+}
+
+/// Hash and size of a module's code, and of the code before it.
+pub(super) fn kept_code(row: &pb::ActiveModule) -> impl Iterator<Item = (&Bytes, u64)> {
+    let previous = row.previous.iter().map(|previous| (&previous.hash, previous.size));
+    [(&row.hash, row.size)].into_iter().chain(previous)
 }
 
 fn compile(engine: &Engine, view: &ReadView, row: &pb::ActiveModule) -> Result<Module, HostFault> {

@@ -9,6 +9,7 @@ mod harness;
 mod keys;
 mod policy;
 mod replay;
+mod rollback;
 mod rows;
 mod scripts;
 mod situation;

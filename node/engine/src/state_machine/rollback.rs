@@ -1,0 +1,68 @@
+//! Whether a module can go back to the code that it has replaced.
+//!
+//! A rollback is an activation like any other, of code that the state has kept. The leader makes
+//! these checks before the usual ones, so they may change from release to release.
+
+use balsa_protocol::command as pb;
+use balsa_protocol::command::activation::Outcome;
+use balsa_protocol::ids::short;
+
+use super::View;
+use crate::command::ROLLBACK_APPLY_VERSION;
+use crate::wasm::{HostFault, Module};
+
+impl View {
+    /// The code that the module `name` has replaced, or why there is none to go back to.
+    pub fn previous(&self, name: &str) -> Result<Result<pb::PreviousModule, String>, HostFault> {
+        let Some(row) = self.registry().row(name) else {
+            let names: Vec<_> = self.registry().rows().map(|row| row.name.as_str()).collect();
+            let names = names.join(", ");
+            return Ok(Err(format!("no module is called {name:?}; there are: {names}")));
+        };
+        if row.serving() != pb::Serving::Serving {
+            return Ok(Err(format!("{name} is stopped; push the version that is to serve")));
+        }
+        if let Some(previous) = &row.previous {
+            return Ok(Ok(previous.clone()));
+        }
+        // A change of limits replaces code by itself.
+        let replaced = self.history(Some(name))?.into_iter().rev().find_map(|entry| {
+            let Some(Outcome::Activated(activated)) = entry.outcome else { return None };
+            (activated.from_hash != entry.hash).then_some(activated)
+        });
+        let Some(replaced) = replaced.filter(|replaced| !replaced.from_hash.is_empty()) else {
+            return Ok(Err(format!("{name} {} has no previous version", row.version)));
+        };
+        let upgrade = match self.progress().apply_version() {
+            ROLLBACK_APPLY_VERSION.. => "",
+            _ => ", as it does once all members are upgraded",
+        };
+        Ok(Err(format!(
+            "the code of {name} {} ({}) was not kept, because it was replaced before the cluster \
+             used apply version {ROLLBACK_APPLY_VERSION}{upgrade}; push its file",
+            replaced.from_version,
+            short(&replaced.from_hash)
+        )))
+    }
+
+    /// Whether [`precheck`](Self::precheck) can tell if `previous` knows the stored data.
+    pub fn both_declare(&self, previous: &Module) -> bool {
+        let active = self.registry().get(previous.name());
+        previous.declaration().is_some()
+            && active.is_some_and(|active| active.module.declaration().is_some())
+    }
+
+    /// Why going back to `previous` is not safe, although a push of it may pass: without
+    /// declarations, nothing says that its `migrate` undoes that of a later version.
+    pub fn rollback_objection(&self, previous: &Module) -> Option<String> {
+        let row = self.registry().row(previous.name())?;
+        let kept = row.previous.as_ref().filter(|kept| kept.hash == previous.hash().0[..])?;
+        (kept.converted && !self.both_declare(previous)).then(|| {
+            format!(
+                "{} {} has migrated the state, or begun to, and {} may not understand it; push a \
+                 version that does, restore a backup, or go back with --allow-breaking",
+                row.name, row.version, kept.version
+            )
+        })
+    }
+}

@@ -1,0 +1,179 @@
+//! The code that is kept for a rollback, and when going back to it is safe.
+
+use balsa_protocol::command as pb;
+use balsa_protocol::command::command::Kind;
+use balsa_protocol::ids::ModuleHash;
+use balsa_protocol::limits::UPLOAD_EXPIRES_MS;
+
+use super::super::StateMachine;
+use super::harness::{alarm, apply, command, open, outcome, transfer};
+use crate::command::{Outcome, ROLLBACK_APPLY_VERSION};
+use crate::storage::keys::Key;
+use crate::testing::sim_disk::SimDisk;
+use crate::testing::{Tape, engine, on_a_wasm_thread, uploads};
+use crate::wasm::Module;
+
+struct Log(StateMachine);
+
+impl Log {
+    fn of_version(apply_version: u32) -> Self {
+        let mut log = Self(open(&SimDisk::default()));
+        log.enter(Kind::UseVersion(pb::UseVersion { apply_version }));
+        log
+    }
+
+    fn new() -> Self {
+        Self::of_version(ROLLBACK_APPLY_VERSION)
+    }
+
+    fn enter_at(&mut self, time_ms: u64, kind: Kind) -> bool {
+        let entry = command(self.0.progress().index() + 1, time_ms, kind);
+        matches!(outcome(&apply(&mut self.0, &[entry]).unwrap()[0]), Outcome::Ok(_))
+    }
+
+    fn enter(&mut self, kind: Kind) -> bool {
+        self.enter_at(1, kind)
+    }
+
+    fn generation(&self, name: &str) -> u64 {
+        self.0.reader().registry().row(name).map_or(0, |row| row.generation)
+    }
+
+    /// Without an upload.
+    fn activate(&mut self, name: &str, tape: &Tape<'_>, command_fuel: Option<u64>) -> bool {
+        self.enter(Kind::Activate(pb::Activate {
+            name: name.into(),
+            expected_generation: self.generation(name),
+            hash: ModuleHash::of(&tape.wasm()).0.to_vec().into(),
+            limits: Some(pb::ModuleLimits { command_fuel, ..pb::ModuleLimits::default() }),
+            ..pb::Activate::default()
+        }))
+    }
+
+    fn install(&mut self, name: &str, tape: &Tape<'_>) -> bool {
+        uploads(&tape.wasm()).all(|part| self.enter(part)) && self.activate(name, tape, None)
+    }
+
+    fn stop(&mut self, name: &str) {
+        let (name, expected_generation) = (name.into(), self.generation(name));
+        let stop = pb::Deactivate { name, expected_generation, ..pb::Deactivate::default() };
+        assert!(self.enter(Kind::Deactivate(stop)));
+    }
+
+    fn delete(&mut self, name: &str) {
+        self.stop(name);
+        assert!(self.enter(Kind::Drop(pb::Drop { name: name.into(), ..pb::Drop::default() })));
+    }
+
+    /// Which of [`tapes`] have their code in the state.
+    fn stored(&self) -> [bool; 3] {
+        let view = self.0.reader().view();
+        tapes().map(|tape| {
+            let hash = ModuleHash::of(&tape.wasm());
+            let part = view.state().get(&Key::Wasm { hash, part: 0 }.encode()).unwrap();
+            assert_eq!(view.wasm(hash).unwrap().is_some(), part.is_some());
+            part.is_some()
+        })
+    }
+
+    /// The previous version of `tape`, or why there is none.
+    fn previous(&self) -> String {
+        self.0.reader().view().previous("tape").unwrap().map_or_else(|why| why, |it| it.version)
+    }
+
+    fn objection(&self, tape: &Tape<'_>) -> Option<String> {
+        self.0.reader().view().rollback_objection(&Module::load(&engine(), &tape.wasm()).unwrap())
+    }
+}
+
+fn tapes() -> [Tape<'static>; 3] {
+    ["0.1.0", "0.2.0", "0.3.0"].map(|version| Tape { version, ..Tape::default() })
+}
+
+#[test]
+fn the_code_before_the_active_one_is_kept_until_the_module_is_dropped() {
+    on_a_wasm_thread(|| {
+        let (mut log, [one, two, three]) = (Log::new(), tapes());
+        assert!(log.previous().starts_with("no module is called \"tape\""));
+        assert!(log.install("tape", &one) && log.activate("tape", &one, Some(1 << 20)));
+        assert_eq!(log.previous(), "tape 0.1.0 has no previous version");
+        assert!(log.install("tape", &two) && log.install("tape", &three));
+        assert_eq!((&*log.previous(), log.stored()), ("0.2.0", [false, true, true]));
+
+        // None of these changes it: other limits, a refusal, a stop, an upload, a snapshot.
+        assert!(log.activate("tape", &three, Some(1 << 20)));
+        assert!(!log.install("tape", &Tape { migrate: "refuse", ..one }));
+        log.stop("tape");
+        assert!(log.previous().starts_with("tape is stopped"));
+        assert!(log.activate("tape", &three, None));
+        assert!(uploads(&two.wasm()).all(|part| log.enter(part)));
+        assert!(log.enter_at(2 * UPLOAD_EXPIRES_MS, Kind::Tick(pb::Tick {})));
+        let mut other = open(&SimDisk::default());
+        transfer(&log.0, &mut other, 1 << 16).unwrap();
+        log.0 = other;
+        assert_eq!((&*log.previous(), log.stored()), ("0.2.0", [false, true, true]));
+
+        assert!(log.activate("tape", &two, None));
+        assert_eq!((&*log.previous(), log.stored()), ("0.3.0", [false, true, true]));
+        log.delete("tape");
+        assert_eq!(log.stored(), [false; 3]);
+        assert!(log.install("tape", &one));
+        assert_eq!(log.previous(), "tape 0.1.0 has no previous version");
+    });
+}
+
+#[test]
+fn code_stays_while_any_module_keeps_it() {
+    on_a_wasm_thread(|| {
+        let (mut log, [one, two, three]) = (Log::new(), tapes());
+        assert!(log.install("tape", &one) && log.install("tape", &two));
+        log.stop("tape");
+        assert!(log.activate("other", &one, None));
+        log.delete("other");
+        assert_eq!(log.stored(), [true, true, false]);
+        assert!(log.activate("other", &one, None) && log.install("other", &three));
+        log.delete("tape");
+        assert_eq!(log.stored(), [true, false, true]);
+    });
+}
+
+#[test]
+fn earlier_apply_versions_delete_the_code_that_they_replace() {
+    on_a_wasm_thread(|| {
+        let (mut log, [one, two, _]) = (Log::of_version(ROLLBACK_APPLY_VERSION - 1), tapes());
+        assert!(log.install("tape", &one) && log.install("tape", &two));
+        assert_eq!(log.stored(), [false, true, false]);
+        assert!(log.previous().contains("once all members are upgraded"), "{}", log.previous());
+        log.enter(Kind::UseVersion(pb::UseVersion { apply_version: ROLLBACK_APPLY_VERSION }));
+        assert!(log.activate("tape", &two, Some(1 << 20)));
+        let why = log.previous();
+        assert!(why.starts_with("the code of tape 0.1.0 ("), "{why}");
+        assert!(why.ends_with("used apply version 4; push its file"), "{why}");
+    });
+}
+
+#[test]
+fn without_declarations_only_a_version_that_has_not_migrated_goes_back() {
+    on_a_wasm_thread(|| {
+        let [one, two, _] = tapes();
+        let migrating = Tape { migrate: "ok", ..one };
+        for (old, new, is_safe) in [
+            (one, two, true),
+            (migrating, two, true),
+            (migrating, Tape { migrate: "ok", ..two }, false),
+            (one, Tape { migrate: "ok", ..two }, false),
+            (one, Tape { backfill: 1, ..two }, false),
+        ] {
+            let mut log = Log::new();
+            assert!(log.install("tape", &old) && log.install("tape", &new));
+            assert!(new.backfill == 0 || log.enter(alarm("tape")));
+            assert!(log.activate("tape", &new, Some(1 << 20)));
+            assert_eq!(log.objection(&old).is_none(), is_safe, "{new:?} after {old:?}");
+        }
+
+        // Its own backfill would not continue.
+        let (mut log, unfinished) = (Log::new(), Tape { backfill: 3, ..one });
+        assert!(log.install("tape", &unfinished) && log.install("tape", &two));
+        assert!(log.objection(&unfinished).is_some());
+    });
+}
