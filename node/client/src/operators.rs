@@ -83,7 +83,7 @@ impl Client {
             let mut request = Request::new(push.clone());
             request.set_timeout(timeout);
             let mut events = OperatorClient::new(node).module_push(request).await?.into_inner();
-            decided(&mut events, on_stage).await
+            decided(&mut events, on_stage).await.map(|(activation, _)| activation)
         };
         self.retry(None, all, attempt).await
     }
@@ -93,6 +93,14 @@ impl Client {
         &self,
         push: &admin::ModulePushRequest,
     ) -> Result<command::Activation, Error> {
+        self.module_check_with_notes(push).await.map(|(activation, _)| activation)
+    }
+
+    /// The same, with what the operator of a rollback should know.
+    pub async fn module_check_with_notes(
+        &self,
+        push: &admin::ModulePushRequest,
+    ) -> Result<(command::Activation, Vec<String>), Error> {
         let attempt = |node: Connection, timeout| async move {
             let mut request = Request::new(push.clone());
             request.set_timeout(timeout);
@@ -172,11 +180,13 @@ async fn hand_over<M>(
 async fn decided(
     events: &mut Streaming<admin::ModulePushResponse>,
     on_stage: &(dyn Fn(&str) + Sync),
-) -> Result<command::Activation, Status> {
+) -> Result<(command::Activation, Vec<String>), Status> {
+    let mut notes = Vec::new();
     while let Some(response) = events.message().await? {
         match response.event {
             Some(Event::Stage(stage)) => on_stage(&stage),
-            Some(Event::Done(activation)) => return Ok(activation),
+            Some(Event::Note(note)) => notes.push(note),
+            Some(Event::Done(activation)) => return Ok((activation, notes)),
             None => {}
         }
     }

@@ -15,7 +15,8 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use super::module::{CODE, check, engine, generate, is_refused, load, project, push};
+use super::module::generate::{CODE, Code};
+use super::module::{check, engine, is_refused, load, project, push, upgrade};
 use super::up::{self, Log};
 use super::{Error, Exit, Session, file_error};
 
@@ -51,12 +52,17 @@ pub(super) async fn follow(
     log: &Log,
     session: &mut Session<'_>,
 ) -> Result<Exit, Error> {
-    let mut active = Vec::new();
+    let (mut active, mut warned) = (Vec::new(), Vec::new());
     loop {
         let built = sources(project);
         if let Err(error) = update(project, &mut active, log, session).await {
             log.say(&error.to_string());
         }
+        // After the build, so that they do not scroll away. Each is said once.
+        let warnings = upgrade::warnings(project);
+        let new = warnings.iter().filter(|warning| !warned.contains(*warning));
+        new.for_each(|warning| log.say(&format!("warning: {warning}")));
+        warned = warnings;
         // An editor may save several files: the last one counts.
         let mut now = built.clone();
         loop {
@@ -76,7 +82,7 @@ async fn update(
     session: &mut Session<'_>,
 ) -> Result<(), Error> {
     if project.join(CODE).exists() {
-        generate(project)?;
+        Code::of(project)?.write()?;
     }
     let file = build(project, log).await?;
     let wasm = fs::read(&file).map_err(file_error("read", &file))?;
@@ -96,6 +102,7 @@ async fn update(
         without: Vec::new(),
         pushed_by: push::pushed_by(),
         wasm: wasm.clone().into(),
+        rollback: None,
     };
     let pushed = push::push(&client, &request, &|stage| log.say(stage)).await?;
     push::describe(&pushed).lines().for_each(|line| log.say(line));

@@ -106,12 +106,20 @@ pub(super) enum Error {
     Undecided { stage: String, last: String },
     #[error("the node that answered is too old to look up a key; upgrade it, or leave out the key")]
     NoLookup,
+    #[error(
+        "this node runs an older release, which keeps no previous version; push the previous file"
+    )]
+    NoRollback,
     #[error("{} is not empty; choose another name or --dir", .0.display())]
     NotEmpty(PathBuf),
     #[error(transparent)]
     Generate(#[from] balsa_build::Error),
     #[error("{} has no Cargo.toml; `balsa module new NAME` creates a project", .0.display())]
     NoProject(PathBuf),
+    #[error("{}: {why}", .path.display())]
+    Project { path: PathBuf, why: String },
+    #[error("{why}; {remedy}")]
+    Upgrade { why: String, remedy: &'static str },
     #[error("the build failed; the active module stays")]
     Build,
     #[error("the build made no .wasm file; add to Cargo.toml: [lib] crate-type = [\"cdylib\"]")]
@@ -210,7 +218,8 @@ impl Error {
             Self::ModuleFile {
                 why: binary::Error::Missing | binary::Error::Unreadable(_), ..
             } => Exit::Usage,
-            Self::ModuleFile { .. } | Self::Module { .. } => Exit::No,
+            Self::ModuleFile { .. } | Self::Module { .. } | Self::Upgrade { .. } => Exit::No,
+            Self::NoRollback => Exit::Rejected,
             _ => Exit::Usage,
         }
     }

@@ -32,12 +32,17 @@ pub(crate) async fn new_project(name: &str) -> PathBuf {
 pub(crate) const BUILD: Duration = Duration::from_secs(15 * 60);
 
 pub(crate) async fn cargo_test(project: &Path) {
+    cargo(project, "test").await;
+}
+
+async fn cargo(project: &Path, arguments: &str) {
     let mut cargo =
         tokio::process::Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
-    cargo.args(["test", "--offline"]).current_dir(project);
+    cargo.args(arguments.split(' ')).env("CARGO_NET_OFFLINE", "true").current_dir(project);
     cargo.env("CARGO_TARGET_DIR", target_dir()).kill_on_drop(true);
     let output = tokio::time::timeout(BUILD, cargo.output()).await.expect("cargo ends").unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let said = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "cargo {arguments}: {}", String::from_utf8_lossy(&said));
 }
 
 /// `balsa dev`, which ends when it is dropped.
@@ -63,7 +68,7 @@ impl Dev {
         Self { project: project.into(), log, _process: dev.spawn().unwrap() }
     }
 
-    fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
     }
 
@@ -85,6 +90,27 @@ impl Dev {
 
     pub(crate) async fn call(&self, method: &str, message: &str) -> Ran {
         balsa(&self.project, &["call", method, message]).await
+    }
+}
+
+#[tokio::test]
+async fn a_new_project_passes_rustfmt_and_clippy_whatever_its_name() {
+    let _turn = turn().await;
+    // Not below this workspace, of which `cargo fmt --all` would take the SDK to be a part.
+    let projects = tempfile::tempdir().unwrap();
+    for name in ["v1".to_owned(), "long-name".repeat(7)] {
+        balsa(projects.path(), &["module", "new", &name]).await.ends(0);
+        let project = projects.path().join(name);
+        cargo(&project, "fmt --all --check").await;
+        cargo(&project, "clippy --all-targets -- -D warnings").await;
+        cargo(&project, "clippy --all-targets --target wasm32-wasip1 -- -D warnings").await;
+
+        // The author's own style changes neither the generated code nor the SDK.
+        fs::write(project.join(".rustfmt.toml"), "hard_tabs = true").unwrap();
+        cargo(&project, "fmt --all").await;
+        balsa(&project, &["module", "generate", "--check"]).await.ends(0);
+        let upgraded = balsa(&project, &["module", "upgrade"]).await.ends(0);
+        assert_eq!(upgraded.trim(), "balsa-sdk is up to date");
     }
 }
 
@@ -115,6 +141,9 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
         "500",
         "the state stays"
     );
+    let huge = format!(r#"{{"name":"apples","amount":"{}"}}"#, u64::MAX / 2);
+    let overflowed = dev.call("Basket/Add", &huge).await;
+    assert!(overflowed.err.contains("attempt to multiply with overflow"), "{overflowed:?}");
 
     dev.edit("src/lib.rs", "total * 100", "total *");
     dev.says("the build failed; the active module stays", 1).await;

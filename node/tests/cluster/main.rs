@@ -72,6 +72,7 @@ mod resent;
 mod restored;
 mod resumed;
 mod retried;
+mod rolled_back;
 mod rolling;
 mod secured;
 mod several;

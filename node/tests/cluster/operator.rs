@@ -50,7 +50,7 @@ impl Push {
         let event = self.event(|stage| stage.contains(text));
         let event = tokio::time::timeout(TIMEOUT, event).await;
         match event.unwrap_or_else(|_| panic!("a push comes to {text:?}, or to its end"))? {
-            Event::Stage(_) => Ok(None),
+            Event::Stage(_) | Event::Note(_) => Ok(None),
             Event::Done(row) => Ok(Some(row)),
         }
     }
@@ -59,7 +59,7 @@ impl Push {
     pub(crate) async fn done(mut self) -> Result<Activation, Status> {
         match tokio::time::timeout(TIMEOUT, self.event(|_| false)).await.expect("a push ends")? {
             Event::Done(row) => Ok(row),
-            Event::Stage(stage) => unreachable!("no stage is waited for: {stage}"),
+            other => unreachable!("no stage is waited for: {other:?}"),
         }
     }
 

@@ -119,10 +119,14 @@ impl AdminBackend for Node {
     }
 
     fn module_push(&self, mut push: admin::ModulePushRequest, permit: PushPermit) -> Events {
-        push.pushed_by = format!("pushed by {}", push.pushed_by);
+        let verb = if push.rollback.is_some() { "rolled back" } else { "pushed" };
+        push.pushed_by = format!("{verb} by {}", push.pushed_by);
         let (node, call) = (self.clone(), Call::PushModule(push));
         let events = run_call(|stages| async move {
             let _permit = permit;
+            if matches!(&call, Call::PushModule(push) if push.rollback.is_some()) {
+                node.expect_rollbacks().await?;
+            }
             node.ask_leader(call, &stages).await
         });
         events.map(pushed).boxed()
@@ -134,10 +138,13 @@ impl AdminBackend for Node {
             let _permit = permit;
             // Confirms the upload to the operator, because compilation takes up to a minute.
             let _ = stages.try_send("checking".to_owned());
-            let activation = Some(node.check_module(push).await?);
-            Ok(Done { activation, ..Done::default() })
+            let (activation, notes) = match &push.rollback {
+                Some(rollback) => node.check_rollback(rollback, push.allow_breaking).await?,
+                None => (node.check_module(push).await?, Vec::new()),
+            };
+            Ok(Done { activation: Some(activation), names: notes })
         });
-        events.map(pushed).boxed()
+        events.flat_map(|event| stream::iter(checked(event))).boxed()
     }
 
     async fn rows(&self, request: admin::RowsRequest) -> Result<admin::RowsResponse> {
@@ -169,6 +176,14 @@ fn pushed(event: Result<Event>) -> Result<admin::ModulePushResponse> {
         Event::Failure(failure) => return Err(failure.into()),
     };
     Ok(admin::ModulePushResponse { event })
+}
+
+/// The same for a check, whose result follows its notes.
+fn checked(event: Result<Event>) -> Vec<Result<admin::ModulePushResponse>> {
+    let notes = if let Ok(Event::Done(done)) = &event { done.names.clone() } else { Vec::new() };
+    let notes = notes.into_iter().map(admin::module_push_response::Event::Note);
+    let notes = notes.map(|note| Ok(admin::ModulePushResponse { event: Some(note) }));
+    notes.chain([pushed(event)]).collect()
 }
 
 /// Replaces the reason of a refused activation by a text that also covers traps and statuses.

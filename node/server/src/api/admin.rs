@@ -386,6 +386,12 @@ impl<B: AdminBackend> OperatorService<B> {
         }
         let pushed_by = named(&request, &request.get_ref().pushed_by);
         let mut push = pb::ModulePushRequest { pushed_by, ..request.into_inner() };
+        if push.rollback.is_some() {
+            return match push.wasm.is_empty() {
+                true => Ok((push, permit)),
+                false => Err(refuse("a push has either `wasm` or `rollback`".into())),
+            };
+        }
         let file = std::mem::take(&mut push.wasm).into();
         let wasm = tokio::task::spawn_blocking(move || binary::module(file)).await;
         let wasm = wasm.map_err(|error| Status::internal(error.to_string()))?;

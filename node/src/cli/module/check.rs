@@ -17,6 +17,7 @@ use balsa_server::api::RestPaths;
 use serde_json::json;
 
 use super::dry_run::refused;
+use super::manifest::Manifest;
 use super::{collections, engine, load, push, read};
 use crate::cli::output::BAD;
 use crate::cli::{Error, Exit, Session, Terminal};
@@ -103,7 +104,9 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         None => None,
     };
     let (terminal, failure) = (&mut *session.terminal, objection.map(|why| refused(&why)));
-    let (ok, warnings) = (failure.is_none(), warnings(&module));
+    let (ok, mut warnings) = (failure.is_none(), warnings(&module));
+    let project = Manifest::around(&terminal.directory, name);
+    warnings.extend(project.and_then(|project| project.overflow_warning()));
     let paths = RestPaths::of(&module).served;
     if terminal.is_json() {
         let json = json!({

@@ -5,11 +5,16 @@
 pub(super) mod check;
 mod collections;
 mod dry_run;
+pub(super) mod generate;
 mod list;
+mod manifest;
 mod new;
 pub(super) mod push;
+mod rollback;
 mod rows;
+mod sdk;
 mod try_on;
+pub(super) mod upgrade;
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -26,18 +31,14 @@ use serde_json::json;
 
 use super::{Error, Exit, SLOW_TIMEOUT, Session, TIMEOUT, Terminal, file_error};
 
-pub(super) use new::{CODE, generate};
-
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Create a project for a module
     New(new::Args),
     /// Generate src/proto from a project's .proto files, as `balsa dev` does on each save
-    Generate {
-        /// The module's project
-        #[arg(long, value_name = "DIR", default_value = ".")]
-        path: PathBuf,
-    },
+    Generate(generate::Args),
+    /// Replace a project's copy of the SDK by that of this binary; exit code 1 if it is kept
+    Upgrade(upgrade::Args),
     /// Print name, version, methods and imports of a module's file
     Inspect {
         #[arg(value_name = "FILE")]
@@ -52,6 +53,8 @@ pub(super) enum Command {
     Try(try_on::Args),
     /// Make a module active; exit code 5 if it is refused, 3 if that is not decided in time
     Push(push::Args),
+    /// Go back to the previous version of a module, if that is safe; exit codes as for push
+    Rollback(rollback::Args),
     /// Show active and desired modules, and why a desired one is not active
     #[command(alias = "status")]
     List,
@@ -83,21 +86,14 @@ pub(super) enum Command {
 pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<Exit, Error> {
     match command {
         Command::New(args) => new::run(&args, session.terminal),
-        Command::Generate { path } => {
-            for file in generate(&project(&path, session.terminal))? {
-                session.terminal.note(&format!(
-                    "the services of proto/{} are not served, since files directly in proto/ have \
-                     some; to choose, list `protos` under [package.metadata.balsa] in Cargo.toml",
-                    file.display()
-                ));
-            }
-            Ok(Exit::Ok)
-        }
+        Command::Generate(args) => generate::run(&args, session.terminal),
+        Command::Upgrade(args) => upgrade::run(&args, session.terminal),
         Command::Inspect { file } => check::inspect(&file, session.terminal),
         Command::Check(args) => check::run(&args, session).await,
         Command::DryRun(args) => dry_run::run(&args, session.terminal),
         Command::Try(args) => try_on::run(&args, session.terminal),
         Command::Push(args) => push::run(&args, session).await,
+        Command::Rollback(args) => rollback::run(&args, session).await,
         Command::List => list::run(session).await,
         Command::History { name } => list::history(&name, session).await,
         Command::Retry { name, without } => {

@@ -4,39 +4,25 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use include_dir::{Dir, include_dir};
 use serde_json::json;
 
+use super::generate::Code;
+use super::sdk::SdkCopy;
 use crate::cli::{Error, Exit, Terminal, file_error};
 
-/// Where a project has its generated code.
-pub(crate) const CODE: &str = "src/proto";
-
-macro_rules! sdk {
-    ($file:literal) => {
-        include_str!(concat!("../../../../sdk/", $file))
-    };
-}
-
 /// `{{name}}`, `{{snake}}`, `{{service}}` and `{{module}}` stand for names of the new module.
-const TEMPLATES: [(&str, &str); 7] = [
+const TEMPLATES: [(&str, &str); 8] = [
     (".cargo/config.toml", include_str!("project/config.toml.in")),
     (".gitignore", include_str!("project/gitignore.in")),
+    (".rustfmt.toml", include_str!("project/rustfmt.toml.in")),
     ("Cargo.toml", include_str!("project/Cargo.toml.in")),
     ("README.md", include_str!("project/README.md.in")),
     ("proto/{{snake}}.proto", include_str!("project/module.proto.in")),
     ("src/lib.rs", include_str!("project/lib.rs.in")),
     ("src/tests.rs", include_str!("project/tests.rs.in")),
 ];
-const SDK: [(&str, &str); 5] = [
-    ("ABI.md", sdk!("ABI.md")),
-    ("Cargo.toml", sdk!("Cargo.toml")),
-    ("LICENSE", sdk!("../LICENSE")),
-    ("balsa.h", sdk!("balsa.h")),
-    ("module.proto", sdk!("module.proto")),
-];
-static SDK_SOURCES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../sdk/src");
 
 /// Bytes of a name in `balsa.toml`.
 const NAME_BYTES_MAX: usize = 63;
@@ -59,7 +45,9 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         return Err(Error::NotEmpty(shown));
     }
     write(name, &snake, &project).map_err(file_error("write", &shown))?;
-    generate(&project)?;
+    SdkCopy::at(project.join("balsa-sdk"))?.write().map_err(file_error("write", &shown))?;
+    Code::of(&project)?.write()?;
+    reformat(&project);
     let directory = shown.display();
     terminal.result(
         &json!({ "name": name, "directory": shown }),
@@ -73,9 +61,11 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     Ok(Exit::Ok)
 }
 
-/// Generates `src/proto` from `proto/`. Returns the files whose services may have been overlooked.
-pub(crate) fn generate(project: &Path) -> Result<Vec<PathBuf>, Error> {
-    Ok(balsa_build::generate_project(project, &project.join(CODE))?)
+/// Where lines break depends on the length of the name. Without rustfmt, they stay as they are.
+fn reformat(project: &Path) {
+    let mut rustfmt = Command::new("rustfmt");
+    rustfmt.args(["--edition", "2024", "src/lib.rs"]).current_dir(project);
+    drop(rustfmt.output());
 }
 
 fn write(name: &str, snake: &str, project: &Path) -> io::Result<()> {
@@ -91,14 +81,7 @@ fn write(name: &str, snake: &str, project: &Path) -> io::Result<()> {
     for (path, text) in TEMPLATES {
         write_file(&project.join(fill(path)), &fill(text))?;
     }
-    let sdk = project.join("balsa-sdk");
-    for (path, text) in SDK {
-        // Outside its workspace, the SDK does without what it inherits.
-        let own = text.lines().filter(|line| !line.ends_with("workspace = true"));
-        write_file(&sdk.join(path), &own.map(|line| format!("{line}\n")).collect::<String>())?;
-    }
-    fs::create_dir(sdk.join("src"))?;
-    SDK_SOURCES.extract(sdk.join("src"))
+    Ok(())
 }
 
 fn write_file(path: &Path, text: &str) -> io::Result<()> {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{is_refused, outcome, read_file, title};
 use crate::cli::output::{BAD, GOOD, to_json};
-use crate::cli::{Error, Exit, Session};
+use crate::cli::{Error, Exit, Session, Terminal};
 
 /// Voters may have to compile the largest module.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -39,9 +39,19 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         without: args.without.clone(),
         pushed_by: pushed_by(),
         wasm: file.into(),
+        rollback: None,
     };
-    let terminal = Mutex::new(&mut *session.terminal);
-    let pushed = push(&client, &request, &|stage| terminal.lock().note(stage)).await?;
+    report(&client, &request, session.terminal).await
+}
+
+/// Pushes a module, and prints the stages and the result.
+pub(super) async fn report(
+    client: &Client,
+    request: &ModulePushRequest,
+    terminal: &mut Terminal,
+) -> Result<Exit, Error> {
+    let terminal = Mutex::new(terminal);
+    let pushed = push(client, request, &|stage| terminal.lock().note(stage)).await?;
     let terminal = terminal.into_inner();
     let refused = is_refused(&pushed);
     match terminal.is_json() {

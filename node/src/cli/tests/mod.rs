@@ -6,7 +6,9 @@ mod call;
 mod dry_run;
 mod kv;
 mod module;
+mod project;
 mod recover;
+mod rollback;
 mod store;
 
 use std::io::{self, Cursor, Write};

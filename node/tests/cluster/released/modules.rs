@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use super::traffic::Traffic;
 use super::{Release, balsa_at, root};
-use crate::authors::{BUILD, Dev, cargo_test, new_project, target_dir};
+use crate::authors::{BUILD, Dev, cargo_test, target_dir};
 use crate::harness::{Cluster, Setup, balsa, turn};
 use crate::operator::{activated, decided};
 use crate::several::file;
@@ -36,21 +36,33 @@ async fn a_compiled_module_runs() {
 async fn a_project_works_with_its_own_sdk_and_with_this_one() {
     let Some(release) = Release::newest() else { return };
     let _turn = turn().await;
-    let todays = new_project("todays").await;
-    let projects = todays.parent().unwrap();
+    let projects = &target_dir().with_file_name("module-new-projects");
+    fs::create_dir_all(projects).unwrap();
     let project = projects.join("released");
     let create = async |sdk: &str| {
         let _ = fs::remove_dir_all(&project);
         balsa_at(&release.binary, projects, &["module", "new", "released"]).await.ends(0);
         let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
         let manifest = manifest.replace("\"balsa-sdk\"", &format!("{sdk:?}"));
+        // As in today's projects, so that their dependencies are compiled only once.
+        let manifest = manifest.replace("overflow-checks = true", "");
+        let manifest = manifest.replace("lto = true", "lto = true\noverflow-checks = true");
         fs::write(project.join("Cargo.toml"), manifest).unwrap();
+        fs::rename(project.join("balsa-sdk"), project.join(sdk)).unwrap();
     };
 
-    // Its generated code, with this SDK. Other tests' projects have the same target directory, in
-    // which cargo tells one SDK from another only by the name of its folder.
+    // Its generated code, with this SDK from an upgrade. Other tests' projects have the same target
+    // directory, in which cargo tells one SDK from another only by the name of its folder.
     create("todays-sdk").await;
-    fs::rename(todays.join("balsa-sdk"), project.join("todays-sdk")).unwrap();
+    let (code, released_code) = (project.join("src/proto"), project.join("released-code"));
+    fs::rename(&code, &released_code).unwrap();
+    let upgraded = balsa(&project, &["module", "upgrade"]).await.ends(0);
+    let is_old = upgraded.starts_with("upgraded todays-sdk: ");
+    let lib = fs::read(project.join("todays-sdk/src/lib.rs")).unwrap();
+    assert!(lib == fs::read(root().join("sdk/src/lib.rs")).unwrap(), "{upgraded}");
+    let again = balsa(&project, &["module", "upgrade"]).await.ends(0);
+    assert_eq!(again.trim(), "todays-sdk is up to date");
+    fs::rename(&released_code, &code).unwrap();
     cargo_test(&project).await;
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--offline", "--release", "--target", "wasm32-wasip1"]);
@@ -60,11 +72,18 @@ async fn a_project_works_with_its_own_sdk_and_with_this_one() {
 
     // Its SDK, with the code that `balsa dev` generates today.
     create("released-sdk").await;
-    fs::rename(project.join("balsa-sdk"), project.join("released-sdk")).unwrap();
     let dev = Dev::start(&project);
     dev.says(": activated", 1).await;
     let added = dev.call("Released/Add", r#"{"name":"apples","amount":2}"#).await;
     assert_eq!(added.json()["total"], "2");
+
+    // After three builds, of which two have nothing to do, it has warned once.
+    for builds in [2, 3] {
+        fs::write(project.join(format!("src/{builds}.txt")), "").unwrap();
+        dev.says("Finished", builds).await;
+    }
+    let warned = dev.log().matches("run `balsa module upgrade`").count();
+    assert_eq!(warned, usize::from(is_old), "{}", dev.log());
 }
 
 /// They use much more of the SDK than a new project, and its build scripts' functions too.

@@ -14,12 +14,14 @@
 //! is behind, lacks memory, or needs an upgrade, the change waits for it, and `status` says so. An
 //! operator can skip that voter if a majority is ready.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{Outcome, Refusal, apply_version};
 use balsa_engine::state_machine::{Precheck, View, broken, upload_parts};
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::admin;
+use balsa_protocol::command::activation::Outcome as Recorded;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::REASON_BYTES_MAX;
@@ -58,6 +60,8 @@ pub(super) struct Operator {
     pub(super) stages: Stages,
     /// Nodes that need not be ready.
     pub(super) without: Vec<String>,
+    /// The code that the state has kept, if the operator has not sent any.
+    pub(super) rollback: Option<admin::Rollback>,
 }
 
 /// Why a change was not decided.
@@ -160,6 +164,10 @@ impl Change {
 
     async fn attempt(&self) -> Result<pb::Activation, Undecided> {
         self.stage("checking");
+        if let Some(rollback) = self.operator.as_ref().and_then(|it| it.rollback.as_ref()) {
+            let (module, view) = self.node.load_previous(rollback).await?;
+            return self.decide(row(&view, &rollback.name, module.version()), module, view).await;
+        }
         let view = self.node.0.reads.view();
         let name = Some(&*self.spec.name).filter(|name| !name.is_empty());
         let wasm = self.wasm.clone();
@@ -175,8 +183,21 @@ impl Change {
             }
         };
         let row = row(&view, name.unwrap_or(module.name()), module.version());
+        self.decide(row, module, view).await
+    }
+
+    /// Activates or refuses a module that has loaded.
+    async fn decide(
+        &self,
+        row: pb::ActiveModule,
+        module: Module,
+        view: Arc<View>,
+    ) -> Result<pb::Activation, Undecided> {
         let allow_breaking = self.spec.allow_breaking;
-        let objection = self.node.objection(&row.name, &module, allow_breaking, &view).await?;
+        let objection = match self.operator.as_ref().is_some_and(|it| it.rollback.is_some()) {
+            true => self.node.rollback_objection(&module, allow_breaking, &view).await?,
+            false => self.node.objection(&row.name, &module, allow_breaking, &view).await?,
+        };
         if let Some(objection) = objection {
             return self.refuse(&row, objection).await;
         }
@@ -258,11 +279,15 @@ impl Change {
         self.recorded(&row.name, index)
     }
 
-    /// The row of the history that was written at `index`, or the last one, if the entry changed
-    /// nothing.
+    /// The row of the history that was written at `index`, or the last activation, if the entry
+    /// changed nothing.
     fn recorded(&self, name: &str, index: u64) -> Result<pb::Activation, Undecided> {
         let history = self.node.0.reads.view().history(Some(name)).map_err(ServiceError::from)?;
-        let row = history.into_iter().rfind(|row| row.index <= index);
+        let is_activation =
+            |row: &pb::Activation| matches!(row.outcome, Some(Recorded::Activated(_)));
+        let row = history
+            .into_iter()
+            .rfind(|row| row.index == index || row.index < index && is_activation(row));
         Ok(row.ok_or_else(|| ServiceError::Module("the history has no row of it".into()))?)
     }
 }

@@ -17,6 +17,7 @@ mod change;
 mod operate;
 mod preflight;
 mod reconcile;
+mod rollback;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

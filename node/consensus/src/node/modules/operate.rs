@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use balsa_engine::command::Refusal;
+use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::admin;
 use balsa_protocol::command::activation::Outcome;
@@ -10,9 +11,9 @@ use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::ModuleHash;
 use prost::Message;
 
-use super::Node;
 use super::change::{Change, Operator, Undecided};
 use super::reconcile::is_undecided;
+use super::{Node, rollback};
 use crate::node::admin::Stages;
 use crate::service::{Result, ServiceError};
 
@@ -23,17 +24,24 @@ impl Node {
         push: admin::ModulePushRequest,
         stages: &Stages,
     ) -> Result<pb::Activation> {
-        let hash = ModuleHash::of(&push.wasm);
+        let (name, hash) = match &push.rollback {
+            Some(rollback) => (&*rollback.name, rollback::target(rollback)?),
+            None => ("", ModuleHash::of(&push.wasm)),
+        };
         let spec = admin::ModuleSpec { allow_breaking: push.allow_breaking, ..Default::default() };
         let change = Change {
             node: self.clone(),
-            number: self.0.modules.show(hash, "", &push.pushed_by),
+            number: self.0.modules.show(hash, name, &push.pushed_by),
             spec,
             hash,
             wasm: push.wasm,
             source: pb::Source::Push,
             wanted_by: push.pushed_by,
-            operator: Some(Operator { stages: stages.clone(), without: push.without }),
+            operator: Some(Operator {
+                stages: stages.clone(),
+                without: push.without,
+                rollback: push.rollback,
+            }),
         };
         Ok(change.conduct().await?)
     }
@@ -47,23 +55,9 @@ impl Node {
         let module = self.0.modules.compile(load).await;
         let module = module.map_err(|why| ServiceError::Module(why.to_string()))?;
         self.0.reads.linearizable.read_index().await?;
-        let (name, view) = (module.name(), self.0.reads.view());
-        let active = view.registry().row(name).cloned().unwrap_or_default();
-        let outcome = match self.objection(name, &module, push.allow_breaking, &view).await? {
-            Some(reason) => Outcome::Refused(pb::Refused { reason, ..Default::default() }),
-            None => Outcome::Activated(pb::Activated {
-                from_version: active.version,
-                from_hash: active.hash,
-                ..Default::default()
-            }),
-        };
-        Ok(pb::Activation {
-            name: name.to_owned(),
-            version: module.version().to_owned(),
-            hash: module.hash().0.to_vec().into(),
-            outcome: Some(outcome),
-            ..Default::default()
-        })
+        let view = self.0.reads.view();
+        let objection = self.objection(module.name(), &module, push.allow_breaking, &view).await?;
+        Ok(expected(&module, objection, &view))
     }
 
     /// Retries changes of this module, or of all if `name` is empty, that were refused or wait.
@@ -138,5 +132,25 @@ impl Node {
                 return Ok(());
             }
         }
+    }
+}
+
+/// The row of the history that a change to `module` would leave.
+pub(super) fn expected(module: &Module, objection: Option<String>, view: &View) -> pb::Activation {
+    let active = view.registry().row(module.name()).cloned().unwrap_or_default();
+    let outcome = match objection {
+        Some(reason) => Outcome::Refused(pb::Refused { reason, ..Default::default() }),
+        None => Outcome::Activated(pb::Activated {
+            from_version: active.version,
+            from_hash: active.hash,
+            ..Default::default()
+        }),
+    };
+    pb::Activation {
+        name: module.name().to_owned(),
+        version: module.version().to_owned(),
+        hash: module.hash().0.to_vec().into(),
+        outcome: Some(outcome),
+        ..Default::default()
     }
 }

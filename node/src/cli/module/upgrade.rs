@@ -1,0 +1,97 @@
+//! `balsa module upgrade`: gives a project the SDK of this binary, and what `balsa dev` says about
+//! a project that needs it.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use super::generate::{CODE, Code};
+use super::manifest::Manifest;
+use super::project;
+use super::sdk::SdkCopy;
+use crate::cli::{Error, Exit, Terminal, file_error};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The module's project
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    path: PathBuf,
+    /// Also replace a newer copy, and files that you have edited, which are saved
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
+    let project = project(&args.path, terminal);
+    let manifest = Manifest::read(&project)?;
+    let copy = SdkCopy::of(&manifest)?;
+    let folder = shown(&copy.folder, terminal);
+    if !args.force {
+        expect_replaceable(&copy, &folder)?;
+    }
+    // First, so that a mistake in a .proto file changes nothing. Without the folder, the project
+    // generates its code in a build script.
+    let code = project.join(CODE).exists().then(|| Code::of(&project)).transpose()?;
+    let saved = copy.save_edited().map_err(file_error("write", &copy.folder))?;
+    let saved = saved.map(|saved| shown(&saved, terminal));
+    copy.write().map_err(file_error("write", &copy.folder))?;
+    code.iter().try_for_each(Code::write)?;
+
+    let (added, changed, removed) = (copy.added(), copy.changed(), copy.removed());
+    let generated = code.as_ref().map(Code::outdated).unwrap_or_default();
+    let mut lines = vec![match (added.len(), changed.len(), removed.len()) {
+        (0, 0, 0) => format!("{folder} is up to date"),
+        (added, changed, removed) => {
+            format!("upgraded {folder}: {changed} changed, {added} added, {removed} removed")
+        }
+    }];
+    lines.extend(saved.iter().map(|saved| {
+        format!("the replaced files are in {saved}; delete it unless you need edits of yours")
+    }));
+    lines.extend(generated.iter().map(|file| format!("updated {file}")));
+    let warnings = Vec::from_iter(manifest.overflow_warning());
+    let json = json!({
+        "sdk": folder, "added": added, "changed": changed, "removed": removed, "saved": saved,
+        "generated": generated, "warnings": warnings,
+    });
+    terminal.result(&json, lines.join("\n"))?;
+    if !terminal.is_json() {
+        warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn expect_replaceable(copy: &SdkCopy, folder: &str) -> Result<(), Error> {
+    if copy.is_newer() {
+        return Err(Error::Upgrade {
+            why: format!("{folder} is from a newer release than this balsa"),
+            remedy: "upgrade balsa, or pass --force to go back",
+        });
+    }
+    let edited = copy.edited();
+    if copy.is_stamped() && !edited.is_empty() {
+        return Err(Error::Upgrade {
+            why: format!("{folder} has edits in {}", edited.join(", ")),
+            remedy: "pass --force to save these files and replace them",
+        });
+    }
+    Ok(())
+}
+
+fn shown(path: &Path, terminal: &Terminal) -> String {
+    path.strip_prefix(&terminal.directory).unwrap_or(path).display().to_string()
+}
+
+/// What the author of a project should change. Cargo reports a manifest that cannot be read.
+pub(crate) fn warnings(project: &Path) -> Vec<String> {
+    let Ok(manifest) = Manifest::read(project) else { return Vec::new() };
+    let sdk = SdkCopy::of(&manifest).ok().and_then(|copy| {
+        let (age, remedy) = match (copy.is_old(), copy.is_newer()) {
+            (true, _) => ("older", "run `balsa module upgrade`"),
+            (_, true) => ("newer", "upgrade balsa"),
+            _ => return None,
+        };
+        Some(format!("the project's copy of the SDK is {age} than this balsa; {remedy}"))
+    });
+    sdk.into_iter().chain(manifest.overflow_warning()).collect()
+}
