@@ -26,6 +26,15 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let manifest = Manifest::read(&project)?;
     let copy = SdkCopy::of(&manifest)?;
     let folder = shown(&copy.folder, terminal);
+    // Projects of the first release.
+    if copy.folder.join("build/Cargo.toml").exists() {
+        return Err(Error::Upgrade {
+            why: format!("{folder}/build generates code that does not fit today's SDK"),
+            remedy: "delete it, build.rs and the dependency on balsa-build; run `balsa module \
+                     generate`; replace `include_proto!` by `mod proto;` and a `use` of your \
+                     package, such as `use proto::shop::v1::*;`; then upgrade",
+        });
+    }
     if !args.force {
         expect_replaceable(&copy, &folder)?;
     }

@@ -148,12 +148,20 @@ fn a_copy_without_a_stamp_is_saved_and_keeps_its_other_folders() {
     fs::remove_file(project.path("balsa-sdk/copy.toml")).unwrap();
     assert_eq!(project.warnings(), "");
     project.write("balsa-sdk/src/gone.rs", "// Old, or mine.");
-    project.write("balsa-sdk/build/src/lib.rs", "// The first release had this crate.");
+    project.write("balsa-sdk/notes/mine.md", "Mine.");
     assert!(project.warnings().contains("older"));
     let json = project.run(&["upgrade", "-o", "json"]).exits(Exit::Ok).json();
     assert_eq!(json["removed"], serde_json::json!(["src/gone.rs"]));
     assert!(Path::new(json["saved"].as_str().unwrap()).join("src/gone.rs").exists());
-    assert!(project.path("balsa-sdk/build/src/lib.rs").exists());
+    assert!(project.path("balsa-sdk/notes/mine.md").exists());
+}
+
+#[test]
+fn a_project_of_the_first_release_must_give_up_its_generator_first() {
+    let project = Project::new();
+    project.had("src/lib.rs", "// Old.");
+    project.write("balsa-sdk/build/Cargo.toml", "package.name = 'balsa-build'");
+    assert!(project.refusal(&["--force"], Exit::No).contains("replace `include_proto!`"));
 }
 
 #[test]
