@@ -56,6 +56,9 @@ BALSA_EXPORT(balsa_call) int32_t balsa_call(uint32_t method, uint32_t input_len)
  *     Runs at the time that balsa_alarm() has set. Required if the module uses that import, whose
  *     name in C the function cannot have.
  *
+ *   BALSA_EXPORT(balsa_alarm_failed) int32_t on_failure(uint32_t reason_len) { .. }
+ *     Optional. Runs after an alarm that has failed, which can then set its task aside.
+ *
  *   BALSA_EXPORT(balsa_backfill) int32_t on_backfill(uint32_t token_len) { .. }
  *     A step of a long migration. The input is the token of balsa_backfill(). Required if the
  *     module uses that import.

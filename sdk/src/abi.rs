@@ -6,6 +6,9 @@
 use prost::bytes::Bytes;
 use prost::{Enumeration, Message};
 
+#[cfg(not(target_arch = "wasm32"))]
+pub use crate::collections::succession::{Successor, title};
+
 /// How the names of the SDK's own collections begin.
 pub const RESERVED: &str = "balsa.";
 /// The item with the [`Record`].

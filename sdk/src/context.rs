@@ -10,9 +10,9 @@ use prost::bytes::Bytes;
 use prost_types::Timestamp;
 
 use crate::caller::{Caller, Claims};
-use crate::imports;
 use crate::random::Random;
 use crate::scan::{Page, Pages, Range};
+use crate::{alarm, imports, local};
 
 /// The state and the log entry, read-only. Passed to queries.
 #[derive(Debug)]
@@ -87,10 +87,11 @@ impl View {
     }
 
     /// Returns a random number generator, seeded by the log entry. Its numbers are the same on
-    /// every node. Clients cannot predict them, but they are not secret. A second generator in the
-    /// same call returns the same numbers again.
+    /// every node. Clients cannot predict them, but they are not secret. Each generator of a call has
+    /// its own numbers.
     pub fn random(&self) -> Random {
-        Random::new(imports::random())
+        let number = local::GENERATORS.replace(local::GENERATORS.get() + 1);
+        Random::new(imports::random()).nth(number)
     }
 }
 
@@ -103,27 +104,44 @@ impl Context {
     /// [limit](crate::limits).
     pub fn put(&mut self, key: &[u8], value: &[u8]) {
         imports::put(key, value);
+        if let Some(declared) = local::DECLARED.get() {
+            declared.written(self, key, Some(value));
+        }
     }
 
     /// Deletes `key`. Returns whether it existed.
     pub fn delete(&mut self, key: &[u8]) -> bool {
-        imports::delete(key)
+        let existed = imports::delete(key);
+        if let Some(declared) = local::DECLARED.get().filter(|_| existed) {
+            declared.written(self, key, None);
+        }
+        existed
     }
 
     /// Sets the module's alarm: at this log time, in milliseconds since 1970, the function that
     /// [`export!`](crate::export!) gets as `alarm = ..` runs once, as a command. If the time has
     /// passed, it runs at once.
     ///
-    /// A module has one alarm, and the last call counts. A [`Schedule`](crate::Schedule) has many
-    /// times. If this command fails, the alarm stays as it was. If the alarm fails, its writes are
-    /// undone, and it runs again after one second, then two, and so on up to a minute.
+    /// The last call counts. If this command fails, the alarm stays as it was. If the alarm fails,
+    /// its writes are undone, and it runs again after one second, then two, and so on up to a
+    /// minute.
+    ///
+    /// In a module that declares its [collections](mod@crate::collections), this is one
+    /// [`Timer`](crate::collections::Timer) among others. Otherwise, it shares the host's one alarm
+    /// with all [schedules](crate::Schedule#without-a-declaration).
     pub fn alarm_at(&mut self, time_ms: u64) {
-        imports::set_alarm(time_ms.clamp(1, i64::MAX as u64));
+        match local::DECLARED.get() {
+            Some(declared) => declared.set_alarm(self, Some(time_ms)),
+            None => alarm::replace(time_ms.min(i64::MAX as u64)),
+        }
     }
 
     /// Cancels the module's alarm.
     pub fn no_alarm(&mut self) {
-        imports::set_alarm(0);
+        match local::DECLARED.get() {
+            Some(declared) => declared.set_alarm(self, None),
+            None => alarm::replace(alarm::NEVER),
+        }
     }
 
     /// Begins a backfill: a migration in steps, for changes that exceed the limits of `migrate`.
@@ -173,6 +191,7 @@ impl Context {
     /// backfill begins, with an empty token. So a step must accept entries that were converted
     /// before.
     pub fn start_backfill(&mut self) {
+        local::HAS_WRITTEN.set(true);
         imports::backfill(&[]);
     }
 }

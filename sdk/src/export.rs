@@ -28,6 +28,8 @@ macro_rules! include_proto {
 /// - `backfill = k` with `fn k(ctx: &mut Context, token: Bytes) -> Result<Bytes, Status>` is a step
 ///   of a long migration: see [`Context::start_backfill`](crate::Context::start_backfill).
 ///
+/// `collections = COLLECTIONS` declares what the module [stores](mod@crate::collections).
+///
 /// `metadata = ["x-tenant"]` names the [metadata](crate::View::metadata) of requests that the
 /// module reads.
 ///
@@ -38,28 +40,31 @@ macro_rules! include_proto {
 #[macro_export]
 macro_rules! export {
     ($($part:tt)+) => {
-        $crate::export_parts!([] [] $($part)+);
+        $crate::export_parts!([] [] [] $($part)+);
     };
 }
 
-/// Sorts the arguments of `export!` into services and functions.
+/// Sorts the arguments of `export!` into services, functions and collections.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! export_parts {
-    ([] [$($function:tt)*]) => {
+    ([] $functions:tt $collections:tt) => {
         compile_error!(
             "export! lists no service: give it the server of each, as in \
              export!(CounterServer<MyCounter>)"
         );
     };
-    ([$first:ty, $($server:ty,)*] [$($name:ident = $function:expr,)*]) => {
-        $crate::export_module!($first, [$first, $($server,)*] [$($name = $function,)*]);
+    ([$first:ty, $($server:ty,)*] $functions:tt $collections:tt) => {
+        $crate::export_module!($first, [$first, $($server,)*] $functions $collections);
     };
-    ([$($server:ty,)*] [$($known:tt)*] $name:ident = $function:expr $(, $($rest:tt)*)?) => {
-        $crate::export_parts!([$($server,)*] [$($known)* $name = $function,] $($($rest)*)?);
+    ($servers:tt $functions:tt [] collections = $collections:expr $(, $($rest:tt)*)?) => {
+        $crate::export_parts!($servers $functions [$collections] $($($rest)*)?);
     };
-    ([$($server:ty,)*] [$($known:tt)*] $next:ty $(, $($rest:tt)*)?) => {
-        $crate::export_parts!([$($server,)* $next,] [$($known)*] $($($rest)*)?);
+    ($servers:tt [$($known:tt)*] $stored:tt $name:ident = $function:expr $(, $($rest:tt)*)?) => {
+        $crate::export_parts!($servers [$($known)* $name = $function,] $stored $($($rest)*)?);
+    };
+    ([$($server:ty,)*] $functions:tt $stored:tt $next:ty $(, $($rest:tt)*)?) => {
+        $crate::export_parts!([$($server,)* $next,] $functions $stored $($($rest)*)?);
     };
 }
 
@@ -67,7 +72,7 @@ macro_rules! export_parts {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! export_module {
-    ($first:ty, [$($server:ty,)+] [$($name:ident = $function:expr,)*]) => {
+    ($first:ty, [$($server:ty,)+] $functions:tt $collections:tt) => {
         const _: () = {
             const MODULE: $crate::private::Module = <$first as $crate::Service>::MODULE;
             const _: () = $crate::private::check(
@@ -81,6 +86,7 @@ macro_rules! export_module {
                 method: u32,
                 input: $crate::Bytes,
             ) -> ::core::result::Result<$crate::Reply, $crate::Status> {
+                balsa_enter();
                 $(
                     let position = method.wrapping_sub(<$server as $crate::Service>::FIRST);
                     if (position as usize) < <$server as $crate::Service>::METHODS.len() {
@@ -92,9 +98,54 @@ macro_rules! export_module {
 
             $crate::export_metadata!(MODULE);
             $crate::export_wasm!(balsa_call(method, input_len) => enter(dispatch));
-            $($crate::export_function!($name = $function);)*
+            $crate::export_functions!($functions $collections);
         };
     };
+}
+
+/// Exports the functions. With collections, the SDK has its own, which call them.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! export_functions {
+    ([$($name:ident = $function:expr,)*] []) => {
+        #[cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]
+        fn balsa_enter() {}
+
+        $($crate::export_function!($name = $function);)*
+    };
+    ([$($name:ident = $function:expr,)*] [$collections:expr]) => {
+        const BALSA_DECLARED: $crate::collections::private::Module =
+            $crate::collections::private::Module::new(&$collections, env!("CARGO_PKG_VERSION"))
+                $(.$name($function))*;
+
+        #[cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]
+        fn balsa_enter() {
+            BALSA_DECLARED.enter();
+        }
+
+        // The linker joins it with the rest of the section.
+        #[cfg(target_arch = "wasm32")]
+        #[allow(unsafe_code)]
+        #[used]
+        #[unsafe(link_section = "balsa.module")]
+        static BALSA_DECLARATION: [u8; $collections.section_len()] = $collections.section();
+
+        $crate::export_function!(init = |ctx| BALSA_DECLARED.run_init(ctx));
+        $crate::export_function!(migrate = |ctx, from| BALSA_DECLARED.run_migrate(ctx, from));
+        $crate::export_function!(alarm = |ctx| BALSA_DECLARED.run_alarm(ctx));
+        $crate::export_function!(
+            BALSA_FAILED: Failed = |ctx, why| BALSA_DECLARED.run_alarm_failed(ctx, why);
+            balsa_alarm_failed(len) => enter_failed
+        );
+        $($crate::export_functions!($name = $function);)*
+    };
+    (backfill = $function:expr) => {
+        $crate::export_function!(backfill = |ctx, token| BALSA_DECLARED.run_backfill(ctx, token));
+    };
+    (metadata = $names:expr) => {
+        $crate::export_function!(metadata = $names);
+    };
+    ($name:ident = $function:expr) => {};
 }
 
 /// Exports an optional function. Two of the same name are a compile error.
@@ -129,8 +180,8 @@ macro_rules! export_function {
     };
     ($name:ident = $function:expr) => {
         compile_error!(concat!(
-            "export! takes `init = f`, `migrate = g`, `alarm = h`, `backfill = k` and `metadata = \
-             [..]`, not `",
+            "export! takes `init = f`, `migrate = g`, `alarm = h`, `backfill = k`, `metadata = \
+             [..]` and `collections = C`, not `",
             stringify!($name),
             "`"
         ));

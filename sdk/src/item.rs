@@ -3,12 +3,14 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use crate::abi::Kind;
+use crate::collections::Collection;
 use crate::context::{Context, View};
-use crate::limits;
-use crate::name;
+use crate::key::KeyType;
 use crate::scan::Range;
 use crate::status::Status;
 use crate::value::Value;
+use crate::{limits, local, name};
 
 /// One named value: `const TOTAL: Item<u64> = Item::new("total");`
 ///
@@ -92,6 +94,11 @@ impl<T: Value> Item<T> {
     pub fn set(&self, ctx: &mut Context, value: &T) -> Result<(), Status> {
         store(ctx, &self.stored_key(), &value.to_stored())
     }
+
+    #[doc(hidden)]
+    pub const fn declare(&self, value: (&'static str, &'static str)) -> Collection {
+        Collection::new(self.name, Kind::Item, KeyType::NONE).of::<T>(value)
+    }
 }
 
 /// The state key of the item, for [`Sender::wait_for`](crate::Sender::wait_for).
@@ -103,9 +110,15 @@ impl<T> From<&Item<T>> for Range {
 
 /// Stores a value, or returns an error where the host would trap.
 pub(crate) fn store(ctx: &mut Context, key: &[u8], value: &[u8]) -> Result<(), Status> {
-    check_size(key, value)?;
+    admit(key, value, false)?;
     ctx.put(key, value);
     Ok(())
+}
+
+/// Fails if a key and its value cannot be stored, or are not of a collection that is declared.
+pub(crate) fn admit(key: &[u8], value: &[u8], keeps_indexes: bool) -> Result<(), Status> {
+    check_size(key, value)?;
+    local::DECLARED.get().map_or(Ok(()), |declared| declared.admit(key, keeps_indexes))
 }
 
 /// Fails if a key or value is too large to be stored.

@@ -18,6 +18,7 @@
 //! To use another type as a key, implement [`AsKey`] and [`Key`], for example through a tuple:
 //!
 //! ```
+//! use balsa_sdk::collections::KeyType;
 //! use balsa_sdk::{AsKey, Key};
 //!
 //! #[derive(Debug, PartialEq)]
@@ -30,6 +31,8 @@
 //! }
 //!
 //! impl Key for Due {
+//!     const KEY_TYPE: KeyType = <(u64, String)>::KEY_TYPE;
+//!
 //!     fn read(key: &mut &[u8]) -> Option<Self> {
 //!         <(u64, String)>::read(key).map(|(at_ms, job)| Self { at_ms, job })
 //!     }
@@ -51,9 +54,29 @@ const ESCAPE: u8 = 1;
             that implement balsa_sdk::Key"
 )]
 pub trait Key: AsKey<Self> + Sized {
+    /// How keys are stored, for a [declaration](mod@crate::collections). Without it, a type of your
+    /// own is shown as bytes, and a change of it is not noticed.
+    const KEY_TYPE: KeyType = KeyType(Parts::One("?"));
+
     /// Decodes a key from the start of `key`, and advances `key` to the rest. Returns `None` if the
     /// bytes are invalid.
     fn read(key: &mut &[u8]) -> Option<Self>;
+}
+
+/// The parts of a [`Key`]. A type that is stored like a tuple has that of the tuple.
+#[derive(Debug, Clone, Copy)]
+pub struct KeyType(pub(crate) Parts);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Parts {
+    One(&'static str),
+    /// Of a fixed length.
+    Bytes(usize),
+    Several(&'static [KeyType]),
+}
+
+impl KeyType {
+    pub(crate) const NONE: Self = Self(Parts::Several(&[]));
 }
 
 /// An owned or borrowed form of a key of type `K`: a map with keys `(String, u64)` accepts
@@ -111,6 +134,8 @@ macro_rules! unsigned {
         }
 
         impl Key for $number {
+            const KEY_TYPE: KeyType = KeyType(Parts::One(stringify!($number)));
+
             fn read(key: &mut &[u8]) -> Option<Self> {
                 take(key).map(<$number>::from_be_bytes)
             }
@@ -127,6 +152,8 @@ macro_rules! signed {
         }
 
         impl Key for $number {
+            const KEY_TYPE: KeyType = KeyType(Parts::One(stringify!($number)));
+
             fn read(key: &mut &[u8]) -> Option<Self> {
                 <$bits>::read(key).map(|bits| (bits ^ (1 << (<$bits>::BITS - 1))) as $number)
             }
@@ -144,6 +171,8 @@ impl AsKey<bool> for bool {
 }
 
 impl Key for bool {
+    const KEY_TYPE: KeyType = KeyType(Parts::One("bool"));
+
     fn read(key: &mut &[u8]) -> Option<Self> {
         match u8::read(key)? {
             0 => Some(false),
@@ -160,6 +189,8 @@ impl<const N: usize> AsKey<[u8; N]> for [u8; N] {
 }
 
 impl<const N: usize> Key for [u8; N] {
+    const KEY_TYPE: KeyType = KeyType(Parts::Bytes(N));
+
     fn read(key: &mut &[u8]) -> Option<Self> {
         take(key)
     }
@@ -167,8 +198,10 @@ impl<const N: usize> Key for [u8; N] {
 
 /// Implements the traits for a type of text or bytes and its borrowed forms.
 macro_rules! text {
-    ($key:ty, $read:expr; $($borrowed:ty),+) => {
+    ($key:ty, $name:literal, $read:expr; $($borrowed:ty),+) => {
         impl Key for $key {
+            const KEY_TYPE: KeyType = KeyType(Parts::One($name));
+
             fn read(key: &mut &[u8]) -> Option<Self> {
                 read_text(key).and_then($read)
             }
@@ -197,9 +230,9 @@ macro_rules! text {
     };
 }
 
-text!(String, |bytes| String::from_utf8(bytes).ok(); String, str);
-text!(Vec<u8>, Some; Vec<u8>, [u8], Bytes);
-text!(Bytes, |bytes| Some(bytes.into()); Bytes, [u8], Vec<u8>);
+text!(String, "string", |bytes| String::from_utf8(bytes).ok(); String, str);
+text!(Vec<u8>, "bytes", Some; Vec<u8>, [u8], Bytes);
+text!(Bytes, "bytes", |bytes| Some(bytes.into()); Bytes, [u8], Vec<u8>);
 
 impl<const N: usize> AsKey<Vec<u8>> for [u8; N] {
     fn write(&self, key: &mut Vec<u8>) {
@@ -257,6 +290,8 @@ macro_rules! tuple {
         }
 
         impl<$($key: Key),+> Key for ($($key,)+) {
+            const KEY_TYPE: KeyType = KeyType(Parts::Several(&[$($key::KEY_TYPE),+]));
+
             fn read(key: &mut &[u8]) -> Option<Self> {
                 Some(($($key::read(key)?,)+))
             }

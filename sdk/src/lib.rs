@@ -4,7 +4,8 @@
 //! it in `src/proto`, and an implementation:
 //!
 //! ```ignore
-//! use balsa_sdk::{Context, Status, View};
+//! use balsa_sdk::collections::Collections;
+//! use balsa_sdk::{Context, Item, Status, View};
 //! use proto::counter::v1::*;
 //!
 //! mod proto;
@@ -18,7 +19,10 @@
 //!     fn total(ctx: &View, request: TotalRequest) -> Result<TotalResponse, Status> { .. }
 //! }
 //!
-//! balsa_sdk::export!(CounterServer<MyCounter>);
+//! const TOTAL: Item<u64> = Item::new("total");
+//! static COLLECTIONS: Collections = balsa_sdk::collections![TOTAL];
+//!
+//! balsa_sdk::export!(CounterServer<MyCounter>, collections = COLLECTIONS);
 //! ```
 //!
 //! A method with `option idempotency_level = NO_SIDE_EFFECTS;` in the `.proto` is a query. It runs
@@ -39,6 +43,10 @@
 //! it is read ([`Versioned`]). A [`Schedule`] has entries for which the module is called when their
 //! time has come. A streaming query can stay open, and send what changes (see [`Sender`]).
 //!
+//! A module that declares its [`collections`](mod@collections) cannot be replaced by a version that
+//! would misread them. It gets its indexes built and its values converted, and can have timers and
+//! feeds of changes.
+//!
 //! [`testing`] is an in-memory host for native tests. `ABI.md` specifies the interface to the host,
 //! for modules in other languages.
 
@@ -46,15 +54,18 @@
 
 #[doc(hidden)]
 pub mod abi;
+mod alarm;
 #[cfg(any(target_arch = "wasm32", test))]
 mod arena;
 mod caller;
+pub mod collections;
 mod context;
 mod export;
 mod imports;
 mod item;
 mod key;
 pub mod limits;
+mod local;
 mod log;
 mod map;
 mod metadata;
@@ -96,8 +107,8 @@ pub use version::{InvalidVersion, Version};
 pub mod private {
     #[cfg(target_arch = "wasm32")]
     pub use crate::imports::{
-        context, enter, enter_backfill, enter_init, enter_migrate, input, reply, report_panics,
-        transition,
+        context, enter, enter_backfill, enter_failed, enter_init, enter_migrate, input, reply,
+        report_panics, transition,
     };
     pub use crate::log::line;
     pub use crate::service::{
@@ -109,6 +120,8 @@ pub mod private {
     pub type Init = fn(&mut crate::Context) -> Result<(), crate::Status>;
     /// The type of `migrate` in `export!`.
     pub type Migrate = fn(&mut crate::Context, crate::Version) -> Result<(), crate::Status>;
+    /// The type of what runs after a failed alarm.
+    pub type Failed = fn(&mut crate::Context, &str) -> Result<(), crate::Status>;
     /// The type of `backfill` in `export!`.
     pub type Backfill =
         fn(&mut crate::Context, crate::Bytes) -> Result<crate::Bytes, crate::Status>;

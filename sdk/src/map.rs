@@ -13,6 +13,8 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
+use crate::abi::Kind;
+use crate::collections::{Collection, Feed};
 use crate::context::{Context, View};
 use crate::item::store;
 use crate::key::{AsKey, Key, Prefix};
@@ -22,9 +24,13 @@ use crate::scan::Range;
 use crate::status::Status;
 use crate::value::Value;
 
+pub(crate) use entries::read_key;
 pub use entries::{Entries, EntryPage, Keys, page_limit};
+pub(crate) use indexed::Rebuild;
 pub use indexed::{Index, IndexedMap};
+pub(crate) use journal::Following;
 pub use journal::{Changes, Journal};
+pub(crate) use schedule::Due;
 pub use schedule::Schedule;
 pub use upgrade::Upgraded;
 pub use versions::Versions;
@@ -84,6 +90,12 @@ impl<K, V> Map<K, V> {
     /// The name of the map.
     pub const fn name(&self) -> &'static str {
         self.name
+    }
+
+    /// Creates a [`Feed`] of this map that keeps about the last `keep` changes. Its name is that of
+    /// another map.
+    pub const fn feed(&self, name: &'static str, keep: u64) -> Feed<K, V> {
+        Feed::new(name, self.name, keep)
     }
 
     /// The state key of an entry.
@@ -187,6 +199,11 @@ impl<K: Key, V: Value> Map<K, V> {
             }
         }
         count
+    }
+
+    #[doc(hidden)]
+    pub const fn declare(&self, value: (&'static str, &'static str)) -> Collection {
+        Collection::new(self.name, Kind::Map, K::KEY_TYPE).of::<V>(value)
     }
 
     fn entries(&self, _: &View, range: Range) -> Entries<K, V> {

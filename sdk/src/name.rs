@@ -9,9 +9,9 @@ use crate::scan::Range;
 use crate::status::Status;
 
 /// Follows the name of an item.
-const ITEM: u8 = 0;
+pub(crate) const ITEM: u8 = 0;
 /// Follows the name of a map.
-const MAP: u8 = 1;
+pub(crate) const MAP: u8 = 1;
 
 /// The host leaves 64 bytes beside a client's key of 64 KiB. A name with its byte takes up to half.
 const NAME_BYTES_MAX: usize = 31;
@@ -44,8 +44,19 @@ pub(crate) fn map_prefix(name: &str) -> Vec<u8> {
 }
 
 /// All keys of a map.
+#[inline(never)]
 pub(crate) fn map_range(name: &str) -> Range {
     Range::between(named(name, MAP, 0), named(name, MAP + 1, 0))
+}
+
+/// The name at the start of a state key.
+pub(crate) fn of(stored_key: &[u8]) -> &[u8] {
+    &stored_key[..stored_key.iter().position(|byte| *byte <= MAP).unwrap_or(stored_key.len())]
+}
+
+/// The key of an entry, if the state key is one of this map.
+pub(crate) fn key_in<'a>(map: &str, stored_key: &'a [u8]) -> Option<&'a [u8]> {
+    stored_key.strip_prefix(map.as_bytes())?.strip_prefix(&[MAP])
 }
 
 fn named(name: &str, end: u8, room: usize) -> Vec<u8> {
@@ -59,7 +70,7 @@ fn named(name: &str, end: u8, room: usize) -> Vec<u8> {
 #[cold]
 #[inline(never)]
 pub(crate) fn located(status: Status, stored_key: &[u8]) -> Status {
-    let end = stored_key.iter().position(|byte| *byte <= MAP).unwrap_or(stored_key.len());
+    let end = of(stored_key).len();
     let name = stored_key[..end].escape_ascii();
     let place = match stored_key.get(end) {
         Some(&MAP) => format!("map `{name}`, key `{}`", stored_key[end + 1..].escape_ascii()),

@@ -23,6 +23,21 @@ impl Random {
         Self { state }
     }
 
+    /// The generator with this number among those of one seed. The first one is this one.
+    pub(crate) fn nth(mut self, number: u64) -> Self {
+        if number > 0 {
+            // SplitMix64, which the authors of xoshiro recommend for seeds.
+            let mut mixed = number;
+            for word in &mut self.state {
+                mixed = (mixed ^ *word).wrapping_add(0x9e37_79b9_7f4a_7c15);
+                mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+                mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+                *word = mixed ^ (mixed >> 31);
+            }
+        }
+        self
+    }
+
     /// Returns 64 random bits.
     pub fn u64(&mut self) -> u64 {
         let [a, b, c, d] = &mut self.state;
@@ -70,6 +85,17 @@ mod tests {
         }
         let mut random = Random::new(seed);
         assert_eq!([random.u64(), random.u64(), random.u64()], [11_520, 0, 1_509_978_240]);
+    }
+
+    #[test]
+    fn each_generator_of_a_call_has_its_own_numbers() {
+        let mut host = crate::testing::Host::new();
+        host.set_random([7; 32]);
+        let mut draw = || host.read(|ctx| Ok([(); 50].map(|()| ctx.random().u64()))).unwrap();
+        let numbers = draw();
+        assert_eq!(std::collections::BTreeSet::from(numbers).len(), 50);
+        assert_eq!(numbers[0], Random::new([7; 32]).u64());
+        assert_eq!(draw(), numbers, "as on every node");
     }
 
     #[test]

@@ -214,7 +214,7 @@ const fn count(listed: &[&str], name: &str) -> usize {
 }
 
 /// `==` for slices is not const.
-const fn equal(a: &[u8], b: &[u8]) -> bool {
+pub(crate) const fn equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }

@@ -13,6 +13,8 @@ pub(crate) struct Situation {
     pub(crate) is_stale: bool,
     /// See [`Context::room`].
     pub(crate) room: Option<u64>,
+    /// The time of the alarm before this command, or `u64::MAX`. `None`: the host does not say.
+    pub(crate) alarm_ms: Option<u64>,
     /// Log indexes that restores have skipped.
     pub(crate) gaps: Vec<Range<u64>>,
 }

@@ -41,6 +41,9 @@
 //! fuel or more on a node, and again if a later call uses twice as much. This is an estimate from
 //! reads and writes, because native code uses no fuel.
 //!
+//! For a module that declares its collections, create the host with [`Host::with`], and test its
+//! next version with [`Host::activate`].
+//!
 //! A [`Live`] stream is called again after commands, like on a node.
 
 use std::collections::BTreeMap;
@@ -52,15 +55,18 @@ use std::time::Duration;
 use prost::Message;
 use prost::bytes::Bytes;
 
+use crate::collections::Collections;
 use crate::context::{Context, View};
 use crate::imports::{self, Call, State, Waits};
 use crate::limits::RESULT_BYTES_MAX;
+use crate::local;
 use crate::log::Level;
 use crate::sender::Sender;
 use crate::service::{Kind, Reply, Service};
 use crate::status::Status;
 use crate::version::Version;
 
+mod collections;
 mod live;
 mod situation;
 
@@ -88,10 +94,15 @@ pub struct Host {
     time_ms: u64,
     /// How much of it has passed in outages.
     outages_ms: u64,
-    /// Without the room, which depends on the state.
-    situation: crate::situation::Situation,
+    is_linearizable: bool,
+    /// Log indexes that restores have skipped.
+    gaps: Vec<std::ops::Range<u64>>,
+    /// The module's collections and its version, if it declares them.
+    declared: Option<(&'static Collections, String)>,
     quota: Option<u64>,
     alarm_ms: Option<u64>,
+    /// The schedule for which it is set, if nothing else needs it.
+    alarm_owner: Option<&'static str>,
     on_alarm: Option<Alarm>,
     /// The token of the next step of a backfill, if there is one.
     backfill: Option<Bytes>,
@@ -232,6 +243,7 @@ impl Host {
         self.index += 1;
         self.backfill = self.run(allowed, |context| {
             imports::with(|call| call.backfill = Some(next));
+            local::IS_MIGRATING.set(true);
             command(context)?;
             Ok(imports::with(|call| call.backfill.take()).flatten())
         })?;
@@ -310,7 +322,8 @@ impl Host {
     /// Sets the log time, since 1970, in whole milliseconds. Alarms up to then run at their time.
     pub fn set_now(&mut self, now: Duration) {
         let now_ms = now.as_millis() as u64;
-        while let Some(alarm) = self.on_alarm
+        self.run_tasks(now_ms, |status| panic!("a timer or a step of work failed: {status}"));
+        while let Some(alarm) = self.on_alarm.filter(|_| self.declared.is_none())
             && let Some(alarm_ms) = self.alarm_ms.take_if(|alarm_ms| *alarm_ms <= now_ms)
         {
             self.time_ms = self.time_ms.max(alarm_ms);
@@ -391,10 +404,11 @@ impl Host {
     }
 
     /// The state as text, with a line `key = value` for each key. Other bytes than printable ASCII
-    /// are escaped.
+    /// are escaped. The record of a module's collections is left out.
     pub fn dump(&self) -> String {
         let mut dump = String::new();
-        for (key, value) in &self.state {
+        let record = self.declared.as_ref().map(|_| crate::name::item_key(crate::abi::RECORD));
+        for (key, value) in self.state.iter().filter(|(key, _)| Some(*key) != record.as_ref()) {
             writeln!(dump, "{} = {}", key.escape_ascii(), value.escape_ascii())
                 .expect("a String takes everything");
         }
@@ -456,11 +470,13 @@ impl<'a> Entered<'a> {
             claims: host.claims.clone(),
             metadata: host.metadata.clone(),
             writable,
+            alarm_owner: host.alarm_owner,
             resumed: host.resumed.take(),
             ..Call::default()
         };
         let outer = imports::replace(Some(call));
         assert!(outer.is_none(), "a method cannot call a host");
+        local::reset(host.declared.as_ref().map(|(collections, _)| *collections as _));
         Self { host, keep: false }
     }
 }
@@ -476,6 +492,7 @@ impl Drop for Entered<'_> {
         self.host.fuel = fuel + fuel / 4;
         self.host.waits = std::mem::take(&mut call.waits);
         if self.keep {
+            self.host.alarm_owner = call.alarm_owner;
             if let Some(alarm_ms) = call.alarm_ms {
                 self.host.alarm_ms = Some(alarm_ms).filter(|alarm_ms| *alarm_ms > 0);
             }

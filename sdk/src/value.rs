@@ -6,8 +6,8 @@
 //! [`Versioned`] converts each value when it is read, so it works for a state of any size.
 //!
 //! The version is stored as a field of the message, with a number that `.proto` files cannot use:
-//! [`VERSION_FIELD`]. So a versioned value is still a valid message of its type, and a value
-//! without the field has version 0.
+//! [`VERSION_FIELD`]. A value without the field has version 0. A value with a version that the
+//! module does not know is an error, also if it is not read as [`Versioned`].
 
 use std::ops::{Deref, DerefMut};
 
@@ -21,6 +21,13 @@ use crate::status::Status;
 /// `i64`, `u32`, `i32`, `bool`, `f32`, `f64`, `String`, `Vec<u8>`, `Bytes` and `()`, and for
 /// [`Versioned`] messages.
 pub trait Value: Sized {
+    /// The version that values are stored with.
+    #[doc(hidden)]
+    const STORED_VERSION: u32 = 0;
+    /// The highest one that can be read.
+    #[doc(hidden)]
+    const READABLE_VERSION: u32 = 0;
+
     /// Encodes the value.
     fn to_stored(&self) -> Vec<u8>;
 
@@ -33,7 +40,10 @@ impl<M: Message + Default> Value for M {
         self.encode_to_vec()
     }
 
-    fn from_stored(stored: Bytes) -> Result<Self, Status> {
+    fn from_stored(mut stored: Bytes) -> Result<Self, Status> {
+        if stored.starts_with(&VERSION_TAG) {
+            take_known_version(&mut stored, 0)?;
+        }
         M::decode(stored).map_err(|error| undecodable(&error))
     }
 }
@@ -91,7 +101,11 @@ pub trait Upgrade: Message + Default {
     /// The current version, from 1. Increment it when the meaning of stored values changes.
     const VERSION: u32;
 
-    /// Converts a value that was stored with an older version. Values without a version have
+    /// The highest version that [`upgrade`](Self::upgrade) can convert. Raise it in a module that
+    /// operators must be able to go back to from one with that version.
+    const NEWEST_VERSION: u32 = Self::VERSION;
+
+    /// Converts a value that was stored with another version. Values without a version have
     /// version 0.
     fn upgrade(version: u32, stored: Bytes) -> Result<Self, Status>;
 }
@@ -111,6 +125,10 @@ const VERSION_TAG: [u8; 3] = {
 };
 
 impl<T: Upgrade> Value for Versioned<T> {
+    const STORED_VERSION: u32 = T::VERSION;
+    const READABLE_VERSION: u32 =
+        if T::NEWEST_VERSION > T::VERSION { T::NEWEST_VERSION } else { T::VERSION };
+
     fn to_stored(&self) -> Vec<u8> {
         let version = u64::from(T::VERSION);
         let len = VERSION_TAG.len() + encoded_len_varint(version) + self.0.encoded_len();
@@ -122,11 +140,19 @@ impl<T: Upgrade> Value for Versioned<T> {
     }
 
     fn from_stored(mut stored: Bytes) -> Result<Self, Status> {
-        match take_version(&mut stored)? {
-            now if now == u64::from(T::VERSION) => T::from_stored(stored).map(Self),
-            old if old < u64::from(T::VERSION) => T::upgrade(old as u32, stored).map(Self),
-            newer => Err(from_the_future(newer, T::VERSION)),
+        match take_known_version(&mut stored, Self::READABLE_VERSION)? {
+            version if version == T::VERSION => T::from_stored(stored).map(Self),
+            version => T::upgrade(version, stored).map(Self),
         }
+    }
+}
+
+/// Like [`take_version`], but fails above the version `known`.
+#[inline(never)]
+fn take_known_version(stored: &mut Bytes, known: u32) -> Result<u32, Status> {
+    match take_version(stored)? {
+        version if version <= known.into() => Ok(version as u32),
+        newer => Err(from_the_future(newer, known)),
     }
 }
 
@@ -220,6 +246,13 @@ mod tests {
         let stored = Price { cents: 5 }.to_stored();
         assert_eq!(Versioned::<Price>::from_stored(stored.into()).unwrap().cents, 500);
         assert_eq!(Versioned::<Price>::from_stored(with_version(3, 5)).unwrap().cents, 5);
+    }
+
+    #[test]
+    fn a_value_with_a_version_is_never_read_as_one_without() {
+        let error = Price::from_stored(with_version(1, 2000)).unwrap_err();
+        assert!(error.message().contains("version 1, and this module reads up to 0"), "{error}");
+        assert!(u64::from_stored(with_version(1, 2000)).is_err());
     }
 
     #[test]

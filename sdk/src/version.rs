@@ -38,6 +38,7 @@ impl Version {
     /// Reads any text, with 0 for missing numbers. `migrate` gets the previous module's version in
     /// this way, because modules in other languages can have any version. Use `parse` to detect
     /// invalid versions.
+    #[inline(never)]
     pub fn read(text: &str) -> Self {
         let mut numbers = [0; 3];
         let mut parts = release(text).split('.');

@@ -239,6 +239,7 @@ fn a_watch_does_not_continue_from_an_index_that_is_lost_or_ahead() {
     let mut host = host();
     host.restore_at(1_000);
     host.command(Kv::put, put("a", "1")).unwrap();
+    host.set_stale(false);
     for index in [2, 999, 1_002] {
         assert_eq!(watch("", index).next(&mut host).unwrap_err().code(), Code::OutOfRange);
     }

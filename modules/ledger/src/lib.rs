@@ -15,6 +15,7 @@ mod transfer;
 #[cfg(test)]
 mod tests;
 
+use balsa_sdk::collections::Collections;
 use balsa_sdk::{Context, Index, IndexedMap, Item, Map, Status, Versions, View};
 
 balsa_sdk::include_proto!("ledger.v1");
@@ -37,6 +38,8 @@ static BY_REFERENCE: Index<String, u64, Transfer> =
     });
 /// Postings by account name and number.
 const ENTRIES: Map<(String, u64), Entry> = Map::new("entries");
+static COLLECTIONS: Collections =
+    balsa_sdk::collections![ACCOUNTS, LIMITS, LAST_TRANSFER, TRANSFERS, BY_REFERENCE, ENTRIES];
 
 struct Books;
 
@@ -92,4 +95,4 @@ impl Ledger for Books {
     }
 }
 
-balsa_sdk::export!(LedgerServer<Books>);
+balsa_sdk::export!(LedgerServer<Books>, collections = COLLECTIONS);

@@ -11,8 +11,13 @@ use proptest::prelude::*;
 use super::*;
 
 /// A host with helpers for common calls.
-#[derive(Default)]
 struct Bank(Host);
+
+impl Default for Bank {
+    fn default() -> Self {
+        Self(Host::with(&COLLECTIONS))
+    }
+}
 
 impl Bank {
     /// Two accounts that cannot be overdrawn, and `world`, which can.

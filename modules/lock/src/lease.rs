@@ -1,11 +1,8 @@
 //! Reads and writes of leases. Each has a row in [`LEASES`] and an entry in [`EXPIRIES`].
 
-use balsa_sdk::{Context, Status, Version, View};
+use balsa_sdk::{Context, Status, View};
 
 use crate::{EXPIRIES, LEASES, Lease};
-
-/// Expired leases that one alarm deletes. For more, the next one comes at once.
-const EXPIRED_MAX: usize = 1000;
 
 pub(crate) fn is_held(lease: &Lease, now_ms: u64) -> bool {
     now_ms < lease.expires_ms
@@ -58,15 +55,8 @@ pub(crate) fn end(ctx: &mut Context, lease: &Lease) {
     EXPIRIES.cancel(ctx, &lease.name, lease.expires_ms);
 }
 
-/// The module's alarm: deletes the leases that have expired.
-pub(crate) fn expire(ctx: &mut Context) -> Result<(), Status> {
-    for name in EXPIRIES.due(ctx, EXPIRED_MAX)? {
-        LEASES.remove(ctx, &name);
-    }
+/// Deletes a lease that has expired.
+pub(crate) fn expire(ctx: &mut Context, name: String) -> Result<(), Status> {
+    LEASES.remove(ctx, &name);
     Ok(())
-}
-
-/// Earlier versions had no alarm. This sets it for the leases that they have left.
-pub(crate) fn migrate(ctx: &mut Context, _from: Version) -> Result<(), Status> {
-    EXPIRIES.due(ctx, 0).map(drop)
 }

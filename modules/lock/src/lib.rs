@@ -10,6 +10,7 @@ mod tests;
 
 use std::time::Duration;
 
+use balsa_sdk::collections::Collections;
 use balsa_sdk::{Context, Map, Range, Schedule, Sender, Start, Status, View, page_limit};
 
 balsa_sdk::include_proto!("lock.v1");
@@ -17,7 +18,8 @@ balsa_sdk::include_proto!("lock.v1");
 /// Leases by name of the lock.
 const LEASES: Map<String, Lease> = Map::new("leases");
 /// When each lease expires, by name.
-const EXPIRIES: Schedule<String> = Schedule::running("expiries");
+const EXPIRIES: Schedule<String> = Schedule::running("expiries").on(lease::expire);
+static COLLECTIONS: Collections = balsa_sdk::collections![LEASES, EXPIRIES];
 
 /// Maximum bytes of a name or owner.
 const TEXT_MAX: usize = 256;
@@ -106,7 +108,7 @@ impl Lock for Locks {
     }
 }
 
-balsa_sdk::export!(LockServer<Locks>, migrate = lease::migrate, alarm = lease::expire);
+balsa_sdk::export!(LockServer<Locks>, collections = COLLECTIONS);
 
 fn check_text(what: &str, text: &str) -> Result<(), Status> {
     match text.len() {

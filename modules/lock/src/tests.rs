@@ -14,9 +14,8 @@ struct Cluster(Host);
 
 impl Cluster {
     fn new() -> Self {
-        let mut host = Host::new();
+        let mut host = Host::with(&COLLECTIONS);
         host.set_now(1_000_000 * SECOND);
-        host.on_alarm(lease::expire);
         Self(host)
     }
 
@@ -178,10 +177,9 @@ fn a_follower_is_sent_each_new_lease_and_its_end() {
 #[test]
 fn a_follower_is_sent_the_end_of_a_lease_before_a_late_alarm() {
     let (mut cluster, mut follower) = (Cluster::new(), Follower::new("db"));
-    cluster.0.on_alarm(|_| Ok(()));
     cluster.acquire("db", "ann");
     assert_eq!(follower.owners(&mut cluster), ["ann"]);
-    cluster.0.advance(10 * SECOND);
+    cluster.0.advance_without_timers(10 * SECOND);
     assert_eq!(follower.owners(&mut cluster), [""]);
 }
 
@@ -233,9 +231,9 @@ fn expired_leases_are_deleted() {
         cluster.0.advance(SECOND);
     }
     // Those of the last nine seconds are held, with two rows each.
-    assert_eq!(cluster.0.state().len(), 2 * 9, "{}", cluster.0.dump());
+    assert_eq!(cluster.0.dump().lines().count(), 2 * 9, "{}", cluster.0.dump());
     cluster.0.advance(9 * SECOND);
-    assert!(cluster.0.state().is_empty() && cluster.0.alarm().is_none());
+    assert!(cluster.0.dump().is_empty() && cluster.0.alarm().is_none());
 }
 
 #[test]
@@ -257,9 +255,9 @@ fn leases_of_versions_without_an_alarm_expire_too() {
     let state = cluster.0.state().clone();
     let mut cluster = Cluster::new();
     *cluster.0.state_mut() = state;
-    cluster.0.migrate("0.1.0", lease::migrate).unwrap();
+    cluster.0.activate("0.3.0", &COLLECTIONS, |_, _| Ok(())).unwrap();
     cluster.0.advance(10 * SECOND);
-    assert!(cluster.0.state().is_empty());
+    assert!(cluster.0.dump().is_empty());
 }
 
 #[test]
@@ -276,5 +274,5 @@ fn invalid_leases_are_refused() {
             Code::InvalidArgument
         );
     }
-    assert!(cluster.0.state().is_empty());
+    assert!(cluster.0.dump().is_empty());
 }

@@ -3,7 +3,7 @@
 use balsa_sdk::{Bytes, Context, Status, View, page_limit};
 
 use crate::queue::Open;
-use crate::rows::{BODIES, MessageRow, SCHEDULE, TIMEOUTS};
+use crate::rows::{BODIES, MessageRow, SCHEDULE};
 use crate::{AckRequest, AckResponse, Delivery, DequeueRequest, DequeueResponse};
 use crate::{ExtendRequest, ExtendResponse, NackRequest, NackResponse, limits, workers};
 
@@ -133,22 +133,16 @@ pub(crate) fn extend(ctx: &mut Context, request: ExtendRequest) -> Result<Extend
     Ok(ExtendResponse { visible_ms })
 }
 
-/// The module's alarm: returns messages to their queues when their timeouts have ended. If workers
-/// wait, it also runs when a delayed message becomes available, and [`Open::save`] delivers that.
+/// Returns a message to its queue when its timeout has ended. If workers wait, it
+/// also runs when a delayed message becomes available, and [`Open::save`] delivers that.
 ///
 /// If the alarm is late, a message may have been delivered or even acknowledged before.
-pub(crate) fn time_out(ctx: &mut Context) -> Result<(), Status> {
-    let now_ms = ctx.now_ms();
-    for (name, id) in TIMEOUTS.due(ctx, limits::TIMEOUTS_MAX)? {
-        let mut queue = Open::existing(ctx, name)?;
-        let message = queue.message(ctx, id)?;
-        let expired = message.filter(|message| message.is_overdue(now_ms));
-        if let Some(message) = expired {
-            queue.time_out(ctx, id, message)?;
-        }
-        queue.save(ctx)?;
+pub(crate) fn time_out(ctx: &mut Context, (name, id): (String, u64)) -> Result<(), Status> {
+    let (now_ms, mut queue) = (ctx.now_ms(), Open::existing(ctx, name)?);
+    if let Some(message) = queue.message(ctx, id)?.filter(|message| message.is_overdue(now_ms)) {
+        queue.time_out(ctx, id, message)?;
     }
-    Ok(())
+    queue.save(ctx).map(drop)
 }
 
 /// Identifies a delivery of a message: `17.1` is the first one of message 17.

@@ -91,4 +91,4 @@ impl Queue for Queues {
     }
 }
 
-balsa_sdk::export!(QueueServer<Queues>, alarm = delivery::time_out);
+balsa_sdk::export!(QueueServer<Queues>, collections = rows::COLLECTIONS);

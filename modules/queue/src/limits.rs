@@ -13,10 +13,8 @@ pub(crate) const DELIVERED_BYTES_MAX: usize = 3 * 1024 * 1024;
 pub(crate) const BATCH_MAX: usize = 100;
 /// Messages that one Dequeue reads, including those that become dead letters.
 pub(crate) const STEPS_MAX: usize = 500;
-/// Timeouts that one alarm handles. If more have ended, the next alarm runs at once.
-pub(crate) const TIMEOUTS_MAX: usize = 20;
-/// Messages that one command delivers to waiting workers, and an alarm for each timeout. With the
-/// longest names, an alarm uses a third of its fuel for this. The next alarm delivers the rest.
+/// Messages that one command or timeout delivers to waiting workers. The next timeout, which is due
+/// at once, delivers the rest.
 pub(crate) const PUSHED_MAX: usize = 5;
 /// Dead letters in one call.
 pub(crate) const DEAD_MAX: usize = 500;

@@ -1,5 +1,6 @@
 //! The stored rows.
 
+use balsa_sdk::collections::Collections;
 use balsa_sdk::{Bytes, Map, Schedule};
 use prost::Message;
 
@@ -11,7 +12,8 @@ pub(crate) const MESSAGES: Map<(String, u64), MessageRow> = Map::new("messages")
 pub(crate) const SCHEDULE: Map<(String, u64, u64), ()> = Map::new("schedule");
 /// The ends of the visibility timeouts, by queue and id. If workers wait, also the time at which
 /// the next message becomes available.
-pub(crate) const TIMEOUTS: Schedule<(String, u64)> = Schedule::new("timeouts");
+pub(crate) const TIMEOUTS: Schedule<(String, u64)> =
+    Schedule::new("timeouts").on(crate::delivery::time_out);
 /// Dead letters by queue and id.
 pub(crate) const DEAD: Map<(String, u64), MessageRow> = Map::new("dead");
 /// Bodies of all messages, by queue and id. They have rows of their own because the rest of a
@@ -21,6 +23,8 @@ pub(crate) const BODIES: Map<(String, u64), Bytes> = Map::new("bodies");
 pub(crate) const WORKERS: Map<(String, String), WorkerRow> = Map::new("workers");
 /// An index of those that wait, by queue, `until_ms` and name.
 pub(crate) const IDLE: Map<(String, u64, String), ()> = Map::new("idle");
+pub(crate) static COLLECTIONS: Collections =
+    balsa_sdk::collections![QUEUES, MESSAGES, SCHEDULE, TIMEOUTS, DEAD, BODIES, WORKERS, IDLE];
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct QueueRow {

@@ -17,9 +17,8 @@ struct Mail(Host);
 
 impl Mail {
     fn new() -> Self {
-        let mut host = Host::new();
+        let mut host = Host::with(&rows::COLLECTIONS);
         host.set_now(1_000_000 * SECOND);
-        host.on_alarm(delivery::time_out);
         let mut mail = Self(host);
         mail.configure(5);
         mail
@@ -366,7 +365,7 @@ fn queues_are_independent() {
 
 #[test]
 fn a_missing_queue_is_not_found() {
-    let mut host = Host::new();
+    let mut host = Host::with(&rows::COLLECTIONS);
     let request = DequeueRequest { queue: "mail".into(), ..Default::default() };
     assert_eq!(host.command(Queues::dequeue, request).unwrap_err().code(), Code::NotFound);
 }
@@ -384,14 +383,12 @@ fn deliveries_fit_a_response() {
 #[test]
 fn one_dequeue_creates_at_most_500_dead_letters() {
     let mut mail = Mail::new();
-    // It comes late.
-    mail.0.on_alarm(|_| Ok(()));
     mail.configure(1);
     for _ in 0..700 {
         mail.enqueue("a", Duration::ZERO);
     }
     while !mail.dequeue(100).is_empty() {}
-    mail.0.advance(30 * SECOND);
+    mail.0.advance_without_timers(30 * SECOND);
     mail.enqueue("new", Duration::ZERO);
     let mut dequeue = || {
         mail.0
@@ -545,17 +542,16 @@ fn alarms_deliver_what_is_too_much_for_one_command() {
 #[test]
 fn a_late_alarm_ignores_what_was_delivered_meanwhile() {
     let mut mail = Mail::new();
-    mail.0.on_alarm(|_| Ok(()));
     mail.worker("ann");
     mail.enqueue_all(&["in flight"]);
     mail.worker("bob");
     mail.enqueue("delivered", 5 * SECOND);
     mail.enqueue("acknowledged", 4 * SECOND);
-    mail.0.advance(20 * SECOND);
+    mail.0.advance_without_timers(20 * SECOND);
     let receipt = mail.receipt();
     mail.receipt();
     mail.ack(&receipt);
-    mail.0.change(delivery::time_out).unwrap();
+    mail.0.advance(Duration::ZERO);
     assert_eq!(mail.counts(), (0, 2, 0));
 }
 
@@ -563,12 +559,11 @@ fn a_late_alarm_ignores_what_was_delivered_meanwhile() {
 fn a_timeout_ends_before_a_late_alarm() {
     for (max_attempts, state) in [(2, State::Waiting), (1, State::Dead)] {
         let mut mail = Mail::new();
-        mail.0.on_alarm(|_| Ok(()));
         mail.configure(max_attempts);
         let id = mail.enqueue("a", Duration::ZERO);
         let mut worker = mail.worker("ann");
         assert_eq!(worker.bodies(&mut mail), ["a"]);
-        mail.0.advance(30 * SECOND);
+        mail.0.advance_without_timers(30 * SECOND);
         assert_eq!(mail.message(id).unwrap().state(), state);
         assert!(worker.has_ended(&mut mail));
         let again = mail.worker("ann").deliveries(&mut mail);
@@ -598,7 +593,7 @@ fn a_worker_can_ask_again_after_a_version_without_workers() {
 
 #[test]
 fn a_worker_can_ask_before_its_queue_exists() {
-    let mut host = Host::new();
+    let mut host = Host::with(&rows::COLLECTIONS);
     let request = AckRequest { queue: "new".into(), worker: "ann".into(), ..Default::default() };
     host.command(Queues::ack, request).unwrap();
     let request = GetStatsRequest { queue: "new".into() };

@@ -35,6 +35,10 @@ pub const METADATA_APPLY_VERSION: u32 = 4;
 /// The version from which an activation keeps the code that it replaces.
 pub const ROLLBACK_APPLY_VERSION: u32 = 4;
 
+/// The version from which a module can have [tasks](crate::wasm::Module::has_tasks), is told its
+/// alarm, and can make a call wait for an index.
+pub const TASKS_APPLY_VERSION: u32 = 4;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
@@ -224,7 +228,8 @@ pub enum Refusal {
     /// The policy at this index does not allow the call.
     #[error("the caller may not call this method")]
     NotAllowed = 19,
-    /// The module answers no calls until its backfill is done.
+    /// The module answers no calls until its backfill is done, or this one needs an index that is
+    /// being built.
     #[error("the module is converting its data; retry later")]
     Backfilling = 20,
     /// The command before it in its stream has not succeeded, or that is forgotten.

@@ -201,6 +201,10 @@ pub struct Tape<'a> {
     pub backfill: u32,
     /// Bytes that make it larger.
     pub padding: usize,
+    /// An encoded `balsa.module.v1.Declaration`.
+    pub declaration: Option<&'a [u8]>,
+    /// An encoded `FileDescriptorSet` with more messages.
+    pub files: &'a [u8],
 }
 
 impl Default for Tape<'_> {
@@ -215,6 +219,8 @@ impl Default for Tape<'_> {
             alarm: false,
             backfill: 0,
             padding: 0,
+            declaration: None,
+            files: &[],
         }
     }
 }
@@ -240,10 +246,12 @@ impl Tape<'_> {
             text = text.replace(";; put\n", "(call $set_alarm)\n") + TAPE_ALARM;
         }
         let mut wasm = wat::parse_str(format!("{text}{migrate})")).expect("so it still is one");
-        let section = ModuleSection {
+        let mut section = ModuleSection {
             version: self.version.into(),
+            declaration: self.declaration.map(Vec::from),
             ..ModuleSection::of_service("tape", self.service, &TAPE_METHODS, false)
         };
+        section.file_descriptor_set.extend(self.files);
         section.append_to(&mut wasm);
         append_section(&mut wasm, "salt", self.salt.as_bytes());
         append_section(&mut wasm, "padding", &vec![b'.'; self.padding]);

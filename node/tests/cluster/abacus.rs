@@ -166,6 +166,7 @@ impl Abacus<'_> {
         };
         ModuleSection {
             abi: 1,
+            declaration: None,
             name: self.name.into(),
             version: self.version.into(),
             file_descriptor_set: self.descriptors(),

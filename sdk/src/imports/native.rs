@@ -43,6 +43,8 @@ pub(crate) struct Call {
     pub(crate) logs: Vec<(Level, String)>,
     /// The time that the call has set the alarm to; 0: it has cancelled it.
     pub(crate) alarm_ms: Option<u64>,
+    /// The schedule for which the alarm is set, if nothing else needs it.
+    pub(crate) alarm_owner: Option<&'static str>,
     /// The token of the next step of a backfill, if any. `None`: the call cannot begin one.
     pub(crate) backfill: Option<Option<Bytes>>,
     /// The messages of a stream.
@@ -241,6 +243,23 @@ pub(crate) fn set_alarm(time_ms: u64) {
         assert!(call.writable, "write_in_query: a query set the alarm");
         call.alarm_ms = Some(time_ms);
     });
+}
+
+/// The alarm that was set before this call, unless it is only for this schedule. On a node, that one
+/// comes for nothing. Here it moves, so that tests see the time of the first entry.
+pub(crate) fn alarm_before(schedule: &'static str) -> Option<u64> {
+    with(|call| {
+        let before_ms = call.situation.alarm_ms.filter(|time_ms| *time_ms != u64::MAX);
+        let is_free = before_ms.is_none() && call.alarm_ms.is_none();
+        let is_own = is_free || call.alarm_owner == Some(schedule);
+        call.alarm_owner = is_own.then_some(schedule);
+        before_ms.filter(|_| !is_own)
+    })
+}
+
+/// Notes that the alarm is not only for one schedule.
+pub(crate) fn share_alarm() {
+    with(|call| call.alarm_owner = None);
 }
 
 pub(crate) fn backfill(token: &[u8]) {

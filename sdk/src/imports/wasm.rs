@@ -12,7 +12,7 @@ use prost::bytes::Bytes;
 use crate::context::Context;
 use crate::limits::SCAN_BYTES_MAX;
 use crate::log::Level;
-use crate::private::{Backfill, Init, Migrate};
+use crate::private::{Backfill, Failed, Init, Migrate};
 use crate::scan::{Page, Range, items_max};
 use crate::service::Reply;
 use crate::situation::Situation;
@@ -95,6 +95,12 @@ pub fn enter_migrate(from_len: u32, migrate: Migrate) -> u32 {
     report_panics();
     let from = Version::read(&String::from_utf8_lossy(&input(from_len)));
     transition(migrate(&mut call_context(), from))
+}
+
+/// `balsa_alarm_failed`: runs `failed` with the reason, which is the input.
+pub fn enter_failed(reason_len: u32, failed: Failed) -> u32 {
+    report_panics();
+    transition(failed(&mut call_context(), &String::from_utf8_lossy(&input(reason_len))))
 }
 
 /// `balsa_backfill`: runs a step with the token that is the input, and asks for the next one if the
@@ -238,18 +244,24 @@ pub(crate) fn index_and_time() -> (u64, u64) {
 }
 
 pub(crate) fn situation() -> Situation {
-    // Six words of the context, three of the situation, and two for each of 16 gaps.
-    let mut words = [0_u64; 41];
+    // Six words of the context, four of the situation, and two for each of 16 gaps.
+    let mut words = [0_u64; 42];
     // SAFETY: the host writes no more than the capacity it is given, and wasm is little-endian.
     let len = unsafe { raw::context(words.as_mut_ptr().cast(), size_of_val(&words) as u32) };
-    let [_, _, _, _, _, _, flags, room, count, gaps @ ..] = words;
+    let [_, _, _, _, _, _, flags, room, alarm_ms, count, gaps @ ..] = words;
     let gaps = gaps.as_chunks().0.iter().take(count as usize);
     Situation {
         // Older hosts do not say.
         is_stale: flags & 1 != 0 || len <= 48,
         room: (len > 48 && room != u64::MAX).then_some(room),
+        alarm_ms: (flags & 2 != 0).then_some(alarm_ms),
         gaps: gaps.map(|[start, end]| *start..*end).collect(),
     }
+}
+
+/// The alarm that was set before this call, if the host says.
+pub(crate) fn alarm_before(_schedule: &'static str) -> Option<u64> {
+    situation().alarm_ms
 }
 
 pub(crate) fn running_ms() -> u64 {

@@ -79,6 +79,12 @@ impl<K, V> Entries<K, V> {
         self
     }
 
+    /// Returns only this error, if there is one.
+    pub(super) fn unless(mut self, error: Option<Status>) -> Self {
+        self.items.error = error;
+        self
+    }
+
     fn with(mut self, change: impl FnOnce(Range) -> Range) -> Self {
         assert!(
             self.items.pages.is_none(),
@@ -134,7 +140,8 @@ impl<K: Key, V: Value> Entries<K, V> {
         entries: usize,
         token: &[u8],
     ) -> Result<EntryPage<K, V>, Status> {
-        let RowsOf { range, rows, find, .. } = self.items;
+        let RowsOf { range, rows, find, error, .. } = self.items;
+        error.map_or(Ok(()), Err)?;
         let prefix_len = rows.prefix_len;
         let mut range = range.page_bytes(PAGE_BYTES).limit(entries);
         if !token.is_empty() {
@@ -221,7 +228,7 @@ impl Row {
 }
 
 /// Decodes the key that follows a prefix of this length in a stored key.
-pub(super) fn read_key<K: Key>(stored: &[u8], prefix_len: usize) -> Result<K, Status> {
+pub(crate) fn read_key<K: Key>(stored: &[u8], prefix_len: usize) -> Result<K, Status> {
     let mut rest = &stored[prefix_len..];
     match K::read(&mut rest) {
         Some(key) if rest.is_empty() => Ok(key),
@@ -276,15 +283,21 @@ struct RowsOf {
     rows: Rows,
     /// `None` if the rows of the range are the entries.
     find: Option<Find>,
+    /// Why there are no rows.
+    error: Option<Status>,
 }
 
 impl RowsOf {
     fn new(range: Range, prefix_len: usize) -> Self {
         let rows = Rows { rest: Bytes::new(), left: 0, prefix_len };
-        Self { range, pages: None, rows, find: None }
+        Self { range, pages: None, rows, find: None, error: None }
     }
 
     fn next(&mut self) -> Option<Result<Row, Status>> {
+        if let Some(error) = self.error.take() {
+            self.range.limit = 0;
+            return Some(Err(error));
+        }
         loop {
             if self.rows.left == 0 {
                 let pages = self.pages.get_or_insert_with(|| Pages::new(self.range.clone()));

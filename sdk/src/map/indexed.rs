@@ -1,5 +1,8 @@
 //! A map with indexes.
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::ops::RangeBounds;
 
@@ -7,14 +10,18 @@ use prost::bytes::Bytes;
 
 use super::entries::{behind_token, next_token, read_key};
 use super::{Entries, Map, Upgraded, bounded, clip, get, remove};
+use crate::abi::Kind;
+use crate::collections::{Code, Collection, Feed};
 use crate::context::{Context, View};
-use crate::imports;
-use crate::item::{check_size, store};
+use crate::item::{admit, check_size};
 use crate::key::{AsKey, Key, Prefix};
-use crate::name;
 use crate::scan::{Range, prefix_end};
 use crate::status::Status;
 use crate::value::Value;
+use crate::{imports, local, name};
+
+/// Entries of a map in which to look for one that has a key in an index.
+const FIRST_ENTRIES: usize = 4;
 
 /// A [`Map`] whose entries can also be found by other keys. [`insert`](Self::insert) and
 /// [`remove`](Self::remove) keep its indexes up to date:
@@ -61,6 +68,10 @@ use crate::value::Value;
 ///
 /// A map and its indexes refer to each other, so they are `static`, not `const`. Do not write to
 /// the map through a [`Map`] of the same name: its indexes would not change.
+///
+/// In a module that declares its [collections](mod@crate::collections), a new or changed index is
+/// built by itself. Others must call [`reindex`](Self::reindex), also after a new version of
+/// [`Versioned`](crate::Versioned) values if that changes their keys in an index.
 pub struct IndexedMap<K: 'static, V: 'static> {
     entries: Map<K, V>,
     indexes: &'static [&'static dyn IndexOf<K, V>],
@@ -76,6 +87,17 @@ pub struct Index<I, K: 'static, V: 'static> {
     keys: Map<I, ()>,
     keys_of: fn(&K, &V) -> Vec<I>,
     is_unique: bool,
+    version: u32,
+}
+
+/// An [`Index`] with any types, by state keys.
+pub(crate) trait Rebuild: Sync {
+    /// The rows of an entry of its map.
+    fn rows_of(&self, stored_key: &[u8], value: Bytes) -> Result<Vec<Vec<u8>>, Status>;
+    /// As [`IndexOf::is_current`].
+    fn has_entry(&self, view: &View, row: &[u8]) -> Result<bool, Status>;
+    /// A row without the key of its entry.
+    fn key_of<'a>(&self, row: &'a [u8]) -> &'a [u8];
 }
 
 /// An [`Index`] with keys of any type.
@@ -107,6 +129,11 @@ impl<K, V> IndexedMap<K, V> {
         Self { entries: Map::new(name), indexes }
     }
 
+    /// As [`Map::feed`].
+    pub const fn feed(&self, name: &'static str, keep: u64) -> Feed<K, V> {
+        self.entries.feed(name, keep)
+    }
+
     /// The state key of an entry.
     pub fn stored_key<Q: AsKey<K> + ?Sized>(&self, key: &Q) -> Vec<u8> {
         self.entries.stored_key(key)
@@ -136,8 +163,9 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
 
     /// Stores an entry, and replaces one with the same key. Fails with ALREADY_EXISTS if another
     /// entry has the same key in a unique index, with RESOURCE_EXHAUSTED if a key or the value
-    /// exceeds its [limit](crate::limits), and if the previous value does not decode. Then nothing
-    /// is written.
+    /// exceeds its [limit](crate::limits), and if the previous value does not decode. Fails with
+    /// UNAVAILABLE if the entry gets a new key in a unique index that is being built. Then nothing is
+    /// written.
     pub fn insert<Q: AsKey<K> + ?Sized>(
         &self,
         ctx: &mut Context,
@@ -146,9 +174,22 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
     ) -> Result<(), Status> {
         let stored_key = self.stored_key(key);
         let key = self.read_key(&stored_key)?;
-        let old = get(ctx, &stored_key)?.map(|old| self.rows(&key, &old));
-        let new = self.rows(&key, value);
-        replace(ctx, &stored_key, &value.to_stored(), &old.unwrap_or_default(), &new)
+        let old = get(ctx, &stored_key)?.map(|old| self.rows(&key, &old)).unwrap_or_default();
+        let (new, value) = (self.rows(&key, value), value.to_stored());
+        let is_added = |row: &&IndexRow| {
+            !old.contains(row) || may_be_stale::<V>() && ctx.get_head(&row.stored_key, 0).is_none()
+        };
+        let added: Vec<_> = new.iter().filter(is_added).collect();
+        added.iter().try_for_each(|row| self.check(ctx, row))?;
+        admit(&stored_key, &value, true)?;
+        ctx.put(&stored_key, &value);
+        for row in added {
+            ctx.put(&row.stored_key, &[]);
+        }
+        for row in old.iter().filter(|row| !new.contains(row)) {
+            remove(ctx, &row.stored_key);
+        }
+        Ok(())
     }
 
     /// Deletes an entry and returns its value, if it existed. Fails like [`get`](Self::get).
@@ -167,8 +208,8 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         Ok(Some(value))
     }
 
-    /// Brings the indexes up to date with the map. Call it in `migrate` when a version adds or
-    /// changes an index:
+    /// Brings the indexes up to date with the map. A module without a declaration calls it in
+    /// `migrate` when a version adds or changes an index:
     ///
     /// ```
     /// # use balsa_sdk::{Bytes, Context, Index, IndexedMap, Map, Status, Version};
@@ -238,14 +279,39 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         value: Bytes,
     ) -> Result<u64, Status> {
         let key = self.read_key(stored_key)?;
-        let value = V::from_stored(value).map_err(|error| name::located(error, stored_key))?;
-        let mut rows = self.rows(&key, &value);
+        let mut rows = self.rows(&key, &decode(value, stored_key)?);
         rows.retain(|row| ctx.get_head(&row.stored_key, 0).is_none());
         for row in &rows {
-            row.check(ctx)?;
+            self.check(ctx, row)?;
             ctx.put(&row.stored_key, &[]);
         }
         Ok(rows.len() as u64)
+    }
+
+    #[doc(hidden)]
+    pub const fn declare(&self, value: (&'static str, &'static str)) -> Collection {
+        Collection { indexes: self.indexes.len(), ..self.entries.declare(value) }
+    }
+
+    /// Checks that a row can be added to its index.
+    fn check(&self, view: &View, row: &IndexRow) -> Result<(), Status> {
+        check_size(&row.stored_key, &[])?;
+        let Some(len) = row.unique_len else { return Ok(()) };
+        let key = &row.stored_key[..len];
+        let index = self.indexes.iter().find(|it| name::key_in(it.name(), key).is_some());
+        let index = index.expect("it has made the row");
+        if let Some(declared) = local::DECLARED.get() {
+            declared.expect_index(index.name(), true)?;
+        }
+        for page in view.pages(Range::prefix(key).keys_only()) {
+            for (other, _) in &page {
+                // A row can be left from an earlier version of a value.
+                if other != row.stored_key && index.is_current(view, other)? {
+                    return Err(taken(key));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The rows of an entry in all indexes.
@@ -258,37 +324,14 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
     }
 }
 
-/// Stores an entry, and writes the rows of its indexes that change. Fails before it writes.
-fn replace(
-    ctx: &mut Context,
-    key: &[u8],
-    value: &[u8],
-    old: &[IndexRow],
-    new: &[IndexRow],
-) -> Result<(), Status> {
-    let added = || new.iter().filter(move |row| !old.contains(row));
-    added().try_for_each(|row| row.check(ctx))?;
-    store(ctx, key, value)?;
-    for row in added() {
-        ctx.put(&row.stored_key, &[]);
-    }
-    for row in old.iter().filter(|row| !new.contains(row)) {
-        remove(ctx, &row.stored_key);
-    }
-    Ok(())
+/// Whether an index can have the rows of a value's earlier version, in place of its present ones.
+/// With a declaration, it is built again.
+fn may_be_stale<V: Value>() -> bool {
+    V::STORED_VERSION > 0 && local::DECLARED.get().is_none()
 }
 
-impl IndexRow {
-    /// Checks that the row can be added.
-    fn check(&self, view: &View) -> Result<(), Status> {
-        check_size(&self.stored_key, &[])?;
-        let Some(len) = self.unique_len else { return Ok(()) };
-        let key = &self.stored_key[..len];
-        match view.scan(&Range::prefix(key).keys_only().limit(1)).last_key() {
-            Some(other) if other != self.stored_key => Err(taken(key)),
-            _ => Ok(()),
-        }
-    }
+fn decode<V: Value>(stored: Bytes, stored_key: &[u8]) -> Result<V, Status> {
+    V::from_stored(stored).map_err(|error| name::located(error, stored_key))
 }
 
 #[cold]
@@ -306,7 +349,7 @@ impl<I, K, V> Index<I, K, V> {
         name: &'static str,
         keys: fn(&K, &V) -> Vec<I>,
     ) -> Self {
-        Self { map, keys: Map::new(name), keys_of: keys, is_unique: false }
+        Self { map, keys: Map::new(name), keys_of: keys, is_unique: false, version: 0 }
     }
 
     /// Creates an index in which no two entries can have the same key.
@@ -317,9 +360,17 @@ impl<I, K, V> Index<I, K, V> {
     ) -> Self {
         Self { is_unique: true, ..Self::new(map, name, keys) }
     }
+
+    /// Sets the version of an index in a [declaration](mod@crate::collections); at first it is 0.
+    /// Raise it when `keys` changes, so that the index is built again. An activation also notices
+    /// such a change by itself, but only if it affects one of the first or last 32 rows.
+    pub const fn version(self, version: u32) -> Self {
+        Self { version, ..self }
+    }
 }
 
-/// These methods panic if the index is not in the list of its map.
+/// These methods panic if the index is not in the list of its map. While it is being built, their
+/// result is UNAVAILABLE.
 impl<I: Key, K: Key, V: Value> Index<I, K, V> {
     /// Returns the entries with this key in the index.
     pub fn of<Q: AsKey<I> + ?Sized>(&self, _: &View, key: &Q) -> Entries<K, V> {
@@ -345,14 +396,49 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
         self.entries(self.keys.prefix(view, prefix).into_range())
     }
 
+    #[doc(hidden)]
+    pub const fn declare(&'static self, _: (&str, &str)) -> Collection {
+        Collection {
+            map: self.map.entries.name,
+            unique: self.is_unique,
+            version: self.version,
+            code: Code::Index(self),
+            ..Collection::new(self.keys.name, Kind::Index, I::KEY_TYPE)
+        }
+    }
+
+    /// Without a declaration, nothing says whether an index was filled. If that was forgotten, the
+    /// first entries of its map usually show it. Checked once in a call.
+    fn expect_first_rows(&self, view: &View) -> Result<(), Status> {
+        let name = self.keys.name;
+        if local::FILLED_INDEX.get() == name {
+            return Ok(());
+        }
+        let first = self.map.range(view, ..).limit(FIRST_ENTRIES).page_bytes(0).flatten();
+        let rows = first.map(|(key, value)| self.rows(&key, &value)).find(|rows| !rows.is_empty());
+        if rows.is_some_and(|rows| view.get_head(&rows[0].stored_key, 0).is_none()) {
+            return Err(Status::failed_precondition(format!(
+                "the index `{name}` lacks entries: declare the module's collections, or call reindex"
+            )));
+        }
+        local::FILLED_INDEX.set(name);
+        Ok(())
+    }
+
     /// The entries to which the rows in `range` refer.
     fn entries(&self, range: Range) -> Entries<K, V> {
         let (map, name) = (self.map.entries.name, self.keys.name);
-        assert!(
-            self.map.indexes.iter().any(|index| index.name() == name),
-            "`{name}` is not in the list of indexes of `{map}`"
-        );
-        Entries::new(range, name.len() + 1).found_by(move |mut row, keys_only| {
+        let index = self.map.indexes.iter().find(|index| index.name() == name);
+        let index =
+            *index.unwrap_or_else(|| panic!("`{name}` is not in the list of indexes of `{map}`"));
+        let error = match local::DECLARED.get() {
+            Some(declared) => declared.expect_index(name, false).err(),
+            None => self.expect_first_rows(&Context::new()).err(),
+        };
+        Entries::new(range, name.len() + 1).unless(error).found_by(move |mut row, keys_only| {
+            if may_be_stale::<V>() && !index.is_current(&Context::new(), &row.stored_key)? {
+                return Ok(None);
+            }
             let mut key = &row.stored_key[row.prefix_len..];
             if I::read(&mut key).is_none() {
                 return Ok(None);
@@ -399,6 +485,22 @@ impl<I: Key, K: Key, V: Value> IndexOf<K, V> for Index<I, K, V> {
     }
 }
 
+impl<I: Key, K: Key, V: Value> Rebuild for Index<I, K, V> {
+    fn rows_of(&self, stored_key: &[u8], value: Bytes) -> Result<Vec<Vec<u8>>, Status> {
+        let rows = self.rows(&self.map.read_key(stored_key)?, &decode(value, stored_key)?);
+        Ok(rows.into_iter().map(|row| row.stored_key).collect())
+    }
+
+    fn has_entry(&self, view: &View, row: &[u8]) -> Result<bool, Status> {
+        self.is_current(view, row)
+    }
+
+    fn key_of<'a>(&self, row: &'a [u8]) -> &'a [u8] {
+        let mut rest = &row[self.keys.name.len() + 1..];
+        I::read(&mut rest).map_or(row, |_| &row[..row.len() - rest.len()])
+    }
+}
+
 impl<K, V> fmt::Debug for IndexedMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "IndexedMap({})", self.entries.name)
@@ -408,265 +510,5 @@ impl<K, V> fmt::Debug for IndexedMap<K, V> {
 impl<I, K, V> fmt::Debug for Index<I, K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Index({})", self.keys.name)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-    use std::ops::Bound;
-
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::status::Code;
-    use crate::testing::Host;
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    struct Order {
-        #[prost(string, tag = "1")]
-        owner: String,
-        #[prost(uint32, repeated, tag = "2")]
-        invoices: Vec<u32>,
-    }
-
-    static ORDERS: IndexedMap<u8, Order> = IndexedMap::new("orders", &[&BY_OWNER, &BY_INVOICE]);
-    static BY_OWNER: Index<(String, bool), u8, Order> =
-        Index::new(&ORDERS, "by-owner", |number, order| vec![(order.owner.clone(), *number > 1)]);
-    static BY_INVOICE: Index<u32, u8, Order> =
-        Index::unique(&ORDERS, "by-invoice", |_, order| order.invoices.clone());
-    /// The map as a version without indexes has it.
-    const PLAIN: Map<u8, Order> = Map::new("orders");
-
-    fn order(owner: &str, invoices: &[u32]) -> Order {
-        Order { owner: owner.into(), invoices: invoices.into() }
-    }
-
-    fn host(orders: &[(u8, Order)]) -> Host {
-        let mut host = Host::new();
-        let insert = |ctx: &mut Context| {
-            orders.iter().try_for_each(|(number, order)| ORDERS.insert(ctx, number, order))
-        };
-        host.change(insert).unwrap();
-        host
-    }
-
-    fn numbers(host: &mut Host, entries: impl FnOnce(&View) -> Entries<u8, Order>) -> Vec<u8> {
-        host.read(|ctx| entries(ctx).map(|entry| Ok(entry?.0)).collect()).unwrap()
-    }
-
-    #[test]
-    fn an_index_is_stored_under_the_documented_keys() {
-        let host = host(&[(7, order("ann", &[5]))]);
-        let rows: Vec<_> = host.state().keys().map(|key| key.escape_ascii().to_string()).collect();
-        let expected = [
-            "by-invoice\\x01\\x00\\x00\\x00\\x05\\x07",
-            "by-owner\\x01ann\\x00\\x01\\x07",
-            "orders\\x01\\x07",
-        ];
-        assert_eq!(rows, expected);
-    }
-
-    #[test]
-    fn only_rows_that_change_are_written() {
-        let mut host = host(&[(1, order("ann", &[5, 6]))]);
-        host.change(|ctx| ORDERS.insert(ctx, &1, &order("ann", &[6, 5]))).unwrap();
-        assert_eq!(host.writes(), 1);
-        host.change(|ctx| ORDERS.insert(ctx, &1, &order("ann", &[6, 7]))).unwrap();
-        assert_eq!(host.writes(), 3);
-    }
-
-    #[test]
-    fn a_second_entry_in_a_unique_index_is_refused_by_name() {
-        let mut host = host(&[(1, order("ann", &[5])), (2, order("bob", &[6]))]);
-        let refused = host.change(|ctx| ORDERS.insert(ctx, &2, &order("cid", &[7, 5])));
-        assert_eq!(
-            refused.unwrap_err().to_string(),
-            "AlreadyExists: map `by-invoice`, key `\\x00\\x00\\x00\\x05`: \
-             another entry has this key"
-        );
-        assert_eq!(host.writes(), 0);
-    }
-
-    #[test]
-    fn a_loop_may_remove_what_it_reads() {
-        let mut host = host(&[1, 2, 3, 4].map(|number| (number, order("ann", &[]))));
-        let remove = |ctx: &mut Context| {
-            let mut read = Vec::new();
-            for entry in BY_OWNER.prefix(ctx, &("ann",)) {
-                let (number, _) = entry?;
-                ORDERS.remove(ctx, &number)?;
-                ORDERS.remove(ctx, &(number + 1))?;
-                read.push(number);
-            }
-            Ok(read)
-        };
-        assert_eq!(host.change(remove), Ok(vec![1, 3]));
-        assert!(host.state().is_empty());
-    }
-
-    #[test]
-    fn a_limit_does_not_count_missing_entries() {
-        let mut host = host(&[1, 2, 3].map(|number| (number, order("ann", &[number.into()]))));
-        host.change(|ctx| Ok(PLAIN.remove(ctx, &1))).unwrap();
-        assert_eq!(numbers(&mut host, |ctx| BY_INVOICE.range(ctx, ..).limit(2)), [2, 3]);
-    }
-
-    #[test]
-    #[should_panic(expected = "`by-size` is not in the list of indexes of `orders`")]
-    fn an_index_outside_the_list_of_its_map_panics() {
-        static BY_SIZE: Index<u64, u8, Order> =
-            Index::new(&ORDERS, "by-size", |_, order| vec![order.invoices.len() as u64]);
-        numbers(&mut host(&[]), |ctx| BY_SIZE.of(ctx, &1));
-    }
-
-    #[test]
-    fn reindexing_fails_if_two_entries_have_a_unique_key() {
-        let mut host = host(&[(1, order("ann", &[5]))]);
-        host.change(|ctx| PLAIN.insert(ctx, &2, &order("bob", &[5]))).unwrap();
-        let reindex = |ctx: &mut Context| {
-            let mut token = Bytes::new();
-            for _ in 0..3 {
-                token = ORDERS.reindex(ctx, 9, &token)?.next;
-            }
-            Ok(())
-        };
-        assert_eq!(host.change(reindex).unwrap_err().code(), Code::AlreadyExists);
-    }
-
-    /// The keys in `BY_OWNER` and in `BY_INVOICE`, each with the number of the order.
-    type Rows = (BTreeSet<(String, bool, u8)>, BTreeSet<(u32, u8)>);
-
-    fn rows(host: &mut Host) -> Rows {
-        let by_owner = Map::<_, ()>::new("by-owner");
-        let by_invoice = Map::<_, ()>::new("by-invoice");
-        let keys = |ctx: &View| {
-            Ok((
-                by_owner.range(ctx, ..).keys().collect::<Result<_, _>>()?,
-                by_invoice.range(ctx, ..).keys().collect::<Result<_, _>>()?,
-            ))
-        };
-        host.read(keys).unwrap()
-    }
-
-    fn expected_rows(orders: &BTreeMap<u8, Order>) -> Rows {
-        let mut rows = Rows::default();
-        for (number, order) in orders {
-            rows.0.insert((order.owner.clone(), *number > 1, *number));
-            rows.1.extend(order.invoices.iter().map(|invoice| (*invoice, *number)));
-        }
-        rows
-    }
-
-    /// The number of an order, and its new value or `None` to remove it.
-    fn change() -> impl Strategy<Value = (u8, Option<Order>)> {
-        let invoices = prop::collection::vec(0..6_u32, 0..3);
-        let order = (prop::sample::select(vec!["", "a", "b"]), invoices)
-            .prop_map(|(owner, invoices)| order(owner, &invoices));
-        (0..4_u8, prop::option::of(order))
-    }
-
-    fn bound() -> impl Strategy<Value = Bound<u32>> {
-        prop_oneof![
-            Just(Bound::Unbounded),
-            (0..6_u32).prop_map(Bound::Included),
-            (0..6_u32).prop_map(Bound::Excluded)
-        ]
-    }
-
-    proptest! {
-        #[test]
-        fn indexes_lead_to_all_entries(
-            changes in prop::collection::vec(change(), 0..20), start in bound(), end in bound(),
-        ) {
-            let (mut host, mut orders) = (Host::new(), BTreeMap::<u8, Order>::new());
-            for (number, order) in changes {
-                let Some(order) = order else {
-                    let removed = host.change(|ctx| ORDERS.remove(ctx, &number)).unwrap();
-                    prop_assert_eq!(removed, orders.remove(&number));
-                    continue;
-                };
-                let is_taken = orders.iter().any(|(other, old)| {
-                    *other != number && old.invoices.iter().any(|old| order.invoices.contains(old))
-                });
-                // The command goes on after the error, so that nothing is undone.
-                let result = host.change(|ctx| Ok(ORDERS.insert(ctx, &number, &order))).unwrap();
-                prop_assert_eq!(result.is_err(), is_taken);
-                if !is_taken {
-                    orders.insert(number, order);
-                }
-                prop_assert_eq!(rows(&mut host), expected_rows(&orders));
-            }
-
-            let expected = expected_rows(&orders).1.into_iter();
-            let expected: Vec<_> = expected
-                .filter(|(invoice, _)| (start, end).contains(invoice))
-                .map(|(_, number)| (number, orders[&number].clone()))
-                .collect();
-            let entries = |ctx: &View| BY_INVOICE.range(ctx, (start, end));
-            let found: Vec<_> = host.read(|ctx| entries(ctx).collect()).unwrap();
-            prop_assert_eq!(&found, &expected);
-            let (mut pages, mut token) = (Vec::new(), Bytes::new());
-            loop {
-                let page = |ctx: &View| entries(ctx).reverse().page(ctx, 2, &token);
-                let page = host.read(page).unwrap();
-                pages.extend(page.entries);
-                token = page.next;
-                if token.is_empty() {
-                    break;
-                }
-            }
-            pages.reverse();
-            prop_assert_eq!(pages, expected);
-            let of_a = orders.iter().filter(|(_, order)| order.owner == "a");
-            let of_a: Vec<_> = of_a.map(|(number, _)| *number).collect();
-            prop_assert_eq!(numbers(&mut host, |ctx| BY_OWNER.prefix(ctx, &("a",))), of_a);
-        }
-
-        #[test]
-        fn reindexing_corrects_what_was_written_without_indexes(
-            with in prop::collection::vec(change(), 0..8),
-            without in prop::collection::vec(change(), 0..8),
-            between in prop::collection::vec(change(), 0..8),
-        ) {
-            // Each order has its own invoices.
-            let own = |(number, order): (u8, Option<Order>)| {
-                let invoice = |invoice: &u32| invoice * 10 + u32::from(number);
-                let order = order.map(|Order { owner, invoices }| {
-                    Order { owner, invoices: invoices.iter().map(invoice).collect() }
-                });
-                (number, order)
-            };
-            let write = |host: &mut Host, change| {
-                let write = |ctx: &mut Context| match own(change) {
-                    (number, Some(order)) => ORDERS.insert(ctx, &number, &order),
-                    (number, None) => ORDERS.remove(ctx, &number).map(drop),
-                };
-                host.change(write).unwrap();
-            };
-            let mut host = Host::new();
-            with.into_iter().for_each(|change| write(&mut host, change));
-            for change in without {
-                let write = |ctx: &mut Context| match own(change) {
-                    (number, Some(order)) => PLAIN.insert(ctx, &number, &order),
-                    (number, None) => {
-                        PLAIN.remove(ctx, &number);
-                        Ok(())
-                    }
-                };
-                host.change(write).unwrap();
-            }
-
-            let (mut between, mut token) = (between.into_iter(), Bytes::new());
-            loop {
-                token = host.change(|ctx| ORDERS.reindex(ctx, 2, &token)).unwrap().next;
-                if token.is_empty() {
-                    break;
-                }
-                between.next().into_iter().for_each(|change| write(&mut host, change));
-            }
-            let orders = host.read(|ctx| PLAIN.range(ctx, ..).collect()).unwrap();
-            prop_assert_eq!(rows(&mut host), expected_rows(&orders));
-        }
     }
 }

@@ -1,5 +1,7 @@
 //! Changes in the order of the log.
 
+mod follow;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::mem::take;
@@ -7,12 +9,16 @@ use std::mem::take;
 use prost::bytes::Bytes;
 
 use super::Map;
+use crate::abi::Kind;
+use crate::collections::Collection;
 use crate::context::{Context, View};
-use crate::key::Key;
+use crate::key::{Key, KeyType};
 use crate::name;
 use crate::scan::Range;
 use crate::status::Status;
 use crate::value::Value;
+
+pub(crate) use follow::Following;
 
 /// The log index of a change, its number in the journal, and a number that counts its rows up to 0.
 /// Only changes above [`PART_BYTES`] have several rows.
@@ -28,37 +34,39 @@ const TRIMMED_ROWS_MAX: usize = 5_000;
 ///
 /// ```
 /// use balsa_sdk::testing::{Host, Live};
-/// use balsa_sdk::{Context, Journal, Sender, Status, View};
+/// use balsa_sdk::{Bytes, Context, Journal, Sender, Status, View};
+///
+/// #[derive(Clone, PartialEq, prost::Message)]
+/// struct Sale {
+///     #[prost(bytes = "bytes", tag = "1")]
+///     cursor: Bytes,
+///     #[prost(string, tag = "2")]
+///     name: String,
+/// }
 ///
 /// const SALES: Journal<String> = Journal::new("sales");
 ///
-/// fn sell(ctx: &mut Context, name: String) -> Result<(), Status> {
-///     SALES.append(ctx, &name)?;
-///     SALES.trim(ctx, 1000)?;
-///     Ok(())
-/// }
-///
-/// /// Sends the sales after a log index, and then each new one.
-/// fn follow(ctx: &View, after: u64, out: &mut Sender<String>) -> Result<(), Status> {
-///     let after = out.kept()?.unwrap_or(after);
-///     let sales = SALES.after(ctx, after, 100_000)?;
-///     sales.changes.into_iter().for_each(|(_, name)| out.send(name));
-///     out.keep(&sales.index);
-///     if sales.has_more {
-///         out.continue_soon();
+/// fn sell(ctx: &mut Context, names: [&str; 2]) -> Result<(), Status> {
+///     for name in names {
+///         SALES.append(ctx, &name.to_owned())?;
 ///     }
-///     out.wait_for(SALES.range_after(sales.index));
-///     Ok(())
+///     SALES.trim(ctx, 1000).map(drop)
 /// }
 ///
-/// let (mut host, mut stream) = (Host::new(), Live::new(follow, 0));
-/// for name in ["apple", "pear"] {
-///     host.command(sell, name.to_owned()).unwrap();
+/// /// Sends the sales behind a cursor, and then each new one.
+/// fn follow(ctx: &View, cursor: Bytes, out: &mut Sender<Sale>) -> Result<(), Status> {
+///     SALES.follow(ctx, &cursor, out, |cursor, name| Some(Sale { cursor, name }))
 /// }
-/// assert_eq!(stream.next(&mut host).unwrap(), ["apple", "pear"]);
-/// host.command(sell, "plum".to_owned()).unwrap();
-/// assert_eq!(stream.next(&mut host).unwrap(), ["plum"]);
+///
+/// let mut host = Host::new();
+/// host.command(sell, ["apple", "pear"]).unwrap();
+/// let sales = Live::new(follow, Bytes::new()).next(&mut host).unwrap();
+/// // A client that has got only the first one continues with the second.
+/// let rest = Live::new(follow, sales[0].cursor.clone()).next(&mut host).unwrap();
+/// assert_eq!((&*sales[0].name, &rest[..]), ("apple", &sales[1..]));
 /// ```
+///
+/// For the changes of a map, use a [`Feed`](crate::collections::Feed).
 ///
 /// The journal is stored as a [`Map`] with this name, so no other map can have it.
 pub struct Journal<T> {
@@ -150,7 +158,8 @@ impl<T: Value> Journal<T> {
     }
 
     /// Returns the changes after a log index, in order: at most `bytes`, but all of at least one
-    /// command. Changes of one command stay together.
+    /// command. Changes of one command stay together, so a client can only continue at an index if
+    /// it has got them in one message. With a message for each, use [`follow`](Self::follow).
     ///
     /// Fails with OUT_OF_RANGE if some of them were deleted by [`trim`](Self::trim), if a restore
     /// has lost `index`, or if `index` is ahead of the log and the read is not a stale one. A
@@ -158,7 +167,8 @@ impl<T: Value> Journal<T> {
     /// number with the journal, and let clients send it back with the index.
     pub fn after(&self, view: &View, index: u64, bytes: usize) -> Result<Changes<T>, Status> {
         view.check_index(index)?;
-        let mut found = Changes { changes: Vec::new(), index: view.index(), has_more: false };
+        let mut found =
+            Changes { changes: Vec::new(), index: view.index().max(index), has_more: false };
         let (mut read, mut change) = (0, Vec::new());
         // Looks no further back than needed: deleted rows take time, too.
         let mut is_oldest = self.before(view, index)?.is_none();
@@ -184,6 +194,11 @@ impl<T: Value> Journal<T> {
             }
         }
         Ok(found)
+    }
+
+    #[doc(hidden)]
+    pub const fn declare(&self, value: (&'static str, &'static str)) -> Collection {
+        Collection::new(self.rows.name(), Kind::Journal, KeyType::NONE).of::<T>(value)
     }
 }
 
@@ -280,9 +295,11 @@ mod tests {
     fn only_a_stale_read_can_be_behind_an_index() {
         let mut host = Host::new();
         append(&mut host, &["a"]);
+        host.set_stale(false);
         assert_eq!(after(&mut host, 2, 1000).unwrap_err().code(), Code::OutOfRange);
         host.set_stale(true);
-        assert_eq!(after(&mut host, 2, 1000).unwrap().changes, []);
+        let found = after(&mut host, 2, 1000).unwrap();
+        assert_eq!((found.changes, found.index), (vec![], 2), "it does not go back");
     }
 
     #[test]

@@ -1,66 +1,92 @@
-//! Many entries with a time, on the single alarm of a module.
+//! Many entries with a time.
 
 use std::fmt;
 
-use super::Map;
+use super::{Map, read_key};
+use crate::abi::Kind;
+use crate::collections::{Code, Collection, expect_listed};
 use crate::context::{Context, View};
+use crate::item::{check_size, store};
 use crate::key::{AsKey, Key};
-use crate::name;
 use crate::status::Status;
+use crate::{alarm, local, name};
 
-/// Entries that become due: `const EXPIRIES: Schedule<String> = Schedule::new("expiries")`
+/// What the key of an entry grows by while it waits for a retry.
+const RETRY_BYTES: usize = 32;
+
+/// Entries that become due: `const EXPIRIES: Schedule<String> = Schedule::new("expiries").on(f);`
 ///
-/// An entry is a key and a time. The schedule sets the module's [alarm](Context::alarm_at) for the
-/// first one, and the alarm takes what is due:
+/// An entry is a key and a time. Then the schedule's handler gets the key, as a command:
 ///
 /// ```
 /// use std::time::Duration;
 ///
+/// use balsa_sdk::collections::Collections;
 /// use balsa_sdk::testing::Host;
-/// use balsa_sdk::{Context, Map, Schedule, Status};
+/// use balsa_sdk::{Context, Map, Schedule, Status, collections};
 ///
 /// const NOTES: Map<String, String> = Map::new("notes");
-/// const EXPIRIES: Schedule<String> = Schedule::new("expiries");
+/// const EXPIRIES: Schedule<String> = Schedule::new("expiries").on(expire);
+/// static COLLECTIONS: Collections = collections![NOTES, EXPIRIES];
 ///
 /// fn note(ctx: &mut Context, (name, text): (&str, &str)) -> Result<(), Status> {
-///     let until_ms = ctx.now_ms() + 60_000;
 ///     NOTES.insert(ctx, name, &text.to_owned())?;
-///     EXPIRIES.set(ctx, name, until_ms)
+///     EXPIRIES.set(ctx, name, ctx.now_ms() + 60_000)
 /// }
 ///
-/// // In a module: export!(NotesServer<MyNotes>, alarm = expire);
-/// fn expire(ctx: &mut Context) -> Result<(), Status> {
-///     for name in EXPIRIES.due(ctx, 1000)? {
-///         NOTES.remove(ctx, &name);
-///     }
-///     Ok(())
+/// fn expire(ctx: &mut Context, name: String) -> Result<(), Status> {
+///     NOTES.take(ctx, &name).map(drop)
 /// }
 ///
-/// let mut host = Host::new();
-/// host.on_alarm(expire);
+/// let mut host = Host::with(&COLLECTIONS);
 /// host.command(note, ("a", "milk")).unwrap();
 /// host.advance(Duration::from_secs(60));
 /// assert_eq!(host.dump(), "");
 /// ```
 ///
-/// A module has one alarm, so it has one schedule. For entries of several kinds, use keys that say
-/// which, such as `(u8, String)`. The entries are those of a [`Map`] with this name, the key
-/// `(time, key)` and no value.
+/// A module can have any number of schedules. Each entry has the limits of a command, and several
+/// can have the same log index. If one fails or panics, its writes are undone, and it runs again
+/// after one second, then two, and so on up to a minute. The others do not wait for it.
+///
+/// The entries are those of a [`Map`] with this name, the key `(time, key)` and no value.
+///
+/// # Without a declaration
+///
+/// In a module without [collections](mod@crate::collections), a schedule has no handler. It brings
+/// the module's [alarm](Context::alarm_at) forward to its first entry, and the alarm must call
+/// [`due`](Self::due) of each schedule. So the alarm can come before the time that `alarm_at` has
+/// set, which it must then set again, and a later call of `alarm_at` or `no_alarm` holds the
+/// schedules back. One entry that fails blocks all others.
 pub struct Schedule<K> {
     entries: Map<(u64, K), ()>,
     /// Whether times are those of [`View::running_ms`].
     running: bool,
+    handler: Option<Handler<K>>,
+}
+
+type Handler<K> = fn(&mut Context, K) -> Result<(), Status>;
+
+/// A schedule with keys of any type, or a timer.
+pub(crate) trait Due: Sync {
+    /// Runs the handler for the entry with this state key.
+    fn run(&self, ctx: &mut Context, stored_key: &[u8]) -> Result<(), Status>;
 }
 
 impl<K> Schedule<K> {
     /// Creates a schedule by log time. The name is that of a [`Map`].
     pub const fn new(name: &'static str) -> Self {
-        Self { entries: Map::new(name), running: false }
+        Self { entries: Map::new(name), running: false, handler: None }
     }
 
     /// Creates a schedule by [`View::running_ms`], for leases.
     pub const fn running(name: &'static str) -> Self {
-        Self { entries: Map::new(name), running: true }
+        Self { running: true, ..Self::new(name) }
+    }
+
+    /// Sets the function that gets the key of each entry when its time has come. The schedule must
+    /// be in the module's [`collections!`](crate::collections!).
+    pub const fn on(self, handler: fn(&mut Context, K) -> Result<(), Status>) -> Self {
+        Self { handler: Some(handler), ..self }
     }
 
     fn now_ms(&self, view: &View) -> u64 {
@@ -77,20 +103,28 @@ impl<K: Key> Schedule<K> {
         key: &Q,
         time_ms: u64,
     ) -> Result<(), Status> {
-        self.entries.insert(ctx, &(time_ms, key), &())?;
+        let stored_key = self.entries.stored_key(&(time_ms, key));
+        if self.handler.is_some() {
+            check_size(&[&stored_key[..], &[0; RETRY_BYTES]].concat(), &[])?;
+            expect_listed(&stored_key)?.cancel_failed(ctx, &stored_key);
+        }
+        store(ctx, &stored_key, &[])?;
         // The alarm is set for an earlier one already, or has failed and waits.
         if self.first(ctx)? == Some(time_ms) { self.arm(ctx) } else { Ok(()) }
     }
 
-    /// Removes an entry. Returns whether it existed. The alarm may come for nothing.
+    /// Removes an entry, also one that waits for a retry. Returns whether it existed. The alarm may
+    /// come for nothing.
     pub fn cancel<Q: AsKey<K> + ?Sized>(&self, ctx: &mut Context, key: &Q, time_ms: u64) -> bool {
-        self.entries.remove(ctx, &(time_ms, key))
+        let stored_key = self.entries.stored_key(&(time_ms, key));
+        super::remove(ctx, &stored_key)
+            || local::DECLARED.get().is_some_and(|it| it.cancel_failed(ctx, &stored_key))
     }
 
     /// Removes up to `limit` entries whose time has come, and returns their keys, the earliest
     /// first. Sets the alarm for the next one, which is at once if more are due.
     ///
-    /// Call it in the module's alarm. A version that takes over entries for which no alarm is set
+    /// For a schedule without a handler, call it in the module's alarm. A version that takes over entries for which no alarm is set
     /// calls it in `migrate`, with a limit of 0.
     pub fn due(&self, ctx: &mut Context, limit: usize) -> Result<Vec<K>, Status> {
         let mut end = name::map_prefix(self.entries.name());
@@ -106,21 +140,36 @@ impl<K: Key> Schedule<K> {
         Ok(due)
     }
 
-    /// Sets the alarm for the first entry.
+    #[doc(hidden)]
+    pub const fn declare(&'static self, _: (&str, &str)) -> Collection {
+        assert!(self.handler.is_some(), "a schedule in collections![..] needs a handler: .on(f)");
+        let schedule = Collection::new(self.entries.name(), Kind::Schedule, K::KEY_TYPE);
+        Collection { running: self.running, code: Code::Handler(self), ..schedule }
+    }
+
+    /// Makes the alarm come in time for the first entry.
     fn arm(&self, ctx: &mut Context) -> Result<(), Status> {
-        match self.first(ctx)? {
-            Some(time_ms) => {
-                let left_ms = time_ms.saturating_sub(self.now_ms(ctx));
-                ctx.alarm_at(ctx.now_ms().saturating_add(left_ms));
-            }
-            None => ctx.no_alarm(),
+        if let Some(declared) = local::DECLARED.get() {
+            return declared.arm(ctx);
         }
+        let time_ms = self.first(ctx)?.map_or(alarm::NEVER, |time_ms| {
+            let left_ms = time_ms.saturating_sub(self.now_ms(ctx));
+            ctx.now_ms().saturating_add(left_ms).min(i64::MAX as u64)
+        });
+        alarm::bring_forward(self.entries.name(), time_ms);
         Ok(())
     }
 
     fn first(&self, view: &View) -> Result<Option<u64>, Status> {
         let first = self.entries.range(view, ..).limit(1).keys().next().transpose()?;
         Ok(first.map(|(time_ms, _)| time_ms))
+    }
+}
+
+impl<K: Key> Due for Schedule<K> {
+    fn run(&self, ctx: &mut Context, stored_key: &[u8]) -> Result<(), Status> {
+        let (_, key): (u64, K) = read_key(stored_key, self.entries.name().len() + 1)?;
+        self.handler.expect("`declare` has checked it")(ctx, key)
     }
 }
 
@@ -215,6 +264,29 @@ mod tests {
         assert_eq!(seconds(host.alarm()), Some(60));
         host.change(|ctx| JOBS.due(ctx, 0).map(drop)).unwrap();
         assert_eq!(seconds(host.alarm()), Some(1), "as `migrate` does with older entries");
+    }
+
+    #[test]
+    fn an_entry_does_not_postpone_an_alarm_that_is_set() {
+        let mut host = Host::new();
+        host.change(|ctx| JOBS.due(ctx, 0).map(|_| ctx.alarm_at(5_000))).unwrap();
+        host.change(|ctx| JOBS.set(ctx, "tomorrow", 86_400_000)).unwrap();
+        host.change(|ctx| LEASES.due(ctx, 9)).unwrap();
+        assert_eq!(seconds(host.alarm()), Some(5));
+    }
+
+    #[test]
+    fn two_schedules_do_not_cancel_each_other() {
+        let mut host = host(&[("a", 1_000), ("b", 2_000)]);
+        host.change(|ctx| LEASES.set(ctx, "c", 3_000)).unwrap();
+        host.change(|ctx| JOBS.set(ctx, "d", 4_000)).unwrap();
+        host.on_alarm(|ctx| {
+            work(ctx)?;
+            end_leases(ctx).map(|()| ctx.no_alarm())
+        });
+        host.advance(10 * SECOND);
+        let times: Vec<_> = done(&mut host).into_iter().map(|(time_ms, _)| time_ms).collect();
+        assert_eq!((times, host.alarm()), (vec![1_000, 2_000, 3_000, 4_000], None));
     }
 
     #[test]

@@ -253,13 +253,8 @@ fn old_values_are_rewritten_in_several_calls() {
     }
     assert_eq!((rewritten, token.is_empty()), (vec![1, 2, 1], true));
     assert_eq!(read::<Vec<_>>(&mut host, sizes), expected);
-    let plain =
-        |ctx: &View| OLD.range(ctx, ..).map(|entry| entry.map(|(_, size)| size.bytes)).collect();
-    assert_eq!(
-        read::<Vec<_>>(&mut host, plain),
-        expected,
-        "nothing is left to do when they are read"
-    );
+    let again = host.change(|ctx| NEW.upgrade(ctx, 9, &[])).unwrap();
+    assert_eq!(again.rewritten, 0, "nothing is left to do when they are read");
 }
 
 #[test]

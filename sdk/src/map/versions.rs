@@ -9,6 +9,8 @@ use prost::bytes::Bytes;
 
 use super::entries::{Row, read_key};
 use super::{Entries, Map, behind, bounded};
+use crate::abi::Kind;
+use crate::collections::Collection;
 use crate::context::{Context, View};
 use crate::imports;
 use crate::item::Item;
@@ -191,6 +193,11 @@ impl<K: Key, T: Value> Versions<K, T> {
             ctx.delete(stored_key);
         }
         Ok(page.has_more())
+    }
+
+    #[doc(hidden)]
+    pub const fn declare(&self, value: (&'static str, &'static str)) -> Collection {
+        Collection::new(self.first.name(), Kind::Versions, K::KEY_TYPE).of::<T>(value)
     }
 
     /// Begins a new version of an entry, and keeps the previous one. Within a command, only the

@@ -4,15 +4,16 @@ use super::Host;
 use crate::situation::Situation;
 
 impl Host {
-    /// Makes later queries stale reads, or linearizable ones again.
+    /// Makes later queries linearizable, or stale reads again, as they are at first. A stream waits
+    /// for a log index that a stale read has not reached, and fails in a linearizable one.
     pub fn set_stale(&mut self, is_stale: bool) {
-        self.situation.is_stale = is_stale;
+        self.is_linearizable = !is_stale;
     }
 
     /// Continues the log at `index`, as after a restore of the present state. The indexes in
     /// between are lost.
     pub fn restore_at(&mut self, index: u64) {
-        self.situation.gaps.push(self.index + 1..index);
+        self.gaps.push(self.index + 1..index);
         self.index = index;
     }
 
@@ -26,9 +27,10 @@ impl Host {
     pub(super) fn situation(&self, is_command: bool) -> Situation {
         let used = || self.state.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
         Situation {
-            is_stale: self.situation.is_stale && !is_command,
+            is_stale: !self.is_linearizable && !is_command,
+            alarm_ms: is_command.then_some(self.alarm_ms.unwrap_or(u64::MAX)),
             room: self.quota.filter(|_| is_command).map(|quota| quota.saturating_sub(used())),
-            gaps: self.situation.gaps.clone(),
+            gaps: self.gaps.clone(),
         }
     }
 }

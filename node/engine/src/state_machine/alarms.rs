@@ -9,6 +9,8 @@
 //! it does not run, whatever calls set, unless its module is activated again. The alarm of a module
 //! that does not serve, or does not take alarms, waits for one that does.
 //!
+//! A module can run many [tasks](super::tasks) on its alarm.
+//!
 //! The steps of a **backfill** run like alarms that are due at once. A step that leaves a token is
 //! followed by another one. Until the last step has run, calls of the module are refused, and its
 //! alarm waits. A new version that is activated before that begins its own backfill.
@@ -20,8 +22,9 @@ use balsa_protocol::command as pb;
 use bytes::Bytes;
 use prost::Message;
 
-use super::{StateMachine, View, rows};
-use crate::command::{Outcome, Reply, Timing};
+use super::digest::Fold;
+use super::{ActiveModule, StateMachine, View, rows};
+use crate::command::{Outcome, Reply, TASKS_APPLY_VERSION, Timing};
 use crate::storage::ReadView;
 use crate::storage::keys::{self, Key};
 use crate::wasm::{Call, Context, HostFault, Module};
@@ -34,6 +37,23 @@ const SKIPPED_MS: u64 = 24 * 3600 * 1_000;
 
 /// The alarms that are set, by module. Few, so all are held in memory beside their rows.
 pub(super) type Alarms = BTreeMap<String, pb::NextAlarm>;
+
+/// An alarm or a step of a backfill that is due.
+pub(super) struct Ringing<'a> {
+    pub(super) active: &'a ActiveModule,
+    pub(super) row: pb::NextAlarm,
+    /// No disk is full.
+    pub(super) may_grow: bool,
+}
+
+/// How a call for it has ended.
+pub(super) struct Rung {
+    pub(super) reply: Reply,
+    pub(super) outcome: Outcome,
+    pub(super) fuel: u64,
+    /// The module's own words before a trap.
+    pub(super) panic: Option<String>,
+}
 
 /// Whether `module` exports the function that `row` schedules.
 fn can_run(module: &Module, row: &pb::NextAlarm) -> bool {
@@ -88,6 +108,21 @@ impl StateMachine {
         self.txn.get(&Key::Alarm(module).encode())?.map(|row| rows::decode(&row)).transpose()
     }
 
+    /// Its log time, also if it waits for a backfill. `u64::MAX` if none is set.
+    pub(super) fn alarm_ms(&self, module: &str) -> Result<u64, HostFault> {
+        let time_ms = |row: &pb::NextAlarm| match row.backfill {
+            Some(_) if row.alarm_ms == 0 => u64::MAX,
+            Some(_) => row.alarm_ms,
+            None => row.time_ms,
+        };
+        // Calls of methods begin without writes, and need not search the state.
+        Ok(match self.txn.has_written() {
+            true => self.alarm(module)?.as_ref().map(time_ms),
+            false => self.view.alarms.get(module).map(time_ms),
+        }
+        .unwrap_or(u64::MAX))
+    }
+
     /// Schedules the first or the next step of a backfill. The module's alarm waits for the last.
     pub(super) fn set_backfill(&mut self, module: &str, token: Bytes) -> Result<(), HostFault> {
         let row = pb::NextAlarm {
@@ -125,34 +160,66 @@ impl StateMachine {
         &mut self,
         alarm: &pb::Alarm,
         context: Context,
+        fold: &mut Fold,
     ) -> Result<Reply, HostFault> {
         let (name, registry) = (alarm.module.as_str(), self.view.registry.clone());
-        let row = self.view.alarms.get(name).filter(|row| row.time_ms <= context.time_ms).cloned();
-        let active =
-            registry.get(name).zip(row).filter(|(active, row)| can_run(&active.module, row));
-        let Some((active, row)) = active else { return Ok(Reply::default()) };
-
-        self.take_alarm(&row);
+        let active = registry.get(name).zip(self.due_alarm(name));
+        let Some((active, row)) = active.filter(|(active, row)| can_run(&active.module, row))
+        else {
+            return Ok(Reply::default());
+        };
+        let ringing = Ringing { active, row, may_grow: !alarm.bounded };
         let limits = active.limits(&self.view.limits);
-        let (method, call) = match &row.backfill {
+        let (method, call) = match &ringing.row.backfill {
             Some(token) => ("backfill", Call::backfill(token.clone(), context, &limits)),
+            None if active.module.has_tasks()
+                && self.view.progress.apply_version() >= TASKS_APPLY_VERSION =>
+            {
+                return self.run_tasks(ringing, context, fold);
+            }
             None => ("alarm", Call::alarm(context, &limits)),
         };
-        let situation = self.situation(name, active.limits.max_bytes, !alarm.bounded)?;
+        let rung = self.ring(&ringing, method, call)?;
+        if !matches!(rung.outcome, Outcome::Ok(_)) {
+            self.back_off(ringing.row);
+        }
+        Ok(rung.reply)
+    }
+
+    /// The alarm of a module, if its time has come.
+    pub(super) fn due_alarm(&self, module: &str) -> Option<pb::NextAlarm> {
+        let row = self.view.alarms.get(module);
+        row.filter(|row| row.time_ms <= self.view.progress.time_ms).cloned()
+    }
+
+    /// Takes the alarm, and runs an export for it. If that fails, neither has happened.
+    pub(super) fn ring(
+        &mut self,
+        ringing: &Ringing<'_>,
+        method: &str,
+        call: Call,
+    ) -> Result<Rung, HostFault> {
+        let Ringing { active, row, may_grow } = ringing;
+        let (name, quota) = (&row.module, active.limits.max_bytes);
+        self.take_alarm(row);
+        let situation = self.situation(name, quota, *may_grow)?;
         let result = self.run(name, method, &active.module, Call { situation, ..call })?;
-        let refused = self.refuse_writes(name, active.limits.max_bytes, false, !alarm.bounded)?;
-        let succeeded = matches!(result.outcome, Outcome::Ok(_)) && refused.is_none();
-        let reply = match refused {
-            Some((refusal, detail)) => Reply::refused(refusal, detail),
-            None => Reply { trap_detail: result.trap_detail, ..Reply::with(&result.outcome) },
+        let (outcome, trap_detail) = match self.refuse_writes(name, quota, false, *may_grow)? {
+            Some((refusal, detail)) => (Outcome::Refused(refusal), detail),
+            None => (result.outcome, result.trap_detail),
         };
-        if !succeeded {
+        if !matches!(outcome, Outcome::Ok(_)) {
             self.txn.roll_back();
-            let delay_ms = (RETRY_MS << row.failures.min(6)).min(RETRY_MS_MAX);
-            self.postpone_alarm(row, delay_ms);
         }
         let timing = Timing { applied: None, ran: Some((result.took, result.fuel_used)) };
-        Ok(Reply { timing, ..reply })
+        let reply = Reply { trap_detail, timing, ..Reply::with(&outcome) };
+        Ok(Rung { reply, outcome, fuel: result.fuel_used, panic: result.panic })
+    }
+
+    /// Retries an alarm that has failed, the later the more often it has.
+    pub(super) fn back_off(&mut self, row: pb::NextAlarm) {
+        let delay_ms = (RETRY_MS << row.failures.min(6)).min(RETRY_MS_MAX);
+        self.postpone_alarm(row, delay_ms);
     }
 
     /// Sets an alarm again that has failed.

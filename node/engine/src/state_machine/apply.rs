@@ -24,8 +24,10 @@ use prost::Message;
 
 use super::digest::Fold;
 use super::sessions::{self, Attempt, Slot, Verdict};
-use super::{StateMachine, View, alarms, settings};
-use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, Timing, TrapClass};
+use super::{StateMachine, View, alarms, settings, tasks};
+use crate::command::{
+    APPLY_VERSION, Outcome, Refusal, Reply, TASKS_APPLY_VERSION, Timing, TrapClass,
+};
 use crate::guest_log;
 use crate::policy::Caller;
 use crate::storage::keys::{self, Key};
@@ -146,7 +148,7 @@ impl StateMachine {
                     }
                 }
             }
-            Kind::Alarm(alarm) => self.apply_alarm(&alarm, context?),
+            Kind::Alarm(alarm) => self.apply_alarm(&alarm, context?, fold),
             Kind::Activate(activate) => self.apply_activate(&activate, context?),
             Kind::Upload(part) => self.apply_upload(&part),
             Kind::Refuse(refuse) => self.apply_refuse(index, refuse),
@@ -231,7 +233,13 @@ impl StateMachine {
         };
         let result = self.run(name, &method.path, &active.module, run)?;
         let quota = active.limits.max_bytes;
-        let reply = match self.refuse_writes(name, quota, ran_at.is_some(), may_grow)? {
+        let has_tasks = self.view.progress.apply_version() >= TASKS_APPLY_VERSION;
+        // Its key is not used up, so that a retry runs again.
+        let refused = match tasks::waits_for_index(&result.outcome).filter(|_| has_tasks) {
+            Some(why) => Some((Refusal::Backfilling, Some(why))),
+            None => self.refuse_writes(name, quota, ran_at.is_some(), may_grow)?,
+        };
+        let reply = match refused {
             Some((refusal, detail)) => {
                 self.txn.roll_back();
                 Reply::refused(refusal, detail)
@@ -267,9 +275,12 @@ impl StateMachine {
         name: &str,
         method: &str,
         module: &Module,
-        call: Call,
+        mut call: Call,
     ) -> Result<CallResult, HostFault> {
         let index = call.context.index;
+        if module.takes_alarms() && self.view.progress.apply_version() >= TASKS_APPLY_VERSION {
+            call.situation.alarm_ms = Some(self.alarm_ms(name)?);
+        }
         let mut result = module.call(call, self.txn.lend(name))?;
         let call = guest_log::Call { module: name, method, index };
         self.view.guest_log.finished(call, &result);
@@ -348,7 +359,7 @@ impl StateMachine {
     }
 
     /// Merges the command's writes into the state and the digest.
-    fn merge(&mut self, fold: &mut Fold) {
+    pub(super) fn merge(&mut self, fold: &mut Fold) {
         let (alarms, changes) = (&mut self.view.alarms, &mut self.feed.changes);
         self.txn.merge(|key, value| {
             fold.write(key, value);

@@ -64,6 +64,7 @@ mod sessions;
 mod settings;
 mod snapshot;
 mod snapshot_at;
+mod tasks;
 pub mod typed_keys;
 mod uploads;
 

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use super::alarms::Alarms;
 use super::digest::{Recent, StateHash};
 use super::snapshot_at::{Requests, SnapshotAt};
-use super::{Progress, Registry, Snapshot, history, sessions, uploads};
+use super::{Progress, Registry, Snapshot, history, sessions, tasks, uploads};
 use crate::command::{Executed, Outcome, Refusal};
 use crate::guest_log::{self, GuestLog};
 use crate::policy::{Caller, Policy};
@@ -160,7 +160,11 @@ impl View {
             claims: caller.claims.to_owned(),
             metadata: caller.metadata.to_owned(),
             access: Access::Read { deadline },
-            situation: Situation { is_stale: self.is_stale, room: None, gaps: self.gaps.clone() },
+            situation: Situation {
+                is_stale: self.is_stale,
+                gaps: self.gaps.clone(),
+                ..Situation::default()
+            },
             sink,
             resumed: resumed.flatten(),
             ..Call::new(method, request, context, &active.limits(&self.limits))
@@ -169,7 +173,13 @@ impl View {
         let call = guest_log::Call { module: name, method: path, index };
         self.guest_log.finished(call, &result);
         let CallResult { outcome, interrupted, trap_detail, waits, metadata, .. } = result;
-        let executed = Executed { index, outcome, replayed: false, trap_detail, metadata };
+        let executed = match tasks::waits_for_index(&outcome) {
+            Some(why) => Executed {
+                trap_detail: Some(why),
+                ..Executed::new(index, Outcome::Refused(Refusal::Backfilling))
+            },
+            None => Executed { index, outcome, replayed: false, trap_detail, metadata },
+        };
         match interrupted {
             Some(why) => Err(why.into()),
             None => Ok((executed, waits.map(|waits| stored(waits, name)))),

@@ -36,7 +36,7 @@ impl StateMachine {
             }
             None => None,
         };
-        Ok(Situation { is_stale: false, room, gaps: self.view.gaps.clone() })
+        Ok(Situation { room, gaps: self.view.gaps.clone(), ..Situation::default() })
     }
 
     /// Adds to the count by how much the running command let the module's state grow. Returns a

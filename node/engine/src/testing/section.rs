@@ -22,6 +22,8 @@ pub struct ModuleSection {
     pub file_descriptor_set: Vec<u8>,
     #[prost(message, repeated, tag = "5")]
     pub methods: Vec<MethodRow>,
+    #[prost(bytes = "vec", optional, tag = "8")]
+    pub declaration: Option<Vec<u8>>,
 }
 
 /// A method of its table.
@@ -63,6 +65,7 @@ impl ModuleSection {
             version: "0.1.0".into(),
             file_descriptor_set: FileDescriptorSet { file }.encode_to_vec(),
             methods: methods.iter().map(row).collect(),
+            declaration: None,
         }
     }
 

@@ -151,6 +151,8 @@ pub enum Export {
     Migrate,
     /// `balsa_alarm`, at the time that the module has set.
     Alarm,
+    /// `balsa_alarm_failed`, after that has failed.
+    AlarmFailed,
     /// `balsa_backfill`: one step of a long migration.
     Backfill,
 }
@@ -191,6 +193,8 @@ pub struct CallResult {
     pub took: Span,
     /// The text of a trap, for the module's author. Never replicated.
     pub trap_detail: Option<String>,
+    /// What the module itself said before a trap. The same on every replica.
+    pub panic: Option<String>,
     /// The headers and trailers that it has set; none after a trap.
     pub metadata: Vec<Metadatum>,
     /// What it logged on this node.
@@ -269,6 +273,11 @@ impl Call {
         }
     }
 
+    /// `balsa_alarm_failed` with this reason, with the limits of a command.
+    pub fn alarm_failed(why: String, context: Context, limits: &Replicated) -> Self {
+        Self { export: Export::AlarmFailed, input: why.into(), ..Self::alarm(context, limits) }
+    }
+
     /// `balsa_backfill` with this token, with the limits of a command.
     pub fn backfill(token: Bytes, context: Context, limits: &Replicated) -> Self {
         Self { export: Export::Backfill, input: token, ..Self::alarm(context, limits) }
@@ -295,13 +304,15 @@ impl Call {
     /// The fuel limit and the setting that it comes from, for the text of a trap.
     fn fuel_limit(&self) -> String {
         let setting = match (self.export, self.access) {
-            (Export::Call(_) | Export::Alarm | Export::Backfill, Access::Write { .. }) => {
+            (Export::Init | Export::Migrate, Access::Write { .. }) => {
+                " (`migrate_fuel` in [limits])"
+            }
+            (_, Access::Write { .. }) => {
                 " (`command_fuel` in [limits], or of this module in [[module]])"
             }
             (Export::Call(_), Access::Read { .. }) => {
                 " (`query_fuel` in [limits], or of this module in [[module]])"
             }
-            (_, Access::Write { .. }) => " (`migrate_fuel` in [limits])",
             // When a module is loaded.
             (_, Access::Read { .. }) => "",
         };
@@ -316,6 +327,7 @@ impl Export {
             Self::Init => "balsa_init",
             Self::Migrate => "balsa_migrate",
             Self::Alarm => "balsa_alarm",
+            Self::AlarmFailed => "balsa_alarm_failed",
             Self::Backfill => "balsa_backfill",
         }
     }
@@ -386,6 +398,7 @@ impl Module {
             }
             None => store.into_data(),
         };
+        let panic = run.logs.panic.clone();
         let (outcome, interrupted, trap_detail) = match ended {
             Ok(outcome) => (outcome, None, None),
             Err((HostError::Fault(fault), _)) => return Err(fault),
@@ -412,6 +425,7 @@ impl Module {
             fuel_used,
             took,
             trap_detail,
+            panic,
             logs: run.logs.into_lines(),
             fuel_warning,
             written: run.written,
@@ -497,7 +511,7 @@ impl Module {
             Export::Init | Export::Alarm => {
                 instance.get_typed_func::<(), u32>(&mut *store, export.name())?.call(store, ())
             }
-            Export::Migrate | Export::Backfill => {
+            Export::Migrate | Export::Backfill | Export::AlarmFailed => {
                 let function = instance.get_typed_func::<u32, u32>(&mut *store, export.name())?;
                 function.call(store, input_len)
             }
@@ -529,6 +543,7 @@ impl CallResult {
             fuel_used: 0,
             took: Stopwatch::start().stop(),
             trap_detail: None,
+            panic: None,
             metadata: Vec::new(),
             logs: Vec::new(),
             fuel_warning: None,

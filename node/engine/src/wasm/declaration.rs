@@ -21,6 +21,11 @@ impl Module {
         self.compiled.declaration.as_ref()
     }
 
+    /// Whether it has a declaration that does not decode.
+    pub fn has_invalid_declaration(&self) -> bool {
+        self.compiled.metadata.declaration.is_some() && self.declaration().is_none()
+    }
+
     /// The message of a collection's values, if the module's descriptors have exactly one with that
     /// name, or if it is a well-known type.
     pub fn value_type(&self, collection: &Collection) -> Option<MessageDescriptor> {

@@ -21,7 +21,7 @@ use super::reuse::InitialMemory;
 use super::run::Run;
 use super::stack;
 use super::thread::on_a_deep_stack;
-use crate::command::METADATA_APPLY_VERSION;
+use crate::command::{METADATA_APPLY_VERSION, TASKS_APPLY_VERSION};
 use crate::measure::RunMeter;
 
 /// Imports that came after version 1 of the host's semantics, with their version. New ones need a
@@ -188,6 +188,14 @@ impl Module {
         self.compiled.imports.alarm
     }
 
+    /// Whether its alarm runs one of many tasks, and is to be told if that fails.
+    pub fn has_tasks(&self) -> bool {
+        let export = self.compiled.instance.module().get_export("balsa_alarm_failed");
+        let Some(ExternType::Func(function)) = export else { return false };
+        let expected = FuncType::new(function.engine(), [ValType::I32], [ValType::I32]);
+        FuncType::eq(&function, &expected)
+    }
+
     /// Whether it can migrate in steps.
     pub fn has_backfill(&self) -> bool {
         self.compiled.imports.backfill
@@ -283,7 +291,8 @@ impl Compiled {
             true => 3,
             false => 1,
         };
-        let oldest = methods.iter().map(version).fold(1, u32::max);
+        let declared = if metadata.declaration.is_some() { TASKS_APPLY_VERSION } else { 1 };
+        let oldest = methods.iter().map(version).fold(declared, u32::max);
         let later = LATER_IMPORTS.into_iter().filter(|(name, _)| does_import(name));
         let apply_version = later.map(|(_, version)| version).fold(oldest, u32::max);
         if is_new {

@@ -92,7 +92,7 @@ impl Run {
             return Ok(());
         };
         let remedy = match self.call.export {
-            Export::Call(_) | Export::Alarm | Export::Backfill => {
+            Export::Call(_) | Export::Alarm | Export::AlarmFailed | Export::Backfill => {
                 "write less in one command, or raise limits.command_write_bytes"
             }
             Export::Init | Export::Migrate => {

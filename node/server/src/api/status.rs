@@ -138,8 +138,12 @@ fn of_trap(class: TrapClass, detail: Option<&str>) -> Status {
 }
 
 fn of_refusal(refusal: Refusal, detail: Option<String>) -> Status {
-    let detail = detail.filter(|_| refusal == Refusal::QuotaExceeded);
-    let message = detail.unwrap_or_else(|| refusal.to_string());
+    let message = match (refusal, detail) {
+        (Refusal::QuotaExceeded, Some(detail)) => detail,
+        // The module's own words.
+        (Refusal::Backfilling, Some(detail)) => format!("{}; retry later", clip(&detail)),
+        _ => refusal.to_string(),
+    };
     match reason_of_refusal(refusal) {
         Some(reason) => failure(reason, &message),
         None => Status::internal(message),

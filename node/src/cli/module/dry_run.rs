@@ -16,15 +16,20 @@ use balsa_client::Code;
 use balsa_consensus::service::why_refused;
 use balsa_engine::command::{Outcome, apply_version};
 use balsa_engine::guest_log::{GuestLog, TARGET};
-use balsa_engine::state_machine::{Options, Precheck, StateMachine, View, broken, upload_parts};
+use balsa_engine::state_machine::collections::kind;
+use balsa_engine::state_machine::{Options, Precheck, StateMachine, View, upload_parts};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{Engine, HostFault, Module};
+use balsa_protocol::admin::Task;
 use balsa_protocol::code_name;
 use balsa_protocol::command::activation::Outcome as Recorded;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::command::{self as pb, Activated};
 use balsa_protocol::ids::{ModuleHash, short};
 use balsa_protocol::raft::{Entry, entry::Payload};
+use balsa_sdk::Item;
+use balsa_sdk::abi::RECORD;
+use balsa_server::api::RowDecoder;
 use balsa_server::config::LogFormat;
 use bytes::Bytes;
 use prost::Message;
@@ -34,7 +39,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 
-use super::{check, engine, load, on_a_deep_stack, read};
+use super::{check, engine, load, on_a_deep_stack, read, rows};
 use crate::cli::backup::{Backup, BackupHeader, damaged};
 use crate::cli::output::{BAD, escape, time};
 use crate::cli::serve::lines;
@@ -48,6 +53,8 @@ const STEPS_MAX: usize = 100_000;
 pub(super) const ROWS_SHOWN: usize = 5;
 /// Characters of a value that are shown.
 const VALUE_SHOWN: usize = 60;
+/// The same for a decoded row.
+const ROW_SHOWN: usize = 160;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -124,7 +131,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         });
         terminal.line(format!("{name} {version} {hash}{place}"))?;
         if ran.has_run_code() {
-            ran.print(&view, before.is_some(), terminal)?;
+            ran.print(&view, &module, terminal)?;
         }
         if let Some(failure) = &ran.failure {
             terminal.styled(BAD, failure)?;
@@ -206,14 +213,24 @@ impl Rehearsal {
             && let Some(module) = self.due()
         {
             let what = format!("the alarm or the backfill of {module} would fail");
+            // It sets a task aside that fails, and may succeed with smaller steps.
+            let registry = self.machine.reader().registry();
+            let goes_on = registry.get(&module).is_some_and(|active| active.module.has_tasks());
             let (outcome, took) = self.apply(Kind::Alarm(pb::Alarm { module, bounded: false }))?;
             ran.steps += 1;
             ran.longest = ran.longest.max(took);
-            ran.failure = failure(&outcome).map(|why| format!("{what}: {why}"));
+            ran.failure =
+                failure(&outcome).filter(|_| !goes_on).map(|why| format!("{what}: {why}"));
         }
         self.checkpoint()?;
         ran.total = begun.elapsed();
         let after = self.machine.reader().view();
+        let mut tasks = after.tasks()?.into_iter().filter(|task| task.module == name);
+        let stopped = tasks.find(|task| task.failures > 0 && task.kind != kind::RETRY);
+        ran.failure = ran.failure.or(stopped.map(|task| {
+            let Task { kind, collection, detail, .. } = task;
+            format!("its work would stop: {kind} `{collection}`: {detail}")
+        }));
         (ran.rows_changed, ran.first_rows) = changed_rows(&before, &after, name)?;
         Ok(ran)
     }
@@ -270,7 +287,7 @@ pub(super) fn objection(
     let wasm = hash.map(|hash| view.wasm(hash)).transpose()?.flatten();
     let wasm = wasm.ok_or_else(|| Error::NotABackup(backup.into()))?;
     let old = load(engine, &format!("{} {}", row.name, row.version), &wasm)?;
-    Ok(broken(module.name(), &old, module))
+    Ok(view.broken(module.name(), &old, module)?)
 }
 
 pub(super) fn failure(outcome: &Outcome) -> Option<String> {
@@ -288,10 +305,15 @@ pub(super) fn failure(outcome: &Outcome) -> Option<String> {
 /// Counts the rows of a module that have changed, and returns the first ones.
 fn changed_rows(before: &View, after: &View, name: &str) -> Result<(usize, Rows), HostFault> {
     let (prefix, mut count, mut first) = (keys::state_prefix(name), 0, Rows::new());
+    // Each activation of a module with a declaration changes it.
+    let record = Item::<()>::new(RECORD).stored_key();
     // First those that were there before, then those that were not.
     for (view, other, is_new) in [(before, after, false), (after, before, true)] {
         let mut read = Ok(());
         view.state().each(&prefix, keys::after_prefix(&prefix).as_deref(), |key, value| {
+            if key[prefix.len()..] == record {
+                return ControlFlow::Continue(());
+            }
             let values = match other.state().get(key) {
                 Ok(None) if is_new => (None, Some(value.to_vec())),
                 Ok(now) if !is_new && now.as_deref() != Some(value) => (Some(value.to_vec()), now),
@@ -319,7 +341,8 @@ impl Ran {
         self.activated.fuel > 0 || self.steps > 1
     }
 
-    fn print(&self, view: &View, migrated: bool, terminal: &mut Terminal) -> Result<(), Error> {
+    fn print(&self, view: &View, module: &Module, terminal: &mut Terminal) -> Result<(), Error> {
+        let migrated = view.registry().row(module.name()).is_some();
         let (Activated { fuel, writes, bytes, .. }, limits) = (&self.activated, view.limits());
         terminal.line(format!(
             "{}:\n  writes  {writes} of {}\n  bytes   {bytes} of {}\n  fuel    {fuel} of {}\n  \
@@ -334,7 +357,22 @@ impl Ran {
             ms(self.longest),
         ))?;
         terminal.line(format!("rows changed: {}", self.rows_changed))?;
-        print_rows(&self.first_rows, terminal)
+        let Some(new) = RowDecoder::new(module) else {
+            return print_rows(&self.first_rows, terminal);
+        };
+        let old = view.registry().get(module.name()).and_then(|old| RowDecoder::new(&old.module));
+        for (key, (before, after)) in &self.first_rows {
+            let sides = [('-', old.as_ref().unwrap_or(&new), before), ('+', &new, after)];
+            for (sign, decoder, value) in sides {
+                let Some(value) = value else { continue };
+                let row =
+                    rows::text(&decoder.decode(key.clone().into(), value.clone().into(), None));
+                let end = row.char_indices().nth(ROW_SHOWN).map_or(row.len(), |(end, _)| end);
+                let more = if end < row.len() { "..." } else { "" };
+                terminal.line(format!("  {sign} {}{more}", &row[..end]))?;
+            }
+        }
+        Ok(())
     }
 }
 

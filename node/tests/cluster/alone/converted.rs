@@ -41,6 +41,7 @@ fn module() -> Vec<u8> {
     let mut wasm = wat::parse_str(ECHO).unwrap();
     let section = ModuleSection {
         abi: 1,
+        declaration: None,
         name: "echo".into(),
         version: "0.1.0".into(),
         file_descriptor_set: descriptors.encode_to_vec(),

@@ -47,8 +47,15 @@ impl Echo {
             methods.map(|name| MethodRow { path: format!("/echo.v1.{name}"), kind: QUERY });
         let (name, version) = ("echo".into(), "0.1.0".into());
         let mut wasm = wat::parse_str(include_str!("echo.wat")).unwrap();
-        ModuleSection { abi: 1, name, version, file_descriptor_set, methods: methods.into() }
-            .append_to(&mut wasm);
+        ModuleSection {
+            abi: 1,
+            declaration: None,
+            name,
+            version,
+            file_descriptor_set,
+            methods: methods.into(),
+        }
+        .append_to(&mut wasm);
         let files = [File { name: "echo", wasm: &wasm, allow_breaking: false }];
         let setup = Setup { replicas: 1, modules: Some(&files), ..Setup::default() };
         Some(Self { cluster: Cluster::start(setup).await, pool, python, package })

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{Outcome, Refusal, apply_version};
-use balsa_engine::state_machine::{Precheck, View, broken, upload_parts};
+use balsa_engine::state_machine::{Precheck, View, upload_parts};
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::admin;
 use balsa_protocol::command::activation::Outcome as Recorded;
@@ -317,7 +317,7 @@ impl Node {
         };
         let missing = || format!("the code of {name} {} is missing", row.version);
         let old = old.ok_or_else(|| ServiceError::Module(missing()))?;
-        Ok(broken(name, &old, module))
+        Ok(view.broken(name, &old, module)?)
     }
 
     /// Logs an entry about modules; returns its index, as of which the state can be read here, and

@@ -16,5 +16,7 @@ mod situation;
 mod skipped;
 mod snapshot;
 mod snapshot_at;
+mod succession;
+mod tasks;
 mod turns;
 mod uploads;

@@ -26,6 +26,7 @@
 //! difference names the first method that reaches it, recursion ends, and a long chain of types
 //! needs no deep stack. The order is the same on every node.
 
+pub mod stored;
 #[cfg(test)]
 mod tests;
 

@@ -477,6 +477,7 @@ fn load(name: &str, file_descriptor_set: Vec<u8>, methods: Vec<MethodRow>) -> Mo
     .unwrap();
     let section = ModuleSection {
         abi: 1,
+        declaration: None,
         name: name.to_owned(),
         version: "0.1.0".to_owned(),
         file_descriptor_set,

@@ -1,0 +1,89 @@
+//! Modules that run many tasks on their alarm, one in each call: timers, entries of schedules, and
+//! steps in which indexes are built.
+//!
+//! Such a module exports `balsa_alarm_failed`. A call that fails leaves nothing behind, so the
+//! module could not know of it, and would try the same task for ever. That export tells it, and it
+//! sets the task aside. An entry of the log for each task would be slow, so one runs several.
+
+use balsa_sdk::abi::BUILDING;
+use prost::Message;
+
+use super::StateMachine;
+use super::alarms::{Ringing, Rung};
+use super::digest::Fold;
+use crate::command::{Outcome, Reply};
+use crate::wasm::{Call, Context, HostFault};
+
+/// Tasks of one entry.
+const TASKS_MAX: u32 = 256;
+/// It begins no further one after this part of a command's fuel, since clients' commands wait.
+const FUEL_DIVISOR: u64 = 8;
+/// gRPC's code.
+const UNAVAILABLE: u32 = 14;
+
+impl StateMachine {
+    /// Runs tasks while the alarm is due. The reply is that of the first one that fails, if any.
+    pub(super) fn run_tasks(
+        &mut self,
+        mut ringing: Ringing<'_>,
+        entry: Context,
+        fold: &mut Fold,
+    ) -> Result<Reply, HostFault> {
+        let limits = ringing.active.limits(&self.view.limits);
+        let (mut reply, mut has_failed, mut fuel) = (Reply::default(), false, 0);
+        for number in 0..TASKS_MAX {
+            let random = blake3::keyed_hash(&entry.random, &number.to_le_bytes()).into();
+            let context = Context { random, ..entry };
+            let rung = self.ring(&ringing, "alarm", Call::alarm(context, &limits))?;
+            let why = failure(&rung);
+            // The fuel of a trap depends on where the compiler counts it.
+            let is_last = matches!(rung.outcome, Outcome::Trap(_));
+            fuel += rung.fuel;
+            if !has_failed {
+                (reply, has_failed) = (rung.reply, why.is_some());
+            }
+            if let Some(why) = why {
+                let call = Call::alarm_failed(why, context, &limits);
+                let told = self.ring(&ringing, "alarm_failed", call)?;
+                if !matches!(told.outcome, Outcome::Ok(_)) {
+                    self.back_off(ringing.row);
+                    break;
+                }
+                fuel += told.fuel;
+            }
+            self.merge(fold);
+            let may_go_on = !is_last && fuel < limits.command_fuel / FUEL_DIVISOR;
+            match self.due_alarm(&ringing.row.module) {
+                Some(row) if may_go_on => ringing.row = row,
+                _ => break,
+            }
+        }
+        Ok(reply)
+    }
+}
+
+/// The input of `balsa_alarm_failed`. It enters the state, so these words cannot change.
+fn failure(rung: &Rung) -> Option<String> {
+    Some(match (&rung.outcome, &rung.panic) {
+        (Outcome::Ok(_), _) => return None,
+        (Outcome::Status(status), _) => status.message.clone(),
+        (Outcome::Trap(_), Some(panic)) => panic.clone(),
+        (Outcome::Trap(class), None) => format!("trap: {}", class.name()),
+        (Outcome::Refused(_), _) => "the quota is exceeded, or a disk is full".into(),
+    })
+}
+
+/// The details of a `google.rpc.Status`.
+#[derive(Message)]
+struct Details {
+    #[prost(message, repeated, tag = "3")]
+    details: Vec<prost_types::Any>,
+}
+
+/// The module's message, if a call needs an index that is being built.
+pub(super) fn waits_for_index(outcome: &Outcome) -> Option<String> {
+    let Outcome::Status(status) = outcome else { return None };
+    let details = (status.code == UNAVAILABLE).then(|| Details::decode(&status.details[..]))?;
+    let waits = details.ok()?.details.iter().any(|detail| detail.type_url == BUILDING);
+    waits.then(|| status.message.clone())
+}

@@ -1,0 +1,110 @@
+//! Which versions of a module the leader refuses for what is stored.
+
+use balsa_protocol::command as pb;
+use balsa_sdk::abi::{Collection, Declaration, Kind};
+use prost::Message;
+use prost_types::FileDescriptorSet;
+use protox::Compiler;
+use protox::file::{File, FileResolver};
+
+use super::super::{Precheck, broken};
+use super::alarms::Replica;
+use crate::testing::{Tape, engine, on_a_wasm_thread};
+use crate::wasm::Module;
+
+struct Source(String);
+
+impl FileResolver for Source {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        File::from_source(name, &self.0)
+    }
+}
+
+/// A tape with a map of `stored.Row`, which is in `proto`.
+fn storing(version: &str, proto: &str, understands: &str) -> Vec<u8> {
+    let source = Source(format!("syntax = \"proto3\"; package stored; {proto}"));
+    let mut compiler = Compiler::with_file_resolver(source);
+    let files: FileDescriptorSet = compiler.open_file("rows.proto").unwrap().file_descriptor_set();
+    let (name, value) = ("rows".into(), "stored.Row".into());
+    let rows = Collection { name, kind: Kind::Map.into(), value, ..Collection::default() };
+    let declaration =
+        Declaration { collections: vec![rows], understands: understands.into(), deleting: vec![] };
+    let (declaration, files) = (declaration.encode_to_vec(), files.encode_to_vec());
+    Tape { version, declaration: Some(&declaration), files: &files, ..Tape::default() }.wasm()
+}
+
+fn load(wasm: &[u8]) -> Module {
+    Module::load(&engine(), wasm).unwrap()
+}
+
+fn objections(old: &[u8], new: &[u8]) -> Vec<String> {
+    let text = broken("tape", &load(old), &load(new)).unwrap_or_default();
+    text.lines().filter_map(|line| Some(line.strip_prefix("- ")?.to_owned())).collect()
+}
+
+#[test]
+fn stored_fields_can_be_added_renamed_and_widened_but_not_misread_or_lost() {
+    let old = "message Row { uint32 a = 1; Part part = 2; State state = 3; }
+               message Part { string b = 1; } enum State { FREE = 0; HELD = 1; }";
+    let old_wasm = storing("0.2.0", old, "");
+    let check = |version, from, to, understands| {
+        objections(&old_wasm, &storing(version, &old.replace(from, to), understands))
+    };
+    for (from, to) in [
+        ("uint32 a = 1;", "uint64 renamed = 1; bool more = 9;"),
+        ("uint32 a = 1;", "reserved 1;"),
+        ("Part", "Piece"),
+    ] {
+        assert_eq!(check("0.3.0", from, to, ""), [""; 0], "{to}");
+    }
+    let misread = ["map `rows`: field 1 `b` of stored.Part was string and is double"];
+    assert_eq!(check("0.3.0", "string b", "double b", ""), misread);
+    assert_eq!(check("0.1.0", "string b", "double b", "0.2.0"), misread);
+    let lost = ["map `rows`: field 1 `a` of stored.Row would be lost"];
+    assert_eq!(check("0.1.0", "uint32 a = 1;", "", ""), lost);
+    assert_eq!(check("0.3.0", "uint32 a = 1;", "", "0.2.0"), lost, "that is no later version");
+    assert_eq!(check("0.1.0", "uint32 a = 1;", "", "0.2.0"), [""; 0]);
+    let unknown = ["map `rows`: field 3 `state` of stored.Row can be `HELD`, which is not known"];
+    assert_eq!(check("0.1.0", "HELD = 1;", "", ""), unknown);
+}
+
+impl Replica {
+    /// Why the leader would refuse this module, unless breaking changes are allowed.
+    fn refusal(&self, wasm: &[u8]) -> Option<String> {
+        let (view, new) = (self.machine.reader().view(), load(wasm));
+        match view.precheck("tape", &new, false).unwrap() {
+            Precheck::Passed => None,
+            Precheck::Objection(why) => Some(why),
+            Precheck::CompareWith(pb::ActiveModule { name, .. }) => {
+                view.broken(&name, &view.registry().get(&name).unwrap().module, &new).unwrap()
+            }
+        }
+    }
+}
+
+#[test]
+fn having_been_active_before_does_not_excuse_a_module_without_a_declaration() {
+    on_a_wasm_thread(|| {
+        let mut replica = Replica::new();
+        replica.install(&Tape { version: "0.2.0", declaration: Some(&[]), ..Tape::default() });
+        let why = replica.refusal(&super::alarms::with_alarm().wasm()).unwrap();
+        assert!(why.contains("data of 0.2.0:\n- it declares no collections\n"), "{why}");
+        let garbled = Tape { declaration: Some(&[0xff]), ..Tape::default() };
+        assert!(replica.refusal(&garbled.wasm()).unwrap().contains("does not decode"));
+    });
+}
+
+#[test]
+fn its_migrate_does_not_let_a_declared_module_go_back_behind_a_migration() {
+    on_a_wasm_thread(|| {
+        let mut replica = Replica::new();
+        replica.install(&Tape { version: "0.3.0", migrate: "ok", ..Tape::default() });
+        let refusal = |version, understands: &str| {
+            let declaration = Declaration { understands: understands.into(), ..Default::default() };
+            let declaration = Some(&*declaration.encode_to_vec().leak());
+            replica.refusal(&Tape { version, migrate: "ok", declaration, ..Tape::default() }.wasm())
+        };
+        assert!(refusal("0.2.0", "").unwrap().contains("a later migrate has converted data"));
+        assert_eq!((refusal("0.2.0", "0.3.0"), refusal("0.4.0", "")), (None, None));
+    });
+}

@@ -1,0 +1,258 @@
+//! The declaration of what a module stores, and what needs one: timers and feeds.
+//!
+//! ```
+//! use balsa_sdk::collections::Collections;
+//! use balsa_sdk::testing::Host;
+//! use balsa_sdk::{Index, IndexedMap, Item, collections};
+//!
+//! const LAST: Item<u64> = Item::new("last");
+//! static WORDS: IndexedMap<u64, String> = IndexedMap::new("words", &[&BY_LENGTH]);
+//! static BY_LENGTH: Index<u64, u64, String> =
+//!     Index::new(&WORDS, "words-by-length", |_, word| vec![word.len() as u64]);
+//!
+//! // In a module: export!(WordsServer<MyWords>, collections = COLLECTIONS);
+//! static COLLECTIONS: Collections = collections![LAST, WORDS, BY_LENGTH];
+//!
+//! let mut host = Host::with(&COLLECTIONS);
+//! host.change(|ctx| WORDS.insert(ctx, &1, &"one".to_owned())).unwrap();
+//! let forgotten = host.change(|ctx| Item::<u64>::new("other").set(ctx, &1)).unwrap_err();
+//! assert!(forgotten.message().starts_with("`other` is not in collections![..]"));
+//! ```
+//!
+//! With a declaration:
+//!
+//! - Nodes refuse a version that would lose a collection or a field, read keys or values as another
+//!   type, or run on data that a later version has converted.
+//! - A new or changed [`Index`](crate::Index) is built in steps while the module serves. Until it
+//!   is complete, only calls that need it fail, with UNAVAILABLE, and clients retry them. An index
+//!   that is no longer declared is deleted.
+//! - [`Versioned`](crate::Versioned) values of maps and items are rewritten with a new version.
+//! - Each [`Timer`] and [`Schedule`](crate::Schedule) has its own handler.
+//! - A [`Feed`] records the changes of a map.
+//! - `balsa module rows` shows keys, and values with the field names of their `.proto`.
+
+mod activation;
+mod building;
+mod describe;
+mod feed;
+#[cfg(test)]
+mod model;
+mod section;
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) mod succession;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod timer;
+
+use std::fmt;
+
+use crate::abi::{self, Kind};
+use crate::context::Context;
+use crate::local::{self, Declared};
+use crate::name;
+use crate::service::equal;
+use crate::status::Status;
+
+pub use crate::key::KeyType;
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) use activation::Exported;
+pub(crate) use describe::Code;
+pub use describe::Collection;
+pub use feed::{Event, Feed};
+pub use timer::Timer;
+
+#[doc(hidden)]
+pub mod private {
+    pub use super::activation::Module;
+    pub use super::describe::{Unnamed, name_of, probe};
+}
+
+/// Lists all items, maps, indexes, journals, feeds, schedules and timers of a module:
+/// `static COLLECTIONS: Collections = collections![ORDERS, BY_OWNER, EXPIRIES];`
+///
+/// See [`collections`](mod@crate::collections). It is a compile error if an index or the map of a
+/// feed is missing, if a name is used twice, or if a schedule has no handler.
+#[macro_export]
+macro_rules! collections {
+    ($($collection:expr),* $(,)?) => {{
+        #[allow(unused_imports)]
+        use $crate::collections::private::Unnamed as _;
+        static BALSA_LISTED: &[$crate::collections::Collection] = &[$(
+            $collection.declare($crate::collections::private::name_of(&|| {
+                $crate::collections::private::probe(&$collection).value_type()
+            }))
+        ),*];
+        $crate::collections::Collections::new(BALSA_LISTED)
+    }};
+}
+
+/// What a module stores. [`collections!`](crate::collections!) creates it.
+pub struct Collections {
+    listed: &'static [Collection],
+    deleting: &'static [&'static str],
+    understands: &'static str,
+}
+
+impl Collections {
+    #[doc(hidden)]
+    pub const fn new(listed: &'static [Collection]) -> Self {
+        let mut rest = listed;
+        while let [collection, others @ ..] = rest {
+            check(collection, listed);
+            rest = others;
+        }
+        Self { listed, deleting: &[], understands: "" }
+    }
+
+    /// Deletes the rows of these earlier collections, in steps, after `migrate` and its backfill.
+    /// Those can still read them, for example to copy a map to one with other keys.
+    pub const fn deleting(self, names: &'static [&'static str]) -> Self {
+        let mut rest = names;
+        while let [deleted, others @ ..] = rest {
+            name::check(deleted);
+            assert!(!is_reserved(deleted), "names that begin with `balsa.` are the SDK's own");
+            let count = count(self.listed, deleted, true) + count(self.listed, deleted, false);
+            assert!(count == 0, "a collection is both listed and to be deleted");
+            rest = others;
+        }
+        Self { deleting: names, ..self }
+    }
+
+    /// Says that this version can take over from later ones, up to `version`: it works on what
+    /// their `migrate` has made of the data, or its own converts that back, and it can do without
+    /// the collections and fields that they have added. For their values of a newer version, see
+    /// [`Upgrade::NEWEST_VERSION`](crate::Upgrade::NEWEST_VERSION).
+    pub const fn understands(self, version: &'static str) -> Self {
+        Self { understands: version, ..self }
+    }
+
+    /// The collection with this name that is not an item.
+    fn get(&self, name: &[u8]) -> Option<&'static Collection> {
+        self.listed.iter().find(|it| it.name.as_bytes() == name && !matches!(it.kind, Kind::Item))
+    }
+
+    /// The indexes and feeds of a map.
+    fn derived(&self, map: &str) -> impl Iterator<Item = &'static Collection> {
+        self.listed.iter().filter(move |collection| collection.map == map)
+    }
+}
+
+const fn check(collection: &Collection, listed: &[Collection]) {
+    assert!(!is_reserved(collection.name), "names that begin with `balsa.` are the SDK's own");
+    let (has_item, has_map) = collection.places();
+    assert!(
+        (!has_item || count(listed, collection.name, true) == 1)
+            && (!has_map || count(listed, collection.name, false) == 1),
+        "collections![..] has two collections with the same name"
+    );
+    assert!(
+        collection.map.is_empty() || count(listed, collection.map, false) == 1,
+        "collections![..] has an index or a feed, but not its map"
+    );
+    let (mut rest, mut indexes) = (listed, 0);
+    while let [other, others @ ..] = rest {
+        let is_index = matches!(other.kind, Kind::Index);
+        indexes += (is_index && equal(other.map.as_bytes(), collection.name.as_bytes())) as usize;
+        rest = others;
+    }
+    assert!(
+        !has_map || indexes == collection.indexes,
+        "collections![..] and the list in IndexedMap::new must both have all indexes of a map"
+    );
+}
+
+/// How many collections use the item, or the map, with this name.
+const fn count(mut listed: &[Collection], name: &str, is_item: bool) -> usize {
+    let mut count = 0;
+    while let [collection, others @ ..] = listed {
+        let (has_item, has_map) = collection.places();
+        let is_used = if is_item { has_item } else { has_map };
+        count += (is_used && equal(collection.name.as_bytes(), name.as_bytes())) as usize;
+        listed = others;
+    }
+    count
+}
+
+const fn is_reserved(name: &str) -> bool {
+    match name.as_bytes().split_at_checked(abi::RESERVED.len()) {
+        Some((start, _)) => equal(start, abi::RESERVED.as_bytes()),
+        None => false,
+    }
+}
+
+impl Declared for Collections {
+    fn admit(&self, stored_key: &[u8], keeps_indexes: bool) -> Result<(), Status> {
+        let found = self.listed.iter().find(|collection| collection.has(stored_key));
+        match found {
+            Some(map) if map.indexes > 0 && !keeps_indexes => {
+                if !local::IS_MIGRATING.get() {
+                    return Err(mistake(map.name.as_bytes(), "has indexes: use its IndexedMap"));
+                }
+                // A migration may have to replace values that the IndexedMap cannot decode.
+                let mut indexes = self.derived(map.name).filter(|it| it.kind == Kind::Index);
+                indexes.try_for_each(|index| building::begin_again(self, index.name))
+            }
+            Some(_) => Ok(()),
+            None if stored_key.starts_with(abi::RESERVED.as_bytes()) => Ok(()),
+            None => Err(unlisted(name::of(stored_key))),
+        }
+    }
+
+    fn written(&self, ctx: &mut Context, stored_key: &[u8], value: Option<&[u8]>) {
+        local::HAS_WRITTEN.set(true);
+        for feed in self.listed {
+            if let Code::Feed { keep, record } = feed.code
+                && let Some(key) = name::key_in(feed.map, stored_key)
+            {
+                record(ctx, feed.name, keep, key, value);
+            }
+        }
+    }
+
+    fn expect_index(&self, name: &str, is_write: bool) -> Result<(), Status> {
+        self.get(name.as_bytes()).ok_or_else(|| unlisted(name.as_bytes()))?;
+        building::expect_index(name, is_write)
+    }
+
+    fn arm(&self, ctx: &mut Context) -> Result<(), Status> {
+        tasks::arm(self, ctx)
+    }
+
+    fn set_alarm(&self, ctx: &mut Context, time_ms: Option<u64>) {
+        let set = timer::replace(ctx, abi::ALARM, time_ms).and_then(|_| self.arm(ctx));
+        set.unwrap_or_else(|error| damaged(&error));
+    }
+
+    fn cancel_failed(&self, ctx: &mut Context, stored_key: &[u8]) -> bool {
+        tasks::take_failed(ctx, stored_key).is_some()
+    }
+}
+
+/// The declaration of this call, if it has the collection with this state key.
+pub(crate) fn expect_listed(stored_key: &[u8]) -> Result<&'static dyn Declared, Status> {
+    let declared = local::DECLARED.get().ok_or_else(|| unlisted(name::of(stored_key)))?;
+    declared.admit(stored_key, true).map(|()| declared)
+}
+
+/// For rows that only the SDK writes. `expect` would add kilobytes to a module.
+#[cold]
+fn damaged(error: &Status) -> ! {
+    panic!("{}", error.message())
+}
+
+#[cold]
+fn unlisted(name: &[u8]) -> Status {
+    mistake(name, "is not in collections![..], which export! and a test's Host::with must get")
+}
+
+#[cold]
+fn mistake(name: &[u8], what: &str) -> Status {
+    Status::internal(format!("`{}` {what}", name.escape_ascii()))
+}
+
+impl fmt::Debug for Collections {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.listed).finish()
+    }
+}

@@ -1,0 +1,222 @@
+//! The exports of a module with a declaration, and what it does when it takes over a state.
+
+#![allow(missing_docs)]
+
+use prost::bytes::Bytes;
+
+use super::{Code, Collection, Collections, building, tasks, timer};
+use crate::abi::{self, Kind, Phase, Record};
+use crate::context::Context;
+use crate::item::Item;
+use crate::local;
+use crate::private::{Backfill, Init, Migrate};
+use crate::status::Status;
+use crate::version::Version;
+use crate::{alarm, imports};
+
+pub(crate) const RECORD: Item<Record> = Item::new(abi::RECORD);
+
+/// The arguments of `export!`.
+#[derive(Debug, Clone, Copy)]
+pub struct Module {
+    exported: Exported<'static>,
+    init: Option<Init>,
+    migrate: Option<Migrate>,
+    backfill: Option<Backfill>,
+}
+
+/// Those that the test host has, too.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Exported<'a> {
+    pub(crate) collections: &'static Collections,
+    pub(crate) version: &'a str,
+    pub(crate) alarm: Option<Init>,
+}
+
+impl Module {
+    pub const fn new(collections: &'static Collections, version: &'static str) -> Self {
+        let exported = Exported { collections, version, alarm: None };
+        Self { exported, init: None, migrate: None, backfill: None }
+    }
+
+    pub const fn init(self, init: Init) -> Self {
+        Self { init: Some(init), ..self }
+    }
+
+    pub const fn migrate(self, migrate: Migrate) -> Self {
+        Self { migrate: Some(migrate), ..self }
+    }
+
+    pub const fn alarm(self, alarm: Init) -> Self {
+        Self { exported: Exported { alarm: Some(alarm), ..self.exported }, ..self }
+    }
+
+    pub const fn backfill(self, backfill: Backfill) -> Self {
+        Self { backfill: Some(backfill), ..self }
+    }
+
+    /// That is a part of the section, and no function.
+    pub const fn metadata<T: Copy>(self, _: T) -> Self {
+        self
+    }
+
+    /// Begins any call.
+    pub fn enter(&self) {
+        local::DECLARED.set(Some(self.exported.collections));
+    }
+
+    pub fn run_init(&self, ctx: &mut Context) -> Result<(), Status> {
+        self.exported.activate(ctx, None, &mut |ctx| self.init.map_or(Ok(()), |init| init(ctx)))
+    }
+
+    pub fn run_migrate(&self, ctx: &mut Context, from: Version) -> Result<(), Status> {
+        self.exported.activate(ctx, Some(from.text()), &mut |ctx| {
+            self.migrate.map_or(Ok(()), |migrate| migrate(ctx, from.clone()))
+        })
+    }
+
+    pub fn run_backfill(&self, ctx: &mut Context, token: Bytes) -> Result<Bytes, Status> {
+        self.enter();
+        local::IS_MIGRATING.set(true);
+        self.backfill.expect("only exported with one")(ctx, token)
+    }
+
+    pub fn run_alarm(&self, ctx: &mut Context) -> Result<(), Status> {
+        self.enter();
+        self.exported.run_task(ctx)
+    }
+
+    pub fn run_alarm_failed(&self, ctx: &mut Context, why: &str) -> Result<(), Status> {
+        self.enter();
+        self.exported.set_task_aside(ctx, why)
+    }
+}
+
+impl Exported<'_> {
+    pub(crate) fn run_task(&self, ctx: &mut Context) -> Result<(), Status> {
+        tasks::run(self.collections, ctx, self.alarm)
+    }
+
+    pub(crate) fn set_task_aside(&self, ctx: &mut Context, why: &str) -> Result<(), Status> {
+        tasks::set_aside(self.collections, ctx, why)
+    }
+
+    /// Takes over the state of the version `from`, or a new one. `own` is the module's `migrate` or
+    /// `init`. Work is planned before that runs, so that it cannot read an incomplete index.
+    #[cold]
+    pub(crate) fn activate(
+        &self,
+        ctx: &mut Context,
+        from: Option<&str>,
+        own: &mut dyn FnMut(&mut Context) -> Result<(), Status>,
+    ) -> Result<(), Status> {
+        let collections = self.collections;
+        local::DECLARED.set(Some(collections));
+        local::IS_MIGRATING.set(true);
+        let mut record = RECORD.get_or_default(ctx)?;
+        // Otherwise, a module without a declaration has run since, and may have written anything.
+        let is_current = from == Some(&*record.version);
+        if let Some(from) = from.filter(|_| !is_current) {
+            let is_later = Version::read(from) > Version::read(self.version);
+            record.migrated_by = if is_later { self.version } else { from }.to_owned();
+            record.migrated_index = 0;
+            self.adopt_alarm(ctx)?;
+        }
+        let stored = std::mem::take(&mut record.collections);
+        let mut declared = collections.declaration().collections;
+        let known = if is_current { &stored[..] } else { &[] };
+        for (collection, new) in collections.listed.iter().zip(&declared) {
+            plan(ctx, collection, is_unchanged(new, &declared, known))?;
+        }
+        for (collection, new) in collections.listed.iter().zip(&mut declared) {
+            let old = stored.iter().find(|old| old.is_stored_like(new));
+            let old = old.filter(|_| building::has_rows(ctx, collection.range()));
+            new.newest = old.map_or(0, |old| old.newest).max(new.version);
+        }
+        let is_lost = |old: &abi::Collection| !declared.iter().any(|new| new.is_stored_like(old));
+        for lost in stored.into_iter().filter(is_lost) {
+            if matches!(lost.kind(), Kind::Index | Kind::Feed) {
+                building::begin(ctx, &lost.name, Phase::Delete)?;
+            } else if !collections.deleting.contains(&&*lost.name) {
+                // Its rows stay, so a later version must not read them as something else.
+                record.collections.push(lost);
+            }
+        }
+        record.collections.append(&mut declared);
+
+        local::HAS_WRITTEN.set(false);
+        own(ctx)?;
+        for name in collections.deleting {
+            if building::has_rows(ctx, building::all_rows(collections, name)) {
+                building::begin(ctx, name, Phase::Delete)?;
+            }
+        }
+        if local::HAS_WRITTEN.get() && from.is_some() {
+            (record.migrated_by, record.migrated_index) = (self.version.to_owned(), ctx.index());
+        }
+        for item in collections.listed.iter().filter(|it| it.kind == Kind::Item) {
+            building::rewrite(item, &ctx.scan(&item.range()))?;
+        }
+        record.version = self.version.to_owned();
+        RECORD.set(ctx, &record)?;
+        tasks::arm(collections, ctx)
+    }
+
+    /// Keeps the alarm that a version without a declaration has set.
+    #[cold]
+    fn adopt_alarm(&self, ctx: &mut Context) -> Result<(), Status> {
+        if self.alarm.is_none() {
+            return Ok(());
+        }
+        let time_ms = imports::situation().alarm_ms.ok_or_else(|| {
+            Status::failed_precondition("collections need apply version 4: upgrade all nodes")
+        })?;
+        timer::replace(ctx, abi::ALARM, Some(time_ms).filter(|it| *it != alarm::NEVER)).map(drop)
+    }
+}
+
+/// Whether a collection, and the map that it is derived from, are as `known` has them.
+#[cold]
+fn is_unchanged(
+    new: &abi::Collection,
+    declared: &[abi::Collection],
+    known: &[abi::Collection],
+) -> bool {
+    let is_map = |it: &&abi::Collection| it.name == new.map && it.kind() != Kind::Item;
+    let is_known = |new: &abi::Collection| {
+        known.iter().any(|old| {
+            (&old.name, old.kind, &old.key, old.version, &old.map, old.unique)
+                == (&new.name, new.kind, &new.key, new.version, &new.map, new.unique)
+        })
+    };
+    is_known(new) && declared.iter().filter(is_map).all(is_known)
+}
+
+/// Begins the work that a collection needs. Work of the previous version begins anew.
+#[cold]
+fn plan(ctx: &mut Context, collection: &Collection, is_unchanged: bool) -> Result<(), Status> {
+    let name = collection.name;
+    if collection.kind == Kind::Item {
+        return Ok(());
+    }
+    let unfinished = building::WORK.take(ctx, name)?.map(|work| work.phase());
+    let is_done = is_unchanged && unfinished.is_none();
+    match collection.code {
+        // The function of an index can change without any sign, so some of its rows are compared.
+        Code::Index(index) if is_done && building::agrees(ctx, collection, index) => Ok(()),
+        Code::Index(_) => {
+            let rows = [collection.range(), crate::name::map_range(collection.map)];
+            let has_rows = rows.into_iter().any(|range| building::has_rows(ctx, range));
+            if has_rows { building::begin(ctx, name, Phase::Sweep) } else { Ok(()) }
+        }
+        // Clients have missed changes, or hold values of another version: their cursors end here.
+        Code::Feed { .. } if !is_done => Item::new(name).set(ctx, &ctx.index()),
+        _ if unfinished == Some(Phase::Delete) => Err(Status::failed_precondition(format!(
+            "the rows of an earlier `{name}` are still being deleted; try again when that is done"
+        ))),
+        Code::Rewrite(_) if !is_done && building::has_rows(ctx, collection.range()) => {
+            building::begin(ctx, name, Phase::Rewrite)
+        }
+        _ => Ok(()),
+    }
+}

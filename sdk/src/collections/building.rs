@@ -1,0 +1,213 @@
+//! Work in steps, between clients' commands: builds indexes, rewrites values, deletes rows.
+//!
+//! Commands keep an index up to date from the activation on. So a row that a phase has passed stays
+//! right, and the index is complete after the last phase.
+
+use prost::bytes::Bytes;
+use prost_types::Any;
+
+use super::{Code, Collection, Collections, tasks};
+use crate::abi::{self, Kind, Phase, Work};
+use crate::context::{Context, View};
+use crate::item::check_size;
+use crate::map::{Map, Rebuild};
+use crate::scan::{Page, Range};
+use crate::status::Status;
+use crate::value::take_version;
+use crate::{imports, local, name};
+
+pub(super) const WORK: Map<String, Work> = Map::new(abi::WORK);
+
+/// Rows of a step. With a few indexes on small values, that is a tenth of a command's fuel.
+const STEP_ROWS: u32 = if cfg!(test) { 2 } else { 400 };
+/// Bytes of these rows.
+const STEP_BYTES: usize = 256 * 1024;
+/// Rows at either end of an index and of its map that an activation compares.
+const SAMPLE_ROWS: usize = 32;
+/// Bytes of a duplicate's key that are reported.
+const DUPLICATE_BYTES: usize = 1024;
+
+/// Begins work on a collection, in place of any other.
+#[cold]
+pub(super) fn begin(ctx: &mut Context, name: &str, phase: Phase) -> Result<(), Status> {
+    let now_ms = ctx.now_ms();
+    let work = Work { phase: phase.into(), step: STEP_ROWS, ..Work::default() };
+    WORK.insert(ctx, name, &Work { time_ms: now_ms, progress_ms: now_ms, ..work })
+}
+
+/// Has an index built from the start, after a write that has passed it by.
+#[cold]
+pub(super) fn begin_again(collections: &Collections, index: &str) -> Result<(), Status> {
+    let ctx = &mut Context::new();
+    // No step runs before the end of a migration, so one that is planned has not begun.
+    if WORK.contains(ctx, index) {
+        return Ok(());
+    }
+    begin(ctx, index, Phase::Sweep)?;
+    tasks::arm(collections, ctx)
+}
+
+pub(super) fn expect_index(name: &str, is_write: bool) -> Result<(), Status> {
+    let Some(work) = WORK.get(&Context::new(), name)? else { return Ok(()) };
+    // Once the index has all rows, writes are checked, and can remove its duplicates. Those of a
+    // migration come before the build, which waits for them.
+    if is_write && (work.phase() == Phase::Verify || local::IS_MIGRATING.get()) {
+        return Ok(());
+    }
+    let message = match work.failures {
+        0 => format!("the index `{name}` is being built"),
+        _ => format!("the index `{name}` cannot be built; `balsa status` says why"),
+    };
+    Err(Status::unavailable(message)
+        .with_any(Any { type_url: abi::BUILDING.into(), value: vec![] }))
+}
+
+/// Does one step, and plans the next one.
+#[cold]
+pub(super) fn step(
+    collections: &Collections,
+    ctx: &mut Context,
+    name: &str,
+    mut work: Work,
+) -> Result<(), Status> {
+    let (collection, phase) = (collections.get(name.as_bytes()), work.phase());
+    let mut range = match (phase, collection) {
+        (Phase::Delete, _) => all_rows(collections, name).keys_only(),
+        (Phase::Fill, Some(index)) => name::map_range(index.map),
+        _ => name::map_range(name),
+    };
+    if !work.after.is_empty() {
+        range = range.behind(&work.after);
+    }
+    let page = ctx.scan(&range.limit(work.step.max(1) as usize).page_bytes(STEP_BYTES));
+    let mut next = None;
+    match (phase, collection.map(|collection| (collection, collection.code))) {
+        (Phase::Delete, _) => page.iter().for_each(|(key, _)| _ = imports::delete(key)),
+        (Phase::Rewrite, Some((map, _))) => rewrite(map, &page)?,
+        (Phase::Sweep, Some((_, Code::Index(index)))) => {
+            for (row, _) in &page {
+                if !index.has_entry(ctx, row)? {
+                    imports::delete(row);
+                }
+            }
+            next = Some(Phase::Fill);
+        }
+        (Phase::Fill, Some((collection, Code::Index(index)))) => {
+            for (key, value) in &page {
+                for row in index.rows_of(key, page.slice(value))? {
+                    check_size(&row, &[])?;
+                    if ctx.get_head(&row, 0).is_none() {
+                        imports::put(&row, &[]);
+                    }
+                }
+            }
+            next = collection.unique.then_some(Phase::Verify);
+        }
+        (Phase::Verify, Some((_, Code::Index(index)))) => {
+            if let Some(duplicates) = duplicates(ctx, index, &work.after, &page) {
+                let error = "two entries have the same key".to_owned();
+                return postpone(ctx, name, Work { duplicates, error, ..work });
+            }
+        }
+        // Of a collection that a version without its declaration has left.
+        _ => return finish(ctx, name),
+    }
+    work.rows += page.len() as u64;
+    match (page.last_key().filter(|_| page.has_more()), next) {
+        (Some(last), _) => work.after = page.slice(last),
+        (None, Some(next)) => (work.phase, work.after, work.rows) = (next.into(), Bytes::new(), 0),
+        (None, None) => return finish(ctx, name),
+    }
+    let (now_ms, step) = (ctx.now_ms(), (work.step * 2).min(STEP_ROWS));
+    let Work { phase, after, rows, .. } = work;
+    let work = Work { phase, after, rows, step, ..Work::default() };
+    WORK.insert(ctx, name, &Work { time_ms: now_ms, progress_ms: now_ms, ..work })
+}
+
+fn finish(ctx: &mut Context, name: &str) -> Result<(), Status> {
+    WORK.remove(ctx, name);
+    Ok(())
+}
+
+/// Plans the next step after one that has failed. It may have had too many rows for its fuel.
+#[cold]
+pub(super) fn fail(ctx: &mut Context, name: &str, work: Work, error: String) -> Result<(), Status> {
+    match work.step {
+        0 | 1 => postpone(ctx, name, Work { error, duplicates: Vec::new(), ..work }),
+        step => WORK.insert(ctx, name, &Work { step: step.div_ceil(4), ..work }),
+    }
+}
+
+#[cold]
+fn postpone(ctx: &mut Context, name: &str, work: Work) -> Result<(), Status> {
+    // Someone may be removing duplicates, one after the other.
+    let waits = if work.duplicates.is_empty() { work.failures } else { work.failures.min(1) };
+    let (time_ms, failures) = (tasks::retry_ms(ctx, waits), work.failures.saturating_add(1));
+    WORK.insert(ctx, name, &Work { time_ms, failures, ..work })
+}
+
+/// The first two neighbours with the same key in a unique index. `before` precedes the page.
+#[cold]
+fn duplicates(view: &View, index: &dyn Rebuild, before: &[u8], page: &Page) -> Option<Vec<Bytes>> {
+    // A command may have removed it since.
+    let before = Some(before).filter(|row| !row.is_empty() && view.get_head(row, 0).is_some());
+    let mut rows = before.into_iter().chain(page.iter().map(|(row, _)| row));
+    let mut last = rows.next()?;
+    for row in rows {
+        if index.key_of(row) == index.key_of(last) {
+            let reported = |row: &[u8]| row[..row.len().min(DUPLICATE_BYTES)].to_vec().into();
+            return Some(vec![reported(last), reported(row)]);
+        }
+        last = row;
+    }
+    None
+}
+
+/// Rewrites the values that have an earlier version. To feeds, that is no change.
+pub(super) fn rewrite(collection: &Collection, page: &Page) -> Result<(), Status> {
+    let Code::Rewrite(convert) = collection.code else { return Ok(()) };
+    for (key, stored) in page {
+        let stored = page.slice(stored);
+        if take_version(&mut stored.clone()).is_ok_and(|it| it >= collection.version.into()) {
+            continue;
+        }
+        let value = convert(stored).map_err(|error| name::located(error, key))?;
+        check_size(key, &value)?;
+        imports::put(key, &value);
+    }
+    Ok(())
+}
+
+/// Whether the first and last rows of an index and of its map belong together.
+#[cold]
+pub(super) fn agrees(view: &View, collection: &Collection, index: &dyn Rebuild) -> bool {
+    let ends = |name| {
+        let range = name::map_range(name).limit(SAMPLE_ROWS);
+        [view.scan(&range), view.scan(&range.reverse())]
+    };
+    let has_rows = |page: &Page| {
+        page.iter().all(|(key, value)| {
+            let rows = index.rows_of(key, page.slice(value));
+            rows.is_ok_and(|rows| rows.iter().all(|row| view.get_head(row, 0).is_some()))
+        })
+    };
+    let has_entries =
+        |page: &Page| page.iter().all(|(row, _)| index.has_entry(view, row).unwrap_or(false));
+    ends(collection.map).iter().all(has_rows) && ends(collection.name).iter().all(has_entries)
+}
+
+#[inline(never)]
+pub(super) fn has_rows(view: &View, range: Range) -> bool {
+    !view.scan(&range.keys_only().limit(1)).is_empty()
+}
+
+/// The state keys of an earlier collection. A declared item can have the same name.
+#[cold]
+pub(super) fn all_rows(collections: &Collections, name: &str) -> Range {
+    let is_item = collections.listed.iter().any(|it| it.name == name && it.kind == Kind::Item);
+    let mut range = name::map_range(name);
+    if !is_item {
+        range.start = name::item_key(name);
+    }
+    range
+}

@@ -1,0 +1,158 @@
+//! The declaration as protobuf, encoded at compile time for the module's metadata.
+
+use prost::Message;
+
+use super::{Collection, Collections};
+use crate::abi::Declaration;
+use crate::key::{KeyType, Parts};
+
+/// The field of `balsa.module.v1.Module`.
+const DECLARATION: u8 = 8;
+/// A length is written after what it measures, so it always takes this many bytes.
+const LENGTH_BYTES: usize = 3;
+
+impl Collections {
+    /// The bytes of [`section`](Self::section).
+    #[doc(hidden)]
+    pub const fn section_len(&self) -> usize {
+        self.encode(&mut [])
+    }
+
+    /// More of the custom section `balsa.module`.
+    #[doc(hidden)]
+    pub const fn section<const N: usize>(&self) -> [u8; N] {
+        let mut section = [0; N];
+        self.encode(&mut section);
+        section
+    }
+
+    /// What hosts read from that.
+    pub(crate) fn declaration(&self) -> Declaration {
+        let mut section = vec![0; self.section_len()];
+        self.encode(&mut section);
+        let decoded = Declaration::decode(&section[1 + LENGTH_BYTES..]);
+        decoded.unwrap_or_else(|_| unreachable!("it is encoded here"))
+    }
+
+    /// Writes as much as fits, and returns the full length.
+    const fn encode(&self, bytes: &mut [u8]) -> usize {
+        let mut out = Writer { bytes, len: 0 };
+        let declaration = out.begin(DECLARATION);
+        let (mut listed, mut deleting) = (self.listed, self.deleting);
+        while let [collection, others @ ..] = listed {
+            out.collection(collection);
+            listed = others;
+        }
+        while let [name, others @ ..] = deleting {
+            out.text_field(2, name);
+            deleting = others;
+        }
+        out.text_field(3, self.understands);
+        out.end(declaration);
+        out.len
+    }
+}
+
+struct Writer<'a> {
+    bytes: &'a mut [u8],
+    len: usize,
+}
+
+impl Writer<'_> {
+    const fn collection(&mut self, collection: &Collection) {
+        let start = self.begin(1);
+        self.text_field(1, collection.name);
+        self.number_field(2, collection.kind as u32);
+        let key = self.begin(3);
+        self.key(&collection.key, key);
+        self.end(key);
+        let (package, name) = collection.value;
+        if !name.is_empty() {
+            let value = self.begin(4);
+            self.text(package);
+            self.text(".");
+            self.text(name);
+            self.end(value);
+        }
+        self.number_field(5, collection.version);
+        self.number_field(6, collection.newest);
+        self.text_field(7, collection.map);
+        self.number_field(8, collection.unique as u32);
+        self.number_field(9, collection.running as u32);
+        self.end(start);
+    }
+
+    /// Appends to the parts of a key that begin at `start`.
+    const fn key(&mut self, key: &KeyType, start: usize) {
+        if self.len > start && !matches!(key.0, Parts::Several(_)) {
+            self.text(", ");
+        }
+        match key.0 {
+            Parts::One(name) => self.text(name),
+            Parts::Bytes(len) => {
+                self.text("bytes");
+                self.decimal(len);
+            }
+            Parts::Several(mut parts) => {
+                while let [part, others @ ..] = parts {
+                    self.key(part, start);
+                    parts = others;
+                }
+            }
+        }
+    }
+
+    const fn decimal(&mut self, number: usize) {
+        if number >= 10 {
+            self.decimal(number / 10);
+        }
+        self.byte(b'0' + (number % 10) as u8);
+    }
+
+    const fn number_field(&mut self, field: u8, mut number: u32) {
+        self.byte(field << 3);
+        while number >= 0x80 {
+            self.byte(number as u8 | 0x80);
+            number >>= 7;
+        }
+        self.byte(number as u8);
+    }
+
+    const fn text_field(&mut self, field: u8, text: &str) {
+        let start = self.begin(field);
+        self.text(text);
+        self.end(start);
+    }
+
+    /// Begins a length-delimited field, and returns where its content begins.
+    const fn begin(&mut self, field: u8) -> usize {
+        self.byte(field << 3 | 2);
+        self.len += LENGTH_BYTES;
+        self.len
+    }
+
+    const fn end(&mut self, start: usize) {
+        let (end, len) = (self.len, self.len - start);
+        assert!(len < 1 << (7 * LENGTH_BYTES), "the declaration is too large");
+        self.len = start - LENGTH_BYTES;
+        self.byte(len as u8 | 0x80);
+        self.byte((len >> 7) as u8 | 0x80);
+        self.byte((len >> 14) as u8);
+        self.len = end;
+    }
+
+    const fn text(&mut self, text: &str) {
+        let mut rest = text.as_bytes();
+        while let [byte, others @ ..] = rest {
+            self.byte(*byte);
+            rest = others;
+        }
+    }
+
+    const fn byte(&mut self, byte: u8) {
+        if self.len < self.bytes.len() {
+            self.bytes[self.len] = byte;
+        }
+        self.len += 1;
+    }
+}

@@ -1,0 +1,104 @@
+//! Whether a version can take over the state of another one, as far as their declarations tell.
+//! Nodes and the test host decide by this.
+
+use crate::abi::{Collection, Declaration, Kind, Record};
+use crate::version::Version;
+
+/// A version that is to take over a state.
+#[derive(Debug, Clone, Copy)]
+pub struct Successor<'a> {
+    /// Of the module.
+    pub version: &'a str,
+    /// What it stores.
+    pub declaration: &'a Declaration,
+}
+
+impl Successor<'_> {
+    /// Whether `version` is a later one than this.
+    pub fn precedes(&self, version: &str) -> bool {
+        Version::read(self.version) < Version::read(version)
+    }
+
+    /// Whether its author says that it can run on the data of this later version.
+    pub fn understands(&self, version: &str) -> bool {
+        let newest = &self.declaration.understands;
+        self.precedes(version) && Version::read(version) <= Version::read(newest)
+    }
+
+    /// Why it cannot follow the version `from`, which declares `old` and has left `record`.
+    pub fn objections(
+        &self,
+        from: &str,
+        old: &Declaration,
+        record: Option<&Record>,
+    ) -> Vec<String> {
+        let (new, mut found) = (self.declaration, Vec::new());
+        let record = record.filter(|record| record.version == from);
+        if let Some(Record { migrated_by, .. }) = record
+            && self.precedes(migrated_by)
+            && !self.understands(migrated_by)
+        {
+            found.push(format!("{migrated_by} has converted or deleted data"));
+        }
+        for lost in &old.collections {
+            let is_kept = new.collections.iter().any(|new| new.is_stored_like(lost));
+            let is_derived = matches!(lost.kind(), Kind::Index | Kind::Feed);
+            if !(is_kept
+                || is_derived
+                || new.deleting.contains(&lost.name)
+                || self.understands(from))
+            {
+                found.push(format!("{} is no longer declared", title(lost)));
+            }
+        }
+        for is in &new.collections {
+            let is_same = |was: &&Collection| was.is_stored_like(is);
+            let stored = record.and_then(|record| record.collections.iter().find(is_same));
+            let was = stored.or_else(|| old.collections.iter().find(is_same));
+            let newest = |was: &Collection| stored.map_or(was.version, |stored| stored.newest);
+            found.extend(was.and_then(|was| difference(was, newest(was), is)));
+        }
+        found
+    }
+}
+
+/// Why the rows of `was`, with values up to the version `newest`, are not those of `is`.
+fn difference(was: &Collection, newest: u32, is: &Collection) -> Option<String> {
+    let what = title(was);
+    if was.kind != is.kind {
+        return Some(format!("{what} would be read as a {}", noun(is)));
+    }
+    // They are made anew from their maps.
+    if matches!(is.kind(), Kind::Index | Kind::Feed) {
+        return None;
+    }
+    // A type of the module's own can get a description later.
+    if was.key != is.key && !was.key.contains('?') {
+        return Some(format!("{what} has keys ({}), which would be read as ({})", was.key, is.key));
+    }
+    if was.running != is.running {
+        return Some(format!("{what} would be measured by another clock"));
+    }
+    let known = is.newest.max(is.version);
+    (newest > known)
+        .then(|| format!("{what} has values of version {newest}, and only up to {known} are known"))
+}
+
+/// Such as "map `orders`".
+pub fn title(collection: &Collection) -> String {
+    format!("{} `{}`", noun(collection), collection.name.escape_debug())
+}
+
+fn noun(collection: &Collection) -> &'static str {
+    match collection.kind() {
+        Kind::Unspecified => "collection",
+        Kind::Item => "item",
+        Kind::Map => "map",
+        Kind::Index => "secondary index",
+        Kind::Versions => "map with versions",
+        Kind::Journal => "journal",
+        Kind::Feed => "feed",
+        Kind::Schedule => "schedule",
+        Kind::Timer => "timer",
+    }
+}

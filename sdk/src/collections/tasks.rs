@@ -1,0 +1,169 @@
+//! All timers, schedules and work of a module, on the host's one alarm.
+//!
+//! Each call of the alarm runs the one task that is due first. If that fails in any way, the host
+//! undoes the call, and reports the failure in another one. That sees the same state and time, so
+//! it finds the same task, and sets it aside for a later attempt.
+
+use super::{Code, Collections, building, mistake};
+use crate::abi::{self, Failure, Work};
+use crate::context::{Context, View};
+use crate::item::store;
+use crate::private::Init;
+use crate::scan::Range;
+use crate::status::Status;
+use crate::value::Value;
+use crate::{alarm, name};
+
+/// Delay after the first failure. It doubles with each further one.
+const RETRY_MS: u64 = 1_000;
+const RETRY_MS_MAX: u64 = 60_000;
+/// Bytes of an error that are kept.
+const ERROR_BYTES: usize = 512;
+const TIME_BYTES: usize = size_of::<u64>();
+
+enum Task {
+    /// An entry of a schedule or a timer, by its state key, also if it waits for a retry.
+    Entry(Vec<u8>),
+    Work(String, Work),
+}
+
+/// The task that is due first, and its log time.
+fn first(collections: &Collections, view: &View) -> Result<Option<(u64, Task)>, Status> {
+    let mut first: Option<(u64, Task)> = None;
+    let mut offer = |time_ms, task| {
+        if first.as_ref().is_none_or(|(first_ms, _)| time_ms < *first_ms) {
+            first = Some((time_ms, task));
+        }
+    };
+    let schedules = collections.listed.iter().filter(|it| matches!(it.code, Code::Handler(_)));
+    for (name, running) in schedules.map(|it| (it.name, it.running)).chain([(abi::ALARM, false)]) {
+        let Some((mut time_ms, key)) = first_row(view, name)? else { continue };
+        if running {
+            time_ms = time_ms.saturating_add(view.now_ms()).saturating_sub(view.running_ms());
+        }
+        offer(time_ms, Task::Entry(key));
+    }
+    if let Some((time_ms, key)) = first_row(view, abi::RETRIES)? {
+        let entry = &key[abi::RETRIES.len() + 1 + TIME_BYTES..];
+        offer(time_ms, Task::Entry(with_separator(entry, name::MAP)));
+    }
+    for work in building::WORK.range(view, ..) {
+        let (name, work) = work?;
+        offer(work.time_ms, Task::Work(name, work));
+    }
+    Ok(first)
+}
+
+/// The first row of a map whose keys begin with a time: that time, and the state key.
+pub(super) fn first_row(view: &View, name: &str) -> Result<Option<(u64, Vec<u8>)>, Status> {
+    let page = view.scan(&name::map_range(name).keys_only().limit(1));
+    let Some(key) = page.last_key() else { return Ok(None) };
+    let time = key[name.len() + 1..].first_chunk();
+    let time = time.ok_or_else(|| name::located(Status::data_loss("it has no time"), key))?;
+    Ok(Some((u64::from_be_bytes(*time), key.to_vec())))
+}
+
+fn due(collections: &Collections, view: &View) -> Result<Option<Task>, Status> {
+    let first = first(collections, view)?;
+    Ok(first.filter(|(time_ms, _)| *time_ms <= view.now_ms()).map(|(_, task)| task))
+}
+
+#[inline(never)]
+pub(super) fn arm(collections: &Collections, view: &View) -> Result<(), Status> {
+    let first = first(collections, view)?;
+    alarm::set(first.map_or(alarm::NEVER, |(time_ms, _)| time_ms));
+    Ok(())
+}
+
+/// Runs the first task, if it is due. `alarm` is what `export!` gets.
+pub(super) fn run(
+    collections: &Collections,
+    ctx: &mut Context,
+    alarm: Option<Init>,
+) -> Result<(), Status> {
+    match due(collections, ctx)? {
+        None => {}
+        Some(Task::Work(name, work)) => building::step(collections, ctx, &name, work)?,
+        Some(Task::Entry(key)) => {
+            take(ctx, &key);
+            let name = name::of(&key);
+            match collections.get(name).map(|schedule| schedule.code) {
+                Some(Code::Handler(handler)) => handler.run(ctx, &key)?,
+                _ if name == abi::ALARM.as_bytes() => {
+                    alarm.ok_or_else(|| mistake(b"alarm", "is set, but not in export!"))?(ctx)?;
+                }
+                _ if collections.deleting.iter().any(|deleted| deleted.as_bytes() == name) => {}
+                // A retry of a schedule that this version lacks. It waits with the other entries.
+                _ => ctx.put(&key, &[]),
+            }
+        }
+    }
+    arm(collections, ctx)
+}
+
+/// Plans another attempt of the first task, which has failed.
+#[cold]
+pub(super) fn set_aside(
+    collections: &Collections,
+    ctx: &mut Context,
+    why: &str,
+) -> Result<(), Status> {
+    let error = why.get(..why.floor_char_boundary(ERROR_BYTES)).unwrap_or_default().to_owned();
+    match due(collections, ctx)? {
+        None => return Err(Status::internal("no task is due")),
+        Some(Task::Work(name, work)) => building::fail(ctx, &name, work, error)?,
+        Some(Task::Entry(key)) => {
+            let failures = take(ctx, &key);
+            let retry_ms = retry_ms(ctx, failures);
+            let failure = Failure { failures: failures.saturating_add(1), retry_ms, error };
+            store(ctx, &failed_key(&key), &failure.to_stored())?;
+            store(ctx, &retry_key(retry_ms, &key), &[])?;
+        }
+    }
+    arm(collections, ctx)
+}
+
+/// When to try again what fails now, and has failed so often before.
+pub(super) fn retry_ms(view: &View, failures: u32) -> u64 {
+    view.now_ms().saturating_add((RETRY_MS << failures.min(6)).min(RETRY_MS_MAX))
+}
+
+/// Removes an entry, and returns how often it has failed.
+fn take(ctx: &mut Context, key: &[u8]) -> u32 {
+    ctx.delete(key);
+    take_failed(ctx, key).map_or(0, |failure| failure.failures)
+}
+
+/// Removes an entry that waits for a retry.
+pub(super) fn take_failed(ctx: &mut Context, key: &[u8]) -> Option<Failure> {
+    let failed_key = failed_key(key);
+    let failure = Failure::from_stored(ctx.get(&failed_key)?).unwrap_or_default();
+    ctx.delete(&failed_key);
+    ctx.delete(&retry_key(failure.retry_ms, key));
+    Some(failure)
+}
+
+/// The state key of the first entry of a schedule that waits for a retry.
+pub(super) fn first_failed(view: &View, schedule: &str) -> Option<Vec<u8>> {
+    let prefix = failed_key(&name::map_prefix(schedule));
+    let page = view.scan(&Range::prefix(prefix).keys_only().limit(1));
+    Some(with_separator(&page.last_key()?[abi::FAILED.len() + 1..], name::MAP))
+}
+
+#[inline(never)]
+fn failed_key(key: &[u8]) -> Vec<u8> {
+    [name::map_prefix(abi::FAILED), with_separator(key, 0)].concat()
+}
+
+#[inline(never)]
+fn retry_key(retry_ms: u64, key: &[u8]) -> Vec<u8> {
+    [name::map_prefix(abi::RETRIES), retry_ms.to_be_bytes().into(), with_separator(key, 0)].concat()
+}
+
+/// In a state key, a byte 1 follows the name of the schedule. As a part of a key, a text ends in 0.
+#[inline(never)]
+fn with_separator(key: &[u8], separator: u8) -> Vec<u8> {
+    let mut changed = key.to_vec();
+    changed[name::of(key).len()] = separator;
+    changed
+}

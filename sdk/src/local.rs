@@ -1,0 +1,53 @@
+//! What the SDK remembers during one call. On a node, each call begins with the initial values.
+
+use std::cell::Cell;
+
+use crate::alarm::Scheduled;
+use crate::context::Context;
+use crate::status::Status;
+
+/// What the rest of the SDK asks of [`Collections`](crate::collections::Collections). Through a
+/// trait, a module without a declaration contains none of their code.
+pub(crate) trait Declared {
+    /// Fails unless this state key is one of a declared collection, and the writer keeps its
+    /// indexes up to date or it has none.
+    fn admit(&self, stored_key: &[u8], keeps_indexes: bool) -> Result<(), Status>;
+    /// Called after each put, and each delete of a key that existed.
+    fn written(&self, ctx: &mut Context, stored_key: &[u8], value: Option<&[u8]>);
+    /// Fails while this index cannot be read, or cannot tell whether a new key is unique.
+    fn expect_index(&self, name: &str, is_write: bool) -> Result<(), Status>;
+    /// Sets the host's alarm for the first timer, entry of a schedule, or step of work.
+    fn arm(&self, ctx: &mut Context) -> Result<(), Status>;
+    /// Sets or cancels the timer of [`Context::alarm_at`].
+    fn set_alarm(&self, ctx: &mut Context, time_ms: Option<u64>);
+    /// Removes the entry of a schedule with this state key, if it waits for a retry.
+    fn cancel_failed(&self, ctx: &mut Context, stored_key: &[u8]) -> bool;
+}
+
+thread_local! {
+    pub(crate) static DECLARED: Cell<Option<&'static dyn Declared>> = const { Cell::new(None) };
+    /// The call is `init`, `migrate`, or a step of a backfill.
+    pub(crate) static IS_MIGRATING: Cell<bool> = const { Cell::new(false) };
+    /// A module with a declaration has changed its state, or begun a backfill.
+    pub(crate) static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
+    /// The last index without a declaration that was seen to have its first rows.
+    pub(crate) static FILLED_INDEX: Cell<&'static str> = const { Cell::new("") };
+    /// Calls of [`View::random`](crate::View::random).
+    pub(crate) static GENERATORS: Cell<u64> = const { Cell::new(0) };
+    /// The time that the call has given to [`Context::alarm_at`]; `u64::MAX`: it has cancelled.
+    pub(crate) static ALARM_MS: Cell<Option<u64>> = const { Cell::new(None) };
+    /// What schedules without a declaration have needed in this call.
+    pub(crate) static SCHEDULED: Cell<Scheduled> = const { Cell::new(Scheduled::NONE) };
+}
+
+/// Begins a call of the test host.
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) fn reset(declared: Option<&'static dyn Declared>) {
+    DECLARED.set(declared);
+    IS_MIGRATING.set(false);
+    HAS_WRITTEN.set(false);
+    FILLED_INDEX.set("");
+    GENERATORS.set(0);
+    ALARM_MS.set(None);
+    SCHEDULED.set(Scheduled::NONE);
+}

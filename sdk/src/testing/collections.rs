@@ -1,0 +1,110 @@
+//! Modules with a declaration in tests: new versions, timers, and work in steps.
+
+use std::time::Duration;
+
+use super::{COMMAND, Host, MIGRATION};
+use crate::abi::{self, Record, Successor};
+use crate::collections::{Collections, Exported};
+use crate::context::Context;
+use crate::item::Item;
+use crate::status::Status;
+use crate::version::Version;
+
+/// The version before the first one that a test names.
+const NO_VERSION: &str = "0.0.0";
+
+impl Host {
+    /// Creates a host like [`new`](Self::new), for a module with these
+    /// [collections](mod@crate::collections). [`advance`](Self::advance) runs their timers.
+    pub fn with(collections: &'static Collections) -> Self {
+        let mut host = Self::new();
+        let exported = Exported { collections, version: NO_VERSION, alarm: None };
+        let activate = |ctx: &mut Context| exported.activate(ctx, None, &mut |_| Ok(()));
+        host.run(MIGRATION, activate).expect("the state is empty");
+        host.declared = Some((collections, NO_VERSION.to_owned()));
+        host
+    }
+
+    /// Lets another version of the module take over the state, at the next index, and runs its
+    /// `migrate`. That gets the version of the last call, or 0.0.0.
+    ///
+    /// Fails like a node if the version does not fit the state, but does not compare the fields of
+    /// values. New indexes are built by [`step`](Self::step) or [`advance`](Self::advance).
+    pub fn activate(
+        &mut self,
+        version: &str,
+        collections: &'static Collections,
+        migrate: impl FnOnce(&mut Context, Version) -> Result<(), Status>,
+    ) -> Result<(), Status> {
+        if let Some((old, from)) = self.declared.clone() {
+            let record = self.read(|view| Item::<Record>::new(abi::RECORD).get(view))?;
+            let new = Successor { version, declaration: &collections.declaration() };
+            let objections = new.objections(&from, &old.declaration(), record.as_ref());
+            if !objections.is_empty() {
+                return Err(Status::failed_precondition(objections.join("; ")));
+            }
+        }
+        self.activate_breaking(version, collections, migrate)
+    }
+
+    /// The same with `allow_breaking`.
+    pub(crate) fn activate_breaking(
+        &mut self,
+        version: &str,
+        collections: &'static Collections,
+        migrate: impl FnOnce(&mut Context, Version) -> Result<(), Status>,
+    ) -> Result<(), Status> {
+        let from = self.declared.as_ref().map_or(NO_VERSION, |(_, from)| from).to_owned();
+        let exported = Exported { collections, version, alarm: self.on_alarm };
+        let mut migrate = Some(migrate);
+        self.migrate(&from, |ctx, from| {
+            exported.activate(ctx, Some(from.text()), &mut |ctx| {
+                migrate.take().expect("it runs once")(ctx, from.clone())
+            })
+        })?;
+        self.declared = Some((collections, version.to_owned()));
+        Ok(())
+    }
+
+    /// Runs one timer, entry of a schedule, or step of work, if one is due and no backfill is under
+    /// way. Returns whether there was one, or its error. Then it is retried later, as on a node.
+    pub fn step(&mut self) -> Result<bool, Status> {
+        let Some((collections, _)) = self.declared else { return Ok(false) };
+        if self.backfill.is_some() || self.alarm_ms.is_none_or(|it| it > self.time_ms.max(1)) {
+            return Ok(false);
+        }
+        self.alarm_ms = None;
+        self.index += 1;
+        let exported = Exported { collections, version: "", alarm: self.on_alarm };
+        let Err(error) = self.run(COMMAND, |ctx| exported.run_task(ctx)) else { return Ok(true) };
+        self.run(COMMAND, |ctx| exported.set_task_aside(ctx, error.message()))
+            .unwrap_or_else(|status| panic!("the alarm failed: {error}; and then: {status}"));
+        Err(error)
+    }
+
+    /// Like [`advance`](Self::advance), but returns the errors of timers, schedules and work,
+    /// instead of panicking at the first one.
+    pub fn try_advance(&mut self, by: Duration) -> Vec<Status> {
+        let (mut errors, now_ms) = (Vec::new(), self.time_ms + by.as_millis() as u64);
+        self.run_tasks(now_ms, |error| errors.push(error));
+        self.set_now(Duration::from_millis(now_ms));
+        errors
+    }
+
+    /// Advances the log time, and runs nothing, as on a node whose timers are late.
+    pub fn advance_without_timers(&mut self, by: Duration) {
+        self.time_ms += by.as_millis() as u64;
+    }
+
+    /// Runs all that is due up to a log time, each at its time.
+    pub(super) fn run_tasks(&mut self, until_ms: u64, mut failed: impl FnMut(Status)) {
+        while self.declared.is_some()
+            && self.backfill.is_none()
+            // The earliest alarm that can be set is 1.
+            && let Some(alarm_ms) = self.alarm_ms.filter(|it| *it <= until_ms.max(1))
+        {
+            self.time_ms = self.time_ms.max(alarm_ms);
+            self.step().map(drop).unwrap_or_else(&mut failed);
+        }
+    }
+}
