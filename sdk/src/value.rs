@@ -13,7 +13,7 @@ use std::ops::{Deref, DerefMut};
 
 use prost::Message;
 use prost::bytes::{Buf, Bytes};
-use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
+use prost::encoding::{encode_varint, encoded_len_varint};
 
 use crate::status::Status;
 
@@ -162,7 +162,16 @@ pub(crate) fn take_version(stored: &mut Bytes) -> Result<u64, Status> {
         return Ok(0);
     }
     stored.advance(VERSION_TAG.len());
-    decode_varint(stored).map_err(|error| undecodable(&error))
+    // The decoder of prost would add a kilobyte to each module.
+    let mut version = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let Ok(byte) = stored.try_get_u8() else { break };
+        version |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(version);
+        }
+    }
+    Err(Status::data_loss("the version of the stored value does not decode"))
 }
 
 #[cold]

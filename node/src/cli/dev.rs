@@ -95,6 +95,9 @@ async fn update(
         for difference in compat::differences(&old, &new) {
             log.say(&format!("clients would notice: {difference}"));
         }
+        for objection in compat::stored::objections(&old, &new, None) {
+            log.say(&format!("a cluster would refuse it for its data: {objection}"));
+        }
     }
     let client = session.operator(push::TIMEOUT).await?;
     let request = ModulePushRequest {

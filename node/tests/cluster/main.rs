@@ -45,6 +45,7 @@ mod command_line;
 mod conformance;
 mod console;
 mod containers;
+mod declared;
 mod echoed;
 mod edited;
 mod fenced;
