@@ -109,6 +109,10 @@ fn write(
         for Field { number, wire, value } in same.iter().copied() {
             encode_key(number, wire, &mut written);
             if wire != WireType::LengthDelimited {
+                // prost reads the entry of a map whatever its wire type says.
+                if message.is_some() {
+                    return None;
+                }
                 written.extend(value);
                 continue;
             }
@@ -253,5 +257,6 @@ mod tests {
         assert!(DynamicMessage::decode(value.clone(), &*nested(50)).is_ok());
         assert!(form(&value, &nested(50), 0).is_some() && form(&value, &nested(51), 0).is_none());
         assert!(form(&value, &[field(5, b""), field(3, b"a")].concat(), 0).is_none());
+        assert!(form(&described("Struct"), &[8, 0], 0).is_none(), "an entry as a number");
     }
 }
