@@ -21,11 +21,12 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
-const BATCHES: u32 = 2_000;
+pub(crate) const BATCHES: u32 = 2_000;
 /// Puts in a batch, as with 64 in flight.
-const BATCH: u32 = 64;
-const KEYS: u32 = 10_000;
+pub(crate) const BATCH: u32 = 64;
+pub(crate) const KEYS: u32 = 10_000;
 const VALUE: [u8; 256] = [7; 256];
 
 /// A copy of the state, to which native code applies the puts.
@@ -45,15 +46,11 @@ pub(crate) fn run() -> Result<Value> {
 
 /// Returns the time for all batches, with the module and with native code.
 fn measure(batches: u32) -> Result<[Duration; 2]> {
-    let directory = tempfile::tempdir()?;
-    let mut machine = StateMachine::open(Engine::new(1)?, Options::new(directory.path()))?;
-    let installation: Vec<_> = (1..).zip(install()).map(entry).collect();
-    machine.apply(&installation, &mut |_, _| ())?;
+    let (mut machine, _directory) = store(Bytes::from_static(embedded::KVSTORE))?;
     let mut native = Native::new(&machine);
     let [mut with_module, mut without] = [Duration::ZERO; 2];
     for _ in 0..batches {
-        let next = machine.progress().index() + 1;
-        let puts: Vec<_> = (next..).zip((0..BATCH).map(|_| put())).map(entry).collect();
+        let puts = puts(&machine);
         let begin = Instant::now();
         machine.apply(&puts, &mut |_, _| ())?;
         let middle = Instant::now();
@@ -116,12 +113,21 @@ fn apply_put(state: &mut ModuleState, index: u64, request: &PutRequest) -> Resul
     Ok(PutResponse { succeeded: true, version, create_index, mod_index: index, prev_kv: None })
 }
 
-/// Uploads and activates the module.
-fn install() -> impl Iterator<Item = Kind> {
-    let (wasm, name) = (Bytes::from_static(embedded::KVSTORE), embedded::NAME.into());
-    let hash = ModuleHash::of(&wasm);
+/// A state machine with this module of the store, and its directory.
+pub(crate) fn store(wasm: Bytes) -> Result<(StateMachine, TempDir)> {
+    let directory = tempfile::tempdir()?;
+    let mut machine = StateMachine::open(Engine::new(1)?, Options::new(directory.path()))?;
+    let (hash, name) = (ModuleHash::of(&wasm), embedded::NAME.into());
     let activate = pb::Activate { name, hash: hash.0.to_vec().into(), ..pb::Activate::default() };
-    upload_parts(hash, wasm).map(Kind::Upload).chain([Kind::Activate(activate)])
+    let kinds = upload_parts(hash, wasm).map(Kind::Upload).chain([Kind::Activate(activate)]);
+    machine.apply(&(1..).zip(kinds).map(entry).collect::<Vec<_>>(), &mut |_, _| ())?;
+    ensure!(!machine.reader().registry().is_empty(), "the module was refused");
+    Ok((machine, directory))
+}
+
+/// The next batch.
+pub(crate) fn puts(machine: &StateMachine) -> Vec<Entry> {
+    (machine.progress().index() + 1..).zip((0..BATCH).map(|_| put())).map(entry).collect()
 }
 
 /// A put of a random key.

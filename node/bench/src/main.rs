@@ -8,6 +8,7 @@ mod apply;
 mod etcd;
 mod figures;
 mod load;
+mod stores;
 mod target;
 mod watch;
 
@@ -30,6 +31,11 @@ enum Command {
     Watch(watch::Args),
     /// Apply puts in this process, with the module and with native code
     Apply,
+    /// Apply puts and run gets in this process, with the built-in store and another build of it
+    Stores {
+        /// Its .wasm file
+        other: std::path::PathBuf,
+    },
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -39,6 +45,7 @@ async fn main() -> Result<()> {
         Command::Load(args) => load::run(&args).await?,
         Command::Watch(args) => watch::run(&args).await?,
         Command::Apply => apply::run()?,
+        Command::Stores { other } => stores::run(&other)?,
     };
     println!("{figures}");
     Ok(())
