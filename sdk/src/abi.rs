@@ -100,6 +100,9 @@ pub struct Record {
     pub migrated_index: u64,
     #[prost(message, repeated, tag = "4")]
     pub collections: Vec<Collection>,
+    /// Those that this version deletes.
+    #[prost(string, repeated, tag = "5")]
+    pub deleting: Vec<String>,
 }
 
 /// Work on a collection that is done in steps.

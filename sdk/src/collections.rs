@@ -106,7 +106,8 @@ impl Collections {
     }
 
     /// Deletes the rows of these earlier collections, in steps, after `migrate` and its backfill.
-    /// Those can still read them, for example to copy a map to one with other keys.
+    /// Those can still read them, for example to copy a map to one with other keys. If another
+    /// version takes over before the first step, and does not name them, they stay.
     pub const fn deleting(self, names: &'static [&'static str]) -> Self {
         let mut rest = names;
         while let [deleted, others @ ..] = rest {
@@ -121,7 +122,8 @@ impl Collections {
 
     /// Says that this version can take over from later ones, up to `version`: it works on what
     /// their `migrate` has made of the data, or its own converts that back, and it can do without
-    /// the collections and fields that they have added. For their values of a newer version, see
+    /// the collections and fields that they have added. Until a `migrate` writes again, the `from`
+    /// of each is the version that has converted the data. For their values of a newer version, see
     /// [`Upgrade::NEWEST_VERSION`](crate::Upgrade::NEWEST_VERSION).
     pub const fn understands(self, version: &'static str) -> Self {
         Self { understands: version, ..self }
@@ -132,9 +134,18 @@ impl Collections {
         self.listed.iter().find(|it| it.name.as_bytes() == name && !matches!(it.kind, Kind::Item))
     }
 
-    /// The indexes and feeds of a map.
-    fn derived(&self, map: &str) -> impl Iterator<Item = &'static Collection> {
-        self.listed.iter().filter(move |collection| collection.map == map)
+    /// Allows a write that does not update the indexes of its map, if it has none. A migration may
+    /// have to replace values that the `IndexedMap` cannot decode; then they are built again.
+    fn pass_indexes_by(&self, map: &Collection) -> Result<(), Status> {
+        if map.indexes == 0 {
+            return Ok(());
+        }
+        if !local::IS_MIGRATING.get() {
+            return Err(mistake(map.name.as_bytes(), "has indexes: use its IndexedMap"));
+        }
+        let mut indexes =
+            self.listed.iter().filter(|it| it.kind == Kind::Index && it.map == map.name);
+        indexes.try_for_each(|index| building::begin_again(self, index.name))
     }
 }
 
@@ -185,18 +196,16 @@ impl Declared for Collections {
     fn admit(&self, stored_key: &[u8], keeps_indexes: bool) -> Result<(), Status> {
         let found = self.listed.iter().find(|collection| collection.has(stored_key));
         match found {
-            Some(map) if map.indexes > 0 && !keeps_indexes => {
-                if !local::IS_MIGRATING.get() {
-                    return Err(mistake(map.name.as_bytes(), "has indexes: use its IndexedMap"));
-                }
-                // A migration may have to replace values that the IndexedMap cannot decode.
-                let mut indexes = self.derived(map.name).filter(|it| it.kind == Kind::Index);
-                indexes.try_for_each(|index| building::begin_again(self, index.name))
-            }
+            Some(map) if !keeps_indexes => self.pass_indexes_by(map),
             Some(_) => Ok(()),
             None if stored_key.starts_with(abi::RESERVED.as_bytes()) => Ok(()),
             None => Err(unlisted(name::of(stored_key))),
         }
+    }
+
+    fn admit_removal(&self, map: &str) {
+        let passed = self.get(map.as_bytes()).map(|map| self.pass_indexes_by(map));
+        passed.transpose().unwrap_or_else(|error| give_up(&error));
     }
 
     fn written(&self, ctx: &mut Context, stored_key: &[u8], value: Option<&[u8]>) {
@@ -221,7 +230,7 @@ impl Declared for Collections {
 
     fn set_alarm(&self, ctx: &mut Context, time_ms: Option<u64>) {
         let set = timer::replace(ctx, abi::ALARM, time_ms).and_then(|_| self.arm(ctx));
-        set.unwrap_or_else(|error| damaged(&error));
+        set.unwrap_or_else(|error| give_up(&error));
     }
 
     fn cancel_failed(&self, ctx: &mut Context, stored_key: &[u8]) -> bool {
@@ -235,9 +244,9 @@ pub(crate) fn expect_listed(stored_key: &[u8]) -> Result<&'static dyn Declared, 
     declared.admit(stored_key, true).map(|()| declared)
 }
 
-/// For rows that only the SDK writes. `expect` would add kilobytes to a module.
+/// For functions that cannot return an error. `expect` would add kilobytes to a module.
 #[cold]
-fn damaged(error: &Status) -> ! {
+fn give_up(error: &Status) -> ! {
     panic!("{}", error.message())
 }
 

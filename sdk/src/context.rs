@@ -87,8 +87,8 @@ impl View {
     }
 
     /// Returns a random number generator, seeded by the log entry. Its numbers are the same on
-    /// every node. Clients cannot predict them, but they are not secret. Each generator of a call has
-    /// its own numbers.
+    /// every node. Clients cannot predict them, but they are not secret. Each generator of a call
+    /// has its own numbers.
     pub fn random(&self) -> Random {
         let number = local::GENERATORS.replace(local::GENERATORS.get() + 1);
         Random::new(imports::random()).nth(number)

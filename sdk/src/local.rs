@@ -12,6 +12,8 @@ pub(crate) trait Declared {
     /// Fails unless this state key is one of a declared collection, and the writer keeps its
     /// indexes up to date or it has none.
     fn admit(&self, stored_key: &[u8], keeps_indexes: bool) -> Result<(), Status>;
+    /// The same before a plain [`Map`](crate::Map) with this name removes entries, but panics.
+    fn admit_removal(&self, map: &str);
     /// Called after each put, and each delete of a key that existed.
     fn written(&self, ctx: &mut Context, stored_key: &[u8], value: Option<&[u8]>);
     /// Fails while this index cannot be read, or cannot tell whether a new key is unique.
@@ -32,12 +34,22 @@ thread_local! {
     pub(crate) static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
     /// The last index without a declaration that was seen to have its first rows.
     pub(crate) static FILLED_INDEX: Cell<&'static str> = const { Cell::new("") };
+    /// Why an iterator had no entries. The call fails with it, because `count` or `flatten` would
+    /// turn that into a wrong answer.
+    pub(crate) static UNREAD: Cell<Option<Status>> = const { Cell::new(None) };
+    /// Bytes that removals have added to feeds.
+    pub(crate) static REMOVAL_BYTES: Cell<u64> = const { Cell::new(0) };
     /// Calls of [`View::random`](crate::View::random).
     pub(crate) static GENERATORS: Cell<u64> = const { Cell::new(0) };
     /// The time that the call has given to [`Context::alarm_at`]; `u64::MAX`: it has cancelled.
     pub(crate) static ALARM_MS: Cell<Option<u64>> = const { Cell::new(None) };
     /// What schedules without a declaration have needed in this call.
     pub(crate) static SCHEDULED: Cell<Scheduled> = const { Cell::new(Scheduled::NONE) };
+}
+
+/// The result of a call, unless it rests on an index that could not be read.
+pub(crate) fn checked<T>(result: Result<T, Status>) -> Result<T, Status> {
+    UNREAD.take().map_or(result, Err)
 }
 
 /// Begins a call of the test host.
@@ -47,6 +59,8 @@ pub(crate) fn reset(declared: Option<&'static dyn Declared>) {
     IS_MIGRATING.set(false);
     HAS_WRITTEN.set(false);
     FILLED_INDEX.set("");
+    UNREAD.set(None);
+    REMOVAL_BYTES.set(0);
     GENERATORS.set(0);
     ALARM_MS.set(None);
     SCHEDULED.set(Scheduled::NONE);

@@ -19,10 +19,10 @@ use crate::context::{Context, View};
 use crate::item::store;
 use crate::key::{AsKey, Key, Prefix};
 use crate::limits::STORED_KEY_BYTES_MAX;
-use crate::name;
 use crate::scan::Range;
 use crate::status::Status;
 use crate::value::Value;
+use crate::{local, name};
 
 pub(crate) use entries::read_key;
 pub use entries::{Entries, EntryPage, Keys, page_limit};
@@ -112,12 +112,19 @@ impl<K, V> Map<K, V> {
 
     /// Deletes an entry. Returns whether it existed.
     pub fn remove<Q: AsKey<K> + ?Sized>(&self, ctx: &mut Context, key: &Q) -> bool {
+        self.admit_removal();
         remove(ctx, &self.stored_key(key))
     }
 
     /// Returns whether the map has no entries.
     pub fn is_empty(&self, view: &View) -> bool {
         view.scan(&name::map_range(self.name).keys_only().limit(1)).is_empty()
+    }
+
+    fn admit_removal(&self) {
+        if let Some(declared) = local::DECLARED.get() {
+            declared.admit_removal(self.name);
+        }
     }
 }
 
@@ -190,6 +197,7 @@ impl<K: Key, V: Value> Map<K, V> {
     /// Deletes the entries with keys in `bounds`, and returns their number. Each entry costs time
     /// and fuel, so delete a large range in several calls.
     pub fn remove_range(&self, ctx: &mut Context, bounds: impl RangeBounds<K>) -> u64 {
+        self.admit_removal();
         let range = self.range(ctx, bounds).into_range();
         let mut count = 0;
         for page in ctx.pages(range.keys_only()) {

@@ -426,7 +426,7 @@ impl Host {
         call: impl FnOnce(&mut Context) -> Result<T, Status>,
     ) -> Result<T, Status> {
         let mut entered = Entered::new(self, allowed.writes);
-        let result = call(&mut Context::new());
+        let result = local::checked(call(&mut Context::new()));
         entered.keep = result.is_ok();
         drop(entered);
         let percent = self.fuel * 100 / allowed.fuel;

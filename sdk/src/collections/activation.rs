@@ -66,12 +66,12 @@ impl Module {
     }
 
     pub fn run_init(&self, ctx: &mut Context) -> Result<(), Status> {
-        self.exported.activate(ctx, None, &mut |ctx| self.init.map_or(Ok(()), |init| init(ctx)))
+        self.exported.activate(ctx, None, &mut |ctx, _| self.init.map_or(Ok(()), |init| init(ctx)))
     }
 
     pub fn run_migrate(&self, ctx: &mut Context, from: Version) -> Result<(), Status> {
-        self.exported.activate(ctx, Some(from.text()), &mut |ctx| {
-            self.migrate.map_or(Ok(()), |migrate| migrate(ctx, from.clone()))
+        self.exported.activate(ctx, Some(from.text()), &mut |ctx, from| {
+            self.migrate.map_or(Ok(()), |migrate| migrate(ctx, from))
         })
     }
 
@@ -108,7 +108,7 @@ impl Exported<'_> {
         &self,
         ctx: &mut Context,
         from: Option<&str>,
-        own: &mut dyn FnMut(&mut Context) -> Result<(), Status>,
+        own: &mut dyn FnMut(&mut Context, Version) -> Result<(), Status>,
     ) -> Result<(), Status> {
         let collections = self.collections;
         local::DECLARED.set(Some(collections));
@@ -121,6 +121,13 @@ impl Exported<'_> {
             record.migrated_by = if is_later { self.version } else { from }.to_owned();
             record.migrated_index = 0;
             self.adopt_alarm(ctx)?;
+        }
+        // The data of a version that was to be copied first may be needed again.
+        for name in std::mem::take(&mut record.deleting) {
+            let work = building::WORK.get(ctx, &name)?;
+            if work.is_some_and(|work| work.phase() == Phase::Delete && work.rows == 0) {
+                building::WORK.remove(ctx, &name);
+            }
         }
         let stored = std::mem::take(&mut record.collections);
         let mut declared = collections.declaration().collections;
@@ -137,18 +144,25 @@ impl Exported<'_> {
         for lost in stored.into_iter().filter(is_lost) {
             if matches!(lost.kind(), Kind::Index | Kind::Feed) {
                 building::begin(ctx, &lost.name, Phase::Delete)?;
-            } else if !collections.deleting.contains(&&*lost.name) {
-                // Its rows stay, so a later version must not read them as something else.
+            } else if building::has_rows(ctx, building::all_rows(collections, &lost.name)) {
+                // A later version must not read them as something else.
                 record.collections.push(lost);
             }
         }
         record.collections.append(&mut declared);
 
         local::HAS_WRITTEN.set(false);
-        own(ctx)?;
+        // After going back, the data is still that of the later version.
+        let [previous, converted] =
+            [from.unwrap_or_default(), &record.migrated_by].map(Version::read);
+        own(ctx, previous.max(converted))?;
         for name in collections.deleting {
             if building::has_rows(ctx, building::all_rows(collections, name)) {
-                building::begin(ctx, name, Phase::Delete)?;
+                // One that has begun is not begun again, which would look as if it had not.
+                if building::WORK.get(ctx, *name)?.is_none_or(|it| it.phase() != Phase::Delete) {
+                    building::begin(ctx, name, Phase::Delete)?;
+                }
+                record.deleting.push((*name).to_owned());
             }
         }
         if local::HAS_WRITTEN.get() && from.is_some() {

@@ -6,20 +6,23 @@ use std::marker::PhantomData;
 use prost::Message;
 use prost::bytes::Bytes;
 
-use super::{Code, Collection, damaged, expect_listed};
+use super::{Code, Collection, expect_listed, give_up};
 use crate::abi::{Change, Kind};
 use crate::context::{Context, View};
 use crate::item::Item;
 use crate::key::{Key, KeyType, Prefix};
 use crate::map::{Following, Journal, read_key};
-use crate::name;
 use crate::scan::Range;
 use crate::sender::Sender;
 use crate::status::Status;
 use crate::value::Value;
+use crate::{local, name};
 
 /// Changes that are deleted together. More would cost much fuel if they are large.
 const TRIMMED: u64 = if cfg!(test) { 1 } else { 8 };
+
+/// What the row of a removal has at most, beside the name of its feed and its key.
+const ROW_BYTES: u64 = 28;
 
 /// Records each change of a [`Map`](crate::Map) or an [`IndexedMap`](crate::IndexedMap), whichever
 /// code makes it. A stream sends the present entries, and then each change once. Each message has a
@@ -192,7 +195,15 @@ fn record(ctx: &mut Context, name: &'static str, keep: u64, key: &[u8], value: O
         0 => journal.trim(ctx, keep),
         _ => Ok(false),
     });
-    recorded.unwrap_or_else(|error| damaged(&error));
+    recorded.unwrap_or_else(|error| give_up(&error));
+    // Removals must work at a quota and with a full disk, so they pay with the oldest changes.
+    if value.is_none() {
+        let bytes = (name.len() + key.len()) as u64 + ROW_BYTES;
+        local::REMOVAL_BYTES.set(local::REMOVAL_BYTES.get() + bytes);
+        if ctx.room().is_some_and(|room| room < local::REMOVAL_BYTES.get()) {
+            journal.free(ctx, bytes);
+        }
+    }
 }
 
 impl<K, V> fmt::Debug for Feed<K, V> {

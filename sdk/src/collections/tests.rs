@@ -158,8 +158,48 @@ fn only_a_version_that_says_so_goes_back_behind_a_migration() {
     assert_eq!(refusal(&mut host, "0.1.0", &PLAIN), "0.2.0 has converted or deleted data");
     host.activate("0.1.1", &AWARE, nothing).unwrap();
     assert_eq!(refusal(&mut host, "0.1.0", &PLAIN), "0.2.0 has converted or deleted data");
+    let converts_once = |_: &mut Context, from: Version| {
+        assert_eq!(from.text(), "0.2.0");
+        Ok(())
+    };
+    host.activate("0.2.0", &PLAIN, converts_once).unwrap();
     host.activate("0.1.2", &AWARE, |ctx, _| PRICES.insert(ctx, &0, &20)).unwrap();
     host.activate("0.1.3", &PLAIN, nothing).expect("it has converted the data back");
+}
+
+#[test]
+fn a_map_that_was_to_be_deleted_after_a_backfill_stays_for_another_version() {
+    const COPIES: Map<u16, u64> = Map::new("copies");
+    static MOVING: Collections = collections![COPIES].deleting(&["prices"]);
+    static FORGETFUL: Collections = collections![COPIES];
+    for next in [&PLAIN, &FORGETFUL] {
+        let mut host = host(&[5, 6, 7]);
+        let begin = |ctx: &mut Context, _| {
+            ctx.start_backfill();
+            Ok(())
+        };
+        host.activate("0.2.0", &MOVING, begin).unwrap();
+        host.activate_breaking("0.3.0", next, nothing).unwrap();
+        host.backfill(|_, _| Ok(Bytes::new())).unwrap();
+        host.advance(SECOND);
+        assert_eq!(host.read(|ctx| Ok(PRICES.range(ctx, ..).count())), Ok(3));
+    }
+}
+
+#[test]
+fn a_call_cannot_ignore_that_an_index_is_being_built() {
+    let mut host = host(&[5, 6]);
+    host.activate("0.2.0", &INDEXED, nothing).unwrap();
+    let count = |ctx: &View| Ok(BY_PRICE.range(ctx, ..).count());
+    assert_eq!(host.read(count).unwrap_err().code(), Code::Unavailable);
+    assert_eq!(host.read(|ctx| Ok(BY_PRICE.is_ready(ctx))), Ok(false));
+    host.advance(SECOND);
+    assert_eq!(host.read(count), Ok(2));
+
+    host.activate("0.3.0", &INDEXED, |ctx, _| PRICES.take(ctx, &0).map(drop)).unwrap();
+    host.advance(SECOND);
+    let keys = host.read(|ctx| BY_PRICE.range(ctx, ..).keys().collect());
+    assert_eq!(keys, Ok(vec![1]), "migrate has passed the index by");
 }
 
 #[test]
@@ -330,6 +370,17 @@ fn a_feed_continues_amid_its_entries_and_amid_a_command() {
     assert_eq!(watch(&first[2].cursor).next(&mut host).unwrap_err().code(), Code::OutOfRange);
     let garbled = watch(&"no cursor".into()).next(&mut host);
     assert_eq!(garbled.unwrap_err().code(), Code::InvalidArgument);
+}
+
+#[test]
+fn a_removal_does_not_enlarge_a_state_that_is_at_its_quota() {
+    let mut host = Host::with(&FOLLOWED);
+    book(&mut host, &[(1, 1), (1, 2)]);
+    let size = |host: &Host| host.state().iter().map(|(key, value)| key.len() + value.len()).sum();
+    let before: usize = size(&host);
+    host.set_quota(Some(before as u64));
+    host.change(|ctx| Ok(SEATS.remove(ctx, &(1, 1)))).unwrap();
+    assert!(size(&host) <= before, "{}", host.dump());
 }
 
 #[test]

@@ -245,8 +245,8 @@ pub(crate) fn set_alarm(time_ms: u64) {
     });
 }
 
-/// The alarm that was set before this call, unless it is only for this schedule. On a node, that one
-/// comes for nothing. Here it moves, so that tests see the time of the first entry.
+/// The alarm that was set before this call, unless it is only for this schedule. On a node, that
+/// one comes for nothing. Here it moves, so that tests see the time of the first entry.
 pub(crate) fn alarm_before(schedule: &'static str) -> Option<u64> {
     with(|call| {
         let before_ms = call.situation.alarm_ms.filter(|time_ms| *time_ms != u64::MAX);

@@ -11,6 +11,7 @@ use prost::bytes::Bytes;
 
 use crate::context::Context;
 use crate::limits::SCAN_BYTES_MAX;
+use crate::local;
 use crate::log::Level;
 use crate::private::{Backfill, Failed, Init, Migrate};
 use crate::scan::{Page, Range, items_max};
@@ -81,7 +82,7 @@ pub fn enter(
     dispatch: fn(&mut Context, u32, Bytes) -> Result<Reply, Status>,
 ) -> u32 {
     report_panics();
-    reply(dispatch(&mut call_context(), method, input(input_len)))
+    reply(local::checked(dispatch(&mut call_context(), method, input(input_len))))
 }
 
 /// `balsa_init`: runs `init`. Likewise `balsa_alarm`.
@@ -117,7 +118,7 @@ pub fn enter_backfill(token_len: u32, step: Backfill) -> u32 {
 
 /// Outputs the error of `init` or `migrate`, if any, and returns the result code.
 pub fn transition(result: Result<(), Status>) -> u32 {
-    result.map_or_else(|status| reply(Err(status)), |()| 0)
+    local::checked(result).map_or_else(|status| reply(Err(status)), |()| 0)
 }
 
 /// The context of the current call.

@@ -8,10 +8,10 @@ use prost::bytes::{Buf, Bytes};
 use crate::context::View;
 use crate::key::Key;
 use crate::limits::STORED_KEY_BYTES_MAX;
-use crate::name;
 use crate::scan::{Page, Pages, Range};
 use crate::status::Status;
 use crate::value::Value;
+use crate::{local, name};
 
 /// An iterator over the entries in a range of a [`Map`](crate::Map), an [`Index`](crate::Index) or
 /// [`Versions`](crate::Versions), as `Result<(K, V), Status>`. An entry that cannot be decoded is a
@@ -296,6 +296,7 @@ impl RowsOf {
     fn next(&mut self) -> Option<Result<Row, Status>> {
         if let Some(error) = self.error.take() {
             self.range.limit = 0;
+            local::UNREAD.set(Some(error.clone()));
             return Some(Err(error));
         }
         loop {

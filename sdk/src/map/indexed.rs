@@ -164,8 +164,8 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
     /// Stores an entry, and replaces one with the same key. Fails with ALREADY_EXISTS if another
     /// entry has the same key in a unique index, with RESOURCE_EXHAUSTED if a key or the value
     /// exceeds its [limit](crate::limits), and if the previous value does not decode. Fails with
-    /// UNAVAILABLE if the entry gets a new key in a unique index that is being built. Then nothing is
-    /// written.
+    /// UNAVAILABLE if the entry gets a new key in a unique index that is being built. Then nothing
+    /// is written.
     pub fn insert<Q: AsKey<K> + ?Sized>(
         &self,
         ctx: &mut Context,
@@ -370,8 +370,13 @@ impl<I, K, V> Index<I, K, V> {
 }
 
 /// These methods panic if the index is not in the list of its map. While it is being built, their
-/// result is UNAVAILABLE.
+/// result is UNAVAILABLE. So is that of the call, whatever it makes of this.
 impl<I: Key, K: Key, V: Value> Index<I, K, V> {
+    /// Returns whether the index can be read, for calls that can do without it.
+    pub fn is_ready(&self, view: &View) -> bool {
+        self.expect_ready(view).is_ok()
+    }
+
     /// Returns the entries with this key in the index.
     pub fn of<Q: AsKey<I> + ?Sized>(&self, _: &View, key: &Q) -> Entries<K, V> {
         self.entries(Range::prefix(clip(&self.keys.stored_key(key))))
@@ -407,6 +412,13 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
         }
     }
 
+    fn expect_ready(&self, view: &View) -> Result<(), Status> {
+        match local::DECLARED.get() {
+            Some(declared) => declared.expect_index(self.keys.name, false),
+            None => self.expect_first_rows(view),
+        }
+    }
+
     /// Without a declaration, nothing says whether an index was filled. If that was forgotten, the
     /// first entries of its map usually show it. Checked once in a call.
     fn expect_first_rows(&self, view: &View) -> Result<(), Status> {
@@ -431,10 +443,7 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
         let index = self.map.indexes.iter().find(|index| index.name() == name);
         let index =
             *index.unwrap_or_else(|| panic!("`{name}` is not in the list of indexes of `{map}`"));
-        let error = match local::DECLARED.get() {
-            Some(declared) => declared.expect_index(name, false).err(),
-            None => self.expect_first_rows(&Context::new()).err(),
-        };
+        let error = self.expect_ready(&Context::new()).err();
         Entries::new(range, name.len() + 1).unless(error).found_by(move |mut row, keys_only| {
             if may_be_stale::<V>() && !index.is_current(&Context::new(), &row.stored_key)? {
                 return Ok(None);

@@ -127,6 +127,16 @@ impl<T> Journal<T> {
         Ok(page.has_more())
     }
 
+    /// Deletes the oldest rows until they are so many bytes, but not the newest one.
+    pub(crate) fn free(&self, ctx: &mut Context, mut bytes: u64) {
+        while bytes > 0 {
+            let page = ctx.scan(&name::map_range(self.rows.name()).limit(1));
+            let Some((key, value)) = page.iter().next().filter(|_| page.has_more()) else { return };
+            bytes = bytes.saturating_sub((key.len() + value.len()) as u64);
+            ctx.delete(key);
+        }
+    }
+
     fn first(&self, view: &View) -> Result<Option<Row>, Status> {
         self.rows.range(view, ..).limit(1).keys().next().transpose()
     }

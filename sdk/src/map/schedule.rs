@@ -124,8 +124,8 @@ impl<K: Key> Schedule<K> {
     /// Removes up to `limit` entries whose time has come, and returns their keys, the earliest
     /// first. Sets the alarm for the next one, which is at once if more are due.
     ///
-    /// For a schedule without a handler, call it in the module's alarm. A version that takes over entries for which no alarm is set
-    /// calls it in `migrate`, with a limit of 0.
+    /// For a schedule without a handler, call it in the module's alarm. A version that takes over
+    /// entries for which no alarm is set calls it in `migrate`, with a limit of 0.
     pub fn due(&self, ctx: &mut Context, limit: usize) -> Result<Vec<K>, Status> {
         let mut end = name::map_prefix(self.entries.name());
         end.extend_from_slice(&(self.now_ms(ctx) + 1).to_be_bytes());

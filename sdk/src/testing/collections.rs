@@ -19,7 +19,7 @@ impl Host {
     pub fn with(collections: &'static Collections) -> Self {
         let mut host = Self::new();
         let exported = Exported { collections, version: NO_VERSION, alarm: None };
-        let activate = |ctx: &mut Context| exported.activate(ctx, None, &mut |_| Ok(()));
+        let activate = |ctx: &mut Context| exported.activate(ctx, None, &mut |_, _| Ok(()));
         host.run(MIGRATION, activate).expect("the state is empty");
         host.declared = Some((collections, NO_VERSION.to_owned()));
         host
@@ -58,8 +58,8 @@ impl Host {
         let exported = Exported { collections, version, alarm: self.on_alarm };
         let mut migrate = Some(migrate);
         self.migrate(&from, |ctx, from| {
-            exported.activate(ctx, Some(from.text()), &mut |ctx| {
-                migrate.take().expect("it runs once")(ctx, from.clone())
+            exported.activate(ctx, Some(from.text()), &mut |ctx, from| {
+                migrate.take().expect("it runs once")(ctx, from)
             })
         })?;
         self.declared = Some((collections, version.to_owned()));

@@ -27,13 +27,17 @@ use super::{ActiveModule, StateMachine, View, rows};
 use crate::command::{Outcome, Reply, TASKS_APPLY_VERSION, Timing};
 use crate::storage::ReadView;
 use crate::storage::keys::{self, Key};
-use crate::wasm::{Call, Context, HostFault, Module};
+use crate::wasm::{Call, Context, Export, HostFault, Module};
 
 /// Delay after the first failure. It doubles with each further one.
 const RETRY_MS: u64 = 1_000;
 const RETRY_MS_MAX: u64 = 60_000;
 /// Delay after an alarm that stopped every node: time to fix the cause.
 const SKIPPED_MS: u64 = 24 * 3600 * 1_000;
+
+/// What a module may add beyond its quota for a task that has failed. Otherwise that one would hold
+/// up the others, also those that delete.
+const SET_ASIDE_BYTES: i64 = 4096;
 
 /// The alarms that are set, by module. Few, so all are held in memory beside their rows.
 pub(super) type Alarms = BTreeMap<String, pb::NextAlarm>;
@@ -200,10 +204,16 @@ impl StateMachine {
         call: Call,
     ) -> Result<Rung, HostFault> {
         let Ringing { active, row, may_grow } = ringing;
-        let (name, quota) = (&row.module, active.limits.max_bytes);
+        let (name, mut quota, export) = (&row.module, active.limits.max_bytes, call.export);
         self.take_alarm(row);
         let situation = self.situation(name, quota, *may_grow)?;
         let result = self.run(name, method, &active.module, Call { situation, ..call })?;
+        if export == Export::AlarmFailed {
+            let prefix = keys::state_prefix(name);
+            let growth =
+                self.txn.growth(&prefix, keys::after_prefix(&prefix).as_deref(), prefix.len())?;
+            quota = quota.map(|max| if growth <= SET_ASIDE_BYTES { u64::MAX } else { max });
+        }
         let (outcome, trap_detail) = match self.refuse_writes(name, quota, false, *may_grow)? {
             Some((refusal, detail)) => (Outcome::Refused(refusal), detail),
             None => (result.outcome, result.trap_detail),

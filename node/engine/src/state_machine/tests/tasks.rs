@@ -42,12 +42,17 @@ struct PlanRequest {
 impl Replica {
     /// Activates the module. Another `salt` makes it another version.
     fn declared(&mut self, salt: &str) {
+        self.declared_with_quota(salt, None);
+    }
+
+    fn declared_with_quota(&mut self, salt: &str, max_bytes: Option<u64>) {
         let mut wasm = module_wasm(NAME);
         append_section(&mut wasm, "salt", salt.as_bytes());
         let generation = self.machine.reader().registry().row(NAME).map_or(0, |row| row.generation);
         for mut kind in install(NAME, &wasm, generation) {
             if let Kind::Activate(activate) = &mut kind {
                 activate.apply_version = TASKS_APPLY_VERSION;
+                activate.limits.get_or_insert_default().max_bytes = max_bytes;
             }
             assert!(matches!(outcome(&self.enter(kind)), Outcome::Ok(_)));
         }
@@ -116,6 +121,19 @@ fn a_task_that_refuses_panics_or_spins_holds_up_no_other() {
         assert!(errors[0].starts_with("panicked at") && errors[0].ends_with("on purpose"));
         assert_eq!(errors[1..], ["on purpose", "trap: out_of_fuel"]);
         assert_eq!(replica.due(), Some(NOW_MS + 1_000));
+    });
+}
+
+#[test]
+fn a_task_is_set_aside_also_at_the_quota() {
+    on_a_wasm_thread(|| {
+        let mut replica = Replica::new();
+        replica.declared("");
+        let names = ["refuse", "z"].map(String::from).into();
+        replica.seats("Plan", PlanRequest { names, time_ms: NOW_MS }, "");
+        replica.declared_with_quota("", Some(1));
+        replica.run_due();
+        assert_eq!(replica.rows("jobs").len(), 0, "the second one has had its turn");
     });
 }
 
