@@ -2,7 +2,7 @@
 
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
-.PHONY: help setup modules build run test test-long check bench release images clean
+.PHONY: help setup modules build run test test-quick test-long check bench release images clean
 
 # `make setup` may have just installed Rust, which is not in the caller's PATH yet.
 export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
@@ -28,13 +28,13 @@ endif
 help: ## List the targets
 	@echo "Balsa. The targets:"
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/\1|\2/p' Makefile | \
-		awk -F'|' '{ printf "  make %-9s %s\n", $$1, $$2 }'
+		awk -F'|' '{ printf "  make %-10s %s\n", $$1, $$2 }'
 	@echo "To start: make run"
 
 setup: ## Install missing dependencies (compiler, Rust)
 	@.ci/setup build
 
-SETUPS := $(addprefix setup-,wasm modules profile test long manifests check)
+SETUPS := $(addprefix setup-,wasm modules profile quick test long manifests check)
 .PHONY: $(SETUPS)
 $(SETUPS): setup-%:
 	@.ci/setup build $*
@@ -159,6 +159,12 @@ test-cargo:
 		$(if $(TEST_ARGS),,BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")") \
 		$(CARGO) test $(LOCKED) --workspace $(or $(TEST_ARGS),-- --skip alone::)
 
+# TEST_ARGS are those of `cargo nextest run`, such as a part of a test's path.
+test-quick: setup-quick modules ## Run the unit tests, without clusters, Docker or a browser
+	$(call say,running the unit tests)
+	@target/tools/cargo-nextest/bin/cargo-nextest nextest run $(LOCKED) \
+		--config-file .ci/nextest.toml --workspace --lib --bins $(TEST_ARGS)
+
 # Other ignored tests measure, and have no `long::` in their path. TEST_ARGS are those of the test
 # programs, such as `--skip NAME`.
 test-long: setup-test setup-long modules previous ## Run the long tests that `make test` leaves out
@@ -199,11 +205,13 @@ test-manifests: setup-manifests default-module # Test manifests and scripts with
 	@PYTHONDONTWRITEBYTECODE=1 PATH="$(CURDIR)/target/venv/bin:$$PATH" \
 		target/venv/bin/python -m pytest -q -p no:cacheprovider k8s/tests $(TEST_MANIFESTS_ARGS)
 
-check: setup-check ## Check formatting, features, lints and documentation; changes nothing
+check: setup-check ## Check formatting, dependencies, lints and documentation; changes nothing
 	$(call say,formatting)
 	@$(CARGO) fmt --all --check
 	$(call say,features)
 	@.ci/features
+	$(call say,licences and duplicates)
+	@target/tools/cargo-deny/bin/cargo-deny $(LOCKED) check licenses bans sources
 	$(call say,Python and JavaScript)
 	@target/venv/bin/python .ci/lint
 	$(call say,lints)
