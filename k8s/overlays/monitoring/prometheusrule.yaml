@@ -13,8 +13,8 @@ spec:
   groups:
     - name: balsa
       rules:
-        # An election takes two seconds. A leader that has lost its majority still reports the role,
-        # so this uses confirmed leadership.
+        # A leader that has lost its majority still reports the role, so this uses confirmed
+        # leadership.
         - alert: BalsaNoLeader
           expr: max by (namespace) (balsa_raft_leader_known) == 0
           for: 1m
@@ -291,7 +291,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} often changes its leader
-            description: There were four or more elections in half an hour. Commands wait for one to two seconds in each.
+            description: There were four or more elections in half an hour. Commands wait during each.
             runbook: docs/alerts.md#balsaelections
 
         - alert: BalsaOverloaded
