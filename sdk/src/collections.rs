@@ -108,6 +108,9 @@ impl Collections {
     /// Deletes the rows of these earlier collections, in steps, after `migrate` and its backfill.
     /// Those can still read them, for example to copy a map to one with other keys. If another
     /// version takes over before the first step, and does not name them, they stay.
+    ///
+    /// A version is refused if it would delete rows while a new map stays empty, and it has a
+    /// `backfill` that `migrate` has not begun.
     pub const fn deleting(self, names: &'static [&'static str]) -> Self {
         let mut rest = names;
         while let [deleted, others @ ..] = rest {

@@ -192,6 +192,7 @@ impl Context {
     /// before.
     pub fn start_backfill(&mut self) {
         local::HAS_WRITTEN.set(true);
+        local::IS_BACKFILL_IDLE.set(false);
         imports::backfill(&[]);
     }
 }

@@ -32,6 +32,8 @@ thread_local! {
     pub(crate) static IS_MIGRATING: Cell<bool> = const { Cell::new(false) };
     /// A module with a declaration has changed its state, or begun a backfill.
     pub(crate) static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
+    /// The module has a `backfill`, and its `migrate` has not begun it.
+    pub(crate) static IS_BACKFILL_IDLE: Cell<bool> = const { Cell::new(false) };
     /// The last index without a declaration that was seen to have its first rows.
     pub(crate) static FILLED_INDEX: Cell<&'static str> = const { Cell::new("") };
     /// Why an iterator had no entries. The call fails with it, because `count` or `flatten` would
@@ -58,6 +60,7 @@ pub(crate) fn reset(declared: Option<&'static dyn Declared>) {
     DECLARED.set(declared);
     IS_MIGRATING.set(false);
     HAS_WRITTEN.set(false);
+    IS_BACKFILL_IDLE.set(false);
     FILLED_INDEX.set("");
     UNREAD.set(None);
     REMOVAL_BYTES.set(0);

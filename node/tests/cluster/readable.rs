@@ -55,6 +55,8 @@ async fn the_command_line_shows_rows(cluster: &Cluster) -> String {
     assert_eq!(rows("seats a", 0).await.lines().count(), 2);
     assert_eq!(rows("owners ann --raw", 0).await, "owners\\x01ann\\x00a\\x00\\x00\\x01 = \n");
     rows("seats b", 1).await;
+    let mistyped = cluster.balsa(&["module", "rows", "shelf", "seat"]).await;
+    assert!(mistyped.err.contains("its collections are: "), "{}", mistyped.err);
     rows("seats a x", 2).await;
 
     let text = rows("", 0).await;

@@ -70,6 +70,7 @@ impl Module {
     }
 
     pub fn run_migrate(&self, ctx: &mut Context, from: Version) -> Result<(), Status> {
+        local::IS_BACKFILL_IDLE.set(self.backfill.is_some());
         self.exported.activate(ctx, Some(from.text()), &mut |ctx, from| {
             self.migrate.map_or(Ok(()), |migrate| migrate(ctx, from))
         })
@@ -140,6 +141,12 @@ impl Exported<'_> {
             let old = old.filter(|_| building::has_rows(ctx, collection.range()));
             new.newest = old.map_or(0, |old| old.newest).max(new.version);
         }
+        let is_new = |(_, new): &(_, &abi::Collection)| {
+            matches!(new.kind(), Kind::Map | Kind::Versions)
+                && !stored.iter().any(|old| old.is_stored_like(new))
+        };
+        let added = collections.listed.iter().zip(&declared).filter(is_new);
+        let added: Vec<&Collection> = added.map(|(collection, _)| collection).collect();
         let is_lost = |old: &abi::Collection| !declared.iter().any(|new| new.is_stored_like(old));
         for lost in stored.into_iter().filter(is_lost) {
             if matches!(lost.kind(), Kind::Index | Kind::Feed) {
@@ -160,6 +167,7 @@ impl Exported<'_> {
             if building::has_rows(ctx, building::all_rows(collections, name)) {
                 // One that has begun is not begun again, which would look as if it had not.
                 if building::WORK.get(ctx, *name)?.is_none_or(|it| it.phase() != Phase::Delete) {
+                    expect_copy(ctx, name, &added)?;
                     building::begin(ctx, name, Phase::Delete)?;
                 }
                 record.deleting.push((*name).to_owned());
@@ -186,6 +194,19 @@ impl Exported<'_> {
             Status::failed_precondition("collections need apply version 4: upgrade all nodes")
         })?;
         timer::replace(ctx, abi::ALARM, Some(time_ms).filter(|it| *it != alarm::NEVER)).map(drop)
+    }
+}
+
+/// Fails if `deleted` was evidently to be copied to one of `added`, by a backfill that never runs.
+#[cold]
+fn expect_copy(ctx: &Context, deleted: &str, added: &[&Collection]) -> Result<(), Status> {
+    match added.iter().find(|it| !building::has_rows(ctx, it.range())) {
+        Some(empty) if local::IS_BACKFILL_IDLE.get() => Err(Status::failed_precondition(format!(
+            "`{deleted}` would be deleted and `{}` stay empty, because migrate has not called \
+             start_backfill",
+            empty.name
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -191,9 +191,8 @@ fn record(ctx: &mut Context, name: &'static str, keep: u64, key: &[u8], value: O
     let journal = Journal::new(name);
     let change =
         Change { key: Bytes::copy_from_slice(key), value: value.map(|it| it.to_vec().into()) };
-    let recorded = journal.append(ctx, &change).and_then(|number| match number % TRIMMED {
-        0 => journal.trim(ctx, keep),
-        _ => Ok(false),
+    let recorded = journal.append(ctx, &change).and_then(|number| {
+        if number.is_multiple_of(TRIMMED) { journal.trim(ctx, keep) } else { Ok(false) }
     });
     recorded.unwrap_or_else(|error| give_up(&error));
     // Removals must work at a quota and with a full disk, so they pay with the oldest changes.

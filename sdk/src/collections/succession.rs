@@ -68,6 +68,9 @@ fn difference(was: &Collection, newest: u32, is: &Collection) -> Option<String> 
     if was.kind != is.kind {
         return Some(format!("{what} would be read as a {}", noun(is)));
     }
+    if is.kind() == Kind::Feed && was.map != is.map {
+        return Some(format!("{what} has the changes of `{}`, and needs a new name", was.map));
+    }
     // They are made anew from their maps.
     if matches!(is.kind(), Kind::Index | Kind::Feed) {
         return None;

@@ -61,8 +61,8 @@ fn host(prices: &[u64]) -> Host {
 #[test]
 fn the_declaration_has_names_types_and_versions() {
     const TOTAL: Item<Versioned<Cents>> = Item::new("total");
-    const WIDE: Versions<(String, (i128, [u8; 16]), Bytes), prost_types::Duration> =
-        Versions::new("wide");
+    type Key = (String, (i128, [u8; 16]), Bytes);
+    const WIDE: Versions<Key, prost_types::Duration> = Versions::new("wide");
     const LINES: Journal<String> = Journal::new("lines");
     const LEASES: Schedule<bool> = Schedule::running("leases").on(|_, _| Ok(()));
     const CHANGES: Feed<u8, u64> = INDEXED_PRICES.feed("changes", 9);
@@ -184,6 +184,36 @@ fn a_map_that_was_to_be_deleted_after_a_backfill_stays_for_another_version() {
         host.advance(SECOND);
         assert_eq!(host.read(|ctx| Ok(PRICES.range(ctx, ..).count())), Ok(3));
     }
+}
+
+#[test]
+fn a_map_is_not_deleted_if_its_backfill_was_forgotten() {
+    const COPIES: Map<u16, u64> = Map::new("copies");
+    static MOVING: Collections = collections![COPIES].deleting(&["prices"]);
+    let activate = |migrate: crate::private::Migrate| {
+        let module = super::activation::Module::new(&MOVING, "0.2.0").migrate(migrate);
+        let module = module.backfill(|_, _| Ok(Bytes::new()));
+        host(&[5]).migrate("0.1.0", |ctx, from| module.run_migrate(ctx, from))
+    };
+    let refused = activate(nothing).unwrap_err();
+    assert!(refused.message().starts_with("`prices` would be deleted and `copies` stay empty"));
+    activate(|ctx, _| COPIES.insert(ctx, &0, &5)).unwrap();
+    activate(|ctx, _| {
+        ctx.start_backfill();
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_feed_cannot_move_to_another_map() {
+    const COPIES: Map<u16, u64> = Map::new("copies");
+    const CHANGES: Feed<u8, u64> = PRICES.feed("changes", 10);
+    const MOVED: Feed<u16, u64> = COPIES.feed("changes", 10);
+    static BEFORE: Collections = collections![PRICES, CHANGES];
+    static AFTER: Collections = collections![PRICES, COPIES, MOVED];
+    let refused = Host::with(&BEFORE).activate("0.2.0", &AFTER, nothing).unwrap_err();
+    assert!(refused.message().contains("has the changes of `prices`"), "{refused}");
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let (terminal, mut request) = (&mut *session.terminal, args.request());
     let hides_own = args.collection.is_none() && !terminal.is_json();
     let (mut shown, mut hidden) = (0_u64, 0_u64);
-    loop {
+    let declared = loop {
         let page = client.rows(&request).await?;
         if !args.key.is_empty() && page.collections.is_empty() {
             return Err(Error::NoLookup);
@@ -43,14 +43,21 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         }
         match page.rows.last().filter(|_| page.more) {
             Some(last) => request.start = [&last.key[..], &[0]].concat().into(),
-            None => break,
+            None => break page.collections,
         }
-    }
+    };
     if shown == 0 {
         let place = args.collection.as_ref().map(|it| format!(" in {it}")).unwrap_or_default();
         let key = if args.key.is_empty() { "" } else { " with this key" };
         let besides = if hidden == 0 { "" } else { ", besides the SDK's own" };
         terminal.note(&format!("{} has no rows{place}{key}{besides}", args.name));
+        let names = declared.iter().map(|it| &*it.name);
+        let names: Vec<_> = names.filter(|it| !it.starts_with(balsa_sdk::abi::RESERVED)).collect();
+        if args.collection.as_ref().is_some_and(|it| declared.iter().all(|has| has.name != *it))
+            && !names.is_empty()
+        {
+            terminal.note(&format!("its collections are: {}", escape(names.join(", ").as_bytes())));
+        }
     }
     Ok(if shown > 0 { Exit::Ok } else { Exit::No })
 }
