@@ -6,7 +6,9 @@
 //! |---|---|
 //! | `balsa-client` | a client of a cluster: endpoints, retries |
 //! | `balsa-server` | a node's API, configuration and files |
-//! | `balsa-consensus` | Raft, the log on disk, membership |
+//! | `balsa-replica` | a running node: commands, queries, health, the work of a leader |
+//! | `balsa-consensus` | Raft, and its log on disk |
+//! | `balsa-telemetry` | metrics and traces |
 //! | `balsa-tls` | certificates, and connections with TLS |
 //! | `balsa-engine` | what an entry does: state machine, wasm, storage |
 //! | `balsa-protocol` | messages, identifiers, limits |

@@ -36,7 +36,7 @@ impl Deliver {
     }
 
     /// Runs `delivery` soon, unless the runtime has ended.
-    pub(crate) fn send(&self, delivery: impl FnOnce() + Send + 'static) {
+    pub fn send(&self, delivery: impl FnOnce() + Send + 'static) {
         let _ = self.0.send(Box::new(delivery));
     }
 }

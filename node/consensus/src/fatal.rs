@@ -8,24 +8,10 @@
 //! the node would stay ready without digests, alarms or checkpoints. Tasks that serve one
 //! connection or call are not supervised. Their panics end only them, and are counted.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
 
-use prometheus_client::metrics::counter::Counter;
 use tokio::sync::SetOnce;
-
-/// Panics in this process since [`count_panics`].
-pub static PANICS: LazyLock<Counter> = LazyLock::new(Counter::default);
-
-/// Counts each panic of this process from now on, and logs it in the format of other events.
-pub fn count_panics() {
-    let print = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        PANICS.inc();
-        tracing::error!(thread = std::thread::current().name(), "{panic}");
-        print(panic);
-    }));
-}
 
 /// Where a fault is raised and awaited. Clones are the same one.
 #[derive(Debug, Clone, Default)]

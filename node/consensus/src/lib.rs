@@ -1,8 +1,7 @@
-//! A replica of a cluster: Raft, its log on disk, and membership.
+//! Raft: its log on disk, and its messages between nodes. No crate above this one knows openraft.
 //!
-//! [`node::Node`] is a running replica. It writes commands to [`log_store`] and replicates them
-//! with [`raft`]. Committed entries go to the engine (`raft::apply`). Servers use the node through
-//! [`service::Backend`].
+//! A replica uses it through [`cluster::Cluster`]. That writes commands to [`log_store`] and
+//! replicates them with [`raft`]. Committed entries go to the engine ([`raft::apply`]).
 //!
 //! # Invariants
 //!
@@ -13,23 +12,15 @@
 //! - **Damage is an error** that names the file. Acknowledged data is never truncated silently.
 //! - **A node's identity is its random id**, not its name. It lives exactly as long as its log.
 
+pub mod cluster;
 pub mod config;
 pub mod deliver;
-pub mod desired;
+pub mod error;
 pub mod fatal;
 pub mod heal;
 pub mod log_store;
-pub mod measure;
 pub mod meta;
-pub mod metrics;
-pub mod node;
 pub mod offline;
 pub mod raft;
-pub mod readiness;
-pub mod service;
-pub mod stream;
-#[cfg(any(test, feature = "testing"))]
-#[allow(missing_docs, missing_debug_implementations, clippy::unwrap_used)]
-pub mod testing;
-pub mod traces;
+pub mod start;
 pub mod watched_disk;

@@ -33,7 +33,7 @@ impl WatchedDisk {
     }
 
     /// Runs an operation, which counts as waiting from `since` on.
-    pub(crate) fn watch_since<T>(&self, since: Instant, operation: impl FnOnce() -> T) -> T {
+    pub fn watch_since<T>(&self, since: Instant, operation: impl FnOnce() -> T) -> T {
         self.0.lock().push(since);
         let result = operation();
         let mut running = self.0.lock();

@@ -7,9 +7,9 @@ use std::fmt::Write;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use balsa_consensus::metrics::Metrics;
-use balsa_consensus::readiness::{Check, Readiness};
 use balsa_protocol::limits::PROBE_CONNECTIONS_MAX;
+use balsa_replica::readiness::{Check, Readiness};
+use balsa_telemetry::metrics::Metrics;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;

@@ -5,10 +5,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use balsa_consensus::fatal::Fatal;
-use balsa_consensus::metrics::Metrics;
-use balsa_consensus::node::{self, Node};
+use balsa_consensus::start;
 use balsa_consensus::{heal, meta};
 use balsa_engine::storage::{Files, needs_conversion};
+use balsa_replica::Replica;
+use balsa_telemetry::metrics::Metrics;
 use balsa_tls::Identity;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -35,7 +36,7 @@ const ABANDON_TIMEOUT: Duration = Duration::from_millis(500);
 pub enum Error {
     /// The node itself.
     #[error(transparent)]
-    Node(#[from] node::Error),
+    Node(#[from] start::Error),
     /// A port or a socket cannot be listened on.
     #[error("cannot listen on {addr} ({key} in [node]): {error}; is another node running?")]
     Listen {
@@ -66,7 +67,7 @@ pub enum Stop {
 /// Runs a node until `stops` has a request, which a second one hurries. `on_level` is called with
 /// each new log level of its file.
 ///
-/// After [`node::Error::Damaged`], a new process heals the node. This one has threads that still
+/// After [`start::Error::Damaged`], a new process heals the node. This one has threads that still
 /// use the data directory.
 pub async fn serve(
     config: Config,
@@ -98,8 +99,8 @@ pub async fn serve(
         let converts = needs_conversion(&Files, data_dir).unwrap_or(false);
         doing.send_replace(if converts { CONVERTING } else { OPENING }.into());
         let peer_port = peer_port.listen()?;
-        let node = Node::open(consensus, files, &fatal).await;
-        let damaged = |error| heal::damage(data_dir).map_or(error, node::Error::Damaged);
+        let node = Replica::open(consensus, files, &fatal).await;
+        let damaged = |error| heal::damage(data_dir).map_or(error, start::Error::Damaged);
         Ok::<_, Error>((node.map_err(damaged)?, peer_port))
     };
     let (node, peer_port) = tokio::select! {
@@ -164,23 +165,23 @@ pub async fn serve(
                 node.abandon().await;
                 let stopped = async { tokio::join!(clients.stop(), others.stop()) };
                 let _ = timeout(ABANDON_TIMEOUT, stopped).await;
-                return Err(node::Error::Damaged(damage).into());
+                return Err(start::Error::Damaged(damage).into());
             }
             tokio::join!(clients.stop(), others.stop());
             node.traces().stop().await;
-            Err(node::Error::Fault(why).into())
+            Err(start::Error::Fault(why).into())
         }
         why = node.retires() => {
             tokio::join!(clients.stop(), others.stop());
             node.close().await?;
-            Err(node::Error::Retired(why).into())
+            Err(start::Error::Retired(why).into())
         }
     }
 }
 
 /// The node is unready at once and transfers leadership. Clients are served for `wait`, in which
 /// load balancers notice.
-async fn leave(node: &Node, wait: Duration, stops: &mut mpsc::Receiver<Stop>) {
+async fn leave(node: &Replica, wait: Duration, stops: &mut mpsc::Receiver<Stop>) {
     tracing::info!("stopping: not ready any more, transferring leadership");
     // A node that has never been ready was sent no clients.
     if node.leave().await && !wait.is_zero() {

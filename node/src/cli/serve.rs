@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use balsa_consensus::node;
+use balsa_consensus::start;
 use balsa_server::config::{self, Config, LogFormat, Source};
 use balsa_server::run::{self, Stop};
 use balsa_server::transport::descriptors;
@@ -78,7 +78,7 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
-    balsa_consensus::fatal::count_panics();
+    balsa_telemetry::panics::count_panics();
     descriptors::raise_limit();
     tokio::spawn(crate::return_free_memory());
     let set_level = move |level_of_file| {
@@ -89,7 +89,7 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
     let mut stops = stops();
     let code = match run::serve(config, set_level, &mut stops).await {
         Ok(()) => 0,
-        Err(run::Error::Node(node::Error::Damaged(damage))) if stops.is_empty() => {
+        Err(run::Error::Node(start::Error::Damaged(damage))) if stops.is_empty() => {
             tracing::error!("{damage}; this node starts over, to heal itself");
             tracing::error!("cannot start over: {}; start this node again", start_over());
             1
@@ -97,7 +97,7 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
         Err(error) => {
             tracing::error!("{error}");
             match error {
-                run::Error::Node(node::Error::Retired(_)) => node::EXIT_RETIRED.into(),
+                run::Error::Node(start::Error::Retired(_)) => start::EXIT_RETIRED.into(),
                 run::Error::NoTlsMode(_) | run::Error::Certificates(_) => config::EXIT_CODE.into(),
                 _ => 1,
             }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use balsa_client::{Call, Kind};
-use balsa_consensus::testing::exposition::{self, Family};
+use balsa_telemetry::testing::exposition::{self, Family};
 use tokio::process::Command;
 
 use crate::harness::{Cluster, Node, SLOW_ELECTIONS, Setup, balsa, run, until};

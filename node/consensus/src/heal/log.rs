@@ -57,7 +57,7 @@ mod tests {
     use crate::raft::apply::Applier;
     use crate::raft::codec::log_id;
     use crate::raft::types::{Entry, Membership, TypeConfig, Vote};
-    use crate::traces::Traces;
+    use balsa_telemetry::traces::Traces;
 
     const OWN: NodeId = NodeId(1);
 

@@ -12,7 +12,7 @@ use crate::meta;
 const FILE: &str = "members";
 
 /// Stores the peer addresses of the other members, unless the file has them.
-pub(crate) fn store(data_dir: &Path, addrs: &[String]) -> Result<(), meta::Error> {
+pub fn store(data_dir: &Path, addrs: &[String]) -> Result<(), meta::Error> {
     if load(data_dir).as_deref() == Some(addrs) {
         return Ok(());
     }

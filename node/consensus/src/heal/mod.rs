@@ -10,7 +10,7 @@
 //! crash at any step, the node is either healed or heals again.
 
 mod log;
-pub(crate) mod members;
+pub mod members;
 mod source;
 
 use std::fs;
@@ -27,9 +27,9 @@ use self::source::Sources;
 use crate::config::Config;
 use crate::log_store::LogStore;
 use crate::meta::{self, Meta};
-use crate::node::{Error, blocking, open_log};
 use crate::raft::codec::ToRaft;
 use crate::raft::peers::Peers;
+use crate::start::{Error, blocking, open_log};
 
 /// Says what was damaged. Its time of modification is that of the last healing.
 const HEALED: &str = "healed";
@@ -95,17 +95,17 @@ pub fn damage(data_dir: &Path) -> Option<String> {
 }
 
 /// Marks a state as damaged whose pages are all right.
-pub(crate) fn mark(data_dir: &Path, damage: &str) -> Result<(), meta::Error> {
+pub fn mark(data_dir: &Path, damage: &str) -> Result<(), meta::Error> {
     meta::replace(&data_dir.join("state"), "damaged", &format!("{damage}\n"))
 }
 
 /// The file with the state's pages.
-pub(crate) fn state_file(data_dir: &Path) -> PathBuf {
+pub fn state_file(data_dir: &Path) -> PathBuf {
     data_dir.join("state/state.redb")
 }
 
 /// When the node in `data_dir` last healed.
-pub(crate) fn healed_at(data_dir: &Path) -> Option<SystemTime> {
+pub fn healed_at(data_dir: &Path) -> Option<SystemTime> {
     modified(&data_dir.join(HEALED))
 }
 

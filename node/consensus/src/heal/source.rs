@@ -15,10 +15,10 @@ use tonic::{Code, Status};
 
 use super::{Obstacle, members, state_file};
 use crate::config::Config;
-use crate::node::blocking;
 use crate::raft::bootstrap::identify_at;
 use crate::raft::peers::{Peers, Purpose};
 use crate::raft::snapshot::{self, TooLittle};
+use crate::start::blocking;
 
 /// How long a node waits for a member that begins to send. After a power cut, the others may need
 /// minutes to start.

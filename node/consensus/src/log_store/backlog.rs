@@ -11,14 +11,16 @@ use tokio::sync::watch;
 pub struct Backlog(watch::Sender<usize>);
 
 impl Backlog {
-    pub(crate) fn add(&self, bytes: usize) {
+    /// Counts bytes that were queued.
+    pub fn add(&self, bytes: usize) {
         self.0.send_if_modified(|all| {
             *all += bytes;
             false
         });
     }
 
-    pub(crate) fn remove(&self, bytes: usize) {
+    /// Stops counting bytes that were synced.
+    pub fn remove(&self, bytes: usize) {
         self.0.send_if_modified(|all| {
             let was_full = *all >= UNSYNCED_BYTES_MAX;
             *all -= bytes;

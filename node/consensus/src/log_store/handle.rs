@@ -6,12 +6,13 @@ use std::sync::{Arc, Weak};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::SetOnce;
 
+use super::Backlog;
 use super::Options;
 use super::error::Error;
 use super::index::Size;
-use super::metrics::Metrics;
 use super::view::View;
 use crate::raft::types::{LogId, Vote};
+use balsa_telemetry::log::LogMeter;
 
 /// Reads and watches the log. Clones are cheap, and see appended entries at once.
 #[derive(Debug, Clone)]
@@ -22,7 +23,8 @@ pub(super) struct Shared {
     pub(super) options: Options,
     pub(super) salt: u32,
     pub(super) view: Mutex<View>,
-    pub(super) metrics: Metrics,
+    pub(super) metrics: LogMeter,
+    pub(super) backlog: Backlog,
     /// Signals a change of `flushed`, `closed` or `fault`; used with the view's lock.
     changed: Condvar,
     /// Set when the log fails. Then the node has to stop.
@@ -38,7 +40,8 @@ impl LogHandle {
             options,
             salt,
             view: Mutex::new(view),
-            metrics: Metrics::default(),
+            metrics: LogMeter::default(),
+            backlog: Backlog::default(),
             changed: Condvar::new(),
             fault: SetOnce::new(),
         }))
@@ -137,7 +140,12 @@ impl LogHandle {
     }
 
     /// Counters of the log.
-    pub fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &LogMeter {
         &self.0.metrics
+    }
+
+    /// Records that are not synced yet.
+    pub fn backlog(&self) -> &Backlog {
+        &self.0.backlog
     }
 }

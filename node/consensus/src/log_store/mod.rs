@@ -37,7 +37,6 @@ mod dir;
 mod error;
 mod handle;
 mod index;
-mod metrics;
 mod reader;
 mod record;
 mod recover;
@@ -67,7 +66,6 @@ use self::dir::Dir;
 pub use self::error::{Damage, Error};
 pub use self::handle::{LogHandle, Pin};
 pub use self::index::Size;
-pub use self::metrics::Metrics;
 use self::record::Record;
 use self::recover::Recovered;
 pub use self::skipped::Skipped;
@@ -186,7 +184,7 @@ impl LogStore {
         self.log.check()?;
         batch.waiting.push(flushed);
         let queue = self.queue.as_ref().ok_or(Error::Closed)?;
-        self.log.metrics().backlog.add(batch.memory_bytes());
+        self.log.backlog().add(batch.memory_bytes());
         queue.send(batch).map_err(|SendError(_)| Error::Closed)
     }
 

@@ -114,7 +114,7 @@ impl Writer {
                 self.queue.try_iter().for_each(|more| batch.append(more));
                 let bytes = batch.memory_bytes();
                 let written = self.write(&mut batch);
-                self.log.metrics().backlog.remove(bytes);
+                self.log.backlog().remove(bytes);
                 (written, batch.waiting)
             }
             Err(_) if is_open => (self.seal().and_then(|()| self.retire()), Vec::new()),
@@ -193,7 +193,11 @@ impl Writer {
         self.tail.segment.write(bytes, self.tail.end)?;
         self.tail.segment.sync()?;
         let record_bytes = records.iter().map(|(_, size)| *size as u64).sum();
-        self.log.metrics().synced(records, record_bytes, watch.stop());
+        let indexes = records.iter().filter_map(|(record, _)| match record {
+            Record::Entry(id) => Some(id.index),
+            _ => None,
+        });
+        self.log.metrics().synced(indexes, record_bytes, watch.stop());
         let Self { log, state, tail, .. } = self;
         log.update(|view| {
             for (record, size) in records {

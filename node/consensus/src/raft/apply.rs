@@ -31,8 +31,8 @@ use super::types::{LogId, StoredMembership, TypeConfig, trace_of};
 use crate::deliver::{Deliver, Group};
 use crate::fatal::Fatal;
 use crate::log_store::LogHandle;
-use crate::measure::ApplyMeter;
-use crate::traces::Traces;
+use balsa_telemetry::measure::ApplyMeter;
+use balsa_telemetry::traces::Traces;
 
 /// Jobs in the queue: one being executed, the others ready.
 const QUEUE: usize = 4;

@@ -22,7 +22,7 @@ pub mod types;
 use balsa_engine::command::Executed;
 use balsa_protocol::peer as pb;
 
-use crate::service::ServiceError;
+use crate::error::ServiceError;
 
 /// openraft with our types.
 pub type Raft = openraft::Raft<types::TypeConfig, apply::Applier>;

@@ -44,7 +44,7 @@ use super::types::{Entry, Member, TypeConfig, Vote, trace_of};
 use crate::config;
 use crate::fatal::{Fatal, PanicGuard};
 use crate::log_store::Pin;
-use crate::traces::Parent;
+use balsa_telemetry::traces::Parent;
 
 /// For the start of a stream of appends, which takes several round trips on a new connection.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(3);

@@ -23,7 +23,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 use super::types::Member;
-use crate::measure::ReplicationMeter;
+use balsa_telemetry::measure::ReplicationMeter;
 
 /// The use of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

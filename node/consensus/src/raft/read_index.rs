@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::service::ServiceError;
+use crate::error::ServiceError;
 
 type Waiter = oneshot::Sender<Result<u64, ServiceError>>;
 

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::log_store::Pin;
-use crate::measure::{RECEIVED, ReplicationMeter, SENT};
+use balsa_telemetry::measure::{RECEIVED, ReplicationMeter, SENT};
 
 /// Chunks between the network and the disk, each about 1 MiB.
 const CHUNKS_QUEUED: usize = 4;

@@ -30,7 +30,7 @@ use super::snapshot::SnapshotData;
 use super::types::{Entry, LogId, StoredMembership, TypeConfig};
 use crate::fatal::Fatal;
 use crate::log_store::{LogStore, Options};
-use crate::traces::Traces;
+use balsa_telemetry::traces::Traces;
 
 /// The state machine as the suite sees it.
 struct Filled {

@@ -10,7 +10,7 @@ use openraft::impls::leader_id_std;
 use openraft::type_config::alias;
 use prost::Message;
 
-use crate::traces::Parent;
+use balsa_telemetry::traces::Parent;
 
 /// An encoded `balsa.command.v1.Command`.
 #[derive(Clone)]
@@ -95,10 +95,15 @@ pub type Membership = openraft::Membership<NodeId, Member>;
 /// A membership and the id of its entry.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 
-/// The parent span of an entry, if it is traced.
-pub fn trace_of(entry: &Entry) -> Option<&Parent> {
+/// The command of an entry, unless it is one of Raft's own.
+pub fn command_of(entry: &Entry) -> Option<&Command> {
     match &entry.payload {
-        openraft::EntryPayload::Normal(command) => command.trace.as_deref(),
+        openraft::EntryPayload::Normal(command) => Some(command),
         _ => None,
     }
+}
+
+/// The parent span of an entry, if it is traced.
+pub fn trace_of(entry: &Entry) -> Option<&Parent> {
+    command_of(entry)?.trace.as_deref()
 }

@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_consensus::service::ServiceError;
 use balsa_engine::policy::{OPERATOR, Policy};
 use balsa_engine::wasm::{Method, MethodKind};
 use balsa_protocol::admin::operator_server;
 use balsa_protocol::limits::METHOD_BYTES_MAX;
 use balsa_protocol::peer::peer_server;
 use balsa_protocol::{DOMAIN, Reason};
+use balsa_replica::service::ServiceError;
 use balsa_tls::{Identity, Mode, Presented};
 use http::HeaderMap;
 use tonic::{Code, Status};

@@ -7,9 +7,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_consensus::node::Node;
 use balsa_consensus::raft::peers::{MESSAGE_BYTES_MAX, Peers};
-use balsa_consensus::service::{AdminBackend, Backend, PushPermit, ServiceError};
 use balsa_engine::wasm::Module;
 use balsa_protocol::Reason;
 use balsa_protocol::admin as pb;
@@ -18,6 +16,8 @@ use balsa_protocol::admin::operator_server::{Operator, OperatorServer};
 use balsa_protocol::limits::{MODULE_BYTES_MAX, PUSHED_BY_BYTES_MAX, SERVICE_REQUEST_BYTES_MAX};
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::peer_server::PeerServer;
+use balsa_replica::Replica;
+use balsa_replica::service::{AdminBackend, Backend, PushPermit, ServiceError};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::{HeaderValue, Method, StatusCode, Version};
@@ -67,11 +67,11 @@ impl<B: Backend + AdminBackend> AdminApi<B> {
     }
 }
 
-impl AdminApi<Node> {
+impl AdminApi<Replica> {
     /// For operators and peers.
-    pub(crate) fn with_peers(node: Node, access: Access) -> Self {
+    pub(crate) fn with_peers(node: Replica, access: Access) -> Self {
         let peers = Some(node.peers().clone());
-        let server = PeerServer::new(node.clone())
+        let server = PeerServer::new(node.peer_service())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let operators = Self::new(node, access);

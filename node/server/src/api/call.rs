@@ -4,11 +4,6 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use balsa_consensus::metrics::Metrics;
-use balsa_consensus::service::{
-    self, AdminBackend, Backend, Execute, Permit, Query, ServiceError, Streaming,
-};
-use balsa_consensus::traces::Traces;
 use balsa_engine::wasm::MethodKind;
 use balsa_protocol::Reason;
 use balsa_protocol::admin::admin_server::AdminServer;
@@ -16,6 +11,11 @@ use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::{
     CALL_BYTES, LIVE_STREAM_BYTES, METHOD_BYTES_MAX, SERVICE_REQUEST_BYTES_MAX,
 };
+use balsa_replica::service::{
+    self, AdminBackend, Backend, Execute, Permit, Query, ServiceError, Streaming,
+};
+use balsa_telemetry::metrics::Metrics;
+use balsa_telemetry::traces::Traces;
 use bytes::Bytes;
 use futures::future::pending;
 use futures::{FutureExt, StreamExt, stream};

@@ -9,11 +9,11 @@
 
 use std::sync::Arc;
 
-use balsa_consensus::service::{Backend, Execute, Outcomes, ServiceError};
 use balsa_engine::command::Executed;
 use balsa_engine::state_machine::key_in_stream;
 use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::STREAM_BYTES_MAX;
+use balsa_replica::service::{Backend, Execute, Outcomes, ServiceError};
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::{self, ReadyChunks, StreamExt};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use balsa_consensus::service::Backend;
 use balsa_engine::policy::{Caller, Policy};
+use balsa_replica::service::Backend;
 use balsa_tls::Presented;
 use futures::future::{BoxFuture, FutureExt, pending};
 use tonic::Status;

@@ -7,7 +7,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balsa_consensus::service::Backend;
+use balsa_replica::service::Backend;
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio_stream::wrappers::IntervalStream;
 use tonic::{Request, Response, Status};

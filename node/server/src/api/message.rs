@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use balsa_consensus::service::Consistency;
 use balsa_protocol::Reason;
 use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::{IDEMPOTENCY_KEY_BYTES_MAX, REQUEST_BYTES_MAX};
+use balsa_replica::service::Consistency;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::{FutureExt, stream};

@@ -1,10 +1,10 @@
 //! The APIs: one for clients, and one for operators and peers.
 //!
-//! Clients speak gRPC, or one of the protocols that [`web`] translates to it. A request to the
-//! client API ([`call`]) is one of three things:
+//! Each request of a client arrives in [`entry`]. It is gRPC, or of a protocol that [`web`]
+//! translates to it. Such a [`call`] is one of three things:
 //!
 //! 1. a **method of an active module**, the hot path. [`routes`] finds it, [`message`] reads
-//!    metadata and message, and the [`Backend`](balsa_consensus::service::Backend) gets the bytes;
+//!    metadata and message, and the [`Backend`](balsa_replica::service::Backend) gets the bytes;
 //! 2. one of the node's own [`services`] ([`health`], [`reflection`], [`admin`]);
 //! 3. **unknown**: the catalog is refreshed once before the answer is UNIMPLEMENTED, which clients
 //!    never retry.
@@ -25,6 +25,7 @@ mod call;
 mod canonical;
 mod commands;
 mod credential;
+mod entry;
 mod examples;
 mod gzip;
 mod health;
@@ -56,11 +57,12 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::access::Access;
 pub(crate) use self::admin::AdminApi;
+pub(crate) use self::entry::ClientApi;
 pub(crate) use self::issuers::{Issuers, KeySet};
 pub use self::rows::RowDecoder;
 pub(crate) use self::sessions::Sessions;
+pub(crate) use self::web::Origins;
 pub use self::web::rest::RestPaths;
-pub(crate) use self::web::{ClientApi, Origins};
 use crate::transport::descriptors::connections;
 use crate::transport::{Budgets, Port};
 

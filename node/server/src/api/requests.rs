@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use balsa_consensus::service::ServiceError;
 use balsa_protocol::Reason;
 use balsa_protocol::limits::{LIVE_STREAM_BYTES, PUSHBACK_MS, REQUEST_BYTES_MAX};
+use balsa_replica::service::ServiceError;
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, pending};
 use futures::stream::{self, BoxStream};

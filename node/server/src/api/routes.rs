@@ -8,11 +8,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use balsa_consensus::measure::CallMeter;
-use balsa_consensus::metrics::Metrics;
-use balsa_consensus::traces::ActiveSpan;
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::Method;
+use balsa_telemetry::measure::CallMeter;
+use balsa_telemetry::metrics::Metrics;
+use balsa_telemetry::traces::ActiveSpan;
 use bytes::Bytes;
 use tokio::time::Instant;
 use tonic::{Code, Status};

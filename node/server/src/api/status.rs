@@ -10,11 +10,11 @@
 
 use std::collections::HashMap;
 
-use balsa_consensus::service::ServiceError;
 use balsa_engine::command::{Executed, GuestStatus, Outcome, Refusal, TrapClass};
 use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::{PUSHBACK_MS, RESULT_BYTES_MAX};
 use balsa_protocol::{DOMAIN, Reason};
+use balsa_replica::service::ServiceError;
 use bytes::Bytes;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};

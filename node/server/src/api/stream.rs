@@ -12,8 +12,8 @@
 
 use std::sync::Arc;
 
-use balsa_consensus::service::ServiceError;
-use balsa_consensus::stream::{Event, Messages};
+use balsa_replica::service::ServiceError;
+use balsa_replica::stream::{Event, Messages};
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, FutureExt, select};
 use futures::stream::{self, BoxStream, StreamExt};

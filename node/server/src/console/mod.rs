@@ -44,7 +44,7 @@ pub fn asset(path: &str, if_none_match: Option<&str>) -> Option<Response<Body>> 
 
 #[cfg(test)]
 mod tests {
-    use balsa_consensus::measure::LATENCY_NS;
+    use balsa_telemetry::measure::LATENCY_NS;
     use http_body_util::BodyExt;
 
     use super::*;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use balsa_consensus::desired::next_policy;
 use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::policy::{Caller, Policy};
 use balsa_engine::wasm::MethodKind;
+use balsa_replica::desired::next_policy;
 use balsa_tls::Mode;
 use balsa_tls::create::Authority;
 use proptest::prelude::*;

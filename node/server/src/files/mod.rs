@@ -6,7 +6,7 @@
 //! the desired modules unchanged. Access control follows every section and file that is valid.
 //!
 //! Files only propose changes: each node announces its desired state, and the leader proposes what
-//! a majority of the voters agrees on ([`balsa_consensus::desired`]). The log level and
+//! a majority of the voters agrees on ([`balsa_replica::desired`]). The log level and
 //! [`security`] are local to each node.
 //!
 //! Polling also works where inotify does not: links replaced by the kubelet, overlay file systems
@@ -25,11 +25,11 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use balsa_consensus::desired::{FileState, Held};
 use balsa_consensus::fatal::Fatal;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command::{ModuleLimits, Policy};
+use balsa_replica::desired::{FileState, Held};
 use balsa_tls::{FILES, Mode};
 use bytes::Bytes;
 use prost::Message;

@@ -137,11 +137,11 @@ impl Service for Fragile {
 
 #[tokio::test]
 async fn a_panic_ends_only_its_connection_and_is_counted() {
-    balsa_consensus::fatal::count_panics();
+    balsa_telemetry::panics::count_panics();
     let addr = serve_with(&Identity::default(), Fragile).await;
     let mut other = TcpStream::connect(addr).await.unwrap();
     let mut stream = TcpStream::connect(addr).await.unwrap();
-    let metrics = balsa_consensus::metrics::Metrics::new();
+    let metrics = balsa_telemetry::metrics::Metrics::new();
     let before = metrics.panics.get();
     stream.write_all(b"GET /panic HTTP/1.1\r\nhost: balsa\r\n\r\n").await.unwrap();
     assert_eq!(stream.read_to_end(&mut Vec::new()).await.unwrap_or(0), 0);

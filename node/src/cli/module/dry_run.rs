@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_client::Code;
-use balsa_consensus::service::why_refused;
 use balsa_engine::command::{Outcome, apply_version};
 use balsa_engine::guest_log::{GuestLog, TARGET};
 use balsa_engine::state_machine::collections::kind;
@@ -27,6 +26,7 @@ use balsa_protocol::command::command::Kind;
 use balsa_protocol::command::{self as pb, Activated};
 use balsa_protocol::ids::{ModuleHash, short};
 use balsa_protocol::raft::{Entry, entry::Payload};
+use balsa_replica::service::why_refused;
 use balsa_sdk::Item;
 use balsa_sdk::abi::RECORD;
 use balsa_server::api::RowDecoder;

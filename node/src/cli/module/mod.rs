@@ -20,12 +20,12 @@ use std::fmt::Write as _;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use balsa_consensus::service::why_refused;
 use balsa_engine::wasm::{self, Engine, Inspection, Module, Rejection};
 use balsa_protocol::admin::ModuleRetryRequest;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activated, Activation};
 use balsa_protocol::ids::short;
+use balsa_replica::service::why_refused;
 use balsa_server::files::binary;
 use serde_json::json;
 

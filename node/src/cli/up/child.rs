@@ -3,7 +3,7 @@
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use balsa_consensus::node;
+use balsa_consensus::start;
 use balsa_server::config;
 use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
 use tokio::process::{Child, Command};
@@ -41,7 +41,7 @@ pub(super) async fn supervise(
         };
         let Some(status) = status else { return 0 };
         let code = status.code().and_then(|code| u8::try_from(code).ok());
-        if let Some(code @ (config::EXIT_CODE | node::EXIT_RETIRED)) = code {
+        if let Some(code @ (config::EXIT_CODE | start::EXIT_RETIRED)) = code {
             return code;
         }
         if !restart {

@@ -112,7 +112,7 @@ async fn a_node_that_dies_is_restarted_unless_its_data_is_retired() {
     let mark = mark.display();
     let node = Node::start(&format!("[ -e {mark} ] && exit 6; touch {mark}; kill -9 $$"), DEADLINE);
     node.page.shows("balsa-0 | signal: 9 (SIGKILL); restarting in 1 s").await;
-    assert_eq!(node.ends().await, balsa_consensus::node::EXIT_RETIRED);
+    assert_eq!(node.ends().await, balsa_consensus::start::EXIT_RETIRED);
 }
 
 #[tokio::test]

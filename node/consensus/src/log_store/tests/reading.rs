@@ -10,9 +10,10 @@ use openraft::storage::{IOFlushed, RaftLogReader};
 use super::all;
 use super::rig::{Rig, small};
 use crate::log_store::segment::segment_name;
-use crate::log_store::{Damage, Error, LogHandle, Metrics, Options};
+use crate::log_store::{Damage, Error, LogHandle, Options};
 use crate::raft::codec::log_id;
 use crate::raft::types::Entry;
+use balsa_telemetry::log::LogMeter;
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     futures::FutureExt::now_or_never(future).expect("reading never waits")
@@ -101,7 +102,7 @@ fn read_entries_are_counted_by_their_source() {
 #[test]
 fn new_segments_are_counted_and_so_are_waits_for_their_files() {
     let (mut rig, handle) = written(100);
-    let Metrics { segments_begun, segment_waits, .. } = handle.metrics();
+    let LogMeter { segments_begun, segment_waits, .. } = handle.metrics();
     let begun = segments_begun.get();
     assert_eq!(begun + 1, handle.size().segments);
     assert_eq!(segment_waits.get(), begun, "one batch has filled them all");

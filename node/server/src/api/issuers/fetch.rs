@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use balsa_consensus::desired::IssuerState;
 use balsa_engine::clock::wall_clock_ms;
+use balsa_replica::desired::IssuerState;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

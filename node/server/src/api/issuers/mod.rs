@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use balsa_consensus::desired::IssuerState;
 use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::policy::Policy;
+use balsa_replica::desired::IssuerState;
 use futures::future::join_all;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Header, Validation, dangerous, decode, decode_header};

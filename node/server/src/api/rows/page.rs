@@ -1,12 +1,12 @@
 //! `Operator/Rows`: a page of rows, looked up and decoded.
 
-use balsa_consensus::service::{AdminBackend, Backend};
 use balsa_engine::state_machine::typed_keys::{self, OWN, kind_name};
 use balsa_engine::storage::keys::after_prefix;
 use balsa_engine::wasm::Module;
 use balsa_protocol::Reason;
 use balsa_protocol::admin::{RowsCollection, RowsRequest, RowsResponse};
 use balsa_protocol::limits::PAGE_BYTES_MAX;
+use balsa_replica::service::{AdminBackend, Backend};
 use balsa_sdk::abi::{Declaration, Kind};
 use bytes::Bytes;
 use prost::Message;

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use balsa_consensus::service::{Consistency, ServiceError};
-use balsa_consensus::testing::spans::Spans;
 use balsa_engine::command::Executed;
 use balsa_engine::command::{GuestStatus, Outcome, Refusal, TrapClass};
 use balsa_protocol::limits::{PUSHBACK_MS, REQUEST_BYTES_MAX, RESULT_BYTES_MAX};
+use balsa_replica::service::{Consistency, ServiceError};
+use balsa_telemetry::testing::spans::Spans;
 use bytes::Bytes;
 use tonic::Code;
 

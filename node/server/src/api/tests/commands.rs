@@ -4,11 +4,11 @@ use std::future::ready;
 use std::time::{Duration, Instant};
 
 use balsa_client::RawCodec;
-use balsa_consensus::service::ServiceError;
-use balsa_consensus::testing::spans::Spans;
 use balsa_engine::command::{Executed, GuestStatus, Outcome};
 use balsa_engine::state_machine::key_in_stream;
 use balsa_protocol::limits::{IDEMPOTENCY_KEY_BYTES_MAX, REQUEST_BYTES_MAX, STREAM_BYTES_MAX};
+use balsa_replica::service::ServiceError;
+use balsa_telemetry::testing::spans::Spans;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::uri::PathAndQuery;

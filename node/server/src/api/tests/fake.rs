@@ -7,11 +7,6 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use balsa_consensus::deliver::Deliver;
-use balsa_consensus::service::{
-    AdminBackend, Backend, BackupStream, Commands, Events, Execute, Memory, Outcomes, PushPermit,
-    Query, Requests, ServiceError, Streaming, Turn,
-};
-use balsa_consensus::stream::{self, Sender};
 use balsa_engine::command::Executed;
 use balsa_engine::command::Outcome;
 use balsa_engine::policy::Policy;
@@ -24,6 +19,11 @@ use balsa_protocol::limits::PUSHES_MAX;
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 use balsa_protocol::{admin, command};
+use balsa_replica::service::{
+    AdminBackend, Backend, BackupStream, Commands, Events, Execute, Memory, Outcomes, PushPermit,
+    Query, Requests, ServiceError, Streaming, Turn,
+};
+use balsa_replica::stream::{self, Sender};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;

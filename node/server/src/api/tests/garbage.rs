@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use balsa_consensus::metrics::Metrics;
 use balsa_engine::testing::{cases, engine};
 use balsa_engine::wasm::{METADATA_SECTION, Module};
 use balsa_protocol::command::{Policy, Token};
+use balsa_telemetry::metrics::Metrics;
 use http_body_util::BodyExt;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;

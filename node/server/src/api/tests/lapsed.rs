@@ -49,7 +49,7 @@ fn with<T>(token: Option<&str>, message: T) -> Request<T> {
 struct Streams {
     requests: Vec<mpsc::Sender<Bytes>>,
     responses: Vec<Streaming<Bytes>>,
-    _senders: Vec<std::sync::Arc<balsa_consensus::stream::Sender>>,
+    _senders: Vec<std::sync::Arc<balsa_replica::stream::Sender>>,
 }
 
 impl Streams {

@@ -23,10 +23,10 @@ mod web;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balsa_consensus::metrics::Metrics;
-use balsa_consensus::service::Backend;
-use balsa_consensus::testing::spans::{Spans, attribute};
-use balsa_consensus::traces::Traces;
+use balsa_replica::service::Backend;
+use balsa_telemetry::metrics::Metrics;
+use balsa_telemetry::testing::spans::{Spans, attribute};
+use balsa_telemetry::traces::Traces;
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt, Full};

@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::time::Instant;
 
-use balsa_consensus::service::ServiceError;
-use balsa_consensus::stream::Sender;
 use balsa_engine::command::{Executed, Outcome};
 use balsa_protocol::command::{Policy, Token};
 use balsa_protocol::limits::{REQUEST_BYTES_MAX, REQUEST_TEXT_BYTES_MAX, VALUE_BYTES_MAX};
+use balsa_replica::service::ServiceError;
+use balsa_replica::stream::Sender;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_consensus::stream::Sender;
+use balsa_replica::stream::Sender;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use tempfile::TempDir;

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use balsa_client::RawCodec;
-use balsa_consensus::metrics::Metrics;
-use balsa_consensus::traces::Traces;
+use balsa_telemetry::metrics::Metrics;
+use balsa_telemetry::traces::Traces;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;

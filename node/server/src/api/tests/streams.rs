@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use balsa_consensus::service::{Consistency, ServiceError};
-use balsa_consensus::stream::{Sender, Undelivered};
-use balsa_consensus::testing::spans::Spans;
 use balsa_engine::command::Executed;
 use balsa_engine::command::{GuestStatus, Outcome, TrapClass};
 use balsa_protocol::limits::{STREAM_BYTES_MAX, STREAMS_MAX};
+use balsa_replica::service::{Consistency, ServiceError};
+use balsa_replica::stream::{Sender, Undelivered};
+use balsa_telemetry::testing::spans::Spans;
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt, Full};

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use balsa_consensus::service::ServiceError;
 use balsa_engine::command::{Executed, GuestStatus, Outcome, TrapClass};
 use balsa_engine::testing::Text;
 use balsa_protocol::command::{Policy, Rule, Token};
 use balsa_protocol::limits::{JSON_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX};
+use balsa_replica::service::ServiceError;
 use balsa_tls::Mode;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

@@ -11,9 +11,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use balsa_consensus::service::ServiceError;
 use balsa_engine::wasm::MethodKind;
 use balsa_protocol::Reason;
+use balsa_replica::service::ServiceError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};

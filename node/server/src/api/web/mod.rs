@@ -28,12 +28,10 @@ mod unread;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use balsa_consensus::metrics::Metrics;
-use balsa_consensus::service::{AdminBackend, Backend};
-use balsa_consensus::traces::Traces;
 use balsa_engine::wasm::MethodKind;
 use balsa_protocol::Reason;
 use balsa_protocol::limits::CALL_BYTES;
+use balsa_replica::service::{AdminBackend, Backend};
 use bytes::Bytes;
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -41,11 +39,10 @@ use http::header::{
     ACCESS_CONTROL_REQUEST_METHOD, ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, IF_NONE_MATCH,
     X_CONTENT_TYPE_OPTIONS,
 };
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
-use http_body_util::{Either, Full};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use prost_reflect::MethodDescriptor;
-use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -59,7 +56,7 @@ use super::call::GrpcService;
 use super::message;
 use super::status::failure;
 use crate::console;
-use crate::transport::{Service, Share, Usage};
+use crate::transport::{Share, Usage};
 
 const OPENAPI: &str = "/openapi.json";
 /// More is not copied or encoded on the network thread.
@@ -74,28 +71,23 @@ This port serves gRPC over HTTP/2, and JSON, Connect and gRPC-Web also over HTTP
 Probes and metrics are at http_addr, port 6080 unless configured otherwise.
 ";
 
-/// The API for clients.
-pub(crate) struct ClientApi<B: Backend> {
-    grpc: GrpcService<B>,
+/// Translates requests that are not gRPC.
+pub(super) struct WebApi<B: Backend> {
+    grpc: Arc<GrpcService<B>>,
     backend: B,
     access: Access,
 }
 
-impl<B: Backend + AdminBackend> ClientApi<B> {
-    /// `stopping` is cancelled when the node stops.
-    pub(crate) fn new(
-        backend: B,
-        traces: Traces,
-        metrics: Arc<Metrics>,
-        stopping: CancellationToken,
-        access: Access,
-    ) -> Self {
-        let grpc = GrpcService::new(backend.clone(), traces, metrics, stopping, access.clone());
+impl<B: Backend + AdminBackend> WebApi<B> {
+    pub(super) fn new(grpc: Arc<GrpcService<B>>, backend: B, access: Access) -> Self {
         Self { grpc, backend, access }
     }
 
-    /// Answers a request that is not gRPC.
-    async fn web(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
+    pub(super) async fn answer(
+        &self,
+        request: Request<Incoming>,
+        usage: &Arc<Usage>,
+    ) -> Response<Body> {
         let is_head = request.method() == Method::HEAD;
         let (request, unread) = unread::watch(request);
         let mut response = self.respond(request, usage).await;
@@ -233,19 +225,6 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
         let json = HeaderValue::from_static("application/json");
         response.headers_mut().insert(CONTENT_TYPE, json);
         Ok(response)
-    }
-}
-
-impl<B: Backend + AdminBackend> Service for ClientApi<B> {
-    async fn answer(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
-        let is_grpc = message::is_grpc(request.headers())
-            && request.method() == Method::POST
-            && request.version() == Version::HTTP_2;
-        match is_grpc {
-            true => self.grpc.answer(request.map(Either::Left), usage).await,
-            // Boxed, so that the future of a gRPC call has no room for this one.
-            false => Box::pin(self.web(request, usage)).await,
-        }
     }
 }
 

@@ -1,0 +1,171 @@
+//! Raft's messages from other nodes. The caller has admitted their sender, `from`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use balsa_engine::state_machine::Received;
+use balsa_protocol::ids::NodeId;
+use balsa_protocol::peer as pb;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use openraft::raft::{StreamAppendResult, TransferLeaderRequest, VoteRequest};
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use tonic::{Status, Streaming};
+
+use crate::cluster::Cluster;
+use crate::raft::codec::{ToPb, ToRaft};
+use crate::raft::plausible::{check, check_append};
+use crate::raft::snapshot::SnapshotData;
+use crate::raft::types::TypeConfig;
+
+impl Cluster {
+    /// Refuses all further messages, because this node's state is not the cluster's.
+    pub fn fence(&self) {
+        self.is_fenced.store(true, Ordering::Relaxed);
+    }
+
+    /// This node's term, unless it is fenced.
+    fn open_term(&self) -> Result<u64, Status> {
+        if self.is_fenced.load(Ordering::Relaxed) {
+            return Err(unavailable("this node has fenced itself"));
+        }
+        Ok(self.term())
+    }
+
+    /// Appends a stream of entries. It ends with the first message that is refused.
+    pub fn append(
+        self: &Arc<Self>,
+        from: NodeId,
+        inbound: Streaming<pb::AppendRequest>,
+    ) -> Result<BoxStream<'static, Result<pb::AppendResponse, Status>>, Status> {
+        self.open_term()?;
+        let cluster = self.clone();
+        let requests = tokio_stream::StreamExt::map_while(inbound, move |message| {
+            let request = message.ok()?.raft().inspect_err(
+                |error| tracing::error!(%from, %error, "a peer sent an append that cannot be read"),
+            );
+            let (request, term) = (request.ok()?, cluster.open_term().ok()?);
+            let checked = check_append(term, from, &request)
+                .inspect_err(|error| tracing::debug!(%from, %error, "an append is refused"));
+            checked.is_ok().then_some(request)
+        });
+        let backlog = self.log.backlog().clone();
+        let requests = requests.then(move |request| {
+            let backlog = (!request.entries.is_empty()).then(|| backlog.clone());
+            async move {
+                if let Some(backlog) = backlog {
+                    backlog.has_room().await;
+                }
+                request
+            }
+        });
+        let answers = self.raft.stream_append(requests);
+        Ok(answers.map(|answer| Ok(answer.map_err(unavailable)?.pb())).boxed())
+    }
+
+    /// Answers a heartbeat.
+    pub async fn heartbeat(
+        &self,
+        from: NodeId,
+        message: pb::AppendRequest,
+    ) -> Result<pb::AppendResponse, Status> {
+        let request = message.raft().map_err(malformed)?;
+        check_append(self.open_term()?, from, &request).map_err(malformed)?;
+        let prev = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let response = self.raft.append_entries(request).await.map_err(unavailable)?;
+        let result: StreamAppendResult<TypeConfig> = response.into_stream_result(prev, last);
+        Ok(result.pb())
+    }
+
+    /// Answers a candidate.
+    pub async fn vote(
+        &self,
+        from: NodeId,
+        message: pb::VoteRequest,
+    ) -> Result<pb::VoteResponse, Status> {
+        Ok(self.raft.vote(self.checked_vote(from, message)?).await.map_err(unavailable)?.pb())
+    }
+
+    /// Answers a node that asks whether it could win.
+    pub async fn pre_vote(
+        &self,
+        from: NodeId,
+        message: pb::VoteRequest,
+    ) -> Result<pb::VoteResponse, Status> {
+        Ok(self.raft.pre_vote(self.checked_vote(from, message)?).await.map_err(unavailable)?.pb())
+    }
+
+    fn checked_vote(
+        &self,
+        from: NodeId,
+        message: pb::VoteRequest,
+    ) -> Result<VoteRequest<TypeConfig>, Status> {
+        let request = message.raft();
+        check(self.open_term()?, from, &request.vote, request.last_log_id).map_err(malformed)?;
+        Ok(request)
+    }
+
+    /// Installs a snapshot, which `receive` stores once its header is accepted.
+    pub async fn install<Receiving>(
+        &self,
+        from: NodeId,
+        mut inbound: Streaming<pb::SnapshotChunk>,
+        receive: impl FnOnce(Streaming<pb::SnapshotChunk>) -> Receiving,
+    ) -> Result<pb::SnapshotResponse, Status>
+    where
+        Receiving: Future<Output = Result<Received, Status>>,
+    {
+        let Some(pb::snapshot_chunk::Part::Header(header)) =
+            inbound.message().await?.and_then(|chunk| chunk.part)
+        else {
+            return Err(Status::invalid_argument("a snapshot begins with its header"));
+        };
+        let vote = header.vote.unwrap_or_default().raft();
+        let meta = SnapshotMetaOf::<TypeConfig> {
+            last_log_id: header.last.map(ToRaft::raft),
+            last_membership: header.membership.unwrap_or_default().raft().map_err(malformed)?,
+        };
+        check(self.open_term()?, from, &vote, meta.last_log_id).map_err(malformed)?;
+        tracing::info!(%from, snapshot = %meta, "receiving a snapshot");
+        let snapshot = SnapshotData::Incoming(Box::new(receive(inbound).await?));
+        let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
+        let response =
+            self.raft.install_full_snapshot(vote, snapshot).await.map_err(unavailable)?;
+        Ok(pb::SnapshotResponse { vote: Some(response.vote.pb()) })
+    }
+
+    /// Notes that the leader hands over.
+    pub async fn take_transfer(
+        &self,
+        from: NodeId,
+        message: pb::TransferLeaderRequest,
+    ) -> Result<(), Status> {
+        // Only the leader itself may give up its lease; Raft compares the vote with its own.
+        let (leader, last) =
+            (message.from.unwrap_or_default().raft(), message.last.map(ToRaft::raft));
+        check(self.open_term()?, from, &leader, last).map_err(malformed)?;
+        let request = TransferLeaderRequest::new(leader, NodeId(message.to), last);
+        self.raft.handle_transfer_leader(request).await.map_err(unavailable)?.map_err(unavailable)
+    }
+
+    /// Says who this node is, to anyone.
+    pub async fn identify(&self) -> pb::IdentifyResponse {
+        self.identity.identify(&self.raft).await
+    }
+
+    /// Becomes a part of the cluster that `from` bootstraps.
+    pub async fn adopt(&self, from: NodeId, message: pb::AdoptRequest) -> Result<NodeId, Status> {
+        let adopted = self.identity.adopt(from, message, &self.raft, &self.peers).await;
+        adopted.map_err(Status::failed_precondition)
+    }
+}
+
+/// This node's Raft has stopped.
+fn unavailable(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+fn malformed(error: impl std::fmt::Display) -> Status {
+    Status::invalid_argument(error.to_string())
+}

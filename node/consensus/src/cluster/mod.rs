@@ -1,0 +1,462 @@
+//! The cluster as this node's Raft knows it: its leader, voters and members.
+
+mod inbound;
+mod proposing;
+mod settings;
+#[cfg(any(test, feature = "testing"))]
+#[allow(missing_docs, clippy::unwrap_used)]
+pub mod testing;
+
+pub use self::proposing::{LeaderTerm, MemberChange, Proposal};
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use balsa_protocol::ids::NodeId;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{ReadPolicy, ServerState};
+use parking_lot::Mutex;
+
+use self::settings::{identity, raft_config};
+use crate::config::Config;
+use crate::error::{Result, ServiceError};
+use crate::fatal::Fatal;
+use crate::log_store::{LogHandle, LogStore};
+use crate::meta::Meta;
+use crate::raft::Raft;
+use crate::raft::acks::Sent;
+use crate::raft::apply::Applier;
+use crate::raft::bootstrap::{Identity, NotYet, identify_at};
+use crate::raft::network::Network;
+use crate::raft::peers::Peers;
+use crate::raft::types::{LogId, Member, StoredMembership, TypeConfig};
+use crate::start::Error;
+
+/// How long another voter may take to become the leader.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a leader that was replaced may take to answer what is under way.
+const FAREWELL: Duration = Duration::from_secs(1);
+
+/// How long one confirmation of the leader may take. Queries with time left join the next one.
+pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Raft, and the connections to the other members.
+pub struct Cluster {
+    raft: Raft,
+    log: LogHandle,
+    peers: Peers,
+    network: Network,
+    identity: Identity,
+    server: WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>,
+    leader_changes: AtomicU64,
+    /// The last term in which this node has [resigned](Self::resign).
+    resigned: AtomicU64,
+    /// When the leader last changed.
+    leader_since: Mutex<Instant>,
+    /// The shortest and the longest.
+    election_timeout: (Duration, Duration),
+    /// Messages of other nodes are refused.
+    is_fenced: AtomicBool,
+}
+
+impl std::fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cluster")
+            .field("name", &self.own_name())
+            .field("id", &self.own_id())
+            .finish()
+    }
+}
+
+/// A node's place in Raft.
+#[derive(Debug, Clone, Copy)]
+pub struct Position {
+    /// What Raft says, also after this node has [resigned](Cluster::resign).
+    pub role: Role,
+    /// The current term.
+    pub term: u64,
+    /// The end of its log.
+    pub last_index: u64,
+    /// The cluster's commit index, as far as replication has told.
+    pub committed: Option<u64>,
+}
+
+/// What a node does in Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// It has won its term.
+    Leader,
+    /// It votes.
+    Follower,
+    /// It asks for votes.
+    Candidate,
+    /// It has no vote.
+    Learner,
+    /// Its Raft has ended.
+    Stopped,
+}
+
+/// The leader that this node follows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Leader {
+    /// This node itself.
+    This,
+    /// Another member.
+    Other(NodeId, Member),
+    /// None, as far as this node knows.
+    Unknown,
+}
+
+/// Converts openraft's error for a node that is not the leader.
+fn not_leader(to: ForwardToLeader<TypeConfig>) -> ServiceError {
+    ServiceError::NotLeader { leader: to.leader_node.map(|member| member.client_addr) }
+}
+
+impl Cluster {
+    /// Starts Raft. A fenced node takes no part in it.
+    pub async fn start(
+        config: &Config,
+        meta: Meta,
+        log_store: LogStore,
+        applier: Applier,
+        is_fenced: bool,
+        fatal: &Fatal,
+    ) -> Result<Self, Error> {
+        let peers = Peers::new(meta.node_id, meta.cluster_id, config.tls.clone());
+        let network = Network::new(peers, &config.raft, fatal.clone());
+        let (raft_config, log) = (Arc::new(raft_config(config)?), log_store.handle());
+        let raft = Raft::new(meta.node_id, raft_config, network.clone(), log_store, applier).await;
+        let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
+        if is_fenced {
+            raft.runtime_config().tick(false);
+            raft.runtime_config().elect(false);
+        }
+        let (raft_timeouts, ms) = (&config.raft, Duration::from_millis);
+        Ok(Self {
+            server: raft.server_metrics(),
+            raft,
+            log,
+            peers: network.peers.clone(),
+            network,
+            identity: identity(config, meta),
+            leader_changes: AtomicU64::new(0),
+            resigned: AtomicU64::new(u64::MAX),
+            leader_since: Mutex::new(Instant::now()),
+            election_timeout: (
+                ms(raft_timeouts.election_timeout_min_ms),
+                ms(raft_timeouts.election_timeout_max_ms),
+            ),
+            is_fenced: AtomicBool::new(is_fenced),
+        })
+    }
+
+    /// Stops Raft for good.
+    pub async fn stop(&self) -> Result<(), Error> {
+        self.raft.shutdown().await.map_err(|error| Error::Raft(error.to_string()))
+    }
+
+    /// Why Raft has stopped, if it has done so by itself.
+    pub async fn failure(&self) -> Option<String> {
+        match self.raft.with_raft_state(|_| ()).await {
+            Ok(()) | Err(openraft::errors::Fatal::Stopped) => None,
+            Err(error) => Some(format!("Raft stopped: {error}")),
+        }
+    }
+
+    /// Sets whether this node stands for elections.
+    pub fn elect(&self, stands: bool) {
+        self.raft.runtime_config().elect(stands);
+    }
+
+    /// The connections to other nodes.
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// Who this node is, and which cluster it looks for.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Makes a new cluster of the nodes in the configuration.
+    pub async fn bootstrap(&self) -> Result<(), NotYet> {
+        self.identity.bootstrap(&self.raft, &self.peers).await
+    }
+
+    /// The longest election timeout.
+    pub fn election_timeout(&self) -> Duration {
+        self.election_timeout.1
+    }
+
+    /// Logs that a peer's answers take too long, if they do.
+    pub fn warn_if_late(&self, peer: &str, what: &str, round_trip: Duration) {
+        self.network.warn_if_late(peer, what, round_trip);
+    }
+
+    /// This node's place in Raft.
+    pub fn position(&self) -> Position {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let role = match metrics.state {
+            ServerState::Leader => Role::Leader,
+            ServerState::Follower => Role::Follower,
+            ServerState::Candidate => Role::Candidate,
+            ServerState::Learner => Role::Learner,
+            _ => Role::Stopped,
+        };
+        Position {
+            role,
+            term: metrics.current_term,
+            last_index: metrics.last_log_index.unwrap_or(0),
+            committed: metrics.cluster_committed.map(|id| id.index()),
+        }
+    }
+
+    /// The term in which this node leads, if it does.
+    pub fn leading_term(&self) -> Option<u64> {
+        let term = self.term();
+        (self.is_leader() && self.term() == term).then_some(term)
+    }
+
+    /// How long ago the leader last changed.
+    pub fn leader_age(&self) -> Duration {
+        self.leader_since.lock().elapsed()
+    }
+
+    /// This node's id.
+    pub fn own_id(&self) -> NodeId {
+        self.peers.own()
+    }
+
+    /// This node's name.
+    pub fn own_name(&self) -> &str {
+        &self.identity.own.name
+    }
+
+    /// The leader that this node follows.
+    pub fn leader(&self) -> Leader {
+        let metrics = self.server.borrow_watched();
+        let has_resigned = metrics.vote.leader_id.term == self.resigned.load(Ordering::Relaxed);
+        match metrics.current_leader {
+            Some(_) if has_resigned => Leader::Unknown,
+            Some(id) if id == self.own_id() => Leader::This,
+            Some(id) => match metrics.membership_config.get_node(&id) {
+                Some(member) => Leader::Other(id, member.clone()),
+                None => Leader::Unknown,
+            },
+            None => Leader::Unknown,
+        }
+    }
+
+    /// The term of this node's vote.
+    pub fn term(&self) -> u64 {
+        self.server.borrow_watched().vote.leader_id.term
+    }
+
+    /// Whether this node leads.
+    pub fn is_leader(&self) -> bool {
+        self.leader() == Leader::This
+    }
+
+    /// The leader's id and entry in the membership.
+    pub fn leader_member(&self) -> Option<(NodeId, Member)> {
+        match self.leader() {
+            Leader::This => Some((self.own_id(), self.identity.own.clone())),
+            Leader::Other(id, member) => Some((id, member)),
+            Leader::Unknown => None,
+        }
+    }
+
+    /// Waits until the leader is not `known` any more, for `timeout` at most.
+    pub async fn leader_change(&self, known: &Leader, timeout: Duration) {
+        let mut server = self.server.clone();
+        let change = async {
+            while self.leader() == *known {
+                if server.changed().await.is_err() {
+                    // Raft has stopped, and callers that try again must not do so at once.
+                    std::future::pending::<()>().await;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(timeout, change).await;
+    }
+
+    /// Runs `call`, which goes to the present leader. `None` if there is a new leader first: the
+    /// connection to one that is gone without a word breaks only seconds later.
+    pub async fn unless_replaced<T>(&self, call: impl Future<Output = T>) -> Option<T> {
+        let term = self.term();
+        tokio::select! {
+            biased;
+            done = call => Some(done),
+            () = self.replaced(term) => None,
+        }
+    }
+
+    /// Waits until the leader of `term` was replaced, and has had time for its last answers. One
+    /// that has handed over can still say what it did.
+    pub async fn gone(&self, term: u64) {
+        self.replaced(term).await;
+        tokio::time::sleep(FAREWELL).await;
+    }
+
+    /// Waits until a leader of another term is known.
+    async fn replaced(&self, term: u64) {
+        let mut server = self.server.clone();
+        while self.term() == term || self.leader() == Leader::Unknown {
+            if server.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Notes that this node has begun to transfer its leadership of `term`, which is final. If its
+    /// disk hangs, Raft cannot store the new leader's vote, and goes on saying that it leads.
+    pub fn resign(&self, term: u64) {
+        self.resigned.store(term, Ordering::Relaxed);
+    }
+
+    /// Calls `on_change` with the term whenever the leader changes, until Raft stops.
+    pub async fn watch_leader(&self, on_change: impl Fn(u64)) {
+        let (mut server, mut known) = (self.server.clone(), None);
+        while server.changed().await.is_ok() {
+            let (leader, term) = {
+                let metrics = server.borrow_watched();
+                // A new member can get a heartbeat before the entry that names its sender.
+                let is_named = |id: &NodeId| {
+                    *id == self.own_id() || metrics.membership_config.get_node(id).is_some()
+                };
+                (metrics.current_leader.filter(is_named), metrics.vote.leader_id.term)
+            };
+            if leader != known {
+                known = leader;
+                self.leader_changes.fetch_add(1, Ordering::Relaxed);
+                *self.leader_since.lock() = Instant::now();
+                on_change(term);
+            }
+        }
+    }
+
+    /// How often the leader has changed since the start.
+    pub fn leader_changes(&self) -> u64 {
+        self.leader_changes.load(Ordering::Relaxed)
+    }
+
+    /// Confirms with a majority that this node leads; returns the index to read at.
+    pub async fn confirm_leadership(&self) -> Result<u64> {
+        let begun = Instant::now();
+        let confirmed = async {
+            // This sends the heartbeats.
+            let read_at = match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+                Ok(linearizer) => *linearizer.read_log_id().log_id(),
+                Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
+                    return Err(not_leader(to));
+                }
+                Err(RaftError::APIError(_)) => return Err(ServiceError::NoLeader),
+                Err(RaftError::Fatal(_)) => return Err(ServiceError::ShuttingDown),
+            };
+            // The entry is of the leader's own term.
+            let since = Sent { term: read_at.committed_leader_id().term, at: begun };
+            let membership = self.membership();
+            let voters = membership.membership().get_joint_config();
+            self.network.acks.majority_after(since, self.own_id(), voters).await;
+            Ok(read_at.index())
+        };
+        let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, self.unless_replaced(confirmed));
+        confirmed.await.ok().flatten().unwrap_or(Err(ServiceError::NoLeader))
+    }
+
+    /// Transfers leadership to the voter `to`.
+    pub async fn transfer_leadership(&self, to: NodeId) -> Result<()> {
+        let stopped = self.raft.trigger().transfer_leader(to).await;
+        stopped.map_err(|_| ServiceError::ShuttingDown)?;
+        // The voter has that long to complete its log.
+        let timeout = self.election_timeout.0.min(TRANSFER_TIMEOUT);
+        self.leader_change(&Leader::This, timeout).await;
+        match self.is_leader() {
+            true => Err(ServiceError::NotReady(format!("{to} has not become the leader"))),
+            false => Ok(()),
+        }
+    }
+
+    /// The latest membership in the log, committed or not.
+    pub fn membership(&self) -> Arc<StoredMembership> {
+        self.server.borrow_watched().membership_config.clone()
+    }
+
+    /// The latest membership, if it is committed and not a joint one.
+    pub fn settled_membership(&self) -> Option<Arc<StoredMembership>> {
+        let membership = self.membership();
+        let uniform = membership.membership().get_joint_config().len() == 1;
+        (uniform && self.is_committed(&membership)).then_some(membership)
+    }
+
+    /// Whether this is the last committed membership.
+    pub fn is_committed(&self, membership: &StoredMembership) -> bool {
+        *self.server.borrow_watched().committed_membership_config == *membership
+    }
+
+    /// Whether this node is a voter of a committed membership.
+    pub fn is_committed_voter(&self) -> bool {
+        let metrics = self.server.borrow_watched();
+        metrics.committed_membership_config.voter_ids().any(|id| id == self.own_id())
+    }
+
+    /// Whether a committed membership has this node.
+    pub fn is_committed_member(&self) -> bool {
+        self.server.borrow_watched().committed_membership_config.get_node(&self.own_id()).is_some()
+    }
+
+    /// Whether this node knows a membership, and neither the last nor the last committed one has
+    /// `id`.
+    pub fn is_stranger(&self, id: NodeId) -> bool {
+        let metrics = self.server.borrow_watched();
+        let committed = &metrics.committed_membership_config;
+        let known = committed.nodes().next().is_some();
+        known
+            && committed.get_node(&id).is_none()
+            && metrics.membership_config.get_node(&id).is_none()
+    }
+
+    /// The voters of the latest membership.
+    pub fn voters(&self) -> Vec<(NodeId, Member)> {
+        let membership = self.membership();
+        let voter = |id| Some((id, membership.get_node(&id)?.clone()));
+        membership.voter_ids().filter_map(voter).collect()
+    }
+
+    /// All members but this node.
+    pub fn others(&self) -> Vec<(NodeId, Member)> {
+        let (own, membership) = (self.own_id(), self.membership());
+        let others = membership.nodes().filter(|(id, _)| **id != own);
+        others.map(|(id, member)| (*id, member.clone())).collect()
+    }
+
+    /// The last index of this node's log.
+    pub fn last_index(&self) -> u64 {
+        self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
+    }
+
+    /// On the leader: how far each other member's log is known to match.
+    pub fn matched(&self) -> BTreeMap<NodeId, Option<LogId>> {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let leads = metrics.state == ServerState::Leader;
+        metrics.replication.filter(|_| leads).unwrap_or_default()
+    }
+
+    /// On the leader: the age of the last heartbeat that each other member's Raft has answered. A
+    /// fenced node answers other calls, and no heartbeats.
+    pub fn heartbeat_ages(&self) -> BTreeMap<NodeId, Duration> {
+        let acks = self.network.acks.in_term(self.term()).into_iter();
+        acks.map(|(id, sent)| (id, sent.elapsed())).collect()
+    }
+
+    /// Whether the node at `addr` is the one with this id.
+    pub async fn answers_as(&self, id: NodeId, addr: &str) -> bool {
+        identify_at(&self.peers, addr).await.is_ok_and(|them| them.id == id.0)
+    }
+}

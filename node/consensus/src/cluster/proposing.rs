@@ -1,0 +1,144 @@
+//! Changes of the log: commands, memberships, and trimming.
+
+use std::collections::BTreeSet;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use balsa_engine::command::Reply;
+use balsa_protocol::ids::NodeId;
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
+use openraft::raft::{ClientWriteResult, Precondition};
+use openraft::type_config::alias::CommittedLeaderIdOf;
+use openraft::{ChangeMembers, RaftMetrics};
+use tokio::sync::oneshot;
+
+use crate::cluster::{Cluster, not_leader};
+use crate::error::{Result, ServiceError};
+use crate::raft::types::{Command, Member, StoredMembership, TypeConfig};
+
+/// How long a change of membership may take to be committed before the next step takes it up.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the state may take to become durable before the log is trimmed.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A command that was proposed. Completes when it is applied, or its fate cannot be learned.
+#[derive(Debug)]
+pub struct Proposal(pub(super) oneshot::Receiver<ClientWriteResult<TypeConfig>>);
+
+/// A term in which this node has led.
+#[derive(Debug, Clone, Copy)]
+pub struct LeaderTerm(CommittedLeaderIdOf<TypeConfig>);
+
+/// One change of the membership.
+#[derive(Debug)]
+pub enum MemberChange {
+    /// Adds a learner, and removes these others.
+    Admit(NodeId, Member, BTreeSet<NodeId>),
+    /// Replaces the voters. Those that are left out are removed.
+    SetVoters(BTreeSet<NodeId>),
+    /// Removes a voter.
+    RemoveVoter(NodeId),
+    /// Removes a learner.
+    RemoveLearner(NodeId),
+    /// Replaces the addresses of a member.
+    Update(NodeId, Member),
+    /// Completes a joint membership.
+    Finish,
+}
+
+impl Proposal {
+    /// Whether it would complete at once. A refused one does.
+    pub fn has_result(&self) -> bool {
+        !self.0.is_empty()
+    }
+}
+
+impl Future for Proposal {
+    type Output = Result<Reply>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(context).map(|answer| match answer {
+            Ok(Ok(response)) => Ok(response.data),
+            Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(not_leader(to)),
+            // Another leader's log replaced the entry, or Raft has stopped.
+            Ok(Err(_)) | Err(_) => Err(ServiceError::OutcomeUnknown),
+        })
+    }
+}
+
+impl Cluster {
+    /// Has a command replicated and applied, if this node leads.
+    pub async fn propose(&self, command: Command) -> Result<Proposal> {
+        let (responder, answered) = ProgressResponder::complete_only();
+        let written = self.raft.client_write_ff(command, Some(responder)).await;
+        written.map(|()| Proposal(answered)).map_err(|_| ServiceError::ShuttingDown)
+    }
+
+    /// The present term, for [`Self::propose_in`], if this node leads.
+    pub fn leader_term(&self) -> Result<LeaderTerm> {
+        Ok(LeaderTerm(self.raft.as_leader().map_err(not_leader)?.to_committed_leader_id()))
+    }
+
+    /// Like [`Self::propose`], but the command is refused in any other term.
+    pub async fn propose_in(&self, term: LeaderTerm, command: Command) -> Result<Proposal> {
+        let (responder, answered) = ProgressResponder::complete_only();
+        let written = self.raft.write(command).with_leader(term.0).responder(responder).await;
+        written.map(|()| Proposal(answered)).map_err(|_| ServiceError::ShuttingDown)
+    }
+
+    /// Changes the membership, if it is still the one that the decision was made for.
+    pub async fn change_members(
+        &self,
+        change: MemberChange,
+        decided_for: &StoredMembership,
+    ) -> Result<()> {
+        let (changes, retain) = match change {
+            MemberChange::Admit(id, member, stale) => {
+                let add = ChangeMembers::AddNodes([(id, member)].into());
+                (ChangeMembers::Batch(vec![ChangeMembers::RemoveNodes(stale), add]), true)
+            }
+            MemberChange::SetVoters(voters) => (ChangeMembers::ReplaceAllVoters(voters), false),
+            MemberChange::RemoveVoter(id) => (ChangeMembers::RemoveVoters([id].into()), false),
+            MemberChange::RemoveLearner(id) => (ChangeMembers::RemoveNodes([id].into()), true),
+            MemberChange::Update(id, member) => {
+                (ChangeMembers::SetNodes([(id, member)].into()), true)
+            }
+            MemberChange::Finish => (ChangeMembers::AddVoterIds(BTreeSet::new()), false),
+        };
+        let (raft, last_membership_log_id) = (self.raft.clone(), *decided_for.log_id());
+        // In a task of its own: a change that was begun goes on when its caller gives up.
+        let change = tokio::spawn(async move {
+            let same = [Precondition::LastMembershipLogId { last_membership_log_id }];
+            raft.change_membership_if(changes, retain, same).await
+        });
+        let why = match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
+            Ok(Ok(Ok(_))) => return Ok(()),
+            Ok(Ok(Err(error))) => format!("the membership was not changed: {error}"),
+            Ok(Err(stopped)) => stopped.to_string(),
+            Err(_) => return Err(ServiceError::OutcomeUnknown),
+        };
+        Err(ServiceError::NotReady(why))
+    }
+
+    /// Makes the state durable, at least up to `index`. Returns whether that is done.
+    pub async fn snapshot(&self, index: u64) -> bool {
+        if self.raft.trigger().snapshot().await.is_err() {
+            return false;
+        }
+        let is_covered = |raft: &RaftMetrics<TypeConfig>| {
+            raft.snapshot.is_some_and(|last| last.index() >= index)
+        };
+        let wait = self.raft.wait(Some(SNAPSHOT_TIMEOUT));
+        let waited = wait.metrics(is_covered, "the snapshot to trim the log with").await;
+        waited.inspect_err(|error| tracing::warn!(%error, "the log stays as long as it is")).is_ok()
+    }
+
+    /// Drops the entries up to `index`, as far as a [snapshot](Self::snapshot) has them.
+    pub async fn purge(&self, index: u64) {
+        if let Err(error) = self.raft.trigger().purge_log(index).await {
+            tracing::warn!(%error, "cannot trim the log");
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! The status of this node, and of the others as of their last answers.
+
+mod gauges;
+mod warnings;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use balsa_consensus::cluster::{Cluster, Role};
+use balsa_consensus::raft::types::Member;
+use balsa_engine::clock::wall_clock_ms;
+use balsa_engine::command::APPLY_VERSION;
+use balsa_engine::state_machine::ActiveModule;
+use balsa_protocol::admin;
+use balsa_protocol::ids::NodeId;
+use balsa_telemetry::metrics::Meters;
+
+use self::warnings::expires_soon;
+use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
+use crate::health::{
+    Agreement, Clock, Elections, Fitness, Health, PeerStatus, Rivals, Rules, Shrunk, Tasks,
+};
+use crate::leader::{Seat, versions};
+use crate::read::Reads;
+use crate::write::Writes;
+
+/// Digests in a status: enough that two nodes under load have an index in common.
+const DIGESTS_SENT: usize = 64;
+/// Methods in a status, which nodes exchange each second.
+const METHODS_SENT: usize = 256;
+/// A node that has not answered for this long is shown as unreachable.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
+
+/// Reads all other parts, and changes none.
+pub(crate) struct Report {
+    cluster: Arc<Cluster>,
+    applied: Arc<Applied>,
+    lifecycle: Arc<Lifecycle>,
+    quorum: Arc<Quorum>,
+    volume: Arc<Volume>,
+    files: Files,
+    meters: Meters,
+    peers: Arc<PeerStatus>,
+    agreement: Arc<Agreement>,
+    clock: Arc<Clock>,
+    elections: Arc<Elections>,
+    rules: Arc<Rules>,
+    rivals: Arc<Rivals>,
+    shrunk: Arc<Shrunk>,
+    tasks: Arc<Tasks>,
+    fitness: Arc<Fitness>,
+    writes: Arc<Writes>,
+    reads: Arc<Reads>,
+    seat: Arc<Seat>,
+}
+
+impl Report {
+    pub(crate) fn new(
+        base: &Base,
+        health: &Health,
+        writes: &Arc<Writes>,
+        reads: &Arc<Reads>,
+        seat: &Arc<Seat>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: base.cluster.clone(),
+            applied: base.applied.clone(),
+            lifecycle: base.lifecycle.clone(),
+            quorum: base.quorum.clone(),
+            volume: base.volume.clone(),
+            files: base.files.clone(),
+            meters: base.meters.clone(),
+            peers: health.peers.clone(),
+            agreement: health.agreement.clone(),
+            clock: health.clock.clone(),
+            elections: health.elections.clone(),
+            rules: health.rules.clone(),
+            rivals: health.rivals.clone(),
+            shrunk: health.shrunk.clone(),
+            tasks: health.tasks.clone(),
+            fitness: health.fitness.clone(),
+            writes: writes.clone(),
+            reads: reads.clone(),
+            seat: seat.clone(),
+        })
+    }
+
+    /// The members as this node knows them.
+    pub(super) fn member_list(&self) -> admin::MembersResponse {
+        let (cluster, peers) = (&self.cluster, &self.peers);
+        let (own, membership) = (cluster.own_id(), cluster.membership());
+        let leader = cluster.leader_member().map(|(id, _)| id);
+        let voters: Vec<_> = membership.voter_ids().collect();
+        let one = |(id, member): (&NodeId, &Member)| admin::ClusterMember {
+            name: member.name.clone(),
+            id: id.0,
+            voter: voters.contains(id),
+            leader: leader == Some(*id),
+            reachable: *id == own || peers.is_fresh(*id),
+            pinned: member.pinned,
+            peer_addr: member.peer_addr.clone(),
+            client_addr: member.client_addr.clone(),
+        };
+        let mut members: Vec<_> = membership.nodes().map(one).collect();
+        members.sort_by(|left, right| (&left.name, left.id).cmp(&(&right.name, right.id)));
+        // The other nodes know these from the leader's status.
+        let told = leader.filter(|id| *id != own).and_then(|id| peers.of(id));
+        let (candidates, mut waiting) = match told {
+            Some(view) => (view.status.candidates.clone(), view.status.waiting.clone()),
+            None => (self.candidates(), self.waiting()),
+        };
+        waiting.extend(self.rivals.warning());
+        admin::MembersResponse {
+            members,
+            replicas: self.agreement.desired_replicas().unwrap_or(0),
+            candidates,
+            waiting,
+            answered_by: cluster.own_name().to_owned(),
+        }
+    }
+
+    /// Steps that this node cannot take yet as the leader, and why.
+    fn waiting(&self) -> Vec<String> {
+        self.seat.leading().map(|it| it.members().waiting()).unwrap_or_default()
+    }
+
+    /// Nodes that it has refused lately as the leader.
+    fn candidates(&self) -> Vec<admin::Candidate> {
+        self.seat.leading().map(|it| it.members().candidates()).unwrap_or_default()
+    }
+
+    /// The cluster, as of the last exchange of status.
+    pub(crate) fn cluster_status(&self) -> admin::StatusResponse {
+        let mut nodes = vec![self.own_status()];
+        nodes.extend(self.cluster.others().into_iter().map(|(id, member)| {
+            let known = self.peers.of(id).map(|view| admin::NodeStatus {
+                reachable: view.at.elapsed() < UNREACHABLE_AFTER,
+                known_apply_version: versions::known(view.status.known_apply_version),
+                ..view.status.clone()
+            });
+            admin::NodeStatus {
+                name: member.name,
+                id: id.0,
+                client_addr: member.client_addr,
+                peer_addr: member.peer_addr,
+                ..known.unwrap_or_default()
+            }
+        }));
+        let leader = nodes.iter().filter(|node| node.role == "leader");
+        let last = leader.map(|node| node.last_index).max().unwrap_or(nodes[0].last_index);
+        for node in &mut nodes {
+            node.lag = last.saturating_sub(node.applied_index);
+            // Any client may ask for the status, and the rules name all callers.
+            node.desired.iter_mut().for_each(|desired| desired.policy = None);
+        }
+        nodes.sort_by(|left, right| left.name.cmp(&right.name));
+        let tasks = self.tasks.all();
+        admin::StatusResponse {
+            cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
+            answered_by: self.cluster.own_name().to_owned(),
+            warnings: self.warnings(&nodes, &tasks),
+            changes: nodes.iter().flat_map(|node| node.changes.clone()).collect(),
+            apply_version: self.applied.apply_version(),
+            nodes,
+            tasks,
+        }
+    }
+
+    /// This node alone.
+    pub(crate) fn own_status(&self) -> admin::NodeStatus {
+        let position = self.cluster.position();
+        let member = &self.cluster.identity().own;
+        let progress = self.applied.view().progress().clone();
+        let files = self.files.get();
+        let certificates = self.volume.config().tls.certificates();
+        let issuers = files.issuers.iter().filter_map(|issuer| issuer.problem.clone());
+        let expiry = certificates.and_then(|own| expires_soon(&own, wall_clock_ms()));
+        admin::NodeStatus {
+            name: member.name.clone(),
+            id: self.cluster.own_id().0,
+            client_addr: member.client_addr.clone(),
+            peer_addr: member.peer_addr.clone(),
+            reachable: true,
+            role: self.role(position.role).into(),
+            term: position.term,
+            leader_id: self.cluster.leader_member().map_or(0, |(id, _)| id.0),
+            last_index: position.last_index,
+            committed_index: self.quorum.committed().unwrap_or(0),
+            applied_index: self.applied.published(),
+            digest: progress.digest().0.to_vec().into(),
+            digest_index: progress.index(),
+            modules: self.module_status(),
+            lag: 0,
+            version: env!("CARGO_PKG_VERSION").into(),
+            fenced: self.lifecycle.fenced().unwrap_or_default(),
+            time_ms: progress.time_ms,
+            recent: self.applied.recent_digests(DIGESTS_SENT),
+            desired: Some(files.desired.clone()),
+            problems: files.problems.iter().cloned().chain(issuers).chain(expiry).collect(),
+            restart_for: files.restart_for.clone(),
+            changes: self.seat.leading().map(|it| it.modules().running()).unwrap_or_default(),
+            waiting: self.waiting(),
+            candidates: self.candidates(),
+            cannot_lead: self.lifecycle.is_stopping()
+                || !self.elections.may_lead()
+                || self.volume.disks().check_log().is_err(),
+            disk_full: self.volume.disk_full(),
+            disk_room: Some(self.volume.room()),
+            not_ready: self.fitness.readiness().failures(),
+            methods: self.method_status(),
+            known_apply_version: APPLY_VERSION,
+            tls_clients: files.clients.to_string(),
+            tls_peers: self.volume.config().tls.mode().to_string(),
+            open: files.is_reachable
+                && self.applied.has_module()
+                && !self.applied.reader().policy().has_rules(),
+        }
+    }
+
+    fn role(&self, state: Role) -> &'static str {
+        if self.lifecycle.is_fenced() {
+            return "fenced";
+        }
+        match state {
+            Role::Leader if self.cluster.is_leader() => "leader",
+            Role::Leader | Role::Follower => "follower",
+            Role::Candidate => "candidate",
+            Role::Learner if self.lifecycle.joining().is_some() => "joining",
+            Role::Learner if self.cluster.peers().cluster().is_none() => "starting",
+            Role::Learner => "learner",
+            Role::Stopped => "stopped",
+        }
+    }
+
+    fn module_status(&self) -> Vec<admin::ModuleStatus> {
+        let (view, files) = (self.applied.view(), self.files.get());
+        let of = |(name, active): (&str, &ActiveModule)| {
+            // A state that cannot be read ends the node wherever it is used.
+            let usage = view.usage(name).ok().flatten().unwrap_or_default();
+            let spec = files.desired.modules.iter().find(|spec| spec.name == name);
+            let limits = active.limits(view.limits());
+            admin::ModuleStatus {
+                name: name.into(),
+                version: active.module.version().into(),
+                hash: active.module.hash().0.to_vec().into(),
+                generation: active.generation,
+                file_hash: spec.map(|spec| spec.hash.clone()).unwrap_or_default(),
+                size: active.module.size() as u64,
+                max_bytes: active.limits.max_bytes.unwrap_or(0),
+                state_bytes: usage.bytes,
+                counting: usage.next.is_some(),
+                command_fuel: limits.command_fuel,
+                query_fuel: limits.query_fuel,
+                memory_bytes: limits.memory_bytes,
+            }
+        };
+        view.registry().iter().map(of).collect()
+    }
+
+    /// Calls and runs on this node, for each method that had any.
+    fn method_status(&self) -> Vec<admin::MethodStatus> {
+        let (registry, calls) = (self.applied.reader().registry(), self.meters.calls.by_path());
+        let methods = registry.modules().flat_map(|module| {
+            module.methods().iter().map(move |method| (method, module.meter(method)))
+        });
+        let status = methods.map(|(method, runs)| {
+            let calls = calls.get(&method.path);
+            let latency = calls.into_iter().flat_map(|calls| calls.latency().buckets());
+            let mut latency: Vec<_> = latency.map(|(_, count)| count).collect();
+            latency.truncate(latency.iter().rposition(|count| *count > 0).map_or(0, |at| at + 1));
+            admin::MethodStatus {
+                method: method.path.trim_start_matches('/').into(),
+                latency,
+                errors: calls.map_or(0, |calls| calls.errors()),
+                runs: runs.fuel.count(),
+                fuel: runs.fuel.sum(),
+            }
+        });
+        sent(status)
+    }
+}
+
+/// Leaves out methods that were never run, and those beyond the limit.
+fn sent(methods: impl Iterator<Item = admin::MethodStatus>) -> Vec<admin::MethodStatus> {
+    let was_run = |status: &admin::MethodStatus| status.runs > 0 || !status.latency.is_empty();
+    methods.filter(was_run).take(METHODS_SENT).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_has_at_most_256_methods_and_only_those_that_were_run() {
+        let method = |number: u64| admin::MethodStatus { runs: number % 2, ..Default::default() };
+        let counts = [100, 1000].map(|methods| sent((0..methods).map(method)).len());
+        assert_eq!(counts, [50, 256]);
+    }
+}

@@ -1,0 +1,196 @@
+//! What an operator should know, in words.
+
+use balsa_engine::command::{Refusal, TrapClass};
+use balsa_engine::wasm::embedded;
+use balsa_protocol::command::activation::Outcome;
+use balsa_protocol::ids::{NodeId, short};
+use balsa_protocol::{admin, command};
+use balsa_tls::Certificates;
+
+use crate::admin::Report;
+use crate::health::tasks;
+use crate::leader::versions;
+use crate::service::why_refused;
+
+impl Report {
+    pub(super) fn warnings(
+        &self,
+        nodes: &[admin::NodeStatus],
+        tasks: &[admin::Task],
+    ) -> Vec<String> {
+        let mut warnings: Vec<_> = self.lifecycle.undecided().into_iter().collect();
+        warnings.extend(self.quorum.expect_led().err());
+        warnings.extend(self.rivals.warning());
+        warnings.extend(self.refused_modules().iter().map(refused_in_words));
+        let view = self.applied.view();
+        let serves = |alarm: &&command::NextAlarm| view.registry().get(&alarm.module).is_some();
+        warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));
+        warnings.extend(tasks.iter().filter_map(tasks::warning));
+        let store = view.registry().get(embedded::NAME);
+        warnings.extend(store.and_then(|store| older_store(store.module.version())));
+        warnings.extend(nodes.iter().flat_map(warnings_of));
+        warnings.extend(self.odd_files(nodes));
+        warnings.extend(self.shrunk.warning());
+        warnings.extend(self.rules.rules_warning());
+        warnings.extend(open_in_words(nodes));
+        warnings.extend(versions::outdated(nodes, self.applied.apply_version()));
+        warnings
+    }
+
+    /// Refusals of modules that are in the desired state.
+    pub(super) fn refused_modules(&self) -> Vec<(command::Activation, command::Refused)> {
+        let view = self.applied.view();
+        let decisions = view.decisions().unwrap_or_default();
+        let refused = decisions.iter().filter(|(_, decided)| decided.refused);
+        let row = |(name, decided): (&String, &command::Decided)| {
+            let mut history = view.history(Some(name)).ok()?.into_iter();
+            let mut row = history.find(|row| row.index == decided.index)?;
+            let Some(Outcome::Refused(refused)) = row.outcome.take() else { return None };
+            Some((row, refused))
+        };
+        refused.filter_map(row).collect()
+    }
+
+    /// Nodes whose files differ from those of a majority, or all nodes if there is no majority.
+    pub(super) fn odd_files(&self, nodes: &[admin::NodeStatus]) -> Vec<String> {
+        let (states, voters) = self.agreement.desired_states();
+        let agreed = crate::desired::agreed(states.values(), voters).map(|state| &state.hash);
+        let why = match agreed {
+            Some(_) => "differ from those of a majority, and have no effect".to_owned(),
+            None => format!("have no effect: no majority of the {voters} voters has the same"),
+        };
+        let is_odd = |node: &&admin::NodeStatus| {
+            let hash = node.desired.as_ref().map(|state| &state.hash).filter(|it| !it.is_empty());
+            node.reachable && node.fenced.is_empty() && hash.is_some() && hash != agreed
+        };
+        let say = |node: &admin::NodeStatus| {
+            format!("{}'s files {why}; its own [tls], [web] and [[issuer]] apply", node.name)
+        };
+        nodes.iter().filter(is_odd).map(say).collect()
+    }
+}
+
+/// Says that a node should renew its certificates.
+pub(super) fn expires_soon(certificates: &Certificates, now_ms: u64) -> Option<String> {
+    let when = match certificates.expires_ms.saturating_sub(now_ms) / (3600 * 1000) {
+        _ if now_ms < certificates.renew_ms => return None,
+        0 if now_ms >= certificates.expires_ms => "has expired".to_owned(),
+        hours @ 0..48 => format!("expires in {hours} hours"),
+        hours => format!("expires in {} days", hours / 24),
+    };
+    Some(format!("a certificate in tls.crt or ca.crt {when}; renew it"))
+}
+
+/// A warning if other machines can call modules without any rule.
+fn open_in_words(nodes: &[admin::NodeStatus]) -> Option<String> {
+    let open: Vec<_> = nodes.iter().filter(|node| node.open).map(|node| &*node.name).collect();
+    (!open.is_empty()).then(|| {
+        format!(
+            "the cluster is open: anyone who can reach {} may call all modules; add an [[allow]] \
+             to balsa.toml, with who = [\"*\"] if that is intended",
+            open.join(", ")
+        )
+    })
+}
+
+/// A warning if this version of the built-in store is older than the one in the binary.
+fn older_store(version: &str) -> Option<String> {
+    let numbers = |version: &str| -> Vec<u64> {
+        version.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect()
+    };
+    (numbers(version) < numbers(embedded::VERSION)).then(|| {
+        format!(
+            "module {} is {version}, older than the {} in this binary; `balsa module push \
+             k8s/base/kvstore.wasm` activates that one",
+            embedded::NAME,
+            embedded::VERSION
+        )
+    })
+}
+
+/// A warning if an alarm or a backfill keeps failing, or a backfill is under way.
+fn alarm_in_words(alarm: &command::NextAlarm) -> Option<String> {
+    let command::NextAlarm { module, failures, backfill, .. } = alarm;
+    if *failures >= tasks::FAILURES {
+        let what = if backfill.is_some() { "backfill" } else { "alarm" };
+        return Some(format!(
+            "module {module}: its {what} has failed {failures} times; the leader's log says why"
+        ));
+    }
+    let converting = || format!("module {module} is converting its data, and answers no calls yet");
+    backfill.is_some().then(converting)
+}
+
+fn refused_in_words((row, refused): &(command::Activation, command::Refused)) -> String {
+    let (name, version, hash, index) = (&row.name, &row.version, short(&row.hash), row.index);
+    let why = why_refused(refused);
+    format!(
+        "module {name}: {version} {hash} was refused at index {index}; the active module stays: \
+         {why}"
+    )
+}
+
+/// In one word, for a metric.
+pub(super) fn refused_by(refused: &command::Refused) -> &'static str {
+    match (TrapClass::from_number(refused.trap), Refusal::from_number(refused.refusal)) {
+        (Some(class), _) => class.name(),
+        (None, Some(Refusal::ServiceTaken)) => "service_taken",
+        (None, Some(Refusal::MigrationFailed)) => "migrate",
+        (None, Some(_)) => "log",
+        (None, None) => "check",
+    }
+}
+
+fn warnings_of(node: &admin::NodeStatus) -> Vec<String> {
+    let name = &node.name;
+    let mut warnings = Vec::new();
+    if !node.reachable {
+        warnings.push(format!("{name} does not answer"));
+    }
+    if !node.disk_full.is_empty() {
+        warnings.push(format!("{name}: {}", node.disk_full));
+    }
+    warnings.extend(node.problems.iter().map(|problem| format!("{name}: {problem}")));
+    let restart = |key| format!("{name} needs a restart for {key}");
+    warnings.extend(node.restart_for.iter().map(restart));
+    warnings.extend(node.waiting.iter().cloned());
+    warnings.extend(node.candidates.iter().map(|one| {
+        let id = NodeId(one.id);
+        format!("{} ({id}) at {} was refused: {}", one.name, one.peer_addr, one.refused)
+    }));
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use balsa_tls::create::Authority;
+
+    use super::*;
+
+    #[test]
+    fn the_status_warns_of_a_store_that_is_older_than_the_built_in_one() {
+        assert!(older_store("0.1.0").unwrap().starts_with("module kvstore-wasm is 0.1.0, older"));
+        for version in [embedded::VERSION, "0.100.0", "7.0.0-rc.1"] {
+            assert_eq!(older_store(version), None);
+        }
+    }
+
+    #[test]
+    fn the_status_warns_two_weeks_before_a_certificate_expires() {
+        let dir = tempfile::tempdir().unwrap();
+        let authority = Authority::open_or_create(dir.path(), "test").unwrap();
+        authority.issue_node(dir.path(), "test", &[]).unwrap();
+        let own = Certificates::load(dir.path(), "test").unwrap();
+        for (hours, warning) in [
+            (14 * 24 + 1, None),
+            (13 * 24 + 1, Some("expires in 13 days")),
+            (47, Some("expires in 47 hours")),
+            (0, Some("has expired")),
+        ] {
+            let said = expires_soon(&own, own.expires_ms - hours * 3600 * 1000);
+            let expected =
+                warning.map(|when| format!("a certificate in tls.crt or ca.crt {when}; renew it"));
+            assert_eq!(said, expected);
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Passes the calls of the servers to the parts.
+
+use std::sync::Arc;
+
+use balsa_engine::command::Executed;
+use balsa_engine::policy::Policy;
+use balsa_engine::state_machine::Registry;
+use balsa_protocol::peer::operate_request::Call;
+use balsa_protocol::peer::operate_response::Done;
+use balsa_protocol::{admin, command};
+use futures::stream::BoxStream;
+
+use crate::Replica;
+use crate::service::{
+    AdminBackend, Backend, BackupStream, Commands, Events, Execute, Memory, Outcomes, PushPermit,
+    Query, Requests, Result, Streaming, Turn,
+};
+
+impl Backend for Replica {
+    async fn execute(&self, command: Execute) -> Result<Executed> {
+        self.0.writes.run_command(command).await
+    }
+
+    fn execute_many(&self, commands: Commands) -> Outcomes {
+        self.0.writes.run_commands(commands)
+    }
+
+    async fn query(&self, query: Query) -> Result<Executed> {
+        self.0.reads.run_query(query).await
+    }
+
+    async fn query_stream(
+        &self,
+        query: Query,
+        requests: Option<Requests>,
+        turn: Turn,
+        memory: Memory,
+    ) -> Result<Streaming> {
+        self.0.reads.run_stream(query, requests, turn, memory).await
+    }
+
+    fn catalog(&self) -> Arc<Registry> {
+        self.0.base.applied.reader().registry()
+    }
+
+    fn policy(&self) -> Arc<Policy> {
+        self.0.base.applied.reader().policy()
+    }
+
+    fn rules_hold(&self) -> Result<()> {
+        self.0.health.rules.expect_rules()
+    }
+
+    async fn refresh(&self) -> Result<()> {
+        self.0.base.lifecycle.serving()?;
+        self.0.base.quorum.read_index().await.map(drop)
+    }
+
+    fn ready(&self) -> bool {
+        self.check_readiness().is_ready()
+    }
+
+    fn node_name(&self) -> &str {
+        self.0.base.cluster.own_name()
+    }
+}
+
+impl AdminBackend for Replica {
+    async fn status(&self) -> admin::StatusResponse {
+        self.0.admin.status().await
+    }
+
+    async fn members(&self) -> admin::MembersResponse {
+        self.0.admin.members().await
+    }
+
+    async fn deep_check(&self, index: u64) -> Result<admin::DeepCheckResponse> {
+        self.0.admin.deep_check(index).await
+    }
+
+    async fn backup(&self) -> Result<BackupStream> {
+        self.0.admin.backup().await
+    }
+
+    fn audit(&self, from: u64, to: u64) -> BoxStream<'static, Result<admin::AuditEntry>> {
+        self.0.admin.audit(from, to)
+    }
+
+    async fn module_history(&self, module: Option<String>) -> Result<Vec<command::Activation>> {
+        self.0.admin.module_history(module).await
+    }
+
+    fn push_permit(&self) -> Result<PushPermit> {
+        self.0.admin.push_permit()
+    }
+
+    fn module_push(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events {
+        self.0.admin.module_push(push, permit)
+    }
+
+    fn module_check(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events {
+        self.0.admin.module_check(push, permit)
+    }
+
+    async fn rows(&self, request: admin::RowsRequest) -> Result<admin::RowsResponse> {
+        self.0.admin.rows(request).await
+    }
+
+    async fn operate(&self, call: Call) -> Result<Done> {
+        self.0.admin.operate(call).await
+    }
+}

@@ -1,0 +1,95 @@
+//! This node's state, as far as it has applied the log.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use balsa_engine::state_machine::{Reader, View};
+use balsa_protocol::admin;
+use tokio::sync::watch;
+
+use crate::service::{Result, ServiceError};
+
+/// Read-only.
+pub(crate) struct Applied {
+    reader: Reader,
+    /// The index as of which the state can be read.
+    published: watch::Receiver<u64>,
+    /// The log time of the next alarm; 0: none is set.
+    next_alarm: watch::Receiver<u64>,
+}
+
+impl Applied {
+    pub(super) fn new(
+        reader: Reader,
+        published: watch::Receiver<u64>,
+        next_alarm: watch::Receiver<u64>,
+    ) -> Arc<Self> {
+        Arc::new(Self { reader, published, next_alarm })
+    }
+
+    pub(crate) fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// Follows [`Self::published`].
+    pub(crate) fn indexes(&self) -> watch::Receiver<u64> {
+        self.published.clone()
+    }
+
+    /// Changes when another alarm is the next one.
+    pub(crate) fn alarms(&self) -> watch::Receiver<u64> {
+        self.next_alarm.clone()
+    }
+
+    pub(crate) fn view(&self) -> Arc<View> {
+        self.reader.view()
+    }
+
+    /// Whether the cluster has had a module.
+    pub(crate) fn has_module(&self) -> bool {
+        self.view().registry().rows().next().is_some()
+    }
+
+    pub(crate) fn published(&self) -> u64 {
+        *self.published.borrow()
+    }
+
+    /// Waits until the state as of `index` can be read here.
+    pub(crate) async fn wait_published(&self, index: u64, deadline: Instant) -> Result<()> {
+        let mut published = self.published.clone();
+        match tokio::time::timeout_at(deadline.into(), published.wait_for(|at| *at >= index)).await
+        {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(ServiceError::ShuttingDown),
+            Err(_) => Err(ServiceError::NotReady(format!(
+                "it has applied the log up to {}, and {index} is needed",
+                self.published()
+            ))),
+        }
+    }
+
+    /// About `count` recent digests of the state.
+    pub(crate) fn recent_digests(&self, count: usize) -> Vec<admin::IndexDigest> {
+        let digests = self.reader.recent_digests(count).into_iter();
+        digests
+            .map(|(index, digest)| admin::IndexDigest { index, digest: digest.0.to_vec().into() })
+            .collect()
+    }
+
+    /// The apply version that the cluster uses, as far as this node has applied the log.
+    pub(crate) fn apply_version(&self) -> u32 {
+        self.view().progress().apply_version()
+    }
+
+    /// Says why an entry that needs this version cannot be logged yet.
+    pub(crate) fn expect_apply_version(&self, needed: u32) -> Result<(), String> {
+        let in_use = self.apply_version();
+        if needed <= in_use {
+            return Ok(());
+        }
+        Err(format!(
+            "this needs apply version {needed}, and the cluster uses {in_use} until all members \
+             know a newer one; upgrade or remove the others (`balsa status`)"
+        ))
+    }
+}

@@ -1,0 +1,188 @@
+//! Whether this node serves calls, and why not.
+
+use parking_lot::Mutex;
+use tokio::sync::SetOnce;
+
+use crate::service::{Result, ServiceError};
+
+/// The state of a node between its start and its end.
+#[derive(Debug, Default)]
+pub(crate) struct Lifecycle {
+    facts: Mutex<Facts>,
+    /// Why it was removed from its cluster.
+    retired: SetOnce<String>,
+}
+
+/// Where a node is in its life. If several apply, the first one counts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Stage {
+    /// Its state is not the cluster's.
+    Fenced(String),
+    /// It is about to end.
+    Draining,
+    /// It cannot keep up with the others: its disk hangs.
+    Stuck(String),
+    /// It is not a member yet.
+    Joining(String),
+    /// It has not applied yet what its log had at the start.
+    Recovering,
+    /// States differ, and none has a majority, so commands are refused.
+    Undecided(String),
+    Serving,
+}
+
+/// What decides the [`Stage`]. Readiness shows each by itself.
+#[derive(Debug, Default)]
+struct Facts {
+    fenced: Option<String>,
+    stuck: Option<String>,
+    joining: Option<String>,
+    undecided: Option<String>,
+    recovered: bool,
+    /// New clients should go elsewhere.
+    stopping: bool,
+    draining: bool,
+}
+
+impl Facts {
+    fn stage(&self) -> Stage {
+        match self {
+            Self { fenced: Some(why), .. } => Stage::Fenced(why.clone()),
+            Self { draining: true, .. } => Stage::Draining,
+            Self { stuck: Some(why), .. } => Stage::Stuck(why.clone()),
+            Self { joining: Some(why), .. } => Stage::Joining(why.clone()),
+            Self { recovered: false, .. } => Stage::Recovering,
+            Self { undecided: Some(why), .. } => Stage::Undecided(why.clone()),
+            _ => Stage::Serving,
+        }
+    }
+}
+
+impl Stage {
+    fn accepting(self) -> Result<()> {
+        Err(match self {
+            Self::Serving => return Ok(()),
+            Self::Fenced(why) => ServiceError::Fenced(why),
+            Self::Draining => ServiceError::ShuttingDown,
+            Self::Stuck(why) | Self::Undecided(why) => ServiceError::NotReady(why),
+            Self::Joining(why) => {
+                ServiceError::NotReady(format!("it is not a member of its cluster yet: {why}"))
+            }
+            Self::Recovering => {
+                ServiceError::NotReady("it is catching up with the log after its start".into())
+            }
+        })
+    }
+}
+
+impl Lifecycle {
+    /// Whether calls are served at all.
+    pub(crate) fn serving(&self) -> Result<()> {
+        match self.facts.lock().stage() {
+            Stage::Undecided(_) => Ok(()),
+            stage => stage.accepting(),
+        }
+    }
+
+    /// Whether commands are accepted.
+    pub(crate) fn accepting(&self) -> Result<()> {
+        self.facts.lock().stage().accepting()
+    }
+
+    /// For good. The first reason is kept.
+    pub(crate) fn fence(&self, why: String) {
+        self.facts.lock().fenced.get_or_insert(why);
+    }
+
+    pub(crate) fn fenced(&self) -> Option<String> {
+        self.facts.lock().fenced.clone()
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.facts.lock().fenced.is_some()
+    }
+
+    pub(crate) fn set_stuck(&self, why: Option<String>) {
+        self.facts.lock().stuck = why;
+    }
+
+    pub(crate) fn set_joining(&self, why: Option<String>) {
+        self.facts.lock().joining = why;
+    }
+
+    pub(crate) fn joining(&self) -> Option<String> {
+        self.facts.lock().joining.clone()
+    }
+
+    /// Returns the previous reason.
+    pub(crate) fn set_undecided(&self, why: Option<String>) -> Option<String> {
+        std::mem::replace(&mut self.facts.lock().undecided, why)
+    }
+
+    pub(crate) fn undecided(&self) -> Option<String> {
+        self.facts.lock().undecided.clone()
+    }
+
+    pub(super) fn set_recovered(&self) {
+        self.facts.lock().recovered = true;
+    }
+
+    pub(crate) fn is_recovered(&self) -> bool {
+        self.facts.lock().recovered
+    }
+
+    /// Makes the node unready. It still serves.
+    pub(crate) fn stop(&self) {
+        self.facts.lock().stopping = true;
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.facts.lock().stopping
+    }
+
+    /// Refuses all further calls.
+    pub(crate) fn drain(&self) {
+        self.facts.lock().draining = true;
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.facts.lock().draining
+    }
+
+    /// Notes that the node was removed from its cluster.
+    pub(crate) fn retire(&self, why: String) {
+        let _ = self.retired.set(why);
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.retired.initialized()
+    }
+
+    /// Waits until it is retired, and returns why.
+    pub(crate) async fn retirement(&self) -> String {
+        self.retired.wait().await.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_gravest_reason_decides() {
+        let (node, why) = (Lifecycle::default(), |text: &str| Some(text.to_owned()));
+        let stage = || node.facts.lock().stage();
+        node.set_undecided(why("differ"));
+        assert_eq!(stage(), Stage::Recovering);
+        node.set_recovered();
+        node.stop();
+        assert!(node.serving().is_ok() && node.accepting().is_err(), "queries go on");
+        node.set_stuck(why("disk"));
+        assert_eq!(node.serving(), Err(ServiceError::NotReady("disk".into())));
+        node.drain();
+        assert_eq!(stage(), Stage::Draining);
+        node.fence("first".into());
+        node.fence("second".into());
+        assert_eq!(stage(), Stage::Fenced("first".into()));
+    }
+}

@@ -1,0 +1,180 @@
+//! What a majority has confirmed: read indexes, the leader, and how far this node is behind.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_consensus::cluster::{CONFIRM_TIMEOUT, Cluster, Leader};
+use balsa_consensus::fatal::Fatal;
+use balsa_consensus::raft::peers::Purpose;
+use balsa_consensus::raft::read_index::ReadIndexBatcher;
+use balsa_protocol::ids::NodeId;
+use balsa_protocol::peer::ReadIndexRequest;
+use balsa_protocol::peer::peer_client::PeerClient;
+use balsa_protocol::peer::read_index_response::Result as Answer;
+use parking_lot::Mutex;
+
+use super::confirmed::Leadership;
+use crate::base::{Applied, Lag, Lifecycle, confirmed, every, lag, start};
+use crate::service::{Result, ServiceError};
+
+/// How long a follower waits for a read index: its request may have to wait for a confirmation
+/// that is under way.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a node that has started asks the same leader for a read index.
+const RECOVER_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct Quorum {
+    cluster: Arc<Cluster>,
+    applied: Arc<Applied>,
+    lifecycle: Arc<Lifecycle>,
+    /// For this node's own queries: the index to read at, once it can be read here.
+    linearizable: ReadIndexBatcher,
+    /// For followers: confirms that this node leads.
+    leadership: ReadIndexBatcher,
+    /// When a majority last confirmed the leader.
+    confirmed: Mutex<Leadership>,
+    /// How far applying is behind committing.
+    lag: Mutex<Lag>,
+}
+
+impl Quorum {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        applied: &Arc<Applied>,
+        lifecycle: &Arc<Lifecycle>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: cluster.clone(),
+            applied: applied.clone(),
+            lifecycle: lifecycle.clone(),
+            linearizable: ReadIndexBatcher::default(),
+            leadership: ReadIndexBatcher::default(),
+            confirmed: Mutex::new(Leadership::new(Instant::now())),
+            lag: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
+        start!(fatal, spawn, self => recover);
+        start!(fatal, keep, self => find_read_indexes, confirm_for_followers);
+        start!(fatal, keep, self => watch_leadership, watch_lag);
+    }
+
+    /// Waits until this node's state has all that was acknowledged so far, and returns that index.
+    pub(crate) async fn read_index(&self) -> Result<u64> {
+        self.linearizable.read_index().await
+    }
+
+    /// Has a majority confirm that this node leads; returns the index that is committed then.
+    pub(crate) async fn confirm_own_lead(&self) -> Result<u64> {
+        self.leadership.read_index().await
+    }
+
+    /// Whether there has been no leader for many elections.
+    pub(crate) fn misses_leader(&self) -> bool {
+        self.confirmed.lock().is_missing(self.cluster.election_timeout(), Instant::now())
+    }
+
+    /// Whether this node has applied what was committed a moment ago; if not, why.
+    pub(crate) fn expect_caught_up(&self) -> Result<(), String> {
+        self.lag.lock().check(self.applied.published(), Instant::now())
+    }
+
+    /// How long a committed entry after `applied` has been waiting.
+    pub(crate) fn lag(&self, applied: u64) -> Duration {
+        self.lag.lock().behind(applied, Instant::now())
+    }
+
+    /// Has the leader confirm that it leads; returns the index that is committed then.
+    async fn confirm_leader(&self) -> Result<u64> {
+        match self.cluster.leader() {
+            Leader::This => self.leadership.read_index().await,
+            Leader::Other(id, member) => {
+                let asked = self.ask_read_index(id, &member.peer_addr);
+                self.cluster.unless_replaced(asked).await.unwrap_or(Err(ServiceError::NoLeader))
+            }
+            Leader::Unknown => Err(ServiceError::NoLeader),
+        }
+    }
+
+    async fn ask_read_index(&self, id: NodeId, addr: &str) -> Result<u64> {
+        let peers = self.cluster.peers();
+        let request = peers.addressed(id, ReadIndexRequest {});
+        let (purpose, rpc) = (Purpose::Heartbeat, PeerClient::read_index);
+        match peers.send(addr, purpose, ASK_TIMEOUT, request, rpc).await.map(|it| it.result) {
+            Ok(Some(Answer::Index(index))) => Ok(index),
+            Ok(Some(Answer::Failure(failure))) => Err(failure.into()),
+            Ok(None) | Err(_) => Err(ServiceError::NoLeader),
+        }
+    }
+
+    /// Confirms an index, and waits until it can be read here.
+    async fn linearizable_round(&self) -> Result<u64> {
+        let index = self.confirm_leader().await?;
+        self.applied.wait_published(index, Instant::now() + CONFIRM_TIMEOUT).await?;
+        Ok(index)
+    }
+
+    /// Whether a leader is known and a majority has confirmed it lately; if not, why not.
+    pub(crate) fn expect_led(&self) -> Result<(), String> {
+        let leader = self.cluster.leader_member().map(|(_, leader)| leader.name);
+        self.confirmed.lock().check(leader.as_deref(), Instant::now())
+    }
+
+    /// The commit index of the cluster. Raft does not learn it if the leader cannot connect to this
+    /// node, but a confirmation has it too.
+    pub(crate) fn committed(&self) -> Option<u64> {
+        let replicated = self.cluster.position().committed;
+        replicated.max(self.confirmed.lock().committed())
+    }
+
+    async fn find_read_indexes(&self) {
+        self.linearizable.run(|| self.linearizable_round()).await;
+    }
+
+    async fn confirm_for_followers(&self) {
+        self.leadership.run(|| self.cluster.confirm_leadership()).await;
+    }
+
+    /// After a restart the state is that of the last checkpoint. Nothing is served before it has
+    /// caught up with everything that this node may have answered before, as a read index has.
+    ///
+    /// openraft's own test waits until the whole log is committed. On a slow link, that never holds
+    /// while clients write.
+    async fn recover(&self) {
+        let until = loop {
+            let leader = self.cluster.leader();
+            match self.confirm_leader().await {
+                Ok(index) => break index,
+                Err(_) => self.cluster.leader_change(&leader, RECOVER_INTERVAL).await,
+            }
+        };
+        if self.applied.indexes().wait_for(|at| *at >= until).await.is_ok() {
+            self.lifecycle.set_recovered();
+            let index = self.applied.published();
+            tracing::info!(index, "caught up with the log; serving");
+        }
+    }
+
+    /// Measures how long a committed entry takes to be applied here.
+    async fn watch_lag(&self) {
+        let mut ticks = every(lag::INTERVAL);
+        loop {
+            ticks.tick().await;
+            let committed = self.committed().filter(|_| self.cluster.leader() != Leader::Unknown);
+            let applied = self.applied.published();
+            self.lag.lock().update(committed, applied, Instant::now());
+        }
+    }
+
+    /// Has a majority confirm the leader.
+    async fn watch_leadership(&self) {
+        let mut ticks = every(confirmed::INTERVAL);
+        loop {
+            ticks.tick().await;
+            if let Ok(committed) = self.confirm_leader().await {
+                self.confirmed.lock().confirm(committed, Instant::now());
+            }
+        }
+    }
+}

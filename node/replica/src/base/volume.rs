@@ -1,0 +1,261 @@
+//! The volume of the data directory: how long the log may be, and what happens when space is
+//! scarce.
+//!
+//! | free space | |
+//! |---|---|
+//! | at least twice `storage.reserve_bytes` | the log is kept as configured, and for slow members |
+//! | less | the log is kept short |
+//! | less than the reserve | the node reports that its disk is full |
+//!
+//! While the disk of any member is full, the leader logs commands as `bounded_call`: applying one
+//! refuses it if it makes the state larger. Queries, deletes and writes that replace something
+//! larger go on, so that clients can make room. The reserve is for what those need: the log, copies
+//! of pages, checkpoints.
+//!
+//! A command of a few bytes can make the state larger by `command_write_bytes`, and once it is
+//! logged, it will be applied. So the leader has only as many unapplied commands in the log as the
+//! disks have room for. Others wait.
+//!
+//! The state's file does not become smaller when rows are deleted, but uses the pages again. What
+//! deleted rows left there therefore counts as free, as long as half the reserve is free outside.
+//! So does a snapshot that arrives, since it replaces the state.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use balsa_consensus::config::Config;
+use balsa_consensus::log_store::LogHandle;
+use balsa_consensus::raft::apply::Applier;
+use balsa_consensus::raft::snapshot;
+use balsa_consensus::raft::snapshot::TooLittle;
+use balsa_engine::state_machine::{Received, Receiver};
+use balsa_protocol::peer::SnapshotChunk;
+use balsa_telemetry::measure::ReplicationMeter;
+use tonic::{Status, Streaming};
+
+use crate::base::Disks;
+
+/// Free bytes for a data directory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Space {
+    /// On the file system, for this process, once it has written the changes in its memory.
+    available: u64,
+    /// In the state's file.
+    reusable: u64,
+    reserve: u64,
+}
+
+impl Space {
+    /// Of the file system of `dir`. One that cannot be asked has plenty.
+    pub(crate) fn of(dir: &Path, reserve: u64, reusable: u64) -> Self {
+        let stats = rustix::fs::statvfs(dir);
+        let available =
+            stats.map_or(u64::MAX, |stats| stats.f_bavail.saturating_mul(stats.f_frsize));
+        Self { available, reusable, reserve }
+    }
+
+    /// Whether the log has to be short.
+    pub(crate) fn is_scarce(self) -> bool {
+        self.available < self.reserve.saturating_mul(2)
+    }
+
+    /// Whether the state must not grow.
+    pub(crate) fn is_full(self) -> bool {
+        self.available.saturating_add(self.reusable) < self.reserve
+            || self.available < self.reserve / 2
+    }
+
+    /// By how many bytes the state may grow.
+    pub(crate) fn room(self) -> u64 {
+        self.available.saturating_add(self.reusable).saturating_sub(self.reserve)
+    }
+
+    /// Why the state must not grow; empty if it may.
+    fn complaint(self) -> String {
+        if !self.is_full() {
+            return String::new();
+        }
+        let mib = |bytes: u64| bytes / (1024 * 1024);
+        format!(
+            "its disk is full: {} MiB are free, {} MiB is the reserve; commands that make the \
+             state larger are refused",
+            mib(self.available),
+            mib(self.reserve)
+        )
+    }
+
+    /// By how much the log grows before it is trimmed, and how much of it is kept then.
+    pub(crate) fn log_bytes(self, config: &Config) -> (u64, u64) {
+        let raft = &config.raft;
+        match self.is_scarce() {
+            true => (
+                raft.snapshot_log_bytes.min(self.reserve / 8),
+                raft.keep_log_bytes.min(self.reserve / 2),
+            ),
+            false => (raft.snapshot_log_bytes, raft.keep_log_bytes),
+        }
+    }
+}
+
+/// How much of the log a start keeps, if space is scarce: applying entries needs some.
+pub(super) fn log_bytes_at_start(config: &Config) -> Option<u64> {
+    let space = Space::of(&config.data_dir, config.storage.reserve_bytes, 0);
+    space.is_scarce().then(|| space.log_bytes(config).1)
+}
+
+/// Bytes of snapshots that are being received in `dir`. Each replaces the state or is removed.
+fn arriving_bytes(dir: &Path) -> u64 {
+    let files = fs::read_dir(dir.join("tmp")).into_iter().flatten().flatten();
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+}
+
+/// The log, the state and the volume that they lie on.
+pub(crate) struct Volume {
+    config: Config,
+    disks: Disks,
+    log: LogHandle,
+    applier: Applier,
+    receiver: Receiver,
+    /// The disk when the last snapshot did not fit.
+    too_little: TooLittle,
+}
+
+impl Volume {
+    pub(super) fn new(
+        config: Config,
+        disks: Disks,
+        log: LogHandle,
+        applier: Applier,
+        receiver: Receiver,
+    ) -> Arc<Self> {
+        Arc::new(Self { config, disks, log, applier, receiver, too_little: TooLittle::default() })
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) fn disks(&self) -> &Disks {
+        &self.disks
+    }
+
+    pub(crate) fn log(&self) -> &LogHandle {
+        &self.log
+    }
+
+    pub(crate) fn applier(&self) -> &Applier {
+        &self.applier
+    }
+
+    pub(crate) fn space(&self) -> Space {
+        let dir = &self.config.data_dir;
+        let meter = self.applier.meter();
+        let reusable = meter.reusable_bytes.load(Ordering::Relaxed);
+        let mut space = Space::of(dir, self.config.storage.reserve_bytes, reusable);
+        let unwritten = meter.dirty_bytes.load(Ordering::Relaxed);
+        space.available = space.available.saturating_sub(unwritten);
+        // Reading the directory takes longer, and matters only then.
+        if space.is_scarce() {
+            space.reusable += arriving_bytes(dir);
+        }
+        space
+    }
+
+    /// By how many bytes this node's state may grow.
+    pub(crate) fn room(&self) -> u64 {
+        self.space().room()
+    }
+
+    /// Whether a checkpoint is being written, and the changes since it began take more than half of
+    /// their memory. If that is full, all commands wait for the checkpoint.
+    pub(crate) fn is_behind(&self) -> bool {
+        let bytes = self.applier.meter().dirty_bytes.load(Ordering::Relaxed);
+        bytes > self.config.storage.changes_bytes_max() as u64 * 3 / 2
+    }
+
+    /// Why this node's state must not grow; empty if it may.
+    pub(crate) fn disk_full(&self) -> String {
+        self.space().complaint()
+    }
+
+    /// Receives a snapshot, if it leaves half the reserve free.
+    pub(crate) async fn receive_snapshot(
+        &self,
+        chunks: Streaming<SnapshotChunk>,
+        meter: &ReplicationMeter,
+    ) -> Result<Received, Status> {
+        let room = || {
+            let space = self.space();
+            space.available.saturating_sub(space.reserve / 2)
+        };
+        snapshot::receive(&self.receiver, chunks, meter, room, &self.too_little).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn space(available: u64, reusable: u64) -> Space {
+        Space { available, reusable, reserve: 100 }
+    }
+
+    #[test]
+    fn the_log_is_shortened_before_commands_are_refused() {
+        let stages = [
+            (200, false, false),
+            (199, true, false),
+            (100, true, false),
+            (99, true, true),
+            (0, true, true),
+        ];
+        for (available, scarce, full) in stages {
+            let space = space(available, 0);
+            assert_eq!((space.is_scarce(), space.is_full()), (scarce, full), "{available}");
+            assert_eq!(space.complaint().is_empty(), !full);
+        }
+    }
+
+    #[test]
+    fn what_deleted_rows_left_is_free_while_half_the_reserve_is() {
+        assert!(space(60, 30).is_full());
+        assert!(!space(60, 40).is_full());
+        assert!(space(49, 1000).is_full());
+    }
+
+    #[test]
+    fn the_state_may_grow_until_the_disk_is_full() {
+        assert_eq!(space(250, 30).room(), 180);
+        assert_eq!(space(60, 30).room(), 0);
+    }
+
+    #[test]
+    fn without_a_reserve_no_disk_is_full() {
+        assert!(!Space { available: 0, reusable: 0, reserve: 0 }.is_full());
+    }
+
+    #[test]
+    fn a_node_starts_with_a_short_log_if_space_is_scarce() {
+        let mut config = crate::tests::config(".".into());
+        (config.storage.reserve_bytes, config.raft.keep_log_bytes) = (1 << 50, 1 << 51);
+        assert_eq!(log_bytes_at_start(&config), Some(1 << 49));
+        config.storage.reserve_bytes = 0;
+        assert_eq!(log_bytes_at_start(&config), None);
+    }
+
+    #[tokio::test]
+    async fn alarms_leave_clients_half_of_the_memory_for_changes() {
+        let (node, _dir) = crate::tests::open(&Default::default()).await;
+        let storage = &node.0.base.volume;
+        let max = storage.config.storage.changes_bytes_max() as u64;
+        // The checkpoint that is being written has as much as fits.
+        let is_behind = |since_then: u64| {
+            let dirty = &storage.applier.meter().dirty_bytes;
+            dirty.store(max + since_then, Ordering::Relaxed);
+            storage.is_behind()
+        };
+        assert_eq!([0, max / 2, max / 2 + 1].map(is_behind), [false, false, true]);
+    }
+}

@@ -1,0 +1,107 @@
+//! Rollbacks: pushes of the code that the state has kept.
+//!
+//! After a rollback, the previous code is the newer one. So an operator asks first which code that
+//! is, and then names it: a retry finds it active, and changes nothing.
+
+use std::sync::Arc;
+
+use balsa_engine::command::ROLLBACK_APPLY_VERSION;
+use balsa_engine::state_machine::View;
+use balsa_engine::wasm::{Module, embedded};
+use balsa_protocol::admin::{ModuleSpec, Rollback};
+use balsa_protocol::command as pb;
+use balsa_protocol::ids::ModuleHash;
+
+use super::expected;
+use crate::checks::Checks;
+use crate::service::{Result, ServiceError};
+
+/// The code that a rollback is to activate.
+pub(crate) fn target(rollback: &Rollback) -> Result<ModuleHash> {
+    let why = "a rollback needs the hash that ModuleCheck returns";
+    ModuleHash::try_from(&rollback.hash[..]).map_err(|_| ServiceError::Module(why.into()))
+}
+
+impl Checks {
+    /// Refuses a rollback that the leader may not know: an older one would see an empty file.
+    pub(crate) async fn expect_rollbacks(&self) -> Result<()> {
+        if self.applied.apply_version() < ROLLBACK_APPLY_VERSION {
+            self.quorum.read_index().await?;
+        }
+        self.applied.expect_apply_version(ROLLBACK_APPLY_VERSION).map_err(ServiceError::Module)
+    }
+
+    /// Loads the code that a rollback activates. Returns it with the state in which that is so.
+    pub(crate) async fn load_previous(&self, rollback: &Rollback) -> Result<(Module, Arc<View>)> {
+        self.quorum.read_index().await?;
+        let (name, view) = (&rollback.name, self.applied.view());
+        if let Some(active) = view.registry().get(name)
+            && rollback.hash == active.module.hash().0[..]
+        {
+            return Ok((active.module.clone(), view.clone()));
+        }
+        let previous = view.previous(name)?.map_err(ServiceError::Module)?;
+        let changed = || {
+            ServiceError::Module(format!(
+                "another version of {name} was activated meanwhile; see `balsa module history`"
+            ))
+        };
+        let fits = |named: &[u8], found: &[u8]| named.is_empty() || named == found;
+        let active = view.registry().row(name).map(|row| row.hash.clone()).unwrap_or_default();
+        if !fits(&rollback.hash, &previous.hash) || !fits(&rollback.from_hash, &active) {
+            return Err(changed());
+        }
+        let module = self.compiler.load_stored(&previous.hash, self.applied.reader()).await;
+        let module = module.map_err(|why| ServiceError::Module(why.to_string()))?;
+        Ok((module.ok_or_else(changed)?, view))
+    }
+
+    /// Returns why a module cannot go back to `previous`.
+    pub(crate) async fn rollback_objection(
+        &self,
+        previous: &Module,
+        allow_breaking: bool,
+        view: &View,
+    ) -> Result<Option<String>> {
+        match view.rollback_objection(previous).filter(|_| !allow_breaking) {
+            Some(objection) => Ok(Some(objection)),
+            None => self.objection(previous.name(), previous, allow_breaking, view).await,
+        }
+    }
+
+    /// Returns the expected outcome of a rollback, and what its operator should know.
+    pub(crate) async fn check_rollback(
+        &self,
+        rollback: &Rollback,
+        allow_breaking: bool,
+    ) -> Result<(pb::Activation, Vec<String>)> {
+        let (module, view) = self.load_previous(rollback).await?;
+        let objection = self.rollback_objection(&module, allow_breaking, &view).await?;
+        let (name, version, mut notes) = (module.name(), module.version(), Vec::new());
+        if !allow_breaking && !view.both_declare(&module) {
+            notes.push(format!(
+                "without declared collections, only migrations could be checked: {version} must \
+                 also understand what commands of the other version have stored"
+            ));
+        }
+        let names_another = |spec: &ModuleSpec| {
+            let hash = ModuleHash::try_from(&spec.hash[..]);
+            spec.name == name
+                && hash.unwrap_or_else(|_| ModuleHash::of(embedded::KVSTORE)) != module.hash()
+        };
+        if self
+            .agreement
+            .desired_states()
+            .0
+            .values()
+            .flat_map(|state| &state.modules)
+            .any(names_another)
+        {
+            notes.push(format!(
+                "balsa.toml still names another version of {name}, which is activated when its \
+                 file or its [[module]] changes; to stay with {version}, put that file there"
+            ));
+        }
+        Ok((expected(&module, objection, &view), notes))
+    }
+}

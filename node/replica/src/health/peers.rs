@@ -1,0 +1,211 @@
+//! The status of the other members. Each node asks for it once a second.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_consensus::cluster::Cluster;
+use balsa_consensus::raft::peers::Purpose;
+use balsa_consensus::raft::types::Member;
+use balsa_protocol::ids::NodeId;
+use balsa_protocol::peer::peer_client::PeerClient;
+use balsa_protocol::{admin, peer};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tonic::Code;
+
+use crate::base::Base;
+
+/// Timeout for a peer's status.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_millis(900);
+/// An older status is ignored.
+const FRESH: Duration = Duration::from_secs(5);
+/// A member that was not heard from for this long is logged as silent.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// The last status of one peer.
+#[derive(Debug)]
+pub(crate) struct PeerView {
+    pub(crate) status: admin::NodeStatus,
+    pub(crate) at: Instant,
+    /// Whether it [excludes](PeerStatus::excludes) this node.
+    pub(crate) excludes: bool,
+    /// Its wall clock then.
+    clock_ms: u64,
+}
+
+impl PeerView {
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.at.elapsed() < FRESH
+    }
+
+    /// Its wall clock now. This machine's own has no part in it: it may have been set since.
+    pub(super) fn clock_at(&self, now: Instant) -> u64 {
+        let since = now.saturating_duration_since(self.at).as_millis();
+        self.clock_ms.saturating_add(u64::try_from(since).unwrap_or(0))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Views(Mutex<BTreeMap<NodeId, Arc<PeerView>>>);
+
+impl Views {
+    /// Keeps the status of a peer, unless there is a newer one: calls overlap.
+    fn note(&self, id: NodeId, view: PeerView) {
+        let mut views = self.0.lock();
+        if views.get(&id).is_none_or(|known| known.at < view.at) {
+            views.insert(id, Arc::new(view));
+        }
+    }
+}
+
+/// The last status of each peer.
+pub(crate) struct PeerStatus {
+    cluster: Arc<Cluster>,
+    views: Views,
+    /// The peers' own addresses, which may be newer than those in the membership.
+    addrs: Mutex<BTreeMap<NodeId, String>>,
+    /// Peers that refuse this node, and why.
+    refusals: Mutex<BTreeMap<NodeId, String>>,
+    /// Why the last unanswered call to each peer failed, for example an expired certificate.
+    failures: Mutex<BTreeMap<NodeId, String>>,
+    /// Peers that have not answered for [`SILENCE`].
+    silent: Mutex<BTreeSet<NodeId>>,
+    doubts: Notify,
+}
+
+impl PeerStatus {
+    pub(crate) fn new(base: &Base) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: base.cluster.clone(),
+            views: Views::default(),
+            addrs: Mutex::default(),
+            refusals: Mutex::default(),
+            failures: Mutex::default(),
+            silent: Mutex::default(),
+            doubts: Notify::new(),
+        })
+    }
+
+    /// Notes the address that a member has given.
+    pub(crate) fn note_addr(&self, id: NodeId, addr: String) {
+        self.addrs.lock().insert(id, addr);
+    }
+
+    /// Waits until a peer next says that it does not know this node.
+    pub(crate) async fn doubted(&self) {
+        self.doubts.notified().await;
+    }
+
+    pub(crate) fn of(&self, id: NodeId) -> Option<Arc<PeerView>> {
+        self.views.0.lock().get(&id).cloned()
+    }
+
+    /// The recent statuses of these nodes.
+    pub(crate) fn fresh(
+        &self,
+        nodes: &[(NodeId, Member)],
+    ) -> impl Iterator<Item = (NodeId, Arc<PeerView>)> + use<> {
+        let nodes = nodes.iter().filter_map(|(id, _)| Some((*id, self.of(*id)?)));
+        nodes.filter(|(_, view)| view.is_fresh()).collect::<Vec<_>>().into_iter()
+    }
+
+    pub(crate) fn is_fresh(&self, id: NodeId) -> bool {
+        self.of(id).is_some_and(|view| view.is_fresh())
+    }
+
+    /// Logs each new reason for which a peer refuses this node.
+    fn note_refusal(&self, id: NodeId, member: &Member, why: &str) {
+        if self.refusals.lock().insert(id, why.to_owned()).as_deref() != Some(why) {
+            let (peer, addr) = (&member.name, &member.peer_addr);
+            tracing::warn!(peer, addr, "the peer refuses this node: {why}");
+        }
+    }
+
+    /// Asks all other members for their status.
+    pub(crate) async fn exchange_status(&self) {
+        let others = self.cluster.others();
+        let exchanges = others.iter().map(|(id, member)| self.exchange_with(*id, member));
+        futures::future::join_all(exchanges).await;
+    }
+
+    /// Asks a member at the address that it gives, which may be wrong, and at the one in the
+    /// membership, which may be old.
+    pub(crate) async fn exchange_with(&self, id: NodeId, member: &Member) {
+        let (peers, sent) = (self.cluster.peers(), Instant::now());
+        let own = &self.cluster.identity().own;
+        let request = peer::ExchangeRequest { peer_addr: own.peer_addr.clone() };
+        let given = self.addrs.lock().get(&id).cloned();
+        let addrs: BTreeSet<_> = given.iter().chain([&member.peer_addr]).collect();
+        let calls = addrs.into_iter().map(|addr| {
+            let (request, rpc) = (request.clone(), PeerClient::exchange);
+            let request = peers.addressed(id, request);
+            Box::pin(peers.send(addr, Purpose::Heartbeat, EXCHANGE_TIMEOUT, request, rpc))
+        });
+        match futures::future::select_ok(calls).await {
+            Ok((response, _)) => {
+                self.refusals.lock().remove(&id);
+                if response.stranger {
+                    self.doubts.notify_waiters();
+                }
+                // The first call also waits for the connection.
+                if self.is_fresh(id) {
+                    self.cluster.warn_if_late(&member.name, "calls", sent.elapsed());
+                }
+                // It answered about half of the round trip ago.
+                let at = sent + sent.elapsed() / 2;
+                let (status, clock_ms) = (response.status.unwrap_or_default(), response.clock_ms);
+                self.views.note(id, PeerView { status, at, excludes: response.excludes, clock_ms });
+            }
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                self.note_refusal(id, member, status.message());
+                self.doubts.notify_waiters();
+            }
+            Err(status) => {
+                let why = status.message().to_owned();
+                self.failures.lock().insert(id, why);
+            }
+        }
+    }
+
+    /// Whether this node's calls reach a majority of the voters, but not `peer`.
+    pub(crate) fn excludes(&self, peer: NodeId) -> bool {
+        let (voters, silent) = (self.cluster.voters(), self.silent.lock());
+        let reached = voters.iter().filter(|(id, _)| !silent.contains(id)).count();
+        silent.contains(&peer) && reached > voters.len() / 2
+    }
+
+    /// Logs once when a peer goes silent and once when it returns.
+    pub(super) fn note_silence(&self, started: Instant) {
+        let (members, mut silent) = (self.cluster.others(), self.silent.lock());
+        silent.retain(|id| members.iter().any(|(member, _)| member == id));
+        for (id, member) in members {
+            let heard = self.of(id).map_or(started, |view| view.at);
+            let (peer, addr) = (&member.name, &member.peer_addr);
+            if heard.elapsed() < SILENCE {
+                if silent.remove(&id) {
+                    tracing::info!(peer, addr, "the peer answers again");
+                }
+            } else if silent.insert(id) {
+                let why = self.failures.lock().get(&id).cloned().unwrap_or_default();
+                tracing::warn!(peer, addr, why, "the peer does not answer");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_later_of_two_answers_counts_even_if_it_arrives_first() {
+        let (peers, id, now) = (Views::default(), NodeId(2), Instant::now());
+        for (second, known) in [(1, 1), (3, 3), (2, 3)] {
+            let status = admin::NodeStatus { term: second, ..admin::NodeStatus::default() };
+            let at = now + Duration::from_secs(second);
+            peers.note(id, PeerView { status, at, excludes: false, clock_ms: 0 });
+            assert_eq!(peers.0.lock()[&id].status.term, known);
+        }
+    }
+}

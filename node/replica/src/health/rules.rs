@@ -1,0 +1,95 @@
+//! The access rules that the voters' files ask for, and whether they are in force.
+//!
+//! They do not depend on modules or limits, so no broken module delays a revocation. No missing
+//! line widens access: a cluster that has had rules keeps one, for nobody, when its files have
+//! none.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use balsa_engine::command::CLAIMS_APPLY_VERSION;
+use balsa_protocol::command::{Policy, Rule};
+
+use crate::base::{Applied, Base, Files, Lifecycle};
+use crate::desired::next_policy;
+use crate::health::Agreement;
+use crate::service::{Result, ServiceError};
+
+/// Why a node that has started does not serve yet.
+pub(super) const NO_RULES: &str = "the access rules of balsa.toml are not in force yet";
+
+/// A policy without its rules for nobody, and whether it has any. A leader of an older release logs
+/// rules for people as such.
+fn effect(mut policy: Policy) -> (Policy, bool) {
+    let has_rules = !policy.rules.is_empty();
+    policy.rules.retain(|rule| !rule.who.is_empty() || rule.people.is_some());
+    (policy, has_rules)
+}
+
+/// Compares the rules in force with those of the files.
+pub(crate) struct Rules {
+    applied: Arc<Applied>,
+    lifecycle: Arc<Lifecycle>,
+    files: Files,
+    agreement: Arc<Agreement>,
+    /// Since the node has caught up, the rules have been those that the files ask for.
+    held: AtomicBool,
+}
+
+impl Rules {
+    pub(crate) fn new(base: &Base, agreement: &Arc<Agreement>) -> Arc<Self> {
+        Arc::new(Self {
+            applied: base.applied.clone(),
+            lifecycle: base.lifecycle.clone(),
+            files: base.files.clone(),
+            agreement: agreement.clone(),
+            held: AtomicBool::new(false),
+        })
+    }
+
+    /// The policy that should replace `in_force`, which may be the same. `None` if too few voters
+    /// have answered.
+    pub(crate) fn wanted_policy(&self, in_force: &Policy) -> Option<Policy> {
+        let (states, voters) = self.agreement.desired_states();
+        let files: Vec<_> = states.into_values().map(|it| it.policy.unwrap_or_default()).collect();
+        next_policy(in_force, &files, voters, self.applied.apply_version())
+    }
+
+    /// Fails from the node's start until the rules in force are those of its own file, or of a
+    /// majority's. Those of a backup, or from before the start, may allow more.
+    pub(crate) fn expect_rules(&self) -> Result<()> {
+        let lifecycle = &self.lifecycle;
+        if self.held.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        // Until then, the log may bring other rules.
+        let has_caught_up = lifecycle.is_recovered();
+        let policy = self.applied.reader().policy();
+        let own = [self.files.get().desired.policy.clone().unwrap_or_default()];
+        let holds =
+            |wanted: Option<Policy>| wanted.map(effect) == Some(effect(policy.pb().clone()));
+        let is_own = holds(next_policy(policy.pb(), &own, 1, self.applied.apply_version()));
+        if !(is_own || has_caught_up && holds(self.wanted_policy(policy.pb()))) {
+            return Err(ServiceError::NotReady(NO_RULES.into()));
+        }
+        self.held.fetch_or(has_caught_up, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// A warning if the rules in force allow less than this node's file seems to say.
+    pub(crate) fn rules_warning(&self) -> Option<String> {
+        let (in_force, files) = (self.applied.reader().policy(), self.files.get());
+        let rules = files.desired.policy.as_ref().map_or(&[][..], |policy| &policy.rules);
+        let warning = if rules.is_empty() && in_force.pb().rules == [Rule::default()] {
+            "balsa.toml has no [[allow]] any more, so nobody may call modules; to open the cluster \
+             to anyone, add one with who = [\"*\"] and call = [\"*\"]"
+        } else if rules.iter().any(|rule| rule.people.is_some())
+            && self.applied.apply_version() < CLAIMS_APPLY_VERSION
+        {
+            "an [[allow]] with `issuer` has no effect until all nodes are upgraded"
+        } else {
+            return None;
+        };
+        Some(warning.to_owned())
+    }
+}

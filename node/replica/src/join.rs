@@ -1,0 +1,184 @@
+//! Joining a cluster, and noticing a removal from it.
+//!
+//! A node that was never a member looks for a cluster until it finds one. It notes the cluster
+//! before it asks to join ([`MemberState::Joining`]), so that a crash in between changes nothing.
+//! It learns from its own log that it was admitted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use balsa_consensus::cluster::{Cluster, Leader};
+use balsa_consensus::fatal::Fatal;
+use balsa_consensus::meta::MemberState;
+use balsa_consensus::raft::bootstrap::{Found, NotYet, meet};
+use balsa_protocol::peer as pb;
+use balsa_protocol::peer::peer_client::PeerClient;
+
+use crate::base::{Base, Lifecycle, start};
+use crate::health::{Health, PeerStatus};
+
+/// Between two attempts, at first.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(300);
+/// Between two attempts that failed for the same reason.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
+/// How often the members' addresses are read from the membership.
+const ADDRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the leader has to answer; it asks others meanwhile.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// This node's own membership.
+pub(crate) struct Join {
+    cluster: Arc<Cluster>,
+    lifecycle: Arc<Lifecycle>,
+    fatal: Fatal,
+    peers: Arc<PeerStatus>,
+}
+
+impl Join {
+    pub(crate) fn new(base: &Base, health: &Health) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: base.cluster.clone(),
+            lifecycle: base.lifecycle.clone(),
+            fatal: base.fatal.clone(),
+            peers: health.peers.clone(),
+        })
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
+        start!(fatal, spawn, self => join_cluster);
+        start!(fatal, keep, self => check_membership, follow_addresses);
+    }
+
+    /// Checks whether this node was removed, whenever a peer does not know it.
+    async fn check_membership(&self) {
+        loop {
+            self.peers.doubted().await;
+            self.retire_if_removed().await;
+        }
+    }
+
+    /// Keeps the connections to the members at their addresses.
+    async fn follow_addresses(&self) {
+        loop {
+            tokio::time::sleep(ADDRESS_INTERVAL).await;
+            self.cluster.peers().set_addrs(self.cluster.membership().nodes());
+        }
+    }
+
+    /// Bootstraps a cluster or joins one; returns once this node is a member.
+    async fn join_cluster(&self) {
+        let (cluster, lifecycle) = (&self.cluster, &self.lifecycle);
+        let (mut logged, mut delay) = (String::new(), RETRY_DELAY_MIN);
+        loop {
+            if cluster.is_committed_member()
+                || cluster.identity().meta.lock().member_state == MemberState::Member
+            {
+                lifecycle.set_joining(None);
+                return self.note_member_state(MemberState::Member);
+            }
+            if lifecycle.is_retired() || lifecycle.is_fenced() {
+                return;
+            }
+            if cluster.membership().get_node(&cluster.own_id()).is_some() {
+                lifecycle.set_joining(None);
+            } else if let Err(why) = self.try_to_join().await {
+                delay =
+                    if why == logged { (delay * 2).min(RETRY_DELAY_MAX) } else { RETRY_DELAY_MIN };
+                if why != logged {
+                    tracing::info!("not a member of a cluster yet: {why}");
+                    logged = why;
+                }
+            }
+            match cluster.leader() {
+                Leader::Unknown => cluster.leader_change(&Leader::Unknown, delay).await,
+                // The leader has added this node, and will soon have committed that.
+                _ => tokio::time::sleep(RETRY_DELAY_MIN).await,
+            }
+        }
+    }
+
+    async fn try_to_join(&self) -> Result<(), String> {
+        let cluster = &self.cluster;
+        let (identity, peers) = (cluster.identity(), cluster.peers());
+        let fatal_if_io = |error: NotYet| {
+            if let NotYet::Meta(error) = &error {
+                self.fatal.raise(error);
+            }
+            error.to_string()
+        };
+        // A node joins an existing cluster rather than bootstrap another one.
+        let found = match identity.find_cluster(peers).await {
+            Err(NotYet::NoCluster(_)) if identity.may_bootstrap() => {
+                cluster.bootstrap().await.map_err(fatal_if_io)?;
+                tracing::info!(replicas = identity.members.len(), "bootstrapped a new cluster");
+                return Ok(());
+            }
+            found => found.map_err(fatal_if_io)?,
+        };
+        identity.join(found.cluster, peers).map_err(fatal_if_io)?;
+        let joined = self.ask_to_join(found).await;
+        self.lifecycle.set_joining(joined.as_ref().err().cloned());
+        joined
+    }
+
+    async fn ask_to_join(&self, found: Found) -> Result<(), String> {
+        let (id, addr) = found.leader.ok_or("the cluster has no known leader")?;
+        let (peers, own) = (self.cluster.peers(), &self.cluster.identity().own);
+        let request = pb::JoinRequest {
+            name: own.name.clone(),
+            id: peers.own().0,
+            peer_addr: own.peer_addr.clone(),
+        };
+        let answer = peers.call(id, &addr, LEADER_TIMEOUT, request, PeerClient::join).await;
+        match answer {
+            Ok(response) if response.refused.is_empty() => Ok(()),
+            Ok(response) => Err(response.refused),
+            Err(status) => Err(format!("the leader at {addr}: {}", status.message())),
+        }
+    }
+
+    /// Asks the leader, and retires if a majority confirms the removal.
+    async fn retire_if_removed(&self) {
+        let cluster = &self.cluster;
+        let (identity, peers, own) = (cluster.identity(), cluster.peers(), cluster.own_id());
+        // A node that was never a member asks to join instead.
+        if identity.meta.lock().member_state != MemberState::Member
+            && !cluster.is_committed_member()
+        {
+            return;
+        }
+        let known: Vec<_> = cluster.others().into_iter().map(|(_, member)| member).collect();
+        let known = known.iter().chain(identity.others());
+        let met = meet(peers, &identity.cluster_name, known).await;
+        let leaders = met.into_iter().filter(|one| Some(one.cluster) == peers.cluster());
+        for (id, addr) in leaders.filter_map(|one| one.leader) {
+            let request = pb::CheckMemberRequest {};
+            let answer =
+                peers.call(id, &addr, LEADER_TIMEOUT, request, PeerClient::check_member).await;
+            let Ok(pb::CheckMemberResponse { member, removed }) = answer else { continue };
+            if member {
+                return;
+            }
+            if !removed.is_empty() {
+                return self.retire(format!(
+                    "was removed from its cluster ({removed}), which does not accept its id {own} \
+                     any more. Its data is kept. To start a new node with this name, empty its \
+                     data directory"
+                ));
+            }
+        }
+    }
+
+    /// Durably marks this node as removed, and ends it.
+    fn retire(&self, why: String) {
+        self.cluster.elect(false);
+        self.note_member_state(MemberState::Removed(why.clone()));
+        self.lifecycle.retire(why);
+    }
+
+    fn note_member_state(&self, state: MemberState) {
+        if let Err(error) = self.cluster.identity().meta.lock().set_member_state(state) {
+            self.fatal.raise(error);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! What a leader does during its term.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_consensus::cluster::Cluster;
+use balsa_protocol::command::Tick;
+use balsa_protocol::command::command::Kind;
+use balsa_protocol::peer::operate_request::Call;
+use balsa_protocol::peer::operate_response::Done;
+
+use super::alarms::Alarms;
+use super::members::{Members, Turn};
+use super::modules::Modules;
+use crate::base::{Applied, Base, Lifecycle, start};
+use crate::checks::Checks;
+use crate::health::{Clock, Health};
+use crate::leader::{Stages, Term};
+use crate::service::Result;
+use crate::write::Writes;
+
+/// How often an idle leader moves log time.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How often a leader checks whether the first module can be logged.
+const GENESIS_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a tick may take before it is tried again.
+const TICK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// This node as the leader of one term.
+pub(crate) struct Leading {
+    cluster: Arc<Cluster>,
+    applied: Arc<Applied>,
+    lifecycle: Arc<Lifecycle>,
+    clock: Arc<Clock>,
+    writes: Arc<Writes>,
+    term: Arc<Term>,
+    members: Arc<Members>,
+    modules: Arc<Modules>,
+}
+
+impl Leading {
+    pub(crate) fn new(
+        base: &Base,
+        health: &Health,
+        writes: &Arc<Writes>,
+        term: &Arc<Term>,
+        checks: &Arc<Checks>,
+        turn: Turn,
+    ) -> Arc<Self> {
+        let members = Members::new(base, health, writes, term, turn);
+        let modules = Modules::new(base, health, writes, checks, term);
+        Arc::new(Self {
+            cluster: base.cluster.clone(),
+            applied: base.applied.clone(),
+            lifecycle: base.lifecycle.clone(),
+            clock: health.clock.clone(),
+            writes: writes.clone(),
+            term: term.clone(),
+            members,
+            modules,
+        })
+    }
+
+    /// Starts the tasks that run until the term ends.
+    pub(super) fn start(self: &Arc<Self>, base: &Base, health: &Health) {
+        let alarms = Alarms::new(base, health, &self.writes, &self.term);
+        start!(base.fatal, spawn, self => lead);
+        start!(base.fatal, spawn, self.members => reconcile_members);
+        start!(base.fatal, spawn, alarms => run_alarms);
+    }
+
+    pub(super) fn term(&self) -> &Arc<Term> {
+        &self.term
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.members
+    }
+
+    pub(crate) fn modules(&self) -> &Modules {
+        &self.modules
+    }
+
+    /// Carries out an operator's call.
+    pub(super) async fn carry_out(&self, call: Call, stages: &Stages) -> Result<Done> {
+        let (mut names, mut activation) = (Vec::new(), None);
+        match call {
+            Call::ChangeMember(change) => names.push(self.members.change_members(&change).await?),
+            Call::PushModule(push) => {
+                activation = Some(self.modules.push_module(push, stages).await?)
+            }
+            Call::RetryModules(request) => names = self.modules.retry_modules(&request).await?,
+            Call::DropModule(request) => self.modules.drop_module(&request).await?,
+        }
+        Ok(Done { names, activation })
+    }
+
+    /// Applies changes of the files, and advances log time while there are no commands.
+    async fn lead(&self) {
+        let (mut last_applied, mut waits) = (0, false);
+        while !self.term.has_ended() {
+            let begun = self.applied.has_module();
+            let is_first = last_applied == 0;
+            tokio::time::sleep(if begun && !is_first { INTERVAL } else { GENESIS_INTERVAL }).await;
+            let applied = self.applied.published();
+            let idle = std::mem::replace(&mut last_applied, applied) == applied;
+            if !self.term.holds() || self.lifecycle.accepting().is_err() {
+                continue;
+            }
+            if !begun && !self.knows_the_time() {
+                if !std::mem::replace(&mut waits, true) {
+                    tracing::info!("the first entry waits for a majority's clocks");
+                }
+                continue;
+            }
+            self.members.raise_apply_version().await;
+            self.modules.reconcile_modules().await;
+            if begun && idle {
+                let deadline = Instant::now() + TICK_TIMEOUT;
+                match self.writes.propose(None, Kind::Tick(Tick {}), deadline).await {
+                    Ok(reply) => last_applied = reply.index,
+                    Err(error) => tracing::debug!(%error, "a tick was not logged"),
+                }
+            }
+        }
+    }
+
+    /// Whether log time can begin: alone, or with a majority's clocks.
+    fn knows_the_time(&self) -> bool {
+        self.cluster.voters().len() <= 1 || self.clock.has_median()
+    }
+}

@@ -1,0 +1,64 @@
+//! Apply versions on one node. `tests/cluster/resent.rs` has a cluster with an older release.
+
+use balsa_protocol::command::Activate;
+use balsa_protocol::ids::NodeId;
+
+use super::*;
+use crate::tests::with_module;
+use balsa_consensus::cluster::MemberChange;
+use balsa_consensus::raft::types::Member;
+
+#[test]
+fn the_status_names_the_nodes_that_need_an_upgrade() {
+    let warning = |versions: [u32; 3]| {
+        let node = |(name, known_apply_version): (&str, u32)| NodeStatus {
+            name: name.into(),
+            known_apply_version,
+            ..NodeStatus::default()
+        };
+        outdated(&["a", "b", "c"].into_iter().zip(versions).map(node).collect::<Vec<_>>(), 3)
+    };
+    assert_eq!(warning([4, 0, 4]), None, "one was never heard from");
+    let expected = "apply version 3 is in use, and some nodes know 4; upgrade b (knows 3)";
+    assert_eq!(warning([4, 3, 0]).as_deref(), Some(expected));
+}
+
+#[tokio::test]
+async fn a_silent_learner_prevents_a_new_version_and_does_not_end_the_one_in_use() {
+    let (node, _dir) = with_module().await;
+    let leading = node.0.seat.leading().unwrap();
+    let members = leading.members();
+    assert_eq!(members.common_version(None), APPLY_VERSION);
+    // Holds its port, and never answers.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let peer_addr = silent.local_addr().unwrap().to_string();
+    let learner = Member { name: "b".into(), peer_addr, pinned: true, ..Member::default() };
+    let turn = members.turn.lock().await;
+    let (cluster, admit) = (&members.cluster, MemberChange::Admit(NodeId(7), learner, [].into()));
+    cluster.change_members(admit, &cluster.membership()).await.unwrap();
+    members
+        .applied
+        .wait_published(cluster.last_index(), Instant::now() + COMMAND_TIMEOUT)
+        .await
+        .unwrap();
+    assert_eq!(members.common_version(None), BASE_APPLY_VERSION);
+    drop(turn);
+    members.raise_apply_version().await;
+    assert_eq!(node.0.report.cluster_status().apply_version, APPLY_VERSION);
+}
+
+#[tokio::test]
+async fn an_older_node_and_a_newer_module_are_refused() {
+    let (node, _dir) = with_module().await;
+    let leading = node.0.seat.leading().unwrap();
+    let members = leading.members();
+    members.expect_knows_version("b", APPLY_VERSION).await.unwrap();
+    let why = members.expect_knows_version("b", 0).await.unwrap_err().to_string();
+    let expected = format!("b knows apply version 3, and this cluster uses {APPLY_VERSION}");
+    assert!(why.starts_with(&expected), "{why}");
+    assert_eq!(members.applied.expect_apply_version(APPLY_VERSION), Ok(()));
+
+    let newer = Activate { apply_version: APPLY_VERSION + 1, ..Activate::default() };
+    let why = leading.modules().log_change(Kind::Activate(newer)).await.unwrap_err().to_string();
+    assert!(why.contains(&format!("needs apply version {}", APPLY_VERSION + 1)), "{why}");
+}

@@ -1,0 +1,320 @@
+//! One change of a module, conducted by the leader.
+//!
+//! ```text
+//! bytes ─▶ check ─▶ upload, in parts ─▶ voters check and compile ─▶ Activate ─▶ recorded outcome
+//!            └─▶ Refuse
+//! ```
+//!
+//! Everything before `Activate` can be repeated, by this leader or the next one: parts that are
+//! there already change nothing, and a voter that has compiled answers at once. The check is made
+//! against one generation of the module; if another change comes first, the log refuses the
+//! activation, and the check is repeated.
+//!
+//! If the check finds the module invalid, the log records the refusal. If a voter does not answer,
+//! is behind, lacks memory, or needs an upgrade, the change waits for it, and `status` says so. An
+//! operator can skip that voter if a majority is ready.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_engine::command::{Outcome, Refusal, apply_version};
+use balsa_engine::state_machine::{View, upload_parts};
+use balsa_engine::wasm::{Engine, Module};
+use balsa_protocol::command::activation::Outcome as Recorded;
+use balsa_protocol::command::command::Kind;
+use balsa_protocol::ids::ModuleHash;
+use balsa_protocol::limits::REASON_BYTES_MAX;
+use balsa_protocol::{admin, command as pb};
+use bytes::Bytes;
+
+use super::{Modules, log_decision};
+use crate::leader::Stages;
+use crate::service::{Result, ServiceError};
+use crate::write::decode;
+
+/// How long one proposal may take.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a waiting change checks whether it is still requested.
+pub(super) const INTERVAL: Duration = Duration::from_millis(500);
+/// Until other uploads may have been activated or have expired.
+const UPLOADS_FULL_DELAY: Duration = Duration::from_secs(5);
+
+/// A module that is to become active, for as long as the leader works on it.
+pub(super) struct Change {
+    pub(super) modules: Arc<Modules>,
+    /// In `status`.
+    pub(super) number: u64,
+    /// The entry of the files. That of a pushed module has no name and no hash.
+    pub(super) spec: admin::ModuleSpec,
+    pub(super) hash: ModuleHash,
+    pub(super) wasm: Bytes,
+    /// For the history.
+    pub(super) source: pb::Source,
+    pub(super) wanted_by: String,
+    /// The operator that pushed the module, unless it is from the files.
+    pub(super) operator: Option<Operator>,
+}
+
+/// An operator that waits for the change.
+pub(super) struct Operator {
+    pub(super) stages: Stages,
+    /// Nodes that need not be ready.
+    pub(super) without: Vec<String>,
+    /// The code that the state has kept, if the operator has not sent any.
+    pub(super) rollback: Option<admin::Rollback>,
+}
+
+/// Why a change was not decided.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(in crate::leader) enum Undecided {
+    /// It may be tried again, or the bytes are no module.
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+    /// The desired state has changed, or the operator has disconnected.
+    #[error("the change was withdrawn")]
+    Withdrawn,
+    /// The upload has expired, or there are other voters: the change begins anew.
+    #[error("the cluster has changed meanwhile")]
+    Outdated,
+    /// By the log, at this index.
+    #[error("{0}")]
+    Refused(Refusal, u64),
+}
+
+impl From<Undecided> for ServiceError {
+    fn from(why: Undecided) -> Self {
+        match why {
+            Undecided::Service(error) => error,
+            other => Self::Module(other.to_string()),
+        }
+    }
+}
+
+/// The row of a module to begin from, with its new version if that is known.
+fn row(view: &View, name: &str, version: &str) -> pb::ActiveModule {
+    let row = view.registry().row(name).cloned().unwrap_or_default();
+    pb::ActiveModule { name: name.to_owned(), version: version.to_owned(), ..row }
+}
+
+impl Drop for Change {
+    fn drop(&mut self) {
+        self.modules.notes.running.lock().remove(&self.number);
+    }
+}
+
+impl Change {
+    /// Conducts the change to its end: a row of the history, of an activation or a refusal.
+    pub(super) async fn conduct(&self) -> Result<pb::Activation, Undecided> {
+        loop {
+            match self.attempt().await {
+                Err(Undecided::Outdated) => {}
+                // Another change came first, the upload has expired, or an older version began it
+                // with parts of another size.
+                Err(Undecided::Refused(
+                    Refusal::GenerationMismatch | Refusal::NotUploaded | Refusal::UploadOutOfPlace,
+                    _,
+                )) => {}
+                Err(Undecided::Refused(Refusal::UploadsFull, _)) => {
+                    self.stage("waiting until other uploads are activated or have expired");
+                    tokio::time::sleep(UPLOADS_FULL_DELAY).await;
+                }
+                decided => {
+                    decided.iter().for_each(log_decision);
+                    return decided;
+                }
+            }
+            self.expect_requested()?;
+        }
+    }
+
+    /// Reports what is being done.
+    pub(super) fn stage(&self, stage: &str) {
+        if !self.modules.notes.set_stage(self.number, stage) {
+            return;
+        }
+        match &self.operator {
+            None => tracing::info!(module = self.spec.name, "{stage}"),
+            // A slow reader misses a stage, not the result.
+            Some(operator) => drop(operator.stages.try_send(stage.to_owned())),
+        }
+    }
+
+    /// Nodes that need not be ready.
+    pub(super) fn excused(&self) -> Vec<String> {
+        match &self.operator {
+            None => self.modules.notes.excused(&self.spec),
+            Some(operator) => operator.without.clone(),
+        }
+    }
+
+    /// Checks that this node still leads, and that the change is still requested.
+    pub(super) fn expect_requested(&self) -> Result<(), Undecided> {
+        self.modules.lifecycle.accepting()?;
+        if !self.modules.term.holds() {
+            return Err(ServiceError::NotLeader { leader: None }.into());
+        }
+        let requested = match &self.operator {
+            None => self
+                .modules
+                .agreement
+                .agreed_state()
+                .is_some_and(|state| state.modules.contains(&self.spec)),
+            Some(operator) => !operator.stages.is_closed(),
+        };
+        if requested { Ok(()) } else { Err(Undecided::Withdrawn) }
+    }
+
+    async fn attempt(&self) -> Result<pb::Activation, Undecided> {
+        self.stage("checking");
+        if let Some(rollback) = self.operator.as_ref().and_then(|it| it.rollback.as_ref()) {
+            let (module, view) = self.modules.checks.load_previous(rollback).await?;
+            return self.decide(row(&view, &rollback.name, module.version()), module, view).await;
+        }
+        let view = self.modules.applied.view();
+        let name = Some(&*self.spec.name).filter(|name| !name.is_empty());
+        let wasm = self.wasm.clone();
+        let load = move |engine: &Engine| Module::load_new(engine, &wasm);
+        let module = match self.modules.checks.compiler().compile(load).await {
+            Ok(module) => module,
+            Err(why) => {
+                // Without a name from the files, bytes that are no module have none. A fault of
+                // this node is not recorded.
+                let name = name.filter(|_| !why.is_of_this_node());
+                let name = name.ok_or_else(|| ServiceError::Module(why.to_string()))?;
+                return self.refuse(&row(&view, name, ""), why.to_string()).await;
+            }
+        };
+        let row = row(&view, name.unwrap_or(module.name()), module.version());
+        self.decide(row, module, view).await
+    }
+
+    /// Activates or refuses a module that has loaded.
+    async fn decide(
+        &self,
+        row: pb::ActiveModule,
+        module: Module,
+        view: Arc<View>,
+    ) -> Result<pb::Activation, Undecided> {
+        let allow_breaking = self.spec.allow_breaking;
+        let objection = match self.operator.as_ref().is_some_and(|it| it.rollback.is_some()) {
+            true => self.modules.checks.rollback_objection(&module, allow_breaking, &view).await?,
+            false => {
+                self.modules.checks.objection(&row.name, &module, allow_breaking, &view).await?
+            }
+        };
+        if let Some(objection) = objection {
+            return self.refuse(&row, objection).await;
+        }
+        let active = view.registry().get(&row.name).map(|active| active.module.hash());
+        // Voters may take long to compile, and an old view costs memory and disk.
+        drop(view);
+        if active != Some(self.hash) {
+            let uploaded = self.upload().await?;
+            self.preflight(uploaded).await?;
+        }
+        self.stage("activating");
+        self.activate(&row, module.apply_version()).await
+    }
+
+    /// Brings the bytes into the log, unless they are there; returns an index at which all are.
+    async fn upload(&self) -> Result<u64, Undecided> {
+        let view = self.modules.applied.view();
+        if view.has_wasm(self.hash).map_err(ServiceError::from)? {
+            return Ok(view.index());
+        }
+        let mut index = 0;
+        for part in upload_parts(self.hash, self.wasm.clone()) {
+            self.stage(&format!("uploading: {} of {} bytes", part.offset, part.size));
+            index = self.modules.log_change(Kind::Upload(part)).await?.0;
+            self.expect_requested()?;
+        }
+        Ok(index)
+    }
+
+    async fn activate(
+        &self,
+        row: &pb::ActiveModule,
+        apply_version: u32,
+    ) -> Result<pb::Activation, Undecided> {
+        let activate = pb::Activate {
+            name: row.name.clone(),
+            expected_generation: row.generation,
+            proposed_by: self.wanted_by.clone(),
+            hash: self.hash.0.to_vec().into(),
+            source: self.source.into(),
+            decides: self.spec.spec_hash.clone(),
+            // A push leaves the limits as they are.
+            limits: if self.operator.is_some() { row.limits } else { self.spec.limits },
+            apply_version,
+        };
+        let index = match self.modules.log_change(Kind::Activate(activate)).await {
+            Ok((index, _)) => index,
+            // These are recorded in the history.
+            Err(Undecided::Refused(
+                Refusal::InvalidModule
+                | Refusal::ServiceTaken
+                | Refusal::MigrationFailed
+                | Refusal::QuotaExceeded,
+                index,
+            )) => index,
+            Err(error) => return Err(error),
+        };
+        self.recorded(&row.name, index)
+    }
+
+    /// Records why the module cannot become active.
+    async fn refuse(
+        &self,
+        row: &pb::ActiveModule,
+        mut why: String,
+    ) -> Result<pb::Activation, Undecided> {
+        why.truncate(why.floor_char_boundary(REASON_BYTES_MAX));
+        let refuse = pb::Refuse {
+            name: row.name.clone(),
+            expected_generation: row.generation,
+            hash: self.hash.0.to_vec().into(),
+            version: row.version.clone(),
+            reason: why,
+            proposed_by: self.wanted_by.clone(),
+            source: self.source.into(),
+            decides: self.spec.spec_hash.clone(),
+        };
+        let (index, _) = self.modules.log_change(Kind::Refuse(refuse)).await?;
+        self.recorded(&row.name, index)
+    }
+
+    /// The row of the history that was written at `index`, or the last activation, if the entry
+    /// changed nothing.
+    fn recorded(&self, name: &str, index: u64) -> Result<pb::Activation, Undecided> {
+        let history =
+            self.modules.applied.view().history(Some(name)).map_err(ServiceError::from)?;
+        let is_activation =
+            |row: &pb::Activation| matches!(row.outcome, Some(Recorded::Activated(_)));
+        let row = history
+            .into_iter()
+            .rfind(|row| row.index == index || row.index < index && is_activation(row));
+        Ok(row.ok_or_else(|| ServiceError::Module("the history has no row of it".into()))?)
+    }
+}
+
+impl Modules {
+    /// Logs an entry about modules; returns its index, as of which the state can be read here, and
+    /// its result. An entry of an apply version that is not in use yet is refused.
+    pub(in crate::leader) async fn log_change(
+        &self,
+        kind: Kind,
+    ) -> Result<(u64, Bytes), Undecided> {
+        self.applied.expect_apply_version(apply_version(&kind)).map_err(ServiceError::Module)?;
+        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
+        let reply = self.writes.propose(None, kind, deadline).await?;
+        self.applied.wait_published(reply.index, deadline).await?;
+        if let Some(detail) = &reply.trap_detail {
+            tracing::warn!(index = reply.index, "a module was refused: {detail}");
+        }
+        match decode(reply.outcome)? {
+            Outcome::Ok(result) => Ok((reply.index, result)),
+            Outcome::Refused(refusal) => Err(Undecided::Refused(refusal, reply.index)),
+            Outcome::Status(_) | Outcome::Trap(_) => unreachable!("only calls end so"),
+        }
+    }
+}

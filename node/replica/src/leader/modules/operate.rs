@@ -1,0 +1,119 @@
+//! Operators' changes of modules. The leader carries them out.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use balsa_engine::command::Refusal;
+use balsa_protocol::command::activation::Outcome;
+use balsa_protocol::command::command::Kind;
+use balsa_protocol::ids::ModuleHash;
+use balsa_protocol::{admin, command as pb};
+use prost::Message;
+
+use super::Modules;
+use super::change::{Change, Operator, Undecided};
+use super::reconcile::is_undecided;
+use crate::checks::rollback;
+use crate::leader::Stages;
+use crate::service::{Result, ServiceError};
+
+impl Modules {
+    /// Makes a pushed module active, or records why not.
+    pub(crate) async fn push_module(
+        self: &Arc<Self>,
+        push: admin::ModulePushRequest,
+        stages: &Stages,
+    ) -> Result<pb::Activation> {
+        let (name, hash) = match &push.rollback {
+            Some(rollback) => (&*rollback.name, rollback::target(rollback)?),
+            None => ("", ModuleHash::of(&push.wasm)),
+        };
+        let spec = admin::ModuleSpec { allow_breaking: push.allow_breaking, ..Default::default() };
+        let change = Change {
+            modules: self.clone(),
+            number: self.notes.show(hash, name, &push.pushed_by),
+            spec,
+            hash,
+            wasm: push.wasm,
+            source: pb::Source::Push,
+            wanted_by: push.pushed_by,
+            operator: Some(Operator {
+                stages: stages.clone(),
+                without: push.without,
+                rollback: push.rollback,
+            }),
+        };
+        Ok(change.conduct().await?)
+    }
+
+    /// Retries changes of this module, or of all if `name` is empty, that were refused or wait.
+    /// Returns the modules' names.
+    pub(crate) async fn retry_modules(
+        &self,
+        request: &admin::ModuleRetryRequest,
+    ) -> Result<Vec<String>> {
+        self.quorum.read_index().await?;
+        let decided = self.applied.view().decisions()?;
+        let specs = self.agreement.agreed_state().map(|state| state.modules).unwrap_or_default();
+        let refused = decided.iter().filter(|(_, last)| last.refused).map(|(name, _)| name);
+        let waiting = specs.iter().filter(|spec| is_undecided(spec, &decided));
+        let mut names: BTreeSet<_> = refused.chain(waiting.map(|spec| &spec.name)).collect();
+        names.retain(|name| request.name.is_empty() || **name == request.name);
+        for name in &names {
+            if let Some(spec) = specs.iter().find(|spec| spec.name == **name) {
+                self.notes.excuse(spec, &request.without);
+            }
+            self.log_change(Kind::Retry(pb::Retry { name: name.to_string() })).await?;
+        }
+        Ok(names.into_iter().cloned().collect())
+    }
+
+    /// Stops a module that is not in the files, and deletes its state. Succeeds again for a retry.
+    pub(crate) async fn drop_module(&self, request: &admin::ModuleDropRequest) -> Result<()> {
+        let name = &*request.name;
+        self.quorum.read_index().await?;
+        let view = self.applied.view();
+        let Some(row) = view.registry().row(name) else {
+            let last = view.history(Some(name))?.into_iter().max_by_key(|row| row.index);
+            let last = last.and_then(|row| row.outcome);
+            if matches!(last, Some(Outcome::Dropped(_))) {
+                return Ok(());
+            }
+            let names: Vec<_> = view.registry().rows().map(|row| row.name.as_str()).collect();
+            let names = names.join(", ");
+            return Err(ServiceError::Module(format!(
+                "no module is called {name:?}; there are: {names}"
+            )));
+        };
+        if view.decisions()?.get(name).is_some_and(|last| !last.spec_hash.is_empty()) {
+            return Err(ServiceError::Module(format!(
+                "module {name} is in the desired state: remove its [[module]] from balsa.toml \
+                 first (without any [[module]], the built-in module is active)"
+            )));
+        }
+        let by = if request.dropped_by.is_empty() { "an operator" } else { &request.dropped_by };
+        let by = format!("{by}, through {}", self.cluster.own_name());
+        if row.serving() == pb::Serving::Serving {
+            let stop = pb::Deactivate {
+                name: name.to_owned(),
+                expected_generation: row.generation,
+                proposed_by: by.clone(),
+                source: pb::Source::Push.into(),
+            };
+            self.log_change(Kind::Deactivate(stop)).await?;
+        }
+        // While it is held, deleted rows leave no room in the state's file.
+        drop(view);
+        loop {
+            let drop = pb::Drop { name: name.to_owned(), proposed_by: by.clone() };
+            let dropped = match self.log_change(Kind::Drop(drop)).await {
+                // An attempt whose answer was lost has dropped the last rows.
+                Err(Undecided::Refused(Refusal::UnknownModule, _)) => return Ok(()),
+                dropped => dropped?.1,
+            };
+            if !pb::Dropped::decode(dropped).unwrap_or_default().more {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! The leader reconciles modules, limits and the policy: once a second, it acts on the difference
+//! between the desired state and the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use balsa_engine::state_machine::{View, clamp};
+use balsa_engine::wasm::{Rejection, embedded};
+use balsa_protocol::admin::{DesiredState, ModuleSpec};
+use balsa_protocol::command as pb;
+use balsa_protocol::command::Decided;
+use balsa_protocol::command::command::Kind;
+use balsa_protocol::ids::ModuleHash;
+use balsa_protocol::limits::Replicated;
+use balsa_protocol::peer::FetchRequest;
+use balsa_protocol::peer::peer_client::PeerClient;
+use bytes::Bytes;
+
+use super::Modules;
+use super::change::{Change, Undecided};
+use crate::desired;
+use crate::leader::SEND_TIMEOUT;
+use crate::service::Result;
+
+/// A difference between the desired state and the log.
+#[derive(Debug, Clone, PartialEq)]
+enum Step {
+    Activate(ModuleSpec),
+    /// The module is not in the files any more.
+    Stop(String),
+}
+
+/// Whether the log has no decision about this entry of the files.
+pub(super) fn is_undecided(spec: &ModuleSpec, decided: &BTreeMap<String, Decided>) -> bool {
+    decided.get(&spec.name).is_none_or(|last| last.spec_hash != spec.spec_hash)
+}
+
+/// The differences between the `desired` modules and the log, in order of their names.
+///
+/// Each entry of the files is decided once: it is activated or refused. So a module that an
+/// operator has pushed since stays, and a name that was never in the files is not touched.
+fn steps(desired: &DesiredState, decided: &BTreeMap<String, Decided>) -> Vec<Step> {
+    let open = desired.modules.iter().filter(|spec| is_undecided(spec, decided));
+    let activate = open.cloned().map(Step::Activate);
+    let is_listed = |name: &str| desired.modules.iter().any(|spec| spec.name == name);
+    let gone = decided.iter().filter(|(name, last)| !last.spec_hash.is_empty() && !is_listed(name));
+    let stop = gone.map(|(name, _)| Step::Stop(name.clone()));
+    stop.chain(activate).collect()
+}
+
+impl Modules {
+    /// Brings modules, limits and the policy to the desired state.
+    pub(crate) async fn reconcile_modules(self: &Arc<Self>) {
+        // The previous leader may have logged a decision that is not applied here yet.
+        if let Err(error) = self.quorum.read_index().await {
+            return tracing::debug!(%error, "the decisions in the log are not known here yet");
+        }
+        // Before the policy is compared, so that no module starts under an older one.
+        let desired = self.agreement.agreed_state();
+        if let Err(error) = self.reconcile_settings().await {
+            return tracing::debug!(%error, "the policy or the limits were not logged");
+        }
+        let Some(desired) = desired else { return };
+        let view = self.applied.view();
+        let decided = match view.decisions() {
+            Ok(decided) => decided,
+            Err(fault) => return self.fatal.raise(fault),
+        };
+        for (name, _) in decided.iter().filter(|(_, last)| last.refused) {
+            if self.was_too_old(name, &view) {
+                tracing::info!(module = name, "trying again: this release can run it");
+                let retry = Kind::Retry(pb::Retry { name: name.clone() });
+                if let Err(error) = self.log_change(retry).await {
+                    tracing::debug!(%error, "the retry of a module was not logged");
+                }
+                return;
+            }
+        }
+        for step in steps(&desired, &decided) {
+            let done = match step {
+                Step::Stop(name) => self.stop_module(&name, &view).await,
+                Step::Activate(spec) => {
+                    // The task of an older entry ends by itself.
+                    if !self.running().iter().any(|change| change.name == spec.name) {
+                        let change = self.change_from_files(spec).conduct_for_files();
+                        self.fatal.spawn("change_module", change);
+                    }
+                    Ok(())
+                }
+            };
+            if let Err(error) = done {
+                // A module would be refused for good beside another one that still has its service.
+                return tracing::debug!(%error, "a step towards the desired state was not logged");
+            }
+        }
+    }
+
+    /// The policy and the limits need no agreement on modules. They come first, since new modules
+    /// and their migrations run under them.
+    async fn reconcile_settings(&self) -> Result<(), Undecided> {
+        let (view, (states, voters)) = (self.applied.view(), self.agreement.desired_states());
+        let policy =
+            self.rules.wanted_policy(view.policy().pb()).filter(|new| new != view.policy().pb());
+        let limits = desired::agreed_limits(states.values(), voters).map(|it| clamp(it.into()));
+        let limits = limits.filter(|new| new != view.limits());
+        drop(view);
+        if let Some(policy) = policy {
+            self.set_policy(policy).await?;
+        }
+        if let Some(limits) = limits {
+            self.set_limits(limits).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether an older release refused the module for a feature that this one supports: during an
+    /// upgrade, a file can change before the leader is restarted.
+    fn was_too_old(&self, name: &str, view: &View) -> bool {
+        let last = view.history(Some(name)).ok().and_then(|mut history| history.pop());
+        let Some(pb::activation::Outcome::Refused(refused)) = last.and_then(|row| row.outcome)
+        else {
+            return false;
+        };
+        let import = Rejection::missing_import(&refused.reason);
+        import.is_some_and(|import| self.checks.compiler().offers(import))
+            || Rejection::is_for_request_streams(&refused.reason)
+    }
+
+    async fn set_limits(&self, limits: Replicated) -> Result<(), Undecided> {
+        let set = pb::SetLimits { limits: Some(limits.into()) };
+        let (index, _) = self.log_change(Kind::SetLimits(set)).await?;
+        tracing::info!(index, ?limits, "the limits have changed");
+        Ok(())
+    }
+
+    async fn set_policy(&self, policy: pb::Policy) -> Result<(), Undecided> {
+        let (tokens, rules) = (policy.tokens.len(), policy.rules.len());
+        let set = pb::SetPolicy { policy: Some(policy) };
+        let (index, _) = self.log_change(Kind::SetPolicy(set)).await?;
+        tracing::info!(target: "balsa::audit", index, tokens, rules, "access rules changed");
+        Ok(())
+    }
+
+    async fn stop_module(&self, name: &str, view: &View) -> Result<(), Undecided> {
+        let stop = pb::Deactivate {
+            name: name.to_owned(),
+            expected_generation: view.registry().row(name).map_or(0, |row| row.generation),
+            proposed_by: self
+                .supporters(|state| !state.modules.iter().any(|spec| spec.name == name)),
+            source: pb::Source::Files.into(),
+        };
+        let (index, _) = self.log_change(Kind::Deactivate(stop)).await?;
+        tracing::info!(
+            module = name,
+            index,
+            "stopped, since it is not in the files any more; its state is kept"
+        );
+        Ok(())
+    }
+
+    fn change_from_files(self: &Arc<Self>, spec: ModuleSpec) -> Change {
+        let hash = ModuleHash::try_from(&spec.hash[..]);
+        let hash = hash.unwrap_or_else(|_| ModuleHash::of(embedded::KVSTORE));
+        let wanted_by = self.supporters(|state| state.modules.contains(&spec));
+        let is_first = !self.applied.has_module();
+        Change {
+            modules: self.clone(),
+            number: self.notes.show(hash, &spec.name, &wanted_by),
+            spec,
+            hash,
+            wasm: Bytes::new(),
+            source: if is_first { pb::Source::Genesis } else { pb::Source::Files },
+            wanted_by,
+            operator: None,
+        }
+    }
+
+    /// The bytes of a desired module, from the files of this node or of another one.
+    async fn find_file(&self, spec: &ModuleSpec, hash: ModuleHash) -> Option<Bytes> {
+        if spec.hash.is_empty() {
+            return Some(Bytes::from_static(embedded::KVSTORE));
+        }
+        if let Some(wasm) = self.files.get().bytes(hash) {
+            return Some(wasm);
+        }
+        let peers = self.cluster.peers();
+        for (id, member) in self.cluster.others() {
+            let (addr, request) = (&member.peer_addr, FetchRequest { hash: spec.hash.clone() });
+            let file = peers.call(id, addr, SEND_TIMEOUT, request, PeerClient::fetch).await;
+            let file = file.ok().filter(|file| ModuleHash::of(&file.wasm) == hash);
+            if let Some(file) = file {
+                return Some(file.wasm);
+            }
+        }
+        None
+    }
+
+    /// The voters with such a desired state, for the history.
+    fn supporters(&self, agrees: impl Fn(&DesiredState) -> bool) -> String {
+        let (states, voters) = self.agreement.desired_states();
+        let names: Vec<_> = states
+            .iter()
+            .filter(|(_, state)| agrees(state))
+            .map(|(name, _)| name.as_str())
+            .collect();
+        format!("files of {} ({} of {voters} voters)", names.join(", "), names.len())
+    }
+}
+
+impl Change {
+    /// Makes an entry of the files active.
+    async fn conduct_for_files(mut self) {
+        let notes = &self.modules.notes;
+        let Some(wasm) = self.modules.find_file(&self.spec, self.hash).await else {
+            return notes.log_failure(&self.spec.name, "no node has the module's file".into());
+        };
+        self.wasm = wasm;
+        match self.conduct().await {
+            Ok(_) => notes.forget(&self.spec.name),
+            Err(Undecided::Withdrawn) => {
+                tracing::info!(module = self.spec.name, "the desired state has changed");
+            }
+            Err(error) => notes.log_failure(&self.spec.name, error.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn module(name: &str, spec_hash: &'static str) -> ModuleSpec {
+        ModuleSpec {
+            name: name.into(),
+            spec_hash: spec_hash.as_bytes().into(),
+            ..ModuleSpec::default()
+        }
+    }
+
+    fn desired(modules: &[(&str, &'static str)]) -> DesiredState {
+        let modules = modules.iter().map(|(name, spec_hash)| module(name, spec_hash)).collect();
+        DesiredState {
+            modules,
+            limits: Some(Replicated::default().into()),
+            ..DesiredState::default()
+        }
+    }
+
+    fn decided(rows: &[(&str, &'static str)]) -> BTreeMap<String, Decided> {
+        let row = |spec_hash: &'static str| Decided {
+            spec_hash: spec_hash.as_bytes().into(),
+            index: 7,
+            refused: false,
+        };
+        rows.iter().map(|(name, spec_hash)| ((*name).to_owned(), row(spec_hash))).collect()
+    }
+
+    fn steps_of(files: &[(&str, &'static str)], log: &[(&str, &'static str)]) -> Vec<Step> {
+        steps(&desired(files), &decided(log))
+    }
+
+    #[test]
+    fn an_entry_is_decided_once() {
+        assert_eq!(steps_of(&[("ledger", "v1")], &[("ledger", "v1")]), []);
+    }
+
+    #[test]
+    fn a_changed_entry_is_decided_and_so_is_the_old_one_after_it() {
+        assert_eq!(
+            steps_of(&[("ledger", "v2")], &[("ledger", "v1")]),
+            [Step::Activate(module("ledger", "v2"))]
+        );
+        assert_eq!(
+            steps_of(&[("ledger", "v1")], &[("ledger", "v2")]),
+            [Step::Activate(module("ledger", "v1"))]
+        );
+    }
+
+    #[test]
+    fn an_entry_that_is_gone_stops_its_module_once() {
+        assert_eq!(steps_of(&[], &[("ledger", "v1")]), [Step::Stop("ledger".into())]);
+        assert_eq!(steps_of(&[], &[("ledger", "")]), [], "stopped already");
+        assert_eq!(
+            steps_of(&[("ledger", "v1")], &[("ledger", "")]),
+            [Step::Activate(module("ledger", "v1"))]
+        );
+    }
+
+    #[test]
+    fn modules_stop_before_others_start_so_that_a_service_can_move() {
+        let open = steps_of(&[("new", "v1")], &[("old", "v1")]);
+        assert_eq!(open, [Step::Stop("old".into()), Step::Activate(module("new", "v1"))]);
+    }
+}

@@ -1,0 +1,231 @@
+//! A running node, made of parts.
+//!
+//! Each part has private state, and gets the parts that it needs when it is made. Only [`Replica`]
+//! has all of them. Servers use it through the traits of [`service`], other nodes through
+//! [`PeerService`].
+//!
+//! A layer uses only those in earlier rows:
+//!
+//! | layer | |
+//! |---|---|
+//! | `base` | Raft, the applied state, the volume, read indexes, whether the node serves |
+//! | `health`, `maintenance` | peers, clocks, digests, stalls, readiness; checkpoints, trimming |
+//! | `write`, `read`, `checks`, `join` | commands; queries; whether a module fits; own membership |
+//! | `leader` | exists for one term: members, modules, alarms, ticks |
+//! | `admin` | operators' calls, status, gauges |
+//! | `peer_service` | calls of other nodes |
+//!
+//! Background tasks have names, and [`Fatal`] supervises them.
+
+mod admin;
+mod backend;
+mod base;
+mod checks;
+pub mod desired;
+mod health;
+mod join;
+mod leader;
+mod maintenance;
+mod peer_service;
+mod read;
+pub mod readiness;
+pub mod service;
+pub mod stream;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use crate::peer_service::PeerService;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_consensus::config::Config;
+use balsa_consensus::fatal::Fatal;
+use balsa_consensus::raft::peers::Peers;
+use balsa_consensus::start::Error;
+use balsa_telemetry::metrics::{Meters, Metrics};
+use balsa_telemetry::traces::Traces;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::admin::{Admin, Report};
+use crate::base::{Base, Opened};
+use crate::checks::Checks;
+use crate::desired::FileState;
+use crate::health::Health;
+use crate::join::Join;
+use crate::leader::Seat;
+use crate::maintenance::Maintenance;
+use crate::peer_service::Services;
+use crate::read::{Live, Reads};
+use crate::readiness::Readiness;
+use crate::write::Writes;
+
+/// A running node. Clones are the same one.
+#[derive(Clone)]
+pub struct Replica(Arc<Parts>);
+
+struct Parts {
+    base: Base,
+    health: Health,
+    writes: Arc<Writes>,
+    reads: Arc<Reads>,
+    seat: Arc<Seat>,
+    report: Arc<Report>,
+    admin: Arc<Admin>,
+    peer_service: PeerService,
+}
+
+impl std::fmt::Debug for Replica {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Replica").field(&self.0.base.cluster).finish()
+    }
+}
+
+/// Timeout for closing, after the node has stopped serving. In total, a stop takes less than 30 s
+/// (docs/operations.md): 7 s for load balancers, 5 s for calls, 5 s for commands forwarded by other
+/// nodes, 2 s for the last spans, and a few for leadership. Closing only makes the next start
+/// faster.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a damaged leader tries to hand over. An election takes about as long.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Replica {
+    /// Opens the data directory and starts Raft. A node that was removed from its cluster opens
+    /// nothing but its identity.
+    pub async fn open(
+        config: Config,
+        files: watch::Receiver<Arc<FileState>>,
+        fatal: &Fatal,
+    ) -> Result<Self, Error> {
+        let mut opened = Opened::open(config, fatal).await?;
+        let (engine, live) = (opened.engine(), opened.listen(|view| Live::start(view, fatal)));
+        let base = opened.start(files).await?;
+        let health = Health::new(&base);
+        let (writes, reads) = (Writes::new(&base, &health), Reads::new(&base, &health, live));
+        let checks = Checks::new(&base, &health, engine);
+        let seat = Seat::new(&base, &health, &writes, &checks);
+        let report = Report::new(&base, &health, &writes, &reads, &seat);
+        let admin = Admin::new(&base, &health, &reads, &checks, &seat, &report);
+        let services = Services {
+            writes: &writes,
+            reads: &reads,
+            checks: &checks,
+            seat: &seat,
+            report: &report,
+            admin: &admin,
+        };
+        let peer_service = PeerService::new(&base, &health, services);
+        Ok(Self(Arc::new(Parts { base, health, writes, reads, seat, report, admin, peer_service })))
+    }
+
+    /// Starts everything that runs until the node stops.
+    pub fn start_background(&self) {
+        let Parts { base, health, writes, reads, seat, .. } = &*self.0;
+        base.quorum.start(&base.fatal);
+        Join::new(base, health).start(&base.fatal);
+        health.start(base);
+        Maintenance::new(base).start(&base.fatal);
+        writes.start(&base.fatal);
+        reads.start(&base.fatal);
+        seat.start(&base.fatal);
+    }
+
+    /// What the node measures while it works.
+    pub fn meters(&self) -> &Meters {
+        &self.0.base.meters
+    }
+
+    /// Traces of calls.
+    pub fn traces(&self) -> &Traces {
+        &self.0.base.traces
+    }
+
+    /// The other nodes.
+    pub fn peers(&self) -> &Peers {
+        self.0.base.cluster.peers()
+    }
+
+    /// What it does for them.
+    pub fn peer_service(&self) -> PeerService {
+        self.0.peer_service.clone()
+    }
+
+    /// Whether this process should go on running; if not, why.
+    pub fn check_liveness(&self) -> Result<(), String> {
+        self.0.base.volume.disks().check_liveness()
+    }
+
+    /// Whether clients should be sent here, check by check, for probes.
+    pub fn check_readiness(&self) -> Readiness {
+        self.0.health.fitness.check_readiness()
+    }
+
+    /// Sets every gauge to its present value.
+    pub fn set_gauges(&self, metrics: &Metrics) {
+        self.0.report.set_gauges(metrics);
+    }
+
+    /// Waits until this node was removed from its cluster; returns why it must end.
+    pub async fn retires(&self) -> String {
+        self.0.base.lifecycle.retirement().await
+    }
+
+    /// Makes the node unready, and transfers leadership. Returns whether clients may have been sent
+    /// here.
+    pub async fn leave(&self) -> bool {
+        let Parts { base, health, .. } = &*self.0;
+        // Clients may come to a node that is ready without a probe.
+        health.fitness.check_readiness();
+        base.lifecycle.stop();
+        health.elections.update_elections();
+        health.elections.give_up_leadership().await;
+        health.fitness.was_ready()
+    }
+
+    /// Accepts no more calls, and waits until those that were accepted are answered.
+    pub async fn drain(&self, timeout: Duration) {
+        // It may have been elected once more.
+        self.0.health.elections.give_up_leadership().await;
+        self.0.base.lifecycle.drain();
+        let deadline = Instant::now() + timeout;
+        while self.0.writes.pending() > 0 && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Stops Raft and makes the state durable, within a few seconds. The next start then has no log
+    /// entries to apply.
+    pub async fn close(&self) -> Result<(), Error> {
+        let Base { cluster, applied, volume, fatal, traces, .. } = &self.0.base;
+        fatal.close();
+        let close = async {
+            cluster.stop().await?;
+            volume.applier().stop().await.map_err(|error| Error::Fault(error.to_string()))
+        };
+        let closed = timeout(CLOSE_TIMEOUT, close).await;
+        traces.stop().await;
+        // Otherwise the next start continues from the last checkpoint.
+        if let Ok(closed) = closed {
+            closed?;
+        }
+        let left = cluster.last_index().saturating_sub(applied.published());
+        if left > 0 {
+            tracing::info!("{left} entries of the log are left to apply at the next start");
+        }
+        tracing::info!("stopped");
+        Ok(())
+    }
+
+    /// Ends serving at once, and then Raft, because the state is damaged.
+    pub async fn abandon(&self) {
+        let Base { cluster, lifecycle, .. } = &self.0.base;
+        lifecycle.stop();
+        lifecycle.drain();
+        cluster.elect(false);
+        let _ = timeout(HAND_OVER_TIMEOUT, self.0.health.elections.give_up_leadership()).await;
+        // It may have stopped by itself.
+        let _ = timeout(HAND_OVER_TIMEOUT, cluster.stop()).await;
+    }
+}

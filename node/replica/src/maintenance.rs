@@ -1,0 +1,176 @@
+//! Checkpoints by time, the length of the log, and the file with the members' addresses.
+
+use std::mem::replace;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_consensus::cluster::Cluster;
+use balsa_consensus::fatal::Fatal;
+use balsa_consensus::heal;
+use balsa_consensus::start::blocking;
+
+use crate::base::{Applied, Base, Space, Volume, every, start};
+
+/// The log is kept for a member until its Raft has not answered for this long.
+const FOLLOWS_FOR: Duration = Duration::from_secs(5);
+
+/// Keeps the data directory in order.
+pub(crate) struct Maintenance {
+    cluster: Arc<Cluster>,
+    applied: Arc<Applied>,
+    volume: Arc<Volume>,
+}
+
+impl Maintenance {
+    pub(crate) fn new(base: &Base) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: base.cluster.clone(),
+            applied: base.applied.clone(),
+            volume: base.volume.clone(),
+        })
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
+        start!(fatal, keep, self => maintain_storage, note_members);
+    }
+
+    /// Makes checkpoints by time, and trims the log. Runs until the node stops; both may wait for
+    /// the disk.
+    async fn maintain_storage(&self) {
+        let storage = &self.volume;
+        let mut seconds = every(Duration::from_secs(1));
+        let interval = Duration::from_millis(storage.config().storage.checkpoint_interval_ms);
+        let started = Instant::now();
+        let period = || checkpoint_period(started.elapsed(), interval, storage.config().ordinal);
+        let (mut checkpointed, mut trimmed) = (period(), 0);
+        loop {
+            seconds.tick().await;
+            let now = period();
+            if replace(&mut checkpointed, now) != now
+                && storage.applier().begin_checkpoint().await.is_err()
+            {
+                // The apply thread has reported its fault, or the node closes.
+                return;
+            }
+            trimmed = self.trim_log(storage.space(), trimmed).await.unwrap_or(trimmed);
+        }
+    }
+
+    /// Once the log has grown enough since it was trimmed at the index `trimmed`, makes the state
+    /// durable and purges the log behind it, but for what is kept. Returns where it was trimmed
+    /// now.
+    ///
+    /// What counts is entries, not files: a file is given back only when no entry in it is needed.
+    async fn trim_log(&self, space: Space, trimmed: u64) -> Option<u64> {
+        let log = self.volume.log();
+        let (growth, keep) = space.log_bytes(self.volume.config());
+        let bytes = log.bytes_from(log.range().start.max(trimmed));
+        if bytes < growth + keep {
+            return None;
+        }
+        let mut upto = log.index_keeping(keep)?.min(self.applied.published());
+        if !space.is_scarce() {
+            upto = upto.min(self.needed_from().saturating_sub(1));
+        }
+        // A trim makes the state durable, so it has to be worth that.
+        if upto < log.range().start || bytes - log.bytes_from(upto + 1).min(bytes) < growth / 2 {
+            return None;
+        }
+        // Raft drops nothing that is not in a snapshot, and does not wait for one.
+        if !self.cluster.snapshot(upto).await {
+            return None;
+        }
+        // A follower may have asked for a snapshot meanwhile.
+        if !space.is_scarce() {
+            upto = upto.min(self.needed_from().saturating_sub(1));
+        }
+        tracing::info!(upto, bytes, "trimming the log");
+        self.cluster.purge(upto).await;
+        Some(upto)
+    }
+
+    /// The first entry that a snapshot on its way or a member that follows the log needs next.
+    fn needed_from(&self) -> u64 {
+        let (log, ages) = (self.volume.log(), self.cluster.heartbeat_ages());
+        let members = self.cluster.matched().into_iter();
+        let members = members.filter_map(|(id, end)| Some((end?.index(), *ages.get(&id)?)));
+        needed_from(log.range().start, log.pinned(), members)
+    }
+
+    /// Keeps the file with the other members' addresses current.
+    async fn note_members(&self) {
+        let (cluster, mut ticks, mut noted) = (&self.cluster, every(Duration::from_secs(1)), None);
+        loop {
+            ticks.tick().await;
+            let others = cluster.others().into_iter().map(|(_, member)| member.peer_addr);
+            let addrs: Vec<_> = others.collect();
+            if cluster.voters().is_empty() || noted.as_ref() == Some(&addrs) {
+                continue;
+            }
+            noted = Some(addrs.clone());
+            let dir = self.volume.config().data_dir.clone();
+            if let Err(error) = blocking(move || heal::members::store(&dir, &addrs)).await {
+                tracing::warn!(%error, "the members' addresses are not stored");
+            }
+        }
+    }
+}
+
+/// A number that changes when a checkpoint is due. Nodes that have started together take turns, in
+/// three groups, so that a checkpoint slows down only a minority.
+fn checkpoint_period(uptime: Duration, interval: Duration, ordinal: u32) -> u128 {
+    (uptime + interval * (ordinal % 3) / 3).as_millis() / interval.as_millis()
+}
+
+/// The first entry of a log that begins at `first` that is needed: after a snapshot on its way
+/// (`pinned`), or after the ends of members' logs that this one goes on from. Without it a member
+/// would need another snapshot, and under steady load one after the other.
+///
+/// `members`: where the log of each ends, and how long ago its Raft answered. One that is lost or
+/// fenced does not follow.
+fn needed_from(
+    first: u64,
+    pinned: Option<u64>,
+    members: impl Iterator<Item = (u64, Duration)>,
+) -> u64 {
+    let follow = members.filter(|(_, heard)| *heard < FOLLOWS_FOR);
+    follow
+        .map(|(end, _)| end + 1)
+        .filter(|next| *next >= first)
+        .chain(pinned)
+        .min()
+        .unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_take_turns_with_their_checkpoints() {
+        let due = |ordinal| -> Vec<u64> {
+            let interval = Duration::from_secs(9);
+            let period = |second| checkpoint_period(Duration::from_secs(second), interval, ordinal);
+            (1..=18).filter(|second| period(*second) != period(second - 1)).collect()
+        };
+        assert_eq!([0, 1, 2, 3].map(due), [[9, 18], [6, 15], [3, 12], [9, 18]]);
+    }
+
+    #[test]
+    fn the_log_stays_for_a_snapshot_on_its_way_and_for_members_that_follow() {
+        let needed = |pinned, ends: &[u64]| {
+            needed_from(10, pinned, ends.iter().map(|end| (*end, Duration::ZERO)))
+        };
+        assert_eq!(needed(None, &[90, 80]), 81);
+        assert_eq!(needed(Some(50), &[90, 80]), 50);
+        // That one needs a snapshot anyway.
+        assert_eq!(needed(None, &[90, 3]), 91);
+        assert_eq!(needed(None, &[]), u64::MAX);
+    }
+
+    #[test]
+    fn the_log_does_not_stay_for_a_member_whose_raft_does_not_answer() {
+        let members = [(90, Duration::ZERO), (80, FOLLOWS_FOR)];
+        assert_eq!(needed_from(10, None, members.into_iter()), 91);
+    }
+}

@@ -1,0 +1,225 @@
+//! The path of a query: an index to read at, that index applied here, a thread to run on.
+//!
+//! Getting the read index takes a round trip, during which a linearizable query may run
+//! speculatively. If it has read a state older than that index, it runs again.
+
+mod live;
+mod queries;
+mod streams;
+
+pub(crate) use self::live::Live;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_consensus::cluster::Cluster;
+use balsa_consensus::fatal::Fatal;
+use balsa_engine::command::Executed;
+use balsa_engine::policy::Caller;
+use balsa_engine::state_machine::{QueryError, View};
+use balsa_engine::wasm::HostFault;
+use balsa_protocol::command;
+use balsa_protocol::limits::{STREAMS_MAX, UNCONFIRMED_REPLY_BYTES_MAX};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::Semaphore;
+
+use self::queries::Queries;
+use crate::base::{Applied, Base, Lifecycle, Quorum, Volume, start};
+use crate::health::{Fitness, Health, Rules};
+use crate::service::{Consistency, Query, Result, ServiceError};
+
+/// How long a query without a deadline is tried, and how long any waits for its `min_index`.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a node counts as having readers after a query.
+const READERS_STAY: Duration = Duration::from_secs(1);
+
+/// Runs queries on this node.
+pub(crate) struct Reads {
+    cluster: Arc<Cluster>,
+    applied: Arc<Applied>,
+    lifecycle: Arc<Lifecycle>,
+    quorum: Arc<Quorum>,
+    volume: Arc<Volume>,
+    fatal: Fatal,
+    rules: Arc<Rules>,
+    fitness: Arc<Fitness>,
+    queries: Queries,
+    /// For results that wait for their read index: a permit for each byte.
+    unconfirmed: Semaphore,
+    /// For queries that answer with a stream.
+    streams: Arc<Semaphore>,
+    live: Arc<Live>,
+    /// When the last query began.
+    last_query: Mutex<Option<Instant>>,
+}
+
+impl Reads {
+    pub(crate) fn new(base: &Base, health: &Health, live: Arc<Live>) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: base.cluster.clone(),
+            applied: base.applied.clone(),
+            lifecycle: base.lifecycle.clone(),
+            quorum: base.quorum.clone(),
+            volume: base.volume.clone(),
+            fatal: base.fatal.clone(),
+            rules: health.rules.clone(),
+            fitness: health.fitness.clone(),
+            queries: Queries::start(base.volume.config().query_threads, &base.fatal),
+            unconfirmed: Semaphore::new(UNCONFIRMED_REPLY_BYTES_MAX),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX as usize)),
+            live,
+            last_query: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
+        start!(fatal, keep, self => watch_live_streams);
+    }
+
+    /// Counts queries that wait for a thread, streams that have one, and live streams.
+    pub(crate) fn load(&self) -> [usize; 3] {
+        [
+            self.queries.waiting(),
+            STREAMS_MAX as usize - self.streams.available_permits(),
+            self.live.count(),
+        ]
+    }
+
+    /// Reads from a state with all that was acknowledged, in turn with the queries of clients.
+    pub(crate) async fn inspect<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        read: impl FnOnce(&View) -> Result<T, HostFault> + Send + 'static,
+    ) -> Result<T> {
+        self.wait_consistent(Consistency::Linearizable, deadline).await?;
+        let reader = self.applied.reader().clone();
+        self.queries.run(0, deadline, move || read(&reader.view())).await
+    }
+
+    fn expect_serving(&self) -> Result<()> {
+        self.lifecycle.serving()?;
+        self.rules.expect_rules()
+    }
+
+    /// Whether clients read from this node, and so would notice if it applied entries later.
+    pub(crate) fn has_readers(&self) -> bool {
+        self.live.count() > 0
+            || self.last_query.lock().is_some_and(|at| at.elapsed() < READERS_STAY)
+    }
+
+    /// Runs `query` in the newest state, on one of the threads for queries.
+    async fn run(&self, query: Query, deadline: Instant) -> Result<Executed> {
+        let reader = self.applied.reader().clone();
+        let is_stale = query.consistency != Consistency::Linearizable;
+        let Query { method, request, caller, claims, metadata, client, .. } = query;
+        let run = move || {
+            let caller = Caller { name: &caller, claims: &claims, metadata: &metadata };
+            match reader.view().for_reads(is_stale).query(&method, caller, request, Some(deadline))
+            {
+                Ok(executed) => Ok(Ok(executed)),
+                Err(QueryError::Fault(fault)) => Err(fault),
+                Err(error) => Ok(Err(refused(&error))),
+            }
+        };
+        self.queries.run(client, deadline, run).await?
+    }
+
+    /// Runs `query` on this node.
+    pub(crate) async fn run_query(&self, query: Query) -> Result<Executed> {
+        self.expect_serving()?;
+        let deadline = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
+
+        let consistent = self.wait_consistent(query.consistency, deadline);
+        // If the whole log is applied, the state is probably new enough already.
+        if query.consistency == Consistency::Linearizable
+            && self.applied.published() + 1 >= self.volume.log().range().end
+        {
+            let run = self.run(query.clone(), deadline);
+            if let Some(executed) = speculate(run, consistent, &self.unconfirmed).await? {
+                return Ok(executed);
+            }
+        } else {
+            consistent.await?;
+        }
+        self.run(query, deadline).await
+    }
+
+    /// Waits until this node's state meets `consistency`, and returns the lowest index that does.
+    /// Retries within the deadline while there is no leader or this node is behind.
+    pub(crate) async fn wait_consistent(
+        &self,
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<u64> {
+        use ServiceError::{NoLeader, NotLeader, NotReady};
+
+        *self.last_query.lock() = Some(Instant::now());
+        if let Consistency::Stale { min_index } = consistency {
+            // The log may never reach that index, and clients could let many queries wait for it.
+            let deadline = deadline.min(Instant::now() + QUERY_TIMEOUT);
+            return self.applied.wait_published(min_index, deadline).await.map(|()| min_index);
+        }
+        let mut error = NoLeader;
+        loop {
+            let leader = self.cluster.leader();
+            let index = self.quorum.read_index();
+            match tokio::time::timeout_at(deadline.into(), index).await {
+                Err(_) => return Err(error),
+                Ok(Ok(index)) => return Ok(index),
+                Ok(Err(now)) => error = now,
+            }
+            if let Some(why) = self.lifecycle.fenced() {
+                return Err(ServiceError::Fenced(why));
+            }
+            let is_transient = matches!(error, NoLeader | NotLeader { .. } | NotReady(_));
+            if !is_transient || Instant::now() >= deadline {
+                return Err(error);
+            }
+            self.cluster.leader_change(&leader, Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// Runs a query while waiting for its `read_index`. If the result is ready first, it takes a permit
+/// of `memory` for each byte. Returns `None` if the query has to run again: it failed, read a state
+/// older than the index, or got no permits.
+async fn speculate(
+    run: impl Future<Output = Result<Executed>>,
+    read_index: impl Future<Output = Result<u64>>,
+    memory: &Semaphore,
+) -> Result<Option<Executed>> {
+    let (mut run, mut read_index) = (pin!(run), pin!(read_index));
+    let (index, executed) = tokio::select! {
+        biased;
+        index = &mut read_index => (index?, run.await.ok()),
+        executed = &mut run => {
+            let kept = executed.ok().and_then(|executed| {
+                let detail = executed.trap_detail.as_ref().map_or(0, String::len);
+                let bytes = command::Outcome::from(&executed.outcome).encoded_len() + detail;
+                Some((memory.try_acquire_many(bytes.try_into().ok()?).ok()?, executed))
+            });
+            (read_index.await?, kept.map(|(_, executed)| executed))
+        }
+    };
+    Ok(executed.filter(|executed| executed.index >= index))
+}
+
+/// Why a query has no outcome, for its client.
+pub(crate) fn refused(error: &QueryError) -> ServiceError {
+    match error {
+        QueryError::NoModule => ServiceError::NoModule,
+        // The module has changed since the query was routed. The next attempt uses the new catalog.
+        QueryError::UnknownMethod | QueryError::NotAQuery | QueryError::OtherAnswer => {
+            ServiceError::UnknownMethod
+        }
+        QueryError::NotAllowed => ServiceError::NotAllowed(error.to_string()),
+        QueryError::Interrupted(_) => ServiceError::Deadline,
+        QueryError::Fault(_) => ServiceError::ShuttingDown,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,171 @@
+//! Queries that answer with a stream.
+//!
+//! Such a query waits while its client is slow, so it has a thread of its own. A [live
+//! stream](super::live) has one only for the first call of its query.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_engine::policy::Caller;
+use balsa_engine::state_machine::{QueryError, Reader, View};
+use balsa_engine::wasm;
+use balsa_engine::wasm::{HostFault, Interrupted, MethodKind};
+use balsa_protocol::limits::STREAM_BYTES_MAX;
+use bytes::Bytes;
+use futures::stream::{BoxStream, StreamExt};
+
+use super::live::{Client, FULL, Incoming, StandingQuery, generation};
+use crate::base::every;
+use crate::read::{Live, QUERY_TIMEOUT, Reads, refused};
+use crate::service::{
+    Consistency, Memory, Permit, Query, Requests, Result, ServiceError, Streaming, Turn,
+};
+use crate::stream;
+
+/// How long a stream waits for its client to take a message.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a query may run: all that time, it holds a thread, and keeps the state file from
+/// reusing the pages of its state.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(300);
+/// How soon live streams end on a node that is not ready any more.
+const READY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Reads {
+    /// Runs `query`, which answers with a stream, on this node. `requests` has the messages after
+    /// the first, if the client sends a stream.
+    pub(crate) async fn run_stream(
+        self: &Arc<Self>,
+        query: Query,
+        requests: Option<Requests>,
+        turn: Turn,
+        memory: Memory,
+    ) -> Result<Streaming> {
+        self.expect_serving()?;
+        let ready_by = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
+        self.wait_consistent(query.consistency, ready_by).await?;
+
+        // Only now, so that all streams that wait for their turn share one read index.
+        let permit = turn.await?;
+        let own_permit = self.streams.clone().acquire_owned().await;
+        let unread = memory(STREAM_BYTES_MAX).ok_or(FULL)?;
+        let longest = Instant::now() + STREAM_TIMEOUT;
+        let deadline = query.deadline.map_or(longest, |deadline| deadline.min(longest));
+        let (sender, messages) =
+            stream::channel(Box::new((own_permit, permit)), self.queries.deliver.clone());
+        let (live, reader, fatal) =
+            (self.live.clone(), self.applied.reader().clone(), self.fatal.clone());
+        let (view, listening) = live.listen();
+        let index = view.index();
+        let inbox = requests.map(|requests| live.inbox(self.consistent(requests, &query)));
+        let client = live.client(sender, query.deadline, memory, inbox, listening);
+        let run = move || {
+            if let Err(fault) = run(&live, reader, view, query, deadline, client, unread) {
+                fatal.raise(fault);
+            }
+        };
+        match wasm::spawn("stream", run) {
+            Ok(_) => Ok(Streaming { index, messages }),
+            Err(_) => Err(ServiceError::Overloaded("no thread is available for another stream")),
+        }
+    }
+
+    /// Holds each message back until a query could read with the consistency of `query`. Otherwise
+    /// its call could miss a write that its client has seen acknowledged: replies leave before
+    /// their batch is published, and before followers have applied it.
+    fn consistent(
+        self: &Arc<Self>,
+        requests: Requests,
+        query: &Query,
+    ) -> BoxStream<'static, Incoming> {
+        let (reads, consistency) = (self.clone(), query.consistency);
+        let wait = move |message| {
+            let reads = reads.clone();
+            async move {
+                let waited = reads.wait_consistent(consistency, Instant::now() + QUERY_TIMEOUT);
+                let ended = |error: ServiceError| ServiceError::StreamEnded(error.to_string());
+                waited.await.map(|_| message).map_err(ended)
+            }
+        };
+        requests.then(wait).boxed()
+    }
+
+    /// Ends live streams while this node is not ready, so that their clients use another one.
+    pub(super) async fn watch_live_streams(&self) {
+        let mut ticks = every(READY_INTERVAL);
+        loop {
+            ticks.tick().await;
+            self.live.tidy(self.fitness.readiness().failures().into_iter().next());
+        }
+    }
+}
+
+/// Runs the query on this thread. Ends it early if a new policy no longer allows it.
+///
+/// `unread` is the memory of messages that the client has not taken yet. A slow client can need it
+/// long after the query has ended.
+pub(crate) fn run(
+    live: &Live,
+    reader: Reader,
+    view: Arc<View>,
+    query: Query,
+    deadline: Instant,
+    client: Client,
+    unread: Permit,
+) -> Result<(), HostFault> {
+    let is_stale = query.consistency != Consistency::Linearizable;
+    let view = view.for_reads(is_stale);
+    let Query { method, request, caller, claims, metadata, .. } = query;
+    let is_allowed = {
+        let (method, name, claims) = (method.clone(), caller.clone(), claims.clone());
+        move || {
+            let caller = Caller { name: &name, claims: &claims, metadata: "" };
+            reader.policy().may_call(caller, &method, MethodKind::Query)
+        }
+    };
+    let (queue, may_go_on) = (client.sender.clone(), is_allowed.clone());
+    let sink = move |message| {
+        let latest = deadline.min(Instant::now() + STALL_TIMEOUT);
+        match may_go_on() && queue.send(message, latest).is_ok() {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        }
+    };
+    let sink = Box::new(sink);
+    let who = Caller { name: &caller, claims: &claims, metadata: &metadata };
+    let ended = view.query_stream(&method, who, request.clone(), Some(deadline), sink, None);
+    let (seen, generation) = (view.index(), generation(&view, &method).unwrap_or_default());
+    drop(view);
+    client.keep_until_read(unread);
+    let end = match ended {
+        Err(QueryError::Fault(fault)) => return Err(fault),
+        _ if !is_allowed() => Err(refused(&QueryError::NotAllowed)),
+        Ok((_, Some(waits))) => {
+            let inbox = client.inbox.as_ref().map_or(0, |inbox| inbox.number);
+            // A copy, because the original keeps a larger buffer alive. A query with an inbox does
+            // not get its first message again.
+            let request = if inbox == 0 { Bytes::copy_from_slice(&request) } else { Bytes::new() };
+            client.sender.pause();
+            let query = StandingQuery {
+                inbox,
+                is_stale,
+                method,
+                caller,
+                claims,
+                metadata,
+                request,
+                generation,
+                waits,
+            };
+            live.wait(query, seen, vec![client]);
+            return Ok(());
+        }
+        Ok((executed, None)) => Ok(executed),
+        Err(QueryError::Interrupted(Interrupted::Disconnected)) if Instant::now() < deadline => {
+            Err(ServiceError::SlowClient)
+        }
+        Err(error) => Err(refused(&error)),
+    };
+    client.sender.end(end);
+    Ok(())
+}

@@ -1,0 +1,231 @@
+//! The interface between a node and its gRPC services.
+//!
+//! The traits have two implementations: the node, and a fake for the tests of the services.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Instant;
+
+pub use balsa_consensus::error::{Result, ServiceError};
+use balsa_engine::command::{Executed, Refusal, TrapClass};
+use balsa_engine::policy::Policy;
+use balsa_engine::state_machine::Registry;
+use balsa_engine::wasm::HostFault;
+use balsa_protocol::peer::operate_request::Call;
+use balsa_protocol::peer::operate_response::Done;
+use balsa_protocol::{admin, command};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+
+use crate::stream::Messages;
+use balsa_telemetry::traces::Parent;
+
+/// A client's command.
+#[derive(Debug, Clone, Default)]
+pub struct Execute {
+    /// Full gRPC path.
+    pub method: String,
+    /// The encoded request message.
+    pub request: Bytes,
+    /// Idempotency key, if the client sent one.
+    pub key: Option<String>,
+    /// Name of the caller, as in a [`Policy`]; empty: none.
+    pub caller: String,
+    /// The claims of its JWT, as in a [`Caller`](balsa_engine::policy::Caller).
+    pub claims: String,
+    /// The metadata that the module declares, in the same form.
+    pub metadata: String,
+    /// As in a [`Call`](balsa_protocol::command::Call); empty: none.
+    pub canonical_hash: Bytes,
+    /// When the client stops waiting. A command that was proposed is not cancelled by it.
+    pub deadline: Option<Instant>,
+    /// The parent span, if the call is traced.
+    pub trace: Option<Parent>,
+}
+
+/// How fresh a read must be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Consistency {
+    /// Sees every command that was answered before the query arrived.
+    Linearizable,
+    /// This node's state as it is, but not before `min_index` (0: whatever it is).
+    Stale {
+        /// From the `balsa-index` of an earlier reply: read your writes.
+        min_index: u64,
+    },
+}
+
+/// A client's query.
+#[derive(Debug, Clone)]
+pub struct Query {
+    /// Full gRPC path.
+    pub method: String,
+    /// The encoded request message.
+    pub request: Bytes,
+    /// How fresh.
+    pub consistency: Consistency,
+    /// Name of the caller, as in a [`Policy`]; empty: none.
+    pub caller: String,
+    /// The claims of its JWT, as in a [`Caller`](balsa_engine::policy::Caller).
+    pub claims: String,
+    /// The metadata that the module declares, in the same form.
+    pub metadata: String,
+    /// Tells clients apart: their queries take turns.
+    pub client: usize,
+    /// When the client stops waiting.
+    pub deadline: Option<Instant>,
+}
+
+/// A query that answers with a stream, and has begun to.
+#[derive(Debug)]
+pub struct Streaming {
+    /// The index it reads at.
+    pub index: u64,
+    /// Its messages, and how it ends.
+    pub messages: Messages,
+}
+
+/// A stream of commands, in the order in which they are to be applied.
+pub type Commands = BoxStream<'static, Execute>;
+
+/// The request messages of a bidirectional query, after the first.
+pub type Requests = BoxStream<'static, Bytes>;
+
+/// The outcomes of a stream of commands, in the same order. They end with the first failure, though
+/// later commands may have been applied.
+pub type Outcomes = BoxStream<'static, Result<Executed>>;
+
+/// A snapshot's stream (`state_machine/snapshot.rs`), in pieces of about 1 MiB. It ends early after
+/// a fault.
+pub type BackupStream = BoxStream<'static, Result<Bytes, HostFault>>;
+
+/// The stages of a module's change, and at last its result.
+pub type Events = BoxStream<'static, Result<admin::ModulePushResponse>>;
+
+/// Counts a stream against a limit until it is dropped.
+pub type Permit = Box<dyn Any + Send>;
+
+/// Completes when the first call of a stream may run.
+pub type Turn = BoxFuture<'static, Result<Permit>>;
+
+/// Takes bytes of a client's share of the memory for live streams, until the permit is dropped.
+/// `None`: its share is used up.
+pub type Memory = Arc<dyn Fn(usize) -> Option<Permit> + Send + Sync>;
+
+/// One of [`balsa_protocol::limits::PUSHES_MAX`] permits to push a module.
+pub type PushPermit = tokio::sync::OwnedSemaphorePermit;
+
+/// Why a module was refused: the text in the history, if there is one.
+pub fn why_refused(refused: &command::Refused) -> String {
+    let trap = TrapClass::from_number(refused.trap).map(|class| {
+        let limit = match class {
+            TrapClass::OutOfFuel => format!(": {} (`migrate_fuel` in [limits])", refused.fuel),
+            TrapClass::OutOfMemory => " (`memory_bytes` in [limits])".into(),
+            TrapClass::WriteLimit => " (`migrate_writes` and `migrate_bytes` in [limits])".into(),
+            _ => String::new(),
+        };
+        format!("its init or migrate failed: {class}{limit}")
+    });
+    let status = refused
+        .status
+        .as_ref()
+        .map(|status| format!("its init or migrate refused: {}", status.message));
+    let refusal = Refusal::from_number(refused.refusal).map(|refusal| refusal.to_string());
+    let words = Some(refused.reason.clone()).filter(|reason| !reason.is_empty());
+    words
+        .or(trap)
+        .or(status)
+        .or(refusal)
+        .unwrap_or_else(|| "for a reason that only a newer version of balsa knows".to_owned())
+}
+
+/// What a node does for clients.
+pub trait Backend: Clone + Send + Sync + 'static {
+    /// Runs a command through the log, forwarding it to the leader where this node is not.
+    fn execute(&self, command: Execute) -> impl Future<Output = Result<Executed>> + Send;
+    /// Runs a stream of commands, with many in flight at once.
+    fn execute_many(&self, commands: Commands) -> Outcomes;
+    /// Runs a query on this node.
+    fn query(&self, query: Query) -> impl Future<Output = Result<Executed>> + Send;
+    /// Runs a query that answers with a stream on this node, in its `turn`, which lasts until it
+    /// has ended, or waits for changes. Then the stream uses `memory`. Dropping the stream stops
+    /// the query. `requests` has the messages after the first, if the method takes a stream of
+    /// them.
+    fn query_stream(
+        &self,
+        query: Query,
+        requests: Option<Requests>,
+        turn: Turn,
+        memory: Memory,
+    ) -> impl Future<Output = Result<Streaming>> + Send;
+    /// The active modules. Cheap.
+    fn catalog(&self) -> Arc<Registry>;
+    /// The newest policy that was applied here. Cheap.
+    fn policy(&self) -> Arc<Policy>;
+    /// Fails while that policy may be one that the files have replaced while the node was down.
+    fn rules_hold(&self) -> Result<()>;
+    /// Waits until this node has caught up with the leader's commit, so that `catalog` is current.
+    fn refresh(&self) -> impl Future<Output = Result<()>> + Send;
+    /// Whether clients should be sent here.
+    fn ready(&self) -> bool;
+    /// `balsa-0`
+    fn node_name(&self) -> &str;
+}
+
+/// What a node does for operators.
+pub trait AdminBackend: Clone + Send + Sync + 'static {
+    /// The cluster as this node sees it.
+    fn status(&self) -> impl Future<Output = admin::StatusResponse> + Send;
+    /// The members of the cluster.
+    fn members(&self) -> impl Future<Output = admin::MembersResponse> + Send;
+    /// Hashes this node's state after entry `index`, or the present one if that is 0. Without a
+    /// hash, the state after that entry is not available, and will not be soon.
+    fn deep_check(
+        &self,
+        index: u64,
+    ) -> impl Future<Output = Result<admin::DeepCheckResponse>> + Send;
+    /// The whole state at one index, with all that was acknowledged before.
+    fn backup(&self) -> impl Future<Output = Result<BackupStream>> + Send;
+    /// The commands in this node's log from index `from` to `to`, as in an
+    /// [`AuditRequest`](admin::AuditRequest).
+    fn audit(&self, from: u64, to: u64) -> BoxStream<'static, Result<admin::AuditEntry>>;
+    /// Activations and refusals of `module`, or of all modules, oldest first.
+    fn module_history(
+        &self,
+        module: Option<String>,
+    ) -> impl Future<Output = Result<Vec<command::Activation>>> + Send;
+    /// Permits an operator to push a module, if not too many do.
+    fn push_permit(&self) -> Result<PushPermit>;
+    /// Activates the module in `push`, which is not compressed.
+    fn module_push(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events;
+    /// Checks the module in `push` as the leader would, without activating it.
+    fn module_check(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events;
+    /// A page of the rows of a module, from a linearizable read.
+    fn rows(
+        &self,
+        request: admin::RowsRequest,
+    ) -> impl Future<Output = Result<admin::RowsResponse>> + Send;
+    /// Has the leader change members or modules.
+    fn operate(&self, call: Call) -> impl Future<Output = Result<Done>> + Send;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_migration_that_was_stopped_by_a_limit_says_which() {
+        for class in TrapClass::all() {
+            let refused = command::Refused {
+                trap: class as u32,
+                fuel: 2_000_000_000,
+                ..command::Refused::default()
+            };
+            let why = why_refused(&refused);
+            assert_eq!(why.ends_with("` in [limits])"), class.is_limit(), "{why}");
+            let fuel = "the call used up its fuel: 2000000000 (`migrate_fuel` in [limits])";
+            assert_eq!(why.ends_with(fuel), class == TrapClass::OutOfFuel, "{why}");
+        }
+    }
+}

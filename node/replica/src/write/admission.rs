@@ -1,0 +1,248 @@
+//! Limits how many commands are under way. Further ones wait, or are refused.
+//!
+//! **Disks.** What the commands in the log write must fit on the disks of all members. If they have
+//! little room, few commands are logged at once. None is logged while too much of this node's
+//! log waits for its disk.
+//!
+//! **Idempotency keys.** A single client could use up all of them, and then new ones of all clients
+//! would be refused until some expire. So while few are free, commands with keys are slowed down.
+//!
+//! Entries that no client has sent have no limits. There are few at a time, and the cluster needs
+//! them most when clients send too much.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use balsa_consensus::log_store::Backlog;
+use balsa_protocol::limits::{
+    PENDING_BYTES_MAX, PENDING_COMMANDS_MAX, STREAMED_BYTES_MAX, STREAMED_COMMAND_BYTES,
+};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout_at;
+
+use crate::base::acquire;
+use crate::service::{Result, ServiceError};
+
+/// How long a command of a stream waits for its permits.
+const STREAMED_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
+/// Why acquiring permits cannot fail.
+const NEVER_CLOSED: &str = "these semaphores are never closed";
+
+/// What a command holds until it is applied.
+pub(super) type Permits = [OwnedSemaphorePermit; 3];
+
+/// Permits for commands that are proposed and not applied yet, and for their bytes. Far fewer
+/// commands are permitted than fit in openraft's channels: if those were full, its core would wait,
+/// and miss heartbeats.
+pub(super) struct Admission {
+    commands: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+    /// The same for the bytes of commands in streams.
+    streamed: Arc<Semaphore>,
+    /// For what the commands in the log may write to the disks.
+    room: Arc<Semaphore>,
+    /// How many permits of `room` the next command takes.
+    room_each: AtomicU32,
+    /// Held by the next command, while it waits for `room`.
+    next: Mutex<()>,
+    /// For new idempotency keys.
+    keys: Semaphore,
+    /// Entries can be applied long before they are synced here.
+    backlog: Backlog,
+}
+
+impl Admission {
+    pub(super) fn new(backlog: Backlog) -> Self {
+        Self {
+            commands: Arc::new(Semaphore::new(PENDING_COMMANDS_MAX)),
+            bytes: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
+            streamed: Arc::new(Semaphore::new(STREAMED_BYTES_MAX)),
+            room: Arc::new(Semaphore::new(PENDING_COMMANDS_MAX)),
+            room_each: AtomicU32::new(1),
+            next: Mutex::default(),
+            keys: Semaphore::new(PENDING_COMMANDS_MAX),
+            backlog,
+        }
+    }
+}
+
+impl Admission {
+    /// Accepts a command of `bytes` until it is answered, unless too many are pending.
+    pub(super) fn accept(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2]> {
+        let command = acquire(&self.commands, "too many commands are waiting to be applied")?;
+        let bytes = u32::try_from(bytes.min(PENDING_BYTES_MAX)).expect("the limit is 32 MiB");
+        let bytes = self.bytes.clone().try_acquire_many_owned(bytes).map_err(|_| {
+            ServiceError::Overloaded("too many bytes of commands are waiting to be applied")
+        })?;
+        Ok([command, bytes])
+    }
+
+    /// The same for a command that this node logs. Waits for an idempotency key and for the disks.
+    pub(super) async fn admit(
+        &self,
+        bytes: usize,
+        has_key: bool,
+        deadline: Instant,
+    ) -> Result<Permits> {
+        let [command, bytes] = self.accept(bytes)?;
+        self.admit_key(has_key, deadline).await?;
+        Ok([command, bytes, self.admit_writes(deadline).await?])
+    }
+
+    /// The same for a command of a stream, which also waits while too many are pending.
+    pub(super) async fn admit_streamed(&self, bytes: usize, has_key: bool) -> Result<Permits> {
+        let bytes = bytes.clamp(STREAMED_COMMAND_BYTES, STREAMED_BYTES_MAX);
+        let bytes = u32::try_from(bytes).expect("the limit is 2 MiB");
+        let deadline = Instant::now() + STREAMED_TIMEOUT;
+        self.admit_key(has_key, deadline).await?;
+        let accepted = async {
+            let bytes = self.streamed.clone().acquire_many_owned(bytes).await;
+            let command = self.commands.clone().acquire_owned().await;
+            [command, bytes].map(|permit| permit.expect(NEVER_CLOSED))
+        };
+        let accepted = timeout_at(deadline.into(), accepted).await;
+        let [command, bytes] = accepted.map_err(|_| {
+            ServiceError::Overloaded("too many commands of streams are waiting to be applied")
+        })?;
+        Ok([command, bytes, self.admit_writes(deadline).await?])
+    }
+
+    /// Waits until another idempotency key may be used, if the command has one.
+    async fn admit_key(&self, has_key: bool, deadline: Instant) -> Result<()> {
+        if has_key {
+            let permit = timeout_at(deadline.into(), self.keys.acquire()).await.map_err(|_| {
+                ServiceError::Overloaded("too many commands wait for idempotency keys to expire")
+            })?;
+            permit.expect(NEVER_CLOSED).forget();
+        }
+        Ok(())
+    }
+
+    /// Waits until the disks have room for what another command may write.
+    async fn admit_writes(&self, deadline: Instant) -> Result<OwnedSemaphorePermit> {
+        let permits = async {
+            // One after the other, so that a new limit also holds for those that wait.
+            let _next = self.next.lock().await;
+            self.backlog.has_room().await;
+            let each = self.room_each.load(Ordering::Relaxed);
+            self.room.clone().acquire_many_owned(each).await.expect(NEVER_CLOSED)
+        };
+        // A leader without a majority applies nothing, and releases no permits.
+        timeout_at(deadline.into(), permits)
+            .await
+            .map_err(|_| ServiceError::Overloaded("too many commands are waiting to be applied"))
+    }
+
+    /// Sets how many commands may be logged and not applied yet. `max` is at least one.
+    pub(super) fn limit_logged(&self, max: usize) {
+        let each = u32::try_from(PENDING_COMMANDS_MAX.div_ceil(max)).expect("the limit is 16 384");
+        self.room_each.store(each, Ordering::Relaxed);
+    }
+
+    /// Sets how many idempotency keys may be used until the next call.
+    pub(super) fn limit_keys(&self, max: usize) {
+        self.keys.forget_permits(Semaphore::MAX_PERMITS);
+        self.keys.add_permits(max);
+    }
+
+    /// The number of commands that are not applied yet.
+    pub(super) fn pending(&self) -> usize {
+        PENDING_COMMANDS_MAX - self.commands.available_permits()
+    }
+
+    /// Their size.
+    pub(super) fn pending_bytes(&self) -> usize {
+        PENDING_BYTES_MAX - self.bytes.available_permits() + STREAMED_BYTES_MAX
+            - self.streamed.available_permits()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use balsa_protocol::limits::UNSYNCED_BYTES_MAX;
+
+    use super::*;
+
+    async fn admit(admission: &Admission, has_key: bool) -> Result<Permits> {
+        admission.admit(1, has_key, Instant::now() + Duration::from_millis(100)).await
+    }
+
+    #[test]
+    fn commands_are_refused_while_too_many_are_pending() {
+        let admission = Admission::new(Backlog::default());
+        let mut permits: Vec<_> =
+            (0..PENDING_COMMANDS_MAX).map(|_| admission.accept(1).unwrap()).collect();
+        assert!(matches!(admission.accept(1), Err(ServiceError::Overloaded(_))));
+        permits.pop();
+        assert!(admission.accept(1).is_ok());
+        assert_eq!(admission.pending(), PENDING_COMMANDS_MAX - 1);
+    }
+
+    #[test]
+    fn commands_are_refused_while_too_many_bytes_are_pending() {
+        let admission = Admission::new(Backlog::default());
+        let _permits = admission.accept(PENDING_BYTES_MAX + 1).unwrap();
+        assert!(matches!(admission.accept(1), Err(ServiceError::Overloaded(_))));
+        assert_eq!(admission.pending(), 1, "a refused command takes no permit");
+    }
+
+    #[tokio::test]
+    async fn a_command_waits_until_the_disks_have_room() {
+        let admission = Admission::new(Backlog::default());
+        admission.limit_logged(2);
+        let first = admit(&admission, false).await.unwrap();
+        let _second = admit(&admission, false).await.unwrap();
+        assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
+        let (third, ()) = tokio::join!(admit(&admission, false), async { drop(first) });
+        assert!(third.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_command_waits_while_too_much_of_the_log_is_not_synced() {
+        let backlog = Backlog::default();
+        let admission = Admission::new(backlog.clone());
+        backlog.add(UNSYNCED_BYTES_MAX);
+        assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
+        let (next, ()) = tokio::join!(admit(&admission, false), async { backlog.remove(1) });
+        assert!(next.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_lower_limit_also_holds_for_commands_that_wait() {
+        let admission = Admission::new(Backlog::default());
+        admission.limit_logged(2);
+        let logged =
+            [admit(&admission, false).await.unwrap(), admit(&admission, false).await.unwrap()];
+        let applied = async {
+            admission.limit_logged(1);
+            drop(logged);
+        };
+        let (next, last, ()) =
+            tokio::join!(admit(&admission, false), admit(&admission, false), applied);
+        assert_eq!((next.is_ok(), last.is_ok()), (true, false));
+    }
+
+    #[tokio::test]
+    async fn a_command_of_a_stream_is_refused_if_earlier_ones_are_not_applied() {
+        let admission = Admission::new(Backlog::default());
+        let _permits = admission.admit_streamed(STREAMED_BYTES_MAX, false).await.unwrap();
+        let refused = admission.admit_streamed(1, false).await;
+        assert!(matches!(refused, Err(ServiceError::Overloaded(_))));
+    }
+
+    #[tokio::test]
+    async fn new_keys_wait_until_more_may_be_used() {
+        let admission = Admission::new(Backlog::default());
+        let key = async || admit(&admission, true).await.map(drop);
+        admission.limit_keys(2);
+        for _ in 0..2 {
+            key().await.unwrap();
+        }
+        assert!(matches!(key().await, Err(ServiceError::Overloaded(_))));
+        let (waited, ()) = tokio::join!(key(), async { admission.limit_keys(1) });
+        assert!(waited.is_ok());
+        assert!(key().await.is_err());
+    }
+}

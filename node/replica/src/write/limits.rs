@@ -1,0 +1,115 @@
+//! Adapts [admission](super::admission) to the members' disks and to the idempotency keys in use.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use balsa_protocol::limits::PENDING_COMMANDS_MAX;
+
+use crate::base::every;
+use crate::write::Writes;
+
+/// How often the limits change.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// While less than a quarter of all idempotency keys is free, one in this many of the free ones may
+/// be used in each [`INTERVAL`]. So some are left when others expire, after two minutes by default.
+const KEYS_SHARE: u64 = 600;
+/// Keys that may be used in each [`INTERVAL`] in any case.
+const KEYS_MIN: u64 = 100;
+/// What a command writes can take this many times its size, until old pages can be used again.
+const COPIES: u64 = 2;
+/// Commands that may be pending even without room: they use the reserve.
+const PENDING_COMMANDS_MIN: usize = 8;
+
+impl Writes {
+    /// Adapts the limits to the members' disks and to the idempotency keys in use.
+    pub(super) async fn adapt_limits(&self) {
+        let mut ticks = every(INTERVAL);
+        loop {
+            ticks.tick().await;
+            self.check_disks();
+            let (all, free) = self.idempotency_keys();
+            self.admission.limit_keys(new_keys(all, free) as usize);
+        }
+    }
+
+    /// Whether commands with idempotency keys are slowed down, as far as this node knows.
+    pub(super) fn lacks_keys(&self) -> bool {
+        let (all, free) = self.idempotency_keys();
+        are_scarce(all, free)
+    }
+
+    /// The number of all idempotency keys, and of those that are free.
+    fn idempotency_keys(&self) -> (u64, u64) {
+        let view = self.applied.view();
+        let all = view.limits().idempotency_keys;
+        (all, all.saturating_sub(view.progress().session_rows))
+    }
+
+    /// Adapts the limits of commands to the free space of all members.
+    fn check_disks(&self) {
+        let own = self.volume.space();
+        let others = self.peers.fresh(&self.cluster.others());
+        let (mut full, mut room) = (own.is_full(), own.room());
+        for (_, view) in others {
+            full |= !view.status.disk_full.is_empty();
+            room = room.min(view.status.disk_room.unwrap_or(u64::MAX));
+        }
+        let write_bytes = self.applied.view().limits().command_write_bytes;
+        // Commands that make nothing larger need no limit.
+        let max = if full { PENDING_COMMANDS_MAX } else { logged_max(room, write_bytes) };
+        self.admission.limit_logged(max);
+        match (full, self.disk_full.swap(full, Ordering::Relaxed)) {
+            (true, false) => tracing::warn!("a member's disk is full: the state must not grow"),
+            (false, true) => tracing::info!("the members' disks have room again"),
+            _ => {}
+        }
+    }
+}
+
+fn are_scarce(all: u64, free: u64) -> bool {
+    free < all / 4
+}
+
+/// How many of the free idempotency keys may be used in the next [`INTERVAL`].
+fn new_keys(all: u64, free: u64) -> u64 {
+    if are_scarce(all, free) { (free / KEYS_SHARE).max(KEYS_MIN) } else { free }
+}
+
+/// How many commands may be in the log before they are applied, if the state may grow by `room`
+/// bytes and each of them may write `write_bytes`.
+fn logged_max(room: u64, write_bytes: u64) -> usize {
+    let max = usize::try_from(room / (COPIES * write_bytes)).unwrap_or(usize::MAX);
+    max.clamp(PENDING_COMMANDS_MIN, PENDING_COMMANDS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use balsa_protocol::limits::Replicated;
+    use std::collections::VecDeque;
+
+    #[test]
+    fn what_commands_in_the_log_write_fits_on_the_disks() {
+        const MIB: u64 = 1 << 20;
+        assert_eq!(logged_max(3200 * MIB, 16 * MIB), 100);
+        assert_eq!(logged_max(0, 16 * MIB), 8, "the reserve is for these");
+        assert_eq!(logged_max(u64::MAX, 16 * MIB), PENDING_COMMANDS_MAX);
+    }
+
+    #[test]
+    fn one_fast_client_does_not_use_up_the_keys() {
+        let Replicated { idempotency_keys: all, idempotency_window_ms, .. } = Replicated::default();
+        let window = idempotency_window_ms as usize / INTERVAL.as_millis() as usize;
+        let (mut free, mut used) = (all, VecDeque::new());
+        for _ in 0..10 * window {
+            // A hundred thousand in a second.
+            let new = new_keys(all, free).min(10_000);
+            free -= new;
+            assert!(free > 0);
+            used.push_back(new);
+            if used.len() > window {
+                free += used.pop_front().unwrap();
+            }
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Commands and their results as the log and other nodes have them.
+
+use std::error::Error;
+
+use balsa_engine::command::{Executed, Outcome, Reply};
+use balsa_protocol::peer::execute_response::Result as Answer;
+use balsa_protocol::{command as pb, peer};
+use balsa_telemetry::traces::Parent;
+use bytes::Bytes;
+use prost::Message;
+
+use crate::service::{Execute, Result, ServiceError};
+
+/// The result of a client's command.
+pub(crate) fn executed(reply: Reply) -> Result<Executed> {
+    let Reply { index, outcome, replayed, trap_detail, .. } = reply;
+    let (outcome, metadata) = with_metadata(outcome)?;
+    Ok(Executed { index, outcome, replayed, trap_detail, metadata })
+}
+
+/// The result of a forwarded command, from the leader's response.
+pub(crate) fn answered(response: peer::ExecuteResponse) -> Result<Executed> {
+    match response.result {
+        Some(Answer::Executed(done)) => executed(Reply {
+            index: done.index,
+            outcome: done.outcome,
+            replayed: done.replayed,
+            trap_detail: Some(done.trap_detail).filter(|text| !text.is_empty()),
+            ..Reply::default()
+        }),
+        Some(Answer::Failure(failure)) => Err(failure.into()),
+        None => Err(ServiceError::OutcomeUnknown),
+    }
+}
+
+/// An outcome that a newer leader wrote and this version cannot read was applied all the same:
+/// unknown here, not lost.
+pub(crate) fn decode(outcome: Bytes) -> Result<Outcome> {
+    with_metadata(outcome).map(|(outcome, _)| outcome)
+}
+
+fn with_metadata(outcome: Bytes) -> Result<(Outcome, Vec<pb::Metadatum>)> {
+    let mut decoded = pb::Outcome::decode(outcome).map_err(|_| ServiceError::OutcomeUnknown)?;
+    let metadata = std::mem::take(&mut decoded.metadata);
+    Ok((decoded.try_into().map_err(|_| ServiceError::OutcomeUnknown)?, metadata))
+}
+
+impl From<Execute> for pb::Call {
+    fn from(command: Execute) -> Self {
+        let Execute { method, request, key, caller, claims, metadata, canonical_hash, .. } =
+            command;
+        let key = key.unwrap_or_default();
+        Self { method, request, key, caller, claims, metadata, canonical_hash, turn: None }
+    }
+}
+
+impl From<Execute> for peer::ExecuteRequest {
+    fn from(command: Execute) -> Self {
+        let parent = command.trace.as_ref().map(Parent::header).unwrap_or_default();
+        let pb::Call { method, request, key, caller, claims, metadata, canonical_hash, .. } =
+            command.into();
+        Self { method, request, key, caller, claims, metadata, canonical_hash, number: 0, parent }
+    }
+}
+
+impl From<peer::ExecuteRequest> for Execute {
+    fn from(command: peer::ExecuteRequest) -> Self {
+        let peer::ExecuteRequest { method, request, key, caller, claims, parent, .. } = command;
+        let (metadata, canonical_hash) = (command.metadata, command.canonical_hash);
+        let given = |text: String| Some(text).filter(|text| !text.is_empty());
+        let trace = given(parent).and_then(|parent| Parent::parse(&parent));
+        let (key, deadline) = (given(key), None);
+        Self { method, request, key, caller, claims, metadata, canonical_hash, deadline, trace }
+    }
+}
+
+/// The error of a call to the leader that was not answered. A peer that refused the connection or
+/// the call has surely not run it.
+pub(crate) fn unanswered(status: &tonic::Status) -> ServiceError {
+    use tonic::Code::{FailedPrecondition, Unimplemented};
+    let refused =
+        matches!(status.code(), FailedPrecondition | Unimplemented) || is_connect_error(status);
+    if refused { ServiceError::NotLeader { leader: None } } else { ServiceError::OutcomeUnknown }
+}
+
+/// Whether the connection was never made. The system's error does not tell: an open connection can
+/// end with "host unreachable" too.
+fn is_connect_error(status: &tonic::Status) -> bool {
+    let mut causes = std::iter::successors(status.source(), |error| (*error).source());
+    causes.any(|error| error.is::<tonic::ConnectError>())
+}

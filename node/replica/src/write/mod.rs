@@ -1,0 +1,362 @@
+//! The path of a command: to the leader, into the log, and back.
+
+mod admission;
+mod forwarding;
+mod limits;
+mod messages;
+mod pipeline;
+
+pub(crate) use self::messages::{decode, unanswered};
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use balsa_consensus::cluster::{Cluster, Leader};
+use balsa_consensus::fatal::Fatal;
+use balsa_consensus::raft::types::Command;
+use balsa_engine::command::{
+    BASE_APPLY_VERSION, CLAIMS_APPLY_VERSION, Executed, METADATA_APPLY_VERSION, Outcome, Refusal,
+    Reply, apply_version,
+};
+use balsa_engine::measure::Stopwatch;
+use balsa_protocol::command::command::Kind;
+use balsa_protocol::ids::NodeId;
+use balsa_protocol::limits::KEY_AHEAD_MAX_MS;
+use balsa_protocol::{command as pb, peer};
+use balsa_telemetry::metrics::Meters;
+use balsa_telemetry::traces::{ActiveSpan, Parent, Traces};
+use bytes::Bytes;
+use opentelemetry::trace::SpanKind;
+use tokio::time::timeout_at;
+
+use self::admission::Admission;
+use self::forwarding::Forwarding;
+use self::messages::{answered, executed};
+use crate::base::{Applied, Base, Lifecycle, Volume, start};
+use crate::health::{Clock, Health, PeerStatus, Rules};
+use crate::service::{Execute, Result, ServiceError};
+
+/// How long a command without a deadline is tried.
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for a new leader before the next attempt.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Proposes commands, or forwards them.
+pub(crate) struct Writes {
+    cluster: Arc<Cluster>,
+    applied: Arc<Applied>,
+    lifecycle: Arc<Lifecycle>,
+    volume: Arc<Volume>,
+    meters: Meters,
+    traces: Traces,
+    peers: Arc<PeerStatus>,
+    clock: Arc<Clock>,
+    rules: Arc<Rules>,
+    admission: Admission,
+    forwarding: Forwarding,
+    /// The disk of some member is full, so that the state must not grow.
+    disk_full: AtomicBool,
+}
+
+impl Writes {
+    pub(crate) fn new(base: &Base, health: &Health) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: base.cluster.clone(),
+            applied: base.applied.clone(),
+            lifecycle: base.lifecycle.clone(),
+            volume: base.volume.clone(),
+            meters: base.meters.clone(),
+            traces: base.traces.clone(),
+            peers: health.peers.clone(),
+            clock: health.clock.clone(),
+            rules: health.rules.clone(),
+            admission: Admission::new(base.volume.log().backlog().clone()),
+            forwarding: Forwarding::default(),
+            disk_full: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
+        start!(fatal, keep, self => adapt_limits);
+    }
+
+    /// The number of commands that are not applied yet.
+    pub(crate) fn pending(&self) -> usize {
+        self.admission.pending()
+    }
+
+    /// Their size.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.admission.pending_bytes()
+    }
+
+    /// Adds the log's time and random bytes to an entry, and whether the state may grow. `in_use`
+    /// is the cluster's apply version.
+    fn stamp(&self, mut kind: Kind, in_use: u32) -> Command {
+        if let (Kind::Call(call), ..CLAIMS_APPLY_VERSION) = (&mut kind, in_use) {
+            // No rule and no module can read them yet.
+            call.claims.clear();
+        }
+        if let (Kind::Call(call), ..METADATA_APPLY_VERSION) = (&mut kind, in_use) {
+            call.metadata.clear();
+            call.canonical_hash.clear();
+        }
+        let kind = if self.disk_full.load(Ordering::Relaxed) { bounded(kind) } else { kind };
+        let stamp = self.clock.stamp();
+        Command::new(&pb::Command {
+            apply_version: entry_version(&kind, in_use),
+            time_ms: stamp.time_ms,
+            clock_ms: stamp.clock_ms,
+            random: Bytes::copy_from_slice(&rand::random::<[u8; 32]>()),
+            kind: Some(kind),
+        })
+    }
+
+    /// Creates a key like a client with a correct clock. This node's clock may be wrong, and log
+    /// time may be ahead.
+    fn make_key(&self) -> String {
+        let time_ms = self.clock.clients_ms();
+        uuid::Builder::from_unix_timestamp_millis(time_ms, &rand::random()).into_uuid().to_string()
+    }
+
+    /// Refuses a key from far in the future: it would be kept until its own time has come.
+    fn check_key(&self, key: Option<&str>) -> Result<()> {
+        // The state machine treats other forms, such as 32 digits, as opaque keys.
+        let key = key.filter(|key| key.len() == uuid::fmt::Hyphenated::LENGTH);
+        let uuid = key.and_then(|key| uuid::Uuid::parse_str(key).ok());
+        let uuid = uuid.filter(|uuid| {
+            uuid.get_version_num() == 7 && uuid.get_variant() == uuid::Variant::RFC4122
+        });
+        let Some(stamp) = uuid.and_then(|uuid| uuid.get_timestamp()) else { return Ok(()) };
+        let latest_ms = self.clock.clients_latest_ms();
+        if stamp.to_unix().0.saturating_mul(1000) <= latest_ms.saturating_add(KEY_AHEAD_MAX_MS) {
+            return Ok(());
+        }
+        Err(ServiceError::KeyInvalid(
+            "this UUIDv7 is more than ten minutes in the future; set the client's clock".into(),
+        ))
+    }
+
+    /// Checks that this node accepts commands of clients, with this idempotency key.
+    fn accepts(&self, key: Option<&str>) -> Result<()> {
+        self.lifecycle.accepting()?;
+        if !self.applied.has_module() {
+            return Err(ServiceError::NoModule);
+        }
+        self.rules.expect_rules()?;
+        self.check_key(key)
+    }
+
+    /// Runs `command` through the log, wherever the leader is; through leader changes, within its
+    /// deadline.
+    ///
+    /// A command that was surely not logged is tried again. One that may have been is tried again
+    /// only under an idempotency key.
+    pub(crate) async fn run_command(&self, mut command: Execute) -> Result<Executed> {
+        self.accepts(command.key.as_deref())?;
+        let deadline = command.deadline.unwrap_or_else(|| Instant::now() + COMMAND_TIMEOUT);
+        let mut last = ServiceError::NoLeader;
+        let mut own_key = OwnKey::Unused;
+        loop {
+            if let Err(error) = self.lifecycle.serving() {
+                return Err(less_certain(last, error));
+            }
+            let leader = self.cluster.leader();
+            let attempt = match &leader {
+                Leader::This => self.propose_call(&command, deadline).await,
+                Leader::Other(id, member) => {
+                    // Forwarding can lose a reply too, so a client without a key gets one here.
+                    // While few are free, they are left to clients that send their own.
+                    if command.key.is_none() && own_key == OwnKey::Unused && !self.lacks_keys() {
+                        (command.key, own_key) = (Some(self.make_key()), OwnKey::Used);
+                    }
+                    // In a box: its future is large, and that of each command would contain it.
+                    let sent = Box::pin(self.forward(*id, &member.peer_addr, &command, deadline));
+                    match command.key {
+                        Some(_) => self.cluster.unless_replaced(sent).await,
+                        None => Some(sent.await),
+                    }
+                    .unwrap_or(Err(ServiceError::OutcomeUnknown))
+                }
+                Leader::Unknown => Err(ServiceError::NoLeader),
+            };
+            let error = match attempt {
+                Err(error) => error,
+                // A refusal is about this attempt. An earlier one may have been applied, for
+                // example before the module changed, or may still be.
+                Ok(Executed { outcome: Outcome::Refused(_), .. })
+                    if last == ServiceError::OutcomeUnknown =>
+                {
+                    return Err(last);
+                }
+                Ok(done) if own_key == OwnKey::Used && is_about_key(&done.outcome) => {
+                    (command.key, own_key) = (None, OwnKey::Refused);
+                    continue;
+                }
+                // A client without a key has not retried.
+                Ok(done) if own_key == OwnKey::Used => {
+                    return Ok(Executed { replayed: false, ..done });
+                }
+                done => return done,
+            };
+            let again = is_repeatable(&error, &command) && Instant::now() + RETRY_DELAY < deadline;
+            last = less_certain(last, error);
+            if !again {
+                return Err(last);
+            }
+            self.cluster.leader_change(&leader, RETRY_DELAY).await;
+        }
+    }
+
+    /// Runs a command that another node forwarded, if this node leads.
+    pub(crate) async fn execute_for_peer(
+        self: &Arc<Self>,
+        request: peer::ExecuteRequest,
+    ) -> Result<Executed> {
+        self.lifecycle.accepting()?;
+        let (writes, command) = (self.clone(), Execute::from(request));
+        let deadline = Instant::now() + COMMAND_TIMEOUT;
+        // In a task of its own: the command keeps its permits if the other node hangs up.
+        let executed = Box::pin(async move { writes.propose_call(&command, deadline).await });
+        tokio::spawn(executed).await.unwrap_or(Err(ServiceError::OutcomeUnknown))
+    }
+
+    /// Proposes a client's command on this node, if it leads.
+    async fn propose_call(&self, command: &Execute, deadline: Instant) -> Result<Executed> {
+        let span = self.traces.begin(command.trace.as_ref(), "propose", SpanKind::Internal);
+        let kind = Kind::Call(command.clone().into());
+        let trace = span.as_ref().map(ActiveSpan::parent);
+        let reply = self.propose(trace, kind, deadline).await;
+        match (span, &reply) {
+            (Some(span), Err(error)) => span.failed(error),
+            (Some(mut span), Ok(reply)) => {
+                span.at(reply.index, reply.replayed);
+                // The index of a replayed command is that of its first attempt.
+                let log = self.volume.log().metrics();
+                let flush = log.flush_of(reply.index).filter(|_| !reply.replayed);
+                self.traces.applied(&span.parent(), flush, reply.timing);
+            }
+            (None, _) => {}
+        }
+        executed(reply?)
+    }
+
+    /// Stamps an entry, has it replicated and applied. Past the deadline it may still be applied.
+    /// What other nodes do for it is traced under `trace`.
+    pub(crate) async fn propose(
+        &self,
+        trace: Option<Parent>,
+        kind: Kind,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        let permits = match &kind {
+            Kind::Call(call) => {
+                let (bytes, has_key) = (call.request.len(), !call.key.is_empty());
+                tokio::select! {
+                    biased;
+                    permits = self.admission.admit(bytes, has_key, deadline) => Some(permits?),
+                    // If its disk hangs, no permits are released.
+                    () = self.until_deposed() => return Err(ServiceError::NotLeader { leader: None }),
+                }
+            }
+            _ => None,
+        };
+        let watch = Stopwatch::start();
+
+        let mut command = self.stamp(kind, self.applied.apply_version());
+        command.trace = trace.map(Box::new);
+        let mut answered = self.cluster.propose(command).await?;
+        let Ok(answer) = timeout_at(deadline.into(), &mut answered).await else {
+            // The entry stays under way, and with it its permits.
+            tokio::spawn(async move {
+                let _ = answered.await;
+                drop(permits);
+            });
+            return Err(ServiceError::OutcomeUnknown);
+        };
+        let reply = answer?;
+        self.meters.proposals.took(watch.stop().elapsed());
+        Ok(reply)
+    }
+
+    async fn until_deposed(&self) {
+        // Raft does not announce it if this node resigns.
+        while self.cluster.is_leader() {
+            tokio::time::sleep(4 * RETRY_DELAY).await;
+        }
+    }
+
+    async fn forward(
+        &self,
+        id: NodeId,
+        addr: &str,
+        command: &Execute,
+        deadline: Instant,
+    ) -> Result<Executed> {
+        let permits = self.admission.accept(command.request.len())?;
+        let span = self.traces.begin(command.trace.as_ref(), "forward", SpanKind::Client);
+        let trace = span.as_ref().map(ActiveSpan::parent);
+        let request = peer::ExecuteRequest::from(Execute { trace, ..command.clone() });
+        let answer = self.forwarding.send(self.cluster.peers(), (id, addr), request, permits);
+        let answer = match timeout_at(deadline.into(), answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => Err(tonic::Status::failed_precondition("it was not sent")),
+            Err(_) => Err(tonic::Status::deadline_exceeded("no answer")),
+        };
+        let answer = answer.map_err(|status| unanswered(&status)).and_then(answered);
+        if let (Some(span), Err(error)) = (span, &answer) {
+            span.failed(error);
+        }
+        answer
+    }
+}
+
+/// The same entry, but it is refused if it would make the state larger.
+fn bounded(kind: Kind) -> Kind {
+    match kind {
+        Kind::Call(call) => Kind::BoundedCall(call),
+        Kind::Alarm(alarm) => Kind::Alarm(pb::Alarm { bounded: true, ..alarm }),
+        other => other,
+    }
+}
+
+/// The idempotency key that this node makes for a client that sent none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OwnKey {
+    Unused,
+    Used,
+    /// The command goes without a key from now on, as on the leader itself: the client must not be
+    /// refused for a key that it did not send.
+    Refused,
+}
+
+/// Whether a command was refused only because of its idempotency key, and so has not been applied
+/// in this attempt.
+fn is_about_key(outcome: &Outcome) -> bool {
+    use Refusal::{KeyForgotten, KeyReused, KeysFull, ReplyTooLarge};
+    matches!(outcome, Outcome::Refused(KeyForgotten | KeyReused | KeysFull | ReplyTooLarge))
+}
+
+/// Whether another attempt is safe and can help.
+fn is_repeatable(error: &ServiceError, command: &Execute) -> bool {
+    match error {
+        ServiceError::NotLeader { .. } | ServiceError::NoLeader | ServiceError::NotReady(_) => true,
+        ServiceError::OutcomeUnknown => command.key.is_some(),
+        _ => false,
+    }
+}
+
+/// Returns the less certain of two errors: "outcome unknown" wins over "not applied".
+pub(crate) fn less_certain(earlier: ServiceError, now: ServiceError) -> ServiceError {
+    if earlier == ServiceError::OutcomeUnknown { earlier } else { now }
+}
+
+/// The version of a new entry. Up to the base version, that is the oldest one that can apply it.
+fn entry_version(kind: &Kind, in_use: u32) -> u32 {
+    let needed = apply_version(kind);
+    if in_use > BASE_APPLY_VERSION { needed.max(in_use) } else { needed }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,52 @@
+//! Where each request of a client arrives.
+
+use std::sync::Arc;
+
+use balsa_replica::service::{AdminBackend, Backend};
+use balsa_telemetry::metrics::Metrics;
+use balsa_telemetry::traces::Traces;
+use http::{Method, Request, Response, Version};
+use http_body_util::Either;
+use hyper::body::Incoming;
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+
+use super::access::Access;
+use super::call::GrpcService;
+use super::message;
+use super::web::WebApi;
+use crate::transport::{Service, Usage};
+
+/// The API for clients. All their calls end in [`GrpcService::answer`].
+pub(crate) struct ClientApi<B: Backend> {
+    grpc: Arc<GrpcService<B>>,
+    web: WebApi<B>,
+}
+
+impl<B: Backend + AdminBackend> ClientApi<B> {
+    /// `stopping` is cancelled when the node stops.
+    pub(crate) fn new(
+        backend: B,
+        traces: Traces,
+        metrics: Arc<Metrics>,
+        stopping: CancellationToken,
+        access: Access,
+    ) -> Self {
+        let grpc = GrpcService::new(backend.clone(), traces, metrics, stopping, access.clone());
+        let grpc = Arc::new(grpc);
+        Self { web: WebApi::new(Arc::clone(&grpc), backend, access), grpc }
+    }
+}
+
+impl<B: Backend + AdminBackend> Service for ClientApi<B> {
+    async fn answer(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
+        let is_grpc = message::is_grpc(request.headers())
+            && request.method() == Method::POST
+            && request.version() == Version::HTTP_2;
+        match is_grpc {
+            true => self.grpc.answer(request.map(Either::Left), usage).await,
+            // Boxed, so that the future of a gRPC call has no room for this one.
+            false => Box::pin(self.web.answer(request, usage)).await,
+        }
+    }
+}
