@@ -5,10 +5,9 @@
 
 use balsa_consensus::log_store::Skipped;
 use balsa_consensus::offline::{self, Stopped};
-use balsa_consensus::raft::types::Entry;
+use balsa_consensus::raft::types::{Entry, changes_members, command_of};
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::EntryHash;
-use openraft::EntryPayload;
 use serde_json::json;
 
 use super::module::engine;
@@ -69,10 +68,10 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
 
 fn describe(entry: &Entry) -> String {
     let (index, term) = (entry.log_id.index, entry.log_id.committed_leader_id().term);
-    let what = match &entry.payload {
-        EntryPayload::Blank => "empty".into(),
-        EntryPayload::Membership(_) => "a change of members".into(),
-        EntryPayload::Normal(command) => match command.decode().map(|command| command.kind) {
+    let what = match command_of(entry) {
+        None if changes_members(entry) => "a change of members".into(),
+        None => "empty".into(),
+        Some(command) => match command.decode().map(|command| command.kind) {
             Ok(Some(Kind::Call(call) | Kind::BoundedCall(call))) => {
                 let (method, bytes, key) = (&call.method, call.request.len(), &call.key);
                 let key = match key.is_empty() {
@@ -94,6 +93,7 @@ mod tests {
     use balsa_consensus::raft::codec::log_id;
     use balsa_consensus::raft::types::Command;
     use balsa_protocol::command as pb;
+    use openraft::EntryPayload;
     use openraft::entry::RaftEntry;
 
     use super::*;

@@ -19,7 +19,7 @@ use crate::raft::snapshot::SnapshotData;
 use crate::raft::types::TypeConfig;
 
 impl Cluster {
-    /// Refuses all further messages, because this node's state is not the cluster's.
+    /// Refuses Raft's messages from now on, because this node's state is not the cluster's.
     pub fn fence(&self) {
         self.is_fenced.store(true, Ordering::Relaxed);
     }

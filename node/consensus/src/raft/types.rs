@@ -103,6 +103,11 @@ pub fn command_of(entry: &Entry) -> Option<&Command> {
     }
 }
 
+/// Whether an entry is a membership.
+pub fn changes_members(entry: &Entry) -> bool {
+    matches!(entry.payload, openraft::EntryPayload::Membership(_))
+}
+
 /// The parent span of an entry, if it is traced.
 pub fn trace_of(entry: &Entry) -> Option<&Parent> {
     command_of(entry)?.trace.as_deref()

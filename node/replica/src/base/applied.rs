@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::service::{Result, ServiceError};
 
-/// Read-only.
+/// Reads the state, and waits for it to reach an index.
 pub(crate) struct Applied {
     reader: Reader,
     /// The index as of which the state can be read.

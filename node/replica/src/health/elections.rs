@@ -44,7 +44,6 @@ impl Elections {
     /// one with all committed entries.
     pub(crate) fn update_elections(&self) {
         let leaves = self.lifecycle.is_stopping() && self.cluster.voters().len() > 1;
-
         let is_needed = self.quorum.misses_leader();
         let elect = (self.may_lead() || self.may_vote() && is_needed) && !leaves;
         self.cluster.elect(elect);
@@ -97,7 +96,6 @@ impl Elections {
     ) -> Option<NodeId> {
         let (cluster, now) = (&self.cluster, Instant::now());
         let (voters, matched) = (cluster.voters(), cluster.matched());
-
         let able = self.peers.fresh(&voters).filter(|(id, view)| {
             view.at >= since
                 && !except.contains(id)

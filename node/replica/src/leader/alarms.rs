@@ -16,7 +16,7 @@ use crate::health::{Clock, Health};
 use crate::leader::Term;
 use crate::write::{Writes, decode};
 
-/// How often a node checks whether it leads, and whether its clock has changed.
+/// How often the leader checks whether its term has ended, and whether its clock has changed.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an alarm may take before it is tried again.
 const TIMEOUT: Duration = Duration::from_secs(5);

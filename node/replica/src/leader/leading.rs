@@ -11,7 +11,7 @@ use balsa_protocol::peer::operate_response::Done;
 
 use super::alarms::Alarms;
 use super::members::{Members, Turn};
-use super::modules::Modules;
+use super::modules::{Modules, Notes};
 use crate::base::{Applied, Base, Lifecycle, start};
 use crate::checks::Checks;
 use crate::health::{Clock, Health};
@@ -46,9 +46,10 @@ impl Leading {
         term: &Arc<Term>,
         checks: &Arc<Checks>,
         turn: Turn,
+        notes: Arc<Notes>,
     ) -> Arc<Self> {
         let members = Members::new(base, health, writes, term, turn);
-        let modules = Modules::new(base, health, writes, checks, term);
+        let modules = Modules::new(base, health, writes, checks, term, notes);
         Arc::new(Self {
             cluster: base.cluster.clone(),
             applied: base.applied.clone(),

@@ -1,4 +1,4 @@
-//! What only a leader does. It exists for one term, and remembers nothing beyond.
+//! What only a leader does. It exists for one term.
 
 mod alarms;
 mod leading;
@@ -58,6 +58,7 @@ pub(crate) struct Seat {
     writes: Arc<Writes>,
     checks: Arc<Checks>,
     turn: members::Turn,
+    notes: Arc<modules::Notes>,
     leading: Mutex<Option<Arc<Leading>>>,
 }
 
@@ -74,6 +75,7 @@ impl Seat {
             writes: writes.clone(),
             checks: checks.clone(),
             turn: Arc::default(),
+            notes: Arc::default(),
             leading: Mutex::default(),
         })
     }
@@ -104,8 +106,15 @@ impl Seat {
                 number,
                 has_ended: AtomicBool::new(false),
             });
-            let new =
-                Leading::new(base, health, &self.writes, &term, &self.checks, self.turn.clone());
+            let new = Leading::new(
+                base,
+                health,
+                &self.writes,
+                &term,
+                &self.checks,
+                self.turn.clone(),
+                self.notes.clone(),
+            );
             leading.insert(new).start(base, health);
         }
         leading.clone()
@@ -125,6 +134,7 @@ mod tests {
     use crate::tests::{leader, until};
     use balsa_protocol::admin::MemberChange;
     use balsa_protocol::admin::member_change::Kind;
+    use balsa_protocol::command::{Retry, command};
 
     #[tokio::test]
     async fn a_repeated_transfer_of_leadership_does_not_go_on_to_a_third_node() {
@@ -169,8 +179,11 @@ mod tests {
         assert!(Arc::ptr_eq(&leading, &seat.leading().unwrap()));
         // Each part and task of the term holds it.
         let term = Arc::downgrade(leading.term());
-        drop(leading);
         cluster.resign(cluster.term());
+        // Raft would still take it.
+        let late = leading.modules().log_change(command::Kind::Retry(Retry::default())).await;
+        assert_eq!(ServiceError::from(late.unwrap_err()), ServiceError::NotLeader { leader: None });
+        drop(leading);
         until(|| term.strong_count() == 0).await;
         assert!(seat.leading().is_none());
     }

@@ -131,7 +131,6 @@ impl Reads {
     pub(crate) async fn run_query(&self, query: Query) -> Result<Executed> {
         self.expect_serving()?;
         let deadline = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
-
         let consistent = self.wait_consistent(query.consistency, deadline);
         // If the whole log is applied, the state is probably new enough already.
         if query.consistency == Consistency::Linearizable
@@ -155,7 +154,6 @@ impl Reads {
         deadline: Instant,
     ) -> Result<u64> {
         use ServiceError::{NoLeader, NotLeader, NotReady};
-
         *self.last_query.lock() = Some(Instant::now());
         if let Consistency::Stale { min_index } = consistency {
             // The log may never reach that index, and clients could let many queries wait for it.

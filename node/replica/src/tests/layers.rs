@@ -31,6 +31,9 @@ fn check(path: &Path, part: &str) {
     }
     let text = fs::read_to_string(path).unwrap();
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let depth = path.iter().rev().position(|name| name == "src").unwrap();
+    let to_root = "super::".repeat(depth - usize::from(path.ends_with("mod.rs")));
+    assert!(!code.contains(&to_root), "{} reaches the root without `crate::`", path.display());
     for rest in code.split("crate::").skip(1) {
         let used = rest.split(|it: char| !it.is_alphanumeric() && it != '_').next().unwrap();
         let is_outermost = [0, LAYERS.len() - 1].contains(&layer(part));

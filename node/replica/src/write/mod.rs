@@ -263,7 +263,6 @@ impl Writes {
             _ => None,
         };
         let watch = Stopwatch::start();
-
         let mut command = self.stamp(kind, self.applied.apply_version());
         command.trace = trace.map(Box::new);
         let mut answered = self.cluster.propose(command).await?;

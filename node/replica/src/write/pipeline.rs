@@ -205,7 +205,6 @@ impl Pipeline {
                 biased;
                 Some(reply) = oldest(&mut self.proposed) => {
                     let command = self.proposed.pop_front().expect("it has a result");
-
                     if reply.is_ok() {
                         self.writes.meters.proposals.took(command.at.elapsed());
                     }
@@ -258,7 +257,6 @@ impl Pipeline {
             self.error = Some(error);
             return;
         }
-
         let mut call = Call::from(command);
         if !call.key.is_empty() {
             let before = std::mem::replace(&mut self.last_key, call.key.clone());
@@ -267,7 +265,6 @@ impl Pipeline {
             call.turn = (version >= TURNS_APPLY_VERSION).then_some(Turn { after });
         }
         let entry = writes.stamp(Kind::Call(call), version);
-
         // openraft runs on the same thread. `unconstrained` keeps this task from yielding to it
         // between the check above and the proposal.
         match unconstrained(writes.cluster.propose_in(self.term, entry)).await {

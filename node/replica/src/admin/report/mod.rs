@@ -31,7 +31,7 @@ const METHODS_SENT: usize = 256;
 /// A node that has not answered for this long is shown as unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
-/// Reads all other parts, and changes none.
+/// Gathers what the other parts know, for operators and peers.
 pub(crate) struct Report {
     cluster: Arc<Cluster>,
     applied: Arc<Applied>,

@@ -1,7 +1,7 @@
 //! Automatic membership changes.
 //!
 //! ```text
-//! a new node ─▶ `join`: finds the cluster, asks its leader ─▶ [`admit`]: a learner
+//! a new node ─▶ `Join`: finds the cluster, asks its leader ───▶ [`admit`]: a learner
 //!                                                                │ caught up
 //! `replicas` of the files, status of the members                 ▼
 //!   ─▶ [`decide`]: the next step, or why none ─▶ [`reconcile`] ─▶ a voter; the old id is removed

@@ -51,7 +51,6 @@ impl Members {
         if membership.membership().get_joint_config().len() > 1 {
             // A leader failed between the two halves of a change.
             tracing::info!(%membership, "completing an interrupted membership change");
-
             let finished = self.cluster.change_members(MemberChange::Finish, &membership).await;
             return finished.err().map(reason).into_iter().collect();
         }

@@ -304,6 +304,10 @@ impl Modules {
         &self,
         kind: Kind,
     ) -> Result<(u64, Bytes), Undecided> {
+        // This node may lead again, and have decided otherwise since.
+        if !self.term.holds() {
+            return Err(ServiceError::NotLeader { leader: None }.into());
+        }
         self.applied.expect_apply_version(apply_version(&kind)).map_err(ServiceError::Module)?;
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         let reply = self.writes.propose(None, kind, deadline).await?;

@@ -52,7 +52,7 @@ pub(crate) struct Modules {
     writes: Arc<Writes>,
     checks: Arc<Checks>,
     term: Arc<Term>,
-    notes: Notes,
+    notes: Arc<Notes>,
 }
 
 impl Modules {
@@ -62,6 +62,7 @@ impl Modules {
         writes: &Arc<Writes>,
         checks: &Arc<Checks>,
         term: &Arc<Term>,
+        notes: Arc<Notes>,
     ) -> Arc<Self> {
         Arc::new(Self {
             cluster: base.cluster.clone(),
@@ -75,7 +76,7 @@ impl Modules {
             writes: writes.clone(),
             checks: checks.clone(),
             term: term.clone(),
-            notes: Notes::default(),
+            notes,
         })
     }
 
@@ -85,9 +86,10 @@ impl Modules {
     }
 }
 
-/// What the log does not say about changes.
+/// What the log does not say about changes. All terms share it: a change can outlast its own, and
+/// an excuse holds when this node wins again.
 #[derive(Default)]
-struct Notes {
+pub(super) struct Notes {
     running: Mutex<BTreeMap<u64, admin::Change>>,
     /// Why changes for the files failed at the last attempt, by name of the module.
     failures: Mutex<BTreeMap<String, String>>,
