@@ -39,7 +39,7 @@ pub(crate) struct Leading {
 }
 
 impl Leading {
-    pub(crate) fn new(
+    pub(super) fn new(
         base: &Base,
         health: &Health,
         writes: &Arc<Writes>,

@@ -56,7 +56,7 @@ pub(crate) struct Modules {
 }
 
 impl Modules {
-    pub(crate) fn new(
+    pub(super) fn new(
         base: &Base,
         health: &Health,
         writes: &Arc<Writes>,
