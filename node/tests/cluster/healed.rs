@@ -177,10 +177,15 @@ async fn two_damaged_nodes_heal_from_the_third_through_kills_and_over_tls() {
     fill(&cluster, 4).await;
     until("the logs are trimmed", async || cluster.has_purged(1).await.then_some(())).await;
     let before = ids(&cluster).await;
-    for node in &mut cluster.nodes {
-        assert!(node.data_dir.join("members").exists());
-        node.kill().await;
-    }
+    // Alone, the healthy node cannot learn what is committed. So its state must already have what
+    // the others have trimmed, and a trim follows the last large entry within a tick.
+    let filled = cluster.status().await.nodes.iter().map(|node| node.last_index).max().unwrap();
+    let applied = async || cluster.nodes[2].metric("balsa_raft_applied_index").await;
+    until("ticks are applied", async || applied().await.filter(|at| *at >= filled + 2)).await;
+    assert!(cluster.nodes.iter().all(|node| node.data_dir.join("members").exists()));
+    cluster.nodes[0].kill().await;
+    cluster.nodes[1].kill().await;
+    assert!(cluster.nodes[2].terminate().await.success());
     fs::write(state_file(&cluster.nodes[0]), "").unwrap();
     fs::remove_dir_all(cluster.nodes[1].data_dir.join("state")).unwrap();
 
