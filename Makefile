@@ -211,7 +211,7 @@ check: setup-check ## Check formatting, dependencies, lints and documentation; c
 	$(call say,features)
 	@.ci/features
 	$(call say,licences and duplicates)
-	@target/tools/cargo-deny/bin/cargo-deny $(LOCKED) check licenses bans sources
+	@target/tools/cargo-deny/bin/cargo-deny $(LOCKED) check -c .ci/deny.toml licenses bans sources
 	$(call say,Python and JavaScript)
 	@target/venv/bin/python .ci/lint
 	$(call say,lints)
