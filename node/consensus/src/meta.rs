@@ -187,6 +187,7 @@ impl Meta {
             let why = "it is missing, but there is a log beside it".into();
             return Err(Error::Damaged { path: dir.join(FILE), why });
         }
+        sync_parents(dir)?;
         let meta = Self::new(dir, name);
         meta.store()?;
         Ok(meta)
@@ -318,6 +319,25 @@ pub fn lock(dir: &Path) -> Result<File, Error> {
 /// Makes changes of file names in `dir` durable.
 pub fn sync_dir(dir: &Path) -> Result<(), Error> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error("sync", dir))
+}
+
+/// Makes the name of a new data directory durable, and the names of all directories above it.
+/// Otherwise a power cut could take it away, with everything that was synced inside.
+pub(crate) fn sync_parents(dir: &Path) -> Result<(), Error> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    let dir = fs::canonicalize(dir).map_err(io_error("find", dir))?;
+    dir.ancestors().skip(1).try_for_each(|parent| match sync_dir(parent) {
+        // Such as the root of a container. No node has created anything there.
+        Err(Error::Io { source, .. })
+            if matches!(
+                source.kind(),
+                InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported
+            ) =>
+        {
+            Ok(())
+        }
+        synced => synced,
+    })
 }
 
 /// Makes an error that names the action and the path.

@@ -52,6 +52,7 @@ impl Draft {
     pub fn begin(dir: &Path, engine: Engine) -> Result<Self, Error> {
         fs::create_dir_all(dir).map_err(io_error("create", dir))?;
         let lock = meta::lock(dir)?;
+        meta::sync_parents(dir)?;
         clear(dir)?;
         let draft = dir.join(RESTORING);
         fs::create_dir(&draft).map_err(io_error("create", &draft))?;
