@@ -4,7 +4,7 @@
 //! clock, since leases and idempotency windows are measured with it. So a leader stamps the
 //! *median* of the voters' wall clocks, which nodes exchange once a second. In between, time
 //! advances by the monotonic clock. Until a majority's clocks are known, a leader adds only the
-//! monotonic time since the last entry. While the median is behind log time, log time runs at half
+//! monotonic time since the last entry or median. While the median is behind log time, log time runs at half
 //! speed until the two meet. So a leader whose clock is ten years ahead changes nothing, and after
 //! the whole cluster was switched off for a night, log time catches up in one step.
 //!
@@ -100,7 +100,12 @@ impl LogClock {
         // Of two middle ones the lower: when half of the clocks are wrong, waiting is safe and
         // jumping ahead is not.
         let middle = clocks[(clocks.len() - 1) / 2];
-        self.median = (voters > 0 && clocks.len() > voters / 2).then_some((middle, now));
+        let median = (voters > 0 && clocks.len() > voters / 2).then_some((middle, now));
+        if let (Some(last), None) = (self.median_at(now), median) {
+            // The last entry may be from before an outage.
+            self.observe(last, now);
+        }
+        self.median = median;
         self.is_off = !self.agrees_with(own_ms, now);
         if self.median.is_some() {
             self.follow((middle, now));
@@ -358,5 +363,14 @@ mod tests {
             assert_eq!(clock.stamp(0, after(start, ms)).time_ms, u64::MAX);
             agree(&mut clock, u64::MAX, after(start, ms));
         }
+    }
+
+    #[test]
+    fn time_does_not_fall_back_when_the_median_is_lost() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let mut clock = LogClock::new(1_000, start);
+        clock.set_clocks(60_000, &[60_000], 3, start);
+        clock.set_clocks(61_000, &[], 3, start + second);
+        assert_eq!(clock.now(62_000, start + 2 * second), 62_000);
     }
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_consensus::cluster::Cluster;
 use balsa_protocol::command::Tick;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::peer::operate_request::Call;
@@ -14,7 +13,7 @@ use super::members::{Members, Turn};
 use super::modules::{Modules, Notes};
 use crate::base::{Applied, Base, Lifecycle, start};
 use crate::checks::Checks;
-use crate::health::{Clock, Health};
+use crate::health::Health;
 use crate::leader::{Stages, Term};
 use crate::service::Result;
 use crate::write::Writes;
@@ -28,10 +27,8 @@ const TICK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// This node as the leader of one term.
 pub(crate) struct Leading {
-    cluster: Arc<Cluster>,
     applied: Arc<Applied>,
     lifecycle: Arc<Lifecycle>,
-    clock: Arc<Clock>,
     writes: Arc<Writes>,
     term: Arc<Term>,
     members: Arc<Members>,
@@ -51,10 +48,8 @@ impl Leading {
         let members = Members::new(base, health, writes, term, turn);
         let modules = Modules::new(base, health, writes, checks, term, notes);
         Arc::new(Self {
-            cluster: base.cluster.clone(),
             applied: base.applied.clone(),
             lifecycle: base.lifecycle.clone(),
-            clock: health.clock.clone(),
             writes: writes.clone(),
             term: term.clone(),
             members,
@@ -108,7 +103,7 @@ impl Leading {
             if !self.term.holds() || self.lifecycle.accepting().is_err() {
                 continue;
             }
-            if !begun && !self.knows_the_time() {
+            if !begun && !self.writes.knows_the_time() {
                 if !std::mem::replace(&mut waits, true) {
                     tracing::info!("the first entry waits for a majority's clocks");
                 }
@@ -124,10 +119,5 @@ impl Leading {
                 }
             }
         }
-    }
-
-    /// Whether log time can begin: alone, or with a majority's clocks.
-    fn knows_the_time(&self) -> bool {
-        self.cluster.voters().len() <= 1 || self.clock.has_median()
     }
 }

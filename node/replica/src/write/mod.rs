@@ -28,6 +28,7 @@ use balsa_telemetry::metrics::Meters;
 use balsa_telemetry::traces::{ActiveSpan, Parent, Traces};
 use bytes::Bytes;
 use opentelemetry::trace::SpanKind;
+use parking_lot::Mutex;
 use tokio::time::timeout_at;
 
 use self::admission::Admission;
@@ -41,6 +42,8 @@ use crate::service::{Execute, Result, ServiceError};
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a new leader before the next attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// More than two rounds of comparing clocks. If they fail, commands matter more than the time.
+const LEARN_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Proposes commands, or forwards them.
 pub(crate) struct Writes {
@@ -57,6 +60,8 @@ pub(crate) struct Writes {
     forwarding: Forwarding,
     /// The disk of some member is full, so that the state must not grow.
     disk_full: AtomicBool,
+    /// The last term in which an entry has waited for the time, and since when.
+    learning_time: Mutex<Option<(u64, Instant)>>,
 }
 
 impl Writes {
@@ -73,6 +78,7 @@ impl Writes {
             rules: health.rules.clone(),
             admission: Admission::new(base.volume.log().backlog().clone()),
             forwarding: Forwarding::default(),
+            learning_time: Mutex::default(),
             disk_full: AtomicBool::new(false),
         })
     }
@@ -250,6 +256,7 @@ impl Writes {
         kind: Kind,
         deadline: Instant,
     ) -> Result<Reply> {
+        self.learn_time().await;
         let permits = match &kind {
             Kind::Call(call) => {
                 let (bytes, has_key) = (call.request.len(), !call.key.is_empty());
@@ -277,6 +284,24 @@ impl Writes {
         let reply = answer?;
         self.meters.proposals.took(watch.stop().elapsed());
         Ok(reply)
+    }
+
+    /// Whether this node knows the time: it is alone, or has a majority's clocks.
+    pub(crate) fn knows_the_time(&self) -> bool {
+        self.clock.has_median() || self.cluster.voters().len() <= 1
+    }
+
+    /// Waits until a new leader knows the time. Before that, log time would lack the outage that
+    /// has just ended, and a lease that begins now would expire with the next entry.
+    async fn learn_time(&self) {
+        let is_patient = || {
+            let (term, mut learning) = (self.cluster.term(), self.learning_time.lock());
+            learning.take_if(|(of, _)| *of != term);
+            learning.get_or_insert((term, Instant::now())).1.elapsed() < LEARN_TIME_MAX
+        };
+        while !self.knows_the_time() && self.cluster.is_leader() && is_patient() {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
     }
 
     async fn until_deposed(&self) {

@@ -198,6 +198,9 @@ impl Pipeline {
             // Reading a command counts once toward tokio's budget for this task. If each channel
             // and permit counted, the task would yield often, and Raft would get small batches.
             consume_budget().await;
+            if self.proposed.is_empty() {
+                self.writes.learn_time().await;
+            }
             self.propose_next().await;
             let has_room = self.next.is_none() && self.proposed.len() < STREAMED_COMMANDS_MAX;
             let may_read = has_room && self.error.is_none();
