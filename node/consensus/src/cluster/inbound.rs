@@ -8,7 +8,7 @@ use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer as pb;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use openraft::raft::{StreamAppendResult, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use tonic::{Status, Streaming};
 
@@ -61,21 +61,6 @@ impl Cluster {
         });
         let answers = self.raft.stream_append(requests);
         Ok(answers.map(|answer| Ok(answer.map_err(unavailable)?.pb())).boxed())
-    }
-
-    /// Answers a heartbeat.
-    pub async fn heartbeat(
-        &self,
-        from: NodeId,
-        message: pb::AppendRequest,
-    ) -> Result<pb::AppendResponse, Status> {
-        let request = message.raft().map_err(malformed)?;
-        check_append(self.open_term()?, from, &request).map_err(malformed)?;
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        let response = self.raft.append_entries(request).await.map_err(unavailable)?;
-        let result: StreamAppendResult<TypeConfig> = response.into_stream_result(prev, last);
-        Ok(result.pb())
     }
 
     /// Answers a candidate.

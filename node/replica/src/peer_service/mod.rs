@@ -121,11 +121,6 @@ impl Peer for PeerService {
         Ok(Response::new(answers.boxed()))
     }
 
-    async fn heartbeat(&self, request: Request<pb::AppendRequest>) -> Answer<pb::AppendResponse> {
-        let (from, message) = self.admit(request)?;
-        self.cluster.heartbeat(from, message).await.map(Response::new)
-    }
-
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Answer<pb::VoteResponse> {
         let (from, message) = self.admit(request)?;
         self.cluster.vote(from, message).await.map(Response::new)
