@@ -2,7 +2,7 @@
 
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
-.PHONY: help setup modules build run test test-quick test-long check bench release images clean
+.PHONY: help setup modules build run test test-quick test-long simulate check bench release images clean
 
 # `make setup` may have just installed Rust, which is not in the caller's PATH yet.
 export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
@@ -142,7 +142,7 @@ test: setup-test modules previous $(if $(KUBERNETES),static kubernetes) ## Run t
 	$(call say,building the tests (several minutes the first time))
 	@$(CARGO) test $(LOCKED) --workspace --no-run
 	$(call say,running the tests that need the whole machine)
-	@$(CARGO) test $(LOCKED) --workspace --test cluster alone::
+	@$(CARGO) test $(LOCKED) --workspace --test cluster --test seeds alone::
 	$(call say,running the others)
 	@$(MAKE) --no-print-directory -j 3 test-manifests test-cargo $(if $(KUBERNETES),test-beside)
 else
@@ -171,6 +171,14 @@ test-long: setup-test setup-long modules previous ## Run the long tests that `ma
 	$(call say,running the long tests)
 	@BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" \
 		$(CARGO) test $(LOCKED) --workspace --tests --no-fail-fast -- --ignored long:: $(TEST_ARGS)
+
+# docs/simulator.md describes the variables.
+SEEDS ?= 1-100
+simulate: setup ## Simulate clusters under faults: SEEDS=1-100, MINUTES=, LOG=info, BUG=
+	$(call say,building the simulator (a quarter of an hour the first time))
+	@$(CARGO) build $(LOCKED) --profile simulation -p balsa-simulator
+	@"$(TARGET_DIR)/simulation/balsa-simulator" "$(SEEDS)" $(addprefix --minutes=,$(MINUTES)) \
+		$(addprefix --log=,$(LOG)) $(addprefix --bug=,$(BUG))
 
 # Exit status 77: this machine cannot run them, and the log says why.
 test-beside:

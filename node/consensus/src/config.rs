@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use balsa_protocol::limits::LOG_CACHE_BYTES;
 use balsa_tls::Identity;
 
 use crate::raft::types::Member;
@@ -72,6 +73,23 @@ pub struct Storage {
     pub checkpoint_interval_ms: u64,
     /// Free bytes below which the state must not grow.
     pub reserve_bytes: u64,
+    /// Not a setting: only the simulator has other sizes.
+    pub log: LogSizes,
+}
+
+/// The sizes of the log's files and of its cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogSizes {
+    /// Of a new segment.
+    pub segment_bytes: u64,
+    /// Of the recent entries in memory.
+    pub cache_bytes: usize,
+}
+
+impl Default for LogSizes {
+    fn default() -> Self {
+        Self { segment_bytes: 64 * 1024 * 1024, cache_bytes: LOG_CACHE_BYTES }
+    }
 }
 
 impl Storage {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use balsa_engine::storage::Disk;
 use balsa_engine::wasm::HostFault;
 
-use crate::config::Config;
+use crate::config::{Config, LogSizes};
 use crate::log_store::LogStore;
 use crate::meta::Meta;
 use crate::{heal, log_store, meta};
@@ -59,7 +59,9 @@ pub fn open_log(config: &Config, disk: Arc<dyn Disk>) -> Result<(Meta, LogStore)
         "starting"
     );
     let skipped = meta.skipped.clone();
-    let options = log_store::Options { skipped, disk, ..log_store::Options::default() };
+    let LogSizes { segment_bytes, cache_bytes } = config.storage.log;
+    let options =
+        log_store::Options { segment_bytes, cache_bytes, skipped, disk, ..Default::default() };
     let log_store = LogStore::open(&data_dir.join("log"), options)?;
     Ok((meta, log_store))
 }

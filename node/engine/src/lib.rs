@@ -19,6 +19,7 @@
 
 pub mod clock;
 pub mod command;
+pub mod fail_point;
 #[cfg(test)]
 mod fuzz;
 #[allow(clippy::disallowed_methods)] // Logs are never read back.

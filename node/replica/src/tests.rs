@@ -73,6 +73,7 @@ pub(crate) fn config(data_dir: PathBuf) -> Config {
             checkpoint_bytes: 1 << 20,
             checkpoint_interval_ms: 5000,
             reserve_bytes: 0,
+            log: Default::default(),
         },
         otlp: None,
         tls: Identity::default(),

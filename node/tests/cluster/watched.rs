@@ -1,8 +1,5 @@
 //! Live streams: each watcher gets exactly the history, whatever happens to nodes and modules, and
 //! streams of a module that was stopped end.
-//!
-//! `BALSA_TEST_MISSES_CHANGES=1` makes nodes forget changes that come between a call of a query and
-//! the time at which its stream waits. Then the first test must fail.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,7 +27,6 @@ const KEEP_HISTORY: &str = "/kvstore.v1.KvStore/KeepHistory";
 const WATCH: &str = "/kvstore.v1.KvStore/Watch";
 
 const STORE: &str = "kvstore-wasm";
-const MISSES_CHANGES: &str = "BALSA_TEST_MISSES_CHANGES";
 const WATCHERS: usize = 100;
 const WRITERS: usize = 3;
 /// A writer's pause after two commands, which limits the rate.
@@ -101,10 +97,6 @@ async fn every_watcher_gets_each_change_once_and_in_order() {
     let raft = "snapshot_log_bytes = \"1 MiB\"\nkeep_log_bytes = 0\n";
     let setup = Setup { modules: Some(&modules), raft: Some(raft), ..Setup::default() };
     let mut cluster = Cluster::stopped(setup).await;
-    if let Ok(misses) = std::env::var(MISSES_CHANGES) {
-        let variable = (MISSES_CHANGES, misses);
-        cluster.nodes.iter_mut().for_each(|node| node.environment.push(variable.clone()));
-    }
     cluster.start_all();
     cluster.ready().await;
 

@@ -1,5 +1,6 @@
 //! A node's configuration as Raft needs it.
 
+use balsa_engine::fail_point::FailPoint;
 use openraft::SnapshotPolicy;
 use parking_lot::Mutex;
 
@@ -43,7 +44,8 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         enable_pre_vote: Some(true),
         // A leader without a majority pauses its heartbeats, long enough for an election on slow
         // links. Otherwise the followers that it still reaches would vote for nobody else.
-        quorum_loss_probe_interval: Some(3 * config.raft.election_timeout_max_ms),
+        quorum_loss_probe_interval: Some(3 * config.raft.election_timeout_max_ms)
+            .filter(|_| !FailPoint::NoStepDown.is_on()),
         // Putting back an old copy of a volume is forbidden (docs/recovery.md). A leader that
         // meets one must not panic over it.
         allow_log_reversion: Some(true),

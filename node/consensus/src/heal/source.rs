@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use balsa_engine::state_machine::{Received, Receiver};
+use balsa_engine::storage::Files;
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer::PullSnapshotRequest;
 use balsa_protocol::peer::peer_client::PeerClient;
@@ -169,8 +170,7 @@ impl Sources<'_> {
 
     /// Free bytes for the snapshot. Beside the damaged file, it has to leave half the reserve free.
     fn room(&self) -> u64 {
-        let disk = rustix::fs::statvfs(&self.config.data_dir);
-        let free = disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        let free = Files.capacity(&self.config.data_dir).map_or(u64::MAX, |disk| disk.available);
         match state_file(&self.config.data_dir).exists() {
             true => free.saturating_sub(self.config.storage.reserve_bytes / 2),
             false => free,

@@ -55,6 +55,7 @@ use std::sync::mpsc::{self, SendError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use balsa_engine::fail_point::FailPoint;
 use balsa_engine::storage::{Disk, Files};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -71,6 +72,8 @@ use self::recover::Recovered;
 pub use self::skipped::Skipped;
 use self::view::View;
 use self::writer::{Batch, Writer};
+use crate::config::LogSizes;
+use crate::raft::invariants::assert_vote_advances;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Options of a log. They may differ at each start.
@@ -98,10 +101,11 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
+        let LogSizes { segment_bytes, cache_bytes } = LogSizes::default();
         Self {
-            segment_bytes: 64 * 1024 * 1024,
+            segment_bytes,
             page_bytes: 4096,
-            cache_bytes: balsa_protocol::limits::LOG_CACHE_BYTES,
+            cache_bytes,
             read_bytes_max: 4 * 1024 * 1024,
             read_entries_max: 4096,
             seal_after: Duration::from_millis(10),
@@ -170,6 +174,10 @@ impl LogStore {
             sized.push((entry, bytes));
         }
         self.log.0.view.lock().append(sized)?;
+        if FailPoint::ReplyBeforeSync.is_on() {
+            flushed.io_completed(Ok(()));
+            return self.send(batch, IOFlushed::noop());
+        }
         self.send(batch, flushed)
     }
 
@@ -224,6 +232,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        assert_vote_advances(vote, self.log.vote());
         self.write_durably(Record::Vote(*vote)).await
     }
 

@@ -12,6 +12,7 @@ use super::error::Error;
 use super::index::Index;
 use super::record::Record;
 use super::state::{State, next};
+use crate::raft::invariants::{assert_follows, assert_keeps_committed};
 use crate::raft::types::{Entry, LogId};
 
 #[derive(Debug, Default)]
@@ -48,7 +49,9 @@ impl View {
     /// Appends entries, each with its bytes in the log.
     pub(super) fn append(&mut self, entries: Vec<(Entry, usize)>) -> Result<(), Error> {
         for (entry, bytes) in entries {
+            let last = self.state.last;
             self.state.apply(&Record::Entry(entry.log_id)).map_err(Error::Gap)?;
+            assert_follows(entry.log_id, last);
             self.cache.push(entry, bytes);
         }
         Ok(())
@@ -59,6 +62,7 @@ impl View {
         if next(after) >= next(self.state.last) {
             return false;
         }
+        assert_keeps_committed(after.max(self.state.purged), self.state.committed);
         self.state.apply(&Record::Truncate(after)).expect("a truncation always applies");
         self.cache.truncate(next(self.state.last));
         true

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use balsa_engine::fail_point::FailPoint;
 use balsa_protocol::ids::NodeId;
 use openraft::raft::{StreamAppendError, StreamAppendResult};
 use tokio::sync::watch;
@@ -30,6 +31,8 @@ pub struct Acks(watch::Sender<BTreeMap<NodeId, Sent>>);
 impl Acks {
     /// Records the answer of `member` to a request. A conflict accepts the leader too.
     pub fn note(&self, member: NodeId, sent: Sent, answer: &StreamAppendResult<TypeConfig>) {
+        let at = if FailPoint::StaleRead.is_on() { Instant::now() } else { sent.at };
+        let sent = Sent { at, ..sent };
         if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
             self.0.send_modify(|acks| {
                 let newest = acks.entry(member).or_insert(sent);

@@ -15,6 +15,7 @@ use std::thread;
 use std::time::Instant;
 
 use balsa_engine::command::{Reply, Timing};
+use balsa_engine::fail_point::FailPoint;
 use balsa_engine::measure::Stopwatch;
 use balsa_engine::state_machine::StateMachine;
 use balsa_engine::wasm::{self, HostFault};
@@ -26,6 +27,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{mpsc, oneshot};
 
 use super::codec::{ToPb, ToRaft};
+use super::invariants::assert_membership_follows;
 use super::snapshot::SnapshotData;
 use super::types::{LogId, StoredMembership, TypeConfig, trace_of};
 use crate::deliver::{Deliver, Group};
@@ -247,6 +249,9 @@ fn membership(stored: &pb::StoredMembership) -> StoredMembership {
 
 /// Waits until the log is durable up to `last`: after a crash, the state must not be ahead of it.
 fn wait_flushed(log: &LogHandle, last: pb::LogId) -> Result<(), HostFault> {
+    if FailPoint::EarlyCheckpoint.is_on() {
+        return Ok(());
+    }
     log.wait_flushed(last.raft()).map_err(|error| HostFault(error.to_string()))
 }
 
@@ -294,6 +299,7 @@ impl ApplyThread {
     /// Applies entries in as few batches as their writes allow. A checkpoint begins between two of
     /// them if it is due.
     fn apply(&mut self, mut batch: Batch) -> Result<(), HostFault> {
+        self.assert_memberships(&batch);
         let entries: Vec<_> = batch.iter().map(|(entry, _)| entry.pb()).collect();
         let mut next = 0;
         while next < entries.len() {
@@ -304,6 +310,19 @@ impl ApplyThread {
             }
         }
         Ok(())
+    }
+
+    fn assert_memberships(&self, batch: &Batch) {
+        let mut before = None;
+        for (entry, _) in batch {
+            if let EntryPayload::Membership(new) = &entry.payload {
+                let applied = || membership(self.state_machine.membership()).membership().clone();
+                assert_membership_follows(
+                    new,
+                    &before.replace(new.clone()).unwrap_or_else(applied),
+                );
+            }
+        }
     }
 
     /// Applies the entries whose writes fit into one batch, and returns how many.

@@ -10,6 +10,7 @@ pub mod apply;
 pub mod bootstrap;
 pub mod codec;
 pub mod exchange;
+pub(crate) mod invariants;
 pub mod network;
 pub mod peers;
 pub mod plausible;

@@ -80,6 +80,7 @@ impl StateMachine {
             )));
         }
         let mut fold = Fold::begin(self.view.progress.digest(), entry);
+        let time_ms = self.view.progress.time_ms;
         let mut reply = match &entry.payload {
             None => Reply::default(),
             Some(Payload::Membership(membership)) => {
@@ -96,6 +97,8 @@ impl StateMachine {
         }
         self.merge(&mut fold);
         let progress = &mut self.view.progress;
+        assert!(reply.index <= entry.index, "entry {got} has the outcome of a later one");
+        assert!(progress.time_ms >= time_ms, "entry {got} has set log time back");
         let digest = fold.finish(progress.time_ms, reply.replayed, &reply.outcome);
         progress.digest = digest.0.to_vec();
         progress.last_applied = Some(entry.log_id());

@@ -102,6 +102,7 @@ impl StateMachine {
         }
         let writing = self.checkpoints.writing.as_ref();
         if let Some((last, written)) = writing.and_then(|one| one.result(wait)) {
+            assert!(Some(last) > self.checkpoints.durable, "checkpoint {last} is an old one");
             let memory = self.database.end_checkpoint(&mut self.txn, written?);
             (self.checkpoints.writing, self.checkpoints.durable) = (None, Some(last));
             self.publish();

@@ -53,6 +53,7 @@ use prost::Message;
 use super::Progress;
 use super::rows::{corrupt, decode};
 use crate::command::Refusal;
+use crate::fail_point::FailPoint;
 use crate::policy::Caller;
 use crate::storage::keys::{self, Key};
 use crate::storage::{ReadView, Txn};
@@ -262,6 +263,9 @@ impl Sessions {
         index: u64,
         outcome: pb::Outcome,
     ) -> bool {
+        if FailPoint::ForgottenKey.is_on() && index.is_multiple_of(64) {
+            return true;
+        }
         let is_small = outcome.encoded_len() <= SMALL_REPLY_BYTES;
         let is_ok = matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_)));
         let time_ms = self.now_ms.max(progress.forgotten_before_ms);

@@ -79,6 +79,25 @@ pub trait File: Debug + Send + Sync {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Files;
 
+/// The bytes of a file system.
+#[derive(Debug, Clone, Copy)]
+pub struct Capacity {
+    /// All of them.
+    pub size: u64,
+    /// Those that are free for this process.
+    pub available: u64,
+}
+
+impl Files {
+    /// The capacity of the file system of `dir`, if it says.
+    pub fn capacity(self, dir: &Path) -> Option<Capacity> {
+        // Through libc, where the simulator can answer; `rustix` calls the kernel directly.
+        let stats = nix::sys::statvfs::statvfs(dir).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
+        Some(Capacity { size: bytes(stats.blocks()), available: bytes(stats.blocks_available()) })
+    }
+}
+
 impl Disk for Files {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         fs::create_dir_all(dir)?;

@@ -39,7 +39,7 @@ pub use damage::{Report, damage};
 pub use database::{Database, Incoming};
 pub(crate) use database::{Frozen, Watch, Written};
 pub use directory::needs_conversion;
-pub use disk::{Disk, File, Files};
+pub use disk::{Capacity, Disk, File, Files};
 pub use fence::Fence;
 pub use overlay::{Overlay, Row};
 pub use scrub::{SCRUB_BYTES_PER_SECOND, Scrubbed};

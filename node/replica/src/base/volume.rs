@@ -31,6 +31,7 @@ use balsa_consensus::raft::apply::Applier;
 use balsa_consensus::raft::snapshot;
 use balsa_consensus::raft::snapshot::TooLittle;
 use balsa_engine::state_machine::{Received, Receiver};
+use balsa_engine::storage::Files;
 use balsa_protocol::peer::SnapshotChunk;
 use balsa_telemetry::measure::ReplicationMeter;
 use tonic::{Status, Streaming};
@@ -50,9 +51,7 @@ pub(crate) struct Space {
 impl Space {
     /// Of the file system of `dir`. One that cannot be asked has plenty.
     pub(crate) fn of(dir: &Path, reserve: u64, reusable: u64) -> Self {
-        let stats = rustix::fs::statvfs(dir);
-        let available =
-            stats.map_or(u64::MAX, |stats| stats.f_bavail.saturating_mul(stats.f_frsize));
+        let available = Files.capacity(dir).map_or(u64::MAX, |disk| disk.available);
         Self { available, reusable, reserve }
     }
 

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::Cluster;
+use balsa_engine::fail_point::FailPoint;
 
 use crate::base::{Applied, Base, Lag, Lifecycle, Quorum, Volume, every, lag};
 use crate::health::{Elections, Health, PeerStatus};
@@ -81,7 +82,7 @@ impl Stalls {
             if replication != moved.0 || replication.is_none() {
                 moved = (replication, now);
             }
-            if !cluster.is_leader() {
+            if !cluster.is_leader() || FailPoint::HungLeader.is_on() {
                 continue;
             }
             if is_outrun {

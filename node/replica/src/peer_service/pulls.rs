@@ -13,7 +13,7 @@ use tonic::Status;
 use crate::base::{Applied, Base, Lifecycle, Volume};
 
 /// Snapshots for healing members that are sent at once: all others of the largest cluster.
-static PULLS: Semaphore = Semaphore::const_new(8);
+const PULLS_MAX: usize = 8;
 
 /// Sends this node's state to members that heal.
 pub(crate) struct Pulls {
@@ -21,6 +21,7 @@ pub(crate) struct Pulls {
     applied: Arc<Applied>,
     lifecycle: Arc<Lifecycle>,
     volume: Arc<Volume>,
+    permits: Arc<Semaphore>,
 }
 
 impl Pulls {
@@ -30,6 +31,7 @@ impl Pulls {
             applied: base.applied.clone(),
             lifecycle: base.lifecycle.clone(),
             volume: base.volume.clone(),
+            permits: Arc::new(Semaphore::new(PULLS_MAX)),
         })
     }
 
@@ -47,7 +49,7 @@ impl Pulls {
         if index < index_min {
             return Err(Status::out_of_range(format!("it has not applied entry {index_min} yet")));
         }
-        let permit = PULLS.try_acquire();
+        let permit = self.permits.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| Status::resource_exhausted("it sends too many snapshots"))?;
         // If this node leads, the member then needs no second snapshot.

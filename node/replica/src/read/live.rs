@@ -36,6 +36,7 @@ use std::time::Instant;
 
 use balsa_consensus::fatal::Fatal;
 use balsa_engine::command::Executed;
+use balsa_engine::fail_point::FailPoint;
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{Changes, Listener, QueryError, View};
 use balsa_engine::wasm;
@@ -53,8 +54,6 @@ use crate::read::refused;
 use crate::service::{Memory, Permit, ServiceError};
 use crate::stream::{Sender, room_of};
 
-/// In a debug build with this variable, streams miss changes. The tests must notice that.
-const MISSES_CHANGES: &str = "BALSA_TEST_MISSES_CHANGES";
 /// Memory of a range that a stream waits for, besides its bounds.
 const RANGE_BYTES: usize = 256;
 pub(super) const FULL: ServiceError =
@@ -76,7 +75,6 @@ pub(crate) struct Live {
     open: Arc<()>,
     /// The last [`Inbox::number`].
     inboxes: AtomicU64,
-    misses_changes: bool,
 }
 
 /// For the threads that call queries.
@@ -153,7 +151,6 @@ impl Live {
             jobs,
             open: Arc::default(),
             inboxes: AtomicU64::new(0),
-            misses_changes: cfg!(debug_assertions) && std::env::var_os(MISSES_CHANGES).is_some(),
         });
         for number in 0..LIVE_CALLS_MAX {
             let (live, queue, fatal) = (Arc::downgrade(&live), queue.clone(), fatal.clone());
@@ -240,7 +237,7 @@ impl Live {
         let changes = recent.after(seen);
         drop(recent);
         let concerned = changes.is_none_or(|all| all.iter().any(|some| query.concerns(some)));
-        concerned && !self.misses_changes
+        concerned && !FailPoint::MissedWakeUp.is_on()
     }
 
     /// Replaces the newest state. Returns the previous one, and whether to send [`Job::Wake`]. That

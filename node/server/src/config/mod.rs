@@ -192,6 +192,8 @@ struct Storage {
     checkpoint_interval_ms: u64,
     #[serde(deserialize_with = "bytes::<0, TIB, _, _>")]
     reserve_bytes: u64,
+    #[serde(skip)]
+    log: consensus::LogSizes,
 }
 
 /// `[log]`

@@ -8,7 +8,6 @@ mod crowded;
 mod deposed;
 mod disks;
 mod links;
-mod mixed;
 mod paused;
 mod slow_link;
 mod stalled;

@@ -8,6 +8,7 @@
 
 use std::time::{Duration, Instant};
 
+use balsa_engine::fail_point::FailPoint;
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
@@ -130,7 +131,9 @@ impl Heartbeats {
                 Err(StreamAppendError::HigherVote(_)) => return Ok(answer),
                 // openraft takes a conflict for one with the entry that `request` names.
                 Err(StreamAppendError::Conflict(_)) if heartbeat.prev == prev => return Ok(answer),
-                Ok(_) if heartbeat.at.elapsed() < lease => newest = Some(answer),
+                Ok(_) if heartbeat.at.elapsed() < lease || FailPoint::StaleRead.is_on() => {
+                    newest = Some(answer)
+                }
                 _ => {}
             }
             if let Some(answer) = newest.take_if(|_| self.answers.is_empty()) {

@@ -110,9 +110,9 @@ impl Report {
         for (store, bytes) in stores {
             set(&metrics.storage_bytes.get_or_create(&[("store", store)]), bytes);
         }
-        if let Ok(disk) = rustix::fs::statvfs(dir) {
-            set(&metrics.filesystem_size_bytes, disk.f_blocks.saturating_mul(disk.f_frsize));
-            set(&metrics.filesystem_available_bytes, disk.f_bavail.saturating_mul(disk.f_frsize));
+        if let Some(disk) = balsa_engine::storage::Files.capacity(dir) {
+            set(&metrics.filesystem_size_bytes, disk.size);
+            set(&metrics.filesystem_available_bytes, disk.available);
         }
     }
 

@@ -1,0 +1,40 @@
+//! Bugs that the simulator can put back, to show that it finds them.
+//!
+//! Only builds with debug assertions contain them, and only the simulator switches one on.
+
+use std::sync::OnceLock;
+
+/// A bug that can be switched on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FailPoint {
+    /// Late answers to earlier requests confirm a read.
+    StaleRead,
+    /// A leader without a majority goes on sending heartbeats.
+    NoStepDown,
+    /// A leader whose disk hangs does not hand over.
+    HungLeader,
+    /// The log reports entries as durable before it has synced them.
+    ReplyBeforeSync,
+    /// A checkpoint does not wait for the log.
+    EarlyCheckpoint,
+    /// Some idempotency keys are not stored.
+    ForgottenKey,
+    /// A live stream misses changes between a call of its query and the start of its wait.
+    MissedWakeUp,
+}
+
+static ON: OnceLock<FailPoint> = OnceLock::new();
+
+impl FailPoint {
+    /// Whether this process has the bug.
+    #[inline]
+    pub fn is_on(self) -> bool {
+        cfg!(debug_assertions) && ON.get() == Some(&self)
+    }
+
+    /// Puts the bug into this process. Returns false if this build cannot have it, or the process
+    /// has one already.
+    pub fn switch_on(self) -> bool {
+        cfg!(debug_assertions) && ON.set(self).is_ok()
+    }
+}

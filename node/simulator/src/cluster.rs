@@ -1,0 +1,233 @@
+//! The nodes, and what their operator does: writes their files, restarts them, and empties a volume
+//! where the manual says so.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use balsa_consensus::{log_store, start};
+use balsa_server::config::Source;
+use balsa_server::run::{self, Stop};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use crate::kernel::{self, NODES_MAX, Pid};
+use crate::module;
+use crate::report::{count, fail};
+use crate::scenario::Scenario;
+
+pub(crate) const CLIENT_PORT: u16 = 6000;
+pub(crate) const PEER_PORT: u16 = 6001;
+pub(crate) const HTTP_PORT: u16 = 6080;
+/// `storage.reserve_bytes`
+pub(crate) const RESERVE_BYTES: u64 = 2 << 20;
+/// From a node's end to its next start.
+const RESTART: Duration = Duration::from_millis(500);
+/// Several times what a node has without faults.
+const THREADS_MAX: usize = 64;
+const DESCRIPTORS_MAX: usize = 512;
+
+/// What all nodes' files should say.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Desired {
+    pub(crate) replicas: usize,
+    pub(crate) version: u64,
+}
+
+pub(crate) struct Cluster {
+    scenario: Scenario,
+    pub(crate) desired: Desired,
+    pub(crate) was_resized: bool,
+    pub(crate) nodes: [Node; NODES_MAX],
+}
+
+#[derive(Default)]
+pub(crate) struct Node {
+    process: Option<Process>,
+    /// When its last process began or ended.
+    pub(crate) since: Duration,
+    /// A bit on its present volume was flipped.
+    pub(crate) has_damaged_state: bool,
+    pub(crate) has_damaged_log: bool,
+}
+
+struct Process {
+    pid: Pid,
+    /// Never dropped, since that would wake a runtime whose descriptors are closed.
+    stop: &'static mpsc::Sender<Stop>,
+    exit: Arc<Mutex<Option<Result<(), run::Error>>>>,
+}
+
+fn files_dir(node: usize) -> PathBuf {
+    format!("files-{node}").into()
+}
+
+/// The data directory of a node.
+pub(crate) fn data_dir(node: usize) -> PathBuf {
+    kernel::volume_dir(node).join("data")
+}
+
+impl Cluster {
+    /// Creates the files and the volumes of all nodes.
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        let cluster = Self {
+            scenario: scenario.clone(),
+            desired: Desired { replicas: scenario.nodes, version: 1 },
+            was_resized: false,
+            nodes: Default::default(),
+        };
+        for node in 0..NODES_MAX {
+            fs::create_dir(files_dir(node)).expect("a directory can be created");
+            kernel::replace_volume(node);
+            cluster.write_files(node);
+        }
+        cluster
+    }
+
+    /// Brings the files of one node up to date.
+    pub(crate) fn write_files(&self, node: usize) {
+        let Desired { replicas, version } = self.desired;
+        let Scenario { checkpoint_interval_ms, connection_age_ms, .. } = self.scenario;
+        let age = format!("max_connection_age_ms = {connection_age_ms}");
+        let age = if connection_age_ms == 0 { "" } else { &age };
+        let toml = format!(
+            r#"[node]
+client_addr = "127.0.0.1{{ordinal}}:{CLIENT_PORT}"
+peer_addr = "127.0.0.1{{ordinal}}:{PEER_PORT}"
+http_addr = "127.0.0.1{{ordinal}}:{HTTP_PORT}"
+socket = "balsa.sock"
+query_threads = 1
+drain_wait_ms = 500
+{age}
+[cluster]
+replicas = {replicas}
+[[module]]
+name = "books"
+path = "books-{version}.wasm"
+[storage]
+cache_bytes = "1 MiB"
+checkpoint_interval_ms = {checkpoint_interval_ms}
+reserve_bytes = {RESERVE_BYTES}
+"#
+        );
+        let dir = files_dir(node);
+        let written = fs::write(dir.join(format!("books-{version}.wasm")), module::wasm(version))
+            .and_then(|()| fs::write(dir.join("new"), toml))
+            .and_then(|()| fs::rename(dir.join("new"), dir.join("balsa.toml")));
+        written.expect("files can be written");
+    }
+
+    fn start(&mut self, node: usize) {
+        let source = Source {
+            path: Some(files_dir(node).join("balsa.toml")),
+            name: Some(format!("balsa-{node}")),
+            data_dir: Some(data_dir(node)),
+            ..Source::default()
+        };
+        let mut config = source.load().unwrap_or_else(|error| fail(error));
+        // Below what a file may say, so that each run reaches these limits many times.
+        config.storage.log = self.scenario.log;
+        config.storage.checkpoint_bytes = self.scenario.checkpoint_bytes;
+        config.raft.snapshot_log_bytes = self.scenario.snapshot_log_bytes;
+        config.raft.keep_log_bytes = self.scenario.keep_log_bytes;
+        let ((stop, mut stops), exit) = (mpsc::channel(1), Arc::new(Mutex::new(None)));
+        let result = Arc::clone(&exit);
+        let pid = kernel::spawn(node, move || {
+            let runtime = Box::leak(Box::new(crate::runtime()));
+            let served = runtime.block_on(run::serve(config, drop, &mut stops));
+            *result.lock() = Some(served);
+        });
+        self.nodes[node].process = Some(Process { pid, stop: Box::leak(Box::new(stop)), exit });
+        self.nodes[node].since = kernel::now();
+    }
+
+    pub(crate) fn is_running(&self, node: usize) -> bool {
+        self.nodes[node].process.is_some()
+    }
+
+    /// Whether a [trap](kernel::set_trap) has frozen the node.
+    pub(crate) fn is_frozen(&self, node: usize) -> bool {
+        self.nodes[node].process.as_ref().is_some_and(|it| kernel::usage(it.pid).is_frozen)
+    }
+
+    /// Sends SIGTERM.
+    pub(crate) fn stop(&self, node: usize) {
+        if let Some(process) = self.nodes[node].process.as_ref() {
+            let _ = process.stop.try_send(Stop::Soon);
+        }
+    }
+
+    pub(crate) fn kill(&mut self, node: usize) {
+        self.reap(node);
+        if let Some(process) = self.nodes[node].process.take() {
+            kernel::kill(process.pid);
+            self.nodes[node].since = kernel::now();
+        }
+    }
+
+    pub(crate) fn cut_power(&mut self, node: usize) {
+        kernel::cut_power(node);
+        self.kill(node);
+    }
+
+    pub(crate) fn lose_volume(&mut self, node: usize) {
+        self.kill(node);
+        kernel::replace_volume(node);
+        self.nodes[node] = Node { since: kernel::now(), ..Node::default() };
+    }
+
+    /// Kills a node with damage, whose next start then finds it.
+    pub(crate) fn reveal_damage(&mut self, node: usize) {
+        if self.nodes[node].has_damaged_log || self.nodes[node].has_damaged_state {
+            self.kill(node);
+        }
+    }
+
+    /// Starts the nodes that should run, unless they are kept down.
+    pub(crate) fn supervise(&mut self, is_down: impl Fn(usize) -> bool) {
+        for node in 0..NODES_MAX {
+            self.reap(node);
+            let Node { process, since, .. } = &self.nodes[node];
+            if let Some(usage) = process.as_ref().map(|process| kernel::usage(process.pid)) {
+                if usage.threads > THREADS_MAX || usage.descriptors > DESCRIPTORS_MAX {
+                    fail(format!("node {node} uses too much: {usage:?}"));
+                }
+            } else if node < self.desired.replicas
+                && !is_down(node)
+                && (since.is_zero() || kernel::now() >= *since + RESTART)
+            {
+                self.write_files(node);
+                self.start(node);
+            }
+        }
+    }
+
+    /// If the node has ended by itself, checks that a fault explains it.
+    fn reap(&mut self, node: usize) {
+        use start::Error::{Damaged, Fault, Log, Retired, Unhealed};
+        let ended = self.nodes[node].process.take_if(|process| process.exit.lock().is_some());
+        let Some(Process { pid, exit, .. }) = ended else { return };
+        self.nodes[node].since = kernel::now();
+        let Node { has_damaged_state, has_damaged_log, .. } = self.nodes[node];
+        let exit = exit.lock().take().expect("it has ended");
+        let Err(error) = exit else { return count("exits", "stopped") };
+        tracing::info!("node {node} has ended: {error}");
+        let (name, is_lost) = match &error {
+            run::Error::Node(Retired(_)) if self.was_resized => ("removed", true),
+            run::Error::Node(Log(log_store::Error::Damaged { .. })) if has_damaged_log => {
+                ("damaged log", true)
+            }
+            run::Error::Node(Fault(_)) if has_damaged_log => ("damaged log", false),
+            run::Error::Node(Damaged(_) | Unhealed(_)) if has_damaged_state => {
+                ("damaged state", false)
+            }
+            _ if kernel::usage(pid).disk_errors > 0 => ("disk error", false),
+            _ => fail(format!("node {node} has ended without a cause: {error}")),
+        };
+        count("exits", name);
+        if is_lost {
+            self.lose_volume(node);
+        }
+    }
+}

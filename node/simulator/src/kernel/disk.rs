@@ -1,0 +1,325 @@
+//! The volumes of the hosts.
+//!
+//! A volume is a real directory, so reads need no model. Each change is also recorded here, to know
+//! what a power cut leaves: any sectors of the writes that were not synced, and of each directory
+//! the names that it had at some time since its last sync.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use balsa_engine::storage::{Disk as _, File};
+use balsa_engine::testing::sim_disk::{Fault, SimDisk};
+use rand::RngExt;
+use rand::rngs::Xoshiro256PlusPlus;
+
+use super::{Errno, Kernel, Micros, threads, with};
+
+/// The only file of an [`Inode`]'s model.
+const CONTENT: &str = "content";
+/// The time of an operation that needs only the page cache.
+const CACHED: Micros = 10;
+
+/// How a host's disk behaves.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Disk {
+    /// The usual time of a sync.
+    pub(crate) sync: Micros,
+    /// The files that the next three fields apply to.
+    pub(crate) part: Part,
+    /// What a sync takes longer.
+    pub(crate) slowness: Micros,
+    pub(crate) hangs: Option<Hang>,
+    /// One in so many writes and syncs fails; 0: none.
+    pub(crate) fails: u32,
+    /// The bytes that its files can have; `None`: plenty.
+    pub(crate) size: Option<u64>,
+}
+
+/// Files of a data directory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Part {
+    #[default]
+    All,
+    Log,
+    State,
+}
+
+/// Operations that do not return.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hang {
+    Syncs,
+    Everything,
+}
+
+/// Freezes a process after so many operations, for a power cut at a rare moment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Trap {
+    pub(crate) after: u32,
+    /// Counting begins at the next change of a name.
+    pub(crate) awaits_name: bool,
+    pub(crate) part: Part,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
+    Read,
+    Write,
+    Sync,
+    /// Creates, renames or removes.
+    Name,
+}
+
+#[derive(Default)]
+pub(super) struct Volume {
+    /// By the real inode.
+    inodes: BTreeMap<u64, Weak<Inode>>,
+    /// The names of each directory at its last sync, and after each change since.
+    names: BTreeMap<PathBuf, Vec<Names>>,
+    pub(super) trap: Option<Trap>,
+}
+
+/// `None` is a directory.
+type Names = BTreeMap<OsString, Option<Arc<Inode>>>;
+
+struct Inode {
+    model: SimDisk,
+    file: Box<dyn File>,
+}
+
+/// An open file or directory of a volume.
+#[derive(Clone)]
+pub(super) struct Opened {
+    pub(super) path: Arc<Path>,
+    /// `None` is a directory.
+    inode: Option<Arc<Inode>>,
+}
+
+/// The directory of a host's volume, relative to the working directory.
+pub(crate) fn volume_dir(host: usize) -> PathBuf {
+    format!("volume-{host}").into()
+}
+
+/// The bytes of all files on a host's volume.
+pub(crate) fn volume_bytes(host: usize) -> u64 {
+    fn bytes_in(dir: &Path) -> u64 {
+        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        let bytes = |entry: fs::DirEntry| match entry.metadata() {
+            Ok(file) if file.is_file() => file.len(),
+            _ => bytes_in(&entry.path()),
+        };
+        entries.map(bytes).sum()
+    }
+    super::unsimulated(|| bytes_in(&volume_dir(host)))
+}
+
+/// Flips a bit of a file on a host's volume, in a byte that is not zero. Returns whether it has one.
+pub(crate) fn flip_bit(host: usize, path: &Path) -> bool {
+    with(|kernel| {
+        let file = fs::File::options().write(true).open(path).ok()?;
+        let inode = kernel.volumes[host].inodes.get(&file.metadata().ok()?.ino())?.upgrade()?;
+        let content = inode.model.content(CONTENT);
+        let used: Vec<_> = (0..content.len()).filter(|at| content[*at] != 0).collect();
+        let at = *used.get(kernel.chance.random_range(0..used.len().max(1)))?;
+        let flipped = content[at] ^ (1 << kernel.chance.random_range(0..8));
+        inode.model.tamper(CONTENT, |content| content[at] = flipped);
+        file.write_all_at(&[flipped], at as u64).ok()
+    })
+    .is_some()
+}
+
+impl Part {
+    fn has(self, path: &Path) -> bool {
+        let is_log = path.iter().any(|name| name == "log");
+        self == Self::All || is_log == (self == Self::Log)
+    }
+}
+
+impl Inode {
+    fn new(content: &[u8]) -> Arc<Self> {
+        let model = SimDisk::default();
+        let made = model.write(CONTENT.as_ref(), content).and_then(|()| {
+            model.sync_dir("".as_ref())?;
+            model.open(CONTENT.as_ref())
+        });
+        Arc::new(Self { file: made.expect("the model works"), model })
+    }
+}
+
+impl Opened {
+    /// Records a write.
+    pub(super) fn wrote(&self, bytes: &[u8], offset: u64) {
+        self.file().write_at(bytes, offset).expect("the model works");
+    }
+
+    /// Records a change of the size.
+    pub(super) fn resized(&self, size: u64) {
+        self.file().set_size(size).expect("the model works");
+    }
+
+    fn file(&self) -> &dyn File {
+        &*self.inode.as_ref().expect("it is no directory").file
+    }
+}
+
+impl Volume {
+    pub(super) fn empty(host: usize) -> Self {
+        Self::clear(host);
+        Self::default()
+    }
+
+    fn clear(host: usize) {
+        let _ = fs::remove_dir_all(volume_dir(host));
+        fs::create_dir(volume_dir(host)).expect("a directory can be created");
+    }
+
+    /// Records the present names of `dir`.
+    pub(super) fn note_names(&mut self, dir: &Path) {
+        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        let named = entries.map(|entry| {
+            let inode = || self.inodes.get(&entry.ino()).and_then(Weak::upgrade);
+            let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            (entry.file_name(), (!is_dir).then(|| inode().expect("its creation was recorded")))
+        });
+        let named = named.collect();
+        self.names.entry(dir.into()).or_insert_with(|| vec![Names::new()]).push(named);
+    }
+
+    /// Records that `path` was opened, and perhaps created for that.
+    pub(super) fn opened(&mut self, path: PathBuf, is_new: bool) -> Opened {
+        let real = fs::metadata(&path).expect("it is open");
+        let inode = real.is_file().then(|| {
+            let known = self.inodes.get(&real.ino()).and_then(Weak::upgrade);
+            known.filter(|_| !is_new).unwrap_or_else(|| Inode::new(&[]))
+        });
+        if let Some(inode) = inode.as_ref().filter(|_| is_new) {
+            self.inodes.insert(real.ino(), Arc::downgrade(inode));
+            self.note_names(path.parent().expect("it is in a volume"));
+        }
+        Opened { path: path.into(), inode }
+    }
+
+    /// Replaces the files with what a power cut leaves of them.
+    pub(super) fn cut_power(&mut self, host: usize, chance: &mut Xoshiro256PlusPlus) {
+        let before = std::mem::take(self);
+        Self::clear(host);
+        self.restore(&volume_dir(host), &before, chance);
+    }
+
+    fn restore(&mut self, dir: &Path, before: &Self, chance: &mut Xoshiro256PlusPlus) {
+        let Some(all) = before.names.get(dir) else { return };
+        let mut names = all[chance.random_range(0..all.len())].clone();
+        for (name, inode) in &mut names {
+            let path = dir.join(name);
+            if let Some(inode) = inode {
+                let content = inode.model.after_power_cut(chance.random()).content(CONTENT);
+                fs::write(&path, &content).expect("a file can be written");
+                *inode = Inode::new(&content);
+                let real = fs::metadata(&path).expect("it exists").ino();
+                self.inodes.insert(real, Arc::downgrade(inode));
+            } else {
+                fs::create_dir(&path).expect("a directory can be created");
+                self.restore(&path, before, chance);
+            }
+        }
+        self.names.insert(dir.into(), vec![names]);
+    }
+}
+
+impl Kernel {
+    /// `path` relative to the working directory, if it is on the running process's volume.
+    pub(super) fn on_volume(&self, path: &Path) -> Option<PathBuf> {
+        let dir = volume_dir(self.host());
+        let start = path.iter().position(|name| name == dir)?;
+        Some(path.iter().skip(start).collect())
+    }
+
+    pub(super) fn volume(&mut self) -> &mut Volume {
+        &mut self.volumes[self.host()]
+    }
+
+    /// The size of the running process's volume, and its free bytes.
+    pub(super) fn capacity(&self) -> (u64, u64) {
+        const PLENTY: u64 = 1 << 40;
+        let size = self.conditions.disks[self.host()].size;
+        size.map_or((PLENTY, PLENTY), |it| (it, it.saturating_sub(volume_bytes(self.host()))))
+    }
+
+    fn disk_error(&mut self, errno: Errno) -> Result<(), Errno> {
+        let pid = self.pid();
+        self.processes[pid.0].disk_errors += 1;
+        Err(errno)
+    }
+
+    fn spring_trap(&mut self, operation: Operation, path: &Path) {
+        let pid = self.pid();
+        let Some(trap) = &mut self.volume().trap else { return };
+        if operation == Operation::Read || !trap.part.has(path) {
+            return;
+        }
+        trap.awaits_name &= operation != Operation::Name;
+        if !trap.awaits_name {
+            let is_due = trap.after == 0;
+            trap.after = trap.after.saturating_sub(1);
+            self.processes[pid.0].is_frozen = is_due;
+        }
+    }
+}
+
+/// Waits for the disk. An error says that the operation fails.
+pub(super) fn operate(operation: Operation, path: &Path) -> Result<(), Errno> {
+    let is_sync = operation == Operation::Sync;
+    let disk = loop {
+        let disk = with(|kernel| kernel.conditions.disks[kernel.host()]);
+        match disk.hangs.filter(|_| disk.part.has(path)) {
+            Some(hang) if is_sync || hang == Hang::Everything => threads::hold(),
+            _ => break disk,
+        }
+    };
+    if operation == Operation::Read {
+        return Ok(());
+    }
+    let is_hit = disk.part.has(path);
+    threads::sleep(with(|kernel| {
+        kernel.spring_trap(operation, path);
+        let slowness = if is_hit { disk.slowness } else { 0 };
+        kernel.about(if is_sync { disk.sync + slowness } else { CACHED })
+    }));
+    with(|kernel| match is_hit && disk.fails > 0 && kernel.chance.random_ratio(1, disk.fails) {
+        true => kernel.disk_error(libc::EIO),
+        false => Ok(()),
+    })
+}
+
+/// The same for a write that ends at `end`.
+pub(super) fn write(opened: &Opened, end: u64) -> Result<(), Errno> {
+    operate(Operation::Write, &opened.path)?;
+    let growth = end.saturating_sub(opened.file().size().expect("the model works"));
+    with(|kernel| match growth > 0 && growth > kernel.capacity().1 {
+        true => kernel.disk_error(libc::ENOSPC),
+        false => Ok(()),
+    })
+}
+
+pub(super) fn sync(opened: &Opened) -> Result<(), Errno> {
+    let result = operate(Operation::Sync, &opened.path);
+    with(|kernel| match &opened.inode {
+        Some(inode) => {
+            if result.is_err() {
+                inode.model.inject(0, Fault::LostSync);
+            }
+            let _ = inode.file.sync();
+        }
+        None if result.is_ok() => {
+            let volume = kernel.volume();
+            volume.note_names(&opened.path);
+            let names = volume.names.get_mut(&*opened.path).expect("they were just noted");
+            names.drain(..names.len() - 1);
+        }
+        None => {}
+    });
+    result
+}

@@ -1,0 +1,103 @@
+//! A whole cluster and its clients in one process, from one seed. `docs/simulator.md` is its manual.
+//!
+//! Unchanged nodes run on a simulated [`kernel`]. A seed chooses the [`scenario`], the [`faults`],
+//! and the order of all threads and packets. [`clients`] call a [`module`] and check their
+//! [`history`]; the [`world`] demands progress.
+
+mod clients;
+mod cluster;
+mod faults;
+mod history;
+mod kernel;
+mod lines;
+mod module;
+mod queues;
+mod report;
+mod scenario;
+mod seeds;
+mod world;
+
+use std::ops::RangeInclusive;
+use std::process::ExitCode;
+
+use balsa_engine::fail_point::FailPoint;
+use clap::Parser;
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+use tokio::runtime::{Builder, Runtime};
+use tracing_subscriber::filter::Targets;
+
+const BUGS: [(&str, FailPoint); 7] = [
+    ("stale-read", FailPoint::StaleRead),
+    ("no-step-down", FailPoint::NoStepDown),
+    ("hung-leader", FailPoint::HungLeader),
+    ("reply-before-sync", FailPoint::ReplyBeforeSync),
+    ("early-checkpoint", FailPoint::EarlyCheckpoint),
+    ("forgotten-key", FailPoint::ForgottenKey),
+    ("missed-wake-up", FailPoint::MissedWakeUp),
+];
+
+/// Simulates a Balsa cluster under faults, and checks what its clients see
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// Seeds and ranges of seeds: 7, or 1-200, or 3,10-20, or 1000- with --minutes
+    #[arg(required = true, value_delimiter = ',', value_parser = seeds)]
+    seeds: Vec<RangeInclusive<u64>>,
+    /// Begins no seed after this time
+    #[arg(long)]
+    minutes: Option<u64>,
+    /// Begins no seed after so many have failed
+    #[arg(long, default_value_t = 10)]
+    failures: usize,
+    /// Seeds at a time [default: one for each core]
+    #[arg(long)]
+    jobs: Option<usize>,
+    /// Puts a known bug back
+    #[arg(long, value_parser = bug)]
+    bug: Option<(&'static str, FailPoint)>,
+    /// Prints the logs of all nodes: a level, or such as info,openraft=debug
+    #[arg(long)]
+    log: Option<Targets>,
+    /// Prints the hash of each seed's trace
+    #[arg(long)]
+    traces: bool,
+    /// Runs the first seed in this process and its working directory
+    #[arg(long, hide = true)]
+    here: bool,
+}
+
+fn seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
+    let number = |text: &str| text.parse().map_err(|_| format!("{text:?} is not a number"));
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let first = number(first)?;
+    let seeds = first..=if last.is_empty() { u64::MAX } else { number(last)? };
+    if seeds.is_empty() { Err("the range is empty".into()) } else { Ok(seeds) }
+}
+
+fn bug(name: &str) -> Result<(&'static str, FailPoint), String> {
+    let known = || format!("the bugs are {}", BUGS.map(|(name, _)| name).join(", "));
+    BUGS.into_iter().find(|(its, _)| *its == name).ok_or_else(known)
+}
+
+/// The runtime of a simulated process, like that of a node.
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().expect("a runtime can be built")
+}
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    if arguments.bug.is_some_and(|(_, bug)| !bug.switch_on()) {
+        eprintln!("error: a build without debug assertions has no bugs to put back");
+        return ExitCode::from(2);
+    }
+    if !arguments.here {
+        return seeds::run(&arguments);
+    }
+    // Threads take turns faster on one core, and nodes count the same cores on every machine.
+    let mut core = CpuSet::new();
+    core.set(sched_getcpu());
+    sched_setaffinity(None, &core).expect("it runs there already");
+    report::catch_panics();
+    lines::read(arguments.log.unwrap_or_default());
+    world::run(*arguments.seeds[0].start());
+    report::end(None)
+}

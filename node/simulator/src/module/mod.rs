@@ -1,0 +1,104 @@
+//! The module that the simulated cluster serves: books, to which lines are appended.
+//!
+//! Each line says which command wrote it, and at which log index. So the books are the history, and
+//! checking a reply needs no search.
+
+use balsa_engine::testing::{COMMAND, MethodRow, ModuleSection, QUERY};
+use bytes::Bytes;
+use prost::Message;
+use protox::file::{File, FileResolver};
+
+pub(crate) const APPEND: &str = "/books.v1.Books/Append";
+pub(crate) const APPEND_MANY: &str = "/books.v1.Books/AppendMany";
+pub(crate) const LAST: &str = "/books.v1.Books/Last";
+pub(crate) const READ: &str = "/books.v1.Books/Read";
+pub(crate) const FOLLOW: &str = "/books.v1.Books/Follow";
+
+/// A timer repeats each line of this book in [`ECHOES`], [`ECHO_MS`] later.
+pub(crate) const TIMED: u64 = 0;
+pub(crate) const ECHOES: u64 = 1;
+pub(crate) const ECHO_MS: u64 = 700;
+/// Each migration appends a line here.
+pub(crate) const VERSIONS: u64 = 2;
+/// The books for single commands.
+pub(crate) const SINGLE: [u64; 3] = [TIMED, 3, 4];
+/// The books for streams of commands.
+pub(crate) const STREAMED: [u64; 2] = [5, 6];
+pub(crate) const BOOKS: u64 = 7;
+
+#[derive(Clone, Message)]
+struct Request {
+    #[prost(fixed64, required, tag = "1")]
+    book: u64,
+    #[prost(fixed64, required, tag = "2")]
+    token: u64,
+    #[prost(bytes = "vec", required, tag = "3")]
+    padding: Vec<u8>,
+}
+
+/// A line of a book.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Line {
+    #[prost(fixed64, required, tag = "1")]
+    pub(crate) book: u64,
+    /// From 1.
+    #[prost(fixed64, required, tag = "2")]
+    pub(crate) number: u64,
+    /// Identifies the command.
+    #[prost(fixed64, required, tag = "3")]
+    pub(crate) token: u64,
+    #[prost(fixed64, required, tag = "4")]
+    pub(crate) index: u64,
+    #[prost(fixed64, required, tag = "5")]
+    pub(crate) time_ms: u64,
+    /// Of the module.
+    #[prost(fixed64, required, tag = "6")]
+    pub(crate) version: u64,
+}
+
+impl Line {
+    pub(crate) fn of(message: &[u8]) -> Self {
+        Self::decode(message).expect("the module sends only lines")
+    }
+}
+
+/// An encoded request with so many bytes of padding.
+pub(crate) fn request(book: u64, token: u64, padding: usize) -> Bytes {
+    Request { book, token, padding: vec![b'.'; padding] }.encode_to_vec().into()
+}
+
+struct Proto;
+
+impl FileResolver for Proto {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        File::from_source(name, include_str!("books.proto"))
+    }
+}
+
+/// A version of the module.
+pub(crate) fn wasm(version: u64) -> Vec<u8> {
+    let constants = [
+        ("{VERSION}", version),
+        ("{TIMED}", TIMED),
+        ("{ECHOES}", ECHOES),
+        ("{ECHO_MS}", ECHO_MS),
+        ("{VERSIONS}", VERSIONS),
+    ];
+    let fill = |text: String, (name, value): (&str, u64)| text.replace(name, &value.to_string());
+    let text = constants.into_iter().fold(include_str!("books.wat").into(), fill);
+    let mut wasm = wat::parse_str(text).expect("books.wat is a module");
+    let mut protos = protox::Compiler::with_file_resolver(Proto);
+    protos.open_file("books.proto").expect("it is valid");
+    let methods =
+        [(APPEND, COMMAND), (APPEND_MANY, COMMAND), (LAST, QUERY), (READ, QUERY), (FOLLOW, QUERY)];
+    let section = ModuleSection {
+        abi: 1,
+        name: "books".into(),
+        version: version.to_string(),
+        file_descriptor_set: protos.encode_file_descriptor_set(),
+        methods: methods.map(|(path, kind)| MethodRow { path: path.into(), kind }).into(),
+        declaration: None,
+    };
+    section.append_to(&mut wasm);
+    wasm
+}

@@ -1,0 +1,72 @@
+//! Checks the queues of a node, by its metrics.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use balsa_protocol::limits::{PENDING_BYTES_MAX, UNSYNCED_BYTES_MAX};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::cluster::HTTP_PORT;
+use crate::kernel;
+use crate::report::{count, fail};
+use crate::scenario::Scenario;
+
+/// What the clients can have waiting at a node, with all their retries.
+const PENDING_MAX: f64 = 2000.0;
+const LIVE_STREAMS_MAX: f64 = 64.0;
+/// What one entry writes at most, besides its padding.
+const ENTRY_BYTES: u64 = 16 << 10;
+
+/// A node's metrics, each summed over its labels.
+pub(crate) struct Gauges(BTreeMap<String, f64>);
+
+impl Gauges {
+    /// `None` if the node does not answer.
+    pub(crate) async fn of(node: usize) -> Option<Self> {
+        let mut page = String::new();
+        let get = async {
+            let mut stream = TcpStream::connect(kernel::address(node, HTTP_PORT)).await?;
+            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
+            stream.read_to_string(&mut page).await
+        };
+        timeout(Duration::from_secs(1), get).await.ok()?.ok()?;
+        let mut sums = BTreeMap::new();
+        for line in page.lines().filter(|line| line.starts_with("balsa_")) {
+            let (name, value) = (line.split(['{', ' ']).next()?, line.rsplit(' ').next()?);
+            *sums.entry(name.into()).or_default() += value.parse::<f64>().ok()?;
+        }
+        // While it opens, a node has only a few.
+        sums.contains_key("balsa_pending").then_some(Self(sums))
+    }
+
+    /// Fails if a queue is longer than its limit, or than the clients can have made it.
+    pub(crate) fn check(&self, node: usize, scenario: &Scenario) {
+        let changes = scenario.checkpoint_bytes + scenario.padding_max as u64 + ENTRY_BYTES;
+        let limits = [
+            ("balsa_pending", PENDING_MAX),
+            ("balsa_pending_bytes", PENDING_BYTES_MAX as f64),
+            ("balsa_live_streams", LIVE_STREAMS_MAX),
+            ("balsa_log_unsynced_bytes", UNSYNCED_BYTES_MAX as f64),
+            // Those of the checkpoint that is being written, and as many since.
+            ("balsa_storage_dirty_bytes", 2.0 * changes as f64),
+        ];
+        for (name, limit) in limits {
+            if self.0[name] > limit {
+                fail(format!("{name} is {} on node {node}, above {limit}", self.0[name]));
+            }
+        }
+        count("checks", "queues bounded");
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.0["balsa_ready"] > 0.0
+    }
+
+    /// Whether no call is waiting.
+    pub(crate) fn is_idle(&self) -> bool {
+        let names = ["balsa_pending", "balsa_pending_bytes", "balsa_live_streams"];
+        names.iter().all(|name| self.0[*name] == 0.0)
+    }
+}

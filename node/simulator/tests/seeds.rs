@@ -1,0 +1,92 @@
+//! Fixed seeds. When nodes change, a seed keeps its scenario and its faults, but not its timing.
+
+#![allow(clippy::unwrap_used)]
+
+use std::process::Command;
+
+/// Each bug, a seed that finds it, and words of the failure.
+const BUGS: [(&str, u64, &str); 7] = [
+    ("stale-read", 5, "a stale read"),
+    ("no-step-down", 1, "no node has served"),
+    ("hung-leader", 8, "no node has served"),
+    ("reply-before-sync", 7, "line"),
+    ("early-checkpoint", 46, "the log was synced up to"),
+    ("forgotten-key", 1, "applied twice"),
+    ("missed-wake-up", 4, "does not send line"),
+];
+
+/// The seeds that have found a fault in Balsa.
+const FOUND: &[u64] = &[1];
+
+/// What the simulator prints, and whether all seeds have passed.
+fn simulate(arguments: &[&str]) -> (String, bool) {
+    let output = Command::new(env!("CARGO_BIN_EXE_balsa-simulator")).args(arguments).output();
+    let output = output.unwrap();
+    (String::from_utf8(output.stdout).unwrap(), output.status.success())
+}
+
+fn list(seeds: impl Iterator<Item = u64>) -> String {
+    seeds.map(|seed| seed.to_string()).collect::<Vec<_>>().join(",")
+}
+
+fn passes(seeds: &str) -> String {
+    let (printed, has_passed) = simulate(&[seeds]);
+    assert!(has_passed, "{printed}");
+    printed
+}
+
+/// The failure of the first of `seeds` that finds `bug`, and the command that replays it.
+fn finds(bug: &str, seeds: &str) -> String {
+    let (printed, has_passed) = simulate(&[seeds, "--bug", bug, "--failures=1", "--jobs=1"]);
+    assert!(!has_passed, "{seeds} do not find {bug}; `make simulate BUG={bug}` has other seeds");
+    assert!(printed.lines().nth(1).unwrap().ends_with(&format!("BUG={bug} LOG=info")), "{printed}");
+    printed.lines().next().unwrap().into()
+}
+
+/// These use all of the machine.
+mod alone {
+    use super::*;
+
+    #[test]
+    fn a_seed_has_one_trace_whatever_is_logged() {
+        let traces = |arguments: &[&str]| -> Vec<String> {
+            let (printed, _) = simulate(&[arguments, &["--traces", "--jobs=1"]].concat());
+            let trace = |line: &str| Some(line.split_once(" has the trace ")?.1.into());
+            printed.lines().filter_map(trace).collect()
+        };
+        let (quiet, logged) = (traces(&["2,1000000002"]), traces(&["2", "--log=debug"]));
+        assert_eq!(quiet[0], logged[0]);
+        assert_ne!(quiet[0], quiet[1]);
+    }
+
+    #[test]
+    fn seeds_that_have_found_a_fault_pass() {
+        passes(&list(FOUND.iter().copied()));
+    }
+
+    #[test]
+    fn each_bug_is_found_by_its_seed() {
+        for (bug, seed, words) in BUGS {
+            // If a change has shifted the timing, the same scenario soon has another one that fits.
+            let failure = finds(bug, &list((0..12).map(|timing| seed + timing * 1_000_000_000)));
+            assert!(failure.contains(words), "{bug}: {failure}");
+        }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn each_bug_is_found_within_200_seeds() {
+        BUGS.iter().for_each(|(bug, ..)| drop(finds(bug, "1-200")));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn many_seeds_pass_and_reach_every_fault_and_path() {
+        let printed = passes("1-100");
+        assert!(!printed.lines().any(|line| line.trim_start().starts_with("0 ")), "{printed}");
+    }
+}
