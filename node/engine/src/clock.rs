@@ -4,7 +4,7 @@
 //! clock, since leases and idempotency windows are measured with it. So a leader stamps the
 //! *median* of the voters' wall clocks, which nodes exchange once a second. In between, time
 //! advances by the monotonic clock. Until a majority's clocks are known, a leader adds only the
-//! monotonic time since the last entry or median. While the median is behind log time, log time runs at half
+//! monotonic time since the last entry. While the median is behind log time, log time runs at half
 //! speed until the two meet. So a leader whose clock is ten years ahead changes nothing, and after
 //! the whole cluster was switched off for a night, log time catches up in one step.
 //!
@@ -50,6 +50,8 @@ pub struct LogClock {
     back_since: Option<Instant>,
     /// Whether log time has leapt lately, and is more likely to be wrong than the clocks.
     has_leapt: bool,
+    /// Whether `last_ms` is this node's own stamp, made when it knew the time.
+    is_current: bool,
 }
 
 /// Milliseconds since 1970, and when they were read.
@@ -75,13 +77,14 @@ impl LogClock {
             clients: None,
             back_since: None,
             has_leapt: false,
+            is_current: false,
         }
     }
 
     /// Notes the log time of an applied entry.
     pub fn observe(&mut self, time_ms: u64, now: Instant) {
         if time_ms > self.last_ms {
-            (self.last_ms, self.at) = (time_ms, now);
+            (self.last_ms, self.at, self.is_current) = (time_ms, now, false);
         }
     }
 
@@ -98,14 +101,12 @@ impl LogClock {
         clocks.push(own_ms);
         clocks.sort_unstable();
         // Of two middle ones the lower: when half of the clocks are wrong, waiting is safe and
-        // jumping ahead is not.
-        let middle = clocks[(clocks.len() - 1) / 2];
-        let median = (voters > 0 && clocks.len() > voters / 2).then_some((middle, now));
-        if let (Some(last), None) = (self.median_at(now), median) {
-            // The last entry may be from before an outage.
-            self.observe(last, now);
-        }
-        self.median = median;
+        // jumping ahead is not. But the upper one is no jump if only it agrees with log time.
+        let (lower, upper) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
+        let log_ms = reading_at((self.last_ms, self.at), now);
+        let fits = |clock_ms: u64| log_ms.abs_diff(clock_ms) <= CLOCK_OFFSET_MAX_MS;
+        let middle = if fits(upper) && !fits(lower) { upper } else { lower };
+        self.median = (voters > 0 && clocks.len() > voters / 2).then_some((middle, now));
         self.is_off = !self.agrees_with(own_ms, now);
         if self.median.is_some() {
             self.follow((middle, now));
@@ -130,6 +131,12 @@ impl LogClock {
     /// Whether a majority's clocks are known.
     pub fn has_median(&self) -> bool {
         self.median.is_some()
+    }
+
+    /// Whether a stamp would be the present time. Otherwise it continues from an entry that may be
+    /// from before an outage.
+    pub fn knows_the_time(&self) -> bool {
+        self.has_median() || self.is_current
     }
 
     /// Whether this node's own clock is so far off that another should lead.
@@ -179,8 +186,9 @@ impl LogClock {
 
     /// The stamp for an entry proposed now.
     pub fn stamp(&mut self, wall_ms: u64, now: Instant) -> Stamp {
-        let time_ms = self.now(wall_ms, now);
+        let (time_ms, is_current) = (self.now(wall_ms, now), self.knows_the_time());
         self.observe(time_ms, now);
+        self.is_current = is_current;
         let clock = self.median.filter(|_| self.has_leapt).or(self.clients);
         let clock_ms = clock.map(|clock| reading_at(clock, now));
         let is_behind = |clock_ms: &u64| clock_ms.saturating_add(CLOCK_OFFSET_MAX_MS) < time_ms;
@@ -366,11 +374,27 @@ mod tests {
     }
 
     #[test]
-    fn time_does_not_fall_back_when_the_median_is_lost() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
-        let mut clock = LogClock::new(1_000, start);
-        clock.set_clocks(60_000, &[60_000], 3, start);
-        clock.set_clocks(61_000, &[], 3, start + second);
-        assert_eq!(clock.now(62_000, start + 2 * second), 62_000);
+    fn without_a_median_only_a_leader_that_had_one_knows_the_time() {
+        let now = Instant::now();
+        let mut clock = LogClock::new(1_000, now);
+        clock.stamp(60_000, now);
+        assert!(!clock.knows_the_time());
+        clock.set_clocks(60_000, &[60_000], 3, now);
+        let stamp = clock.stamp(60_000, now);
+        clock.set_clocks(60_000, &[], 3, now);
+        clock.observe(stamp.time_ms, now);
+        assert!(clock.knows_the_time());
+        clock.observe(stamp.time_ms + 1, now);
+        assert!(!clock.knows_the_time(), "another leader's entry may be applied late");
+    }
+
+    #[test]
+    fn one_wrong_clock_has_no_effect_while_a_node_is_down() {
+        let (right, now) = (10_000_000, Instant::now());
+        for wrong in [right - 3_600_000, right + 3_600_000] {
+            let mut clock = LogClock::new(right - 500, now);
+            clock.set_clocks(right, &[wrong], 3, now);
+            assert_eq!((clock.now(right, now), clock.is_off()), (right, false));
+        }
     }
 }

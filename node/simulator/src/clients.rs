@@ -1,6 +1,7 @@
 //! The clients. They use `balsa-client`, with its retries, and tell the [history](crate::history)
 //! what they see.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,8 +23,6 @@ use crate::{faults, lines};
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Far longer than a node without faults takes to send a change that it has applied.
 const WAKE_UP: Duration = Duration::from_millis(700);
-/// Refusals that faults explain.
-const REFUSALS: [&str; 3] = ["DISK_FULL", "KEY_FORGOTTEN", "NO_MODULE"];
 
 /// Starts all clients. They end when the set is dropped.
 pub(crate) fn start(world: &Rc<World>) -> JoinSet<()> {
@@ -52,11 +51,16 @@ async fn pause(usual: Duration) {
 }
 
 /// Whether an error of a command promises that it was not applied.
-fn was_not_applied(error: &Error) -> bool {
+fn was_not_applied(world: &World, error: &Error) -> bool {
+    let is_explained = |reason: Option<&str>| match reason {
+        Some("DISK_FULL") => world.scenario.has(faults::Kind::FullDisk),
+        Some("KEY_INVALID") => world.history.borrow().may_lag,
+        _ => reason == Some("NO_MODULE"),
+    };
     match error {
         Error::OutcomeUnknown { .. } => false,
         Error::Unavailable { .. } | Error::Interrupted(_) => true,
-        Error::Refused(it) if it.reason.as_deref().is_some_and(|it| REFUSALS.contains(&it)) => true,
+        Error::Refused(refusal) if is_explained(refusal.reason.as_deref()) => true,
         _ => fail(format!("no fault explains this error: {error}")),
     }
 }
@@ -81,7 +85,9 @@ pub(crate) async fn append(world: &World, client: &Client, book: u64) -> bool {
         Call { path: APPEND.into(), request: padded(world, book, token), kind: new_key(token) };
     let mut result = client.call(&call).await;
     match &result {
-        Err(error) if was_not_applied(error) => holds(world.history.borrow_mut().refuse(token)),
+        Err(error) if was_not_applied(world, error) => {
+            holds(world.history.borrow_mut().refuse(token))
+        }
         // As if the reply had been lost.
         Ok(reply) if random_bool(0.1) => {
             let line = Line::of(&reply.message);
@@ -96,7 +102,7 @@ pub(crate) async fn append(world: &World, client: &Client, book: u64) -> bool {
             holds(world.history.borrow_mut().reply(token, line, reply.index, true_time_ms()));
             if reply.replayed { "command replayed" } else { "command" }
         }
-        Err(error) if was_not_applied(error) => "command not applied",
+        Err(error) if was_not_applied(world, error) => "command not applied",
         Err(_) => "command with unknown outcome",
     };
     count("calls", outcome);
@@ -166,7 +172,7 @@ async fn attempt(
         Ok(()) => return true,
         // Without a key, commands after a refused one may have been applied.
         Err(Error::Refused(_)) if unanswered.end - unanswered.start > 1 => {}
-        Err(error) if was_not_applied(&error) && !has_key => {
+        Err(error) if was_not_applied(world, &error) && !has_key => {
             unanswered.for_each(|token| holds(world.history.borrow_mut().refuse(token)));
         }
         Err(_) => {}
@@ -204,7 +210,7 @@ pub(crate) async fn last(world: &World, client: &Client, book: u64, read: Read) 
         Read::Stale { min_index } => (min_index, "stale query"),
     };
     let reply = client.query(LAST, request(book, 0, 0), read).await;
-    let reply = reply.inspect_err(|error| _ = was_not_applied(error)).ok()?;
+    let reply = reply.inspect_err(|error| _ = was_not_applied(world, error)).ok()?;
     let (index, line) = (reply.index.expect("a query has an index"), Line::of(&reply.message));
     holds(world.history.borrow_mut().read(book, after, index, line, true_time_ms()));
     count("calls", name);
@@ -228,16 +234,17 @@ async fn read(world: Rc<World>, node: usize) {
 
 /// Follows a book, and continues at any node when its stream ends.
 async fn watch(world: Rc<World>, book: u64) {
-    let mut seen = 0;
+    let seen = Rc::new(Cell::new(0));
+    world.watchers.borrow_mut().push((book, seen.clone()));
     loop {
         pause(Duration::from_millis(300)).await;
         let (node, opened) = (world.any_node(), kernel::now());
         let client = World::client_of([node], CLIENT_PORT, TIMEOUT / 4);
         let read = if random() { Read::Linearizable } else { Read::Stale { min_index: 0 } };
-        if let Ok(lines) = client.query_stream(FOLLOW, request(book, seen, 0), read).await {
+        if let Ok(lines) = client.query_stream(FOLLOW, request(book, seen.get(), 0), read).await {
             count("calls", "live stream");
             let watcher = Watcher { world: &world, client, node, opened, book };
-            watcher.follow(lines, &mut seen).await;
+            watcher.follow(lines, &seen).await;
         }
     }
 }
@@ -251,7 +258,7 @@ struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
-    async fn follow(&self, mut lines: Stream, seen: &mut u64) {
+    async fn follow(&self, mut lines: Stream, seen: &Cell<u64>) {
         let Self { world, node, book, .. } = *self;
         // Since when the node is known to have a line that it has not sent.
         let mut due = None;
@@ -259,9 +266,13 @@ impl Watcher<'_> {
             match timeout(WAKE_UP, lines.next()).await {
                 Ok(Ok(Some(line))) => {
                     let line = Line::of(&line);
-                    (*seen, due) = (*seen + 1, None);
-                    if (line.book, line.number) != (book, *seen) {
-                        fail(format!("a watcher got {line:?} for line {seen} of book {book}"));
+                    seen.set(seen.get() + 1);
+                    due = None;
+                    if (line.book, line.number) != (book, seen.get()) {
+                        fail(format!(
+                            "a watcher got {line:?} for line {} of book {book}",
+                            seen.get()
+                        ));
                     }
                     holds(world.history.borrow_mut().see(line, true_time_ms()));
                     count("calls", "change sent to a watcher");
@@ -269,11 +280,14 @@ impl Watcher<'_> {
                 Ok(Ok(None)) => fail("a live stream has ended without an error"),
                 Ok(Err(_)) => return,
                 Err(_) if due.is_some_and(|due| self.was_able_since(due)) => {
-                    fail(format!("node {node} does not send line {} of book {book}", *seen + 1));
+                    fail(format!(
+                        "node {node} does not send line {} of book {book}",
+                        seen.get() + 1
+                    ));
                 }
-                Err(_) if world.history.borrow().length(book) > *seen => {
+                Err(_) if world.history.borrow().length(book) > seen.get() => {
                     let last = last(world, &self.client, book, Read::Stale { min_index: 0 }).await;
-                    due = last.filter(|last| last.number > *seen).map(|_| kernel::now());
+                    due = last.filter(|last| last.number > seen.get()).map(|_| kernel::now());
                 }
                 Err(_) => {}
             }

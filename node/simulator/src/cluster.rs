@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balsa_consensus::{log_store, start};
+use balsa_consensus::{log_store, meta, start};
 use balsa_server::config::Source;
 use balsa_server::run::{self, Stop};
 use parking_lot::Mutex;
@@ -56,6 +56,7 @@ struct Process {
     pid: Pid,
     /// Never dropped, since that would wake a runtime whose descriptors are closed.
     stop: &'static mpsc::Sender<Stop>,
+    is_stopped: bool,
     exit: Arc<Mutex<Option<Result<(), run::Error>>>>,
 }
 
@@ -138,7 +139,8 @@ reserve_bytes = {RESERVE_BYTES}
             let served = runtime.block_on(run::serve(config, drop, &mut stops));
             *result.lock() = Some(served);
         });
-        self.nodes[node].process = Some(Process { pid, stop: Box::leak(Box::new(stop)), exit });
+        self.nodes[node].process =
+            Some(Process { pid, stop: Box::leak(Box::new(stop)), is_stopped: false, exit });
         self.nodes[node].since = kernel::now();
     }
 
@@ -152,8 +154,9 @@ reserve_bytes = {RESERVE_BYTES}
     }
 
     /// Sends SIGTERM.
-    pub(crate) fn stop(&self, node: usize) {
-        if let Some(process) = self.nodes[node].process.as_ref() {
+    pub(crate) fn stop(&mut self, node: usize) {
+        if let Some(process) = &mut self.nodes[node].process {
+            process.is_stopped = true;
             let _ = process.stop.try_send(Stop::Soon);
         }
     }
@@ -205,13 +208,17 @@ reserve_bytes = {RESERVE_BYTES}
 
     /// If the node has ended by itself, checks that a fault explains it.
     fn reap(&mut self, node: usize) {
-        use start::Error::{Damaged, Fault, Log, Retired, Unhealed};
+        use start::Error::{Damaged, Fault, Log, Meta, Raft, Retired, State, Unhealed};
         let ended = self.nodes[node].process.take_if(|process| process.exit.lock().is_some());
-        let Some(Process { pid, exit, .. }) = ended else { return };
+        let Some(Process { pid, is_stopped, exit, .. }) = ended else { return };
         self.nodes[node].since = kernel::now();
         let Node { has_damaged_state, has_damaged_log, .. } = self.nodes[node];
         let exit = exit.lock().take().expect("it has ended");
-        let Err(error) = exit else { return count("exits", "stopped") };
+        let error = match exit {
+            Ok(()) if is_stopped => return count("exits", "stopped"),
+            Ok(()) => fail(format!("node {node} has stopped without a signal")),
+            Err(error) => error,
+        };
         tracing::info!("node {node} has ended: {error}");
         let (name, is_lost) = match &error {
             run::Error::Node(Retired(_)) if self.was_resized => ("removed", true),
@@ -222,7 +229,13 @@ reserve_bytes = {RESERVE_BYTES}
             run::Error::Node(Damaged(_) | Unhealed(_)) if has_damaged_state => {
                 ("damaged state", false)
             }
-            _ if kernel::usage(pid).disk_errors > 0 => ("disk error", false),
+            run::Error::Node(
+                Fault(_)
+                | State(_)
+                | Raft(_)
+                | Log(log_store::Error::Io { .. })
+                | Meta(meta::Error::Io { .. }),
+            ) if kernel::usage(pid).disk_errors > 0 => ("disk error", false),
             _ => fail(format!("node {node} has ended without a cause: {error}")),
         };
         count("exits", name);

@@ -180,9 +180,9 @@ impl Faults {
                     match fault {
                         OnNode::Down => {}
                         OnNode::Paused => conditions.paused[node] = true,
-                        OnNode::Slow(part, time) => (disk.part, disk.slowness) = (part, time),
-                        OnNode::Hung(part, hang) => (disk.part, disk.hangs) = (part, Some(hang)),
-                        OnNode::Failing(part, odds) => (disk.part, disk.fails) = (part, odds),
+                        OnNode::Slow(part, time) => disk.change(part, |it| it.slowness = time),
+                        OnNode::Hung(part, hang) => disk.change(part, |it| it.hangs = Some(hang)),
+                        OnNode::Failing(part, odds) => disk.change(part, |it| it.fails = odds),
                         OnNode::Full(size) => disk.size = Some(size),
                         OnNode::Clock(ms) => conditions.clocks[node] = ms,
                     }
@@ -233,7 +233,7 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
             vec![down(node)]
         }
         Kind::Restart => {
-            world.cluster.borrow().stop(node);
+            world.cluster.borrow_mut().stop(node);
             vec![down(node)]
         }
         Kind::PowerCut | Kind::TimedPowerCut => {
@@ -268,7 +268,9 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
             // Only one clock may be far off, and only if there are others.
             let is_far = node == 1 && dice.random();
             let ms = span(dice, if is_far { 6000..100_000_000 } else { 10..2000 }).as_millis();
-            at_node(OnNode::Clock(ms as i64 * pick(dice, &[1, -1])))
+            let ms = ms as i64 * pick(dice, &[1, -1]);
+            world.history.borrow_mut().may_lag |= is_far && ms < 0;
+            at_node(OnNode::Clock(ms))
         }
         Kind::DamagedState | Kind::DamagedLog | Kind::LostVolume => {
             if !destroy(world, kind, node, dice).await {
@@ -287,7 +289,9 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
                 (member_change::Kind::TransferLeader.into(), format!("balsa-{node}"));
             let operator = World::client_of(others, PEER_PORT, Duration::from_secs(3));
             let change = MemberChange { kind, name, ..MemberChange::default() };
-            let _ = operator.change_member(&change).await;
+            if operator.change_member(&change).await.is_err() {
+                return;
+            }
             Vec::new()
         }
     };

@@ -24,6 +24,8 @@ macro_rules! ensure {
 
 #[derive(Default)]
 pub(crate) struct History {
+    /// A clock was far behind. A cluster that starts with a bare majority may have followed it.
+    pub(crate) may_lag: bool,
     /// The highest log index of a reply so far.
     acknowledged: u64,
     /// By token, from 1.
@@ -128,6 +130,7 @@ impl History {
         if matches!(line.book, ECHOES | VERSIONS) {
             return Ok(());
         }
+        let may_lag = self.may_lag;
         let command = self.command(line.token).filter(|command| command.book == line.book);
         let Some(command) = command else { return Err(format!("nobody has sent {line:?}")) };
         let first = *command.line.get_or_insert(line);
@@ -135,7 +138,8 @@ impl History {
         ensure!(!command.is_refused, "a refused command was applied: {line:?}");
         let after = command.after;
         ensure!(line.index > after, "{line:?} was sent after a reply with index {after}");
-        ensure!(line.time_ms + TIME_ERROR_MS >= command.sent_ms, "log time is behind in {line:?}");
+        let is_recent = line.time_ms + TIME_ERROR_MS >= command.sent_ms;
+        ensure!(is_recent || may_lag, "log time is behind in {line:?}");
         Ok(())
     }
 

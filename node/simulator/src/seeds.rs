@@ -34,7 +34,9 @@ struct Totals {
 
 /// Runs the seeds until all are done, the time is over, or enough have failed.
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
-    kernel::fix_addresses();
+    if !kernel::fix_addresses() {
+        eprintln!("warning: this sandbox forbids fixed addresses, so a replay may rarely differ");
+    }
     remove_leftovers();
     let begun = Instant::now();
     let cores = thread::available_parallelism().map_or(1, usize::from);

@@ -37,6 +37,8 @@ pub(crate) struct World {
     pub(crate) cluster: RefCell<Cluster>,
     pub(crate) faults: RefCell<Faults>,
     pub(crate) history: RefCell<History>,
+    /// The book of each watcher, and how many lines it has got.
+    pub(crate) watchers: RefCell<Vec<(u64, Rc<Cell<u64>>)>>,
 }
 
 /// What a right clock says.
@@ -54,6 +56,7 @@ pub(crate) fn run(seed: u64) {
         cluster: RefCell::new(Cluster::new(&scenario)),
         faults: RefCell::new(Faults::new(scenario.conditions())),
         history: RefCell::default(),
+        watchers: RefCell::default(),
         scenario,
     });
     LocalSet::new().block_on(&runtime(), async {
@@ -66,6 +69,7 @@ pub(crate) fn run(seed: u64) {
             world.siege(&mut Dice::from_rng(&mut dice)).await;
         }
         world.settle().await;
+        world.check_watchers().await;
         drop(clients);
         watching.abort();
         world.check_end().await;
@@ -242,6 +246,14 @@ impl World {
             self.cluster.borrow_mut().reveal_damage(node);
         }
         self.demand("the members are the desired ones", async || self.is_whole().await).await;
+    }
+
+    async fn check_watchers(&self) {
+        let watchers = self.watchers.take();
+        for (book, seen) in watchers {
+            let length = self.history.borrow().length(book);
+            self.demand("the watchers have caught up", async || seen.get() >= length).await;
+        }
     }
 
     async fn check_end(&self) {

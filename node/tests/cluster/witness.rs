@@ -243,19 +243,6 @@ impl Witness {
         is_served
     }
 
-    /// The nodes that neither serve nor stop being ready within [`SERVES_WITHIN`].
-    pub(crate) async fn falsely_ready(&self, cluster: &Cluster) -> Vec<usize> {
-        let nodes = cluster.nodes.iter().enumerate().map(async |(at, node)| {
-            let unready = until("it is not ready", async || (!node.is_ready().await).then_some(()));
-            tokio::select! {
-                () = self.served_by(at) => None,
-                () = unready => None,
-                () = tokio::time::sleep(SERVES_WITHIN) => Some(at),
-            }
-        });
-        join_all(nodes).await.into_iter().flatten().collect()
-    }
-
     /// Opens a watch of the changes after this index.
     pub(crate) async fn watch(
         &self,

@@ -161,6 +161,11 @@ impl LogStore {
         upto.map_or(Ok(()), |upto| self.purge_upto(upto))
     }
 
+    /// Saves the first vote of a new cluster. It may be lower than a forged one before it.
+    pub(crate) async fn begin_votes(&self, vote: Vote) -> Result<(), io::Error> {
+        self.write_durably(Record::Vote(vote)).await
+    }
+
     /// Encodes entries, makes them readable, and queues them.
     fn append_entries(
         &self,

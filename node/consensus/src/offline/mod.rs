@@ -246,7 +246,7 @@ fn begin_cluster(
     let alone = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)]));
     let vote = vote(term, node);
     // First, because the state must not have a later term than the vote.
-    block_on(log.save_vote(&vote))?;
+    block_on(log.begin_votes(vote))?;
     machine.begin_anew(last.pb(), alone.expect("the only voter is among the nodes").pb())?;
     machine.checkpoint(&mut |_| Ok(()))?;
     // After a crash here, the next start purges the log up to the state.

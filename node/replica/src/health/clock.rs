@@ -50,9 +50,9 @@ impl Clock {
         self.log.lock().offset_ms(wall_clock_ms(), Instant::now())
     }
 
-    /// Whether a majority's clocks are known.
-    pub(crate) fn has_median(&self) -> bool {
-        self.log.lock().has_median()
+    /// Whether a new entry would get the present time.
+    pub(crate) fn knows_the_time(&self) -> bool {
+        self.log.lock().knows_the_time()
     }
 
     /// Whether this machine's clock was off the majority's at the last comparison.

@@ -256,7 +256,6 @@ impl Writes {
         kind: Kind,
         deadline: Instant,
     ) -> Result<Reply> {
-        self.learn_time().await;
         let permits = match &kind {
             Kind::Call(call) => {
                 let (bytes, has_key) = (call.request.len(), !call.key.is_empty());
@@ -269,6 +268,10 @@ impl Writes {
             }
             _ => None,
         };
+        if !self.knows_the_time() {
+            let learned = timeout_at(deadline.into(), self.learn_time());
+            Box::pin(learned).await.map_err(|_| ServiceError::NoLeader)?;
+        }
         let watch = Stopwatch::start();
         let mut command = self.stamp(kind, self.applied.apply_version());
         command.trace = trace.map(Box::new);
@@ -286,9 +289,9 @@ impl Writes {
         Ok(reply)
     }
 
-    /// Whether this node knows the time: it is alone, or has a majority's clocks.
+    /// Whether this node knows the time: it is alone, or has learned it from a majority.
     pub(crate) fn knows_the_time(&self) -> bool {
-        self.clock.has_median() || self.cluster.voters().len() <= 1
+        self.clock.knows_the_time() || self.cluster.voters().len() <= 1
     }
 
     /// Waits until a new leader knows the time. Before that, log time would lack the outage that

@@ -68,10 +68,10 @@ pub(crate) fn exit() -> ! {
     unsafe { libc::_exit(0) }
 }
 
-/// Turns random addresses off for the programs that this one starts, where that is allowed. The
-/// fairness of `parking_lot` depends on them.
-pub(crate) fn fix_addresses() {
-    unsafe { libc::personality(libc::ADDR_NO_RANDOMIZE as _) };
+/// Turns random addresses off for the programs that this one starts. Returns whether that is
+/// allowed. Which of two waiting threads gets a lock of `parking_lot` can depend on them.
+pub(crate) fn fix_addresses() -> bool {
+    unsafe { libc::personality(libc::ADDR_NO_RANDOMIZE as _) != -1 }
 }
 
 pub(super) fn close_really(fd: c_int) {

@@ -28,21 +28,26 @@ const CACHED: Micros = 10;
 pub(crate) struct Disk {
     /// The usual time of a sync.
     pub(crate) sync: Micros,
-    /// The files that the next three fields apply to.
-    pub(crate) part: Part,
+    pub(crate) log: Trouble,
+    /// Also all other files.
+    pub(crate) state: Trouble,
+    /// The bytes that its files can have; `None`: plenty.
+    pub(crate) size: Option<u64>,
+}
+
+/// What is wrong with some files of a disk.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Trouble {
     /// What a sync takes longer.
     pub(crate) slowness: Micros,
     pub(crate) hangs: Option<Hang>,
     /// One in so many writes and syncs fails; 0: none.
     pub(crate) fails: u32,
-    /// The bytes that its files can have; `None`: plenty.
-    pub(crate) size: Option<u64>,
 }
 
 /// Files of a data directory.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
-    #[default]
     All,
     Log,
     State,
@@ -129,6 +134,18 @@ pub(crate) fn flip_bit(host: usize, path: &Path) -> bool {
         file.write_all_at(&[flipped], at as u64).ok()
     })
     .is_some()
+}
+
+impl Disk {
+    /// Changes the trouble of a part.
+    pub(crate) fn change(&mut self, part: Part, change: impl Fn(&mut Trouble)) {
+        if part != Part::State {
+            change(&mut self.log);
+        }
+        if part != Part::Log {
+            change(&mut self.state);
+        }
+    }
 }
 
 impl Part {
@@ -272,23 +289,22 @@ impl Kernel {
 /// Waits for the disk. An error says that the operation fails.
 pub(super) fn operate(operation: Operation, path: &Path) -> Result<(), Errno> {
     let is_sync = operation == Operation::Sync;
-    let disk = loop {
+    let (sync, Trouble { slowness, fails, .. }) = loop {
         let disk = with(|kernel| kernel.conditions.disks[kernel.host()]);
-        match disk.hangs.filter(|_| disk.part.has(path)) {
+        let trouble = if Part::Log.has(path) { disk.log } else { disk.state };
+        match trouble.hangs {
             Some(hang) if is_sync || hang == Hang::Everything => threads::hold(),
-            _ => break disk,
+            _ => break (disk.sync, trouble),
         }
     };
     if operation == Operation::Read {
         return Ok(());
     }
-    let is_hit = disk.part.has(path);
     threads::sleep(with(|kernel| {
         kernel.spring_trap(operation, path);
-        let slowness = if is_hit { disk.slowness } else { 0 };
-        kernel.about(if is_sync { disk.sync + slowness } else { CACHED })
+        kernel.about(if is_sync { sync + slowness } else { CACHED })
     }));
-    with(|kernel| match is_hit && disk.fails > 0 && kernel.chance.random_ratio(1, disk.fails) {
+    with(|kernel| match fails > 0 && kernel.chance.random_ratio(1, fails) {
         true => kernel.disk_error(libc::EIO),
         false => Ok(()),
     })

@@ -42,7 +42,7 @@ fn reopen(disk: &SimDisk, seed: u64, what: &str) -> (SimDisk, Model) {
     let mut rig = Rig::open(&disk, small()).unwrap_or_else(|error| panic!("{what}: {error}"));
     let found = Model::of(&rig.store);
     // The log can be used as before.
-    rig.append(9, 3, 100);
+    rig.append(rig.term(), 3, 100);
     rig.settle();
     assert_eq!(rig.acknowledged, rig.states.len() - 1, "{what}");
     let again = Rig::open(&disk.after_power_cut(seed), small())

@@ -201,7 +201,7 @@ impl Rig {
         }
     }
 
-    fn term(&self) -> u64 {
+    pub(crate) fn term(&self) -> u64 {
         self.model().last.map_or(1, |last| last.committed_leader_id().term)
     }
 }
