@@ -254,6 +254,11 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
         }
         Kind::Blackout => {
             (0..NODES_MAX).for_each(|node| world.cluster.borrow_mut().cut_power(node));
+            // A bare majority may be the first to return, after a long time.
+            let mut faults = world.faults.borrow_mut();
+            let outage = if dice.random() { span(dice, 5000..20_000) } else { Duration::ZERO };
+            faults.add(&(0..NODES_MAX).map(down).collect::<Vec<_>>(), outage);
+            lasts += outage;
             vec![down(node)]
         }
         Kind::Pause => at_node(OnNode::Paused),

@@ -64,7 +64,8 @@ pub(crate) fn leader() -> usize {
     KNOWN.lock().leader
 }
 
-/// Whether the cluster is known to use the newest apply version. A new one begins with an older one.
+/// Whether the cluster is known to use the newest apply version. A new one begins with an older
+/// one.
 pub(crate) fn has_new_version() -> bool {
     KNOWN.lock().has_new_version
 }

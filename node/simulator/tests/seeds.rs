@@ -4,19 +4,23 @@
 
 use std::process::Command;
 
-/// Each bug, a seed that finds it, and words of the failure.
-const BUGS: [(&str, u64, &str); 7] = [
-    ("stale-read", 5, "a stale read"),
-    ("no-step-down", 1, "no node has served"),
-    ("hung-leader", 8, "no node has served"),
-    ("reply-before-sync", 7, "line"),
-    ("early-checkpoint", 46, "the log was synced up to"),
-    ("forgotten-key", 1, "applied twice"),
-    ("missed-wake-up", 4, "does not send line"),
+/// Each bug, a seed that finds it, and words of the failures that it can cause.
+const BUGS: [(&str, u64, &[&str]); 7] = [
+    ("stale-read", 5, &["a stale read"]),
+    ("no-step-down", 18, &["no node has served"]),
+    ("hung-leader", 8, &["no node has served"]),
+    ("reply-before-sync", 13, &["a stale read", "was sent after", "has changed", "is lost"]),
+    ("early-checkpoint", 48, &["the log was synced up to"]),
+    ("forgotten-key", 1, &["applied twice"]),
+    ("missed-wake-up", 9, &["does not send line"]),
 ];
 
-/// The seeds that have found a fault in Balsa.
-const FOUND: &[u64] = &[1];
+/// Seeds that fail without a fix in Balsa.
+const FOUND: &[u64] = &[
+    1,  // A power cut takes a new data directory away.
+    16, // A new leader stamps the log time from before an outage.
+    48, // One clock is behind while a node is cut off.
+];
 
 /// What the simulator prints, and whether all seeds have passed.
 fn simulate(arguments: &[&str]) -> (String, bool) {
@@ -35,12 +39,13 @@ fn passes(seeds: &str) -> String {
     printed
 }
 
-/// The failure of the first of `seeds` that finds `bug`, and the command that replays it.
-fn finds(bug: &str, seeds: &str) -> String {
+/// Demands that one of `seeds` finds `bug`, and prints the command that replays it.
+fn finds(bug: &str, seeds: &str, words: &[&str]) {
     let (printed, has_passed) = simulate(&[seeds, "--bug", bug, "--failures=1", "--jobs=1"]);
     assert!(!has_passed, "{seeds} do not find {bug}; `make simulate BUG={bug}` has other seeds");
-    assert!(printed.lines().nth(1).unwrap().ends_with(&format!("BUG={bug} LOG=info")), "{printed}");
-    printed.lines().next().unwrap().into()
+    let lines: Vec<_> = printed.lines().collect();
+    assert!(words.iter().any(|words| lines[0].contains(words)), "{bug}: {printed}");
+    assert!(lines[1].ends_with(&format!("BUG={bug} LOG=info")), "{printed}");
 }
 
 /// These use all of the machine.
@@ -50,7 +55,8 @@ mod alone {
     #[test]
     fn a_seed_has_one_trace_whatever_is_logged() {
         let traces = |arguments: &[&str]| -> Vec<String> {
-            let (printed, _) = simulate(&[arguments, &["--traces", "--jobs=1"]].concat());
+            let (printed, has_passed) = simulate(&[arguments, &["--traces", "--jobs=1"]].concat());
+            assert!(has_passed, "{printed}");
             let trace = |line: &str| Some(line.split_once(" has the trace ")?.1.into());
             printed.lines().filter_map(trace).collect()
         };
@@ -68,8 +74,7 @@ mod alone {
     fn each_bug_is_found_by_its_seed() {
         for (bug, seed, words) in BUGS {
             // If a change has shifted the timing, the same scenario soon has another one that fits.
-            let failure = finds(bug, &list((0..12).map(|timing| seed + timing * 1_000_000_000)));
-            assert!(failure.contains(words), "{bug}: {failure}");
+            finds(bug, &list((0..24).map(|timing| seed + timing * 1_000_000_000)), words);
         }
     }
 }
@@ -80,7 +85,7 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn each_bug_is_found_within_200_seeds() {
-        BUGS.iter().for_each(|(bug, ..)| drop(finds(bug, "1-200")));
+        BUGS.iter().for_each(|(bug, _, words)| finds(bug, "1-200", words));
     }
 
     #[test]

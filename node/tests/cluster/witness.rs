@@ -9,19 +9,17 @@ use std::time::{Duration, Instant};
 use balsa_client::{RawCodec, Read};
 use balsa_protocol::kvstore::put_request::Condition;
 use balsa_protocol::kvstore::{
-    GetRequest, GetResponse, KeepHistoryRequest, PutRequest, PutResponse, WatchRequest,
-    WatchResponse,
+    GetRequest, GetResponse, KeepHistoryRequest, PutRequest, WatchRequest, WatchResponse,
 };
 use bytes::Bytes;
 use futures::future::{join_all, select_all};
-use futures::stream::{self, FuturesUnordered, StreamExt};
+use futures::stream::{FuturesUnordered, StreamExt};
 use http::uri::PathAndQuery;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::task::JoinHandle;
 use tokio::time::{interval, timeout};
 use tonic::body::Body;
 use tonic::client::Grpc;
@@ -53,12 +51,10 @@ struct Inner {
     begun_index: u64,
     last_value: AtomicU64,
     history: Mutex<History>,
-    watchers: Mutex<Vec<JoinHandle<Watched>>>,
 }
 
 /// Not tonic's channel, which ends a call at its deadline, before the node's error arrives.
 type Connection = Grpc<Client<HttpConnector, Body>>;
-type Watched = Vec<(Duration, Change)>;
 
 /// A put of a value that no other command has.
 pub(crate) struct Command {
@@ -96,7 +92,6 @@ impl Witness {
             begun_index: kept.index.unwrap(),
             last_value: AtomicU64::new(0),
             history: Mutex::default(),
-            watchers: Mutex::default(),
         }))
     }
 
@@ -123,7 +118,7 @@ impl Witness {
         command: &Command,
         within: Duration,
     ) -> Result<u64, Status> {
-        let attempt = self.begin(node, command, None);
+        let attempt = self.begin(node, command);
         let mut request = Request::new(command.message());
         if let Some(key) = &command.idempotency_key {
             request.metadata_mut().insert("idempotency-key", key.parse().unwrap());
@@ -133,35 +128,11 @@ impl Witness {
         result
     }
 
-    /// Sends a stream of new commands, one for each of [`KEYS`].
-    pub(crate) async fn load(&self, node: usize, within: Duration) {
-        let commands = KEYS.map(|key| self.command(key));
-        let follows = [None].into_iter().chain(commands.iter().map(|it| Some(it.value)));
-        let attempts = commands.iter().zip(follows).map(|(it, after)| self.begin(node, it, after));
-        let mut unanswered = attempts.collect::<Vec<_>>().into_iter();
-        let sent = timeout(within, async {
-            let requests = Request::new(stream::iter(commands.map(|it| it.message())));
-            let replies = self.grpc(node).await?.streaming(requests, path("Load"), RawCodec).await;
-            let mut replies = replies?.into_inner();
-            while let Some(reply) = replies.message().await? {
-                let index = PutResponse::decode(reply).unwrap().mod_index;
-                self.end(unanswered.next().unwrap(), Outcome::Applied(index));
-            }
-            assert_eq!(unanswered.len(), 0, "the stream ended well, and too early");
-            Ok::<_, Status>(())
-        });
-        // The status describes the first command without a response. Later ones cannot be applied
-        // without it.
-        if let (Ok(Err(status)), Some(attempt)) = (sent.await, unanswered.next()) {
-            self.end(attempt, outcome(&status));
-        }
-    }
-
     /// Records an attempt before it is sent, because its future may be dropped.
-    fn begin(&self, node: usize, command: &Command, follows: Option<u64>) -> usize {
+    fn begin(&self, node: usize, command: &Command) -> usize {
         let (key, value, span) = (command.key.into(), command.value, self.now()..Duration::MAX);
         let puts = &mut self.0.history.lock().puts;
-        puts.push(Put { node, span, key, value, follows, outcome: Outcome::Unknown });
+        puts.push(Put { node, span, key, value, outcome: Outcome::Unknown });
         puts.len() - 1
     }
 
@@ -255,13 +226,8 @@ impl Witness {
         Ok(grpc.server_streaming(request, path("Watch"), RawCodec).await?.into_inner())
     }
 
-    /// Adds a watcher that begins at this node.
-    pub(crate) fn add_watcher(&self, node: usize) {
-        self.0.watchers.lock().push(tokio::spawn(self.clone().follow(node)));
-    }
-
     /// Follows all changes up to [`END`]. After an error, it continues at the next node.
-    async fn follow(self, mut node: usize) -> Watched {
+    async fn follow(&self, mut node: usize) -> Vec<Change> {
         let (mut watched, mut after_index) = (Vec::new(), self.0.begun_index);
         loop {
             if let Ok(mut stream) = self.watch(node, after_index).await {
@@ -272,7 +238,7 @@ impl Witness {
                         let key = String::from_utf8(event.key.to_vec()).unwrap();
                         let (value, is_last) = (number(&event.value.unwrap()), key == END);
                         let (index, version) = (event.index, event.version);
-                        watched.push((self.now(), Change { index, key, value, version }));
+                        watched.push(Change { index, key, value, version });
                         if is_last {
                             return watched;
                         }
@@ -296,12 +262,8 @@ impl Witness {
         }
         let (end, leader) = (self.command(END).keyed(), cluster.leader().await);
         until("the end is put", async || self.put(leader, &end, SERVES_WITHIN).await.ok()).await;
-        let watchers = join_all(std::mem::take(&mut *self.0.watchers.lock()));
-        let watched = async { tokio::join!(self.clone().follow(leader), watchers) };
-        let (all, watchers) = timeout(TIMEOUT, watched).await.expect("watchers get the end");
-        let changes: Vec<_> = all.into_iter().map(|(_, change)| change).collect();
-        let watchers = watchers.into_iter().map(Result::unwrap).collect();
-        let history = History { watchers, ..self.0.history.lock().clone() };
+        let changes = timeout(TIMEOUT, self.follow(leader)).await.expect("a watcher gets the end");
+        let history = self.0.history.lock().clone();
         let unknown = history.puts.iter().filter(|put| put.outcome == Outcome::Unknown).count();
         let (puts, applied, gets) = (history.puts.len(), changes.len(), history.gets.len());
         println!("{puts} puts ({unknown} with an unknown outcome), {applied} changes, {gets} gets");

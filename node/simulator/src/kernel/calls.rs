@@ -82,7 +82,8 @@ pub(super) fn join_really(thread: pthread_t) {
     unsimulated(|| unsafe { libc::pthread_join(thread, std::ptr::null_mut()) });
 }
 
-// --- Time, chance and threads ---------------------------------------------------------------------
+// --- Time, chance and threads
+// ---------------------------------------------------------------------
 
 type Start = extern "C" fn(*mut c_void) -> *mut c_void;
 
@@ -200,7 +201,8 @@ calls! {
     }
 }
 
-// --- Sockets. Their descriptors are real sockets that are never bound or connected. ---------------
+// --- Sockets. Their descriptors are real sockets that are never bound or connected.
+// ---------------
 
 fn object(fd: c_int) -> Option<Object> {
     with(|kernel| kernel.object(fd))
@@ -341,7 +343,8 @@ calls! {
     }
 }
 
-// --- Files ----------------------------------------------------------------------------------------
+// --- Files
+// ----------------------------------------------------------------------------------------
 
 unsafe fn path_of<'a>(path: *const c_char) -> &'a Path {
     OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()).as_ref()

@@ -121,7 +121,8 @@ pub(crate) fn volume_bytes(host: usize) -> u64 {
     super::unsimulated(|| bytes_in(&volume_dir(host)))
 }
 
-/// Flips a bit of a file on a host's volume, in a byte that is not zero. Returns whether it has one.
+/// Flips a bit of a file on a host's volume, in a byte that is not zero. Returns whether it has
+/// one.
 pub(crate) fn flip_bit(host: usize, path: &Path) -> bool {
     with(|kernel| {
         let file = fs::File::options().write(true).open(path).ok()?;

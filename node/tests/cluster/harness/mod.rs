@@ -14,7 +14,6 @@ use std::io::Write;
 
 pub(crate) use access::{Access, Ca};
 pub(crate) use cluster::{Cluster, DEFAULT_TIMINGS, ELSEWHERE, File, SLOW_ELECTIONS, Setup};
-pub(crate) use network::Way;
 pub(crate) use node::{Node, agreed_leader, get, show_end};
 pub(crate) use ports::{free_ports, reserve};
 pub(crate) use programs::{Ran, balsa, end_with_this_process, program, program_at, run};

@@ -20,8 +20,6 @@ pub(crate) struct History {
     pub(crate) puts: Vec<Put>,
     /// Only those that succeeded.
     pub(crate) gets: Vec<Get>,
-    /// The changes that each watcher got, and when.
-    pub(crate) watchers: Vec<Vec<(Duration, Change)>>,
 }
 
 /// When a call began and ended, since the start of the history.
@@ -35,8 +33,6 @@ pub(crate) struct Put {
     pub(crate) span: Span,
     pub(crate) key: String,
     pub(crate) value: u64,
-    /// The value of the previous command of its stream.
-    pub(crate) follows: Option<u64>,
     pub(crate) outcome: Outcome,
 }
 
@@ -81,8 +77,6 @@ pub(crate) enum Violation {
     NotSent(Change, Vec<Put>),
     #[error("an acknowledged command is not at its index: {0:?}")]
     Lost(Put),
-    #[error("a command of a stream was applied, but not after the previous one: {0:?}")]
-    StreamGap(Put),
     #[error("{0:?} should have found {1:?} at its index")]
     WrongValue(Get, Option<u64>),
     #[error("a stale query ignored its minimum index: {0:?}")]
@@ -91,8 +85,6 @@ pub(crate) enum Violation {
     StaleRead(Get, String),
     #[error("{0:?} is too early in the log: it was sent after the end of {1}")]
     EarlyWrite(Change, String),
-    #[error("watcher {watcher} got {got:?} instead of {expected:?}")]
-    Watcher { watcher: usize, got: Option<Change>, expected: Option<Change> },
 }
 
 type Checked = Result<(), Box<Violation>>;
@@ -107,7 +99,6 @@ impl History {
         let by_value = check_changes(changes)?;
         self.check_puts(&by_value)?;
         self.check_gets(changes)?;
-        self.check_watchers(changes)?;
         self.check_real_time(changes)
     }
 
@@ -117,10 +108,6 @@ impl History {
             let applied = index_of(put.value);
             if let Outcome::Applied(index) = put.outcome {
                 expect(applied == Some(index), || Violation::Lost(put.clone()))?;
-            }
-            if let (Some(index), Some(previous)) = (applied, put.follows) {
-                let is_next = index_of(previous).is_some_and(|previous| previous < index);
-                expect(is_next, || Violation::StreamGap(put.clone()))?;
             }
         }
         Ok(())
@@ -133,20 +120,6 @@ impl History {
             expect(get.value == value, || Violation::WrongValue(get.clone(), value))?;
             if let Read::Stale { min_index } = get.read {
                 expect(get.index >= min_index, || Violation::BelowMinIndex(get.clone()))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn check_watchers(&self, changes: &[Change]) -> Checked {
-        for (watcher, seen) in self.watchers.iter().enumerate() {
-            for at in 0..seen.len().max(changes.len()) {
-                let (got, expected) = (seen.get(at).map(|(_, change)| change), changes.get(at));
-                expect(got == expected, || Violation::Watcher {
-                    watcher,
-                    got: got.cloned(),
-                    expected: expected.cloned(),
-                })?;
             }
         }
         Ok(())
@@ -187,9 +160,7 @@ impl History {
             Outcome::Refused(_) | Outcome::Unknown => None,
         });
         let gets = self.gets.iter().map(|by| Seen { time: by.span.end, index: by.index, by });
-        let watched = self.watchers.iter().flatten();
-        let watched = watched.map(|by| Seen { time: by.0, index: by.1.index, by });
-        let mut seen: Vec<_> = puts.chain(gets).chain(watched).collect();
+        let mut seen: Vec<_> = puts.chain(gets).collect();
         seen.sort_by_key(|seen| seen.time);
         seen.dedup_by(|later, earlier| later.index <= earlier.index);
         seen

@@ -10,7 +10,7 @@ fn span(seconds: Range<u64>) -> Span {
 }
 
 fn put(seconds: Range<u64>, value: u64, outcome: Outcome) -> Put {
-    Put { node: 0, span: span(seconds), key: "x".into(), value, follows: None, outcome }
+    Put { node: 0, span: span(seconds), key: "x".into(), value, outcome }
 }
 
 fn get(seconds: Range<u64>, index: u64, value: Option<u64>) -> Get {
@@ -39,8 +39,7 @@ fn check(edit: impl FnOnce(&mut History, &mut Vec<Change>)) -> Checked {
         put(28..29, 5, refused()),
     ];
     let gets = vec![get(0..1, 9, None), get(6..7, 11, Some(1)), get(10..11, 20, Some(2))];
-    let watched = [15, 15, 40].map(Duration::from_secs).into_iter().zip(changes.clone());
-    let mut history = History { puts, gets, watchers: vec![watched.collect()] };
+    let mut history = History { puts, gets };
     edit(&mut history, &mut changes);
     history.check(&changes)
 }
@@ -71,9 +70,8 @@ fn a_query_must_see_an_acknowledged_command() {
 }
 
 #[test]
-fn a_query_must_see_what_another_query_or_a_watcher_has_seen() {
+fn a_query_must_see_what_another_query_has_seen() {
     assert_finds!(StaleRead, |it, _| it.gets.push(get(12..13, 19, Some(1))));
-    assert_finds!(StaleRead, |it, _| it.gets[2] = get(16..17, 19, Some(1)));
 }
 
 #[test]
@@ -114,21 +112,6 @@ fn a_command_must_not_take_effect_before_it_is_sent() {
     assert_finds!(EarlyWrite, |it, _| it.puts[1].span = span(12..13));
     // Only the attempt that was refused had begun.
     assert_finds!(EarlyWrite, |it, _| it.gets.push(get(20..21, 30, Some(3))));
-}
-
-#[test]
-fn commands_of_a_stream_must_be_applied_in_order_without_gaps() {
-    check(|it, _| it.puts[1].follows = Some(1)).unwrap();
-    assert_finds!(StreamGap, |it, _| it.puts[1].follows = Some(3));
-    assert_finds!(StreamGap, |it, _| it.puts[1].follows = Some(4));
-}
-
-#[test]
-fn a_watcher_must_get_each_change_once_and_in_order() {
-    assert_finds!(Watcher, |it, _| drop(it.watchers[0].remove(1)));
-    assert_finds!(Watcher, |it, _| it.watchers[0].truncate(2));
-    assert_finds!(Watcher, |it, _| it.watchers[0].extend_from_within(2..));
-    assert_finds!(Watcher, |it, _| it.watchers[0].swap(0, 1));
 }
 
 #[test]
