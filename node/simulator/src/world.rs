@@ -246,6 +246,12 @@ impl World {
             self.cluster.borrow_mut().reveal_damage(node);
         }
         self.demand("the members are the desired ones", async || self.is_whole().await).await;
+        if self.cluster.borrow().was_resized {
+            // A joint membership looks whole, too. It ends before the second command after it.
+            let client = Self::client_of(0..self.replicas(), CLIENT_PORT, RECOVERY);
+            let appends = async || clients::append(self, &client, SINGLE[1]).await;
+            self.demand("commands are applied", async || appends().await && appends().await).await;
+        }
     }
 
     async fn check_watchers(&self) {

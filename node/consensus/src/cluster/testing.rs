@@ -23,13 +23,20 @@ impl Cluster {
     pub async fn follow(&self, id: NodeId, addr: &str) {
         let (term, prev) = (self.term() + 1, self.log.flushed());
         let leader = Member { peer_addr: addr.into(), ..Member::default() };
-        let members = BTreeMap::from([(self.own_id(), Member::default()), (id, leader)]);
+        let before = self.membership().membership().clone();
+        let mut members: BTreeMap<_, _> =
+            before.nodes().map(|(id, it)| (*id, it.clone())).collect();
+        members.extend([(self.own_id(), Member::default()), (id, leader)]);
+        let joint = before.get_joint_config().iter().cloned().chain([[id].into()]).collect();
+        let joint = Membership::new(joint, members.clone()).unwrap();
+        members.retain(|member, _| [self.own_id(), id].contains(member));
         let membership = Membership::new(vec![[id].into()], members).unwrap();
-        let next = log_id(term, self.last_index() + 1);
+        let [first, next] = [1, 2].map(|ahead| log_id(term, self.last_index() + ahead));
+        let entries = [(first, joint), (next, membership)];
         let request = AppendEntriesRequest {
             vote: Vote::new_committed(term, id),
             prev_log_id: prev,
-            entries: vec![Entry::new(next, EntryPayload::Membership(membership))],
+            entries: entries.map(|(at, it)| Entry::new(at, EntryPayload::Membership(it))).into(),
             leader_commit: Some(next),
         };
         assert!(self.raft.append_entries(request).await.unwrap().is_success());
