@@ -103,6 +103,25 @@ pub struct Record {
     /// Those that this version deletes.
     #[prost(string, repeated, tag = "5")]
     pub deleting: Vec<String>,
+    #[prost(message, optional, tag = "6")]
+    pub backfill: Option<Unfinished>,
+}
+
+/// A backfill whose last step has not run.
+#[derive(Clone, PartialEq, Message)]
+pub struct Unfinished {
+    /// Of the module that began it.
+    #[prost(string, tag = "1")]
+    pub version: String,
+    /// The maps that came with it, and that no command has used yet.
+    #[prost(string, repeated, tag = "2")]
+    pub maps: Vec<String>,
+    /// The collections that were to be deleted after it.
+    #[prost(string, repeated, tag = "3")]
+    pub deleting: Vec<String>,
+    /// A version has taken over that does not run it.
+    #[prost(bool, tag = "4")]
+    pub is_abandoned: bool,
 }
 
 /// Work on a collection that is done in steps.

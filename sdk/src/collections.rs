@@ -32,6 +32,7 @@
 //! - `balsa module rows` shows keys, and values with the field names of their `.proto`.
 
 mod activation;
+mod backfill;
 mod building;
 mod describe;
 mod feed;
@@ -49,14 +50,14 @@ use std::fmt;
 
 use crate::abi::{self, Kind};
 use crate::context::Context;
-use crate::local::{self, Declared};
+use crate::local::{self, Declared, Migration};
 use crate::name;
 use crate::service::equal;
 use crate::status::Status;
 
 pub use crate::key::KeyType;
-#[cfg(not(target_arch = "wasm32"))]
 pub(crate) use activation::Exported;
+pub(crate) use backfill::{end_backfill, resume_backfill};
 pub(crate) use describe::Code;
 pub use describe::Collection;
 pub use feed::{Event, Feed};
@@ -125,7 +126,7 @@ impl Collections {
 
     /// Says that this version can take over from later ones, up to `version`: it works on what
     /// their `migrate` has made of the data, or its own converts that back, and it can do without
-    /// the collections and fields that they have added. Until a `migrate` writes again, the `from`
+    /// the collections and fields that they have added. Until a `migrate` changes data, the `from`
     /// of each is the version that has converted the data. For their values of a newer version, see
     /// [`Upgrade::NEWEST_VERSION`](crate::Upgrade::NEWEST_VERSION).
     pub const fn understands(self, version: &'static str) -> Self {
@@ -212,7 +213,13 @@ impl Declared for Collections {
     }
 
     fn written(&self, ctx: &mut Context, stored_key: &[u8], value: Option<&[u8]>) {
-        local::HAS_WRITTEN.set(true);
+        if local::MIGRATION.get().is_some() {
+            let is_timed =
+                |it: &Collection| matches!(it.code, Code::Handler(_)) && it.has(stored_key);
+            let is_plan = stored_key.starts_with(abi::RESERVED.as_bytes())
+                || self.listed.iter().any(is_timed);
+            local::note(if is_plan { Migration::Inspected } else { Migration::Converted });
+        }
         for feed in self.listed {
             if let Code::Feed { keep, record } = feed.code
                 && let Some(key) = name::key_in(feed.map, stored_key)

@@ -10,9 +10,10 @@ use prost::bytes::Bytes;
 use prost_types::Timestamp;
 
 use crate::caller::{Caller, Claims};
+use crate::local::{self, Backfill, Migration};
 use crate::random::Random;
 use crate::scan::{Page, Pages, Range};
-use crate::{alarm, imports, local};
+use crate::{alarm, imports};
 
 /// The state and the log entry, read-only. Passed to queries.
 #[derive(Debug)]
@@ -25,17 +26,20 @@ pub struct Context(View);
 impl View {
     /// Returns the value stored under `key`.
     pub fn get(&self, key: &[u8]) -> Option<Bytes> {
+        local::note(Migration::Inspected);
         imports::get(key).map(Bytes::from)
     }
 
     /// Returns the first `len` bytes of the value stored under `key`, or all of a shorter one. This
     /// copies less than [`get`](Self::get), for example to read the header of a large value.
     pub fn get_head(&self, key: &[u8], len: usize) -> Option<Vec<u8>> {
+        local::note(Migration::Inspected);
         imports::get_head(key, len)
     }
 
     /// Reads one page of `range`. Later writes do not change it.
     pub fn scan(&self, range: &Range) -> Page {
+        local::note(Migration::Inspected);
         if range.limit == 0 { Page::empty() } else { imports::scan(range) }
     }
 
@@ -191,8 +195,8 @@ impl Context {
     /// backfill begins, with an empty token. So a step must accept entries that were converted
     /// before.
     pub fn start_backfill(&mut self) {
-        local::HAS_WRITTEN.set(true);
-        local::IS_BACKFILL_IDLE.set(false);
+        local::note(Migration::Converted);
+        local::BACKFILL.set(Backfill::Begun);
         imports::backfill(&[]);
     }
 }

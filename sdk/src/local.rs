@@ -26,14 +26,33 @@ pub(crate) trait Declared {
     fn cancel_failed(&self, ctx: &mut Context, stored_key: &[u8]) -> bool;
 }
 
+/// What a `migrate` has done with its module's state.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Migration {
+    Idle,
+    /// It has looked for data to convert, or has planned work.
+    Inspected,
+    /// It has changed data, or begun a backfill.
+    Converted,
+}
+
+/// The `backfill` of a module, during its activation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backfill {
+    /// A test gives it to its host later.
+    Unknown,
+    Absent,
+    Idle,
+    Begun,
+}
+
 thread_local! {
     pub(crate) static DECLARED: Cell<Option<&'static dyn Declared>> = const { Cell::new(None) };
     /// The call is `init`, `migrate`, or a step of a backfill.
     pub(crate) static IS_MIGRATING: Cell<bool> = const { Cell::new(false) };
-    /// A module with a declaration has changed its state, or begun a backfill.
-    pub(crate) static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
-    /// The module has a `backfill`, and its `migrate` has not begun it.
-    pub(crate) static IS_BACKFILL_IDLE: Cell<bool> = const { Cell::new(false) };
+    /// Only while the `migrate` of a module with a declaration runs.
+    pub(crate) static MIGRATION: Cell<Option<Migration>> = const { Cell::new(None) };
+    pub(crate) static BACKFILL: Cell<Backfill> = const { Cell::new(Backfill::Unknown) };
     /// The last index without a declaration that was seen to have its first rows.
     pub(crate) static FILLED_INDEX: Cell<&'static str> = const { Cell::new("") };
     /// Why an iterator had no entries. The call fails with it, because `count` or `flatten` would
@@ -54,13 +73,26 @@ pub(crate) fn checked<T>(result: Result<T, Status>) -> Result<T, Status> {
     UNREAD.take().map_or(result, Err)
 }
 
+/// Whether [`checked`] will fail the call.
+pub(crate) fn has_unread() -> bool {
+    UNREAD.take().map(|error| UNREAD.set(Some(error))).is_some()
+}
+
+/// Notes what `migrate` has done, if that is running. Without a declaration, this is no code.
+#[inline]
+pub(crate) fn note(done: Migration) {
+    if DECLARED.get().is_some() && MIGRATION.get().is_some_and(|before| before < done) {
+        MIGRATION.set(Some(done));
+    }
+}
+
 /// Begins a call of the test host.
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) fn reset(declared: Option<&'static dyn Declared>) {
     DECLARED.set(declared);
     IS_MIGRATING.set(false);
-    HAS_WRITTEN.set(false);
-    IS_BACKFILL_IDLE.set(false);
+    MIGRATION.set(None);
+    BACKFILL.set(Backfill::Unknown);
     FILLED_INDEX.set("");
     UNREAD.set(None);
     REMOVAL_BYTES.set(0);

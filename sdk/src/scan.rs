@@ -7,7 +7,7 @@ use std::fmt;
 
 use prost::bytes::Bytes;
 
-use crate::imports;
+use crate::context::Context;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_ITEMS_MAX};
 
 /// A range of keys, with direction, limit and size of the pages.
@@ -279,7 +279,7 @@ impl Iterator for Pages {
         if self.done || self.range.limit == 0 {
             return None;
         }
-        let page = imports::scan(&self.range);
+        let page = Context::new().scan(&self.range);
         self.range.limit -= (page.len() as u32).min(self.range.limit);
         self.done = !page.has_more();
         self.range.continue_behind(page.last_key()?);

@@ -5,10 +5,10 @@ use std::marker::PhantomData;
 
 use prost::Message;
 
-use crate::imports;
 use crate::scan::Range;
 use crate::status::Status;
 use crate::value::Value;
+use crate::{imports, local};
 
 /// Sends the messages of a streaming query, `rpc Dump(Request) returns (stream Item)`:
 ///
@@ -113,6 +113,10 @@ impl<T: Message> Sender<T> {
     /// Sends a message of at most [`RESULT_BYTES_MAX`](crate::limits::RESULT_BYTES_MAX) encoded
     /// bytes. The call traps for a larger one, and ends here if the client has disconnected.
     pub fn send(&mut self, message: T) {
+        // The message may be wrong, and the client would get it before the error.
+        if local::has_unread() {
+            return;
+        }
         self.buffer.clear();
         message.encode(&mut self.buffer).expect("a Vec takes everything");
         imports::output(&self.buffer);

@@ -11,6 +11,8 @@ use crate::status::Status;
 pub(crate) struct Situation {
     /// A query that is not linearizable.
     pub(crate) is_stale: bool,
+    /// `migrate` after a version without a declaration.
+    pub(crate) follows_undeclared: bool,
     /// See [`Context::room`].
     pub(crate) room: Option<u64>,
     /// The time of the alarm before this command, or `u64::MAX`. `None`: the host does not say.

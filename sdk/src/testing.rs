@@ -224,6 +224,8 @@ impl Host {
                 let next = step(context, token)?;
                 if !next.is_empty() {
                     imports::backfill(&next);
+                } else if local::DECLARED.get().is_some() {
+                    crate::collections::end_backfill(context)?;
                 }
                 Ok(())
             })?;

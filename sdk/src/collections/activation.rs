@@ -4,11 +4,11 @@
 
 use prost::bytes::Bytes;
 
-use super::{Code, Collection, Collections, building, tasks, timer};
+use super::{Code, Collection, Collections, building, end_backfill, resume_backfill, tasks, timer};
 use crate::abi::{self, Kind, Phase, Record};
 use crate::context::Context;
 use crate::item::Item;
-use crate::local;
+use crate::local::{self, Migration};
 use crate::private::{Backfill, Init, Migrate};
 use crate::status::Status;
 use crate::version::Version;
@@ -23,6 +23,7 @@ pub struct Module {
     init: Option<Init>,
     migrate: Option<Migrate>,
     backfill: Option<Backfill>,
+    resume_backfill: fn(&mut Context),
 }
 
 /// Those that the test host has, too.
@@ -36,7 +37,7 @@ pub(crate) struct Exported<'a> {
 impl Module {
     pub const fn new(collections: &'static Collections, version: &'static str) -> Self {
         let exported = Exported { collections, version, alarm: None };
-        Self { exported, init: None, migrate: None, backfill: None }
+        Self { exported, init: None, migrate: None, backfill: None, resume_backfill: |_| () }
     }
 
     pub const fn init(self, init: Init) -> Self {
@@ -52,7 +53,7 @@ impl Module {
     }
 
     pub const fn backfill(self, backfill: Backfill) -> Self {
-        Self { backfill: Some(backfill), ..self }
+        Self { backfill: Some(backfill), resume_backfill, ..self }
     }
 
     /// That is a part of the section, and no function.
@@ -66,20 +67,32 @@ impl Module {
     }
 
     pub fn run_init(&self, ctx: &mut Context) -> Result<(), Status> {
-        self.exported.activate(ctx, None, &mut |ctx, _| self.init.map_or(Ok(()), |init| init(ctx)))
+        self.exported.activate(ctx, None, &mut |ctx, _| {
+            self.init.map_or(Ok(()), |init| init(ctx))?;
+            // New data has the form to which `migrate` converts that of earlier versions.
+            local::MIGRATION.set(self.migrate.map(|_| Migration::Converted));
+            Ok(())
+        })
     }
 
     pub fn run_migrate(&self, ctx: &mut Context, from: Version) -> Result<(), Status> {
-        local::IS_BACKFILL_IDLE.set(self.backfill.is_some());
+        local::BACKFILL
+            .set(self.backfill.map_or(local::Backfill::Absent, |_| local::Backfill::Idle));
         self.exported.activate(ctx, Some(from.text()), &mut |ctx, from| {
             self.migrate.map_or(Ok(()), |migrate| migrate(ctx, from))
-        })
+        })?;
+        (self.resume_backfill)(ctx);
+        Ok(())
     }
 
     pub fn run_backfill(&self, ctx: &mut Context, token: Bytes) -> Result<Bytes, Status> {
         self.enter();
         local::IS_MIGRATING.set(true);
-        self.backfill.expect("only exported with one")(ctx, token)
+        let next = self.backfill.expect("only exported with one")(ctx, token)?;
+        if next.is_empty() {
+            end_backfill(ctx)?;
+        }
+        Ok(next)
     }
 
     pub fn run_alarm(&self, ctx: &mut Context) -> Result<(), Status> {
@@ -116,12 +129,9 @@ impl Exported<'_> {
         local::IS_MIGRATING.set(true);
         let mut record = RECORD.get_or_default(ctx)?;
         // Otherwise, a module without a declaration has run since, and may have written anything.
-        let is_current = from == Some(&*record.version);
+        let is_current = from == Some(&*record.version) && !imports::situation().follows_undeclared;
         if let Some(from) = from.filter(|_| !is_current) {
-            let is_later = Version::read(from) > Version::read(self.version);
-            record.migrated_by = if is_later { self.version } else { from }.to_owned();
-            record.migrated_index = 0;
-            self.adopt_alarm(ctx)?;
+            self.adopt(ctx, from, &mut record)?;
         }
         // The data of a version that was to be copied first may be needed again.
         for name in std::mem::take(&mut record.deleting) {
@@ -158,22 +168,20 @@ impl Exported<'_> {
         }
         record.collections.append(&mut declared);
 
-        local::HAS_WRITTEN.set(false);
         // After going back, the data is still that of the later version.
         let [previous, converted] =
             [from.unwrap_or_default(), &record.migrated_by].map(Version::read);
-        own(ctx, previous.max(converted))?;
-        for name in collections.deleting {
-            if building::has_rows(ctx, building::all_rows(collections, name)) {
-                // One that has begun is not begun again, which would look as if it had not.
-                if building::WORK.get(ctx, *name)?.is_none_or(|it| it.phase() != Phase::Delete) {
-                    expect_copy(ctx, name, &added)?;
-                    building::begin(ctx, name, Phase::Delete)?;
-                }
-                record.deleting.push((*name).to_owned());
-            }
-        }
-        if local::HAS_WRITTEN.get() && from.is_some() {
+        let data = previous.max(converted);
+        // Going forward, a `migrate` that finds nothing to convert still gives new data another
+        // meaning. Going back, only a change can have restored the earlier one.
+        let goes_back = Version::read(self.version) < data;
+        let counts = if goes_back { Migration::Converted } else { Migration::Inspected };
+        local::MIGRATION.set(Some(Migration::Idle));
+        own(ctx, data)?;
+        let has_converted = local::MIGRATION.take() >= Some(counts);
+        self.plan_backfill(ctx, &mut record, &added)?;
+        let deletes = self.plan_deletions(ctx, &mut record, &added)?;
+        if has_converted || deletes && !goes_back {
             (record.migrated_by, record.migrated_index) = (self.version.to_owned(), ctx.index());
         }
         for item in collections.listed.iter().filter(|it| it.kind == Kind::Item) {
@@ -184,9 +192,41 @@ impl Exported<'_> {
         tasks::arm(collections, ctx)
     }
 
-    /// Keeps the alarm that a version without a declaration has set.
+    /// Plans the work for `deleting`. Returns whether any of it is new.
     #[cold]
-    fn adopt_alarm(&self, ctx: &mut Context) -> Result<(), Status> {
+    fn plan_deletions(
+        &self,
+        ctx: &mut Context,
+        record: &mut Record,
+        added: &[&Collection],
+    ) -> Result<bool, Status> {
+        let mut is_new = false;
+        for name in self.collections.deleting {
+            if building::has_rows(ctx, building::all_rows(self.collections, name)) {
+                // One that has begun is not begun again, which would look as if it had not.
+                if building::WORK.get(ctx, *name)?.is_none_or(|it| it.phase() != Phase::Delete) {
+                    expect_copy(ctx, name, added)?;
+                    building::begin(ctx, name, Phase::Delete)?;
+                    is_new = true;
+                }
+                record.deleting.push((*name).to_owned());
+            }
+        }
+        Ok(is_new)
+    }
+
+    /// Takes over from a version without a declaration, and keeps the alarm that it has set.
+    #[cold]
+    fn adopt(&self, ctx: &mut Context, from: &str, record: &mut Record) -> Result<(), Status> {
+        // It may have converted the data. Behind one that is not understood, numbers begin anew.
+        let known = Version::read(self.version).max(Version::read(self.collections.understands));
+        let converted = if Version::read(from) > known { self.version } else { from };
+        if Version::read(converted) >= Version::read(&record.migrated_by) {
+            (record.migrated_by, record.migrated_index) = (converted.to_owned(), 0);
+        }
+        if let Some(unfinished) = &mut record.backfill {
+            unfinished.is_abandoned = true;
+        }
         if self.alarm.is_none() {
             return Ok(());
         }
@@ -201,11 +241,13 @@ impl Exported<'_> {
 #[cold]
 fn expect_copy(ctx: &Context, deleted: &str, added: &[&Collection]) -> Result<(), Status> {
     match added.iter().find(|it| !building::has_rows(ctx, it.range())) {
-        Some(empty) if local::IS_BACKFILL_IDLE.get() => Err(Status::failed_precondition(format!(
-            "`{deleted}` would be deleted and `{}` stay empty, because migrate has not called \
+        Some(empty) if local::BACKFILL.get() == local::Backfill::Idle => {
+            Err(Status::failed_precondition(format!(
+                "`{deleted}` would be deleted and `{}` stay empty, because migrate has not called \
              start_backfill",
-            empty.name
-        ))),
+                empty.name
+            )))
+        }
         _ => Ok(()),
     }
 }

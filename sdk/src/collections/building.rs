@@ -6,6 +6,7 @@
 use prost::bytes::Bytes;
 use prost_types::Any;
 
+use super::activation::RECORD;
 use super::{Code, Collection, Collections, tasks};
 use crate::abi::{self, Kind, Phase, Work};
 use crate::context::{Context, View};
@@ -116,6 +117,7 @@ pub(super) fn step(
     match (page.last_key().filter(|_| page.has_more()), next) {
         (Some(last), _) => work.after = page.slice(last),
         (None, Some(next)) => (work.phase, work.after, work.rows) = (next.into(), Bytes::new(), 0),
+        (None, None) if phase == Phase::Delete => return free_name(collections, ctx, name),
         (None, None) => return finish(ctx, name),
     }
     let (now_ms, step) = (ctx.now_ms(), (work.step * 2).min(STEP_ROWS));
@@ -127,6 +129,15 @@ pub(super) fn step(
 fn finish(ctx: &mut Context, name: &str) -> Result<(), Status> {
     WORK.remove(ctx, name);
     Ok(())
+}
+
+/// Ends a deletion. A later version can give the name to any collection.
+fn free_name(collections: &Collections, ctx: &mut Context, name: &str) -> Result<(), Status> {
+    let mut record = RECORD.get_or_default(ctx)?;
+    let is_listed = |kind| collections.listed.iter().any(|it| it.name == name && it.kind == kind);
+    record.collections.retain(|it| it.name != name || is_listed(it.kind()));
+    RECORD.set(ctx, &record)?;
+    finish(ctx, name)
 }
 
 /// Plans the next step after one that has failed. It may have had too many rows for its fuel.

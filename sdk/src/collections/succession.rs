@@ -43,12 +43,18 @@ impl Successor<'_> {
         for lost in &old.collections {
             let is_kept = new.collections.iter().any(|new| new.is_stored_like(lost));
             let is_derived = matches!(lost.kind(), Kind::Index | Kind::Feed);
-            if !(is_kept
-                || is_derived
-                || new.deleting.contains(&lost.name)
-                || self.understands(from))
-            {
-                found.push(format!("{} is no longer declared", title(lost)));
+            if is_kept || is_derived {
+                continue;
+            }
+            match new.deleting.contains(&lost.name) {
+                // Its author meant an earlier collection of this name.
+                true if self.precedes(from) => {
+                    found.push(format!("{} would be deleted", title(lost)))
+                }
+                false if !self.understands(from) => {
+                    found.push(format!("{} is no longer declared", title(lost)));
+                }
+                _ => {}
             }
         }
         for is in &new.collections {
@@ -57,6 +63,14 @@ impl Successor<'_> {
             let was = stored.or_else(|| old.collections.iter().find(is_same));
             let newest = |was: &Collection| stored.map_or(was.version, |stored| stored.newest);
             found.extend(was.and_then(|was| difference(was, newest(was), is)));
+            // Of rows that an earlier version has left, only the name of their type is known.
+            let left = stored.filter(|_| !old.collections.iter().any(|was| is_same(&was)));
+            if let Some(was) = left.filter(|was| was.version == is.version && was.value != is.value)
+            {
+                let (what, was, is) = (title(was), &was.value, &is.value);
+                let are_named = !was.is_empty() && !is.is_empty();
+                found.extend(are_named.then(|| format!("{what} has values {was}, not {is}")));
+            }
         }
         found
     }
@@ -75,8 +89,7 @@ fn difference(was: &Collection, newest: u32, is: &Collection) -> Option<String> 
     if matches!(is.kind(), Kind::Index | Kind::Feed) {
         return None;
     }
-    // A type of the module's own can get a description later.
-    if was.key != is.key && !was.key.contains('?') {
+    if !is_same_key(&was.key, &is.key) {
         return Some(format!("{what} has keys ({}), which would be read as ({})", was.key, is.key));
     }
     if was.running != is.running {
@@ -85,6 +98,14 @@ fn difference(was: &Collection, newest: u32, is: &Collection) -> Option<String> 
     let known = is.newest.max(is.version);
     (newest > known)
         .then(|| format!("{what} has values of version {newest}, and only up to {known} are known"))
+}
+
+/// A type of the module's own, `?`, can get a description of any number of parts later.
+fn is_same_key(was: &str, is: &str) -> bool {
+    match was.split_once('?').zip(was.rsplit_once('?')) {
+        Some(((start, _), (_, end))) => is.starts_with(start) && is.ends_with(end),
+        None => was == is,
+    }
 }
 
 /// Such as "map `orders`".
@@ -103,5 +124,15 @@ fn noun(collection: &Collection) -> &'static str {
         Kind::Feed => "feed",
         Kind::Schedule => "schedule",
         Kind::Timer => "timer",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_known_parts_of_a_key_are_compared() {
+        let fits = |is| super::is_same_key("u8, ?, u32", is);
+        assert!(fits("u8, ?, u32") && fits("u8, string, u64, u32"));
+        assert!(!fits("u8, ?, i32") && !fits("i8, ?, u32"));
     }
 }

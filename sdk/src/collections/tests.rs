@@ -1,3 +1,5 @@
+mod going_back;
+
 use std::time::Duration;
 
 use super::{Collections, Event, Feed, Timer};
@@ -223,6 +225,12 @@ fn a_call_cannot_ignore_that_an_index_is_being_built() {
     let count = |ctx: &View| Ok(BY_PRICE.range(ctx, ..).count());
     assert_eq!(host.read(count).unwrap_err().code(), Code::Unavailable);
     assert_eq!(host.read(|ctx| Ok(BY_PRICE.is_ready(ctx))), Ok(false));
+    let send_count = |ctx: &View, (), out: &mut Sender<u64>| {
+        out.send(BY_PRICE.range(ctx, ..).count() as u64);
+        assert!(crate::imports::with(|call| call.sent.is_empty()), "a node would have sent it");
+        Ok(())
+    };
+    assert_eq!(host.stream(send_count, ()).unwrap_err().code(), Code::Unavailable);
     host.advance(SECOND);
     assert_eq!(host.read(count), Ok(2));
 
@@ -320,6 +328,17 @@ fn alarm_timers_and_schedules_each_keep_their_time() {
     host.advance(10 * SECOND);
     let expected = ["job at 1000", "lease at 2500", "bad report at 3000", "alarm at 4000"];
     assert_eq!((done(&mut host), host.alarm()), (expected.map(String::from).into(), None));
+}
+
+#[test]
+fn a_timer_that_sets_itself_to_the_past_lets_others_run() {
+    static EAGER: Timer = Timer::new("eager", |ctx| EAGER.set(ctx, 0));
+    static BOTH: Collections = collections![BROKEN, DONE, EAGER, JOBS];
+    let mut host = Host::with(&BOTH);
+    host.change(|ctx| EAGER.set(ctx, 0).and(JOBS.set(ctx, "job", 500))).unwrap();
+    host.advance_without_timers(SECOND);
+    assert_eq!([host.step(), host.step()], [Ok(true), Ok(true)]);
+    assert_eq!(done(&mut host), ["job at 1000"]);
 }
 
 #[test]

@@ -53,7 +53,7 @@ impl Timer {
     }
 
     /// Sets the log time, in milliseconds since 1970, in place of an earlier one. If it has passed,
-    /// the handler runs at once. For long work, do a part of it and set the timer to the present.
+    /// the present is set. For long work, do a part of it and set the timer to the present.
     pub fn set(&self, ctx: &mut Context, time_ms: u64) -> Result<(), Status> {
         let declared = expect_listed(&name::map_prefix(self.name))?;
         replace(ctx, self.name, Some(time_ms))?;
@@ -91,7 +91,8 @@ pub(super) fn replace(ctx: &mut Context, name: &str, time_ms: Option<u64>) -> Re
             failed.and_then(|key| tasks::take_failed(ctx, &key)).is_some()
         }
     };
-    if let Some(time_ms) = time_ms {
+    // With a time in the past, a handler that sets its timer again would always be the first.
+    if let Some(time_ms) = time_ms.map(|time_ms| time_ms.max(ctx.now_ms())) {
         ctx.put(&[name::map_prefix(name), time_ms.to_be_bytes().into()].concat(), &[]);
     }
     Ok(was_set)

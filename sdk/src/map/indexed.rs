@@ -181,6 +181,9 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         };
         let added: Vec<_> = new.iter().filter(is_added).collect();
         added.iter().try_for_each(|row| self.check(ctx, row))?;
+        for row in added.iter().filter(|row| may_be_stale::<V>() && row.unique_len.is_some()) {
+            self.expect_first_rows(ctx, self.index_of(row), &stored_key)?;
+        }
         admit(&stored_key, &value, true)?;
         ctx.put(&stored_key, &value);
         for row in added {
@@ -297,9 +300,7 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
     fn check(&self, view: &View, row: &IndexRow) -> Result<(), Status> {
         check_size(&row.stored_key, &[])?;
         let Some(len) = row.unique_len else { return Ok(()) };
-        let key = &row.stored_key[..len];
-        let index = self.indexes.iter().find(|it| name::key_in(it.name(), key).is_some());
-        let index = index.expect("it has made the row");
+        let (key, index) = (&row.stored_key[..len], self.index_of(row));
         if let Some(declared) = local::DECLARED.get() {
             declared.expect_index(index.name(), true)?;
         }
@@ -311,6 +312,39 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
                 }
             }
         }
+        Ok(())
+    }
+
+    fn index_of(&self, row: &IndexRow) -> &dyn IndexOf<K, V> {
+        let index =
+            self.indexes.iter().find(|it| name::key_in(it.name(), &row.stored_key).is_some());
+        *index.expect("it has made the row")
+    }
+
+    /// Without a declaration, nothing says whether an index was filled. If that was forgotten, the
+    /// first entries of the map usually show it. Checked once in a call. The entry with the state
+    /// key `written` is about to get its rows.
+    fn expect_first_rows(
+        &self,
+        view: &View,
+        index: &dyn IndexOf<K, V>,
+        written: &[u8],
+    ) -> Result<(), Status> {
+        let name = index.name();
+        if local::FILLED_INDEX.get() == name {
+            return Ok(());
+        }
+        let mut first = self.range(view, ..).limit(FIRST_ENTRIES).page_bytes(0).flatten();
+        if let Some((row, key)) =
+            first.find_map(|(key, it)| Some((index.rows(&key, &it).into_iter().next()?, key)))
+            && self.stored_key(&key) != written
+            && view.get_head(&row.stored_key, 0).is_none()
+        {
+            return Err(Status::failed_precondition(format!(
+                "the index `{name}` lacks entries: declare the module's collections, or call reindex"
+            )));
+        }
+        local::FILLED_INDEX.set(name);
         Ok(())
     }
 
@@ -415,26 +449,8 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
     fn expect_ready(&self, view: &View) -> Result<(), Status> {
         match local::DECLARED.get() {
             Some(declared) => declared.expect_index(self.keys.name, false),
-            None => self.expect_first_rows(view),
+            None => self.map.expect_first_rows(view, self, &[]),
         }
-    }
-
-    /// Without a declaration, nothing says whether an index was filled. If that was forgotten, the
-    /// first entries of its map usually show it. Checked once in a call.
-    fn expect_first_rows(&self, view: &View) -> Result<(), Status> {
-        let name = self.keys.name;
-        if local::FILLED_INDEX.get() == name {
-            return Ok(());
-        }
-        let first = self.map.range(view, ..).limit(FIRST_ENTRIES).page_bytes(0).flatten();
-        let rows = first.map(|(key, value)| self.rows(&key, &value)).find(|rows| !rows.is_empty());
-        if rows.is_some_and(|rows| view.get_head(&rows[0].stored_key, 0).is_none()) {
-            return Err(Status::failed_precondition(format!(
-                "the index `{name}` lacks entries: declare the module's collections, or call reindex"
-            )));
-        }
-        local::FILLED_INDEX.set(name);
-        Ok(())
     }
 
     /// The entries to which the rows in `range` refer.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{COMMAND, Host, MIGRATION};
 use crate::abi::{self, Record, Successor};
-use crate::collections::{Collections, Exported};
+use crate::collections::{Collections, Exported, resume_backfill};
 use crate::context::Context;
 use crate::item::Item;
 use crate::status::Status;
@@ -60,7 +60,9 @@ impl Host {
         self.migrate(&from, |ctx, from| {
             exported.activate(ctx, Some(from.text()), &mut |ctx, from| {
                 migrate.take().expect("it runs once")(ctx, from)
-            })
+            })?;
+            resume_backfill(ctx);
+            Ok(())
         })?;
         self.declared = Some((collections, version.to_owned()));
         Ok(())

@@ -28,6 +28,7 @@ impl Host {
         let used = || self.state.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
         Situation {
             is_stale: !self.is_linearizable && !is_command,
+            follows_undeclared: self.declared.is_none(),
             alarm_ms: is_command.then_some(self.alarm_ms.unwrap_or(u64::MAX)),
             room: self.quota.filter(|_| is_command).map(|quota| quota.saturating_sub(used())),
             gaps: self.gaps.clone(),

@@ -168,7 +168,9 @@ impl StateMachine {
             return Ok(None);
         }
         let (name, version) = (&change.activate.name, from.map(|row| row.version.as_str()));
-        let call = Call::transition(version, change.context, &self.view.limits);
+        let mut call = Call::transition(version, change.context, &self.view.limits);
+        call.situation.follows_undeclared = module.declaration().is_some()
+            && self.view.registry.get(name).is_some_and(|old| old.module.declaration().is_none());
         let method = if from.is_some() { "migrate" } else { "init" };
         let was_backfilling = self.stop_backfill(name);
         let result = self.run(name, method, module, call)?;

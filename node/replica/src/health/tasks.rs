@@ -105,6 +105,7 @@ fn in_words(task: &Task) -> String {
         kind::REWRITE => {
             (format!("rewriting the values of {collection} ({count} rows so far)"), STUCK)
         }
+        kind::DELETE if *count == 0 => (format!("waiting to delete {collection}"), STUCK),
         kind::DELETE => (format!("deleting {collection} ({count} rows so far)"), STUCK),
         kind::BACKFILL => ("converting its data in a backfill".into(), STUCK),
         kind::ALARM => (format!("alarm at {time}"), OVERDUE),
@@ -173,7 +174,7 @@ mod tests {
         for (kind, text) in [
             (kind::TIMER, "next timer of c at 1970-01-01T00:00:00.000Z, overdue by 61 s"),
             (kind::ALARM, "alarm at 1970-01-01T00:00:00.000Z, overdue by 61 s"),
-            (kind::DELETE, "deleting c (0 rows so far), no progress for 61 s"),
+            (kind::DELETE, "waiting to delete c, no progress for 61 s"),
         ] {
             assert_eq!(warning_after(kind, 1..=62), Some(format!("module m has stalled: {text}")));
             assert_eq!(warning_after(kind, (1..=30).chain([5000])), None, "an outage");

@@ -288,6 +288,7 @@ fn an_index_follows_a_value_to_its_next_version() {
     };
 
     let mut host = host(&[(1, order("ann", &[5]))]);
+    assert_eq!(insert(&mut host, 2, 105), Err(Code::FailedPrecondition), "it cannot tell yet");
     assert_eq!(insert(&mut host, 1, 105), Ok(()), "as it is read");
     assert_eq!((find(&mut host, 105), find(&mut host, 5)), (Some(1), None));
     assert_eq!(insert(&mut host, 2, 105), Err(Code::AlreadyExists));
