@@ -107,7 +107,8 @@ impl LogClock {
         let fits = |clock_ms: u64| log_ms.abs_diff(clock_ms) <= CLOCK_OFFSET_MAX_MS;
         let middle = if fits(upper) && !fits(lower) { upper } else { lower };
         self.median = (voters > 0 && clocks.len() > voters / 2).then_some((middle, now));
-        self.is_off = !self.agrees_with(own_ms, now);
+        // Nodes can differ on that, so the lower one is never off: else both could be.
+        self.is_off = !self.agrees_with(own_ms, now) && own_ms != lower;
         if self.median.is_some() {
             self.follow((middle, now));
         }
@@ -386,6 +387,16 @@ mod tests {
         assert!(clock.knows_the_time());
         clock.observe(stamp.time_ms + 1, now);
         assert!(!clock.knows_the_time(), "another leader's entry may be applied late");
+    }
+
+    #[test]
+    fn one_of_two_nodes_may_lead_whatever_they_know_of_log_time() {
+        let (right, behind, now) = (10_000_000, 6_400_000, Instant::now());
+        let [mut restarted, mut wrong] = [6_000, 0].map(|ago| LogClock::new(right - ago, now));
+        restarted.set_clocks(right, &[behind], 3, now);
+        wrong.set_clocks(behind, &[right], 3, now);
+        assert_eq!((restarted.is_off(), wrong.is_off()), (true, false));
+        assert_eq!(wrong.stamp(behind, now).time_ms, right);
     }
 
     #[test]
