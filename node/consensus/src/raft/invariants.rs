@@ -10,10 +10,10 @@ pub(crate) fn assert_follows(entry: LogId, last: Option<LogId>) {
     assert!(Some(entry) > last, "entry {entry} is appended after {last:?}");
 }
 
-/// A node never takes a vote back.
+/// A node never takes a vote back, nor votes twice in a term: such votes are not ordered.
 pub(crate) fn assert_vote_advances(new: &Vote, durable: Option<Vote>) {
-    let is_back = durable.is_some_and(|durable| *new < durable);
-    assert!(!is_back, "the vote {new} is saved after {durable:?}");
+    let advances = durable.is_none_or(|durable| *new >= durable);
+    assert!(advances, "the vote {new} is saved after {durable:?}");
 }
 
 /// Committed entries stay.
@@ -56,6 +56,7 @@ mod tests {
         let voted = Some(vote(2, NodeId(1)));
         assert_vote_advances(&vote(2, NodeId(1)), voted);
         assert!(catch_unwind(|| assert_vote_advances(&vote(1, NodeId(1)), voted)).is_err());
+        assert!(catch_unwind(|| assert_vote_advances(&vote(2, NodeId(2)), voted)).is_err());
         assert_keeps_committed(Some(log_id(2, 5)), Some(log_id(2, 5)));
         assert!(catch_unwind(|| assert_keeps_committed(None, Some(log_id(2, 5)))).is_err());
     }

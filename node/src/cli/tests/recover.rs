@@ -85,7 +85,7 @@ fn a_node_is_recovered_after_its_name_was_typed() {
 
 #[test]
 fn the_new_cluster_goes_on_from_the_last_term_that_was_not_forged() {
-    for (voted, last) in [(1, 1), (40, 40), (u64::MAX, 1)] {
+    for (voted, last) in [(2, 2), (40, 40), (u64::MAX, 1)] {
         let directory = survivor();
         let dir = directory.path();
         vote(dir, voted);
