@@ -157,7 +157,7 @@ test-cargo:
 	@unset MAKEFLAGS MFLAGS; \
 		$(if $(KUBERNETES),,RUST_TEST_THREADS=$$(($$(nproc) + 1))) \
 		$(if $(TEST_ARGS),,BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")") \
-		$(CARGO) test $(LOCKED) --workspace $(or $(TEST_ARGS),-- --skip alone::)
+		$(CARGO) test $(LOCKED) --workspace $(or $(TEST_ARGS),--no-fail-fast -- --skip alone::)
 
 # TEST_ARGS are those of `cargo nextest run`, such as a part of a test's path.
 test-quick: setup-quick modules ## Run the unit tests, without clusters, Docker or a browser
@@ -167,18 +167,22 @@ test-quick: setup-quick modules ## Run the unit tests, without clusters, Docker 
 
 # Other ignored tests measure, and have no `long::` in their path. TEST_ARGS are those of the test
 # programs, such as `--skip NAME`.
-test-long: setup-test setup-long modules previous ## Run the long tests that `make test` leaves out
+test-long: setup-test setup-long modules previous simulator ## Run the long tests that `make test` leaves out
 	$(call say,running the long tests)
-	@BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" \
+	@BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" BALSA_SIMULATOR="$(SIMULATOR)" \
 		$(CARGO) test $(LOCKED) --workspace --tests --no-fail-fast -- --ignored long:: $(TEST_ARGS)
 
 # docs/simulator.md describes the variables.
 SEEDS ?= 1-100
-simulate: setup ## Simulate clusters under faults: SEEDS=1-100, MINUTES=, LOG=info, BUG=
+simulate: simulator ## Simulate clusters under faults: SEEDS=1-100, MINUTES=, LOG=info, BUG=
+	@"$(SIMULATOR)" "$(SEEDS)" $(addprefix --minutes=,$(MINUTES)) \
+		$(addprefix --log=,$(LOG)) $(addprefix --bug=,$(BUG))
+
+SIMULATOR := $(TARGET_DIR)/simulation/balsa-simulator
+.PHONY: simulator
+simulator: setup
 	$(call say,building the simulator (a quarter of an hour the first time))
 	@$(CARGO) build $(LOCKED) --profile simulation -p balsa-simulator
-	@"$(TARGET_DIR)/simulation/balsa-simulator" "$(SEEDS)" $(addprefix --minutes=,$(MINUTES)) \
-		$(addprefix --log=,$(LOG)) $(addprefix --bug=,$(BUG))
 
 # Exit status 77: this machine cannot run them, and the log says why.
 test-beside:

@@ -334,6 +334,19 @@ pub(crate) fn scatter(world: &World, core: &[usize], dice: &mut Dice) {
     world.faults.borrow_mut().add(&faults, Duration::ZERO);
 }
 
+/// Cuts all links of the nodes outside the `core`, except one from the leader into it. The core then
+/// needs the vote of a node that still hears the leader. [`scatter`] rarely arrives at that.
+pub(crate) fn strand_leader(world: &World, core: &[usize]) {
+    let (nodes, mut faults) = (world.cluster.borrow().desired.replicas, Vec::new());
+    for node in (0..nodes).filter(|node| !core.contains(node)) {
+        let is_cut = |other: &usize| *other != node && (node, *other) != (lines::leader(), core[0]);
+        let links = (0..nodes).filter(is_cut).flat_map(|other| [(node, other), (other, node)]);
+        faults.extend(links.map(|(from, to)| Fault::Link(from, to, OnLink::Cut)));
+    }
+    count("faults", Kind::Partial.name());
+    world.faults.borrow_mut().add(&faults, Duration::ZERO);
+}
+
 fn on_links(kind: Kind, node: usize, others: &[usize], dice: &mut Dice) -> Vec<Fault> {
     let from = |ones: &[usize], to: &[usize]| -> Vec<(usize, usize)> {
         ones.iter().flat_map(|one| to.iter().map(|other| (*one, *other))).collect()

@@ -190,6 +190,8 @@ impl World {
         }
         if core.len() < self.replicas() && dice.random_bool(0.4) {
             faults::scatter(self, &core, dice);
+        } else if !core.contains(&lines::leader()) && dice.random() {
+            faults::strand_leader(self, &core);
         }
         tracing::info!("siege: {core:?} must serve");
         self.faults.borrow_mut().heal(&core);

@@ -4,18 +4,19 @@
 
 use std::process::Command;
 
-/// Each bug, a seed that finds it, and words of the failures that it can cause.
+/// Each bug, a seed that finds it, and words of the failures that it can cause. A change of the
+/// scenarios or faults needs new seeds: take ones that find it under several timings.
 const BUGS: [(&str, u64, &[&str]); 7] = [
     ("stale-read", 5, &["a stale read"]),
-    ("no-step-down", 18, &["no node has served"]),
-    ("hung-leader", 8, &["no node has served"]),
+    ("no-step-down", 10, &["no node has served"]),
+    ("hung-leader", 19, &["no node has served"]),
     ("reply-before-sync", 13, &["a stale read", "was sent after", "has changed", "is lost"]),
     ("early-checkpoint", 48, &["the log was synced up to"]),
     ("forgotten-key", 1, &["applied twice"]),
     ("missed-wake-up", 9, &["does not send line"]),
 ];
 
-/// Seeds that fail without a fix in Balsa.
+/// Seeds that have found a fault in Balsa.
 const FOUND: &[u64] = &[
     1,  // A power cut takes a new data directory away.
     16, // A new leader stamps the log time from before an outage.
@@ -24,8 +25,10 @@ const FOUND: &[u64] = &[
 
 /// What the simulator prints, and whether all seeds have passed.
 fn simulate(arguments: &[&str]) -> (String, bool) {
-    let output = Command::new(env!("CARGO_BIN_EXE_balsa-simulator")).args(arguments).output();
-    let output = output.unwrap();
+    // `make test-long` names the optimized one, which has the same traces.
+    let program = std::env::var("BALSA_SIMULATOR");
+    let program = program.as_deref().unwrap_or(env!("CARGO_BIN_EXE_balsa-simulator"));
+    let output = Command::new(program).args(arguments).output().unwrap();
     (String::from_utf8(output.stdout).unwrap(), output.status.success())
 }
 
