@@ -25,7 +25,7 @@ use balsa_engine::fail_point::FailPoint;
 use clap::Parser;
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use tokio::runtime::{Builder, Runtime};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 const BUGS: [(&str, FailPoint); 7] = [
     ("stale-read", FailPoint::StaleRead),
@@ -56,7 +56,7 @@ struct Arguments {
     #[arg(long, value_parser = bug)]
     bug: Option<(&'static str, FailPoint)>,
     /// Prints the logs of all nodes: a level, or such as info,openraft=debug
-    #[arg(long)]
+    #[arg(long, value_parser = levels)]
     log: Option<Targets>,
     /// Prints the hash of each seed's trace
     #[arg(long)]
@@ -72,6 +72,14 @@ fn seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
     let first = number(first)?;
     let seeds = first..=if last.is_empty() { u64::MAX } else { number(last)? };
     if seeds.is_empty() { Err("the range is empty".into()) } else { Ok(seeds) }
+}
+
+fn levels(text: &str) -> Result<Targets, String> {
+    // `Targets` takes a mistyped level for the name of a crate.
+    match text.split(',').find(|part| !part.contains('=') && part.parse::<LevelFilter>().is_err()) {
+        Some(part) => Err(format!("{part:?} is neither a level nor CRATE=LEVEL")),
+        None => text.parse::<Targets>().map_err(|error| error.to_string()),
+    }
 }
 
 fn bug(name: &str) -> Result<(&'static str, FailPoint), String> {

@@ -61,6 +61,10 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let totals = totals.into_inner();
     eprintln!();
     totals.print();
+    if !totals.failed.is_empty() {
+        println!("To replay what has failed:");
+        totals.failed.iter().for_each(|seed| println!("    {}", replay(*seed, arguments)));
+    }
     if totals.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -104,14 +108,19 @@ fn run_seed(seed: u64, arguments: &Arguments) -> Report {
     }
 }
 
+/// The command that replays a seed.
+fn replay(seed: u64, arguments: &Arguments) -> String {
+    let bug = arguments.bug.map_or(String::new(), |(name, _)| format!(" BUG={name}"));
+    format!("make simulate SEEDS={seed}{bug} LOG=info")
+}
+
 fn show(seed: u64, report: &Report, totals: &Totals, arguments: &Arguments, shown: &mut Instant) {
     let is_terminal = std::io::stderr().is_terminal();
     if is_terminal {
         eprint!("\r\x1b[K");
     }
     if let Some(why) = &report.failure {
-        let bug = arguments.bug.map_or(String::new(), |(name, _)| format!(" BUG={name}"));
-        println!("seed {seed} failed {why}\n    make simulate SEEDS={seed}{bug} LOG=info");
+        println!("seed {seed} failed {why}\n    {}", replay(seed, arguments));
     }
     if arguments.traces {
         println!("seed {seed} has the trace {}", report.trace);
@@ -159,7 +168,9 @@ impl Totals {
             println!("{group}:");
             counts.iter().for_each(|(name, count)| println!("{count:10}  {name}"));
         }
-        println!("A healed majority served after at most {:.1} s.", self.recovery);
+        if self.recovery > 0.0 {
+            println!("A healed majority served after at most {:.1} s.", self.recovery);
+        }
         println!("{}", self.line());
     }
 }
