@@ -113,7 +113,7 @@ pub struct Unfinished {
     /// Of the module that began it.
     #[prost(string, tag = "1")]
     pub version: String,
-    /// The maps that came with it, and that no command has used yet.
+    /// The maps that came with it.
     #[prost(string, repeated, tag = "2")]
     pub maps: Vec<String>,
     /// The collections that were to be deleted after it.

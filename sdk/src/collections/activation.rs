@@ -87,7 +87,6 @@ impl Module {
 
     pub fn run_backfill(&self, ctx: &mut Context, token: Bytes) -> Result<Bytes, Status> {
         self.enter();
-        local::IS_MIGRATING.set(true);
         let next = self.backfill.expect("only exported with one")(ctx, token)?;
         if next.is_empty() {
             end_backfill(ctx)?;
@@ -151,9 +150,11 @@ impl Exported<'_> {
             let old = old.filter(|_| building::has_rows(ctx, collection.range()));
             new.newest = old.map_or(0, |old| old.newest).max(new.version);
         }
-        let is_new = |(_, new): &(_, &abi::Collection)| {
+        let is_new = |(map, new): &(&Collection, &abi::Collection)| {
             matches!(new.kind(), Kind::Map | Kind::Versions)
                 && !stored.iter().any(|old| old.is_stored_like(new))
+                // The record lacks the maps of a version without a declaration.
+                && !building::has_rows(ctx, map.range())
         };
         let added = collections.listed.iter().zip(&declared).filter(is_new);
         let added: Vec<&Collection> = added.map(|(collection, _)| collection).collect();

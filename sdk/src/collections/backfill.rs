@@ -37,8 +37,8 @@ impl Exported<'_> {
                 map.name
             )));
         }
-        unfinished.is_abandoned = local::BACKFILL.get() == Backfill::Absent
-            || Version::read(self.version) < Version::read(&unfinished.version);
+        let is_earlier = Version::read(self.version) < Version::read(&unfinished.version);
+        unfinished.is_abandoned = is_earlier || local::BACKFILL.get() == Backfill::Absent;
         let has_rows = |name| building::has_rows(ctx, building::all_rows(collections, name));
         let mut deleted = collections.deleting.iter().copied().filter(|name| has_rows(name));
         if !unfinished.is_abandoned {
@@ -47,16 +47,19 @@ impl Exported<'_> {
             unfinished.deleting.extend(deleted.map(str::to_owned));
             return Ok(());
         }
-        // This version keeps those up to date.
-        unfinished.maps.retain(|name| collections.get(name.as_bytes()).is_none());
-        match deleted.find(|name| unfinished.deleting.iter().any(|it| it == name)) {
-            Some(name) => Err(Status::failed_precondition(format!(
+        if let Some(name) = deleted.find(|name| unfinished.deleting.iter().any(|it| it == name)) {
+            return Err(Status::failed_precondition(format!(
                 "`{name}` would be deleted, but the backfill of {} has not copied it: give export! \
-                 a backfill",
+                 a backfill, which can be empty if the rows are not needed",
                 unfinished.version
-            ))),
-            None => Ok(()),
+            )));
         }
+        // Commands use a new map from now on, so a second copy would overwrite their writes.
+        if !is_earlier && unfinished.maps.iter().any(|it| collections.get(it.as_bytes()).is_some())
+        {
+            record.backfill = None;
+        }
+        Ok(())
     }
 }
 

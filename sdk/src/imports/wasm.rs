@@ -93,6 +93,7 @@ pub fn enter_init(init: Init) -> u32 {
 
 /// `balsa_migrate`: runs `migrate` with the previous module's version, which is the input.
 pub fn enter_migrate(from_len: u32, migrate: Migrate) -> u32 {
+    local::IS_MIGRATING.set(true);
     report_panics();
     let from = Version::read(&String::from_utf8_lossy(&input(from_len)));
     transition(migrate(&mut call_context(), from))
@@ -107,6 +108,7 @@ pub fn enter_failed(reason_len: u32, failed: Failed) -> u32 {
 /// `balsa_backfill`: runs a step with the token that is the input, and asks for the next one if the
 /// step returns a token.
 pub fn enter_backfill(token_len: u32, step: Backfill) -> u32 {
+    local::IS_MIGRATING.set(true);
     report_panics();
     let next = step(&mut call_context(), input(token_len));
     transition(next.map(|token| {

@@ -17,7 +17,7 @@ use crate::item::{admit, check_size};
 use crate::key::{AsKey, Key, Prefix};
 use crate::scan::{Range, prefix_end};
 use crate::status::Status;
-use crate::value::Value;
+use crate::value::{Value, take_version};
 use crate::{imports, local, name};
 
 /// Entries of a map in which to look for one that has a key in an index.
@@ -164,8 +164,9 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
     /// Stores an entry, and replaces one with the same key. Fails with ALREADY_EXISTS if another
     /// entry has the same key in a unique index, with RESOURCE_EXHAUSTED if a key or the value
     /// exceeds its [limit](crate::limits), and if the previous value does not decode. Fails with
-    /// UNAVAILABLE if the entry gets a new key in a unique index that is being built. Then nothing
-    /// is written.
+    /// UNAVAILABLE if the entry gets a new key in a unique index that is being built, and with
+    /// FAILED_PRECONDITION if that index evidently has the keys of earlier
+    /// [`Versioned`](crate::Versioned) values. Then nothing is written.
     pub fn insert<Q: AsKey<K> + ?Sized>(
         &self,
         ctx: &mut Context,
@@ -181,8 +182,13 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         };
         let added: Vec<_> = new.iter().filter(is_added).collect();
         added.iter().try_for_each(|row| self.check(ctx, row))?;
-        for row in added.iter().filter(|row| may_be_stale::<V>() && row.unique_len.is_some()) {
-            self.expect_first_rows(ctx, self.index_of(row), &stored_key)?;
+        if may_be_stale::<V>() && !local::IS_MIGRATING.get() {
+            let mut unique = added.iter().filter(|row| row.unique_len.is_some()).peekable();
+            if unique.peek().is_some() && self.begins_with_earlier_version(ctx) {
+                unique.try_for_each(|row| {
+                    self.expect_first_rows(ctx, self.index_of(row), &stored_key)
+                })?;
+            }
         }
         admit(&stored_key, &value, true)?;
         ctx.put(&stored_key, &value);
@@ -313,6 +319,13 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
             }
         }
         Ok(())
+    }
+
+    fn begins_with_earlier_version(&self, view: &View) -> bool {
+        let first = view.scan(&name::map_range(self.entries.name).limit(1));
+        let version =
+            first.iter().find_map(|(_, value)| take_version(&mut first.slice(value)).ok());
+        version.is_some_and(|version| version < V::STORED_VERSION.into())
     }
 
     fn index_of(&self, row: &IndexRow) -> &dyn IndexOf<K, V> {

@@ -72,6 +72,28 @@ fn a_version_without_a_backfill_does_not_delete_what_was_not_copied() {
 }
 
 #[test]
+fn a_backfill_is_not_resumed_over_a_map_that_has_served() {
+    static MOVED: Collections = collections![COPIES];
+    let mut host = host(&[5]);
+    host.activate("0.2.0", &MOVING, begin_move).unwrap();
+    host.migrate("0.2.0", |ctx, from| Module::new(&MOVED, "0.2.1").run_migrate(ctx, from)).unwrap();
+    host.backfill(|_, _| Ok(Bytes::new())).unwrap();
+    host.change(|ctx| COPIES.insert(ctx, &0, &9)).unwrap();
+    let next = Module::new(&MOVING, "0.3.0").migrate(begin_move).backfill(copy_one);
+    host.migrate("0.2.1", |ctx, from| next.run_migrate(ctx, from)).unwrap();
+    assert_eq!(host.backfill(copy_one), Ok(0));
+}
+
+#[test]
+fn maps_from_before_a_declaration_are_not_taken_for_copies() {
+    let mut host = Host::new();
+    host.change(|ctx| PRICES.insert(ctx, &0, &5)).unwrap();
+    host.activate("0.2.0", &PLAIN, begin_move).unwrap();
+    let mended = Module::new(&PLAIN, "0.2.1").backfill(|_, _| Ok(Bytes::new()));
+    assert_eq!(host.migrate("0.1.0", |ctx, from| mended.run_migrate(ctx, from)), Ok(()));
+}
+
+#[test]
 fn a_name_is_free_after_its_deletion_and_going_back_does_not_delete_it_again() {
     const BY_NAME: Map<String, u64> = Map::new("prices");
     static WITHOUT: Collections = collections![].deleting(&["prices"]).understands("0.3.0");
