@@ -233,9 +233,9 @@ impl Meta {
     /// Durably marks the directory as one of this version, which older ones refuse. This must
     /// precede opening the state, which converts it.
     pub fn raise_version(&mut self) -> Result<(), Error> {
-        match std::mem::replace(&mut self.version, VERSION) {
+        match self.version {
             VERSION => Ok(()),
-            _ => self.store(),
+            _ => self.set(|meta| &mut meta.version, VERSION),
         }
     }
 
@@ -245,8 +245,7 @@ impl Meta {
         let may =
             self.member_state == MemberState::New || self.cluster_id.is_none_or(|own| own == id);
         assert!(may, "a data directory never changes its cluster");
-        self.cluster_id = Some(id);
-        self.store()
+        self.set(|meta| &mut meta.cluster_id, Some(id))
     }
 
     /// Durably sets whether the node is a member.
@@ -254,8 +253,13 @@ impl Meta {
         if self.member_state == member_state {
             return Ok(());
         }
-        self.member_state = member_state;
-        self.store()
+        self.set(|meta| &mut meta.member_state, member_state)
+    }
+
+    /// Changes a field only if that can be stored. Otherwise a second attempt would find it done.
+    fn set<T>(&mut self, field: fn(&mut Self) -> &mut T, value: T) -> Result<(), Error> {
+        let before = std::mem::replace(field(self), value);
+        self.store().inspect_err(|_| *field(self) = before)
     }
 
     /// Durably makes the node a member of a new cluster ([`crate::offline::recover`]).
@@ -351,6 +355,16 @@ mod tests {
     use balsa_protocol::ids::EntryHash;
 
     use super::*;
+
+    #[test]
+    fn what_cannot_be_stored_is_not_remembered() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut meta = Meta::open(dir.path(), "balsa-0").unwrap();
+        fs::create_dir(dir.path().join("node.meta.new")).unwrap();
+        assert!(meta.adopt(ClusterId::random()).is_err());
+        assert!(meta.set_member_state(MemberState::Member).is_err());
+        assert_eq!((meta.cluster_id, meta.member_state), (None, MemberState::New));
+    }
 
     #[test]
     fn an_identity_is_created_once() {
