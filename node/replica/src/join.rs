@@ -137,6 +137,19 @@ impl Join {
         }
     }
 
+    /// Asks to join although this node's log has its admission: a later leader may lack that entry,
+    /// or have removed the node before it learned of the commit. Then nobody sends it the log.
+    async fn join_again(&self) {
+        let (cluster, peers) = (&self.cluster, self.cluster.peers());
+        if cluster.membership().get_node(&cluster.own_id()).is_some()
+            && let Ok(found) = cluster.identity().find_cluster(peers).await
+            && Some(found.cluster) == peers.cluster()
+            && let Err(why) = self.ask_to_join(found).await
+        {
+            tracing::debug!("not admitted again: {why}");
+        }
+    }
+
     /// Asks the leader, and retires if a majority confirms the removal.
     async fn retire_if_removed(&self) {
         let cluster = &self.cluster;
@@ -145,7 +158,7 @@ impl Join {
         if identity.meta.lock().member_state != MemberState::Member
             && !cluster.is_committed_member()
         {
-            return;
+            return self.join_again().await;
         }
         let known: Vec<_> = cluster.others().into_iter().map(|(_, member)| member).collect();
         let known = known.iter().chain(identity.others());
