@@ -12,6 +12,7 @@ use balsa_server::run::{self, Stop};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use crate::faults::Kind;
 use crate::kernel::{self, NODES_MAX, Pid};
 use crate::module;
 use crate::report::{count, fail};
@@ -47,6 +48,8 @@ pub(crate) struct Node {
     process: Option<Process>,
     /// When its last process began or ended.
     pub(crate) since: Duration,
+    /// It has run on its present volume, so it may be a member.
+    has_run: bool,
     /// A bit on its present volume was flipped.
     pub(crate) has_damaged_state: bool,
     pub(crate) has_damaged_log: bool,
@@ -141,6 +144,7 @@ reserve_bytes = {RESERVE_BYTES}
         });
         self.nodes[node].process =
             Some(Process { pid, stop: Box::leak(Box::new(stop)), is_stopped: false, exit });
+        self.nodes[node].has_run = true;
         self.nodes[node].since = kernel::now();
     }
 
@@ -151,6 +155,11 @@ reserve_bytes = {RESERVE_BYTES}
     /// Whether a [trap](kernel::set_trap) has frozen the node.
     pub(crate) fn is_frozen(&self, node: usize) -> bool {
         self.nodes[node].process.as_ref().is_some_and(|it| kernel::usage(it.pid).is_frozen)
+    }
+
+    /// Whether the node has got SIGTERM, and still runs.
+    pub(crate) fn is_stopping(&self, node: usize) -> bool {
+        self.nodes[node].process.as_ref().is_some_and(|it| it.is_stopped)
     }
 
     /// Sends SIGTERM.
@@ -189,14 +198,17 @@ reserve_bytes = {RESERVE_BYTES}
 
     /// Starts the nodes that should run, unless they are kept down.
     pub(crate) fn supervise(&mut self, is_down: impl Fn(usize) -> bool) {
+        // Then the vote of a surplus node may be needed for its own removal.
+        let may_lose_voter =
+            self.scenario.has(Kind::LostVolume) || self.scenario.has(Kind::DamagedLog);
         for node in 0..NODES_MAX {
             self.reap(node);
-            let Node { process, since, .. } = &self.nodes[node];
+            let Node { process, since, has_run, .. } = &self.nodes[node];
             if let Some(usage) = process.as_ref().map(|process| kernel::usage(process.pid)) {
                 if usage.threads > THREADS_MAX || usage.descriptors > DESCRIPTORS_MAX {
                     fail(format!("node {node} uses too much: {usage:?}"));
                 }
-            } else if node < self.desired.replicas
+            } else if (node < self.desired.replicas || *has_run && may_lose_voter)
                 && !is_down(node)
                 && (since.is_zero() || kernel::now() >= *since + RESTART)
             {

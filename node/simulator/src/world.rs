@@ -195,6 +195,9 @@ impl World {
         }
         tracing::info!("siege: {core:?} must serve");
         self.faults.borrow_mut().heal(&core);
+        // Without a leader, a node waits ten seconds for its calls before it stops.
+        let none_stops = async || !core.iter().any(|it| self.cluster.borrow().is_stopping(*it));
+        self.demand("nodes have stopped on their signal", none_stops).await;
         // Twice, since some faults take a while to have an effect.
         for _ in 0..2 {
             self.demand_service(&core).await;

@@ -18,9 +18,11 @@ const BUGS: [(&str, u64, &[&str]); 7] = [
 
 /// Seeds that have found a fault in Balsa.
 const FOUND: &[u64] = &[
-    1,  // A power cut takes a new data directory away.
-    16, // A new leader stamps the log time from before an outage.
-    48, // One clock is behind while a node is cut off.
+    1,   // A power cut takes a new data directory away.
+    16,  // A new leader stamps the log time from before an outage.
+    48,  // One clock is behind while a node is cut off.
+    745, // A learner is removed before it knows that its admission is committed.
+    802, // The cluster id cannot be stored, and the second attempt finds it in memory.
 ];
 
 /// What the simulator prints, and whether all seeds have passed.
