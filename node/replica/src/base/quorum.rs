@@ -142,18 +142,21 @@ impl Quorum {
     /// openraft's own test waits until the whole log is committed. On a slow link, that never holds
     /// while clients write.
     async fn recover(&self) {
-        let until = loop {
-            let leader = self.cluster.leader();
-            match self.confirm_leader().await {
-                Ok(index) => break index,
-                Err(_) => self.cluster.leader_change(&leader, RECOVER_INTERVAL).await,
-            }
+        let catch_up = async || {
+            let until = self.confirm_leader().await.ok()?;
+            self.applied.indexes().wait_for(|at| *at >= until).await.ok().map(drop)
         };
-        if self.applied.indexes().wait_for(|at| *at >= until).await.is_ok() {
-            self.lifecycle.set_recovered();
-            let index = self.applied.published();
-            tracing::info!(index, "caught up with the log; serving");
+        loop {
+            let leader = self.cluster.leader();
+            // The index can be a leader's first entry, which its successor lacks. If that is this
+            // node, the log would never get there, since it logs nothing until it has recovered.
+            match self.cluster.unless_replaced(catch_up()).await.flatten() {
+                Some(()) => break,
+                None => self.cluster.leader_change(&leader, RECOVER_INTERVAL).await,
+            }
         }
+        self.lifecycle.set_recovered();
+        tracing::info!(index = self.applied.published(), "caught up with the log; serving");
     }
 
     /// Measures how long a committed entry takes to be applied here.
@@ -176,5 +179,47 @@ impl Quorum {
                 self.confirmed.lock().confirm(committed, Instant::now());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use balsa_protocol::peer::ReadIndexResponse;
+    use bytes::Bytes;
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
+    use prost::Message;
+    use tonic::Status;
+
+    use super::*;
+    use crate::tests::{Rig, serve_as, until};
+
+    /// The address of a leader that confirms this index.
+    async fn leader_at(index: u64) -> String {
+        serve_as(move |_| async move {
+            let message = ReadIndexResponse { result: Some(Answer::Index(index)) }.encode_to_vec();
+            let data = Bytes::from([&[0, 0, 0, 0, message.len() as u8], &message[..]].concat());
+            let mut trailers = http::HeaderMap::new();
+            Status::ok("").add_header(&mut trailers).unwrap();
+            let frames = [Frame::data(data), Frame::trailers(trailers)].map(Ok::<_, Status>);
+            Ok(http::Response::new(tonic::body::Body::new(StreamBody::new(tokio_stream::iter(
+                frames,
+            )))))
+        })
+        .await
+    }
+
+    #[tokio::test]
+    async fn a_start_does_not_wait_for_an_index_that_only_an_earlier_leader_had() {
+        let Rig { base, .. } = &Rig::open().await;
+        base.cluster.bootstrap().await.unwrap();
+        until(|| base.applied.published() > 0).await;
+        base.cluster.follow(NodeId(1), &leader_at(99).await).await;
+        until(|| matches!(base.cluster.leader(), Leader::Other(..))).await;
+        base.quorum.start(&base.fatal);
+        until(|| base.quorum.committed() == Some(99)).await;
+        assert!(!base.lifecycle.is_recovered());
+        base.cluster.follow(NodeId(2), &leader_at(1).await).await;
+        until(|| base.lifecycle.is_recovered()).await;
     }
 }
