@@ -46,6 +46,7 @@ use balsa_consensus::raft::peers::Peers;
 use balsa_consensus::start::Error;
 use balsa_telemetry::metrics::{Meters, Metrics};
 use balsa_telemetry::traces::Traces;
+use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -208,7 +209,8 @@ impl Replica {
         traces.stop().await;
         // Otherwise the next start continues from the last checkpoint.
         if let Ok(closed) = closed {
-            closed?;
+            // A fault since the signal is the cause.
+            closed.map_err(|error| fatal.raised().now_or_never().map_or(error, Error::Fault))?;
         }
         let left = cluster.last_index().saturating_sub(applied.published());
         if left > 0 {

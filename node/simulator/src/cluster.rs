@@ -238,6 +238,10 @@ reserve_bytes = {RESERVE_BYTES}
                 ("damaged log", true)
             }
             run::Error::Node(Fault(_)) if has_damaged_log => ("damaged log", false),
+            // A node that was told to stop leaves the healing to its next start.
+            run::Error::Node(Fault(_)) if has_damaged_state && is_stopped => {
+                ("damaged state", false)
+            }
             run::Error::Node(Damaged(_) | Unhealed(_)) if has_damaged_state => {
                 ("damaged state", false)
             }
