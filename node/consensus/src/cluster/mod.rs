@@ -168,6 +168,13 @@ impl Cluster {
         }
     }
 
+    /// Whether this node has won the last election that its log knows of.
+    pub fn has_led_last(&self) -> bool {
+        self.log
+            .vote()
+            .is_some_and(|vote| vote.is_committed() && vote.leader_id.voted_for == self.own_id())
+    }
+
     /// Sets whether this node stands for elections.
     pub fn elect(&self, stands: bool) {
         self.raft.runtime_config().elect(stands);
@@ -446,6 +453,14 @@ impl Cluster {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let leads = metrics.state == ServerState::Leader;
         metrics.replication.filter(|_| leads).unwrap_or_default()
+    }
+
+    /// On the leader: whether a majority has answered a heartbeat that is younger than the lease.
+    pub fn hears_majority(&self) -> bool {
+        let (voters, ages) = (self.voters(), self.heartbeat_ages());
+        let is_heard = |id| ages.get(id).is_some_and(|age| *age <= self.election_timeout());
+        let silent = voters.iter().filter(|(id, _)| *id != self.own_id() && !is_heard(id));
+        silent.count() * 2 < voters.len()
     }
 
     /// On the leader: the age of the last heartbeat that each other member's Raft has answered. A

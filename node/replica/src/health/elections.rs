@@ -17,16 +17,21 @@ pub(crate) struct Elections {
     quorum: Arc<Quorum>,
     peers: Arc<PeerStatus>,
     clock: Arc<Clock>,
+    /// A leader that has restarted lets the others stand first. It would always be ahead of them,
+    /// since they wait for its lease, and so a leader that keeps crashing would keep winning.
+    yields_until: Option<Instant>,
 }
 
 impl Elections {
     pub(crate) fn new(base: &Base, peers: &Arc<PeerStatus>, clock: &Arc<Clock>) -> Arc<Self> {
+        let failover = 2 * base.cluster.election_timeout();
         Arc::new(Self {
             cluster: base.cluster.clone(),
             lifecycle: base.lifecycle.clone(),
             quorum: base.quorum.clone(),
             peers: peers.clone(),
             clock: clock.clone(),
+            yields_until: base.cluster.has_led_last().then(|| Instant::now() + failover),
         })
     }
 
@@ -43,7 +48,8 @@ impl Elections {
     /// One with a wrong clock stands only if there has been no leader for long: it may be the only
     /// one with all committed entries.
     pub(crate) fn update_elections(&self) {
-        let leaves = self.lifecycle.is_stopping() && self.cluster.voters().len() > 1;
+        let yields = self.yields_until.is_some_and(|until| Instant::now() < until);
+        let leaves = (yields || self.lifecycle.is_stopping()) && self.cluster.voters().len() > 1;
         let is_needed = self.quorum.misses_leader();
         let elect = (self.may_lead() || self.may_vote() && is_needed) && !leaves;
         self.cluster.elect(elect);

@@ -103,6 +103,7 @@ async fn compare_with_peers(
 ) {
     let mut ticks = every(INTERVAL);
     let (started, mut odd) = (Instant::now(), Vec::new());
+    elections.update_elections();
     loop {
         ticks.tick().await;
         peers.exchange_status().await;

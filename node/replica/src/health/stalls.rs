@@ -103,10 +103,9 @@ impl Stalls {
         let (mut ticks, mut in_time) = (every(lag::INTERVAL), (Instant::now(), None));
         loop {
             ticks.tick().await;
-            let (voters, ages, term) = (cluster.voters(), cluster.heartbeat_ages(), cluster.term());
+            let (voters, term) = (cluster.voters(), cluster.term());
             let others = || voters.iter().map(|(id, _)| *id).filter(|id| *id != cluster.own_id());
-            let is_late = |id: &_| ages.get(id).is_none_or(|age| *age > cluster.election_timeout());
-            if !cluster.is_leader() || others().filter(is_late).count() * 2 < voters.len() {
+            if !cluster.is_leader() || cluster.hears_majority() {
                 in_time = (Instant::now(), self.quorum.committed());
                 continue;
             }

@@ -269,8 +269,7 @@ impl Writes {
             _ => None,
         };
         if !self.knows_the_time() {
-            let learned = timeout_at(deadline.into(), self.learn_time());
-            Box::pin(learned).await.map_err(|_| ServiceError::NoLeader)?;
+            Box::pin(self.learn_time(deadline)).await?;
         }
         let watch = Stopwatch::start();
         let mut command = self.stamp(kind, self.applied.apply_version());
@@ -296,15 +295,20 @@ impl Writes {
 
     /// Waits until a new leader knows the time. Before that, log time would lack the outage that
     /// has just ended, and a lease that begins now would expire with the next entry.
-    async fn learn_time(&self) {
+    async fn learn_time(&self, deadline: Instant) -> Result<()> {
         let is_patient = || {
             let (term, mut learning) = (self.cluster.term(), self.learning_time.lock());
-            learning.take_if(|(of, _)| *of != term);
+            // A round without a majority is not one that has failed.
+            learning.take_if(|(of, _)| *of != term || !self.cluster.hears_majority());
             learning.get_or_insert((term, Instant::now())).1.elapsed() < LEARN_TIME_MAX
         };
         while !self.knows_the_time() && self.cluster.is_leader() && is_patient() {
+            if Instant::now() >= deadline {
+                return Err(ServiceError::NoLeader);
+            }
             tokio::time::sleep(RETRY_DELAY).await;
         }
+        Ok(())
     }
 
     async fn until_deposed(&self) {

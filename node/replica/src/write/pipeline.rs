@@ -198,8 +198,11 @@ impl Pipeline {
             // Reading a command counts once toward tokio's budget for this task. If each channel
             // and permit counted, the task would yield often, and Raft would get small batches.
             consume_budget().await;
-            if self.proposed.is_empty() {
-                self.writes.learn_time().await;
+            if self.proposed.is_empty() && self.next.is_some() {
+                let learned = self.writes.learn_time(Instant::now() + COMMAND_TIMEOUT).await;
+                if let Err(error) = learned {
+                    (self.next, self.error) = (None, Some(error));
+                }
             }
             self.propose_next().await;
             let has_room = self.next.is_none() && self.proposed.len() < STREAMED_COMMANDS_MAX;
