@@ -25,6 +25,7 @@ const FOUND: &[u64] = &[
     802,   // The cluster id cannot be stored, and the second attempt finds it in memory.
     954,   // A leader with a full disk crashes, restarts and wins, again and again.
     1152,  // A leader stops waiting for the time while it is cut off.
+    1451,  // A leader with a slow disk reaches only a bare majority.
     10010, // A restarted node waits for a read index that no later log reaches.
 ];
 

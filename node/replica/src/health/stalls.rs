@@ -5,6 +5,7 @@
 //! | | |
 //! |---|---|
 //! | a follower has been further on for [`OUTRUN_MAX`] | the leader hands over to it |
+//! | commits keep waiting for the leader's sync alone ([`Drag`]) | it hands over |
 //! | the log's disk has not answered for 3 s | the node is not ready |
 //! | the same, and another member has synced more | it hands over, and refuses calls |
 //! | nothing was committed for [`COMMIT_STALL_MAX`], and the others are a majority | it hands over |
@@ -31,6 +32,30 @@ const SLOW_BYTES_PER_MS: u64 = 512;
 const MESSAGE_BYTES: u64 = 4 * 1024 * 1024;
 /// Longer than a burst of late answers after a pause.
 const LATE_MAX: Duration = Duration::from_secs(2);
+
+/// Notices that a leader's slow syncs keep holding back commits, although each ends in time. They
+/// do if it reaches only a bare majority, and so must count itself.
+#[derive(Debug, Default)]
+struct Drag {
+    /// What the fastest follower had synced at the previous tick.
+    goal: u64,
+    /// Ticks at which that was neither synced here nor committed, less the other ticks.
+    late: u32,
+}
+
+impl Drag {
+    /// Notes the indexes of a tick. Returns whether it is time to hand over.
+    fn update(&mut self, follower: u64, synced: u64, committed: u64) -> bool {
+        let is_late = std::mem::replace(&mut self.goal, follower) > synced.max(committed);
+        self.late = match is_late {
+            true => self.late + 1,
+            // Equally slow disks take turns, and another leader would do no better.
+            false if synced > follower => 0,
+            false => self.late.saturating_sub(1),
+        };
+        is_late && lag::INTERVAL * self.late >= OUTRUN_MAX
+    }
+}
 
 /// Hands over when this node holds the cluster back.
 pub(crate) struct Stalls {
@@ -60,7 +85,7 @@ impl Stalls {
     pub(super) async fn watch_stalls(&self) {
         let (cluster, disks) = (&self.cluster, self.volume.disks());
         let (mut ticks, mut lag, mut was_stalled) = (every(lag::INTERVAL), Lag::default(), false);
-        let mut moved = (None, Instant::now());
+        let (mut moved, mut drag) = ((None, Instant::now()), Drag::default());
         loop {
             ticks.tick().await;
             let (own, now) = (self.progress(), Instant::now());
@@ -83,12 +108,18 @@ impl Stalls {
                 moved = (replication, now);
             }
             if !cluster.is_leader() || FailPoint::HungLeader.is_on() {
+                drag = Drag::default();
                 continue;
             }
+            let committed = self.quorum.committed().unwrap_or(0);
+            let drags =
+                drag.update(self.best_matched(), synced.map_or(0, |id| id.index), committed);
             if is_outrun {
                 self.hand_over(own + 1, "it syncs or applies the log later than a follower").await;
             } else if let Some(why) = stuck {
                 self.hand_over(0, &why).await;
+            } else if drags {
+                self.hand_over(0, "commits keep waiting for its slow disk").await;
             } else if self.is_replication_stuck(now - moved.1) {
                 self.hand_over(0, "its heartbeats reach a majority, but its entries do not").await;
             }
@@ -144,6 +175,13 @@ impl Stalls {
             && able.count() > voters.len() / 2
     }
 
+    /// The last index that another voter has synced.
+    fn best_matched(&self) -> u64 {
+        let (voters, matched) = (self.cluster.voters(), self.cluster.matched());
+        let others = voters.iter().filter(|(id, _)| *id != self.cluster.own_id());
+        others.filter_map(|(id, _)| Some(matched.get(id)?.as_ref()?.index)).max().unwrap_or(0)
+    }
+
     /// The last index that is both synced and applied here.
     fn progress(&self) -> u64 {
         let storage = &self.volume;
@@ -161,5 +199,35 @@ impl Stalls {
             tracing::warn!("this node has given up its leadership: {why}");
             self.cluster.resign(term);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With an entry at each tick: what a disk has synced that takes `ticks` for a sync.
+    fn synced(tick: u64, ticks: u64, phase: u64) -> u64 {
+        tick - (tick + phase) % ticks - ticks
+    }
+
+    fn ticks_to_hand_over(indexes: impl Fn(u64) -> [u64; 3]) -> Option<usize> {
+        let mut drag = Drag::default();
+        (100..1000).map(indexes).position(|[other, own, commit]| drag.update(other, own, commit))
+    }
+
+    #[test]
+    fn a_leader_hands_over_only_if_its_disk_alone_holds_commits_back() {
+        for ticks in [2, 8] {
+            let own = |tick| synced(tick, ticks, 0);
+            assert_eq!(ticks_to_hand_over(|tick| [tick, own(tick), own(tick)]), Some(12));
+            assert_eq!(ticks_to_hand_over(|tick| [tick, own(tick), tick]), None);
+            for phase in 0..ticks {
+                let other = |tick| synced(tick, ticks, phase);
+                let both = |tick| [other(tick), own(tick), own(tick).min(other(tick))];
+                assert_eq!(ticks_to_hand_over(both), None);
+            }
+        }
+        assert_eq!(ticks_to_hand_over(|tick| [tick, tick - 1, tick - 1]), None);
     }
 }
