@@ -1,4 +1,4 @@
-"""The alerts and the dashboard in k8s/overlays/monitoring, checked with Prometheus' promtool.
+"""The alerts and the dashboard in k8s/overlays/monitoring and k8s/prometheus, with promtool.
 
 node/tests/cluster/measured.rs compares the names of metrics and labels with those of a real node.
 """
@@ -12,6 +12,7 @@ import yaml
 from conftest import ROOT, rendered
 
 MONITORING = ROOT / "k8s/overlays/monitoring"
+PLAIN = ROOT / "k8s/prometheus"
 RULES = yaml.safe_load((MONITORING / "prometheusrule.yaml").read_text())["spec"]
 ALERTS = {rule["alert"]: rule for group in RULES["groups"] for rule in group["rules"]}
 DASHBOARD = json.loads((MONITORING / "dashboard.json").read_text())
@@ -43,8 +44,38 @@ def labels_text(labels):
 
 
 def test_alerts_fire_when_they_should_and_only_then(write):
+    check_firing(write, RULES, (ROOT / "k8s/tests/alerts.yaml").read_text())
+
+
+def test_the_same_alerts_fire_without_the_labels_of_kubernetes(write):
+    text = (ROOT / "k8s/tests/alerts.yaml").read_text()
+    for old, new in {
+        r".*(kube_cronjob|BalsaBackupOld).*\n": "",
+        r',job="balsa-headless"|, job: balsa-headless|namespace="a",(?=pod="web")': "",
+        r'namespace(="|: )a\b': r"job\1balsa",
+        r'namespace(="|: )': r"job\1balsa-",
+        r"\bpod\b": "instance",
+    }.items():
+        text = re.sub(old, new, text)
+    check_firing(write, yaml.safe_load((PLAIN / "balsa.rules.yml").read_text()), text)
+
+
+def test_the_rules_for_plain_prometheus_are_up_to_date():
+    text = subprocess.check_output([PLAIN / "generate"], text=True)
+    assert (PLAIN / "balsa.rules.yml").read_text() == text, "see k8s/prometheus/generate"
+    assert re.findall("namespace|pod|kube|headless", text) == []
+
+
+def test_the_documented_scrape_configuration_is_valid():
+    code, output = promtool("check", "config", "--lint-fatal", PLAIN / "prometheus.yml")
+    assert code == 0 and f"{len(ALERTS) - 1} rules found" in output, output
+    assert (PLAIN / "prometheus.yml").read_text() in (ROOT / "docs/alerts.md").read_text()
+
+
+def check_firing(write, rules, text):
     """alerts.yaml lists the alerts that fire at the end of each test, or at the time `at`."""
-    tests = yaml.safe_load((ROOT / "k8s/tests/alerts.yaml").read_text())
+    tests = yaml.safe_load(text)
+    alerts = [rule["alert"] for group in rules["groups"] for rule in group["rules"]]
     fired = set()
     for test in tests["tests"]:
         expected, time = test.pop("alert_rule_test"), test.pop("at", "119m")
@@ -52,7 +83,7 @@ def test_alerts_fire_when_they_should_and_only_then(write):
         fired |= expected.keys()
         # promtool's own tests of alerts also compare all labels and texts.
         test["promql_expr_test"] = []
-        for alert in ALERTS:
+        for alert in alerts:
             series = expected.get(alert, [])
             names = ", ".join(["alertname", *(series[0] if series else [])])
             query = f'ALERTS{{alertname="{alert}", alertstate="firing"}}'
@@ -63,8 +94,8 @@ def test_alerts_fire_when_they_should_and_only_then(write):
             test["promql_expr_test"].append(
                 {"expr": f"count by ({names}) ({query})", "eval_time": time, "exp_samples": samples}
             )
-    assert fired == ALERTS.keys(), "each alert has a test in which it fires"
-    write("rules.yaml", RULES)
+    assert fired == set(alerts), "each alert has a test in which it fires"
+    write("rules.yaml", rules)
     code, output = promtool("test", "rules", write("test.yaml", tests))
     assert code == 0, output
 

@@ -1,0 +1,351 @@
+# Alerts for Prometheus. Each cluster is one scrape job, named `balsa` or `balsa-NAME`.
+# docs/alerts.md has a scrape configuration, and describes what to do.
+#
+# k8s/prometheus/generate writes this file from k8s/overlays/monitoring/prometheusrule.yaml.
+groups:
+  - name: balsa
+    rules:
+      # A leader that has lost its majority still reports the role, so this uses confirmed
+      # leadership.
+      - alert: BalsaNoLeader
+        expr: max by (job) (balsa_raft_leader_known) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Balsa in job {{ $labels.job }} has no leader
+          description: No majority has confirmed a leader for a minute. Commands and linearizable queries fail.
+          runbook: docs/alerts.md#balsanoleader
+
+      # Without targets there are no series for the other rules. This alert ends after
+      # six hours; silence it before you delete a cluster.
+      - alert: BalsaGone
+        expr: |-
+          group by (job) (last_over_time(up{job=~"balsa(-.+)?"}[6h]))
+          unless group by (job) (up{job=~"balsa(-.+)?"})
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: All nodes of Balsa in job {{ $labels.job }} are gone
+          description: Prometheus finds no target, but did within the last six hours. Nothing is served.
+          runbook: docs/alerts.md#balsagone
+
+      - alert: BalsaNodeDown
+        expr: up{job=~"balsa(-.+)?"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not answer
+          description: Prometheus has received no metrics from it for two minutes. With three nodes, one more failure stops all commands.
+          runbook: docs/alerts.md#balsanodedown
+
+      # If any node reaches the peer, the network is at fault, not the peer.
+      - alert: BalsaNodeLost
+        expr: max by (job, peer) (balsa_peer_reachable) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Balsa node {{ $labels.peer }} in job {{ $labels.job }} is unreachable
+          description: No other node has heard from it for two minutes.
+          runbook: docs/alerts.md#balsanodelost
+
+      - alert: BalsaNodeNotReady
+        expr: balsa_ready == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} is not ready
+          description: It runs, but has not been ready for clients for five minutes. balsa_ready_check and /readyz?verbose show why.
+          runbook: docs/alerts.md#balsanodenotready
+
+      # Counted by the leader. Clusters of one or two nodes are excluded: they can never lose one.
+      - alert: BalsaFewVoters
+        expr: |-
+          balsa_raft_voters_reachable - floor(balsa_raft_voters / 2) <= 1
+          and balsa_raft_voters > 2
+          and on (job, instance) balsa_raft_role{role="leader"} == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Balsa in job {{ $labels.job }} cannot lose another node
+          description: Only a bare majority of the voters is reachable, or less. One more failure stops all commands.
+          runbook: docs/alerts.md#balsafewvoters
+
+      - alert: BalsaShrunk
+        expr: max by (job) (balsa_cluster_shrunk) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Balsa in job {{ $labels.job }} has shrunk, and survives no failure
+          description: It had three voters or more, and has one or two now. Check cluster.replicas.
+          runbook: docs/alerts.md#balsashrunk
+
+      - alert: BalsaFenced
+        expr: balsa_fenced == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has fenced itself
+          description: Its state differs from the majority's, because of its disk, its memory or a bug in Balsa. It serves nothing.
+          runbook: docs/alerts.md#balsafenced
+
+      # Healing often takes less than a scrape interval. For a day after it, more damage stops the node.
+      - alert: BalsaStateDamaged
+        expr: balsa_state_damaged == 1 or (balsa_state_healed_seconds > 0) > time() - 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: The state of Balsa node {{ $labels.instance }} in job {{ $labels.job }} was damaged
+          description: It is healing, or has healed within the last day. Its disk or its memory may be failing.
+          runbook: docs/alerts.md#balsastatedamaged
+
+      - alert: BalsaScrubStalled
+        expr: increase(balsa_scrub_read_bytes_total[1h]) == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not verify its state
+          description: Its scrub has read nothing for an hour, so damage may go unnoticed.
+          runbook: docs/alerts.md#balsascrubstalled
+
+      - alert: BalsaStatesDiffer
+        expr: max by (job) (balsa_states_undecided) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: The states of the Balsa nodes in job {{ $labels.job }} differ
+          description: None of the states has a majority, so the right one is unknown. No command is accepted.
+          runbook: docs/alerts.md#balsastatesdiffer
+
+      - alert: BalsaLag
+        expr: balsa_raft_lag_seconds > 5
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} is behind
+          description: It has not applied entries that were committed {{ $value | humanizeDuration }} ago. Its queries wait.
+          runbook: docs/alerts.md#balsalag
+
+      # A lag that shrinks is a follower that is catching up.
+      - alert: BalsaFollowerBehind
+        expr: balsa_peer_lag_entries > 10000 and delta(balsa_peer_lag_entries[10m]) >= 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.peer }} in job {{ $labels.job }} does not catch up with the log
+          description: "{{ $value }} entries of the leader's log are not on its disk, and the number is not falling."
+          runbook: docs/alerts.md#balsafollowerbehind
+
+      # Each command waits for at least two syncs.
+      - alert: BalsaSlowDisk
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(balsa_log_fsync_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is slow
+          description: One in a hundred syncs of its log takes {{ $value | humanizeDuration }} or more.
+          runbook: docs/alerts.md#balsaslowdisk
+
+      - alert: BalsaDiskStalled
+        expr: balsa_disk_stall_seconds > 10
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not answer
+          description: An operation on it has been waiting for {{ $value | humanizeDuration }}.
+          runbook: docs/alerts.md#balsadiskstalled
+
+      - alert: BalsaDiskFull
+        expr: balsa_ready_check{check="disk_space"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The volume of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is full
+          description: Less than storage.reserve_bytes is free. Commands that enlarge the state are refused.
+          runbook: docs/alerts.md#balsadiskfull
+
+      # The log grows and is trimmed continuously, hence six hours. It needs up to 1.5 GiB, and a
+      # snapshot as much as the state.
+      - alert: BalsaDiskFilling
+        expr: |-
+          (
+            predict_linear(balsa_filesystem_available_bytes[6h], 24 * 3600) < 0
+            and balsa_filesystem_available_bytes / balsa_filesystem_size_bytes < 0.4
+          )
+          or balsa_filesystem_available_bytes / balsa_filesystem_size_bytes < 0.1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The volume of Balsa node {{ $labels.instance }} in job {{ $labels.job }} fills up
+          description: Less than a tenth is free, or it will be full within a day at the rate of the last six hours.
+          runbook: docs/alerts.md#balsadiskfilling
+
+      - alert: BalsaFileProblem
+        expr: balsa_files_problems > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A file of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is wrong
+          description: A revocation may have no effect, and the node may not start again. balsa status shows what is wrong.
+          runbook: docs/alerts.md#balsafileproblem
+
+      - alert: BalsaFilesDiffer
+        expr: balsa_files_differ == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The files of Balsa node {{ $labels.instance }} in job {{ $labels.job }} differ from the majority's
+          description: Its modules, limits or access rules have no effect.
+          runbook: docs/alerts.md#balsafilesdiffer
+
+      - alert: BalsaOpen
+        expr: max by (job) (balsa_access_open) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa in job {{ $labels.job }} has no access rules
+          description: Anyone who can reach its client port may call all modules.
+          runbook: docs/alerts.md#balsaopen
+
+      - alert: BalsaIssuerFailing
+        expr: balsa_issuer_failing == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} cannot get the keys of {{ $labels.issuer }}
+          description: New keys are not known, and the last ones expire. balsa status shows why, and when.
+          runbook: docs/alerts.md#balsaissuerfailing
+
+      - alert: BalsaModuleRefused
+        expr: max by (job, module, by) (balsa_module_refused) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} was refused
+          description: The files name it, but {{ $labels.by }} refused it. The active module stays. balsa status shows why.
+          runbook: docs/alerts.md#balsamodulerefused
+
+      # The hash of the built-in module is `embedded`, which never equals that of the active one.
+      - alert: BalsaModuleNotActive
+        expr: |-
+          balsa_module_desired{hash!="embedded"}
+          unless on (job, instance, module, hash) balsa_module_active
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} is not the desired one
+          description: The files of node {{ $labels.instance }} have {{ $labels.hash }}, and may differ from the majority's.
+          runbook: docs/alerts.md#balsamodulenotactive
+
+      - alert: BalsaModuleStalled
+        expr: max by (job, module, task) (balsa_module_stalled) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} has stalled
+          description: A task of the kind {{ $labels.task }} keeps failing, or is overdue. balsa module list shows why.
+          runbook: docs/alerts.md#balsamodulestalled
+
+      - alert: BalsaClockOff
+        expr: balsa_clock_off == 1 or abs(balsa_clock_offset_seconds) > 2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The clock of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is wrong
+          description: It differs from the other nodes' clocks. Above five seconds, the node leads only if no other can.
+          runbook: docs/alerts.md#balsaclockoff
+
+      # Each election counts twice: the old leader is lost, the new one is known.
+      - alert: BalsaElections
+        expr: max by (job) (increase(balsa_raft_leader_changes_total[30m])) > 8
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa in job {{ $labels.job }} often changes its leader
+          description: There were four or more elections in half an hour. Commands wait during each.
+          runbook: docs/alerts.md#balsaelections
+
+      - alert: BalsaOverloaded
+        expr: balsa_pending / balsa_pending_limit > 0.8
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has too many pending {{ $labels.queue }}
+          description: "{{ $value | humanizePercentage }} of the limit is in use. At the limit, calls wait or are refused."
+          runbook: docs/alerts.md#balsaoverloaded
+
+      # Without the codes that modules return.
+      - alert: BalsaCallsFail
+        expr: |-
+          sum by (job) (
+            rate(balsa_commands_total{code=~"UNAVAILABLE|INTERNAL|DATA_LOSS|UNKNOWN|RESOURCE_EXHAUSTED"}[5m])
+          )
+          / sum by (job) (rate(balsa_commands_total[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the commands of Balsa in job {{ $labels.job }} fail"
+          description: These are errors of the nodes and traps of modules. balsa_commands_total shows method and code.
+          runbook: docs/alerts.md#balsacallsfail
+
+      - alert: BalsaKeysFull
+        expr: max by (job) (balsa_sessions / balsa_sessions_limit) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa in job {{ $labels.job }} has nearly reached its limit of idempotency keys
+          description: "{{ $value | humanizePercentage }} of the limit is in use. Commands with keys are slower, or are refused."
+          runbook: docs/alerts.md#balsakeysfull
+
+      # cert-manager renews certificates earlier. For certificates that are valid for less than
+      # two months, use a shorter time.
+      - alert: BalsaCertificateExpires
+        expr: balsa_certificate_expires_seconds - time() < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Certificate of Balsa node {{ $labels.instance }} in job {{ $labels.job }} expires soon
+          description: "Time left: {{ $value | humanizeDuration }}. Then other nodes and clients refuse to connect."
+          runbook: docs/alerts.md#balsacertificateexpires
+
+      - alert: BalsaPanics
+        expr: increase(balsa_panics_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has met a bug
+          description: A panic has ended a call or a connection. The node's log has the details.
+          runbook: docs/alerts.md#balsapanics
+
+      - alert: BalsaRestarts
+        expr: changes(process_start_time_seconds{job=~"balsa(-.+)?"}[30m]) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} restarts repeatedly
+          description: It restarted more than twice in half an hour. The last lines of its log before each start show why.
+          runbook: docs/alerts.md#balsarestarts
