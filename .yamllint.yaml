@@ -1,5 +1,7 @@
 # For the manifests and docker/compose.yaml, in `make test-manifests`.
 extends: default
+# Not YAML until Helm has rendered them.
+ignore: [k8s/helm/balsa/templates]
 rules:
   # Files with one document need no marker.
   document-start: disable

@@ -1,0 +1,37 @@
+{{/* The modules as JSON: {NAME: {"path": ..., "base64": ...}}. */}}
+{{- define "balsa.modules" }}
+  {{- $modules := dict }}
+  {{- if .Values.kvstore.enabled }}
+    {{- $base64 := .Files.Get "files/kvstore.wasm" | b64enc }}
+    {{- $_ := set $modules "kvstore-wasm" (dict "path" "kvstore.wasm" "base64" $base64) }}
+  {{- end }}
+  {{- $size := .Values.config | default "" | len }}
+  {{- range .Values.files }}
+    {{- $size = add $size (len .) }}
+  {{- end }}
+
+  {{- range $name, $text := .Values.modules }}
+    {{- if not $text }}{{ continue }}{{ end }}
+    {{- $bytes := regexReplaceAll "[\\s\ufeff]" $text "" | b64dec }}
+    {{- $isCompressed := hasPrefix "\x28\xb5\x2f\xfd" $bytes }}
+    {{- /* Helm stores values as JSON. A binary one would install, and be damaged in an upgrade. */}}
+    {{- if not (or $isCompressed (hasPrefix "\x00asm" $bytes)) }}
+      {{- fail (print "modules." $name " is not a .wasm or .wasm.zst in base64; run `base64 <FILE >"
+        $name ".b64`, and pass `--set-file modules." $name "=" $name ".b64`") }}
+    {{- end }}
+    {{- /* With the prefix, a module named `kvstore` has another file than `kvstore-wasm`. */}}
+    {{- $path := print "module-" $name (ternary ".wasm.zst" ".wasm" $isCompressed) }}
+    {{- $_ := set $modules $name (dict "path" $path "base64" (b64enc $bytes)) }}
+    {{- $size = add $size (len $bytes) }}
+  {{- end }}
+
+  {{- /*
+  Helm's Secret holds 768 KiB after gzip. It has each file twice, in the values and in the manifest,
+  and the chart with the key/value store takes about 180 KiB.
+  */}}
+  {{- if gt $size (mul 280 1024) }}
+    {{- fail (cat "modules, config and files have" (div (add $size 1023) 1024) "KiB, but a release"
+      "holds 280 KiB; compress modules with `zstd -19`, or see docs/helm.md#large-modules") }}
+  {{- end }}
+  {{- toJson $modules }}
+{{- end }}

@@ -1,0 +1,95 @@
+{{- /* k8s/base/client.yaml explains these settings. */}}
+{{- if .Values.client.enabled }}
+{{- $name := include "balsa.name" . }}
+{{- $tls := (include "balsa.toml" . | fromToml).tls }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-client
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "balsa.labels" . | nindent 4 }}
+    app.kubernetes.io/name: {{ $name }}
+    app.kubernetes.io/component: client
+spec:
+  replicas: 1
+  revisionHistoryLimit: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: {{ $name }}
+      app.kubernetes.io/component: client
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: {{ $name }}
+        app.kubernetes.io/component: client
+    spec:
+      serviceAccountName: {{ $name }}
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 5
+      securityContext: {{- omit .Values.podSecurityContext "fsGroupChangePolicy" | toYaml | nindent 8 }}
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: client
+          image: {{ include "balsa.image" (list . .Values.client.image) }}
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
+          env:
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: BALSA_ENDPOINTS
+              value: "{{ $name }}.$(POD_NAMESPACE).svc.{{ .Values.clusterDomain }}.:6000"
+            {{- if eq $tls.clients "required" }}
+            - name: BALSA_CA
+              value: /etc/balsa/ca.crt
+            {{- end }}
+            {{- with .Values.client.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          readinessProbe:
+            exec:
+              command: ["test", "-e", "/tmp/checked"]
+            periodSeconds: 2
+            timeoutSeconds: 10
+          resources: {{- toYaml .Values.client.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+            - name: identity
+              mountPath: /etc/balsa
+              readOnly: true
+      volumes:
+        - name: tmp
+          emptyDir:
+            sizeLimit: 256Mi
+        - name: identity
+          projected:
+            sources:
+              - secret:
+                  name: {{ include "balsa.secretName" . }}
+                  optional: true
+                  items:
+                    - key: ca.crt
+                      path: ca.crt
+              - serviceAccountToken:
+                  audience: balsa
+                  expirationSeconds: 3600
+                  path: token
+{{- end }}

@@ -1,0 +1,104 @@
+# With these defaults, a release named `balsa` equals k8s/base. docs/helm.md has examples.
+
+# --- Files: servers reload these without a restart ------------------------------------------------
+
+# TOML, which is merged over k8s/base/balsa.toml: --set-file config=balsa.toml
+config: ""
+
+# Modules by name, each a .wasm or .wasm.zst in base64: --set-file modules.counter=counter.b64
+# An empty value removes a module. With `config` and `files`, they can have 280 KiB.
+modules: {}
+
+# Serve the key/value store, too. `modules.kvstore-wasm` replaces its code.
+kvstore:
+  enabled: true
+
+# Text files that `config` names, such as jwks.json, by name.
+files: {}
+
+# --- Servers --------------------------------------------------------------------------------------
+
+# Number of pods, 1 to 9; use an odd one.
+replicas: 3
+# Number of Raft members; 0 means `replicas`. To remove servers, lower this first.
+members: 0
+
+# When the image or another setting of the pods changes, only servers with this ordinal or a higher
+# one restart: by default none. With 0, Kubernetes restarts all in turn, even while one is down.
+partition: 9
+
+image:
+  repository: balsa
+  # Default: the chart's appVersion. It can end with @sha256:DIGEST.
+  tag: ""
+  # Also for the client.
+  pullPolicy: ""
+
+# Keep both values for memory equal. With a CPU limit, a throttled leader misses heartbeats.
+resources:
+  requests: {cpu: 250m, memory: 512Mi, ephemeral-storage: 64Mi}
+  limits: {memory: 512Mi, ephemeral-storage: 1Gi}
+
+# The volume of each server. Kubernetes refuses later changes.
+storage:
+  size: 8Gi
+  # Default: the cluster's default class.
+  className: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. Default: NAME-tls. `[tls]` in `config` has the modes.
+  secretName: ""
+
+affinity: {}
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+# Servers need this token only to get the keys of Kubernetes' issuer (docs/security.md#pods).
+automountServiceAccountToken: false
+
+# --- Network --------------------------------------------------------------------------------------
+
+# NAME, with which the names of all objects begin. Default: RELEASE-balsa, or RELEASE if that
+# contains "balsa". Another name is another cluster, with new volumes.
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+networkPolicy:
+  enabled: true
+  # Sources that may reach the ports for clients and metrics, besides the pods of this namespace.
+  from: []
+
+# --- The client -----------------------------------------------------------------------------------
+
+# A pod that checks the cluster when it starts, and then waits for `kubectl exec`.
+client:
+  enabled: true
+  image:
+    repository: balsa-client
+    # Default: image.tag, without its digest.
+    tag: ""
+  resources:
+    requests: {cpu: 10m, memory: 128Mi, ephemeral-storage: 16Mi}
+    limits: {cpu: "1", memory: 128Mi, ephemeral-storage: 384Mi}
+  extraEnv: []
+
+# --- Servers and client ---------------------------------------------------------------------------
+
+imagePullSecrets: []
+nodeSelector: {}
+tolerations: []
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
