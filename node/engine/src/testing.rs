@@ -411,7 +411,7 @@ impl Database {
     /// Makes what has changed in `txn` durable, all together.
     pub fn checkpoint(&mut self, txn: &mut Txn) -> Result<(), storage::Error> {
         let written = self.begin_checkpoint(txn).write()?;
-        self.end_checkpoint(txn, written);
+        self.end_checkpoint(txn, written)?;
         Ok(())
     }
 }

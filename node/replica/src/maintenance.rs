@@ -1,4 +1,4 @@
-//! Checkpoints by time, the length of the log, and the file with the members' addresses.
+//! Checkpoints by time, compaction, the length of the log, and the file with the members' addresses.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ impl Maintenance {
         start!(fatal, keep, self => maintain_storage, note_members);
     }
 
-    /// Makes checkpoints by time, and trims the log. Runs until the node stops; both may wait for
-    /// the disk.
+    /// Makes checkpoints by time, compacts the state file, and trims the log. Runs until the node
+    /// stops; each may wait for the disk.
     async fn maintain_storage(&self) {
         let storage = &self.volume;
         let mut seconds = every(Duration::from_secs(1));
@@ -46,8 +46,9 @@ impl Maintenance {
         loop {
             seconds.tick().await;
             let now = period();
-            if replace(&mut checkpointed, now) != now
-                && storage.applier().begin_checkpoint().await.is_err()
+            let is_due = replace(&mut checkpointed, now) != now;
+            if storage.applier().compact(storage.space().room_for_copy()).await.is_err()
+                || is_due && storage.applier().begin_checkpoint().await.is_err()
             {
                 // The apply thread has reported its fault, or the node closes.
                 return;

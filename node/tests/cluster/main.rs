@@ -42,6 +42,7 @@ mod bootstrapped;
 mod clients;
 mod clock;
 mod command_line;
+mod compacted;
 mod conformance;
 mod console;
 mod containers;

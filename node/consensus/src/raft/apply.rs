@@ -149,6 +149,17 @@ impl Applier {
         self.run(ApplyThread::begin_checkpoint).await
     }
 
+    /// Advances a compaction of the state file, if one is due and fits into `room_bytes`.
+    /// Call it once a second.
+    pub async fn compact(&self, room_bytes: u64) -> io::Result<()> {
+        let step = move |thread: &mut ApplyThread| {
+            thread.end_checkpoint()?;
+            let is_due = thread.state_machine.allow_compaction(room_bytes);
+            if is_due { thread.begin_checkpoint() } else { Ok(()) }
+        };
+        self.run(step).await
+    }
+
     /// A checkpoint with at least everything that was applied when this was called. openraft may
     /// purge the log up to it. Entries are applied while it is written.
     pub(super) async fn snapshot(&self) -> io::Result<Option<Snapshot>> {

@@ -14,12 +14,14 @@ use std::thread;
 use balsa_protocol::raft::LogId;
 
 use super::StateMachine;
-use crate::storage::{Frozen, Written};
+use crate::storage::{Frozen, Offer, Written};
 use crate::wasm::HostFault;
 
 /// Deleted rows that scans may step over before a checkpoint removes them. That takes some
 /// milliseconds in all, about as long as a small checkpoint.
 const SKIPPED_MAX: u64 = 100_000;
+/// Bytes of rows for a step of a compaction, and so its rate per second on an idle node.
+const STEP_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub(super) struct Checkpoints {
     /// Memory for changes until a checkpoint must begin.
@@ -62,6 +64,14 @@ impl StateMachine {
         self.is_full() || self.txn.view().skipped() >= SKIPPED_MAX
     }
 
+    /// Lets checkpoints compact the state file, with `room_bytes` of the disk. Call it once a
+    /// second. Returns whether a checkpoint should begin for that.
+    pub fn allow_compaction(&mut self, room_bytes: u64) -> bool {
+        let step_bytes = STEP_BYTES_MAX.min(self.checkpoints.bytes_max / 2) as u64;
+        self.database.offer(Offer { room_bytes, step_bytes });
+        self.database.is_compaction_due()
+    }
+
     /// Whether the memory for changes is full.
     pub(super) fn is_full(&self) -> bool {
         // Views from before a checkpoint keep its changes in memory, which leaves less for others.
@@ -83,10 +93,11 @@ impl StateMachine {
     }
 
     /// Begins a checkpoint of everything applied so far, to be written on another thread. `None` if
-    /// the last one has it all, or is still being written.
+    /// the last one is still being written, or if it has it all and no compaction is due.
     pub fn begin_checkpoint(&mut self) -> Result<Option<Checkpoint>, HostFault> {
         self.end_checkpoint(self.is_full())?;
-        let last = self.last_applied().filter(|last| self.checkpoints.durable != Some(*last));
+        let is_durable = self.checkpoints.durable == self.last_applied();
+        let last = self.last_applied().filter(|_| !is_durable || self.database.is_compaction_due());
         let (None, Some(last)) = (&self.checkpoints.writing, last) else { return Ok(None) };
         let (sender, written) = mpsc::channel();
         self.checkpoints.writing = Some(Writing { last, written });
@@ -102,8 +113,8 @@ impl StateMachine {
         }
         let writing = self.checkpoints.writing.as_ref();
         if let Some((last, written)) = writing.and_then(|one| one.result(wait)) {
-            assert!(Some(last) > self.checkpoints.durable, "checkpoint {last} is an old one");
-            let memory = self.database.end_checkpoint(&mut self.txn, written?);
+            assert!(Some(last) >= self.checkpoints.durable, "checkpoint {last} is an old one");
+            let memory = self.database.end_checkpoint(&mut self.txn, written?)?;
             (self.checkpoints.writing, self.checkpoints.durable) = (None, Some(last));
             self.publish();
             // Freeing many thousands of rows takes time, and entries would wait.
@@ -113,12 +124,14 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Makes everything applied so far durable, on this thread; see [`Checkpoint::write`].
+    /// Makes everything applied so far durable, on this thread; see [`Checkpoint::write`]. Cancels
+    /// a compaction, which would delay that.
     pub fn checkpoint(
         &mut self,
         wait_log_flushed: &mut dyn FnMut(LogId) -> Result<(), HostFault>,
     ) -> Result<(), HostFault> {
         self.end_checkpoint(true)?;
+        self.database.cancel_compaction();
         if let Some(checkpoint) = self.begin_checkpoint()? {
             self.database.hurry();
             checkpoint.write(wait_log_flushed);

@@ -8,10 +8,13 @@
 //! that is ahead of its log.
 //!
 //! **Snapshots.** A received snapshot is a database file of its own, complete and durable before
-//! [`Database::install`] makes it the state: a crash leaves the old state or the new one.
+//! [`Database::install`] makes it the state: a crash leaves the old state or the new one. So is
+//! the copy that a [`compaction`] makes.
 //!
 //! After a failure it is not known which state a restart would find. The owner then writes nothing
 //! more, and stops.
+
+mod compaction;
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,12 +24,15 @@ use std::thread::{self, Thread};
 
 use redb::{Durability, ReadableDatabase, TableDefinition, WriteTransaction};
 
+pub(crate) use self::compaction::Offer;
+use self::compaction::{Compaction, Step, Stepped};
 use super::damage::Reporter;
 use super::directory::Directory;
 use super::disk::Seal;
 use super::pace::Pace;
 use super::pages::{Backend, Pages};
 use super::scrub::Scrub;
+use super::usage::{Usage, row_bytes};
 use super::view::Base;
 use super::{Disk, Error, Overlay, ReadView, Report, Scrubbed, Txn, io_error};
 
@@ -35,14 +41,6 @@ use super::{Disk, Error, Overlay, ReadView, Report, Scrubbed, Txn, io_error};
 pub(super) const STATE: TableDefinition<'static, &'static [u8], &'static [u8]> =
     TableDefinition::new("balsa.state.1");
 
-/// Facts about this file that are no part of the state: [`REUSABLE`].
-const FILE: TableDefinition<'static, &'static str, u64> = TableDefinition::new("balsa.file.1");
-/// Bytes of deleted rows. The file does not shrink, but new rows reuse their pages.
-const REUSABLE: &str = "reusable";
-
-/// What a row costs a B-tree page besides its bytes, for `REUSABLE`.
-const ROW_OVERHEAD_BYTES: u64 = 16;
-
 /// The state of this node as of the last checkpoint.
 pub struct Database {
     layout: Layout,
@@ -50,7 +48,8 @@ pub struct Database {
     watch: Watch,
     reporter: Arc<Reporter>,
     scrubbed: Scrubbed,
-    reusable_bytes: u64,
+    usage: Usage,
+    compaction: Compaction,
     /// Earlier checkpoints, which views may still read.
     replaced: Vec<Weak<Base>>,
 }
@@ -70,13 +69,15 @@ pub(crate) struct Frozen {
     pages: Arc<Pages>,
     rows: Overlay,
     /// That of the file before these changes.
-    reusable_bytes: u64,
+    usage: Usage,
+    step: Option<Step>,
 }
 
 /// The file after these changes.
 pub(crate) struct Written {
     base: Arc<Base>,
-    reusable_bytes: u64,
+    usage: Usage,
+    stepped: Option<Stepped>,
 }
 
 /// A database that is being received; it becomes the state by [`Database::install`], or is
@@ -85,6 +86,7 @@ pub struct Incoming {
     layout: Layout,
     paths: [PathBuf; 2],
     file: Option<OpenFile>,
+    usage: Usage,
 }
 
 /// One open redb file. Sealed when dropped.
@@ -134,11 +136,11 @@ impl Database {
                 reporter.report(text);
             }
         })?;
-        let (scrubbed, replaced) = (Scrubbed::default(), Vec::new());
+        let (scrubbed, usage, compaction, replaced) = Default::default();
         let mut database =
-            Self { layout, file, watch, reporter, scrubbed, reusable_bytes: 0, replaced };
+            Self { layout, file, watch, reporter, scrubbed, usage, compaction, replaced };
         database.watch_file()?;
-        database.reusable_bytes = reusable_bytes(&database.file.redb)?;
+        database.usage = Usage::load(&database.file.redb)?;
         database.fill_cache()?;
         Ok(database)
     }
@@ -201,7 +203,7 @@ impl Database {
 
     /// About how many bytes of rows the file has room for without growing: what deleted ones left.
     pub fn reusable_bytes(&self) -> u64 {
-        self.reusable_bytes
+        self.usage.reusable
     }
 
     /// How many earlier checkpoints are still read. Their views keep changes in memory.
@@ -211,11 +213,11 @@ impl Database {
 
     /// Freezes what has changed in `txn` since the last checkpoint, which must have ended. It is
     /// written with pauses for commands, until [`hurry`](Self::hurry).
-    pub(crate) fn begin_checkpoint(&self, txn: &mut Txn) -> Frozen {
+    pub(crate) fn begin_checkpoint(&mut self, txn: &mut Txn) -> Frozen {
         self.file.pages.pace.slow_down();
         assert!(txn.view.older.is_empty(), "a checkpoint is under way, or has failed");
         txn.view.older = std::mem::take(&mut txn.view.recent);
-        self.file.frozen(txn.view.older.clone(), self.reusable_bytes)
+        Frozen { step: self.begin_step(), ..self.file.frozen(txn.view.older.clone(), self.usage) }
     }
 
     /// Ends the pauses of a checkpoint, because something waits for it.
@@ -224,12 +226,22 @@ impl Database {
     }
 
     /// Makes `txn` read the written changes from the file, and returns its copy in memory.
-    pub(crate) fn end_checkpoint(&mut self, txn: &mut Txn, written: Written) -> Overlay {
-        self.reusable_bytes = written.reusable_bytes;
-        let replaced = std::mem::replace(&mut txn.view.base, written.base);
+    pub(crate) fn end_checkpoint(
+        &mut self,
+        txn: &mut Txn,
+        written: Written,
+    ) -> Result<Overlay, Error> {
+        let Written { mut base, usage, stepped } = written;
+        self.usage = usage;
+        if let Some(stepped) = stepped
+            && self.end_step(stepped)?
+        {
+            base = self.view()?.base;
+        }
+        let replaced = std::mem::replace(&mut txn.view.base, base);
         self.replaced.retain(|base| base.strong_count() > 0);
         self.replaced.push(Arc::downgrade(&replaced));
-        std::mem::take(&mut txn.view.older)
+        Ok(std::mem::take(&mut txn.view.older))
     }
 
     /// An empty database to receive a snapshot into.
@@ -260,39 +272,42 @@ impl Database {
         // From here on, damage in the old file does not mark the directory.
         self.file.pages.seal.set();
         self.file.pages.check()?;
-        self.file = incoming.adopt()?;
-        self.reusable_bytes = 0;
+        self.cancel_compaction();
+        (self.usage, self.file) = (incoming.usage, incoming.adopt()?);
         self.watch_file()
     }
 }
 
 impl Frozen {
     /// Makes the changes durable, all together.
-    pub(crate) fn write(self) -> Result<Written, Error> {
-        self.pages.guard(|| self.commit())
+    pub(crate) fn write(mut self) -> Result<Written, Error> {
+        let step = self.step.take();
+        let (usage, stepped) = self.pages.guard(|| match step {
+            Some(step) => step.make(&self).map(|(usage, stepped)| (usage, Some(stepped))),
+            None => Ok((self.commit()?, None)),
+        })?;
+        Ok(Written { base: Base::of(&self.redb, &self.pages)?, usage, stepped })
     }
 
-    fn commit(&self) -> Result<Written, Error> {
+    fn commit(&self) -> Result<Usage, Error> {
         // redb frees pages only in a commit, and only if no reader uses them. This empty commit
         // frees the pages that the last checkpoint replaced, so that this checkpoint reuses them.
         if !self.rows.is_empty() {
-            self.begin_write()?.commit()?;
+            begin_durable(&self.redb)?.commit()?;
         }
-        let txn = self.begin_write()?;
-        let growth = put(&txn, &self.rows, &self.pages.pace)?;
-        let reusable_bytes = self.reusable_bytes.saturating_add_signed(growth.saturating_neg());
-        txn.open_table(FILE)?.insert(REUSABLE, reusable_bytes)?;
+        let txn = begin_durable(&self.redb)?;
+        let usage = self.usage.grown(put(&txn, self.rows.iter(), &self.pages.pace)?);
+        usage.store(&txn)?;
         txn.commit()?;
-        Ok(Written { base: Base::of(&self.redb, &self.pages)?, reusable_bytes })
+        Ok(usage)
     }
+}
 
-    fn begin_write(&self) -> Result<WriteTransaction, Error> {
-        let mut txn = self.redb.begin_write()?;
-        // Costs a little more here, and makes opening after a crash independent of the size of the
-        // file.
-        txn.set_quick_repair(true);
-        Ok(txn)
-    }
+fn begin_durable(redb: &redb::Database) -> Result<WriteTransaction, Error> {
+    let mut txn = redb.begin_write()?;
+    // Costs a little more here, and makes opening after a crash independent of the file's size.
+    txn.set_quick_repair(true);
+    Ok(txn)
 }
 
 impl Incoming {
@@ -300,13 +315,13 @@ impl Incoming {
     pub fn insert(&mut self, rows: &Overlay) -> Result<(), Error> {
         let mut txn = self.file().redb.begin_write()?;
         txn.set_durability(Durability::None)?;
-        put(&txn, rows, &Pace::default())?;
+        self.usage = self.usage.grown(put(&txn, rows.iter(), &Pace::default())?);
         Ok(txn.commit()?)
     }
 
     /// Makes all rows durable, and returns them.
     pub fn finish(&mut self) -> Result<ReadView, Error> {
-        let nothing_more = self.file().frozen(Overlay::default(), 0);
+        let nothing_more = self.file().frozen(Overlay::default(), self.usage);
         Ok(ReadView::new(nothing_more.write()?.base))
     }
 
@@ -328,20 +343,22 @@ impl Incoming {
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        if let Some(file) = self.file.take() {
-            drop(file);
-            for path in &self.paths {
-                // Left behind, it would be removed at the next open; nothing depends on it.
-                let _ = self.layout.directory.disk.remove(path);
-            }
+        self.file = None;
+        for path in &self.paths {
+            // Fails if it has become the state. Left behind, it is removed at the next open.
+            let _ = self.layout.directory.disk.remove(path);
         }
     }
 }
 
 /// Writes `rows`, and returns by how many bytes the table has grown.
-fn put(txn: &WriteTransaction, rows: &Overlay, pace: &Pace) -> Result<i64, Error> {
+fn put<'a>(
+    txn: &WriteTransaction,
+    rows: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    pace: &Pace,
+) -> Result<i64, Error> {
     let (mut table, mut growth) = (txn.open_table(STATE)?, 0);
-    for (key, value) in rows.iter() {
+    for (key, value) in rows {
         pace.share_cpu();
         let before = match value {
             Some(value) => table.insert(key, value)?,
@@ -352,15 +369,6 @@ fn put(txn: &WriteTransaction, rows: &Overlay, pace: &Pace) -> Result<i64, Error
         growth += after.cast_signed() - before.cast_signed();
     }
     Ok(growth)
-}
-
-/// The row [`REUSABLE`] of the last commit.
-pub(super) fn reusable_bytes(redb: &redb::Database) -> Result<u64, Error> {
-    match redb.begin_read()?.open_table(FILE) {
-        Ok(table) => Ok(table.get(REUSABLE)?.map_or(0, |bytes| bytes.value())),
-        Err(redb::TableError::TableDoesNotExist(_)) => Ok(0),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Reads the first rows, as many as a cache can hold, until the file is closed for writing.
@@ -390,8 +398,8 @@ impl OpenFile {
         Ok(Self { redb: Arc::new(redb), pages, threads: Vec::new() })
     }
 
-    fn frozen(&self, rows: Overlay, reusable_bytes: u64) -> Frozen {
-        Frozen { redb: self.redb.clone(), pages: self.pages.clone(), rows, reusable_bytes }
+    fn frozen(&self, rows: Overlay, usage: Usage) -> Frozen {
+        Frozen { redb: self.redb.clone(), pages: self.pages.clone(), rows, usage, step: None }
     }
 }
 
@@ -413,15 +421,19 @@ impl Layout {
     }
 
     fn incoming(&self) -> Result<Incoming, Error> {
-        let paths = self.directory.incoming();
-        let pages = Pages::create(&self.directory.disk, &paths[0], &paths[1])?;
-        let file = Some(OpenFile::new(pages, self.cache_bytes)?);
-        Ok(Incoming { layout: self.clone(), paths, file })
+        self.clone().incoming_with(self.cache_bytes, Pace::default())
     }
-}
 
-fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
-    ROW_OVERHEAD_BYTES + (key.len() + value.len()) as u64
+    fn incoming_with(self, cache_bytes: usize, pace: Pace) -> Result<Incoming, Error> {
+        let paths = self.directory.incoming();
+        // It exists before its files, so that it removes them after a failure.
+        let mut incoming = Incoming { layout: self, paths, file: None, usage: Usage::default() };
+        let [path, sums] = &incoming.paths;
+        let mut pages = Pages::create(&incoming.layout.directory.disk, path, sums)?;
+        pages.pace = pace;
+        incoming.file = Some(OpenFile::new(pages, cache_bytes)?);
+        Ok(incoming)
+    }
 }
 
 impl fmt::Debug for Database {

@@ -5,7 +5,7 @@
 //! data_dir/state/state.sums   their checksums
 //! data_dir/state/next.sums    the checksums of a file that is about to be the state
 //! data_dir/state/damaged      exists if damage was found
-//! data_dir/tmp/N.redb, N.sums snapshots that are being received; removed at open
+//! data_dir/tmp/N.redb, N.sums snapshots that are being received, or a compaction; removed at open
 //! ```
 //!
 //! A new or converted state file needs new checksums at the same moment. They first become

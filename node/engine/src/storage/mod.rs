@@ -30,6 +30,7 @@ mod scrub;
 mod stamp;
 mod sums;
 mod txn;
+mod usage;
 mod view;
 
 #[cfg(test)]
@@ -37,7 +38,7 @@ mod tests;
 
 pub use damage::{Report, damage};
 pub use database::{Database, Incoming};
-pub(crate) use database::{Frozen, Watch, Written};
+pub(crate) use database::{Frozen, Offer, Watch, Written};
 pub use directory::needs_conversion;
 pub use disk::{Capacity, Disk, File, Files};
 pub use fence::Fence;

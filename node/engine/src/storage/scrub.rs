@@ -13,11 +13,10 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
-use super::database::reusable_bytes;
 use super::pages::Pages;
 use super::sums::Commit;
 use super::view::open_table;
-use super::{Disk, Error, image};
+use super::{Disk, Error, image, usage};
 use crate::measure::Stopwatch;
 
 /// The rate for a node: at most 256 reads a second, and a pass over 1 GiB in 17 minutes.
@@ -105,7 +104,7 @@ impl Scrub {
     /// Reads the rows of `commit` after the key in `done`, and moves that key along.
     fn walk(&self, commit: &Commit, done: &mut Bound<Vec<u8>>) -> Result<(), Error> {
         let redb = image::open(commit.clone(), self.reader(commit.clone()))?;
-        reusable_bytes(&redb)?;
+        usage::stored(&redb)?;
         let (table, mut paused_at) = (open_table(&redb)?, self.scrubbed.bytes());
         let start = done.clone();
         for row in table.range::<&[u8]>((start.as_ref().map(Vec::as_slice), Bound::Unbounded))? {

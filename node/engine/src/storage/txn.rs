@@ -331,7 +331,7 @@ mod tests {
             check(&txn);
             let written = frozen.write().unwrap();
             check(&txn);
-            drop(database.end_checkpoint(&mut txn, written));
+            drop(database.end_checkpoint(&mut txn, written).unwrap());
             check(&txn);
             let mut seen = Vec::new();
             txn.merge(|key, _| seen.push(key.to_vec()));

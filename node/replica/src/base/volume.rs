@@ -16,9 +16,9 @@
 //! logged, it will be applied. So the leader has only as many unapplied commands in the log as the
 //! disks have room for. Others wait.
 //!
-//! The state's file does not become smaller when rows are deleted, but uses the pages again. What
-//! deleted rows left there therefore counts as free, as long as half the reserve is free outside.
-//! So does a snapshot that arrives, since it replaces the state.
+//! Until it is compacted, the state's file keeps the pages of deleted rows, and uses them again.
+//! They therefore count as free, as long as half the reserve is free outside. So does a snapshot
+//! that arrives, or the copy of a compaction, since it replaces the state.
 
 use std::fs;
 use std::path::Path;
@@ -71,6 +71,11 @@ impl Space {
         self.available.saturating_add(self.reusable).saturating_sub(self.reserve)
     }
 
+    /// Bytes for a compaction. It gets a part of the reserve, because it helps a full disk most.
+    pub(crate) fn room_for_copy(self) -> u64 {
+        self.available.saturating_sub(self.reserve / 4 * 3)
+    }
+
     /// Why the state must not grow; empty if it may.
     fn complaint(self) -> String {
         if !self.is_full() {
@@ -104,7 +109,7 @@ pub(super) fn log_bytes_at_start(config: &Config) -> Option<u64> {
     space.is_scarce().then(|| space.log_bytes(config).1)
 }
 
-/// Bytes of snapshots that are being received in `dir`. Each replaces the state or is removed.
+/// Bytes of unfinished snapshots and compactions in `dir`. Each replaces the state or is removed.
 fn arriving_bytes(dir: &Path) -> u64 {
     let files = fs::read_dir(dir.join("tmp")).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
@@ -228,6 +233,12 @@ mod tests {
     fn the_state_may_grow_until_the_disk_is_full() {
         assert_eq!(space(250, 30).room(), 180);
         assert_eq!(space(60, 30).room(), 0);
+    }
+
+    #[test]
+    fn a_compaction_does_not_fill_the_disk() {
+        assert_eq!([200, 100, 60].map(|free| space(free, 500).room_for_copy()), [125, 25, 0]);
+        assert!(!space(200 - 125, 125).is_full());
     }
 
     #[test]

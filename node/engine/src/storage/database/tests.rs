@@ -253,7 +253,7 @@ fn scenario(disk: &SimDisk, kept: &mut Vec<Rows>) -> Result<(), Error> {
         }
         if let Some(frozen) = frozen.take() {
             let written = frozen.write()?;
-            store.database.end_checkpoint(&mut store.txn, written);
+            store.database.end_checkpoint(&mut store.txn, written)?;
         }
         if batch % 3 == 2 {
             // Before it is written: it may be durable although that did not return.

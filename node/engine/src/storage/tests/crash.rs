@@ -105,7 +105,7 @@ fn the_file_of_checksums_is_replaced_with_a_fault_at_each_step() {
     assert!(!sizes.is_sorted(), "{sizes:?}");
 }
 
-fn receive(incoming: Result<Incoming, Error>, rows: &Rows) -> Result<Incoming, Error> {
+pub(super) fn receive(incoming: Result<Incoming, Error>, rows: &Rows) -> Result<Incoming, Error> {
     let (mut incoming, mut overlay) = (incoming?, Overlay::default());
     rows.iter().for_each(|(key, value)| overlay.insert(Row::new(&[key], Some(value))));
     incoming.insert(&overlay)?;
