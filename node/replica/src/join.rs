@@ -69,10 +69,13 @@ impl Join {
     async fn join_cluster(&self) {
         let (cluster, lifecycle) = (&self.cluster, &self.lifecycle);
         let (mut logged, mut delay) = (String::new(), RETRY_DELAY_MIN);
+        let was_empty = cluster.last_index() == 0;
         loop {
-            if cluster.is_committed_member()
-                || cluster.identity().meta.lock().member_state == MemberState::Member
-            {
+            let state = cluster.identity().meta.lock().member_state.clone();
+            if cluster.is_committed_member() || state == MemberState::Member {
+                if was_empty && state == MemberState::New {
+                    lifecycle.set_bootstrapped();
+                }
                 lifecycle.set_joining(None);
                 return self.note_member_state(MemberState::Member);
             }
@@ -82,12 +85,15 @@ impl Join {
             if cluster.membership().get_node(&cluster.own_id()).is_some() {
                 lifecycle.set_joining(None);
             } else if let Err(why) = self.try_to_join().await {
+                lifecycle.set_outside(Some(why.clone()));
                 delay =
                     if why == logged { (delay * 2).min(RETRY_DELAY_MAX) } else { RETRY_DELAY_MIN };
                 if why != logged {
                     tracing::info!("not a member of a cluster yet: {why}");
                     logged = why;
                 }
+            } else {
+                lifecycle.set_outside(None);
             }
             match cluster.leader() {
                 Leader::Unknown => cluster.leader_change(&Leader::Unknown, delay).await,
@@ -122,7 +128,13 @@ impl Join {
     }
 
     async fn ask_to_join(&self, found: Found) -> Result<(), String> {
-        let (id, addr) = found.leader.ok_or("the cluster has no known leader")?;
+        let (id, addr) = found.leader.ok_or_else(|| {
+            let (name, addr) = (&found.member.name, &found.member.client_addr);
+            format!(
+                "the cluster has no known leader; its member {name} says why: `balsa status \
+                 --endpoints {addr}`"
+            )
+        })?;
         let (peers, own) = (self.cluster.peers(), &self.cluster.identity().own);
         let request = pb::JoinRequest {
             name: own.name.clone(),

@@ -42,7 +42,7 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
     })?;
     let (modes, warnings) = (tls_modes(&status.nodes), warnings(&status));
     let is_idle = status.changes.is_empty() && status.tasks.is_empty();
-    if !(modes.is_empty() && is_idle && warnings.is_empty()) {
+    if !(modes.is_empty() && is_idle && status.notes.is_empty() && warnings.is_empty()) {
         terminal.line("")?;
     }
     modes.into_iter().try_for_each(|line| terminal.line(line))?;
@@ -52,6 +52,7 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
     for task in &status.tasks {
         terminal.line(format!("module {}: {}", task.module, describe_task(task)))?;
     }
+    status.notes.iter().try_for_each(|note| terminal.line(format!("note: {note}")))?;
     warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
     Ok(Exit::Ok)
 }

@@ -33,6 +33,7 @@ mod recorder;
 mod volume;
 mod witness;
 
+mod advised;
 mod alarmed;
 mod allowed;
 mod alone;
@@ -61,6 +62,7 @@ mod lost;
 mod measured;
 mod midway;
 mod minority;
+mod moved;
 mod poisoned;
 mod pushed;
 mod python;

@@ -1,5 +1,6 @@
 //! The cluster as this node's Raft knows it: its leader, voters and members.
 
+mod copy;
 mod inbound;
 mod proposing;
 mod settings;
@@ -132,12 +133,12 @@ impl Cluster {
         let (raft_config, log) = (Arc::new(raft_config(config)?), log_store.handle());
         let raft = Raft::new(meta.node_id, raft_config, network.clone(), log_store, applier).await;
         let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
+        raft.runtime_config().elect(false);
         if is_fenced {
             raft.runtime_config().tick(false);
-            raft.runtime_config().elect(false);
         }
         let (raft_timeouts, ms) = (&config.raft, Duration::from_millis);
-        Ok(Self {
+        let cluster = Self {
             server: raft.server_metrics(),
             raft,
             log,
@@ -152,7 +153,10 @@ impl Cluster {
                 ms(raft_timeouts.election_timeout_max_ms),
             ),
             is_fenced: AtomicBool::new(is_fenced),
-        })
+        };
+        cluster.refuse_copy().await?;
+        cluster.elect(!is_fenced);
+        Ok(cluster)
     }
 
     /// Stops Raft for good.
@@ -253,7 +257,7 @@ impl Cluster {
             Some(_) if has_resigned => Leader::Unknown,
             Some(id) if id == self.own_id() => Leader::This,
             Some(id) => match metrics.membership_config.get_node(&id) {
-                Some(member) => Leader::Other(id, member.clone()),
+                Some(member) => Leader::Other(id, self.routed(id, member)),
                 None => Leader::Unknown,
             },
             None => Leader::Unknown,
@@ -432,7 +436,7 @@ impl Cluster {
     /// The voters of the latest membership.
     pub fn voters(&self) -> Vec<(NodeId, Member)> {
         let membership = self.membership();
-        let voter = |id| Some((id, membership.get_node(&id)?.clone()));
+        let voter = |id| Some((id, self.routed(id, membership.get_node(&id)?)));
         membership.voter_ids().filter_map(voter).collect()
     }
 
@@ -440,7 +444,13 @@ impl Cluster {
     pub fn others(&self) -> Vec<(NodeId, Member)> {
         let (own, membership) = (self.own_id(), self.membership());
         let others = membership.nodes().filter(|(id, _)| **id != own);
-        others.map(|(id, member)| (*id, member.clone())).collect()
+        others.map(|(id, member)| (*id, self.routed(*id, member))).collect()
+    }
+
+    /// The member with the peer address at which it answers. Only [`Self::membership`] has the one
+    /// in the log.
+    fn routed(&self, id: NodeId, member: &Member) -> Member {
+        Member { peer_addr: self.peers.route(id, &member.peer_addr), ..member.clone() }
     }
 
     /// The last index of this node's log.
@@ -470,8 +480,9 @@ impl Cluster {
         acks.map(|(id, sent)| (id, sent.elapsed())).collect()
     }
 
-    /// Whether the node at `addr` is the one with this id.
+    /// Whether the node at `addr` is of this cluster, and has this id.
     pub async fn answers_as(&self, id: NodeId, addr: &str) -> bool {
-        identify_at(&self.peers, addr).await.is_ok_and(|them| them.id == id.0)
+        let Ok(them) = identify_at(&self.peers, addr).await else { return false };
+        them.id == id.0 && self.peers.cluster().is_some_and(|own| own.0[..] == them.cluster_id[..])
     }
 }

@@ -74,6 +74,8 @@ pub struct Found {
     pub cluster: ClusterId,
     /// Id and peer address of its leader, if a member knows it.
     pub leader: Option<(NodeId, String)>,
+    /// A member that has answered.
+    pub member: Member,
 }
 
 /// Why this node cannot bootstrap or find a cluster yet.
@@ -232,7 +234,11 @@ impl Identity {
                 "this data directory belongs to cluster {own}, and {name} to {cluster}; to join \
                  that one, empty the directory"
             )),
-            _ => Ok(Found { cluster, leader: met.into_iter().find_map(|member| member.leader) }),
+            _ => Ok(Found {
+                cluster,
+                member: first.place.clone(),
+                leader: met.into_iter().find_map(|member| member.leader),
+            }),
         }
     }
 
@@ -246,6 +252,12 @@ impl Identity {
         }
         peers.set_cluster(cluster);
         Ok(())
+    }
+
+    /// The peer address that the configuration has for this name.
+    pub fn configured_addr(&self, name: &str) -> Option<String> {
+        let member = self.members.iter().chain(&self.beyond).find(|member| member.name == name)?;
+        Some(member.peer_addr.clone())
     }
 
     /// The first members without this node.

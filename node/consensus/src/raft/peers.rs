@@ -63,7 +63,16 @@ struct Inner {
     channels: Mutex<HashMap<(String, Purpose), Made>>,
     /// Addresses of the members.
     addrs: Mutex<HashMap<NodeId, String>>,
+    reached: Mutex<HashMap<NodeId, Reached>>,
     meter: ReplicationMeter,
+}
+
+/// Where a member has last answered. It holds until the membership has a new address.
+#[derive(Debug)]
+struct Reached {
+    /// Its address in the membership then.
+    logged: String,
+    addr: String,
 }
 
 /// A connection, and when it was made.
@@ -87,6 +96,7 @@ impl Peers {
             tls,
             channels: Mutex::default(),
             addrs: Mutex::default(),
+            reached: Mutex::default(),
             meter: ReplicationMeter::default(),
         };
         Self(Arc::new(inner))
@@ -125,7 +135,19 @@ impl Peers {
 
     /// The address of a member.
     pub fn addr_of(&self, id: NodeId) -> Option<String> {
-        self.0.addrs.lock().get(&id).cloned()
+        self.0.addrs.lock().get(&id).map(|logged| self.route(id, logged))
+    }
+
+    /// Where to call the member whose address in the membership is `logged`.
+    pub fn route(&self, id: NodeId, logged: &str) -> String {
+        let reached = self.0.reached.lock();
+        reached.get(&id).filter(|it| it.logged == logged).map_or(logged, |it| &it.addr).to_owned()
+    }
+
+    /// Notes that this member has [admitted](Self::admit) a call at `addr`, so its ids match.
+    pub fn note_reached(&self, id: NodeId, logged: &str, addr: &str) {
+        self.0.addrs.lock().insert(id, logged.into());
+        self.0.reached.lock().insert(id, Reached { logged: logged.into(), addr: addr.into() });
     }
 
     /// Returns a client for the node at `addr`, with a new connection if the last one is outdated.

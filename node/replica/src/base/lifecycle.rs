@@ -1,5 +1,7 @@
 //! Whether this node serves calls, and why not.
 
+use std::time::Instant;
+
 use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 
@@ -11,6 +13,10 @@ pub(crate) struct Lifecycle {
     facts: Mutex<Facts>,
     /// Why it was removed from its cluster.
     retired: SetOnce<String>,
+    /// Why its last attempt to bootstrap or join a cluster has failed.
+    outside: Mutex<Option<String>>,
+    /// When this process became one of the first members of a new, empty cluster.
+    bootstrapped: SetOnce<Instant>,
 }
 
 /// Where a node is in its life. If several apply, the first one counts.
@@ -112,6 +118,22 @@ impl Lifecycle {
 
     pub(crate) fn joining(&self) -> Option<String> {
         self.facts.lock().joining.clone()
+    }
+
+    pub(crate) fn set_outside(&self, why: Option<String>) {
+        *self.outside.lock() = why;
+    }
+
+    pub(crate) fn outside(&self) -> Option<String> {
+        self.outside.lock().clone()
+    }
+
+    pub(crate) fn set_bootstrapped(&self) {
+        let _ = self.bootstrapped.set(Instant::now());
+    }
+
+    pub(crate) fn bootstrapped(&self) -> Option<Instant> {
+        self.bootstrapped.get().copied()
     }
 
     /// Returns the previous reason.

@@ -104,7 +104,7 @@ impl Fencing {
 
     async fn first_difference_with(&self, witness: NodeId) -> Option<u64> {
         let cluster = &self.cluster;
-        let addr = cluster.membership().get_node(&witness)?.peer_addr.clone();
+        let addr = cluster.peers().addr_of(witness)?;
         let (request, rpc) = (peer::DigestsRequest {}, PeerClient::digests);
         let theirs =
             cluster.peers().call(witness, &addr, DIGESTS_TIMEOUT, request, rpc).await.ok()?;

@@ -1,18 +1,26 @@
 //! The status of the other members. Each node asks for it once a second.
+//!
+//! These calls also find members that have moved. One that did not answer the last call is asked at
+//! its address in the membership, at the one that it gives in its own calls, and at the one in this
+//! node's file. Only a node with the right cluster id and node id accepts the call. All other calls
+//! then go there, so a leader can be elected, which logs the addresses that the members give.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::Cluster;
+use balsa_consensus::raft::bootstrap::identify_at;
 use balsa_consensus::raft::peers::Purpose;
 use balsa_consensus::raft::types::Member;
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer::peer_client::PeerClient;
 use balsa_protocol::{admin, peer};
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::base::Base;
 
@@ -59,10 +67,20 @@ impl Views {
     }
 }
 
+/// How a call for a member's status has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    Answered,
+    Failed,
+    /// A new node with its name has answered instead.
+    Emptied,
+}
+
 /// The last status of each peer.
 pub(crate) struct PeerStatus {
     cluster: Arc<Cluster>,
     views: Views,
+    contacts: Mutex<BTreeMap<NodeId, Contact>>,
     /// The peers' own addresses, which may be newer than those in the membership.
     addrs: Mutex<BTreeMap<NodeId, String>>,
     /// Peers that refuse this node, and why.
@@ -79,6 +97,7 @@ impl PeerStatus {
         Arc::new(Self {
             cluster: base.cluster.clone(),
             views: Views::default(),
+            contacts: Mutex::default(),
             addrs: Mutex::default(),
             refusals: Mutex::default(),
             failures: Mutex::default(),
@@ -114,58 +133,114 @@ impl PeerStatus {
         self.of(id).is_some_and(|view| view.is_fresh())
     }
 
-    /// Logs each new reason for which a peer refuses this node.
-    fn note_refusal(&self, id: NodeId, member: &Member, why: &str) {
-        if self.refusals.lock().insert(id, why.to_owned()).as_deref() != Some(why) {
-            let (peer, addr) = (&member.name, &member.peer_addr);
-            tracing::warn!(peer, addr, "the peer refuses this node: {why}");
-        }
+    /// Whether a new node runs in the place of this member.
+    pub(crate) fn is_emptied(&self, id: NodeId) -> bool {
+        self.contacts.lock().get(&id) == Some(&Contact::Emptied)
     }
 
     /// Asks all other members for their status.
     pub(crate) async fn exchange_status(&self) {
-        let others = self.cluster.others();
-        let exchanges = others.iter().map(|(id, member)| self.exchange_with(*id, member));
+        let membership = self.cluster.membership();
+        let others = membership.nodes().filter(|(id, _)| **id != self.cluster.own_id());
+        let exchanges: Vec<_> =
+            others.map(|(id, member)| self.exchange_with(*id, member)).collect();
         futures::future::join_all(exchanges).await;
     }
 
-    /// Asks a member at the address that it gives, which may be wrong, and at the one in the
-    /// membership, which may be old.
+    /// Asks `member`, as the membership has it, at all its possible addresses at once.
     pub(crate) async fn exchange_with(&self, id: NodeId, member: &Member) {
-        let (peers, sent) = (self.cluster.peers(), Instant::now());
-        let own = &self.cluster.identity().own;
-        let request = peer::ExchangeRequest { peer_addr: own.peer_addr.clone() };
-        let given = self.addrs.lock().get(&id).cloned();
-        let addrs: BTreeSet<_> = given.iter().chain([&member.peer_addr]).collect();
-        let calls = addrs.into_iter().map(|addr| {
-            let (request, rpc) = (request.clone(), PeerClient::exchange);
-            let request = peers.addressed(id, request);
-            Box::pin(peers.send(addr, Purpose::Heartbeat, EXCHANGE_TIMEOUT, request, rpc))
-        });
-        match futures::future::select_ok(calls).await {
-            Ok((response, _)) => {
-                self.refusals.lock().remove(&id);
-                if response.stranger {
-                    self.doubts.notify_waiters();
-                }
-                // The first call also waits for the connection.
-                if self.is_fresh(id) {
-                    self.cluster.warn_if_late(&member.name, "calls", sent.elapsed());
-                }
-                // It answered about half of the round trip ago.
-                let at = sent + sent.elapsed() / 2;
-                let (status, clock_ms) = (response.status.unwrap_or_default(), response.clock_ms);
-                self.views.note(id, PeerView { status, at, excludes: response.excludes, clock_ms });
-            }
-            Err(status) if status.code() == Code::FailedPrecondition => {
-                self.note_refusal(id, member, status.message());
-                self.doubts.notify_waiters();
-            }
-            Err(status) => {
-                let why = status.message().to_owned();
-                self.failures.lock().insert(id, why);
+        let addrs = self.possible_addrs(id, member);
+        let mut calls: FuturesOrdered<_> =
+            addrs.iter().map(|addr| self.ask(id, member, addr)).collect();
+        let mut failures = Vec::new();
+        while let Some(answer) = calls.next().await {
+            let addr = addrs[failures.len()].as_str();
+            match answer {
+                Ok(view) => return self.note_answer(id, member, addr, view),
+                Err(status) => failures.push((addr, status)),
             }
         }
+        self.note_failures(id, member, failures).await;
+    }
+
+    /// Where to ask a member. If several addresses answer, the first one counts.
+    fn possible_addrs(&self, id: NodeId, member: &Member) -> Vec<String> {
+        if self.contacts.lock().get(&id) == Some(&Contact::Answered) {
+            return vec![self.cluster.peers().route(id, &member.peer_addr)];
+        }
+        let given = self.addrs.lock().get(&id).cloned();
+        let configured = self.cluster.identity().configured_addr(&member.name);
+        let mut addrs = vec![member.peer_addr.clone()];
+        addrs.extend(given.into_iter().chain(configured).filter(|addr| *addr != member.peer_addr));
+        addrs.dedup();
+        addrs
+    }
+
+    async fn ask(&self, id: NodeId, member: &Member, addr: &str) -> Result<PeerView, Status> {
+        let (peers, sent) = (self.cluster.peers(), Instant::now());
+        let peer_addr = self.cluster.identity().own.peer_addr.clone();
+        let request = peers.addressed(id, peer::ExchangeRequest { peer_addr });
+        let rpc = PeerClient::exchange;
+        let response = peers.send(addr, Purpose::Heartbeat, EXCHANGE_TIMEOUT, request, rpc).await?;
+        if response.stranger {
+            self.doubts.notify_waiters();
+        }
+        // The first call also waits for the connection.
+        if self.is_fresh(id) {
+            self.cluster.warn_if_late(&member.name, "calls", sent.elapsed());
+        }
+        // It answered about half of the round trip ago.
+        let at = sent + sent.elapsed() / 2;
+        let (status, clock_ms) = (response.status.unwrap_or_default(), response.clock_ms);
+        Ok(PeerView { status, at, excludes: response.excludes, clock_ms })
+    }
+
+    fn note_answer(&self, id: NodeId, member: &Member, addr: &str, view: PeerView) {
+        let (peers, logged) = (self.cluster.peers(), &member.peer_addr);
+        let was = peers.route(id, logged);
+        if was != addr {
+            tracing::info!(peer = member.name, was, addr, "the peer answers at another address");
+        }
+        peers.note_reached(id, logged, addr);
+        self.contacts.lock().insert(id, Contact::Answered);
+        self.refusals.lock().remove(&id);
+        self.views.note(id, view);
+    }
+
+    async fn note_failures(&self, id: NodeId, member: &Member, failures: Vec<(&str, Status)>) {
+        let (refused, failed): (Vec<_>, Vec<_>) =
+            failures.into_iter().partition(|(_, status)| status.code() == Code::FailedPrecondition);
+        // Of several addresses, the one in the membership is most likely outdated.
+        if let Some((addr, status)) = failed.last() {
+            let at = if *addr == member.peer_addr { String::new() } else { format!("at {addr}: ") };
+            self.failures.lock().insert(id, at + status.message());
+        }
+        let mut contact = Contact::Failed;
+        if let Some((addr, status)) = refused.last() {
+            self.note_refusal(id, &member.name, addr, status.message());
+            self.doubts.notify_waiters();
+            if self.is_new_namesake(id, &member.name, addr).await {
+                contact = Contact::Emptied;
+            }
+        }
+        self.contacts.lock().insert(id, contact);
+    }
+
+    /// Logs each new reason for which a peer refuses this node.
+    fn note_refusal(&self, id: NodeId, peer: &str, addr: &str, why: &str) {
+        if self.refusals.lock().insert(id, why.to_owned()).as_deref() != Some(why) {
+            tracing::warn!(peer, addr, "the peer refuses this node: {why}");
+        }
+    }
+
+    /// Whether the node at `addr` has a member's name but not its id, and is of no other cluster.
+    async fn is_new_namesake(&self, id: NodeId, name: &str, addr: &str) -> bool {
+        let peers = self.cluster.peers();
+        let asked = tokio::time::timeout(EXCHANGE_TIMEOUT, identify_at(peers, addr));
+        let Ok(Ok(them)) = asked.await else { return false };
+        let is_ours = peers.cluster().is_some_and(|own| own.0[..] == them.cluster_id[..]);
+        let is_new = them.pristine && them.cluster_name == self.cluster.identity().cluster_name;
+        them.name == name && them.id != id.0 && (is_ours || is_new)
     }
 
     /// Whether this node's calls reach a majority of the voters, but not `peer`.

@@ -48,18 +48,19 @@ impl Shrunk {
         }
     }
 
-    /// A warning if the cluster has shrunk.
-    pub(crate) fn warning(&self) -> Option<String> {
+    /// A warning if the cluster has shrunk. `replicas` is the desired number of nodes.
+    pub(crate) fn warning(&self, replicas: Option<u32>) -> Option<String> {
         let voters = match self.cluster.voters().len() {
             1 => "one voter",
             2 => "two voters",
             _ => return None,
         };
-        self.was_redundant.load(Ordering::Relaxed).then(|| {
-            format!(
-                "the cluster has shrunk to {voters}, and survives no failure; set \
-                 cluster.replicas to 3 or more"
-            )
-        })
+        let remedy = match replicas {
+            Some(replicas) if replicas as usize >= VOTERS_MIN => "",
+            _ => "; set cluster.replicas to 3 or more, and start the new nodes (`balsa serve`)",
+        };
+        let has_shrunk = self.was_redundant.load(Ordering::Relaxed);
+        has_shrunk
+            .then(|| format!("the cluster has shrunk to {voters}, and survives no failure{remedy}"))
     }
 }

@@ -259,7 +259,7 @@ impl Cluster {
             nodes,
             warnings,
             changes: self.changes.clone(),
-            tasks: Vec::new(),
+            ..StatusResponse::default()
         }
     }
 

@@ -89,7 +89,7 @@ pub(crate) struct Cluster {
     /// Number of nodes that bootstrap it.
     initial: usize,
     network: Option<Network>,
-    _turn: Turn,
+    turn: Turn,
 }
 
 impl Cluster {
@@ -107,7 +107,7 @@ impl Cluster {
         let nodes =
             (0..count).map(|ordinal| Node::new(dir.path(), &config, base, ordinal)).collect();
         let initial = setup.replicas.into();
-        let mut cluster = Self { nodes, base, dir, initial, network: None, _turn: turn };
+        let mut cluster = Self { nodes, base, dir, initial, network: None, turn };
         if setup.clocks {
             cluster.nodes.iter_mut().for_each(Node::give_clock);
         }
@@ -116,6 +116,11 @@ impl Cluster {
             cluster.give_all(setup);
         }
         cluster
+    }
+
+    /// A second cluster in the turn of this one. Its nodes do not run yet.
+    pub(crate) fn beside(&self, setup: Setup<'_>) -> Self {
+        Self::stopped_in(self.turn.clone(), setup)
     }
 
     /// A cluster whose links and disks can have faults, and whose nodes do not run yet. It has the
@@ -203,6 +208,28 @@ impl Cluster {
             let (one, other) = (address(one, place), address(other, place));
             toml.replace(&one, "\"\"").replace(&other, &one).replace("\"\"", &other)
         })
+    }
+
+    /// Gives all nodes new addresses, for their next start.
+    pub(crate) fn move_all(&mut self, setup: Setup<'_>) {
+        self.base = free_ports(3 * (setup.replicas + setup.spare));
+        for (ordinal, node) in (0..).zip(&mut self.nodes) {
+            node.exchange_addresses(&mut Node::new(
+                self.dir.path(),
+                &node.config,
+                self.base,
+                ordinal,
+            ));
+        }
+        self.configure(setup);
+    }
+
+    /// Gives two nodes each other's addresses, for their next start.
+    pub(crate) fn exchange_addresses(&mut self, pair: [u16; 2]) {
+        let path = self.dir().join("balsa.toml");
+        fs::write(&path, self.exchanged(&fs::read_to_string(&path).unwrap(), pair)).unwrap();
+        let [one, other] = self.nodes.get_disjoint_mut(pair.map(usize::from)).unwrap();
+        one.exchange_addresses(other);
     }
 
     /// Another process under the name of the node at `at`, with a configuration of its own.

@@ -106,6 +106,12 @@ impl Node {
         self.start();
     }
 
+    pub(super) fn exchange_addresses(&mut self, other: &mut Self) {
+        std::mem::swap(&mut self.endpoint, &mut other.endpoint);
+        std::mem::swap(&mut self.peer, &mut other.peer);
+        std::mem::swap(&mut self.http, &mut other.http);
+    }
+
     pub(super) fn give_clock(&mut self) {
         self.clock = Some(self.log.with_extension("clock"));
         self.set_clock("+0");

@@ -6,6 +6,7 @@
 
 mod command_line;
 mod modules;
+mod moved;
 mod script;
 mod served;
 mod settings;

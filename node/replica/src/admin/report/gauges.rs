@@ -163,7 +163,7 @@ impl Report {
         set(&metrics.files_problems, files.problems.len());
         set(&metrics.files_differ, self.odd_files(std::slice::from_ref(status)).len());
         set(&metrics.access_open, status.open);
-        set(&metrics.cluster_shrunk, self.shrunk.warning().is_some());
+        set(&metrics.cluster_shrunk, self.shrunk.warning(None).is_some());
         metrics.tls_mode.clear();
         for (port, mode) in [("clients", &status.tls_clients), ("peers", &status.tls_peers)] {
             metrics.tls_mode.get_or_create(&[("port", port.into()), ("mode", mode.clone())]).set(1);

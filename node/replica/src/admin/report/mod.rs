@@ -1,6 +1,7 @@
 //! The status of this node, and of the others as of their last answers.
 
 mod gauges;
+mod losses;
 mod warnings;
 
 use std::sync::Arc;
@@ -159,6 +160,7 @@ impl Report {
             cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
             answered_by: self.cluster.own_name().to_owned(),
             warnings: self.warnings(&nodes, &tasks),
+            notes: self.new_cluster(&nodes).into_iter().collect(),
             changes: nodes.iter().flat_map(|node| node.changes.clone()).collect(),
             apply_version: self.applied.apply_version(),
             nodes,

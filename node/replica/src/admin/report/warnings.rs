@@ -29,8 +29,13 @@ impl Report {
         let store = view.registry().get(embedded::NAME);
         warnings.extend(store.and_then(|store| older_store(store.module.version())));
         warnings.extend(nodes.iter().flat_map(warnings_of));
-        warnings.extend(self.odd_files(nodes));
-        warnings.extend(self.shrunk.warning());
+        // Without a majority of the voters, the files are not what is wrong.
+        let (heard, voters) = self.agreement.desired_states();
+        if heard.len() > voters / 2 {
+            warnings.extend(self.odd_files(nodes));
+        }
+        warnings.extend(self.shrunk.warning(self.agreement.desired_replicas()));
+        warnings.extend(self.losses(nodes));
         warnings.extend(self.rules.rules_warning());
         warnings.extend(open_in_words(nodes));
         warnings.extend(versions::outdated(nodes, self.applied.apply_version()));
