@@ -210,6 +210,11 @@ TEST_ON_KUBERNETES = env BALSA_BINARY="$(or $(BALSA_BINARY),$(TARGET_DIR)/static
 test-kubernetes: $(if $(BALSA_BINARY),,static) # Run the tests on a kind cluster
 	@$(TEST_ON_KUBERNETES)
 
+test-long: $(if $(TEST_ARGS),,test-helm)
+.PHONY: test-helm
+test-helm: $(if $(BALSA_BINARY),,static) # Install and upgrade the Helm chart on a kind cluster
+	@$(TEST_ON_KUBERNETES) adopt helm || [ $$? = 77 ]
+
 # TEST_MANIFESTS_ARGS are those of pytest.
 .PHONY: test-manifests
 test-manifests: setup-manifests default-module # Test manifests and scripts without a cluster

@@ -256,4 +256,6 @@ def test_a_mistake_is_named(helm, chart, message):
 @pytest.mark.parametrize(("key", "message"), [("modules", "in base64"), ("files", "is not text")])
 def test_binary_values_are_refused_because_helm_would_damage_them(helm, chart, key, message):
     ran = helm("template", chart, f"--set-file={key}.a={ROOT}/k8s/base/kvstore.wasm")
-    assert ran.returncode == 1 and message in ran.stderr, ran.stderr
+    # Helm 3.17 refuses this file before the chart sees it.
+    assert ran.returncode == 1
+    assert message in ran.stderr or "control characters" in ran.stderr

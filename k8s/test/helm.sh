@@ -1,0 +1,127 @@
+# shellcheck shell=sh
+# shellcheck disable=SC2154 # k8s/test/cases sets these variables
+#
+# Cases of k8s/test/cases for the packaged Helm chart, as docs/helm.md describes.
+
+# try_upgrade OPTIONS...: of the release $release. Helm's output is in $scratch/why.
+try_upgrade() {
+    limited helm upgrade "$release" "$chart" --reuse-values --timeout "${TIMEOUT}s" "$@" \
+        >"$scratch/why" 2>&1
+}
+upgrade() { try_upgrade "$@" || fail_with "$scratch/why" "helm upgrade $* fails"; }
+
+# install_release NAME OPTIONS...
+install_release() {
+    release=$1
+    shift
+    chart=$(k8s/helm/package "$scratch")
+    upgrade --install --wait --set "image.repository=$REGISTRY/balsa" \
+        --set "client.image.repository=$REGISTRY/balsa-client" "$@"
+    step "the release $release is installed"
+}
+
+case_adopt() {
+    healthy 3
+    old=$(cluster_id)
+    pods >"$scratch/before"
+    install_release balsa --take-ownership --force-conflicts --set config=node.drain_wait_ms=1000
+    pods | cmp -s "$scratch/before" - || fail "pods were restarted"
+    script rollout.sh
+    upgrade --wait
+    [ "$(pods | grep -c " $REGISTRY/balsa:$VERSION\$")" = 3 ] || fail "a server has its old image"
+    [ "$(cluster_id)" = "$old" ] || fail "the cluster id has changed"
+    check
+}
+
+case_helm() {
+    PODS=app.kubernetes.io/name=shop-balsa
+    SERVERS=$SERVERS,$PODS
+    client() { kubectl exec deploy/shop-balsa-client -- "$@"; }
+    install_with_tls
+    start_writer helm
+    change_modules
+    change_image
+    change_replicas
+    check_writes
+    [ -z "$(kubectl exec balsa-0 -- balsa list helm-)" ] || fail "the other cluster has these keys"
+    limited helm uninstall shop --wait --cascade foreground >/dev/null
+    [ "$(list pvc '{.metadata.name}' --selector "$SERVERS" | wc -l)" = 3 ] ||
+        fail "helm uninstall does not keep the volumes"
+}
+
+install_with_tls() {
+    tls=$scratch/shop
+    balsa cert create "$tls" --cluster shop-balsa \
+        --name shop-balsa.default.svc.cluster.local \
+        --name '*.shop-balsa-headless.default.svc.cluster.local' >"$scratch/log" 2>&1 ||
+        fail_with "$scratch/log" "balsa cert create fails"
+    kubectl create secret generic shop-balsa-tls \
+        --from-file "$tls/ca.crt,$tls/tls.crt,$tls/tls.key" >/dev/null
+    printf '%s\n' 'node.drain_wait_ms = 1000' '[tls]' 'clients = "required"' 'peers = "required"' \
+        >"$scratch/shop.toml"
+    install_release shop --set-file "config=$scratch/shop.toml"
+    refused "requires TLS" env -u BALSA_CA balsa get a || fail_with "$scratch/why" "no TLS"
+}
+
+# shop_has COUNT PATTERN: so many members match in `balsa status`.
+shop_has() {
+    client balsa status >"$scratch/why" &&
+        [ "$(grep -cE "^shop-balsa-[0-9] .*$2" "$scratch/why")" = "$1" ]
+}
+# shop_runs FILE
+shop_runs() {
+    update_files
+    hash=$(balsa module inspect "$1" | grep -oE '[0-9a-f]{64}' | head -n 1 | cut -c 1-8)
+    eventually "all nodes run $1" shop_has 3 "${hash:?}"
+    step "all nodes run $hash"
+}
+
+change_modules() {
+    pods >"$scratch/before"
+    # The largest release: beside the key/value store, 279 KiB that Helm cannot compress.
+    { printf '\000asm'; head -c $((279 * 1024)) /dev/urandom; } | base64 >"$scratch/noise.b64"
+    upgrade --set-file "modules.noise=$scratch/noise.b64"
+    size=$(kubectl get secret sh.helm.release.v1.shop.v2 --output 'jsonpath={.data.release}' |
+        base64 --decode | wc -c)
+    step "the largest release has $size of 1048576 bytes"
+    { cat k8s/base/kvstore.wasm; printf '\000\005\004test'; } >"$scratch/next.wasm"
+    base64 <"$scratch/next.wasm" >"$scratch/next.b64"
+    upgrade --set modules.noise= --set-file "modules.kvstore-wasm=$scratch/next.b64"
+    shop_runs "$scratch/next.wasm"
+    limited helm rollback shop 1 >/dev/null
+    shop_runs k8s/base/kvstore.wasm
+    limited helm rollback shop 3 >/dev/null
+    # From the values that Helm has stored.
+    upgrade
+    shop_runs "$scratch/next.wasm"
+    pods | cmp -s "$scratch/before" - || fail "pods were restarted"
+}
+
+change_image() {
+    docker tag "$REGISTRY/balsa:$VERSION" "$REGISTRY/balsa:helm"
+    docker push --quiet "$REGISTRY/balsa:helm" >/dev/null
+    # The client keeps its image, because the writer runs there.
+    upgrade --set-string "image.tag=helm,client.image.tag=$VERSION"
+    updated=
+    for partition in 9 2 1 0 9; do
+        upgrade --set partition=$partition --wait
+        updated=$updated$(pods | awk '$4 == "True" && /:helm$/ { n++ } END { print n + 0 }')
+    done
+    [ "$updated" = 01233 ] || fail "ready servers with the new image after each step: $updated"
+    step "each step has restarted one server"
+}
+
+change_replicas() {
+    upgrade --set replicas=4
+    update_files
+    eventually "four members are voters" shop_has 4 ' (leader|follower) '
+    ! try_upgrade --set replicas=3 || fail "helm upgrade stops a member"
+    grep -q 'would stop the member shop-balsa-3' "$scratch/why" ||
+        fail_with "$scratch/why" "helm upgrade fails for another reason"
+    upgrade --set members=3
+    update_files
+    eventually "there are three members" shop_has 3 ''
+    eventually "the fourth pod may be stopped" try_upgrade --set replicas=3,members=0
+    kubectl delete pvc data-shop-balsa-3 >/dev/null
+    step "three servers became four, and three again"
+}
