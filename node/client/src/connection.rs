@@ -1,7 +1,8 @@
 //! Connections to the nodes, and the node for the next attempt.
 //!
 //! Connections are made before a call is sent, so a failure to connect proves that the call was not
-//! run. A connection that failed is replaced.
+//! run. A connection that failed is replaced. Calls that need a connection at the same time wait
+//! for the same one.
 //!
 //! The file with the token is read for each attempt, because Kubernetes replaces tokens before they
 //! expire.
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use balsa_protocol::socket::Address;
+use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -48,10 +50,15 @@ struct State {
     /// The leader's address from a NOT_LEADER error, for the next attempt only.
     leader: Option<Endpoint>,
     channels: BTreeMap<Endpoint, Channel>,
+    /// Weak, so that an attempt ends when no call waits for it.
+    dials: BTreeMap<Endpoint, WeakShared<Dial>>,
     ever_connected: bool,
     /// Also true if TLS failed.
     ever_answered: bool,
 }
+
+/// An attempt to connect.
+type Dial = BoxFuture<'static, Result<Channel, Arc<transport::Error>>>;
 
 /// A connection to a node.
 pub(super) type Connection = InterceptedService<Channel, Authorization>;
@@ -130,13 +137,27 @@ impl Connections {
             let local = |error| Failure::local(endpoint.clone(), Error::Certificates(error));
             self.options.tls.check().map_err(local)?;
         }
-        let made = dial(endpoint, &self.options, timeout).await;
+        let made = tokio::time::timeout(timeout, self.join_dial(endpoint)).await;
+        let made = made.map_err(|late| Failure::not_connected(endpoint.clone(), &late))?;
         let mut state = self.state.lock();
-        state.ever_answered |= made.as_ref().map_or_else(is_answer, |_| true);
-        let channel = made.map_err(|error| Failure::not_connected(endpoint.clone(), &error))?;
+        state.ever_answered |= made.as_ref().map_or_else(|error| is_answer(error), |_| true);
+        let channel = made.map_err(|error| Failure::not_connected(endpoint.clone(), &*error))?;
         state.ever_connected = true;
         state.channels.insert(endpoint.clone(), channel.clone());
         Ok(channel)
+    }
+
+    /// The current attempt to connect to `endpoint`, or a new one. With a lookup and a handshake
+    /// for each of many calls, all of them could be too late.
+    fn join_dial(&self, endpoint: &Endpoint) -> Shared<Dial> {
+        let dials = &mut self.state.lock().dials;
+        let known = dials.get(endpoint).and_then(WeakShared::upgrade);
+        known.filter(|known| known.peek().is_none()).unwrap_or_else(|| {
+            let (to, options) = (endpoint.clone(), Arc::clone(&self.options));
+            let new = async move { dial(&to, &options).await.map_err(Arc::new) }.boxed().shared();
+            dials.insert(endpoint.clone(), new.downgrade().expect("it has not been polled"));
+            new
+        })
     }
 
     /// Closes the connection to `endpoint`.
@@ -155,11 +176,7 @@ impl Connections {
     }
 }
 
-async fn dial(
-    endpoint: &Endpoint,
-    options: &Options,
-    timeout: Duration,
-) -> Result<Channel, transport::Error> {
+async fn dial(endpoint: &Endpoint, options: &Options) -> Result<Channel, transport::Error> {
     // Keeps the socket's directory open until the connection is made.
     let address;
     let uri = match endpoint {
@@ -172,7 +189,7 @@ async fn dial(
         }
     };
     let server = transport::Endpoint::from_shared(uri)?
-        .connect_timeout(timeout)
+        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(keepalive_timeout(options.timeout))

@@ -135,7 +135,7 @@ pub(super) struct Retry {
 
 impl Failure {
     /// The connection could not be made: nothing was sent.
-    pub(super) fn not_connected(at: Endpoint, error: &tonic::transport::Error) -> Self {
+    pub(super) fn not_connected(at: Endpoint, error: &(dyn std::error::Error + 'static)) -> Self {
         let text = format!("{at}: {}", innermost(error));
         Self { at, verdict: Ok(Retry::default()), broken: true, text }
     }

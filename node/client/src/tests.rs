@@ -44,6 +44,19 @@ async fn an_endpoint_that_fails_is_not_used_again() {
 }
 
 #[tokio::test]
+async fn simultaneous_first_calls_make_one_connection() {
+    // The kernel completes connections before they are accepted.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint: Endpoint = listener.local_addr().unwrap().to_string().parse().unwrap();
+    let client = fake::client(std::slice::from_ref(&endpoint));
+    let calls = (0..20).map(|_| client.connections.connect(&endpoint, CONNECT_TIMEOUT));
+    assert!(futures::future::join_all(calls).await.iter().all(Result::is_ok));
+    listener.accept().unwrap();
+    listener.set_nonblocking(true).unwrap();
+    assert_eq!(listener.incoming().map_while(Result::ok).count(), 0);
+}
+
+#[tokio::test]
 async fn a_retry_uses_the_same_idempotency_key() {
     let node = FakeNode::start(|asked| match asked.attempt {
         0 => Err(Status::unavailable("try again")),
