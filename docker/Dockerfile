@@ -61,6 +61,8 @@ COPY balsa check-then-stay /usr/local/bin/
 FROM ${RUST} AS build
 WORKDIR /balsa
 COPY . .
+# For `balsa --version`: the context has no repository.
+ARG BALSA_COMMIT=
 # The cache mounts keep downloads and compiled crates for later builds, of all checkouts. Cargo
 # compares modification times: `touch` makes these sources newer than any compiled crate.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \

@@ -37,6 +37,9 @@ command -v "${DOCKER%% *}" >/dev/null ||
 # With a + if there are uncommitted changes.
 revision=$(git -C "$root" rev-parse HEAD 2>/dev/null || echo unknown)
 [ -z "$(git -C "$root" status --porcelain 2>/dev/null)" ] || revision=$revision+
+# The binary names the last commit that changed the context, so other commits give the same layers.
+commit=${BALSA_COMMIT:-$(sed -n 's/^[a-z]/:!&/p; s/^!//p' "$root/.dockerignore" |
+    xargs git -C "$root" rev-list -1 HEAD -- 2>/dev/null || true)}
 
 # Attestations contain the time, so that equal builds would differ.
 export BUILDX_NO_DEFAULT_ATTESTATIONS=1
@@ -45,6 +48,7 @@ export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 build() {
     $DOCKER build --file "$root/docker/Dockerfile" --target "$1" --tag "$2:$tag" \
         --build-arg VERSION="$version" --build-arg REVISION="$revision" \
+        --build-arg BALSA_COMMIT="$commit" \
         ${base:+--build-arg BASE="$base"} "$3" || fail "the image $2:$tag cannot be built"
 }
 

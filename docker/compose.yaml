@@ -37,6 +37,7 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
       target: server
+      args: [BALSA_COMMIT]
     # The node's name.
     hostname: balsa-0
     # Only for programs on this host. The peer port is closed.
@@ -68,6 +69,7 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
       target: client
+      args: [BALSA_COMMIT]
     environment:
       BALSA_ENDPOINTS: balsa-0:6000,balsa-1:6000,balsa-2:6000
       BALSA_CA: /etc/balsa-tls/ca.crt

@@ -16,8 +16,8 @@ sources() {
     {
         sed -n '/^members = \[/,/^\]/s/^ *"\(.*\)",/\1/p' Cargo.toml
         printf '%s\n' modules sdk
-    } | xargs -I {} find {} \( -name target -o -name __pycache__ -o -path node/tests \) -prune \
-        -o -type f ! -name '*.redb' -print >"$scratch/sources"
+    } | xargs -I {} find {} \( -name target -o -name __pycache__ -o -path node/tests \
+        -o -path node/package \) -prune -o -type f ! -name '*.redb' -print >"$scratch/sources"
     printf '%s\n' .ci/setup Cargo.lock Cargo.toml LICENSE Makefile docker/check-then-stay \
         k8s/base/kvstore.wasm >>"$scratch/sources"
     LC_ALL=C sort -u "$scratch/sources"
@@ -47,10 +47,12 @@ expect() {
 }
 expect_label() { expect "$1" "{{index .Config.Labels \"org.opencontainers.image.$2\"}}" "$3"; }
 
-# The checksum of the sources, which k8s/test/rust/make appends to the binary.
-checksum_in() {
+# appended IMAGE FIELD: what k8s/test/rust/make appends to the binary. 1 is the checksum of the
+# sources, and 2 the commit.
+appended() {
     container=$(docker create "$1" none)
-    docker cp "$container:/usr/local/bin/balsa" - | tar -x --to-stdout | tail -c 68 | cut -c 1-64
+    docker cp "$container:/usr/local/bin/balsa" - | tar -x --to-stdout | tail -n 1 |
+        cut -d ' ' -f "$2"
     docker rm "$container" >/dev/null
 }
 
@@ -89,14 +91,22 @@ case_images() {
 	-rwxr-xr-x 0/0 usr/local/bin/balsa
 	drwxr-xr-x 65532/65532 var/lib/balsa/
 	FILES
-    [ "$(docker run --rm --network none balsa:test --version)" = "balsa $VERSION" ] ||
+    [ "$(docker run --rm --network none balsa:test -V)" = "balsa $VERSION" ] ||
         fail "the image balsa does not run"
-    [ "$(docker run --rm --network none balsa-client:test balsa --version)" = "balsa $VERSION" ] ||
+    [ "$(docker run --rm --network none balsa-client:test balsa -V)" = "balsa $VERSION" ] ||
         fail "the image balsa-client does not run"
     step "balsa has only the binary and a directory for data, and both images run"
 
+    commit=$(appended balsa:test 2)
+    if git rev-parse HEAD >/dev/null 2>&1; then
+        sources | xargs git diff --quiet "$commit" HEAD -- ||
+            fail "the binary names the commit '$commit', which has other sources"
+        step "the build gets the commit of its sources"
+    fi
+
     # Otherwise start.sh would restart the servers.
     DOCKER_BUILDKIT=1 docker build --quiet --file docker/Dockerfile --target server \
+        --build-arg BALSA_COMMIT="$commit" \
         --tag balsa:relabelled --build-arg REVISION=another . >"$scratch/log" 2>&1 ||
         fail_with "$scratch/log" "docker build fails"
     expect_label balsa:relabelled revision another
@@ -113,7 +123,7 @@ case_images() {
     find "$other" -type f -exec touch -d 2001-01-01 {} +
     build "$other" --tag other
     checksum=$(cd "$other" && sources | xargs sha256sum | sha256sum | cut -c 1-64)
-    [ "$(checksum_in balsa:other)" = "$checksum" ] ||
+    [ "$(appended balsa:other 1)" = "$checksum" ] ||
         fail "the image of one checkout has the binary of another one"
     step "another checkout with older files gets its own binary"
 }

@@ -44,6 +44,9 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use error::{Error, Exit, file_error};
 use output::{Format, Terminal};
 
+/// For `--version`. `-V` prints only the number.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BALSA_BUILT_FROM"), ")");
+
 const ABOUT: &str =
     "A replicated, durable, linearizable gRPC service whose logic is your WebAssembly module";
 
@@ -76,7 +79,7 @@ const SLOW_TIMEOUT: Duration = Duration::from_secs(600);
 const STREAM_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Debug, Parser)]
-#[command(name = "balsa", version, about = ABOUT, after_help = AFTER_HELP)]
+#[command(name = "balsa", version, long_version = VERSION, about = ABOUT, after_help = AFTER_HELP)]
 #[command(arg_required_else_help = true)]
 struct Args {
     #[command(flatten)]
@@ -206,6 +209,12 @@ enum Command {
     SkipEntry(skip::Args),
     /// Print a shell's completion script; for bash: source <(balsa completions bash)
     Completions { shell: clap_complete::Shell },
+    /// Write a man page for each command into a directory
+    ManPages {
+        /// Such as ~/.local/share/man/man1
+        #[arg(value_name = "DIR")]
+        dir: PathBuf,
+    },
 }
 
 /// Runs this process's command.
@@ -282,6 +291,12 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "balsa", &mut script);
             session.terminal.out.write_all(&script)?;
+            Ok(Exit::Ok)
+        }
+        Command::ManPages { dir } => {
+            let path = session.terminal.directory.join(&dir);
+            std::fs::create_dir_all(&path).map_err(file_error("create", &dir))?;
+            clap_mangen::generate_to(Args::command(), path).map_err(file_error("write", dir))?;
             Ok(Exit::Ok)
         }
     }

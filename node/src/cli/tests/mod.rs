@@ -196,6 +196,18 @@ fn completions_are_made_for_every_shell() {
     }
 }
 
+#[test]
+fn man_pages_are_made_for_nested_commands() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path().join("man/man1");
+    Shell::new(&["man-pages", dir.to_str().unwrap()]).run().exits(Exit::Ok);
+    let page = std::fs::read_to_string(dir.join("balsa-module-push.1")).unwrap();
+    assert!(page.contains(r"\-\-allow\-breaking"), "{page}");
+
+    let ran = Shell::new(&["man-pages", "taken"]).file("taken", b"").run().exits(Exit::Usage);
+    assert!(ran.err.contains("cannot create taken"), "{}", ran.err);
+}
+
 // --- Failures ---
 
 #[test]
