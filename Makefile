@@ -34,7 +34,7 @@ help: ## List the targets
 setup: ## Install missing dependencies (compiler, Rust)
 	@.ci/setup build
 
-SETUPS := $(addprefix setup-,wasm modules profile quick test long manifests check)
+SETUPS := $(addprefix setup-,wasm modules profile quick test long package manifests check)
 .PHONY: $(SETUPS)
 $(SETUPS): setup-%:
 	@.ci/setup build $*
@@ -117,6 +117,14 @@ target/profile/compiler: always | setup
 	@mkdir -p target/profile
 	@rustc --version | cmp -s - $@ || rustc --version >$@
 
+# BALSA_BINARY=FILE packages another static binary.
+.PHONY: package
+package: $(if $(BALSA_BINARY),,release) ## Build a tarball, a .deb and the Helm chart
+	$(call say,building the packages in $(TARGET_DIR)/packages)
+	@rm -f "$(TARGET_DIR)"/packages/balsa[-_]*.* "$(TARGET_DIR)/packages/SHA256SUMS"
+	@node/package/build "$(or $(BALSA_BINARY),$(RELEASE))" "$(TARGET_DIR)/packages"
+	@ls -l "$(TARGET_DIR)/packages"
+
 images: ## Build both container images in Docker
 	@docker/build.sh
 
@@ -171,6 +179,7 @@ test-long: setup-test setup-long modules previous simulator ## Run the long test
 	$(call say,running the long tests)
 	@BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" BALSA_SIMULATOR="$(SIMULATOR)" \
 		$(CARGO) test $(LOCKED) --workspace --tests --no-fail-fast -- --ignored long:: $(TEST_ARGS)
+	@$(if $(TEST_ARGS),,$(MAKE) --no-print-directory test-package)
 
 # docs/simulator.md describes the variables.
 SEEDS ?= 1-100
@@ -214,6 +223,13 @@ test-long: $(if $(TEST_ARGS),,test-helm)
 .PHONY: test-helm
 test-helm: $(if $(BALSA_BINARY),,static) # Install and upgrade the Helm chart on a kind cluster
 	@$(TEST_ON_KUBERNETES) adopt helm || [ $$? = 77 ]
+
+# TEST_PACKAGE_ARGS are those of pytest.
+.PHONY: test-package
+test-package: setup-package $(if $(BALSA_BINARY),,static) # Test the ways to install Balsa
+	$(call say,testing the packages)
+	@PYTHONDONTWRITEBYTECODE=1 target/venv/bin/python -m pytest -q -ra -p no:cacheprovider \
+		-o tmp_path_retention_policy=failed node/tests/installed $(TEST_PACKAGE_ARGS)
 
 # TEST_MANIFESTS_ARGS are those of pytest.
 .PHONY: test-manifests

@@ -10,7 +10,7 @@ from conftest import OVERLAYS, ROOT, pod_of, rendered, rendered_text
 SHELLS = (b"#!/bin/sh\n", b"#!/bin/bash\n", b"#!/bin/busybox sh\n")
 SCRIPTS = sorted(
     path
-    for directory in [".ci", "docker", "k8s"]
+    for directory in [".ci", "docker", "k8s", "node/package", "node/tests/installed"]
     for path in (ROOT / directory).rglob("*")
     if path.is_file() and (path.suffix == ".sh" or path.read_bytes().startswith(SHELLS))
 )

@@ -1,0 +1,27 @@
+"""The files that `make package` writes."""
+
+import pytest
+from conftest import make_package
+from shell import run
+
+
+def test_each_file_has_a_checksum(packages):
+    checked = run("sha256sum", "--check", "SHA256SUMS", cwd=packages).splitlines()
+    files = [file for file in packages.iterdir() if file.name != "SHA256SUMS"]
+    assert sorted(checked) == sorted(f"{file.name}: OK" for file in files)
+    assert sorted(file.suffix for file in files) == [".deb", ".gz", ".tgz"]
+
+
+def test_the_same_binary_gives_the_same_bytes(binary, packages, tmp_path):
+    make_package(binary, tmp_path / "a target", umask=0o077)
+    again = tmp_path / "a target/packages/SHA256SUMS"
+    assert again.read_text() == (packages / "SHA256SUMS").read_text()
+
+
+@pytest.mark.parametrize(
+    ("file", "error"),
+    [("none", "there is no file none"), ("LICENSE", "is not a program"), ("/bin/sh", "is dynamic")],
+)
+def test_only_a_static_binary_is_packaged(file, error, tmp_path):
+    assert error in make_package(file, tmp_path, status=2)
+    assert list(tmp_path.iterdir()) == []
