@@ -26,6 +26,8 @@ mod fuzz;
 pub mod guest_log;
 #[allow(clippy::disallowed_methods)] // Nor are metrics.
 pub mod measure;
+#[allow(clippy::disallowed_methods)] // Results are the same on all platforms.
+pub mod platform;
 pub mod policy;
 pub mod state_machine;
 pub mod storage;

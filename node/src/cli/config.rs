@@ -34,7 +34,7 @@ pub(super) fn run(command: Command, terminal: &mut Terminal) -> Result<Exit, Err
     let load = |path: Option<PathBuf>, name| {
         let path = path.map(|path| terminal.directory.join(path));
         // Without a name, the first node stands for all.
-        let memory_bytes = Some(config::memory_bytes());
+        let memory_bytes = config::memory_bytes();
         let env = config::environment();
         Source { path, name, env, memory_bytes, ..Source::default() }.load()
     };

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use balsa_consensus::start;
+use balsa_engine::platform;
 use balsa_server::config::{self, Config, LogFormat, Source};
 use balsa_server::run::{self, Stop};
 use balsa_server::transport::descriptors;
@@ -64,7 +65,7 @@ impl Args {
             name: self.name.clone(),
             data_dir: self.data_dir.clone(),
             host_name: config::host_name(),
-            memory_bytes: Some(config::memory_bytes()),
+            memory_bytes: config::memory_bytes(),
         }
     }
 }
@@ -112,7 +113,10 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
 fn start_over() -> io::Error {
     // The link also works after an upgrade has replaced the file, but would rename the process.
     let program = std::env::current_exe().ok().filter(|path| path.exists());
-    let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+    let Some(program) = program.or_else(|| platform::current().proc_path("self/exe")) else {
+        return io::Error::new(io::ErrorKind::NotFound, "the file of this program is gone");
+    };
+    let mut command = Command::new(program);
     let mut arguments = std::env::args_os();
     command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
 }

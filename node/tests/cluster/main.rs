@@ -64,6 +64,7 @@ mod midway;
 mod minority;
 mod moved;
 mod poisoned;
+mod portable;
 mod pushed;
 mod python;
 mod read;

@@ -174,8 +174,7 @@ impl Database {
     ) -> Result<(), Error> {
         let (pages, on_fault) = (self.file.pages.clone(), self.watch.on_fault.clone());
         let run = move || {
-            // On Linux, this affects only the calling thread.
-            let _ = rustix::process::setpriority_process(None, 19);
+            crate::platform::current().lower_thread_priority();
             match catch_unwind(AssertUnwindSafe(read)) {
                 Err(_) => on_fault(&format!("the thread {name} panicked")),
                 // Damage is reported already, and a sealed file is not the state any more.

@@ -4,13 +4,14 @@
 
 use std::fmt::Debug;
 use std::fs;
-use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard};
+
+use crate::platform;
 
 /// A file system with just enough of an interface. A name (new, renamed or removed) is durable
 /// after `sync_dir`, and the content of a file after its own `sync`.
@@ -93,7 +94,9 @@ impl Files {
     pub fn capacity(self, dir: &Path) -> Option<Capacity> {
         // Through libc, where the simulator can answer; `rustix` calls the kernel directly.
         let stats = nix::sys::statvfs::statvfs(dir).ok()?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
+        #[allow(clippy::useless_conversion, reason = "on macOS, the count has 32 bits")]
+        let bytes =
+            |blocks: libc::fsblkcnt_t| u64::from(blocks).saturating_mul(stats.fragment_size());
         Some(Capacity { size: bytes(stats.blocks()), available: bytes(stats.blocks_available()) })
     }
 }
@@ -158,37 +161,15 @@ impl File for fs::File {
     }
 
     fn disable_read_ahead(&self) {
-        // Without it, the file is only slower.
-        let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::Random);
+        platform::current().disable_read_ahead(self);
     }
 
     fn uncache(&self, offset: u64, bytes: u64) {
-        // Without it, damage on the disk is found only after the system has evicted the page.
-        let bytes = std::num::NonZero::new(bytes);
-        let _ = rustix::fs::fadvise(self, offset, bytes, rustix::fs::Advice::DontNeed);
+        platform::current().uncache(self, offset, bytes);
     }
 
-    #[allow(unsafe_code, reason = "`rustix` and `nix` have no safe function for this call")]
     fn write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {
-        use libc::{
-            SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE,
-        };
-        let flags =
-            SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
-        let (offset, bytes) = (offset.cast_signed(), bytes.cast_signed());
-        // SAFETY: the call gets numbers only, and the file is open.
-        if unsafe { libc::sync_file_range(self.as_raw_fd(), offset, bytes, flags) } == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        match error.kind() {
-            // This system does not have the call, or does not allow it.
-            ErrorKind::Unsupported | ErrorKind::InvalidInput | ErrorKind::PermissionDenied => {
-                Ok(())
-            }
-            // A failed write is reported only once, so the next `sync` would not know of it.
-            _ => Err(error),
-        }
+        platform::current().write_back(self, offset, bytes)
     }
 }
 

@@ -156,7 +156,9 @@ impl Pages {
         let disk_works = self.file.read_at(&mut [0], 0).is_ok();
         self.file.uncache(offset, pages.len() as u64);
         self.read_once(offset, pages).map_err(|error| match error {
-            Error::Io { path, source, .. } if disk_works && is_about_the_data(&source) => {
+            Error::Io { path, source, .. }
+                if disk_works && crate::platform::current().is_data_loss(&source) =>
+            {
                 let page = offset / PAGE_BYTES as u64;
                 damaged(&path, format!("page {page} cannot be read: {source}"))
             }
@@ -318,12 +320,6 @@ pub(super) fn read_error(path: &Path, offset: u64, error: io::Error) -> Error {
         }
         _ => io_error("read", path)(error),
     }
-}
-
-/// Whether Linux's disks or file systems use this error for data that is lost.
-fn is_about_the_data(error: &io::Error) -> bool {
-    use libc::{EBADMSG, EILSEQ, EIO, ENODATA, EUCLEAN};
-    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EILSEQ | ENODATA | EUCLEAN))
 }
 
 fn outdated(path: &Path, stamp: Stamp, commit: &Commit) -> Error {

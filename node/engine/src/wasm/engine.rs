@@ -26,6 +26,7 @@ use super::reuse::Idle;
 use super::run::Run;
 use super::{self_test, thread};
 use crate::measure::{ByMethod, RunMeter};
+use crate::platform;
 
 /// Elements of a module's table: functions whose address is taken. The kvstore has about 50.
 pub(super) const TABLE_ELEMENTS_MAX: usize = 10_000;
@@ -202,7 +203,8 @@ fn operator_cost() -> OperatorCost {
 }
 
 fn pool(slots: u32) -> PoolingAllocationConfig {
-    let resident = if PoolingAllocationConfig::is_pagemap_scan_available() {
+    let has_pagemap = platform::current().proc_path("self/pagemap").is_some();
+    let resident = if has_pagemap && PoolingAllocationConfig::is_pagemap_scan_available() {
         KEEP_RESIDENT_BYTES.0
     } else {
         KEEP_RESIDENT_BYTES.1
@@ -218,7 +220,7 @@ fn pool(slots: u32) -> PoolingAllocationConfig {
     pool.max_unused_warm_slots(slots);
     pool.linear_memory_keep_resident(resident);
     pool.table_keep_resident(resident);
-    pool.pagemap_scan(Enabled::Auto);
+    pool.pagemap_scan(if has_pagemap { Enabled::Auto } else { Enabled::No });
     pool
 }
 

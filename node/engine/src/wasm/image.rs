@@ -3,21 +3,24 @@
 //! wasmtime keeps it in a file from `memfd_create`. On a kernel without that call, it silently
 //! copies the data instead, and charges fuel for each byte. But if the compiled code comes from a
 //! file, it maps the image from there. So on such a host, the code takes a detour through a file.
+//!
+//! The size of the kernel's pages does not matter. wasmtime pads the image to the largest page of
+//! the platform, which is at most that of WebAssembly, and decides whether to map before it pads.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::Path;
 
-use rustix::fs::{MemfdFlags, memfd_create};
 use wasmtime::Module;
 
 use super::outcome::HostFault;
+use crate::platform;
 
 /// Returns `module` with its image, which lasts as long as it does. So no later shortage, such as
 /// of file descriptors, changes what an instance costs.
 pub(super) fn ensure(module: Module) -> Result<Module, HostFault> {
     let in_memory = || {
-        drop(memfd_create("balsa", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
+        platform::current().check_memfd()?;
         module.initialize_copy_on_write_image()
     };
     let mut why = match in_memory() {

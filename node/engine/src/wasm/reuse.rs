@@ -12,17 +12,13 @@
 //! - **fuel**: where making an instance costs some, as with a start function, each call gets a new
 //!   one, too. Otherwise the cost of a call would depend on earlier calls.
 //!
-//! Debug builds compare the whole memory after each reset.
+//! Only Linux lists pages, so elsewhere each call gets a new instance. Debug builds compare the
+//! whole memory after each reset.
 
 use std::cell::Cell;
-use std::ffi::c_long;
-use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use nix::sys::resource::{UsageWho, getrusage};
-use rustix::thread::disable_transparent_huge_pages;
 use wasmparser::{Data, DataKind, Operator, Payload};
 use wasmtime::{Global, Instance, Memory, Store, TypedFunc, Val};
 
@@ -31,27 +27,16 @@ use super::check::PAGE_BYTES;
 use super::module::Compiled;
 use super::run::Run;
 use super::stack;
+use crate::platform;
 
 /// Instances with more memory are not reused.
 const MEMORY_BYTES_MAX: usize = 1024 * 1024;
 /// The most pages to reset. With more, a new instance is as fast.
 const WRITTEN_PAGES_MAX: usize = 48;
 
-/// Bits of an entry of `/proc/self/pagemap`: in memory, swapped out, mapped from a file.
-const PRESENT: u64 = 1 << 63;
-const SWAPPED: u64 = 1 << 62;
-const OF_FILE: u64 = 1 << 61;
-
-/// Linux lists the pages of this process there, 8 bytes each.
-static PAGEMAP: LazyLock<Option<File>> = LazyLock::new(|| {
-    // The kernel may create a huge page in the background, without a page fault.
-    disable_transparent_huge_pages(true).ok()?;
-    File::open("/proc/self/pagemap").ok()
-});
-
 thread_local! {
     /// The number of this thread's page faults, when [`has_faulted`] was last called.
-    static FAULTS: Cell<c_long> = const { Cell::new(0) };
+    static FAULTS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// The memory of a new instance of a module. `None` if its instances are not reused.
@@ -203,7 +188,7 @@ impl Idle {
 /// the kernel does not list them. An emulated one may list none.
 fn reset(memory: &mut [u8], initial: &[u8], written: &mut Vec<Range<usize>>) -> bool {
     if has_faulted() || written.is_empty() {
-        *written = written_pages(memory).unwrap_or_default();
+        *written = platform::current().written_pages(memory).unwrap_or_default();
     }
     if !(1..=WRITTEN_PAGES_MAX).contains(&written.len()) {
         return false;
@@ -216,24 +201,7 @@ fn reset(memory: &mut [u8], initial: &[u8], written: &mut Vec<Range<usize>>) -> 
 
 /// Whether this thread has had a page fault since the last call of this function.
 fn has_faulted() -> bool {
-    let usage = getrusage(UsageWho::RUSAGE_THREAD);
-    let faults = usage.map_or(0, |usage| usage.minor_page_faults() + usage.major_page_faults());
+    let faults = platform::current().page_faults();
     // An emulated kernel may not count them.
     FAULTS.replace(faults) != faults || faults == 0
-}
-
-/// Asks the kernel which pages of `memory` were ever written.
-fn written_pages(memory: &[u8]) -> Option<Vec<Range<usize>>> {
-    let page = rustix::param::page_size();
-    let mut entries = [0; 8 * (MEMORY_BYTES_MAX / 4096)];
-    let entries = &mut entries[..memory.len() / page * 8];
-    let number = memory.as_ptr().addr() / page;
-    PAGEMAP.as_ref()?.read_exact_at(entries, number as u64 * 8).ok()?;
-    let is_written = |entry: &[u8; 8]| {
-        let entry = u64::from_ne_bytes(*entry);
-        entry & (PRESENT | SWAPPED) != 0 && entry & OF_FILE == 0
-    };
-    let (entries, _) = entries.as_chunks();
-    let written = entries.iter().enumerate().filter(|(_, entry)| is_written(entry));
-    Some(written.map(|(at, _)| at * page..(at + 1) * page).collect())
 }

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use balsa_consensus::config as consensus;
+use balsa_engine::platform;
 use serde::Deserialize;
 
 pub use self::issuer::Issuer;
@@ -348,25 +349,12 @@ impl Config {
 
 /// The host's name.
 pub fn host_name() -> Option<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-    Some(name.trim().to_owned()).filter(|name| !name.is_empty())
+    platform::current().host_name().filter(|name| !name.is_empty())
 }
 
 /// Memory that this process may use: that of its container or service, else of the machine.
-pub fn memory_bytes() -> u64 {
-    let machine = rustix::system::sysinfo();
-    let machine = machine.totalram as u64 * u64::from(machine.mem_unit);
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    // In a container, its own group is the root. The second file is of version 1.
-    let paths = groups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).chain([""]);
-    let limits = paths.flat_map(|path| {
-        [
-            format!("/sys/fs/cgroup{path}/memory.max"),
-            format!("/sys/fs/cgroup/memory{path}/memory.limit_in_bytes"),
-        ]
-    });
-    let limits = limits.filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
-    limits.fold(machine, u64::min)
+pub fn memory_bytes() -> Option<u64> {
+    platform::current().memory_bytes()
 }
 
 /// The process's environment. What is not text keeps U+FFFD, which names and addresses refuse.

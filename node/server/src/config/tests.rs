@@ -47,7 +47,7 @@ fn the_cache_is_an_eighth_of_the_memory() {
     };
     assert_eq!([256, 512, 8192].map(|memory| cache(Some(memory * MIB), "")), [64, 64, 1024]);
     assert_eq!(cache(Some(8192 * MIB), "[storage]\ncache_bytes = \"32 MiB\""), 32);
-    assert!(memory_bytes() > 256 * MIB);
+    assert!(memory_bytes().unwrap() > 256 * MIB);
 }
 
 #[test]

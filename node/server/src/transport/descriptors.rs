@@ -8,6 +8,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// A node with fewer files may fail even without clients.
 const FILES_MIN: u64 = 256;
+/// macOS has no hard limit, but may refuse more than its `OPEN_MAX`: setrlimit(2).
+const OPEN_MAX: u64 = 10_240;
 
 /// The connections of a port: one `part` of the files that this process may open, up to `max`.
 pub(crate) fn connections(part: u64, max: usize) -> usize {
@@ -17,8 +19,9 @@ pub(crate) fn connections(part: u64, max: usize) -> usize {
 
 /// Raises the limit of open files as far as the system allows without privileges.
 pub fn raise_limit() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let current = maximum.or(current.map(|files| files.max(OPEN_MAX)));
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, maximum }) {
         tracing::warn!(%error, "the limit of open files cannot be raised");
     }
     if let Some(files) = getrlimit(Resource::Nofile).current.filter(|files| *files < FILES_MIN) {

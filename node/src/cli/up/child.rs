@@ -4,8 +4,9 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use balsa_consensus::start;
+use balsa_engine::platform;
 use balsa_server::config;
-use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getppid, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -89,8 +90,8 @@ pub(crate) fn die_with_parent() {
     let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<i32>().ok()) else {
         return;
     };
-    // Only Linux has it; elsewhere the node stays.
-    let _ = set_parent_process_death_signal(Some(Signal::KILL));
+    // If this fails, the node still works.
+    let _ = platform::current().die_with_parent();
     // The parent may have ended before the line above.
     if getppid().map(|pid| pid.as_raw_nonzero().get()) != Some(parent) {
         std::process::exit(1);

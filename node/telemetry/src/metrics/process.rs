@@ -1,8 +1,9 @@
-//! The usual metrics of a process, read from `/proc` on each scrape.
+//! The usual metrics of a process, read from `/proc` on each scrape. Only Linux has most of them.
 
 use std::fmt;
 use std::fs;
 
+use balsa_engine::platform;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -20,7 +21,7 @@ pub(super) struct Process;
 
 /// A field of `/proc/self/stat`, numbered as in proc(5).
 fn stat(field: usize) -> Option<f64> {
-    let text = fs::read_to_string("/proc/self/stat").ok()?;
+    let text = fs::read_to_string(platform::current().proc_path("self/stat")?).ok()?;
     // The second field is the program's name in parentheses, which may contain spaces.
     text.rsplit_once(") ")?.1.split(' ').nth(field - 3)?.parse().ok()
 }
@@ -31,7 +32,7 @@ fn cpu_seconds() -> Option<f64> {
 
 /// Seconds since 1970. The kernel counts from the boot of the machine.
 fn started_seconds() -> Option<f64> {
-    let machine = fs::read_to_string("/proc/stat").ok()?;
+    let machine = fs::read_to_string(platform::current().proc_path("stat")?).ok()?;
     let machine = machine.lines().find_map(|line| line.strip_prefix("btime "))?;
     Some(machine.parse::<f64>().ok()? + stat(22)? / TICKS_PER_SECOND)
 }
@@ -40,7 +41,8 @@ impl Collector for Process {
     #[expect(clippy::cast_precision_loss, reason = "small numbers")]
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let resident = stat(24).map(|pages| pages * rustix::param::page_size() as f64);
-        let open = fs::read_dir("/proc/self/fd").ok().map(|files| files.count() as f64);
+        let open = platform::current().proc_path("self/fd").and_then(|dir| fs::read_dir(dir).ok());
+        let open = open.map(|files| files.count() as f64);
         let max = getrlimit(Resource::Nofile).current.map(|max| max as f64);
         let gauges = [
             ("resident_memory", "Resident memory.", Some(Unit::Bytes), resident),

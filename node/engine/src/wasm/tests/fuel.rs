@@ -86,12 +86,33 @@ const FIXTURES: &[(&str, &str)] = &[
     ),
     ("a trap", "(call $counted) unreachable"),
     ("recursion without end", "(call $dive)"),
+    // One processor traps by itself where another needs a check.
+    (
+        "a division by zero",
+        "(call $counted) (i32.div_u (local.get $len) (i32.load (i32.const 64)))",
+    ),
+    (
+        "a store across the end",
+        "(call $counted) (i64.store (i32.const 131068) (i64.const 1)) (i32.const 5)",
+    ),
+];
+
+/// Name and further items of modules that do nothing. wasmtime pads their data to 4, 16 or 64 KiB,
+/// depending on the platform.
+const LAYOUTS: &[(&str, &str)] = &[
+    ("data across 4 KiB", r#"(data (i32.const 4095) "ab")"#),
+    ("data across 16 KiB", r#"(data (i32.const 16383) "ab")"#),
+    ("data across 64 KiB", r#"(data (i32.const 65535) "ab")"#),
+    ("data in the last byte", r#"(data (i32.const 131071) "a")"#),
+    ("data and a start function", r#"(data (i32.const 70000) "a") (start $leaf)"#),
+    ("data at a computed offset", r#"(data (i32.add (i32.const 70000) (i32.const 1)) "a")"#),
 ];
 
 #[test]
 fn fuel_costs_match_the_golden_file() {
-    let measured = FIXTURES.iter().fold(String::new(), |mut text, (name, body)| {
-        let (fuel, how) = measure(body);
+    let bodies = FIXTURES.iter().map(|(name, body)| (name, measure("", body)));
+    let layouts = LAYOUTS.iter().map(|(name, items)| (name, measure(items, "(i32.const 5)")));
+    let measured = bodies.chain(layouts).fold(String::new(), |mut text, (name, (fuel, how))| {
         writeln!(text, "{fuel:>8}  {name} ({how})").unwrap();
         text
     });
@@ -103,10 +124,10 @@ fn fuel_costs_match_the_golden_file() {
     }
 }
 
-fn measure(body: &str) -> (u64, String) {
+fn measure(layout: &str, body: &str) -> (u64, String) {
     let items = "(func $counted (call $leaf)) (func $leaf) (func $dive (result i32) (i32.add \
         (call $dive) (i32.const 1)))";
-    let module = load(&with_items(&format!("{DATA} {items} {}", function(body))));
+    let module = load(&with_items(&format!("{DATA} {layout} {items} {}", function(body))));
     let rows: &[(&[u8], &[u8])] = &[(b"key", b"contents"), (b"other", b""), (b"third", b"3")];
     let finished =
         Try { input: b"input".to_vec(), ..Try::default().rows(rows) }.run(&module).unwrap();

@@ -11,9 +11,11 @@ mod conformance;
 mod engine;
 mod example;
 mod fixture;
+mod floats;
 mod fuel;
 mod headers;
 mod hostile;
+#[cfg(target_os = "linux")]
 mod hosts;
 mod imports;
 mod limits;

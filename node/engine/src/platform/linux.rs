@@ -1,0 +1,140 @@
+//! The calls of Linux.
+//!
+//! The simulator can answer those through `std`, `libc` and `nix`, but not those through `rustix`.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::num::NonZero;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use libc::{SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE};
+use nix::sys::resource::{UsageWho, getrusage};
+use rustix::fs::{Advice, MemfdFlags, fadvise, memfd_create};
+use rustix::param::page_size;
+use rustix::process::{Signal, set_parent_process_death_signal, setpriority_process};
+use rustix::thread::disable_transparent_huge_pages;
+
+use super::{Platform, Portable};
+
+/// Bits of an entry of `/proc/self/pagemap`: in memory, swapped out, mapped from a file.
+const PRESENT: u64 = 1 << 63;
+const SWAPPED: u64 = 1 << 62;
+const OF_FILE: u64 = 1 << 61;
+
+/// Linux lists the pages of this process there, 8 bytes each.
+static PAGEMAP: LazyLock<Option<File>> = LazyLock::new(|| {
+    // The kernel may create a huge page in the background, without a page fault.
+    disable_transparent_huge_pages(true).ok()?;
+    File::open("/proc/self/pagemap").ok()
+});
+
+/// True unless a test has asked for the fallback.
+pub(super) fn is_enabled() -> bool {
+    static IS_PORTABLE: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("BALSA_TEST_PORTABLE").is_some());
+    !(cfg!(debug_assertions) && *IS_PORTABLE)
+}
+
+pub(super) struct Linux;
+
+impl Platform for Linux {
+    fn check_memfd(&self) -> io::Result<()> {
+        memfd_create("balsa", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
+        Ok(())
+    }
+
+    fn written_pages(&self, memory: &[u8]) -> Option<Vec<Range<usize>>> {
+        let page = page_size();
+        let mut entries = vec![[0; 8]; memory.len() / page];
+        let number = memory.as_ptr().addr() / page;
+        PAGEMAP.as_ref()?.read_exact_at(entries.as_flattened_mut(), number as u64 * 8).ok()?;
+        let is_written = |entry: &[u8; 8]| {
+            let entry = u64::from_ne_bytes(*entry);
+            entry & (PRESENT | SWAPPED) != 0 && entry & OF_FILE == 0
+        };
+        let written = entries.iter().enumerate().filter(|(_, entry)| is_written(entry));
+        Some(written.map(|(at, _)| at * page..(at + 1) * page).collect())
+    }
+
+    fn page_faults(&self) -> u64 {
+        let usage = getrusage(UsageWho::RUSAGE_THREAD);
+        usage.map_or(0, |usage| (usage.minor_page_faults() + usage.major_page_faults()) as u64)
+    }
+
+    fn disable_read_ahead(&self, file: &File) {
+        let _ = fadvise(file, 0, None, Advice::Random);
+    }
+
+    fn uncache(&self, file: &File, offset: u64, bytes: u64) {
+        let Range { start, end } = whole_pages(offset..offset + bytes, page_size() as u64);
+        let _ = fadvise(file, start, NonZero::new(end - start), Advice::DontNeed);
+    }
+
+    #[allow(unsafe_code, reason = "`rustix` and `nix` have no safe function for this call")]
+    fn write_back(&self, file: &File, offset: u64, bytes: u64) -> io::Result<()> {
+        let flags =
+            SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
+        let (offset, bytes) = (offset.cast_signed(), bytes.cast_signed());
+        // SAFETY: the call gets numbers only, and the file is open.
+        if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, bytes, flags) } == 0 {
+            return Ok(());
+        }
+        let error = io::Error::last_os_error();
+        match error.kind() {
+            // This system does not have the call, or does not allow it.
+            ErrorKind::Unsupported | ErrorKind::InvalidInput | ErrorKind::PermissionDenied => {
+                Ok(())
+            }
+            // A failed write is reported only once, so the next `sync` would not know of it.
+            _ => Err(error),
+        }
+    }
+
+    fn is_data_loss(&self, error: &io::Error) -> bool {
+        Portable.is_data_loss(error)
+            || matches!(error.raw_os_error(), Some(libc::ENODATA | libc::EUCLEAN))
+    }
+
+    fn lower_thread_priority(&self) {
+        // Elsewhere, this affects the whole process.
+        let _ = setpriority_process(None, 19);
+    }
+
+    fn die_with_parent(&self) -> io::Result<()> {
+        Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
+    }
+
+    fn proc_path(&self, name: &str) -> Option<PathBuf> {
+        Some(Path::new("/proc").join(name))
+    }
+
+    fn host_name(&self) -> Option<String> {
+        Some(fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
+    }
+
+    fn memory_bytes(&self) -> Option<u64> {
+        let machine = rustix::system::sysinfo();
+        let machine = machine.totalram as u64 * u64::from(machine.mem_unit);
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        // In a container, its own group is the root. The second file is of version 1.
+        let paths = groups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).chain([""]);
+        let limits = paths.flat_map(|path| {
+            [
+                format!("/sys/fs/cgroup{path}/memory.max"),
+                format!("/sys/fs/cgroup/memory{path}/memory.limit_in_bytes"),
+            ]
+        });
+        let limits = limits.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
+        Some(limits.fold(machine, u64::min))
+    }
+}
+
+/// Widens `range` to pages of the kernel, which drops no page that is only partly in a range. On
+/// arm64, they may be larger than those of the state.
+pub(super) fn whole_pages(range: Range<u64>, page_bytes: u64) -> Range<u64> {
+    range.start - range.start % page_bytes..range.end.next_multiple_of(page_bytes)
+}

@@ -1,0 +1,104 @@
+//! The calls that only Linux has, and what other systems do instead.
+//!
+//! The provided methods of [`Platform`] are the portable fallback, and `linux.rs` replaces each of
+//! them. The choice changes speed and metrics, but never the outcome or the fuel of a call.
+//!
+//! With `BALSA_TEST_PORTABLE` in its environment, a debug build uses the fallback on Linux too.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(all(test, target_os = "linux"))]
+mod tests;
+
+use std::fs::File;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{io, thread};
+
+use rustix::process::{Signal, getpid, getppid, kill_process};
+
+/// How long the fallback lets a process outlive its parent.
+const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The platform of this process.
+pub fn current() -> &'static dyn Platform {
+    #[cfg(target_os = "linux")]
+    if linux::is_enabled() {
+        return &linux::Linux;
+    }
+    &Portable
+}
+
+struct Portable;
+
+impl Platform for Portable {}
+
+/// What differs between operating systems.
+pub trait Platform {
+    /// Fails unless `memfd_create` works.
+    fn check_memfd(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// The pages of `memory` that were ever written, if the kernel lists them. `memory` is a
+    /// private mapping of whole pages.
+    fn written_pages(&self, _memory: &[u8]) -> Option<Vec<Range<usize>>> {
+        None
+    }
+
+    /// The number of this thread's page faults; 0 if they are not counted.
+    fn page_faults(&self) -> u64 {
+        0
+    }
+
+    /// Advises the system to read only what is asked for. Without it, the file is only slower.
+    fn disable_read_ahead(&self, _file: &File) {}
+
+    /// Advises the system to drop a part of `file` from its cache. Without it, damage on the disk
+    /// is found only after the system has evicted the page.
+    fn uncache(&self, _file: &File, _offset: u64, _bytes: u64) {}
+
+    /// Writes a part of `file` to the disk. Without it, the next sync has more to do.
+    fn write_back(&self, _file: &File, _offset: u64, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Whether disks or file systems use this error for data that is lost.
+    fn is_data_loss(&self, error: &io::Error) -> bool {
+        matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EILSEQ))
+    }
+
+    /// Gives this thread the lowest priority, if that leaves the other threads as they are.
+    fn lower_thread_priority(&self) {}
+
+    /// Has this process killed when its current parent ends.
+    fn die_with_parent(&self) -> io::Result<()> {
+        let parent = getppid();
+        let watch = move || {
+            while getppid() == parent {
+                thread::sleep(PARENT_POLL_INTERVAL);
+            }
+            kill_process(getpid(), Signal::KILL)
+        };
+        thread::Builder::new().name("parent".into()).spawn(watch).map(drop)
+    }
+
+    /// The path of `name` in Linux's `/proc`.
+    fn proc_path(&self, _name: &str) -> Option<PathBuf> {
+        None
+    }
+
+    /// The host's name, which may be empty.
+    fn host_name(&self) -> Option<String> {
+        rustix::system::uname().nodename().to_str().ok().map(str::to_owned)
+    }
+
+    /// Memory that this process may use: that of its container or service, else of the machine.
+    fn memory_bytes(&self) -> Option<u64> {
+        // SAFETY: the call gets a number only.
+        #[allow(unsafe_code, reason = "`nix` has this name only on Linux")]
+        let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
+        Some(u64::try_from(pages).ok()? * rustix::param::page_size() as u64)
+    }
+}
