@@ -179,7 +179,13 @@ test-long: setup-test setup-long modules previous simulator ## Run the long test
 	$(call say,running the long tests)
 	@BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" BALSA_SIMULATOR="$(SIMULATOR)" \
 		$(CARGO) test $(LOCKED) --workspace --tests --no-fail-fast -- --ignored long:: $(TEST_ARGS)
-	@$(if $(TEST_ARGS),,$(MAKE) --no-print-directory test-package)
+	@$(if $(TEST_ARGS),,$(MAKE) --no-print-directory test-package test-platforms)
+
+.PHONY: test-platforms
+test-platforms: modules # Run the engine's tests for arm64, and type-check the binary for macOS
+	$(call say,testing other platforms (several minutes the first time))
+	@.ci/setup platforms
+	@CARGO="$(CARGO)" LOCKED="$(LOCKED)" .ci/platforms
 
 # docs/simulator.md describes the variables.
 SEEDS ?= 1-100
