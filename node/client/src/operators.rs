@@ -12,11 +12,26 @@ use balsa_protocol::admin::operator_client::OperatorClient;
 use balsa_protocol::{admin, command};
 use bytes::Bytes;
 use prost::Message;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
 use super::connection::Connection;
 use super::failure::describe;
-use super::{Call, Client, Endpoint, Error, Read, all, attempt_timeout};
+use super::{Call, Client, Endpoint, Error, Read, all, attempt_timeout, raw};
+
+/// A message has up to 4 MiB of entries, and its last one can have the largest request.
+const ENTRIES_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// A stream from one node.
+#[derive(Debug)]
+pub struct Messages<M>(Streaming<M>);
+
+impl<M> Messages<M> {
+    /// The next message; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<M>, Error> {
+        self.0.message().await.map_err(|status| Error::Interrupted(describe(&status)))
+    }
+}
 
 impl Client {
     /// The cluster as the first node that answers sees it.
@@ -126,11 +141,39 @@ impl Client {
         &self,
         take: &mut (dyn FnMut(Bytes) -> ControlFlow<()> + Send),
     ) -> Result<(), Error> {
-        let open = |node: Connection, _| async move {
-            Ok(OperatorClient::new(node).backup(admin::BackupRequest {}).await?.into_inner())
-        };
-        let chunks: Streaming<admin::BackupChunk> = self.retry(None, attempt_timeout, open).await?;
+        let (_, chunks) = self.open_backup(false).await?;
         hand_over(chunks, &mut |chunk| take(chunk.data)).await
+    }
+
+    /// Begins a backup; a stale one needs no majority. Also returns the node's cluster id, unless
+    /// its release is older.
+    pub async fn open_backup(
+        &self,
+        is_stale: bool,
+    ) -> Result<(Option<String>, Messages<admin::BackupChunk>), Error> {
+        let open = |node: Connection, _| async move {
+            let mut request = Request::new(admin::BackupRequest {});
+            if is_stale {
+                let stale = MetadataValue::from_static("stale");
+                request.metadata_mut().insert("balsa-consistency", stale);
+            }
+            OperatorClient::new(node).backup(request).await
+        };
+        let response = self.retry(None, attempt_timeout, open).await?;
+        let cluster_id = raw::text(response.metadata(), "balsa-cluster").map(String::from);
+        Ok((cluster_id, Messages(response.into_inner())))
+    }
+
+    /// Follows the committed log of one node, after this place or from now on.
+    pub async fn follow_log(
+        &self,
+        after: Option<&admin::LogPosition>,
+    ) -> Result<Messages<admin::FollowLogResponse>, Error> {
+        let open = |node: Connection, _| async move {
+            let mut node = OperatorClient::new(node).max_decoding_message_size(ENTRIES_BYTES_MAX);
+            node.follow_log(admin::FollowLogRequest { after: after.cloned() }).await
+        };
+        Ok(Messages(self.retry(None, all, open).await?.into_inner()))
     }
 
     /// Streams the commands in one node's log to `take`, from index `from` to index `to`. 0 is the
@@ -146,7 +189,7 @@ impl Client {
             Ok(OperatorClient::new(node).audit(request).await?.into_inner())
         };
         let entries: Streaming<admin::AuditEntry> = self.retry(None, attempt_timeout, open).await?;
-        hand_over(entries, take).await
+        hand_over(Messages(entries), take).await
     }
 
     /// Calls a method of `balsa.admin.v1`; one attempt may take `share` of the timeout.
@@ -165,11 +208,10 @@ impl Client {
 
 /// Hands each message of a stream to `take`, until that ends it.
 async fn hand_over<M>(
-    mut messages: Streaming<M>,
+    mut messages: Messages<M>,
     take: &mut (dyn FnMut(M) -> ControlFlow<()> + Send),
 ) -> Result<(), Error> {
-    let broken = |status: Status| Error::Interrupted(describe(&status));
-    while let Some(message) = messages.message().await.map_err(broken)? {
+    while let Some(message) = messages.next().await? {
         if take(message).is_break() {
             break;
         }

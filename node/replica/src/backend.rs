@@ -12,8 +12,8 @@ use futures::stream::BoxStream;
 
 use crate::Replica;
 use crate::service::{
-    AdminBackend, Backend, BackupStream, Commands, Events, Execute, Memory, Outcomes, PushPermit,
-    Query, Requests, Result, Streaming, Turn,
+    AdminBackend, Backend, BackupStream, Commands, Consistency, Events, Execute, LogStream, Memory,
+    Outcomes, PushPermit, Query, Requests, Result, Streaming, Turn,
 };
 
 impl Backend for Replica {
@@ -78,8 +78,16 @@ impl AdminBackend for Replica {
         self.0.admin.deep_check(index).await
     }
 
-    async fn backup(&self) -> Result<BackupStream> {
-        self.0.admin.backup().await
+    fn cluster_id(&self) -> String {
+        self.0.admin.cluster_id()
+    }
+
+    async fn backup(&self, consistency: Consistency) -> Result<BackupStream> {
+        self.0.admin.backup(consistency).await
+    }
+
+    async fn follow_log(&self, after: Option<admin::LogPosition>) -> Result<LogStream> {
+        self.0.admin.follow_log(after).await
     }
 
     fn audit(&self, from: u64, to: u64) -> BoxStream<'static, Result<admin::AuditEntry>> {

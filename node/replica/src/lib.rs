@@ -35,6 +35,7 @@ pub mod stream;
 mod tests;
 mod write;
 
+pub use crate::admin::audit_entry;
 pub use crate::peer_service::PeerService;
 
 use std::sync::Arc;

@@ -100,6 +100,9 @@ pub type Outcomes = BoxStream<'static, Result<Executed>>;
 /// a fault.
 pub type BackupStream = BoxStream<'static, Result<Bytes, HostFault>>;
 
+/// The committed log, as it grows.
+pub type LogStream = BoxStream<'static, Result<admin::FollowLogResponse>>;
+
 /// The stages of a module's change, and at last its result.
 pub type Events = BoxStream<'static, Result<admin::ModulePushResponse>>;
 
@@ -185,8 +188,16 @@ pub trait AdminBackend: Clone + Send + Sync + 'static {
         &self,
         index: u64,
     ) -> impl Future<Output = Result<admin::DeepCheckResponse>> + Send;
-    /// The whole state at one index, with all that was acknowledged before.
-    fn backup(&self) -> impl Future<Output = Result<BackupStream>> + Send;
+    /// The id of this node's cluster, in hex.
+    fn cluster_id(&self) -> String;
+    /// The whole state at one index.
+    fn backup(&self, consistency: Consistency)
+    -> impl Future<Output = Result<BackupStream>> + Send;
+    /// The entries that are committed after this place, or from now on.
+    fn follow_log(
+        &self,
+        after: Option<admin::LogPosition>,
+    ) -> impl Future<Output = Result<LogStream>> + Send;
     /// The commands in this node's log from index `from` to `to`, as in an
     /// [`AuditRequest`](admin::AuditRequest).
     fn audit(&self, from: u64, to: u64) -> BoxStream<'static, Result<admin::AuditEntry>>;

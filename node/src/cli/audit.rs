@@ -1,46 +1,165 @@
-//! `balsa audit`: the commands in a node's log, and their callers.
+//! `balsa audit`: the commands in a node's log, and their callers. An archive is replayed, which
+//! also gives their outcomes and rows.
 
 use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
 
+use balsa_engine::state_machine::View;
 use balsa_protocol::admin::AuditEntry;
+use serde_json::{Value, json};
 
-use super::output::{time, to_json};
-use super::{Error, Exit, SLOW_TIMEOUT, Session};
+use super::archive::{Archive, Point, Replay, Rows, Scratch, Step, row_change};
+use super::module::{engine, on_a_deep_stack};
+use super::output::{printable, time, to_json};
+use super::{Error, Exit, SLOW_TIMEOUT, Session, Terminal};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 A line has the log index, the time, the caller (- if it is not known), and the kind of the command;
 then for a call its method and idempotency key, and for a change of a module its name.
 
+A time is written as 2026-12-27T08:30:00Z, 2026-12-27T09:30:00+01:00 or '2h ago'.
+
 `balsa module history` shows who changed a module.")]
 pub(super) struct Args {
-    /// The first log index [default: the first in the log]
-    #[arg(long, value_name = "INDEX", default_value_t = 0, hide_default_value = true)]
-    from: u64,
-    /// The last log index [default: the last one that is applied]
-    #[arg(long, value_name = "INDEX", default_value_t = 0, hide_default_value = true)]
-    to: u64,
+    /// The first log index or time [default: the first in the log]
+    #[arg(long, value_name = "TIME|INDEX")]
+    from: Option<Point>,
+    /// The last log index or time [default: the last one that is applied]
+    #[arg(long, visible_alias = "until", value_name = "TIME|INDEX")]
+    to: Option<Point>,
+    /// Replay this archive instead, and also show requests, outcomes, rows and timers
+    #[arg(long, value_name = "DIR")]
+    archive: Option<PathBuf>,
+    /// With --archive: only the entries of this module
+    #[arg(long, value_name = "NAME", requires = "archive")]
+    module: Option<String>,
+    /// With --archive: only changes of rows whose name has this text, such as 'accounts "ann"'
+    #[arg(long, value_name = "TEXT", requires = "archive")]
+    row: Option<String>,
 }
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
+    let (from, to) =
+        (args.from.unwrap_or(Point::Index(0)), args.to.filter(|to| *to != Point::Index(0)));
+    if let Some(dir) = &args.archive {
+        let dir = session.terminal.directory.join(dir);
+        return on_a_deep_stack(|| of_archive(&dir, (from, to), args, session.terminal));
+    }
     let client = session.operator(SLOW_TIMEOUT).await?;
     let (terminal, mut result) = (&mut *session.terminal, Ok(()));
     let mut take = |entry: AuditEntry| {
-        let is_json = terminal.is_json();
-        let line = if is_json { to_json(&entry).to_string() } else { describe(&entry) };
-        result = terminal.line(line);
+        let is_before = |point: Point| point.includes(entry.index, entry.time_ms);
+        if !is_before(from.before()) && to.is_none_or(is_before) {
+            let is_json = terminal.is_json();
+            let line = if is_json { to_json(&entry).to_string() } else { describe(&entry) };
+            result = terminal.line(line);
+        }
         if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
-    client.audit(args.from, args.to, &mut take).await?;
+    let index = |point| if let Some(Point::Index(index)) = point { index } else { 0 };
+    client.audit(index(Some(from)), index(to), &mut take).await?;
     result?;
     Ok(Exit::Ok)
 }
 
-fn describe(entry: &AuditEntry) -> String {
+fn of_archive(
+    dir: &Path,
+    (from, to): (Point, Option<Point>),
+    args: &Args,
+    terminal: &mut Terminal,
+) -> Result<Exit, Error> {
+    let (archive, engine, mut shown) = (Archive::open(dir)?, engine()?, false);
+    let histories: Vec<_> =
+        archive.histories.iter().filter(|it| it.overlaps(Some(from), to)).collect();
+    if histories.is_empty() {
+        return Err(archive.refuse("it has nothing in that range"));
+    }
+    for history in histories {
+        terminal.flush()?;
+        terminal.note(&format!("history {history}"));
+        let mut scratch = Scratch::new(engine.clone())?;
+        let machine = &mut scratch.machine;
+        let mut replay = Replay::begin(history, Some(from.before()), to, machine, terminal)?;
+        while let Some(step) = replay.step(machine, terminal)? {
+            let Some(text) = explain(&step, args, terminal.is_json())? else { continue };
+            shown = true;
+            if terminal.out_is_terminal {
+                replay.progress.above(|| terminal.line(text).and_then(|()| terminal.flush()))?;
+            } else {
+                // The reader of a pipe may write to the same terminal.
+                replay.progress.end();
+                terminal.line(text)?;
+            }
+        }
+    }
+    if !shown {
+        terminal.note("no entry matches");
+    }
+    Ok(Exit::Ok)
+}
+
+/// What an entry did, if it is asked for.
+fn explain(step: &Step, args: &Args, is_json: bool) -> Result<Option<String>, Error> {
+    let head = step.head().filter(|head| args.module.as_ref().is_none_or(|it| *it == head.module));
+    let Some(head) = head else { return Ok(None) };
+    let sides = [&step.before, &step.after].map(|view| Rows::new(view, &head.module));
+    let rows = step.written.iter().filter_map(|key| row_change(key, &sides).transpose());
+    let mut rows: Vec<_> = rows.collect::<Result<_, _>>()?;
+    if let Some(text) = &args.row {
+        rows.retain(|row| row["row"].as_str().is_some_and(|name| name.contains(text)));
+        if rows.is_empty() {
+            return Ok(None);
+        }
+    }
+    let active = step.after.registry().row(&head.module);
+    let alarm = |view: &View| Some(view.alarms().find(|it| it.module == head.module)?.time_ms);
+    let (was, next) = (alarm(&step.before), alarm(&step.after));
+    let details = [
+        (
+            "version",
+            active.filter(|_| is_json || head.kind == "activate").map(|it| json!(it.version)),
+        ),
+        ("request", step.request()),
+        ("outcome", Some(step.outcome())),
+        ("next_timer", (was != next).then(|| next.map(|it| Point::Time(it).to_string()).into())),
+    ];
+    let details = details.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    if is_json {
+        let mut json = to_json(&head);
+        details.chain([("rows", rows.into())]).for_each(|(name, value)| json[name] = value);
+        return Ok(Some(json.to_string()));
+    }
+    let details = details.map(|(name, value)| format!("  {name} {value}"));
+    let lines = [describe(&head)].into_iter().chain(details).chain(rows.iter().map(describe_row));
+    Ok(Some(lines.collect::<Vec<_>>().join("\n")))
+}
+
+/// The lines of a [`row_change`].
+pub(super) fn describe_row(row: &Value) -> String {
+    let name = row["row"].as_str().unwrap_or_default();
+    let lines =
+        [('-', &row["before"]), ('+', &row["after"])].into_iter().filter_map(|(sign, side)| {
+            let holds = match side {
+                Value::Object(parts) => parts
+                    .iter()
+                    .map(|(part, json)| match &**part {
+                        "value" => format!(" = {json}"),
+                        _ => format!("  {part}={json}"),
+                    })
+                    .collect(),
+                other => format!(" = {}", other.as_str()?),
+            };
+            Some(format!("  {sign} {name}{holds}"))
+        });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+pub(super) fn describe(entry: &AuditEntry) -> String {
     let AuditEntry { index, time_ms, caller, method, key, kind, module } = entry;
     let caller = if caller.is_empty() { "-" } else { caller };
     let (index, time) = (index.to_string(), time(*time_ms));
     let method = method.trim_start_matches('/');
     let parts: [&str; 7] = [&index, &time, caller, kind, module, method, key];
-    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("  ")
+    parts.into_iter().filter(|part| !part.is_empty()).map(printable).collect::<Vec<_>>().join("  ")
 }

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::kv::{read, remove_all, write};
 use super::output::BAD;
+use super::progress::Progress;
 use super::{Error, Exit, Session, TIMEOUT, Terminal};
 
 /// Between two requests to nodes that are not yet at one index.
@@ -267,6 +268,7 @@ async fn compare_digests(client: &Client, count: usize, since: u64, deadline: In
 /// Compares hashes of all that is stored, taken by all nodes after the same entry.
 async fn compare_states(nodes: &[Node], since: u64, deadline: Instant) -> Result<Compared, Error> {
     let clients: Vec<_> = nodes.iter().map(|node| node.client.clone()).collect();
+    let _progress = Progress::waiting("hashing the state of each node");
     let hashes = hash_states(&clients, since, deadline).await?;
     if hashes.iter().any(|state| state.hash.is_empty()) {
         let indexes: Vec<_> = hashes.iter().map(|state| state.index).collect();

@@ -54,6 +54,8 @@ pub(super) enum Error {
     File { action: &'static str, path: PathBuf, error: io::Error },
     #[error("cannot write the output: {0}")]
     Output(#[from] io::Error),
+    #[error("{0}")]
+    Usage(&'static str),
 
     // --- Calls ---
     #[error(transparent)]
@@ -140,6 +142,9 @@ pub(super) enum Error {
     NotABackup(PathBuf),
     #[error("{}: {error}", .path.display())]
     Backup { path: PathBuf, error: Box<SnapshotError> },
+    /// A file or a directory, of an archive or of a node.
+    #[error("{}: {why}", .path.display())]
+    Unusable { path: PathBuf, why: String },
     #[error(transparent)]
     Offline(#[from] offline::Error),
     #[error(

@@ -5,6 +5,7 @@
 //! [`Exit`] or an [`Error`]. Streams, terminal and working directory come in through [`Terminal`],
 //! so that tests run commands in their own process, against a fake node.
 
+mod archive;
 mod audit;
 mod backup;
 mod bench;
@@ -20,6 +21,7 @@ mod kv;
 mod member;
 mod module;
 mod output;
+mod progress;
 mod recover;
 mod restore;
 mod serve;
@@ -178,7 +180,7 @@ enum Command {
     /// Create tokens for clients
     #[command(subcommand)]
     Token(token::Command),
-    /// List the commands in a node's log, with their callers
+    /// List the commands in a node's log, or in an archive with all that they did
     Audit(audit::Args),
     /// Show and change the members of the cluster
     #[command(subcommand)]
@@ -199,9 +201,9 @@ enum Command {
     Check(check::Args),
     /// Measure throughput and latency of the key/value store
     Bench(bench::Args),
-    /// Write the whole state of the cluster to a file
+    /// Write the whole state of the cluster to a file, keep an archive, or verify either
     Backup(backup::Args),
-    /// Make an empty data directory the first node of a new cluster, with the state of a backup
+    /// Make an empty data directory the first node of a new cluster, from a backup or an archive
     Restore(restore::Args),
     /// Make a stopped node the only voter of a new cluster, after the majority is lost for good
     Recover(recover::Args),

@@ -1,5 +1,5 @@
 //! `balsa restore FILE`: an empty data directory becomes that of the first node of a new cluster,
-//! with a backup's state.
+//! with the state of a backup, or of a point in an archive.
 //!
 //! The node's own code reads the backup, as a snapshot from a leader: it verifies all checksums and
 //! compiles the modules before anything takes its place.
@@ -10,20 +10,26 @@ use balsa_consensus::offline::restore::{Draft, Restored};
 use balsa_consensus::raft::bootstrap::meet;
 use balsa_consensus::raft::peers::Peers;
 use balsa_consensus::raft::types::Member;
-use balsa_protocol::ids::NodeId;
+use balsa_engine::state_machine::StateMachine;
+use balsa_protocol::ids::{NodeId, short};
 use balsa_server::config::Config;
 use balsa_server::files::tls_to_peers;
 use serde_json::json;
 
-use super::backup::{Backup, Progress};
+use super::archive::{Archive, History, Point, Replay};
+use super::backup::{Backup, MAY_BE_OLD};
 use super::module::{engine, on_a_deep_stack};
+use super::output::time;
 use super::{Error, Exit, Terminal, keep_private, serve};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// A file that `balsa backup` wrote, or /dev/stdin
+    /// A file that `balsa backup` wrote, /dev/stdin, or the directory of an archive
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Of an archive: the last log index or time, such as 2026-12-27T08:30:00Z [default: its end]
+    #[arg(long, value_name = "TIME|INDEX")]
+    until: Option<Point>,
     #[command(flatten)]
     node: serve::Args,
     /// Even if nodes of a cluster answer at the configured addresses
@@ -38,27 +44,35 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     if let Some(why) = config.no_tls_mode() {
         return Err(balsa_server::config::Error::Invalid(why).into());
     }
-    let backup = Backup::open(&terminal.directory.join(&args.file))?;
+    let path = terminal.directory.join(&args.file);
+    let is_archive = path.is_dir() || args.until.is_some();
+    let archive = is_archive.then(|| Archive::open(&path)).transpose()?;
+    let origin = match &archive {
+        Some(archive) => Origin::Archive(archive.history_at(args.until)?, args.until),
+        None => Origin::Backup(Backup::open(&path)?),
+    };
+    // The newest may be an empty cluster that has begun after all disks were lost.
+    if let (Some(archive), Origin::Archive(newest, None)) = (&archive, &origin)
+        && archive.histories.iter().any(|it| it.folder.cluster_id != newest.folder.cluster_id)
+    {
+        return Err(archive.refuse("it has several clusters; pass --until, or the folder of one"));
+    }
     if !args.force {
         refuse_beside_others(&config).await?;
     }
-    let from = backup.header.cluster_id.clone();
     let dir = terminal.directory.join(&config.node.data_dir);
     let (member, name) = (config.node.member.clone(), &config.node.name);
-    let Restored { cluster_id, index, log_begins_after, .. } = on_a_deep_stack(|| {
+    let (from, progress, restored) = on_a_deep_stack(|| {
         let mut draft = Draft::begin(&dir, engine()?)?;
-        let mut progress = Progress::new("read");
-        backup.read(&mut |piece| {
-            progress.add(piece.len(), terminal);
-            draft.write(piece)
-        })?;
-        terminal.note("checking the state and compiling its modules");
-        Ok::<_, Error>(draft.finish(member)?)
+        let from = origin.install(draft.machine(), terminal)?;
+        Ok::<_, Error>((from, draft.machine().progress().clone(), draft.finish(member)?))
     })?;
+    let Restored { cluster_id, index, log_begins_after, .. } = restored;
     terminal.result(
         &json!({
             "index": index, "cluster_id": cluster_id.to_string(),
             "log_begins_after": log_begins_after, "backup_of": from,
+            "time_ms": progress.time_ms, "digest": progress.digest().to_string(),
         }),
         format!(
             "{name}: the state after index {index}, in {}\n\
@@ -69,6 +83,40 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
         ),
     )?;
     Ok(Exit::Ok)
+}
+
+/// Where the state comes from.
+enum Origin<'a> {
+    Backup(Backup),
+    Archive(&'a History, Option<Point>),
+}
+
+impl Origin<'_> {
+    /// Gives `machine` the state. Returns the id of its cluster.
+    fn install(self, machine: &mut StateMachine, terminal: &mut Terminal) -> Result<String, Error> {
+        let (history, until) = match self {
+            Self::Archive(history, until) => (history, until),
+            Self::Backup(backup) => {
+                let header = backup.header.clone();
+                if header.is_stale {
+                    terminal.note(&format!("warning: {MAY_BE_OLD}"));
+                }
+                return backup.install(machine, terminal).map(|()| header.cluster_id);
+            }
+        };
+        let verified = Replay::begin(history, until, until, machine, terminal)?.verified;
+        let (index, time) = (machine.progress().index(), time(machine.progress().time_ms));
+        terminal.note(&format!(
+            "replayed up to index {index} ({time}); digests verified up to index {verified}"
+        ));
+        for row in machine.reader().registry().rows() {
+            terminal.note(&format!("module {} {} {}", row.name, row.version, short(&row.hash)));
+        }
+        terminal.note(
+            "If the nodes' files have changed since, their modules replace these at the start.",
+        );
+        Ok(history.folder.cluster_id.clone())
+    }
 }
 
 /// Refuses if a node of a cluster runs at a configured address.

@@ -37,6 +37,7 @@ mod advised;
 mod alarmed;
 mod allowed;
 mod alone;
+mod archived;
 mod authors;
 mod behind;
 mod bootstrapped;

@@ -5,7 +5,7 @@
 //! - [`skip`] skips a log entry that crashes every node.
 //!
 //! Each assigns a new cluster id, so nodes of the old cluster refuse messages from this one. The
-//! directory is locked meanwhile.
+//! directory is locked meanwhile. [`committed`] only reads it, for a backup.
 //!
 //! # Indexes
 //!
@@ -15,6 +15,7 @@
 //! take a million entries a second. The number is exact in JSON until the year 2255. The state
 //! records the indexes in between as a gap, so that modules can refuse to continue from one.
 
+pub mod committed;
 pub mod recover;
 pub mod restore;
 pub mod skip;
@@ -26,9 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use balsa_engine::clock::wall_clock_ms;
-use balsa_engine::state_machine::{
-    Options, Progress, SnapshotError, StateMachine, load_membership,
-};
+use balsa_engine::state_machine::{Options, Progress, StateMachine, load_membership};
 use balsa_engine::storage::{self, Database, Fence, Files};
 use balsa_engine::wasm::{Engine, HostFault};
 use balsa_protocol::ids::{ClusterId, NodeId};
@@ -59,9 +58,6 @@ pub enum Error {
         /// The name of a file in it.
         found: String,
     },
-    /// The backup.
-    #[error("the backup cannot be restored: {0}")]
-    Snapshot(#[from] SnapshotError),
     /// The state.
     #[error("the state cannot be used: {0}")]
     State(#[from] HostFault),

@@ -10,7 +10,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use balsa_engine::state_machine::{Options, SnapshotWriter, StateMachine};
+use balsa_engine::state_machine::{Options, StateMachine};
 use balsa_engine::wasm::Engine;
 use balsa_protocol::ids::{ClusterId, NodeId};
 
@@ -30,7 +30,6 @@ pub struct Draft {
     dir: PathBuf,
     draft: PathBuf,
     machine: StateMachine,
-    writer: Option<SnapshotWriter>,
     _lock: File,
 }
 
@@ -61,23 +60,17 @@ impl Draft {
             engine,
             Options { cache_bytes: CACHE_BYTES, ..Options::new(&draft) },
         )?;
-        let writer = Some(machine.receiver().begin()?);
-        Ok(Self { dir: dir.into(), draft, machine, writer, _lock: lock })
+        Ok(Self { dir: dir.into(), draft, machine, _lock: lock })
     }
 
-    /// Writes the next bytes of the backup.
-    pub fn write(
-        &mut self,
-        bytes: &[u8],
-    ) -> Result<(), balsa_engine::state_machine::SnapshotError> {
-        self.writer.as_mut().expect("only finish takes it").write(bytes)
+    /// The state, into which the caller installs the backup.
+    pub fn machine(&mut self) -> &mut StateMachine {
+        &mut self.machine
     }
 
-    /// Checks the backup, and makes `member` the only node of the new cluster.
+    /// Makes `member` the only node of the new cluster.
     pub fn finish(mut self, member: Member) -> Result<Restored, Error> {
         let (cluster_id, mut meta) = (ClusterId::random(), Meta::new(&self.draft, &member.name));
-        let received = self.writer.take().expect("only finish takes it").finish()?;
-        self.machine.install(received)?;
         let last = self.machine.last_applied();
         let index = last.expect("a snapshot has a last entry").index;
         let mut log = LogStore::open(&self.draft.join("log"), log_store::Options::default())?;

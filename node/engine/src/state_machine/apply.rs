@@ -106,7 +106,7 @@ impl StateMachine {
         Ok(reply)
     }
 
-    fn apply_command(
+    pub(super) fn apply_command(
         &mut self,
         index: u64,
         command: &Bytes,
@@ -363,10 +363,13 @@ impl StateMachine {
 
     /// Merges the command's writes into the state and the digest.
     pub(super) fn merge(&mut self, fold: &mut Fold) {
-        let (alarms, changes) = (&mut self.view.alarms, &mut self.feed.changes);
+        let (alarms, feed) = (&mut self.view.alarms, &mut self.feed);
         self.txn.merge(|key, value| {
             fold.write(key, value);
-            changes.add(key);
+            feed.changes.add(key);
+            if let Some(written) = &mut feed.written {
+                written.insert(key.to_vec());
+            }
             alarms::note(alarms, key, value);
         });
     }

@@ -84,11 +84,13 @@ impl Changes {
 pub(super) struct ChangeFeed {
     listener: Option<Arc<dyn Listener>>,
     pub(super) changes: Changes,
+    /// Every key that is written, during [`StateMachine::with_written`].
+    pub(super) written: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl Default for ChangeFeed {
     fn default() -> Self {
-        Self { listener: None, changes: Changes::all() }
+        Self { listener: None, changes: Changes::all(), written: None }
     }
 }
 

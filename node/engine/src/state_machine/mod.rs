@@ -39,6 +39,7 @@
 //! | `snapshot_at` | the state right after one entry |
 //! | `precheck` | whether a module can be activated: checked before it is logged |
 //! | `rollback` | whether a module can go back to the code that it has replaced |
+//! | `replay` | for copies of a state: what an entry writes, and commands that no log has |
 //! | `snapshot` | the state as a stream |
 
 #![deny(clippy::iter_over_hash_type, clippy::disallowed_methods)]
@@ -58,6 +59,7 @@ mod precheck;
 mod progress;
 mod query;
 mod quota;
+mod replay;
 mod rollback;
 mod rows;
 mod sessions;

@@ -53,7 +53,7 @@ fn read(log: &LogHandle, mut range: Range<u64>) -> Result<Option<(Vec<AuditEntry
     Ok(Some((entries.iter().filter_map(of_entry).collect(), range)))
 }
 
-fn unreadable(error: impl std::fmt::Display) -> ServiceError {
+pub(super) fn unreadable(error: impl std::fmt::Display) -> ServiceError {
     ServiceError::NotReady(format!("its log cannot be read: {error}"))
 }
 
@@ -62,8 +62,9 @@ fn of_entry(entry: &Entry) -> Option<AuditEntry> {
     Some(AuditEntry { index: entry.log_id.index, ..of_command(command.decode().ok()?)? })
 }
 
-/// `None` for commands that neither a client nor an operator requested.
-fn of_command(command: pb::Command) -> Option<AuditEntry> {
+/// A command in an audit, without its index. `None` if neither a client nor an operator requested
+/// it.
+pub fn of_command(command: pb::Command) -> Option<AuditEntry> {
     let time_ms = command.time_ms;
     let (kind, module) = match command.kind? {
         Kind::Call(call) | Kind::BoundedCall(call) => {

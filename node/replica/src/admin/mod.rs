@@ -2,8 +2,10 @@
 //! call to it.
 
 mod audit;
+mod follow;
 mod report;
 
+pub use self::audit::of_command as audit_entry;
 pub(crate) use self::report::Report;
 
 use std::future::Future;
@@ -140,12 +142,14 @@ impl Admin {
 
     /// Streams what a follower would get as a snapshot. Reading it pins the pages of that state, so
     /// that the file grows meanwhile: therefore one at a time.
-    pub(crate) async fn backup(&self) -> Result<BackupStream> {
-        self.lifecycle.serving()?;
+    pub(crate) async fn backup(&self, consistency: Consistency) -> Result<BackupStream> {
+        match (consistency, self.lifecycle.fenced()) {
+            // Without a majority, a node that has restarted never serves.
+            (Consistency::Stale { .. }, None) => {}
+            _ => self.lifecycle.serving()?,
+        }
         let permit = acquire(&self.backups, "another backup of this node is under way")?;
-        self.reads
-            .wait_consistent(Consistency::Linearizable, Instant::now() + BACKUP_TIMEOUT)
-            .await?;
+        self.reads.wait_consistent(consistency, Instant::now() + BACKUP_TIMEOUT).await?;
         let snapshot = self.applied.reader().snapshot().ok_or(ServiceError::NoModule)?;
         let ((queue, chunks), fatal) = (mpsc::channel(CHUNKS_QUEUED), self.fatal.clone());
         tokio::task::spawn_blocking(move || {
@@ -158,6 +162,10 @@ impl Admin {
             }
         });
         Ok(ReceiverStream::new(chunks).boxed())
+    }
+
+    pub(crate) fn cluster_id(&self) -> String {
+        self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default()
     }
 
     pub(crate) fn audit(

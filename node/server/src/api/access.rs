@@ -153,7 +153,7 @@ impl Access {
     ) -> Result<(), Status> {
         let rights = match method {
             // They return clients' data.
-            "Backup" | "Audit" | "Rows" => &["backup"][..],
+            "Backup" | "FollowLog" | "Audit" | "Rows" => &["backup"][..],
             "ModulePush" | "ModuleCheck" | "ModuleRetry" | "ModuleDrop" => &["modules"],
             "ChangeMember" => &["members"],
             // The session has no more rights than its operator.

@@ -17,7 +17,7 @@ use balsa_protocol::limits::{MODULE_BYTES_MAX, PUSHED_BY_BYTES_MAX, SERVICE_REQU
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::peer_server::PeerServer;
 use balsa_replica::Replica;
-use balsa_replica::service::{AdminBackend, Backend, PushPermit, ServiceError};
+use balsa_replica::service::{AdminBackend, Backend, Consistency, PushPermit, ServiceError};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::{HeaderValue, Method, StatusCode, Version};
@@ -114,7 +114,7 @@ pub(super) fn called_by<T>(
 ) -> Option<Check> {
     request.extensions_mut().insert(caller.clone());
     let (path, lease) = (request.uri().path(), || Lease::new(caller, access, usage, backend));
-    if path.ends_with("/Backup") || path.ends_with("/Audit") {
+    if ["/Backup", "/FollowLog", "/Audit"].iter().any(|method| path.ends_with(method)) {
         let lease = lease();
         Some(Box::new(move || lease.check_operator("Backup")))
     } else if MEMBERS_STREAMS.contains(&path) || path == "/balsa.peer.v1.Peer/PullSnapshot" {
@@ -286,6 +286,7 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
     type ModulePushStream = BoxStream<'static, Result<pb::ModulePushResponse, Status>>;
     type ModuleCheckStream = BoxStream<'static, Result<pb::ModulePushResponse, Status>>;
     type BackupStream = BoxStream<'static, Result<pb::BackupChunk, Status>>;
+    type FollowLogStream = BoxStream<'static, Result<pb::FollowLogResponse, Status>>;
     type AuditStream = BoxStream<'static, Result<pb::AuditEntry, Status>>;
 
     async fn module_push(
@@ -336,13 +337,30 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
 
     async fn backup(
         &self,
-        _request: Request<pb::BackupRequest>,
+        request: Request<pb::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        let chunks = self.backend.backup().await.map_err(of_error)?.map(|chunk| match chunk {
+        let consistency = match request.metadata().get("balsa-consistency") {
+            Some(asked) if asked == "stale" => Consistency::Stale { min_index: 0 },
+            _ => Consistency::Linearizable,
+        };
+        let chunks = self.backend.backup(consistency).await.map_err(of_error)?;
+        let chunks = chunks.map(|chunk| match chunk {
             Ok(data) => Ok(pb::BackupChunk { data }),
             Err(fault) => Err(Status::data_loss(fault.to_string())),
         });
-        Ok(Response::new(chunks.boxed()))
+        let mut response = Response::new(chunks.boxed());
+        let cluster_id = self.backend.cluster_id().parse().expect("hex digits are ASCII");
+        response.metadata_mut().insert("balsa-cluster", cluster_id);
+        Ok(response)
+    }
+
+    async fn follow_log(
+        &self,
+        request: Request<pb::FollowLogRequest>,
+    ) -> Result<Response<Self::FollowLogStream>, Status> {
+        let entries =
+            self.backend.follow_log(request.into_inner().after).await.map_err(of_error)?;
+        Ok(Response::new(entries.map(|entries| entries.map_err(of_error)).boxed()))
     }
 
     async fn audit(

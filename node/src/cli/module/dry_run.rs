@@ -3,20 +3,19 @@
 //! The backup becomes a state machine in a temporary directory, as on a node that receives it as a
 //! snapshot. After the leader's checks, it applies the entries that a leader would log: the upload,
 //! the activation, and everything that is then due immediately, such as the steps of a backfill.
-//! What the module logs goes to standard error.
+//! What the module logs goes to standard error. With an archive, a [replay](super::replay) follows.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_client::Code;
 use balsa_engine::command::{Outcome, apply_version};
-use balsa_engine::guest_log::{GuestLog, TARGET};
+use balsa_engine::guest_log::TARGET;
 use balsa_engine::state_machine::collections::kind;
-use balsa_engine::state_machine::{Options, Precheck, StateMachine, View, upload_parts};
+use balsa_engine::state_machine::{Precheck, Registry, StateMachine, View, upload_parts};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{Engine, HostFault, Module};
 use balsa_protocol::admin::Task;
@@ -25,6 +24,7 @@ use balsa_protocol::command::activation::Outcome as Recorded;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::command::{self as pb, Activated};
 use balsa_protocol::ids::{ModuleHash, short};
+use balsa_protocol::limits::Replicated;
 use balsa_protocol::raft::{Entry, entry::Payload};
 use balsa_replica::service::why_refused;
 use balsa_sdk::Item;
@@ -34,19 +34,18 @@ use balsa_server::config::LogFormat;
 use bytes::Bytes;
 use prost::Message;
 use serde_json::json;
-use tempfile::TempDir;
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 
+use super::replay::{Differences, is_due};
 use super::{check, engine, load, on_a_deep_stack, read, rows};
+use crate::cli::archive::{Archive, History, Point, Replay, Scratch};
 use crate::cli::backup::{Backup, BackupHeader, damaged};
 use crate::cli::output::{BAD, escape, time};
 use crate::cli::serve::lines;
-use crate::cli::{Error, Exit, Terminal, file_error};
+use crate::cli::{Error, Exit, Terminal};
 
-/// Memory for the database's pages.
-const CACHE_BYTES: usize = 64 * 1024 * 1024;
 /// A limit for modules that set their alarm to the present time again and again.
 const STEPS_MAX: usize = 100_000;
 /// Changed rows that are shown.
@@ -62,8 +61,21 @@ pub(crate) struct Args {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// A file that `balsa backup` wrote
-    #[arg(long, value_name = "FILE")]
-    backup: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "replay")]
+    #[arg(conflicts_with_all = ["replay", "from", "until", "limit"])]
+    backup: Option<PathBuf>,
+    /// An archive, whose commands it also runs; exit code 1 if answers or rows differ
+    #[arg(long, value_name = "DIR")]
+    replay: Option<PathBuf>,
+    /// With --replay: the first log index or time, such as '1d ago' [default: the first]
+    #[arg(long, value_name = "TIME|INDEX")]
+    from: Option<Point>,
+    /// With --replay: the last one [default: the end of the archive]
+    #[arg(long, visible_alias = "to", value_name = "TIME|INDEX")]
+    until: Option<Point>,
+    /// With --replay: how many differences of each method are listed
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    limit: usize,
     /// Run it even if it is incompatible with clients of the active version
     #[arg(long)]
     allow_breaking: bool,
@@ -71,10 +83,19 @@ pub(crate) struct Args {
 
 /// A copy of a cluster's state.
 pub(super) struct Rehearsal {
-    pub(super) machine: StateMachine,
-    pub(super) header: BackupHeader,
-    /// Deleted when this is dropped.
-    _directory: TempDir,
+    scratch: Scratch,
+    /// Where the state is from, in words.
+    origin: String,
+    /// Whether entries of a log will follow, which must keep their indexes.
+    keeps_index: bool,
+}
+
+/// What the report needs of the state before the change. A view would keep all its pages.
+struct Before {
+    line: String,
+    index: u64,
+    registry: Registry,
+    limits: Replicated,
 }
 
 /// What the change did.
@@ -98,15 +119,47 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (engine, name) = (engine()?, args.file.display().to_string());
     let wasm = read(&args.file, terminal)?;
     let module = load(&engine, &name, &wasm)?;
-    let backup = terminal.directory.join(&args.backup);
-    let mut rehearsal = Rehearsal::open(&backup, engine.clone())?;
-    let view = rehearsal.machine.reader().view();
-    let before = view.registry().row(module.name());
-    let ran = match objection(&view, &module, args.allow_breaking, &engine, &backup)? {
-        Some(why) => Ran { failure: Some(refused(&why)), ..Ran::default() },
-        None => on_a_deep_stack(|| logged(|| rehearsal.activate(&module, wasm.into())))?,
+    let path = args.backup.as_ref().or(args.replay.as_ref()).expect("clap requires one");
+    let path = terminal.directory.join(path);
+    let change = |rehearsal: &mut Rehearsal| {
+        let view = rehearsal.machine().reader().view();
+        let ran = match objection(&view, &module, args.allow_breaking, &engine, &path)? {
+            Some(why) => Ran { failure: Some(refused(&why)), ..Ran::default() },
+            None => logged(|| rehearsal.activate(&module, wasm.into()))?,
+        };
+        let (registry, limits) = (view.registry().clone(), *view.limits());
+        let line = rehearsal.describe(&view);
+        Ok::<_, Error>((Before { line, index: view.index(), registry, limits }, ran))
     };
-    let ok = ran.failure.is_none();
+    on_a_deep_stack(|| {
+        if args.replay.is_none() {
+            let mut rehearsal = Rehearsal::open(Backup::open(&path)?, engine.clone(), terminal)?;
+            return report(&module, change(&mut rehearsal)?, None, terminal);
+        }
+        // Two engines, so that the versions do not take each other's instance.
+        let (archive, mut real) = (Archive::open(&path)?, Scratch::new(super::engine()?)?);
+        let history = archive.histories.iter().rfind(|it| it.overlaps(args.from, args.until));
+        let history = history.ok_or_else(|| archive.refuse("it has nothing in that range"))?;
+        let (start, real) = (args.from.unwrap_or(Point::Index(0)).before(), &mut real.machine);
+        terminal.note(&format!("history {history}"));
+        let replay = Replay::begin(history, Some(start), args.until, real, terminal)?;
+        let mut rehearsal = Rehearsal::beside(real, history, engine.clone())?;
+        let changed = replay.progress.above(|| change(&mut rehearsal))?;
+        let differences = changed.1.failure.is_none().then(|| {
+            Differences::find(module.name(), args.limit, (replay, real), &mut rehearsal, terminal)
+        });
+        report(&module, changed, differences.transpose()?, terminal)
+    })
+}
+
+fn report(
+    module: &Module,
+    (state, ran): (Before, Ran),
+    differences: Option<Differences>,
+    terminal: &mut Terminal,
+) -> Result<Exit, Error> {
+    let before = state.registry.row(module.name());
+    let ok = ran.failure.is_none() && differences.as_ref().is_none_or(Differences::is_same);
     if terminal.is_json() {
         let figures = ran.has_run_code().then(|| {
             json!({
@@ -115,28 +168,28 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
                 "longest_ms": ms(ran.longest), "ms": ms(ran.total),
             })
         });
-        terminal.line(
-            json!({
-                "ok": ok, "index": view.index(), "name": module.name(),
-                "version": module.version(), "from_version": before.map(|row| &row.version),
-                "failure": ran.failure, "ran": figures,
-            })
-            .to_string(),
-        )?;
+        let mut json = json!({
+            "ok": ok, "index": state.index, "name": module.name(),
+            "version": module.version(), "from_version": before.map(|row| &row.version),
+            "failure": ran.failure, "ran": figures,
+        });
+        differences.inspect(|found| json["replay"] = found.to_json());
+        terminal.line(json.to_string())?;
     } else {
-        terminal.line(rehearsal.describe(&view))?;
+        terminal.line(&state.line)?;
         let (name, version, hash) = (module.name(), module.version(), module.hash().short());
         let place = before.map_or_else(String::new, |row| {
             format!(", in place of {} {}", row.version, short(&row.hash))
         });
         terminal.line(format!("{name} {version} {hash}{place}"))?;
         if ran.has_run_code() {
-            ran.print(&view, &module, terminal)?;
+            ran.print(&state, module, terminal)?;
         }
         if let Some(failure) = &ran.failure {
             terminal.styled(BAD, failure)?;
         }
-        check::warnings(&module).iter().try_for_each(|warning| terminal.warn(warning))?;
+        differences.iter().try_for_each(|found| found.print(terminal))?;
+        check::warnings(module).iter().try_for_each(|warning| terminal.warn(warning))?;
         terminal.verdict(ok)?;
     }
     Ok(if ok { Exit::Ok } else { Exit::No })
@@ -158,29 +211,48 @@ fn logged<T>(work: impl FnOnce() -> T) -> T {
 }
 
 impl Rehearsal {
-    pub(super) fn open(path: &Path, engine: Engine) -> Result<Self, Error> {
-        let backup = Backup::open(path)?;
-        let header = backup.header.clone();
-        let directory = tempfile::tempdir().map_err(file_error("create", std::env::temp_dir()))?;
-        let guest_log = Arc::new(GuestLog::new("dry-run"));
-        let options =
-            Options { cache_bytes: CACHE_BYTES, guest_log, ..Options::new(directory.path()) };
-        let mut machine = StateMachine::open(engine, options)?;
-        let mut writer = machine.receiver().begin().map_err(damaged(path))?;
-        backup.read(&mut |piece| writer.write(piece))?;
-        machine.install(writer.finish().map_err(damaged(path))?)?;
-        Ok(Self { machine, header, _directory: directory })
+    pub(super) fn open(
+        backup: Backup,
+        engine: Engine,
+        terminal: &mut Terminal,
+    ) -> Result<Self, Error> {
+        let BackupHeader { cluster_id, made_ms, .. } = &backup.header;
+        let origin = format!("backup of cluster {cluster_id}, made {}", time(*made_ms));
+        let mut scratch = Scratch::new(engine)?;
+        backup.install(&mut scratch.machine, terminal)?;
+        Ok(Self { scratch, origin, keeps_index: false })
     }
 
-    /// A line about the backup, whose state is `view`.
+    /// A copy of a state that is being replayed.
+    fn beside(real: &StateMachine, history: &History, engine: Engine) -> Result<Self, Error> {
+        let mut scratch = Scratch::new(engine)?;
+        let copy = || {
+            let mut chunks = real.reader().snapshot().expect("it is of a backup").reader();
+            let mut writer = scratch.machine.receiver().begin()?;
+            while let Some(chunk) = chunks.next_chunk()? {
+                writer.write(&chunk)?;
+            }
+            writer.finish()
+        };
+        let received = copy().map_err(damaged(std::env::temp_dir()))?;
+        scratch.machine.install(received)?;
+        let (cluster, time) = (&history.folder.cluster_id, time(real.progress().time_ms));
+        let origin = format!("archive of cluster {cluster}, at {time}");
+        Ok(Self { scratch, origin, keeps_index: true })
+    }
+
+    pub(super) fn machine(&mut self) -> &mut StateMachine {
+        &mut self.scratch.machine
+    }
+
+    /// A line about the origin, whose state is `view`.
     pub(super) fn describe(&self, view: &View) -> String {
-        let (cluster, made) = (&self.header.cluster_id, time(self.header.made_ms));
-        format!("backup of cluster {cluster}, made {made}, after index {}", view.index())
+        format!("{}, after index {}", self.origin, view.index())
     }
 
     /// Activates the module, and then runs everything that is due immediately.
     pub(super) fn activate(&mut self, module: &Module, wasm: Bytes) -> Result<Ran, Error> {
-        let (name, before) = (module.name(), self.machine.reader().view());
+        let (name, before) = (module.name(), self.scratch.machine.reader().view());
         let row = before.registry().row(name).cloned().unwrap_or_default();
         for part in upload_parts(module.hash(), wasm) {
             self.apply(Kind::Upload(part))?;
@@ -196,7 +268,7 @@ impl Rehearsal {
         let begun = Instant::now();
         let (outcome, longest) = self.apply(Kind::Activate(activate))?;
         let mut ran = Ran { steps: 1, longest, ..Ran::default() };
-        let after = self.machine.reader().view();
+        let after = self.scratch.machine.reader().view();
         let recorded = after.history(Some(name))?.pop().filter(|row| row.index == after.index());
         ran.failure = match recorded.and_then(|row| row.outcome) {
             Some(Recorded::Refused(why)) => Some(refused(&why_refused(&why))),
@@ -210,11 +282,11 @@ impl Rehearsal {
         drop(after);
         while ran.failure.is_none()
             && ran.steps < STEPS_MAX
-            && let Some(module) = self.due()
+            && let Some(module) = self.due(name)?
         {
             let what = format!("the alarm or the backfill of {module} would fail");
             // It sets a task aside that fails, and may succeed with smaller steps.
-            let registry = self.machine.reader().registry();
+            let registry = self.scratch.machine.reader().registry();
             let goes_on = registry.get(&module).is_some_and(|active| active.module.has_tasks());
             let (outcome, took) = self.apply(Kind::Alarm(pb::Alarm { module, bounded: false }))?;
             ran.steps += 1;
@@ -222,9 +294,10 @@ impl Rehearsal {
             ran.failure =
                 failure(&outcome).filter(|_| !goes_on).map(|why| format!("{what}: {why}"));
         }
-        self.checkpoint()?;
+        // There is no log to sync.
+        self.scratch.machine.checkpoint(&mut |_| Ok(()))?;
         ran.total = begun.elapsed();
-        let after = self.machine.reader().view();
+        let after = self.scratch.machine.reader().view();
         let mut tasks = after.tasks()?.into_iter().filter(|task| task.module == name);
         let stopped = tasks.find(|task| task.failures > 0 && task.kind != kind::RETRY);
         ran.failure = ran.failure.or(stopped.map(|task| {
@@ -236,14 +309,23 @@ impl Rehearsal {
     }
 
     /// The module whose alarm, or step of a backfill, is due.
-    fn due(&self) -> Option<String> {
-        let (view, now_ms) = (self.machine.reader().view(), self.machine.progress().time_ms);
-        view.next_alarm().filter(|(_, time_ms)| *time_ms <= now_ms).map(|(name, _)| name.into())
+    fn due(&self, changed: &str) -> Result<Option<String>, HostFault> {
+        let view = self.scratch.machine.reader().view();
+        if !self.keeps_index {
+            let due = view.next_alarm().filter(|(_, time_ms)| *time_ms <= view.progress().time_ms);
+            return Ok(due.map(|(name, _)| name.into()));
+        }
+        // Timers run when the log says so.
+        let work = [kind::INDEX, kind::REWRITE, kind::DELETE, kind::BACKFILL];
+        let has_work =
+            view.tasks()?.iter().any(|it| it.module == changed && work.contains(&&*it.kind));
+        Ok((has_work && is_due(&view, changed)).then(|| changed.into()))
     }
 
     /// Applies the next entry. Returns its outcome, and how long it delays other commands.
-    fn apply(&mut self, kind: Kind) -> Result<(Outcome, Duration), Error> {
-        let (progress, last) = (self.machine.progress(), self.machine.last_applied());
+    pub(super) fn apply(&mut self, kind: Kind) -> Result<(Outcome, Duration), Error> {
+        let (progress, last) =
+            (self.scratch.machine.progress(), self.scratch.machine.last_applied());
         let last = last.unwrap_or_default();
         let command = pb::Command {
             apply_version: apply_version(&kind),
@@ -252,21 +334,20 @@ impl Rehearsal {
             kind: Some(kind),
             clock_ms: 0,
         };
-        let payload = Some(Payload::Command(command.encode_to_vec().into()));
-        let entry = Entry { term: last.term, index: last.index + 1, payload };
+        let command = command.encode_to_vec().into();
         let (mut outcome, begun) = (Bytes::new(), Instant::now());
-        self.machine.apply(&[entry], &mut |_, reply| outcome = reply.outcome)?;
-        let took = begun.elapsed();
-        if self.machine.is_checkpoint_due() {
-            self.checkpoint()?;
+        if self.keeps_index {
+            outcome = self.scratch.machine.apply_aside(&command)?.outcome;
+        } else {
+            let payload = Some(Payload::Command(command));
+            let entry = Entry { term: last.term, index: last.index + 1, payload };
+            self.scratch.machine.apply(&[entry], &mut |_, reply| outcome = reply.outcome)?;
         }
+        let took = begun.elapsed();
+        self.scratch.machine.checkpoint_if_due()?;
         let outcome = pb::Outcome::decode(outcome).expect("the state machine has encoded it");
-        Ok((outcome.try_into().expect("this version has made it"), took))
-    }
-
-    fn checkpoint(&mut self) -> Result<(), Error> {
-        // There is no log to sync.
-        Ok(self.machine.checkpoint(&mut |_| Ok(()))?)
+        // An alarm that cannot run has no outcome.
+        Ok((outcome.try_into().unwrap_or(Outcome::Ok(Bytes::new())), took))
     }
 }
 
@@ -341,9 +422,9 @@ impl Ran {
         self.activated.fuel > 0 || self.steps > 1
     }
 
-    fn print(&self, view: &View, module: &Module, terminal: &mut Terminal) -> Result<(), Error> {
-        let migrated = view.registry().row(module.name()).is_some();
-        let (Activated { fuel, writes, bytes, .. }, limits) = (&self.activated, view.limits());
+    fn print(&self, state: &Before, module: &Module, terminal: &mut Terminal) -> Result<(), Error> {
+        let migrated = state.registry.row(module.name()).is_some();
+        let (Activated { fuel, writes, bytes, .. }, limits) = (&self.activated, &state.limits);
         terminal.line(format!(
             "{}:\n  writes  {writes} of {}\n  bytes   {bytes} of {}\n  fuel    {fuel} of {}\n  \
              steps   {}{}\n  time    {:.1} ms here; other commands wait for {:.1} ms at most",
@@ -360,7 +441,7 @@ impl Ran {
         let Some(new) = RowDecoder::new(module) else {
             return print_rows(&self.first_rows, terminal);
         };
-        let old = view.registry().get(module.name()).and_then(|old| RowDecoder::new(&old.module));
+        let old = state.registry.get(module.name()).and_then(|old| RowDecoder::new(&old.module));
         for (key, (before, after)) in &self.first_rows {
             let sides = [('-', old.as_ref().unwrap_or(&new), before), ('+', &new, after)];
             for (sign, decoder, value) in sides {

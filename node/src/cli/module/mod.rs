@@ -10,6 +10,7 @@ mod list;
 mod manifest;
 mod new;
 pub(super) mod push;
+mod replay;
 mod rollback;
 mod rows;
 mod sdk;
@@ -46,7 +47,7 @@ pub(super) enum Command {
     },
     /// Check a module as a node does; exit code 1 if it would be refused
     Check(check::Args),
-    /// Activate a module on a copy of a backup; exit code 1 if that would fail
+    /// Activate a module on a copy of a backup, or replay an archive with it; exit code 1 if that would fail
     DryRun(dry_run::Args),
     /// The earlier form of dry-run, with its own report
     #[command(hide = true)]

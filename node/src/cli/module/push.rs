@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::{is_refused, outcome, read_file, title};
 use crate::cli::output::{BAD, GOOD, to_json};
+use crate::cli::progress::Progress;
 use crate::cli::{Error, Exit, Session, Terminal};
 
 /// Voters may have to compile the largest module.
@@ -50,8 +51,10 @@ pub(super) async fn report(
     request: &ModulePushRequest,
     terminal: &mut Terminal,
 ) -> Result<Exit, Error> {
-    let terminal = Mutex::new(terminal);
-    let pushed = push(client, request, &|stage| terminal.lock().note(stage)).await?;
+    let (terminal, progress) = (Mutex::new(terminal), Progress::waiting("changing the module"));
+    let on_stage = |stage: &str| progress.above(|| terminal.lock().note(stage));
+    let pushed = push(client, request, &on_stage).await?;
+    progress.end();
     let terminal = terminal.into_inner();
     let refused = is_refused(&pushed);
     match terminal.is_json() {

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::dry_run::{self, ROWS_SHOWN, Rehearsal, Rows, failure, ms, refused};
 use super::{check, engine, load, on_a_deep_stack, read};
+use crate::cli::backup::Backup;
 use crate::cli::output::{BAD, escape};
 use crate::cli::{Error, Exit, Terminal};
 
@@ -48,8 +49,10 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (engine, wasm) = (engine()?, read(&args.file, terminal)?);
     let module = load(&engine, &args.file.display().to_string(), &wasm)?;
     let backup = terminal.directory.join(&args.on);
-    let mut rehearsal = Rehearsal::open(&backup, engine.clone())?;
-    let view = rehearsal.machine.reader().view();
+    let file = Backup::open(&backup)?;
+    let header = file.header.clone();
+    let mut rehearsal = Rehearsal::open(file, engine.clone(), terminal)?;
+    let view = rehearsal.machine().reader().view();
     let (before, limits) = (view.registry().row(module.name()), view.limits());
     let objection = dry_run::objection(&view, &module, args.allow_breaking, &engine, &backup)?;
     let ran = match objection {
@@ -65,8 +68,8 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (ok, warnings) = (may_pass && later.is_none(), check::warnings(&module));
     if terminal.is_json() {
         let json = json!({
-            "ok": ok, "cluster_id": rehearsal.header.cluster_id,
-            "made_ms": rehearsal.header.made_ms, "index": view.index(),
+            "ok": ok, "cluster_id": header.cluster_id,
+            "made_ms": header.made_ms, "index": view.index(),
             "name": module.name(), "version": module.version(), "hash": module.hash().to_string(),
             "from_version": before.map(|row| &row.version),
             "from_hash": before.map(|row| hex(&row.hash)),

@@ -36,7 +36,7 @@ fn snapshot(tape: &Tape<'_>) -> Vec<Bytes> {
     std::iter::from_fn(|| reader.next_chunk().unwrap()).collect()
 }
 
-fn entry(index: u64, kind: Kind) -> Entry {
+pub(super) fn entry(index: u64, kind: Kind) -> Entry {
     let random = vec![index as u8; 32].into();
     let command = pb::Command {
         apply_version: APPLY_VERSION,

@@ -1,6 +1,7 @@
 //! Commands as a shell runs them, from arguments to exit code, against fake nodes.
 
 mod access;
+mod archive;
 mod bench;
 mod call;
 mod dry_run;

@@ -20,8 +20,8 @@ use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 use balsa_protocol::{admin, command};
 use balsa_replica::service::{
-    AdminBackend, Backend, BackupStream, Commands, Events, Execute, Memory, Outcomes, PushPermit,
-    Query, Requests, ServiceError, Streaming, Turn,
+    AdminBackend, Backend, BackupStream, Commands, Consistency, Events, Execute, LogStream, Memory,
+    Outcomes, PushPermit, Query, Requests, ServiceError, Streaming, Turn,
 };
 use balsa_replica::stream::{self, Sender};
 use bytes::Bytes;
@@ -300,7 +300,15 @@ impl AdminBackend for Fake {
         Ok(admin::DeepCheckResponse { index, ..Default::default() })
     }
 
-    async fn backup(&self) -> Result<BackupStream, ServiceError> {
+    fn cluster_id(&self) -> String {
+        "c0ffee".into()
+    }
+
+    async fn follow_log(&self, _: Option<admin::LogPosition>) -> Result<LogStream, ServiceError> {
+        Ok(futures::stream::empty().boxed())
+    }
+
+    async fn backup(&self, _: Consistency) -> Result<BackupStream, ServiceError> {
         let chunks =
             [Ok("one".into()), Ok("two".into()), Err(HostFault("the disk is gone".into()))];
         Ok(futures::stream::iter(chunks).boxed())

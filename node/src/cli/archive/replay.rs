@@ -1,0 +1,154 @@
+//! Applies a history to a state, as the cluster did, and compares the digests.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use balsa_engine::guest_log::GuestLog;
+use balsa_engine::state_machine::{Options, StateMachine};
+use balsa_engine::wasm::{Engine, HostFault};
+use balsa_protocol::raft::Entry;
+use tempfile::TempDir;
+
+use super::log_file::Logged;
+use super::{History, Name, Point, Step};
+use crate::cli::progress::{Progress, Unit};
+use crate::cli::{Error, Terminal, file_error, keep_private};
+
+/// Memory for the database's pages.
+const CACHE_BYTES: usize = 64 * 1024 * 1024;
+/// Entries that are applied at once. The state machine knows the digests of many more.
+const BATCH_ENTRIES: usize = 1024;
+
+/// A state in a temporary directory.
+pub(crate) struct Scratch {
+    pub(crate) machine: StateMachine,
+    /// Deleted when this is dropped.
+    _directory: TempDir,
+}
+
+impl Scratch {
+    pub(crate) fn new(engine: Engine) -> Result<Self, Error> {
+        keep_private();
+        let directory = TempDir::with_prefix("balsa-state-");
+        let directory = directory.map_err(file_error("create", std::env::temp_dir()))?;
+        let guest_log = Arc::new(GuestLog::new("dry-run"));
+        let options =
+            Options { cache_bytes: CACHE_BYTES, guest_log, ..Options::new(directory.path()) };
+        Ok(Self { machine: StateMachine::open(engine, options)?, _directory: directory })
+    }
+}
+
+/// The entries that are still to be applied. It needs a thread that can run modules.
+pub(crate) struct Replay<'a> {
+    history: &'a History,
+    until: Option<Point>,
+    unread: &'a [Name],
+    /// The file that was read last, and the rest of its entries.
+    file: &'a Name,
+    entries: VecDeque<Logged>,
+    /// The last index whose digest is known to be the cluster's.
+    pub(crate) verified: u64,
+    pub(crate) progress: Progress,
+}
+
+impl<'a> Replay<'a> {
+    /// Brings `machine` to `start`, or to the first backup if that is later. No point is the end of
+    /// the history, which must have a backup.
+    pub(crate) fn begin(
+        history: &'a History,
+        start: Option<Point>,
+        until: Option<Point>,
+        machine: &mut StateMachine,
+        terminal: &mut Terminal,
+    ) -> Result<Self, Error> {
+        let file = history.backup_before(start).expect("the caller has checked that");
+        let unread = history.logs_after(file, until)?;
+        history.open_backup(file)?.install(machine, terminal)?;
+        history.expect_name(file, &Name::of_backup(machine.progress()))?;
+        let total = unread.last().unwrap_or(file).last.saturating_sub(file.last);
+        let progress = Progress::new("replayed", Unit::Entries, Some(total));
+        let (entries, verified) = (VecDeque::new(), file.last);
+        let mut replay = Self { history, until, unread, file, entries, verified, progress };
+        replay.run(start, machine, terminal)?;
+        Ok(replay)
+    }
+
+    /// Applies all entries up to a point.
+    pub(crate) fn run(
+        &mut self,
+        point: Option<Point>,
+        machine: &mut StateMachine,
+        terminal: &mut Terminal,
+    ) -> Result<(), Error> {
+        loop {
+            let batch = self.next(BATCH_ENTRIES, point, machine)?;
+            match machine.apply(&batch, &mut |_, _| ()).map_err(|fault| self.failed(&fault))? {
+                0 => return Ok(()),
+                count => self.applied(count, machine, terminal)?,
+            }
+        }
+    }
+
+    /// Applies one entry, and says what it did. `None` at the end.
+    pub(crate) fn step(
+        &mut self,
+        machine: &mut StateMachine,
+        terminal: &mut Terminal,
+    ) -> Result<Option<Step>, Error> {
+        let Some(entry) = self.next(1, None, machine)?.pop() else { return Ok(None) };
+        let step = Step::apply(entry, machine).map_err(|fault| self.failed(&fault))?;
+        self.applied(1, machine, terminal)?;
+        Ok(Some(step))
+    }
+
+    /// The next entries, all of one file. They stay until they are [applied](Self::applied).
+    fn next(
+        &mut self,
+        count: usize,
+        point: Option<Point>,
+        machine: &mut StateMachine,
+    ) -> Result<Vec<Entry>, Error> {
+        machine.checkpoint_if_due().map_err(|fault| self.failed(&fault))?;
+        let (index, time_ms) = (machine.progress().index(), machine.progress().time_ms);
+        while self.entries.is_empty()
+            && let Some((file, unread)) = self.unread.split_first()
+        {
+            (self.file, self.unread) = (file, unread);
+            let entries = self.history.read_log(file)?.into_entries();
+            self.entries.extend(entries.filter(|logged| logged.entry.index > index));
+        }
+        let is_wanted = |it: &&Logged| {
+            let mut points = point.iter().chain(&self.until);
+            points.all(|point| point.includes(it.entry.index, it.time_ms.max(time_ms)))
+        };
+        let wanted = self.entries.iter().take(count).take_while(is_wanted);
+        Ok(wanted.map(|logged| logged.entry.clone()).collect())
+    }
+
+    fn applied(
+        &mut self,
+        count: usize,
+        machine: &StateMachine,
+        terminal: &mut Terminal,
+    ) -> Result<(), Error> {
+        let reader = machine.reader();
+        for logged in self.entries.drain(..count).filter(|logged| !logged.digest.is_empty()) {
+            let index = logged.entry.index;
+            if !reader.digest_at(index).is_some_and(|own| own.0.starts_with(&logged.digest)) {
+                let why = format!(
+                    "after entry {index}, the digest here is not the one that was archived; they \
+                     agree up to index {}",
+                    self.verified
+                );
+                return Err(self.history.refuse(self.file, why));
+            }
+            self.verified = index;
+        }
+        self.progress.add(count, terminal);
+        Ok(())
+    }
+
+    fn failed(&self, fault: &HostFault) -> Error {
+        self.history.refuse(self.file, format!("it cannot be replayed here: {fault}"))
+    }
+}

@@ -1,0 +1,199 @@
+//! `balsa backup FILE`: the whole state of the cluster at one log index. One node reads it while it
+//! goes on serving.
+
+mod file;
+mod follow;
+mod source;
+mod verify;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use balsa_client::Client;
+use balsa_consensus::meta;
+use balsa_consensus::offline::{self, committed::Committed};
+use balsa_protocol::ids::hex;
+use futures::future::join_all;
+use serde_json::json;
+use tempfile::NamedTempFile;
+
+pub(super) use self::file::{Backup, BackupHeader, Writer, Written, damaged};
+use super::archive::sync_folder;
+use super::module::{engine, on_a_deep_stack};
+use super::output::time;
+use super::progress::{Progress, Unit};
+use super::{Error, Exit, Session, TIMEOUT, Terminal, file_error, keep_private};
+
+/// Said of a stale backup.
+pub(super) const MAY_BE_OLD: &str =
+    "this backup may be old: no majority has confirmed that it has all acknowledged commands";
+
+// `verify` is no subcommand, because scripts can have a file of that name, or `help`.
+#[derive(Debug, clap::Args)]
+#[command(override_usage = "\
+balsa backup [--stale | --data-dir DIR] <FILE>
+       balsa backup --follow <DIR> [--every <DURATION>] [--keep <DURATION>]
+       balsa backup verify [--deep] <PATH>")]
+pub(super) struct Args {
+    /// Where to write it; an older file is replaced once the new one is whole
+    #[arg(value_name = "FILE", required_unless_present = "follow")]
+    file: Option<PathBuf>,
+    /// After `verify`: a backup or an archive to check; exit code 1 if it is damaged
+    #[arg(value_name = "PATH", group = "mode")]
+    verified: Option<PathBuf>,
+    /// With `verify`: also replay the archive, and compare its digests and backups
+    #[arg(long, requires = "verified", conflicts_with_all = ["stale", "data_dir", "follow"])]
+    deep: bool,
+    /// Without a majority, from the node that is furthest on; it may be old
+    #[arg(long, group = "mode")]
+    stale: bool,
+    /// From the data directory of a stopped node, which is not changed; it may be old
+    #[arg(long, value_name = "DIR", group = "mode")]
+    data_dir: Option<PathBuf>,
+    /// Keep an archive in this directory, until stopped: backups, and the log between them
+    #[arg(long, value_name = "DIR", group = "mode", conflicts_with = "file")]
+    follow: Option<PathBuf>,
+    /// With --follow: the time between two backups
+    #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = period)]
+    #[arg(conflicts_with = "file")]
+    every: Duration,
+    /// With --follow: how far back the archive reaches
+    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = period)]
+    #[arg(conflicts_with = "file")]
+    keep: Duration,
+}
+
+fn period(text: &str) -> Result<Duration, String> {
+    let period = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    if period.as_secs() == 0 { Err("it must be at least 1s".into()) } else { Ok(period) }
+}
+
+pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
+    keep_private();
+    let here = session.terminal.directory.clone();
+    if let Some(dir) = &args.follow {
+        return follow::run(&here.join(dir), args, session).await;
+    }
+    let name = args.file.as_deref().expect("clap requires it");
+    match (&args.verified, name == "verify") {
+        (Some(path), true) => return verify::run(&here.join(path), args.deep, session.terminal),
+        (Some(_), false) => return Err(Error::Usage("a backup is written to one file")),
+        (None, true) => session
+            .terminal
+            .note("writing a backup to the file `verify`; `balsa backup verify PATH` checks one"),
+        (None, false) => {}
+    }
+    let target = Target(here.join(name));
+    let writer = match &args.data_dir {
+        Some(dir) => on_a_deep_stack(|| of_stopped(&here.join(dir), &target, session.terminal))?,
+        None => of_running(args.stale, &target, session).await?,
+    };
+    let Written { file, contents, bytes, blake3 } = writer.finish()?;
+    file.persist(&target.0).map_err(|error| file_error("rename", &target.0)(error.error))?;
+    sync_folder(target.folder())?;
+
+    let (index, rows) = (contents.progress.index(), contents.state.keys);
+    let (state, blake3) = (hex(&contents.state.hash), blake3.to_hex());
+    let (is_stale, time_ms) = (args.stale || args.data_dir.is_some(), contents.progress.time_ms);
+    if is_stale {
+        session.terminal.note(&format!("warning: {MAY_BE_OLD}. It ends at {}", time(time_ms)));
+    }
+    session.terminal.result(
+        &json!({
+            "file": name.to_string_lossy(), "index": index, "rows": rows, "bytes": bytes,
+            "state_hash": state, "blake3": blake3.as_str(), "time_ms": time_ms, "stale": is_stale,
+        }),
+        format!(
+            "{}: the state after index {index}, {rows} rows, {bytes} bytes\n\
+             state hash  {state}\nBLAKE3      {blake3}",
+            name.display()
+        ),
+    )?;
+    Ok(Exit::Ok)
+}
+
+/// The path of the backup.
+struct Target(PathBuf);
+
+impl Target {
+    fn folder(&self) -> &Path {
+        self.0.parent().unwrap_or(Path::new("/"))
+    }
+
+    /// Of temporary files beside it.
+    fn prefix(&self) -> String {
+        format!("{}.partial-", self.0.file_name().unwrap_or_default().display())
+    }
+
+    fn draft(&self) -> Result<NamedTempFile, Error> {
+        let file = NamedTempFile::with_prefix_in(self.prefix(), self.folder());
+        file.map_err(file_error("create a file in", self.folder()))
+    }
+}
+
+async fn of_running(
+    is_stale: bool,
+    target: &Target,
+    session: &mut Session<'_>,
+) -> Result<Writer, Error> {
+    let mut client = session.operator(TIMEOUT).await?;
+    let (status, draft) = (client.status().await?, target.draft()?);
+    if is_stale && let Some(node) = furthest(&client, session.global.timeout).await {
+        client = node;
+    }
+    let opened = client.open_backup(is_stale).await;
+    let is_unavailable = matches!(opened, Err(balsa_client::Error::Unavailable { .. }));
+    if is_unavailable && !is_stale && !session.terminal.is_json() {
+        session.terminal.note("if there is no majority, --stale takes what one node has");
+    }
+    let (cluster_id, mut chunks) = opened?;
+    let cluster_id = cluster_id.unwrap_or(status.cluster_id);
+    let mut writer = Writer::begin(draft, &target.0, cluster_id, is_stale)?;
+    let mut progress = Progress::new("written", Unit::Bytes, None);
+    while let Some(chunk) = chunks.next().await? {
+        writer.write(&chunk.data)?;
+        progress.add(chunk.data.len(), session.terminal);
+    }
+    Ok(writer)
+}
+
+/// The node that has applied the most, of those that answer soon and are not fenced.
+async fn furthest(client: &Client, timeout: Option<Duration>) -> Option<Client> {
+    let deadline = tokio::time::Instant::now() + timeout.unwrap_or(TIMEOUT) / 4;
+    let applied = client.endpoints().iter().map(async |endpoint| {
+        let node = client.pinned(endpoint.clone());
+        let status = node.until(deadline).status().await.ok()?;
+        let named = status.nodes.iter().filter(|it| it.name == status.answered_by);
+        Some((named.filter(|it| it.fenced.is_empty()).map(|it| it.applied_index).max()?, node))
+    });
+    Some(join_all(applied).await.into_iter().flatten().max_by_key(|(index, _)| *index)?.1)
+}
+
+fn of_stopped(dir: &Path, target: &Target, terminal: &mut Terminal) -> Result<Writer, Error> {
+    let copy = tempfile::TempDir::with_prefix_in(target.prefix(), target.folder());
+    let copy = copy.map_err(file_error("create a directory in", target.folder()))?;
+    let refused = |why: String| Error::Unusable { path: dir.into(), why };
+    let waiting = Progress::waiting("copying the directory and applying its log");
+    let read = Committed::read(dir, copy.path(), engine()?).map_err(|error| match error {
+        offline::Error::Meta(meta::Error::InUse(_)) => {
+            "its node runs; stop it, or use --stale instead of --data-dir".into()
+        }
+        offline::Error::NoCluster(_) => "it is not the data directory of a member".into(),
+        // What is wrong with the copy is wrong with the original.
+        error => error.to_string().replace(&*copy.path().to_string_lossy(), &dir.to_string_lossy()),
+    });
+    drop(waiting);
+    let Committed { cluster_id, machine, left_out } = read.map_err(refused)?;
+    if left_out > 0 {
+        terminal.note(&format!("left out: {left_out} entries that are not known to be committed"));
+    }
+    let snapshot = machine.reader().snapshot();
+    let mut chunks = snapshot.ok_or_else(|| refused("it has no committed entry".into()))?.reader();
+    let mut writer = Writer::begin(target.draft()?, &target.0, cluster_id.to_string(), true)?;
+    let mut progress = Progress::new("written", Unit::Bytes, None);
+    while let Some(chunk) = chunks.next_chunk().map_err(|fault| refused(fault.0))? {
+        writer.write(&chunk)?;
+        progress.add(chunk.len(), terminal);
+    }
+    Ok(writer)
+}

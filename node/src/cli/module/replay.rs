@@ -1,0 +1,218 @@
+//! `balsa module dry-run FILE --replay ARCHIVE`: a new version runs the commands of an archive.
+//!
+//! Two states apply the same entries, with the same indexes, times and random bytes. One repeats
+//! what the cluster did. The other has the new version from the start, and keeps it.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use balsa_engine::state_machine::{StateMachine, View};
+use balsa_engine::storage::keys::{self, Key};
+use balsa_engine::wasm::HostFault;
+use balsa_protocol::command::{self as pb, command::Kind};
+use balsa_protocol::raft::{Entry, entry::Payload};
+use balsa_sdk::abi::{RECORD, WORK};
+use prost::Message;
+use serde_json::{Value, json};
+
+use super::dry_run::{Rehearsal, failure};
+use crate::cli::archive::{Point, Replay, Rows, Step, row_change};
+use crate::cli::audit::{describe, describe_row};
+use crate::cli::output::to_json;
+use crate::cli::{Error, Terminal};
+
+/// Runs of the new version's own timers after one entry. A timer can be due for ever.
+const TIMERS_MAX: usize = 16;
+
+/// Where the new version differs from what has happened.
+#[derive(Default)]
+pub(super) struct Differences {
+    /// How many of each kind are listed.
+    limit: usize,
+    last_index: u64,
+    /// By method, or `timer`: its runs, those with another answer, and those with other rows.
+    counts: BTreeMap<String, [usize; 3]>,
+    /// The first of them, each with its line.
+    listed: Vec<(String, Value)>,
+    /// Changes of the module in the archive, which the new version did not get.
+    left_out: Vec<u64>,
+    /// Rows that differ at the end, and the first of them.
+    rows: usize,
+    first_rows: Vec<Value>,
+}
+
+impl Differences {
+    /// Replays the rest on both states. Needs a thread that can run modules.
+    pub(super) fn find(
+        module: &str,
+        limit: usize,
+        (mut replay, real): (Replay<'_>, &mut StateMachine),
+        rehearsal: &mut Rehearsal,
+        terminal: &mut Terminal,
+    ) -> Result<Self, Error> {
+        let mut found = Self { limit, ..Self::default() };
+        while let Some(old) = replay.step(real, terminal)? {
+            rehearsal.machine().checkpoint_if_due()?;
+            let replaced = instead_of_change(&old, module);
+            found.left_out.extend(replaced.as_ref().map(|entry| entry.index));
+            let entry = replaced.clone().unwrap_or_else(|| old.entry.clone());
+            let new = Step::apply(entry, rehearsal.machine())?;
+            if replaced.is_none() {
+                found.compare(module, &old, &new)?;
+            }
+            // If the real alarm is due too, the log has an entry for it.
+            for _ in 0..TIMERS_MAX {
+                if is_due(&old.after, module)
+                    || !is_due(&rehearsal.machine().reader().view(), module)
+                {
+                    break;
+                }
+                let alarm = pb::Alarm { module: module.into(), bounded: false };
+                if failure(&rehearsal.apply(Kind::Alarm(alarm))?.0).is_some() {
+                    let [runs, answers, _] =
+                        found.counts.entry("failed new timer".into()).or_default();
+                    (*runs, *answers) = (*runs + 1, *answers + 1);
+                }
+            }
+        }
+        found.compare_all(module, &real.reader().view(), &rehearsal.machine().reader().view())?;
+        Ok(found)
+    }
+
+    fn compare(&mut self, module: &str, old: &Step, new: &Step) -> Result<(), HostFault> {
+        let mut heads = [old, new].into_iter().filter_map(Step::head);
+        let Some(head) = heads.find(|head| head.module == module) else { return Ok(()) };
+        let sides = [old, new].map(|step| Rows::new(&step.after, module));
+        let rows = old.written.union(&new.written).map(|key| difference(key, &sides).transpose());
+        let rows: Vec<_> = rows.flatten().take(self.limit.max(1)).collect::<Result<_, _>>()?;
+        // A timer that only one version has due has no answer to compare.
+        let has_both = !old.reply.outcome.is_empty() && !new.reply.outcome.is_empty();
+        // A map can be encoded in any order.
+        let is_same = old.reply.outcome == new.reply.outcome
+            || old.outcome().get("ok").is_some() && old.outcome() == new.outcome();
+        let differs = [has_both && !is_same, !rows.is_empty()];
+        let name =
+            if head.method.is_empty() { &head.kind } else { head.method.trim_start_matches('/') };
+        let [runs, answers, with_rows] = self.counts.entry(name.into()).or_default();
+        *runs += 1;
+        *answers += usize::from(differs[0]);
+        *with_rows += usize::from(differs[1]);
+        if differs[0] && *answers <= self.limit || differs[1] && *with_rows <= self.limit {
+            let mut json = to_json(&head);
+            (json["request"], json["rows"]) = (old.request().into(), rows.into());
+            if differs[0] {
+                json["outcome"] = json!({ "before": old.outcome(), "after": new.outcome() });
+            }
+            self.listed.push((describe(&head), json));
+        }
+        Ok(())
+    }
+
+    fn compare_all(&mut self, module: &str, old: &View, new: &View) -> Result<(), HostFault> {
+        let (prefix, sides) =
+            (keys::state_prefix(module), [old, new].map(|it| Rows::new(it, module)));
+        self.last_index = old.index();
+        let [before, after] = [old, new].map(|view| {
+            let alarm = view.alarms().find(|row| row.module == module)?;
+            Some(Point::Time(alarm.time_ms.max(view.progress().time_ms)).to_string())
+        });
+        if before != after {
+            self.rows += 1;
+            self.first_rows.push(json!({ "row": "next timer", "before": before, "after": after }));
+        }
+        // First the rows that the real state has, then those that it lacks.
+        for (view, lacks) in [(old, false), (new, true)] {
+            let mut result = Ok(());
+            view.state().each(&prefix, keys::after_prefix(&prefix).as_deref(), |key, _| {
+                result = difference(key, &sides).map(|row| {
+                    let row = row.filter(|row| row["before"].is_null() == lacks);
+                    self.rows += usize::from(row.is_some());
+                    self.first_rows.extend(row.filter(|_| self.rows <= self.limit));
+                });
+                if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            result?;
+        }
+        Ok(())
+    }
+
+    /// Whether something has run, and nothing differs.
+    pub(super) fn is_same(&self) -> bool {
+        !self.counts.is_empty() && self.is_empty()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.rows == 0 && self.counts.values().all(|counts| counts[1..] == [0, 0])
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let methods = self.counts.iter().map(|(name, [runs, answers, rows])| {
+            json!({ "method": name, "runs": runs, "other_answers": answers, "other_rows": rows })
+        });
+        json!({
+            "index": self.last_index, "methods": methods.collect::<Value>(),
+            "differences": self.listed.iter().map(|(_, json)| json).collect::<Vec<_>>(),
+            "left_out": self.left_out, "rows": self.rows, "first_rows": self.first_rows,
+        })
+    }
+
+    pub(super) fn print(&self, terminal: &mut Terminal) -> Result<(), Error> {
+        let legend = if self.is_empty() { "" } else { "; - is what happened, + this version" };
+        terminal.line(format!("replayed up to index {}{legend}", self.last_index))?;
+        for (line, json) in &self.listed {
+            terminal.line(line)?;
+            if !json["request"].is_null() {
+                terminal.line(format!("  request {}", json["request"]))?;
+            }
+            if let Some(outcome) = json.get("outcome") {
+                let (before, after) = (&outcome["before"], &outcome["after"]);
+                terminal.line(format!("  - outcome {before}\n  + outcome {after}"))?;
+            }
+            let mut rows = json["rows"].as_array().into_iter().flatten();
+            rows.try_for_each(|row| terminal.line(describe_row(row)))?;
+        }
+        if self.counts.is_empty() {
+            terminal.warn("this part of the archive has no command for the module")?;
+        } else {
+            let rows = self.counts.iter().map(|(name, counts)| {
+                [name.clone()].into_iter().chain(counts.map(|it| it.to_string())).collect()
+            });
+            let header = ["METHOD", "RUNS", "OTHER ANSWERS", "OTHER ROWS"];
+            terminal.table(&header, rows, |_| crate::cli::output::PLAIN)?;
+        }
+        if let Some(index) = self.left_out.first() {
+            terminal.line(format!(
+                "the cluster changed the module at index {index}; this version stayed"
+            ))?;
+        }
+        terminal.line(format!("rows that differ at the end: {}", self.rows))?;
+        self.first_rows.iter().try_for_each(|row| terminal.line(describe_row(row)))
+    }
+}
+
+/// A tick in place of an entry that changes the module.
+fn instead_of_change(step: &Step, module: &str) -> Option<Entry> {
+    let (Kind::Activate(pb::Activate { name, .. })
+    | Kind::Deactivate(pb::Deactivate { name, .. })
+    | Kind::Drop(pb::Drop { name, .. })
+    | Kind::Refuse(pb::Refuse { name, .. })) = step.command.kind.as_ref()?
+    else {
+        return None;
+    };
+    let tick = pb::Command { kind: Some(Kind::Tick(pb::Tick {})), ..step.command.clone() };
+    let payload = Some(Payload::Command(tick.encode_to_vec().into()));
+    (name == module).then_some(Entry { payload, ..step.entry })
+}
+
+pub(super) fn is_due(view: &View, module: &str) -> bool {
+    view.alarms().any(|row| row.module == module && row.time_ms <= view.progress().time_ms)
+}
+
+/// A row that means something else in the two states. Those about versions do not count.
+fn difference(stored: &[u8], sides: &[Rows<'_>; 2]) -> Result<Option<Value>, HostFault> {
+    let is_own = |key: &[u8]| [RECORD, WORK].iter().any(|name| key.starts_with(name.as_bytes()));
+    if matches!(Key::decode(stored), Some(Key::State { key, .. }) if is_own(key)) {
+        return Ok(None);
+    }
+    Ok(row_change(stored, sides)?.filter(|row| row["before"] != row["after"]))
+}

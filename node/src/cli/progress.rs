@@ -1,0 +1,88 @@
+//! How far long work has come: a bar on a terminal, else a line now and then.
+
+use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressStyle};
+
+use super::Terminal;
+
+/// Between two lines.
+const INTERVAL: Duration = Duration::from_secs(2);
+const TICK: Duration = Duration::from_millis(100);
+const WIDTH: usize = 24;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Unit {
+    Bytes,
+    Entries,
+}
+
+/// The bar disappears when this is dropped.
+pub(super) struct Progress {
+    bar: ProgressBar,
+    unit: Unit,
+    next: Instant,
+}
+
+impl Progress {
+    /// `done` is a word such as "written". Without a total, the bar moves back and forth.
+    pub(super) fn new(done: &'static str, unit: Unit, total: Option<u64>) -> Self {
+        let template = match (unit, total) {
+            (Unit::Bytes, Some(_)) => "[{bar:24}] {bytes} of {total_bytes} {msg}, {eta} left",
+            (Unit::Bytes, None) => "[{spinner}] {bytes} {msg}, {bytes_per_sec}",
+            (Unit::Entries, _) => "[{bar:24}] {pos} of {len} entries {msg}, {eta} left",
+        };
+        Self::with(template, done, unit, total)
+    }
+
+    /// For work that cannot be counted.
+    pub(super) fn waiting(what: &'static str) -> Self {
+        Self::with("[{spinner}] {msg}, {elapsed}", what, Unit::Bytes, None)
+    }
+
+    fn with(template: &str, message: &'static str, unit: Unit, total: Option<u64>) -> Self {
+        let places = (3..WIDTH).chain((3..=WIDTH).rev());
+        let frames: Vec<_> =
+            places.map(|end| format!("{:WIDTH$}", format!("{:>end$}", "<=>"))).collect();
+        let frames: Vec<_> = frames.iter().map(String::as_str).collect();
+        let style = ProgressStyle::with_template(template).expect("the templates are valid");
+        let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
+        let bar = bar.with_style(style.progress_chars("=> ").tick_strings(&frames));
+        let bar = bar.with_message(message);
+        if !bar.is_hidden() {
+            bar.enable_steady_tick(TICK);
+        }
+        Self { bar, unit, next: Instant::now() + INTERVAL }
+    }
+
+    pub(super) fn add(&mut self, count: usize, terminal: &mut Terminal) {
+        self.bar.inc(count as u64);
+        if self.bar.is_hidden() && !self.bar.is_finished() && Instant::now() >= self.next {
+            self.next = Instant::now() + INTERVAL;
+            let amount = match self.unit {
+                Unit::Bytes => super::status::mib(self.bar.position()),
+                Unit::Entries => format!("{} entries", self.bar.position()),
+            };
+            terminal.note(&format!("{amount} {}", self.bar.message()));
+        }
+    }
+
+    /// Lets `print` write lines above the bar.
+    pub(super) fn above<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
+    }
+
+    /// Shows nothing from now on.
+    pub(super) fn end(&self) {
+        if !self.bar.is_finished() {
+            self.bar.finish_and_clear();
+        }
+    }
+}
+
+impl Drop for Progress {
+    // The thread that draws may hold the bar for another moment.
+    fn drop(&mut self) {
+        self.end();
+    }
+}

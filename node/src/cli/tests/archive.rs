@@ -1,0 +1,287 @@
+//! Archives that the tests write without a cluster, and the commands that read them.
+
+use std::fs;
+use std::path::Path;
+
+use balsa_engine::testing::{Tape, engine, install};
+use balsa_protocol::admin::{CommittedEntry, LogPosition};
+use balsa_protocol::command::{self as pb, command::Kind};
+use prost::Message;
+use serde_json::{Value, json};
+
+use super::dry_run::entry;
+use super::*;
+use crate::cli::archive::{Archive, Folder, Locked, LogFile, Name, Point, Scratch, prune};
+use crate::cli::backup::Writer;
+
+/// Writes a history. Entry `i` has the log time `1000 + i`.
+struct Recorder {
+    folder: Folder,
+    state: Scratch,
+    pending: LogFile,
+}
+
+fn tape() -> Tape<'static> {
+    Tape { alarm: true, ..Tape::default() }
+}
+
+fn call(method: &str, text: impl AsRef<[u8]>) -> Kind {
+    let (method, request) =
+        (format!("/tape.v1.Tape/{method}"), text.as_ref().to_vec().encode_to_vec());
+    Kind::Call(pb::Call {
+        method,
+        request: request.into(),
+        caller: "token:ci".into(),
+        ..Default::default()
+    })
+}
+
+impl Recorder {
+    /// Its first backup is after index 2.
+    fn begin(dir: &Path, cluster: &str) -> Self {
+        let cluster_id = cluster.repeat(32);
+        let folder = Locked::open(dir).unwrap().begin_history(&cluster_id).unwrap();
+        let pending = LogFile::new(LogPosition { cluster_id, ..Default::default() });
+        let mut recorder = Self { folder, state: Scratch::new(engine()).unwrap(), pending };
+        install("tape", &tape().wasm(), 0).for_each(|kind| recorder.log(kind));
+        recorder.back_up();
+        recorder
+    }
+
+    fn log(&mut self, kind: Kind) {
+        let machine = &mut self.state.machine;
+        let entry = entry(machine.progress().index() + 1, kind);
+        let encoded = entry.encode_to_vec().into();
+        machine.apply(&[entry], &mut |_, _| ()).unwrap();
+        let digest = machine.progress().digest().0[..8].to_vec().into();
+        self.pending.push(CommittedEntry { entry: encoded, digest }).unwrap();
+    }
+
+    fn file(&mut self, kinds: impl IntoIterator<Item = Kind>) -> PathBuf {
+        kinds.into_iter().for_each(|kind| self.log(kind));
+        self.folder.add_log(&self.pending).unwrap();
+        let path = self.folder.path_of(&self.pending.name());
+        self.pending = LogFile::new(self.pending.end().clone());
+        path
+    }
+
+    fn back_up(&self) -> PathBuf {
+        let (folder, id) = (&self.folder, self.folder.cluster_id.clone());
+        let mut writer = Writer::begin(folder.draft().unwrap(), &folder.path, id, false).unwrap();
+        let mut chunks = self.state.machine.reader().snapshot().unwrap().reader();
+        while let Some(chunk) = chunks.next_chunk().unwrap() {
+            writer.write(&chunk).unwrap();
+        }
+        let name = Name::of_backup(self.state.machine.progress());
+        folder.add(writer.finish().unwrap().file, &name).unwrap();
+        folder.path_of(&name)
+    }
+
+    /// Files that end at 4, 6 and 8, and the backup after 7.
+    fn puts(&mut self, key: &str) -> [PathBuf; 4] {
+        let put = |index: u64| call("Put", format!("{key}={index}"));
+        let (first, second) = (self.file([3, 4].map(put)), self.file([5, 6].map(put)));
+        self.log(put(7));
+        let backup = self.back_up();
+        [first, second, self.file([put(8)]), backup]
+    }
+}
+
+/// `@` stands for the archive.
+fn on(dir: &Path, line: &str) -> Shell {
+    let words = line.split(' ').map(|word| if word == "@" { dir.to_str().unwrap() } else { word });
+    Shell::new(&words.collect::<Vec<_>>())
+}
+
+fn restore(dir: &Path, until: &str) -> Ran {
+    let data = tempfile::tempdir().unwrap();
+    let line = format!(
+        "restore @ -o json --force --name balsa-0 --data-dir {} {until}",
+        data.path().display()
+    );
+    let ran = on(dir, line.trim_end()).run();
+    let files = fs::read_dir(data.path()).unwrap().count();
+    assert!(ran.exit == Exit::Ok.into() || files <= 1, "a failure leaves only the lock");
+    ran
+}
+
+#[track_caller]
+fn refused(ran: Ran, why: &str) {
+    let err = ran.exits(Exit::Usage).err;
+    assert!(err.contains(why), "{err}");
+}
+
+#[test]
+fn every_point_is_restored_with_the_digest_that_it_had() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut recorder) = (dir.path(), Recorder::begin(dir.path(), "a"));
+    recorder.puts("a");
+    let by_time = |index: u64| (index, format!("--until {}", Point::Time(1000 + index)));
+    let points = [2, 4, 5, 7].map(|index| (index, format!("--until {index}")));
+    for (index, until) in
+        points.into_iter().chain([2, 3, 6, 8].map(by_time)).chain([(8, String::new())])
+    {
+        let json = restore(dir, &until).exits(Exit::Ok).json();
+        let digest = recorder.state.machine.reader().digest_at(index).unwrap().to_string();
+        assert_eq!((&json["index"], &json["digest"]), (&json!(index), &json!(digest)), "{until}");
+    }
+    for until in ["--until 1", "--until 9", &by_time(1).1, &by_time(9).1] {
+        refused(restore(dir, until), ": index 2 to 8, 1970-01-01T00:00:01.002Z to ");
+    }
+    let second = Recorder::begin(dir, "b");
+    refused(restore(dir, "--until 2"), "several histories have index 2");
+    assert_eq!(restore(&second.folder.path, "--until 2").json()["backup_of"], "b".repeat(32));
+    refused(restore(dir, ""), "it has several clusters");
+    Locked::open(dir).unwrap().begin_history(&"c".repeat(32)).unwrap();
+    refused(restore(dir, ""), "its newest history has no backup yet");
+}
+
+#[test]
+fn a_damaged_foreign_or_missing_file_is_named_with_the_cause() {
+    let [dir, others] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (dir, files) = (dir.path(), Recorder::begin(dir.path(), "a").puts("a"));
+    let foreign = Recorder::begin(others.path(), "b").puts("a");
+    let forked = Recorder::begin(others.path(), "a").puts("b");
+    let read = |path: &PathBuf| fs::read(path).unwrap();
+    let verify = |exit| on(dir, "backup verify --deep @").run().exits(exit).text().to_owned();
+    fs::write(files[0].with_file_name("notes.txt"), "").unwrap();
+    assert!(verify(Exit::Ok).contains("notes.txt is no file of an archive"));
+
+    for (at, until) in [(1, "--until 6"), (3, "--until 7")] {
+        let (path, whole) = (&files[at], read(&files[at]));
+        let (mut flipped, middle) = (whole.clone(), whole.len() / 2);
+        flipped[middle] ^= 1;
+        for (bytes, why) in [
+            (flipped, "damaged"),
+            (whole[..middle].to_vec(), "damaged"),
+            (Vec::new(), "damaged"),
+            ([&whole[..], b"\n"].concat(), "damaged"),
+            (b"<html>".to_vec(), "is not a"),
+            (read(&foreign[at]), "is of another cluster"),
+            (read(&files[0]), if at == 1 { "has the content of" } else { "is not a backup" }),
+        ] {
+            fs::write(path, bytes).unwrap();
+            for said in [verify(Exit::No), restore(dir, until).exits(Exit::Usage).err] {
+                assert!(said.contains(path.to_str().unwrap()) && said.contains(why), "{said}");
+            }
+        }
+        fs::write(path, whole).unwrap();
+        on(path, "backup verify @").run().exits(Exit::Ok);
+    }
+    fs::copy(&forked[3], &files[3]).unwrap();
+    assert!(verify(Exit::No).contains("the log before it leads to another state"));
+    fs::copy(&forked[1], &files[1]).unwrap();
+    assert!(verify(Exit::No).contains("of another history than the file before it"));
+    refused(restore(dir, "--until 6"), "they agree up to index 4");
+    fs::remove_file(&files[1]).unwrap();
+    assert!(verify(Exit::No).contains("the entries 5 to 6 are missing"));
+    refused(restore(dir, "--until 5"), "the entries 5 to 6 are missing");
+    fs::remove_file(&files[2]).unwrap();
+    refused(restore(dir, "--until 5"), "the entries 5 to 7 are missing");
+    assert!(verify(Exit::Ok).contains("the entries 5 to 7 are missing"));
+    restore(dir, "--until 4").exits(Exit::Ok);
+}
+
+#[test]
+fn pruning_keeps_what_the_last_days_need() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let notes = Recorder::begin(dir, "a").file([call("Put", "a=1")]).with_file_name("notes.txt");
+    fs::write(&notes, "").unwrap();
+    Recorder::begin(dir, "b").puts("a");
+    let left = |keep_ms, now_ms| {
+        prune(&Archive::list(dir).unwrap(), Duration::from_millis(keep_ms), now_ms).unwrap();
+        on(dir, "backup verify @").run().exits(Exit::Ok);
+        let histories = Archive::list(dir).unwrap().histories.into_iter();
+        histories
+            .flat_map(|it| [it.backups, it.logs].concat())
+            .map(|it| it.last)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(left(5, u64::MAX), [2, 3, 2, 7, 4, 6, 8], "this clock is ahead");
+    assert_eq!(left(1, 500), [2, 3, 2, 7, 4, 6, 8], "the cluster's is");
+    assert_eq!(left(2, 1008), [2, 7, 4, 6, 8]);
+    assert_eq!(left(1, 1008), [7, 8]);
+    assert_eq!(left(0, 1008), [7, 8]);
+    assert!(notes.exists());
+}
+
+#[test]
+fn a_young_backup_replaces_neither_the_log_nor_the_history_before_it() {
+    let dir = tempfile::tempdir().unwrap();
+    Recorder::begin(dir.path(), "a");
+    let mut second = Recorder::begin(dir.path(), "b");
+    let name = Name::of_backup(second.state.machine.progress());
+    fs::remove_file(second.folder.path_of(&name)).unwrap();
+    second.puts("a");
+    let archive = Archive::list(dir.path()).unwrap();
+    assert_eq!(prune(&archive, Duration::from_millis(4), 1008).unwrap(), 0);
+}
+
+/// A history with an error, a timer and a second version.
+fn eventful(dir: &Path) {
+    let alarm = || Kind::Alarm(pb::Alarm { module: "tape".into(), bounded: false });
+    let mut recorder = Recorder::begin(dir, "a");
+    recorder.file([call("Put", "a=1"), call("Put", "a=2\n"), call("Fail", "f=1")]);
+    recorder.file([call("Put", [&b"@="[..], &1008_u64.to_le_bytes()].concat()), alarm(), alarm()]);
+    recorder.file([call("Now", "")]);
+    recorder.file(install("tape", &Tape { version: "0.2.0", migrate: "ok", ..tape() }.wasm(), 2));
+    recorder.file([call("Put", "m=x")]);
+}
+
+#[test]
+fn an_audit_says_why_a_row_is_so() {
+    let dir = tempfile::tempdir().unwrap();
+    eventful(dir.path());
+    let audit = |more: &str| on(dir.path(), &format!("audit --archive @ {more}")).run();
+    insta::assert_snapshot!(audit("--row a --from 4").exits(Exit::Ok).text(), @r#"
+    4  1970-01-01T00:00:01Z  token:ci  call  tape  tape.v1.Tape/Put
+      request {"text":"a=2\n"}
+      outcome {"ok":{"text":"1"}}
+      - a = 1
+      + a = 2\n
+    "#);
+    let all = audit("-o json --from 1970-01-01T00:00:01.005Z --to 11").exits(Exit::Ok);
+    let all: Vec<Value> = all.text().lines().map(|line| line.parse().unwrap()).collect();
+    let [failed, set, timer, _, activated] = &all[..] else { panic!("{all:#?}") };
+    assert!(failed["outcome"]["error"].is_string() && failed["rows"] == json!([]), "{failed}");
+    assert_eq!(set["next_timer"], "1970-01-01T00:00:01.008Z");
+    assert_eq!([&timer["index"], &timer["kind"], &timer["rows"][0]["row"]], ["8", "timer", "n"]);
+    assert_eq!(activated["rows"], json!([{ "row": "m", "before": null, "after": "0.1.0" }]));
+    assert_eq!(audit("--module other").text(), "");
+    refused(audit("--from 13"), "it has nothing in that range");
+}
+
+#[test]
+fn a_replay_lists_where_a_version_differs_and_nothing_else() {
+    let dir = tempfile::tempdir().unwrap();
+    eventful(dir.path());
+    let replay = |tape: Tape<'_>, more: &str| {
+        let line = format!("module dry-run t.wasm --replay @ {more}");
+        on(dir.path(), &line).file("t.wasm", &tape.wasm()).run()
+    };
+    // `Now` answers with its index, time and random bytes.
+    let same = Tape { salt: "new", ..tape() };
+    let json = replay(same, "--until 9 -o json").exits(Exit::Ok).json();
+    assert_eq!(json["replay"]["methods"].as_array().unwrap().len(), 4, "{json}");
+
+    let json = replay(same, "--from 9 -o json").exits(Exit::No).json();
+    assert_eq!((&json["index"], &json["replay"]["left_out"]), (&json!(8), &json!([11])));
+    let outcome = json!({ "before": { "ok": { "text": "0.1.0" } }, "after": { "ok": {} } });
+    assert_eq!(json["replay"]["differences"][0]["outcome"], outcome);
+
+    replay(same, "--until 2").exits(Exit::No);
+    let ran = replay(Tape::default(), "--until 9").exits(Exit::No);
+    assert!(ran.text().contains("  timer  tape\n  - n = "), "{}", ran.text());
+    let ran = replay(Tape { backfill: 3, ..tape() }, "--until 9").exits(Exit::No);
+    assert!(ran.text().contains("rows that differ at the end: 2\n  + b = "), "{}", ran.text());
+}
+
+#[test]
+fn only_one_follower_writes_and_it_removes_unfinished_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, unfinished) = Recorder::begin(dir.path(), "a").folder.draft().unwrap().keep().unwrap();
+    let _first = Locked::open(dir.path()).unwrap();
+    assert!(!unfinished.exists());
+    refused(on(dir.path(), "backup --follow @ --socket none").run(), "another `balsa backup");
+}
