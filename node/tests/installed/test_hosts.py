@@ -162,6 +162,9 @@ def test_the_page_for_three_hosts_works(host, boot, binary, basket, tmp_path):
 
     print("--- the backup is restored on a fourth host")
     host.sh("install -m 644 first.backup /tmp")
+    # The backup has rules, so a file without any would allow nothing.
+    rule = '[[allow]]\nwho = ["*"]\ncall = ["*"]'
+    host.sh(f"echo '{rule}' | sudo tee -a /etc/balsa/balsa.toml")
     host.sh("sudo -u balsa balsa restore /tmp/first.backup --config /etc/balsa/balsa.toml")
     host.sh("sudo systemctl start balsa")
     host.becomes_ready()
