@@ -65,6 +65,11 @@ BALSA_EXPORT(balsa_call) int32_t balsa_call(uint32_t method, uint32_t input_len)
  *   BALSA_EXPORT(balsa_backfill) int32_t on_backfill(uint32_t token_len) { .. }
  *     A step of a long migration. The input is the token of balsa_backfill(). Required if the
  *     module uses that import.
+ *
+ *   BALSA_EXPORT(balsa_answer) int32_t balsa_answer(uint32_t input_len) { .. }
+ *     Runs once for each effect that names a handler. The input is an Answer of module.proto.
+ *     Without a `response`, the target may have acted. Return BALSA_UNIMPLEMENTED for an unknown
+ *     handler.
  */
 
 /* ---- Imports, defined by the host ---- */
@@ -82,8 +87,8 @@ BALSA_IMPORT(append) void balsa_append(const void *bytes, uint32_t len);
  * `to` if it fits; otherwise balsa_result_read returns it. */
 BALSA_IMPORT(get) int64_t balsa_get(const void *key, uint32_t key_len, void *to, uint32_t cap);
 
-/* Copies a part of the last result of balsa_get or balsa_scan that did not fit its buffer. Traps
- * beyond the end. */
+/* Copies a part of the last result of balsa_get, balsa_scan, balsa_invoke or balsa_send that did
+ * not fit its buffer. Traps beyond the end. */
 BALSA_IMPORT(result_read) void balsa_result_read(void *to, uint32_t offset, uint32_t len);
 
 /* Stores a value. Traps in a query, if the key is empty, and above BALSA_STORED_KEY_BYTES_MAX or
@@ -199,6 +204,27 @@ BALSA_IMPORT(seen) int64_t balsa_seen(void);
  * call. Otherwise returns 0, and the input is empty. */
 BALSA_IMPORT(has_input) int32_t balsa_has_input(void);
 
+/* Runs the unary method "/package.Service/Method" of another module, in this transaction. Returns
+ * a gRPC code, and the length of the response or of a google.rpc.Status, which is copied or kept as
+ * by balsa_get. A query can only call queries. Traps in balsa_init, balsa_migrate, balsa_configure
+ * and backfills, and if the callee does. */
+BALSA_IMPORT(invoke)
+int64_t balsa_invoke(const char *path, uint32_t path_len, const void *request,
+                     uint32_t request_len, void *to, uint32_t cap);
+
+#define BALSA_CODE(result) ((int32_t)((uint64_t)(result) >> 32))
+#define BALSA_LEN(result) ((uint32_t)(result))
+
+/* Like balsa_caller, for the outermost call. */
+BALSA_IMPORT(origin) int32_t balsa_origin(void *to, uint32_t cap);
+
+/* Has an Effect of module.proto sent to its target, if this command succeeds. Returns like
+ * balsa_invoke: BALSA_OK and the effect's key, or BALSA_INVALID_ARGUMENT and a status. Traps where
+ * that does, and in a query. */
+BALSA_IMPORT(send) int64_t balsa_send(const void *effect, uint32_t len, void *to, uint32_t cap);
+
+#define BALSA_EFFECT_KEY_BYTES 36u
+
 /* Logs a line at level 1 error, 2 warn, 3 info, 4 debug or 5 trace. */
 BALSA_IMPORT(log) void balsa_log(uint32_t level, const char *text, uint32_t len);
 
@@ -213,6 +239,10 @@ BALSA_IMPORT(panic) void balsa_panic(const char *text, uint32_t len);
 #define BALSA_STATUS_BYTES_MAX 4096u
 #define BALSA_KEPT_BYTES_MAX 4194304u
 #define BALSA_LOG_BYTES_MAX 4096u
+#define BALSA_CALL_DEPTH_MAX 4u
+#define BALSA_EFFECT_BODY_BYTES_MAX 1048576u
+#define BALSA_EFFECT_TAG_BYTES_MAX 16384u
+#define BALSA_ANSWER_BYTES_MAX 262144u
 
 /* ---- gRPC codes ---- */
 

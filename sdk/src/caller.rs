@@ -12,9 +12,14 @@ impl Caller {
     }
 
     /// The first URI of the client's certificate, or `cert:` and its common name; `token:` and the
-    /// name of its token; or `jwt:` and the subject of its JWT.
+    /// name of its token; `jwt:` and the subject of its JWT; or `module:` and the name of a module.
     pub fn name(&self) -> &str {
         self.0.split('\n').next().unwrap_or_default()
+    }
+
+    /// The name of the calling module, or `None` for a client.
+    pub fn module(&self) -> Option<&str> {
+        self.name().strip_prefix("module:")
     }
 
     /// Whether the caller has this role.

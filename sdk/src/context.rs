@@ -57,8 +57,9 @@ impl View {
         if is_empty { 0 } else { imports::count(range).into() }
     }
 
-    /// The log index of this command, or for a query of the last command that it sees. Each command
-    /// has a higher index than the previous one.
+    /// The log index of this command, or for a query of the last command that it sees. It never
+    /// decreases, but is not unique: timers, answers and calls from other modules can share one.
+    /// For ids, count in an [`Item`](crate::Item).
     pub fn index(&self) -> u64 {
         imports::index_and_time().0
     }
@@ -87,10 +88,17 @@ impl View {
         Timestamp { seconds: now.as_secs() as i64, nanos: now.subsec_nanos() as i32 }
     }
 
-    /// Who made this call. `None` if the client has not identified itself, and in `init`, `migrate`
-    /// and the alarm. The result is the same on every node.
+    /// Who made this call. `None` if the client has not identified itself, and in `init`,
+    /// `migrate`, the alarm and handlers. The result is the same on every node.
     pub fn caller(&self) -> Option<Caller> {
         imports::caller().map(Caller::new)
+    }
+
+    /// Who made the outermost call, if another module has made this one. Otherwise the
+    /// [`caller`](Self::caller). Any module that a client calls can act under this name, so check
+    /// the caller too.
+    pub fn origin(&self) -> Option<Caller> {
+        imports::origin().map(Caller::new)
     }
 
     /// The claims of the caller's JSON Web Token, if it has one. They are the same on every node.

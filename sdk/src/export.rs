@@ -35,6 +35,8 @@ macro_rules! include_proto {
 ///
 /// `collections = COLLECTIONS` declares what the module [stores](mod@crate::collections).
 ///
+/// `handlers = [CHARGED, MAILED]` lists the [handlers](crate::effects::Handler) of its effects.
+///
 /// `metadata = ["x-tenant"]` names the [metadata](crate::View::metadata) of requests that the
 /// module reads.
 ///
@@ -42,6 +44,9 @@ macro_rules! include_proto {
 /// or exceed a limit of fuel or writes, their writes are undone, the previous module stays active,
 /// and the operator sees the error. To change a larger state, convert values when they are read
 /// (see [`Versioned`](crate::Versioned)), or in a backfill.
+///
+/// In native builds, the macro exports no symbol. It defines `pub const BALSA_EXPORTS`, for
+/// [`Host::of`](crate::testing::Host::of).
 #[macro_export]
 macro_rules! export {
     ($($part:tt)+) => {
@@ -65,6 +70,11 @@ macro_rules! export_parts {
     ($servers:tt $functions:tt [] collections = $collections:expr $(, $($rest:tt)*)?) => {
         $crate::export_parts!($servers $functions [$collections] $($($rest)*)?);
     };
+    ($servers:tt [$($known:tt)*] $stored:tt handlers = $list:tt $(, $($rest:tt)*)?) => {
+        $crate::export_parts!(
+            $servers [$($known)* handlers = $crate::export_handlers!($list),] $stored $($($rest)*)?
+        );
+    };
     ($servers:tt [$($known:tt)*] $stored:tt $name:ident = $function:expr $(, $($rest:tt)*)?) => {
         $crate::export_parts!($servers [$($known)* $name = $function,] $stored $($($rest)*)?);
     };
@@ -78,6 +88,8 @@ macro_rules! export_parts {
 #[macro_export]
 macro_rules! export_module {
     ($first:ty, [$($server:ty,)+] $functions:tt $collections:tt) => {
+        $crate::export_native!([$($server,)+] $functions $collections);
+
         const _: () = {
             const MODULE: $crate::private::Module = <$first as $crate::Service>::MODULE;
             const _: () = $crate::private::check(
@@ -101,11 +113,36 @@ macro_rules! export_module {
                 ::core::result::Result::Err($crate::private::unknown_method())
             }
 
+            #[cfg(target_arch = "wasm32")]
+            #[inline(always)]
+            fn balsa_register() {
+                $crate::export_handlers!(register $functions);
+            }
+
             $crate::export_metadata!(MODULE);
             $crate::export_wasm!(balsa_call(method, input_len) => enter(dispatch));
             $crate::export_functions!($functions $collections);
         };
     };
+}
+
+/// Lists the handlers, or finds them among the functions and registers them for this call.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! export_handlers {
+    ([$($handler:expr),* $(,)?]) => {{
+        const BALSA_HANDLERS: $crate::effects::private::Handlers = &[$($handler.listed()),*];
+        const _: $crate::effects::private::Handlers =
+            $crate::effects::private::distinct(BALSA_HANDLERS);
+        BALSA_HANDLERS
+    }};
+    (register [$($name:ident = $function:expr,)*]) => {
+        $($crate::export_handlers!($name = $function);)*
+    };
+    (handlers = $handlers:expr) => {
+        $crate::effects::private::register($handlers);
+    };
+    ($name:ident = $function:expr) => {};
 }
 
 /// Exports the functions. With collections, the SDK has its own, which call them.
@@ -147,6 +184,9 @@ macro_rules! export_functions {
     (backfill = $function:expr) => {
         $crate::export_function!(backfill = |ctx, token| BALSA_DECLARED.run_backfill(ctx, token));
     };
+    (handlers = $handlers:expr) => {
+        $crate::export_function!(handlers = $handlers);
+    };
     (metadata = $names:expr) => {
         $crate::export_function!(metadata = $names);
     };
@@ -177,6 +217,15 @@ macro_rules! export_function {
             BACKFILL: Backfill = $function; balsa_backfill(len) => enter_backfill
         );
     };
+    (handlers = $handlers:expr) => {
+        $crate::export_function!(
+            BALSA_ANSWERED: Answered = |ctx, input| {
+                balsa_enter();
+                $crate::effects::private::answer(ctx, input)
+            };
+            balsa_answer(len) => enter_answer
+        );
+    };
     (metadata = $names:expr) => {
         #[cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]
         const METADATA: &[&str] = &$names;
@@ -204,7 +253,7 @@ macro_rules! export_function {
     ($name:ident = $function:expr) => {
         compile_error!(concat!(
             "export! takes `init = f`, `migrate = g`, `alarm = h`, `backfill = k`, `metadata = \
-             [..]`, `configure = c`, `limits = L` and `collections = C`, not `",
+             [..]`, `configure = c`, `limits = L`, `handlers = [..]` and `collections = C`, not `",
             stringify!($name),
             "`"
         ));
@@ -228,6 +277,7 @@ macro_rules! export_wasm {
         #[allow(unsafe_code)]
         #[unsafe(no_mangle)]
         extern "C" fn $export($($input: u32),*) -> u32 {
+            balsa_register();
             $crate::private::$enter($($input,)* $function)
         }
     };
@@ -269,4 +319,22 @@ macro_rules! export_wasm {
 #[macro_export]
 macro_rules! export_metadata {
     ($($part:tt)*) => {};
+}
+
+/// Describes the module for the test host.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! export_native {
+    ([$($server:ty,)+] [$($name:ident = $function:expr,)*] [$($collections:expr)?]) => {
+        /// This module, for `balsa_sdk::testing::Host`.
+        #[cfg(not(target_arch = "wasm32"))]
+        #[allow(dead_code, unreachable_pub)]
+        pub const BALSA_EXPORTS: $crate::testing::Exports = $crate::testing::Exports::new(
+            env!("CARGO_PKG_NAME"),
+            env!("CARGO_PKG_VERSION"),
+            &[$((<$server as $crate::Service>::METHODS, <$server as $crate::Service>::call)),+],
+        )
+        $(.collections(&$collections))?
+        $(.$name($function))*;
+    };
 }

@@ -13,8 +13,8 @@ pub(crate) use wasm::*;
 
 #[cfg(target_arch = "wasm32")]
 pub use wasm::{
-    call_context as context, enter, enter_backfill, enter_configure, enter_failed, enter_init,
-    enter_migrate, input, reply, report_panics, transition,
+    call_context as context, enter, enter_answer, enter_backfill, enter_configure, enter_failed,
+    enter_init, enter_migrate, input, reply, report_panics, transition,
 };
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ mod tests {
     fn header_document_and_sdk_have_the_same_imports() {
         assert_eq!(in_c(), documented());
         assert_eq!(in_rust(), documented());
-        assert_eq!(documented().len(), 30);
+        assert_eq!(documented().len(), 33);
     }
 
     #[test]
@@ -148,6 +148,10 @@ mod tests {
             ("STATUS_BYTES_MAX", STATUS_BYTES_MAX),
             ("KEPT_BYTES_MAX", KEPT_BYTES_MAX),
             ("LOG_BYTES_MAX", LOG_BYTES_MAX),
+            ("CALL_DEPTH_MAX", CALL_DEPTH_MAX),
+            ("EFFECT_BODY_BYTES_MAX", EFFECT_BODY_BYTES_MAX),
+            ("EFFECT_TAG_BYTES_MAX", EFFECT_TAG_BYTES_MAX),
+            ("ANSWER_BYTES_MAX", ANSWER_BYTES_MAX),
         ] {
             let line = format!("#define BALSA_{name} {value}u\n");
             assert!(C_HEADER.contains(&line), "balsa.h lacks: {line}");

@@ -47,6 +47,9 @@
 //! would misread them. It gets its indexes built and its values converted, and can have timers and
 //! feeds of changes.
 //!
+//! A command can call other modules in its transaction (see [`Rpc`]), and have requests sent to
+//! services outside the cluster ([`effects`]).
+//!
 //! [`testing`] is an in-memory host for native tests. `ABI.md` specifies the interface to the host,
 //! for modules in other languages.
 
@@ -61,6 +64,7 @@ mod caller;
 pub mod collections;
 mod config;
 mod context;
+pub mod effects;
 mod export;
 mod imports;
 mod item;
@@ -74,6 +78,7 @@ mod name;
 mod node;
 mod parts;
 mod random;
+mod rpc;
 mod scan;
 mod sender;
 mod service;
@@ -101,6 +106,7 @@ pub use prost;
 pub use prost::bytes::{self, Bytes};
 pub use prost_types::{self, Any};
 pub use random::Random;
+pub use rpc::Rpc;
 pub use scan::{Items, Page, Pages, Range};
 pub use sender::Sender;
 pub use service::{Kind, Method, Reply, Service};
@@ -113,10 +119,11 @@ pub use version::{InvalidVersion, Version};
 pub mod private {
     #[cfg(target_arch = "wasm32")]
     pub use crate::imports::{
-        context, enter, enter_backfill, enter_configure, enter_failed, enter_init, enter_migrate,
-        input, reply, report_panics, transition,
+        context, enter, enter_answer, enter_backfill, enter_configure, enter_failed, enter_init,
+        enter_migrate, input, reply, report_panics, transition,
     };
     pub use crate::log::line;
+    pub use crate::rpc::invoke;
     pub use crate::service::{
         Module, answer, answer_all, check, listen, names_len, names_section, section, stream,
         unknown_method,
@@ -128,6 +135,8 @@ pub mod private {
     pub type Migrate = fn(&mut crate::Context, crate::Version) -> Result<(), crate::Status>;
     /// The type of what runs after a failed alarm.
     pub type Failed = fn(&mut crate::Context, &str) -> Result<(), crate::Status>;
+    /// The type of what runs the handler of an answer.
+    pub type Answered = fn(&mut crate::Context, crate::Bytes) -> Result<(), crate::Status>;
     /// The type of `backfill` in `export!`.
     pub type Backfill =
         fn(&mut crate::Context, crate::Bytes) -> Result<crate::Bytes, crate::Status>;

@@ -24,6 +24,14 @@ pub const WAIT_RANGES_MAX: usize = 65_536;
 pub const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A log line. The host truncates a longer one.
 pub const LOG_BYTES_MAX: usize = 4 * 1024;
+/// Modules in a chain of calls, with the first one.
+pub const CALL_DEPTH_MAX: usize = 4;
+/// The body of a request to a target. A larger one is an error, not a trap.
+pub const EFFECT_BODY_BYTES_MAX: usize = 1024 * 1024;
+/// The encoded tag that comes back with its answer. Likewise.
+pub const EFFECT_TAG_BYTES_MAX: usize = 16 * 1024;
+/// The body of an answer. With a larger one, the outcome is unknown.
+pub const ANSWER_BYTES_MAX: usize = 256 * 1024;
 
 /// Limits that a module needs: `export!(.., limits = Limits::new().memory_bytes(64 << 20))`.
 ///

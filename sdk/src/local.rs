@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use crate::alarm::Scheduled;
 use crate::context::Context;
+use crate::effects::private::Handlers;
 use crate::status::Status;
 
 /// What the rest of the SDK asks of [`Collections`](crate::collections::Collections). Through a
@@ -48,6 +49,7 @@ pub(crate) enum Backfill {
 
 thread_local! {
     pub(crate) static DECLARED: Cell<Option<&'static dyn Declared>> = const { Cell::new(None) };
+    pub(crate) static HANDLERS: Cell<Handlers> = const { Cell::new(&[]) };
     /// The call is `init`, `migrate`, or a step of a backfill.
     pub(crate) static IS_MIGRATING: Cell<bool> = const { Cell::new(false) };
     /// Only while the `migrate` of a module with a declaration runs.
@@ -88,7 +90,8 @@ pub(crate) fn note(done: Migration) {
 
 /// Begins a call of the test host.
 #[cfg(not(target_arch = "wasm32"))]
-pub(crate) fn reset(declared: Option<&'static dyn Declared>) {
+pub(crate) fn reset(declared: Option<&'static dyn Declared>, handlers: Handlers) {
+    HANDLERS.set(handlers);
     DECLARED.set(declared);
     IS_MIGRATING.set(false);
     MIGRATION.set(None);
@@ -99,4 +102,28 @@ pub(crate) fn reset(declared: Option<&'static dyn Declared>) {
     GENERATORS.set(0);
     ALARM_MS.set(None);
     SCHEDULED.set(Scheduled::NONE);
+}
+
+/// Returns a function that restores what [`reset`] sets, after a call of another module.
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) fn save() -> impl FnOnce() {
+    fn saved<T: Copy>(local: &'static std::thread::LocalKey<Cell<T>>) -> Box<dyn FnOnce()> {
+        let value = local.get();
+        Box::new(move || local.set(value))
+    }
+    let unread = UNREAD.take();
+    let all = [
+        saved(&HANDLERS),
+        saved(&DECLARED),
+        saved(&IS_MIGRATING),
+        saved(&MIGRATION),
+        saved(&BACKFILL),
+        saved(&FILLED_INDEX),
+        Box::new(move || UNREAD.set(unread)),
+        saved(&REMOVAL_BYTES),
+        saved(&GENERATORS),
+        saved(&ALARM_MS),
+        saved(&SCHEDULED),
+    ];
+    move || all.into_iter().for_each(|restore| restore())
 }

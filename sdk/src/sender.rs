@@ -146,6 +146,12 @@ impl<T> Sender<T> {
         imports::wait_until(time_ms.min(i64::MAX as u64));
     }
 
+    /// Calls the method again when something changes that other modules have read for this call. A
+    /// stream that waits for anything else does that anyway.
+    pub fn wait_for_callees(&mut self) {
+        self.wait_until(u64::MAX);
+    }
+
     /// Calls the method again as soon as the client has taken all messages.
     pub fn continue_soon(&mut self) {
         self.wait_until(0);

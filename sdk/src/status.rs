@@ -7,6 +7,7 @@
 //! Clients should act on the details, not on the message. See [`Status::invalid_field`] and
 //! [`Status::with_error_info`].
 
+mod decode;
 mod details;
 
 use std::borrow::Cow;

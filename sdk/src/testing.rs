@@ -45,10 +45,15 @@
 //! next version with [`Host::activate`].
 //!
 //! A [`Live`] stream is called again after commands, like on a node.
+//!
+//! For a module that calls others or has effects, create the host with [`Host::of`]. [`Host::add`]
+//! and [`Host::fake`] give it callees, and [`Host::answer`] plays its targets. Unlike on a node, a
+//! module's own `static` variables keep their values between calls.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::Duration;
 
@@ -66,11 +71,19 @@ use crate::service::{Kind, Reply, Service};
 use crate::status::Status;
 use crate::version::Version;
 
+mod calls;
 mod collections;
+mod effects;
+mod exports;
 mod live;
+mod modules;
 mod settings;
 mod situation;
 
+pub(crate) use calls::{World, invoke};
+pub use effects::Effect;
+pub(crate) use effects::send;
+pub use exports::Exports;
 pub use live::Live;
 
 /// What a call may do on a node with default limits.
@@ -87,9 +100,11 @@ const MIGRATION: Allowed = Allowed { writes: true, fuel: 2_000_000_000 };
 /// A module's alarm.
 type Alarm = fn(&mut Context) -> Result<(), Status>;
 
-/// An in-memory host with the state of one module.
+/// An in-memory host with the state of one module, and of those that a test [adds](Self::add).
 #[derive(Debug, Default)]
 pub struct Host {
+    module: modules::Module,
+    world: World,
     state: State,
     index: u64,
     time_ms: u64,
@@ -326,12 +341,6 @@ impl Host {
     pub fn set_now(&mut self, now: Duration) {
         let now_ms = now.as_millis() as u64;
         self.run_tasks(now_ms, |status| panic!("a timer or a step of work failed: {status}"));
-        while let Some(alarm) = self.on_alarm.filter(|_| self.declared.is_none())
-            && let Some(alarm_ms) = self.alarm_ms.take_if(|alarm_ms| *alarm_ms <= now_ms)
-        {
-            self.time_ms = self.time_ms.max(alarm_ms);
-            self.change(alarm).unwrap_or_else(|status| panic!("the alarm failed: {status}"));
-        }
         self.time_ms = now_ms;
     }
 
@@ -429,9 +438,10 @@ impl Host {
         call: impl FnOnce(&mut Context) -> Result<T, Status>,
     ) -> Result<T, Status> {
         let mut entered = Entered::new(self, allowed.writes);
-        let result = local::checked(call(&mut Context::new()));
-        entered.keep = result.is_ok();
+        let result = catch_unwind(AssertUnwindSafe(|| local::checked(call(&mut Context::new()))));
+        entered.keep = matches!(result, Ok(Ok(_)));
         drop(entered);
+        let result = result.unwrap_or_else(|panic| Err(self.refusal(panic)));
         let own = if allowed.writes { self.limits.command_fuel } else { self.limits.query_fuel };
         let fuel_max = allowed.fuel.max(own);
         let percent = self.fuel * 100 / fuel_max;
@@ -465,6 +475,7 @@ struct Entered<'a> {
 impl<'a> Entered<'a> {
     fn new(host: &'a mut Host, writable: bool) -> Self {
         let call = Call {
+            world: host.lend_world(writable),
             situation: host.situation(writable),
             state: std::mem::take(&mut host.state),
             index: host.index,
@@ -485,7 +496,8 @@ impl<'a> Entered<'a> {
         };
         let outer = imports::replace(Some(call));
         assert!(outer.is_none(), "a method cannot call a host");
-        local::reset(host.declared.as_ref().map(|(collections, _)| *collections as _));
+        let declared = host.declared.as_ref().map(|(collections, _)| *collections as _);
+        local::reset(declared, host.module.exports.handlers);
         Self { host, keep: false }
     }
 }
@@ -493,6 +505,7 @@ impl<'a> Entered<'a> {
 impl Drop for Entered<'_> {
     fn drop(&mut self) {
         let mut call = imports::replace(None).expect("entered by new");
+        self.host.return_world(&mut call, self.keep);
         self.host.sent = std::mem::take(&mut call.sent);
         self.host.response_metadata = std::mem::take(&mut call.response_metadata);
         self.host.writes = call.undo.len();
@@ -506,7 +519,7 @@ impl Drop for Entered<'_> {
                 self.host.alarm_ms = Some(alarm_ms).filter(|alarm_ms| *alarm_ms > 0);
             }
         } else {
-            call.roll_back();
+            imports::roll_back(&mut call.state, &mut call.undo);
         }
         // Nothing is left of what was rolled back.
         let (index, written) = (call.index, call.undo.drain(..));

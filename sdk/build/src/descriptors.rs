@@ -59,6 +59,13 @@ impl Descriptors {
         Ok(())
     }
 
+    /// Drops all other files than these.
+    pub(crate) fn retain(&mut self, names: &BTreeSet<String>) {
+        let files = self.0.get_field_by_name_mut("file").and_then(Value::as_list_mut);
+        let is_kept = |file: &DynamicMessage| names.contains(&text(file, "name"));
+        files.expect("a set has files").retain(|file| file.as_message().is_some_and(is_kept));
+    }
+
     /// The encoded set. Of the source info, only the comments of these files stay, if they fit.
     pub(crate) fn encode(&self, commented: &BTreeSet<String>) -> Vec<u8> {
         let mut set = self.0.clone();

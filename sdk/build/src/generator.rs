@@ -4,11 +4,14 @@ use std::fmt::Write;
 
 use prost_build::{Method, Service, ServiceGenerator};
 
-use crate::table::{self, Kind, Table};
+use crate::client;
+use crate::table::{self, Table};
 
 /// Called by prost-build for each service of each file, imported ones included.
 pub(crate) struct Generator {
     pub(crate) table: Table,
+    /// The full names of the services that get a client.
+    pub(crate) called: Vec<String>,
     /// The content of the module's custom section.
     pub(crate) metadata: Vec<u8>,
 }
@@ -17,6 +20,9 @@ impl ServiceGenerator for Generator {
     fn generate(&mut self, service: Service, code: &mut String) {
         let separator = if service.package.is_empty() { "" } else { "." };
         let name = format!("{}{separator}{}", service.package, service.proto_name);
+        if self.called.contains(&name) {
+            client::write(&service, &name, code);
+        }
         // A service that is only imported is not served.
         let Some(rows) = self.table.service(&name) else { return };
         write_trait(&service, rows, code);
@@ -37,10 +43,7 @@ fn write_trait(service: &Service, rows: &table::Service, code: &mut String) {
     service.comments.append_with_indent(0, code);
     code.push_str(&format!("pub trait {} {{\n", service.name));
     for (method, row) in service.methods.iter().zip(&rows.methods) {
-        let context = match row.kind {
-            Kind::Command => "ctx: &mut ::balsa_sdk::Context",
-            Kind::Query => "ctx: &::balsa_sdk::View",
-        };
+        let context = row.kind.context();
         method.comments.append_with_indent(1, code);
         let input = match listens(method, row) {
             true => format!("::core::option::Option<{}>", method.input_type),

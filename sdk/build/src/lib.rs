@@ -18,7 +18,8 @@
 //! metadata: descriptors and method table.
 //!
 //! `[package.metadata.balsa]` in a module's `Cargo.toml` can list more `queries`, and leave out the
-//! `comments` of its descriptors. Google's common imports need no copy.
+//! `comments` of its descriptors. Google's common imports need no copy. Each service `S` in the
+//! files that it lists as `clients` gets a type `SClient`, which calls its unary methods.
 //!
 //! The method table lists the methods of all services of the given files, in order of definition;
 //! a file comes after its imports. Services of files that are only imported are not served. The
@@ -26,6 +27,7 @@
 
 #![deny(missing_docs)]
 
+mod client;
 mod descriptors;
 mod error;
 mod generator;
@@ -104,16 +106,21 @@ fn generate_with(
     files.add(google::Common);
     let mut compiler = Compiler::with_file_resolver(files);
     compiler.include_imports(true).include_source_info(true).open_files(protos)?;
-    let served = compiler
+    let served: BTreeSet<_> = compiler
         .files()
         .filter(|file| !file.is_import())
         .map(|file| file.name().to_owned())
         .collect();
+    // What the module only calls is not a part of its API.
+    let described: BTreeSet<_> = compiler.files().map(|file| file.name().to_owned()).collect();
+    let called = client::open(&mut compiler, &settings.clients)?;
+    let with_methods = served.iter().chain(&settings.clients).cloned().collect();
     let mut all = Descriptors::new(&compiler.encode_file_descriptor_set());
     for query in &settings.queries {
-        all.mark_query(query, &served)?;
+        all.mark_query(query, &with_methods)?;
     }
     let mut descriptors = all.typed();
+    all.retain(&described);
     let table = Table::new(&descriptors, &served)?;
 
     let on_disk = |name: &str| {
@@ -128,14 +135,19 @@ fn generate_with(
     own.retain(|name| settings.comments && (served.contains(name) || !name.starts_with("google/")));
     let metadata = metadata::encode(&table, all.encode(&own));
     fs::create_dir_all(out_dir).map_err(Error::Generate)?;
-    prost_build::Config::new()
+    let mut config = prost_build::Config::new();
+    let is_called = |name: &String| !described.contains(name) || settings.clients.contains(name);
+    for file in compiler.descriptor_pool().files().filter(|it| is_called(&it.name().into())) {
+        client::allow_unused(&mut config, &file);
+    }
+    config
         .out_dir(out_dir)
         .include_file("mod.rs")
         .prost_path("::balsa_sdk::prost")
         .prost_types_path("::balsa_sdk::prost_types")
         .bytes(["."])
         .enable_type_names()
-        .service_generator(Box::new(Generator { table, metadata }))
+        .service_generator(Box::new(Generator { table, called, metadata }))
         .compile_fds(descriptors)
         .map_err(Error::Generate)?;
     Ok(read)

@@ -19,13 +19,15 @@ pub(crate) struct Settings {
     pub(crate) queries: Vec<String>,
     /// The files and folders in `proto/` that are served. Empty: [`Files::find`] chooses.
     pub(crate) protos: Vec<String>,
+    /// The files whose services the module calls, as an `import` names them.
+    pub(crate) clients: Vec<String>,
     /// Whether the descriptors have comments.
     pub(crate) comments: bool,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { queries: Vec::new(), protos: Vec::new(), comments: true }
+        Self { queries: Vec::new(), protos: Vec::new(), clients: Vec::new(), comments: true }
     }
 }
 
@@ -56,11 +58,15 @@ impl Settings {
             match key.as_str() {
                 "queries" => settings.queries = list()?,
                 "protos" => settings.protos = list()?,
+                "clients" => settings.clients = list()?,
                 "comments" => {
                     settings.comments =
                         value.as_bool().ok_or_else(|| wrong("must be true or false"))?;
                 }
-                _ => return Err(wrong("is unknown; there are `queries`, `protos` and `comments`")),
+                _ => {
+                    let why = "is unknown; there are `queries`, `protos`, `clients` and `comments`";
+                    return Err(wrong(why));
+                }
             }
         }
         Ok(settings)
@@ -89,6 +95,8 @@ impl Files {
             let why = format!("`protos` in Cargo.toml lists {missing}, which is not in {folder}");
             return Err(mistake(why).into());
         }
+        let is_in = |list: &[String], file: &Path| list.iter().any(|it| file == Path::new(it));
+        all.retain(|file| !is_in(&settings.clients, file) || is_in(&settings.protos, file));
         if !settings.protos.is_empty() {
             all.retain(|file| settings.protos.iter().any(|listed| file.starts_with(listed)));
             return Ok(Self { served: all, overlooked: Vec::new() });

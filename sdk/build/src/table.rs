@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use prost_types::method_options::IdempotencyLevel;
-use prost_types::{FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto};
+use prost_types::{FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto, MethodOptions};
 
 use crate::error::Error;
 
@@ -88,7 +88,7 @@ impl Table {
 impl Method {
     fn new(service: &str, method: &MethodDescriptorProto) -> Result<Self, Error> {
         let path = format!("/{service}/{}", method.name());
-        let kind = Kind::of(method);
+        let kind = Kind::of(method.options.as_ref());
         match (method.client_streaming(), method.server_streaming(), kind) {
             (false, true, Kind::Command) => Err(Error::StreamingCommand { method: path }),
             (_, streaming, Kind::Query) => Ok(Self { path, kind, streaming }),
@@ -99,10 +99,18 @@ impl Method {
 
 impl Kind {
     /// Only methods without side effects are queries. Idempotent ones can write.
-    fn of(method: &MethodDescriptorProto) -> Self {
-        match method.options.as_ref().map(|options| options.idempotency_level()) {
+    pub(crate) fn of(options: Option<&MethodOptions>) -> Self {
+        match options.map(MethodOptions::idempotency_level) {
             Some(IdempotencyLevel::NoSideEffects) => Self::Query,
             _ => Self::Command,
+        }
+    }
+
+    /// The first parameter of such a method.
+    pub(crate) fn context(self) -> &'static str {
+        match self {
+            Self::Command => "ctx: &mut ::balsa_sdk::Context",
+            Self::Query => "ctx: &::balsa_sdk::View",
         }
     }
 }

@@ -78,6 +78,11 @@ impl Module {
         self
     }
 
+    /// Those have an export of their own.
+    pub const fn handlers(self, _: crate::effects::private::Handlers) -> Self {
+        self
+    }
+
     /// Begins any call.
     pub fn enter(&self) {
         local::DECLARED.set(Some(self.exported.collections));

@@ -17,13 +17,17 @@ use crate::log::Level;
 use crate::node::{Member, Node};
 use crate::scan::{Page, Range, items_max};
 use crate::situation::Situation;
+use crate::testing::World;
+pub(crate) use crate::testing::{invoke, send};
 
 pub(crate) type State = BTreeMap<Vec<u8>, Vec<u8>>;
+/// The previous value of each written key, in the order of the writes.
+pub(crate) type Undo = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// Estimated fuel of a read, of a write or a scan, and of each row of a scan. Each byte adds one
 /// unit, or two if it is written.
 const READ_FUEL: u64 = 1000;
-const WRITE_FUEL: u64 = 2000;
+pub(crate) const WRITE_FUEL: u64 = 2000;
 const ROW_FUEL: u64 = 200;
 
 /// The current call.
@@ -59,8 +63,9 @@ pub(crate) struct Call {
     /// What a live stream has kept, and the result of [`seen`].
     pub(crate) resumed: Option<(Vec<u8>, u64)>,
     pub(crate) waits: Waits,
-    /// The previous value of each written key, in the order of the writes.
-    pub(crate) undo: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(crate) undo: Undo,
+    pub(crate) world: World,
+    pub(crate) is_configure: bool,
     /// What nodes charge for reads and writes, since the last message of a stream.
     pub(crate) fuel: u64,
     /// The most before a message.
@@ -93,20 +98,27 @@ impl Default for Cluster {
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     pub(crate) ranges: Vec<Range>,
+    /// What other modules have read for it, by their names.
+    pub(crate) callees: Vec<(&'static str, Range)>,
     pub(crate) until_ms: Option<u64>,
     /// What the call has kept.
     pub(crate) kept: Option<Vec<u8>>,
 }
 
+/// Undoes all writes of a call.
+pub(crate) fn roll_back(state: &mut State, undo: &mut Undo) {
+    for (key, value) in undo.drain(..).rev() {
+        match value {
+            Some(value) => state.insert(key, value),
+            None => state.remove(&key),
+        };
+    }
+}
+
 impl Call {
-    /// Undoes all writes of the call.
-    pub(crate) fn roll_back(&mut self) {
-        for (key, value) in self.undo.drain(..).rev() {
-            match value {
-                Some(value) => self.state.insert(key, value),
-                None => self.state.remove(&key),
-            };
-        }
+    pub(crate) fn expect_active(&self, what: &str) {
+        let is_active = self.backfill.is_none() && !self.is_configure;
+        assert!(is_active, "bad_host_call: init, migrate, configure and backfills cannot {what}");
     }
 
     fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
@@ -143,15 +155,16 @@ impl Call {
     }
 
     fn cluster(&self) -> &Cluster {
-        assert!(!self.writable, "bad_host_call: only a query can ask about its node");
+        assert!(!self.world.is_command, "bad_host_call: only a query can ask about its node");
         &self.cluster
     }
 
-    fn charge(&mut self, fuel: u64, bytes: usize) {
+    pub(crate) fn charge(&mut self, fuel: u64, bytes: usize) {
         self.fuel += fuel + bytes as u64;
     }
 
     fn get(&mut self, key: &[u8], len_max: usize) -> Option<Vec<u8>> {
+        self.world.read(|| Range::key(key));
         let value = self.state.get(key).map(|value| value[..len_max.min(value.len())].to_vec());
         self.charge(READ_FUEL, value.as_ref().map_or(0, Vec::len));
         value
@@ -230,6 +243,7 @@ pub(crate) fn delete(key: &[u8]) -> bool {
 
 pub(crate) fn scan(range: &Range) -> Page {
     with(|call| {
+        call.world.read(|| range.clone());
         let page = call.scan(range);
         call.charge(WRITE_FUEL + ROW_FUEL * page.len() as u64, page.rows().len());
         page
@@ -238,6 +252,7 @@ pub(crate) fn scan(range: &Range) -> Page {
 
 pub(crate) fn count(range: &Range) -> u32 {
     with(|call| {
+        call.world.read(|| range.clone());
         let keys = call.state.range(range.start.clone()..).map(|(key, _)| key);
         let count = keys.take_while(|key| range.contains(key)).take(range.limit as usize).count();
         call.charge(WRITE_FUEL + ROW_FUEL * count as u64, 0);
@@ -249,7 +264,7 @@ pub(crate) fn append(part: &[u8]) {
     with(|call| {
         let mib = call.parts.len() >> 20;
         call.append(part);
-        if !call.writable && call.parts.len() >> 20 > mib {
+        if !call.world.is_command && call.parts.len() >> 20 > mib {
             call.refuel();
         }
     });
@@ -357,6 +372,10 @@ pub(crate) fn random() -> [u8; 32] {
 
 pub(crate) fn caller() -> Option<String> {
     with(|call| call.caller.clone())
+}
+
+pub(crate) fn origin() -> Option<String> {
+    with(|call| call.world.origin.clone())
 }
 
 pub(crate) fn claims() -> Option<String> {

@@ -7,14 +7,16 @@
 
 use std::panic::PanicHookInfo;
 
+use prost::Message;
 use prost::bytes::Bytes;
 
+use crate::abi::Effect;
 use crate::context::Context;
 use crate::limits::SCAN_BYTES_MAX;
 use crate::local;
 use crate::log::Level;
 use crate::node::{Member, Node};
-use crate::private::{Backfill, Failed, Init, Migrate};
+use crate::private::{Answered, Backfill, Failed, Init, Migrate};
 use crate::scan::{Page, Range, items_max};
 use crate::service::Reply;
 use crate::situation::Situation;
@@ -74,6 +76,16 @@ mod raw {
         pub(super) fn kept(buffer: *mut u8, capacity: u32) -> i32;
         pub(super) fn seen() -> i64;
         pub(super) fn has_input() -> i32;
+        pub(super) fn invoke(
+            path: *const u8,
+            path_len: u32,
+            request: *const u8,
+            request_len: u32,
+            buffer: *mut u8,
+            capacity: u32,
+        ) -> i64;
+        pub(super) fn origin(buffer: *mut u8, capacity: u32) -> i32;
+        pub(super) fn send(effect: *const u8, len: u32, buffer: *mut u8, capacity: u32) -> i64;
         pub(super) fn log(level: u32, text: *const u8, len: u32);
         pub(super) fn panic(text: *const u8, len: u32);
     }
@@ -137,6 +149,12 @@ pub fn enter_backfill(token_len: u32, step: Backfill) -> u32 {
             backfill(&token);
         }
     }))
+}
+
+/// `balsa_answer`: runs `answered` with the input.
+pub fn enter_answer(input_len: u32, answered: Answered) -> u32 {
+    report_panics();
+    transition(answered(&mut call_context(), input(input_len)))
 }
 
 /// Outputs the error of `init` or `migrate`, if any, and returns the result code.
@@ -213,7 +231,7 @@ pub(crate) fn get_head(key: &[u8], max: usize) -> Option<Vec<u8>> {
 /// Fills `buffer` with the first `max` bytes of the last import's result, or all of a shorter one.
 ///
 /// # Safety
-/// The last import was `get` or `scan`, with `buffer` and a capacity of [`GUESS_BYTES`], and
+/// The last import was one like `get`, with `buffer` and a capacity of [`GUESS_BYTES`], and
 /// returned `len`. So the result is in the buffer if it fits, and otherwise available from
 /// `result_read`.
 unsafe fn take_result(buffer: &mut Vec<u8>, len: usize, max: usize) {
@@ -442,4 +460,40 @@ pub(crate) fn has_input() -> bool {
 pub(crate) fn log(level: Level, text: &str) {
     // SAFETY: the text is borrowed for the call, and the host only reads it.
     unsafe { raw::log(level as u32, text.as_ptr(), text.len() as u32) };
+}
+
+/// The same as [`caller`], for the outermost call.
+pub(crate) fn origin() -> Option<String> {
+    // SAFETY: the host writes no more than the capacity it is given.
+    let text = whole(|buffer, capacity| unsafe { raw::origin(buffer, capacity) })?;
+    Some(String::from_utf8(text).expect("the host writes UTF-8"))
+}
+
+pub(crate) fn invoke(path: &str, request: &[u8]) -> Result<Vec<u8>, Status> {
+    let (path_len, len) = (path.len() as u32, request.len() as u32);
+    // SAFETY: both slices are borrowed for the call, and the closure only calls the import.
+    unsafe { coded(|to, cap| raw::invoke(path.as_ptr(), path_len, request.as_ptr(), len, to, cap)) }
+}
+
+/// Returns the key of the effect.
+pub(crate) fn send(effect: Effect) -> Result<String, Status> {
+    let bytes = effect.encode_to_vec();
+    // SAFETY: the bytes are borrowed for the call, and the closure only calls the import.
+    let key = unsafe { coded(|to, cap| raw::send(bytes.as_ptr(), bytes.len() as u32, to, cap)) }?;
+    Ok(String::from_utf8(key).expect("the host writes UTF-8"))
+}
+
+/// The result of an import that returns a gRPC code and a length.
+///
+/// # Safety
+/// `import` passes its buffer and capacity to `invoke` or `send`, and returns their result.
+unsafe fn coded(import: impl FnOnce(*mut u8, u32) -> i64) -> Result<Vec<u8>, Status> {
+    let mut bytes = Vec::with_capacity(GUESS_BYTES);
+    let result = import(bytes.as_mut_ptr(), GUESS_BYTES as u32);
+    // SAFETY: the host has just returned this length for this buffer.
+    unsafe { take_result(&mut bytes, result as u32 as usize, usize::MAX) };
+    match (result >> 32) as u32 {
+        0 => Ok(bytes),
+        code => Err(Status::decode(code, &bytes)),
+    }
 }

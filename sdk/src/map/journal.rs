@@ -171,6 +171,9 @@ impl<T: Value> Journal<T> {
     /// command. Changes of one command stay together, so a client can only continue at an index if
     /// it has got them in one message. With a message for each, use [`follow`](Self::follow).
     ///
+    /// In a command, and in a query that a command has called, more changes can follow at the
+    /// present index. A reader there must leave those of that index for its next read.
+    ///
     /// Fails with OUT_OF_RANGE if some of them were deleted by [`trim`](Self::trim), if a restore
     /// has lost `index`, or if `index` is ahead of the log and the read is not a stale one. A
     /// cluster that was set up again can reach `index` anew. To detect that too, store a random

@@ -134,7 +134,7 @@ impl<K: Key, T: Value> Versions<K, T> {
     }
 
     /// Returns the versions of an entry, the newest first: the log index at which each began, and
-    /// its value, or `None` if the entry was removed.
+    /// its value, or `None` if the entry was removed. Of several at one index, the last is kept.
     pub fn history<Q: AsKey<K> + ?Sized>(
         &self,
         view: &View,
@@ -200,7 +200,7 @@ impl<K: Key, T: Value> Versions<K, T> {
         Collection::new(self.first.name(), Kind::Versions, K::KEY_TYPE).of::<T>(value)
     }
 
-    /// Begins a new version of an entry, and keeps the previous one. Within a command, only the
+    /// Begins a new version of an entry, and keeps the previous one. At one log index, only the
     /// last version counts.
     fn replace<Q: AsKey<K> + ?Sized>(
         &self,

@@ -54,7 +54,9 @@ impl Host {
         collections: &'static Collections,
         migrate: impl FnOnce(&mut Context, Version) -> Result<(), Status>,
     ) -> Result<(), Status> {
-        let from = self.declared.as_ref().map_or(NO_VERSION, |(_, from)| from).to_owned();
+        let own = Some(self.module.exports.version).filter(|it| !it.is_empty());
+        let from =
+            self.declared.as_ref().map_or(own.unwrap_or(NO_VERSION), |(_, from)| from).to_owned();
         let exported = Exported { collections, version, alarm: self.on_alarm };
         let mut migrate = Some(migrate);
         self.migrate(&from, |ctx, from| {
@@ -78,7 +80,8 @@ impl Host {
         self.alarm_ms = None;
         self.index += 1;
         let exported = Exported { collections, version: "", alarm: self.on_alarm };
-        let Err(error) = self.run(COMMAND, |ctx| exported.run_task(ctx)) else { return Ok(true) };
+        let ran = self.without_caller(|host| host.run(COMMAND, |ctx| exported.run_task(ctx)));
+        let Err(error) = ran else { return Ok(true) };
         self.run(COMMAND, |ctx| exported.set_task_aside(ctx, error.message()))
             .unwrap_or_else(|status| panic!("the alarm failed: {error}; and then: {status}"));
         Err(error)
@@ -100,13 +103,16 @@ impl Host {
 
     /// Runs all that is due up to a log time, each at its time.
     pub(super) fn run_tasks(&mut self, until_ms: u64, mut failed: impl FnMut(Status)) {
-        while self.declared.is_some()
-            && self.backfill.is_none()
-            // The earliest alarm that can be set is 1.
-            && let Some(alarm_ms) = self.alarm_ms.filter(|it| *it <= until_ms.max(1))
-        {
+        while let Some((alarm_ms, module)) = self.first_alarm(until_ms) {
             self.time_ms = self.time_ms.max(alarm_ms);
-            self.step().map(drop).unwrap_or_else(&mut failed);
+            self.within(module, |host| match host.on_alarm.filter(|_| host.declared.is_none()) {
+                Some(alarm) => {
+                    host.alarm_ms = None;
+                    let ran = host.without_caller(|host| host.change(alarm));
+                    ran.unwrap_or_else(|status| panic!("the alarm failed: {status}"));
+                }
+                None => host.step().map(drop).unwrap_or_else(&mut failed),
+            });
         }
     }
 }

@@ -80,7 +80,11 @@ impl<Request: Clone, Response: Message + Default> Live<Request, Response> {
         let is_signal = |key: &Vec<u8>| {
             waits.ranges.iter().any(|range| range.start == *key && range.end.as_ref() == Some(key))
         };
-        match later.clone().find(|(_, key)| is_awaited(key)) {
+        let in_callees = waits.callees.iter().filter_map(|(module, range)| {
+            let mut changed = host.named(module)?.changed.iter();
+            changed.find(|(index, key)| *index > self.index && range.contains(key))
+        });
+        match in_callees.chain(later.clone().find(|(_, key)| is_awaited(key))).min() {
             Some((index, _)) => Some(index - 1),
             None => (is_called || later.any(|(_, key)| is_signal(key))).then_some(host.index),
         }

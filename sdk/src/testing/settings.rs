@@ -19,7 +19,7 @@ impl Host {
         let config = lines.reduce(|text, line| text + "\n" + &line);
         self.index += 1;
         self.run(MIGRATION, |context| {
-            imports::with(|call| call.config.clone_from(&config));
+            imports::with(|call| (call.config, call.is_configure) = (config.clone(), true));
             configure(context)
         })?;
         self.config = config;

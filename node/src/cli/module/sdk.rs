@@ -28,7 +28,7 @@ macro_rules! sdk {
     };
 }
 
-const BESIDE_SOURCES: [(&str, &str); 6] = [
+const BESIDE_SOURCES: [(&str, &str); 9] = [
     // `cargo fmt --all` follows path dependencies.
     (".rustfmt.toml", "disable_all_formatting = true\n"),
     ("ABI.md", sdk!("ABI.md")),
@@ -36,6 +36,10 @@ const BESIDE_SOURCES: [(&str, &str); 6] = [
     ("LICENSE", sdk!("../LICENSE")),
     ("balsa.h", sdk!("balsa.h")),
     ("module.proto", sdk!("module.proto")),
+    // For modules that call these.
+    ("modules/ledger.proto", sdk!("../modules/ledger/proto/ledger.proto")),
+    ("modules/lock.proto", sdk!("../modules/lock/proto/lock.proto")),
+    ("modules/queue.proto", sdk!("../modules/queue/proto/queue.proto")),
 ];
 static SOURCES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../sdk/src");
 

@@ -132,3 +132,29 @@ fn an_edition_is_refused_with_the_cause() {
     let error = shop("", SHOP.replace("syntax = \"proto3\"", "edition = \"2023\"")).err().unwrap();
     assert!(error.starts_with("shop/v1/shop.proto:1: editions are not supported"), "{error}");
 }
+
+#[test]
+fn a_called_service_gets_a_client_and_is_not_served() {
+    let more = "rpc Move(N) returns (N); rpc Tail(N) returns (stream N); rpc Do";
+    let other = OTHER.replace("rpc Do", more);
+    let both = [("shop/s.proto", SHOP.as_bytes()), ("o.proto", other.as_bytes())];
+    let (crate_, overlooked) =
+        project("clients = ['o.proto']\nqueries = ['Other/Do']", &both).unwrap();
+    assert_eq!((crate_.module("shop.v1").methods.len(), overlooked), (2, vec![]));
+    assert_eq!(files(&crate_).len(), 1);
+    let code = fs::read_to_string(crate_.out.path().join("other.rs")).unwrap();
+    let code: String = code.split_whitespace().collect();
+    assert!(code.contains("fnr#move(ctx:&mut::balsa_sdk::Context,request:&N"));
+    assert!(code.contains("fnr#do(ctx:&::balsa_sdk::View,request:&N"));
+    assert!(code.contains("constMOVE:::balsa_sdk::Rpc<N,N>"));
+    assert!(!code.contains("Tail") && !code.contains("OtherServer"));
+}
+
+#[test]
+fn a_client_needs_a_file_with_a_service() {
+    for (file, why) in [("o.proto", "not in any include"), ("google/type/date.proto", "no service")]
+    {
+        let error = shop(&format!("clients = ['{file}']"), SHOP).err().unwrap();
+        assert!(error.contains(&format!("lists {file}: ")) && error.contains(why), "{error}");
+    }
+}

@@ -1,0 +1,46 @@
+//! Requests to services outside the cluster, and their answers.
+//!
+//! ```
+//! use balsa_sdk::effects::{Handler, Outcome, Target};
+//! use balsa_sdk::{Context, Map, Status};
+//!
+//! const STATES: Map<u64, String> = Map::new("states");
+//! /// A `[[target]]` in `balsa.toml`.
+//! const PAYMENTS: Target = Target::new("payments");
+//! // In a module: export!(ShopServer<MyShop>, handlers = [CHARGED]);
+//! const CHARGED: Handler<u64> = Handler::new("charged", charged);
+//!
+//! fn pay(ctx: &mut Context, order: u64, card: &str) -> Result<(), Status> {
+//!     PAYMENTS.post("/charges").form(&[("card", card)]).send(ctx, &CHARGED, &order)?;
+//!     STATES.insert(ctx, &order, &"charging".to_owned())
+//! }
+//!
+//! fn charged(ctx: &mut Context, order: u64, outcome: Outcome) -> Result<(), Status> {
+//!     let state = match outcome {
+//!         Outcome::Answered(response) if response.is_success() => "paid".to_owned(),
+//!         Outcome::Answered(response) => format!("declined with {}", response.status()),
+//!         Outcome::Unknown { key, .. } => format!("ask the bank about {key}"),
+//!     };
+//!     STATES.insert(ctx, &order, &state)
+//! }
+//! ```
+//!
+//! An effect is a part of its command: if that fails, nothing is sent. After the commit, the leader
+//! sends it until the target answers or the time is up. The target can get it several times, always
+//! with the same `idempotency-key`, and in any order with other effects. The handler runs once.
+
+mod handler;
+mod request;
+mod response;
+#[cfg(test)]
+mod tests;
+
+pub use handler::{Handler, Outcome};
+pub use request::{Request, Target};
+pub use response::Response;
+
+#[doc(hidden)]
+pub mod private {
+    pub use super::handler::{Handlers, Listed, answer, distinct, register};
+    pub use super::response::Protocol;
+}

@@ -1,0 +1,134 @@
+//! The functions that get answers, by name.
+
+use std::fmt;
+use std::panic::Location;
+
+use prost::bytes::Bytes;
+
+use super::response::{Protocol, Response};
+use crate::abi::Answer;
+use crate::context::Context;
+use crate::service::equal;
+use crate::status::Status;
+use crate::value::Value;
+use crate::{local, name};
+
+/// How an effect has ended. For gRPC, `R` is `Result<Message, Status>`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome<R = Response> {
+    /// The target has answered, with success or with an error that is not retried.
+    Answered(R),
+    /// There will be no answer. **The target may have acted, or may still act.** Do not treat this
+    /// as an error of the target: ask it, cancel the request there, or leave it to a person.
+    Unknown {
+        /// The `idempotency-key` of the request.
+        key: String,
+        /// For people: the time was up, the answer was too large, or an operator has dropped it.
+        reason: String,
+    },
+}
+
+type Function<Tag, R> = fn(&mut Context, Tag, Outcome<R>) -> Result<(), Status>;
+
+/// A function that gets the [`Outcome`] of an effect once, as a command without a caller:
+/// `const CHARGED: Handler<u64> = Handler::new("charged", charged);`
+///
+/// `Tag` tells it what the effect was for, and is stored like a [`Value`]. List each handler in
+/// [`export!`](crate::export!), as `handlers = [CHARGED]`.
+///
+/// The version of the module that is active when the answer comes gets it. So later versions must
+/// keep the name, and read the tag. If the function fails or is gone, its writes are undone, and
+/// the answer is kept until an operator retries or drops it.
+pub struct Handler<Tag, R = Response> {
+    name: &'static str,
+    /// Tells it from an unlisted one with the same name. Addresses of functions are not unique.
+    place: &'static Location<'static>,
+    function: Function<Tag, R>,
+}
+
+impl<Tag: Value, R: Protocol> Handler<Tag, R> {
+    /// Creates a handler. The name is like that of a [`Map`](crate::Map).
+    #[track_caller]
+    pub const fn new(name: &'static str, function: Function<Tag, R>) -> Self {
+        name::check(name);
+        Self { name, place: Location::caller(), function }
+    }
+
+    #[doc(hidden)]
+    pub const fn listed(&'static self) -> Listed {
+        Listed { name: self.name, place: self.place, handler: self }
+    }
+
+    /// Fails if an answer would not reach this handler.
+    pub(super) fn listed_name(&self) -> Result<&'static str, Status> {
+        let Self { name, place, .. } = *self;
+        if local::HANDLERS.get().iter().any(|it| it.name == name && it.place == place) {
+            return Ok(name);
+        }
+        Err(Status::internal(format!(
+            "`{name}` is not in `handlers = [..]` of export!, which a test gets with Host::of"
+        )))
+    }
+}
+
+/// A [`Handler`] without its types.
+trait Run: Sync + fmt::Debug {
+    fn run(&self, ctx: &mut Context, answer: Answer) -> Result<(), Status>;
+}
+
+impl<Tag: Value, R: Protocol> Run for Handler<Tag, R> {
+    fn run(&self, ctx: &mut Context, answer: Answer) -> Result<(), Status> {
+        let tag = Tag::from_stored(answer.tag).map_err(|error| error.at("the tag"))?;
+        let outcome = match answer.response {
+            Some(response) => Outcome::Answered(R::from_wire(response)?),
+            None => Outcome::Unknown { key: answer.key, reason: answer.reason },
+        };
+        (self.function)(ctx, tag, outcome)
+    }
+}
+
+impl<Tag, R> fmt::Debug for Handler<Tag, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Handler({})", self.name)
+    }
+}
+
+/// What `export!` gets as `handlers`.
+pub type Handlers = &'static [Listed];
+
+/// One of those.
+#[derive(Debug)]
+pub struct Listed {
+    name: &'static str,
+    place: &'static Location<'static>,
+    handler: &'static dyn Run,
+}
+
+/// Panics if a name is used twice. In a constant, this is a compile error.
+pub const fn distinct(handlers: Handlers) -> Handlers {
+    let mut rest = handlers;
+    while let [first, others @ ..] = rest {
+        let mut i = 0;
+        while i < others.len() {
+            let is_same = equal(first.name.as_bytes(), others[i].name.as_bytes());
+            assert!(!is_same, "export! has two handlers with the same name");
+            i += 1;
+        }
+        rest = others;
+    }
+    handlers
+}
+
+/// Begins any call of a module with handlers.
+pub fn register(handlers: Handlers) {
+    local::HANDLERS.set(handlers);
+}
+
+/// Runs the handler of an encoded [`Answer`].
+pub fn answer(ctx: &mut Context, input: Bytes) -> Result<(), Status> {
+    let answer = Answer::from_stored(input)?;
+    match local::HANDLERS.get().iter().find(|listed| listed.name == answer.handler) {
+        Some(listed) => listed.handler.run(ctx, answer),
+        None => Err(Status::unimplemented(format!("there is no handler `{}`", answer.handler))),
+    }
+}

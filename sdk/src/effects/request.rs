@@ -1,0 +1,184 @@
+//! Targets, and the requests that a module builds for them.
+
+use std::marker::PhantomData;
+
+use prost::Message;
+use prost::bytes::Bytes;
+
+use super::handler::Handler;
+use super::response::{Protocol, Response};
+use crate::abi::{self, Effect, Header};
+use crate::context::Context;
+use crate::imports;
+use crate::rpc::Rpc;
+use crate::status::Status;
+use crate::value::Value;
+
+/// A service outside the cluster: `const MAIL: Target = Target::new("mail");`
+///
+/// Its `[[target]]` in `balsa.toml` has the URL and the secrets. The path of a request is appended
+/// to that URL, and is empty or begins with `/`. It is a constant: add users' text with
+/// [`Request::segment`] and [`Request::query`].
+#[derive(Debug, Clone, Copy)]
+pub struct Target(&'static str);
+
+impl Target {
+    /// Names a target.
+    pub const fn new(name: &'static str) -> Self {
+        Self(name)
+    }
+
+    /// Begins a GET request.
+    pub fn get(&self, path: &'static str) -> Request {
+        self.request("GET", path)
+    }
+
+    /// Begins a POST request.
+    pub fn post(&self, path: &'static str) -> Request {
+        self.request("POST", path)
+    }
+
+    /// Begins a PUT request.
+    pub fn put(&self, path: &'static str) -> Request {
+        self.request("PUT", path)
+    }
+
+    /// Begins a PATCH request.
+    pub fn patch(&self, path: &'static str) -> Request {
+        self.request("PATCH", path)
+    }
+
+    /// Begins a DELETE request.
+    pub fn delete(&self, path: &'static str) -> Request {
+        self.request("DELETE", path)
+    }
+
+    /// Begins a gRPC request: `PAYMENTS.grpc(PaymentsClient::CHARGE, &charge)`.
+    pub fn grpc<In: Message, Out>(
+        &self,
+        rpc: Rpc<In, Out>,
+        message: &In,
+    ) -> Request<Result<Out, Status>> {
+        let mut request = self.request(abi::GRPC, rpc.path);
+        request.effect.body = message.encode_to_vec().into();
+        request
+    }
+
+    fn request<R>(&self, method: &str, path: &str) -> Request<R> {
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        let (target, method, path) = (self.0.into(), method.into(), path.into());
+        let effect = Effect { target, method, path, ..Effect::default() };
+        Request { effect, query: query.into(), answer: PhantomData }
+    }
+}
+
+/// A request to a [`Target`], with an answer of type `R`.
+#[derive(Debug, Clone)]
+#[must_use = "a request does nothing until it is sent"]
+pub struct Request<R = Response> {
+    effect: Effect,
+    query: String,
+    answer: PhantomData<fn() -> R>,
+}
+
+impl Request {
+    /// Appends one segment to the path, and encodes it. Sending fails if a server could read it as
+    /// another path: if it is empty or only dots, or has `/`, `\`, `%XX` or a control character.
+    pub fn segment(mut self, text: &str) -> Self {
+        let path = &mut self.effect.path;
+        if !path.ends_with('/') {
+            path.push('/');
+        }
+        // The host refuses `/users//`. It accepts `/users/`, which can mean all users.
+        if text.is_empty() {
+            path.push('/');
+        }
+        encode(path, text);
+        self
+    }
+
+    /// Appends a constant to the path as it is, such as `/refunds` or `:cancel` after a segment.
+    pub fn path(mut self, rest: &'static str) -> Self {
+        self.effect.path.push_str(rest);
+        self
+    }
+
+    /// Adds a parameter to the query, and encodes its name and value.
+    pub fn query(mut self, name: &str, value: &str) -> Self {
+        add_field(&mut self.query, name, value);
+        self
+    }
+
+    /// Sets the body, of at most 1 MiB, and its `content-type`.
+    pub fn body(mut self, content_type: &str, body: impl Into<Bytes>) -> Self {
+        self.effect.body = body.into();
+        self.header("content-type", content_type)
+    }
+
+    /// Sets the body to these names and values, as `application/x-www-form-urlencoded`.
+    pub fn form(self, fields: &[(&str, &str)]) -> Self {
+        let mut body = String::new();
+        fields.iter().for_each(|(name, value)| add_field(&mut body, name, value));
+        self.body("application/x-www-form-urlencoded", body)
+    }
+}
+
+impl<R: Protocol> Request<R> {
+    /// Sets a header, or metadata of gRPC. The value must be printable ASCII. `ABI.md` lists the
+    /// reserved names, such as `host` and `authorization`.
+    pub fn header(mut self, name: &'static str, value: &str) -> Self {
+        let name = name.to_ascii_lowercase();
+        self.effect.headers.retain(|header| header.name != name);
+        self.effect.headers.push(Header { name, value: value.into() });
+        self
+    }
+
+    /// Has the request sent if this command succeeds, and returns its `idempotency-key`. `handler`
+    /// gets the outcome and `tag`, which is at most 16 KiB and is not sent.
+    ///
+    /// Fails with INVALID_ARGUMENT for a bad path, header or size, and with INTERNAL if `export!`
+    /// does not list the handler. Traps in `init`, `migrate`, `configure` and a backfill. Nodes
+    /// refuse the whole command if the module may not use the target, or too many effects wait.
+    pub fn send<Tag: Value>(
+        mut self,
+        ctx: &mut Context,
+        handler: &Handler<Tag, R>,
+        tag: &Tag,
+    ) -> Result<String, Status> {
+        self.effect.handler = handler.listed_name()?.into();
+        self.effect.tag = tag.to_stored().into();
+        self.send_and_forget(ctx)
+    }
+
+    /// The same without a handler. The request is retried like any other. If it fails, only
+    /// operators see that, and can send it again.
+    pub fn send_and_forget(self, _: &mut Context) -> Result<String, Status> {
+        let Self { mut effect, query, .. } = self;
+        if !query.is_empty() {
+            effect.path.push(if effect.path.contains('?') { '&' } else { '?' });
+            effect.path.push_str(&query);
+        }
+        imports::send(effect)
+    }
+}
+
+fn add_field(fields: &mut String, name: &str, value: &str) {
+    if !fields.is_empty() {
+        fields.push('&');
+    }
+    encode(fields, name);
+    fields.push('=');
+    encode(fields, value);
+}
+
+/// Percent-encodes all but the unreserved characters of a URL.
+fn encode(out: &mut String, text: &str) {
+    let digit = |value: u8| char::from(b"0123456789ABCDEF"[usize::from(value)]);
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
+            out.push(byte.into());
+        } else {
+            out.extend(['%', digit(byte >> 4), digit(byte & 15)]);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::testing::{Effect, Exports, Host};
+use crate::{Code, Kind, Map, Rpc, Status};
+
+const SHOP: Target = Target::new("shop");
+const SEEN: Map<u64, String> = Map::new("seen");
+const ORDER: Rpc<String, u64> = Rpc::new("/shop.Shop/Order", Kind::Command);
+
+const HTTP: Handler<u64> = Handler::new("http", |ctx, tag, outcome| {
+    assert_eq!((ctx.caller(), ctx.origin()), (None, None));
+    let seen = match outcome {
+        Outcome::Answered(it) => {
+            format!("{} {:?} {:?}", it.status(), it.body(), ["ETag", "x-a"].map(|h| it.header(h)))
+        }
+        Outcome::Unknown { key, .. } => key,
+    };
+    SEEN.insert(ctx, &tag, &seen)
+});
+const GRPC: Handler<u64, Result<u64, Status>> =
+    Handler::new("grpc", |ctx, tag, outcome| SEEN.insert(ctx, &tag, &format!("{outcome:?}")));
+/// The name of one, and the protocol of the other.
+const MIXED: Handler<u64> = Handler::new("grpc", |_, _, _| Ok(()));
+const EXPORTS: Exports =
+    Exports::new("a", "1.0.0", &[]).handlers(crate::export_handlers!([HTTP, GRPC]));
+
+fn send<R: private::Protocol>(
+    host: &mut Host,
+    request: Request<R>,
+    to: &Handler<u64, R>,
+) -> Effect {
+    let key = host.change(|ctx| request.send(ctx, to, &7)).unwrap();
+    host.effects().into_iter().find(|effect| effect.key == key).unwrap()
+}
+
+fn seen(host: &mut Host) -> String {
+    host.read(|ctx| SEEN.get_or_default(ctx, &7)).unwrap()
+}
+
+fn sent(request: Request) -> Result<Effect, Code> {
+    let mut host = Host::new();
+    host.change(|ctx| request.send_and_forget(ctx)).map_err(|error| error.code())?;
+    Ok(host.effects().remove(0))
+}
+
+#[test]
+fn text_of_users_is_encoded() {
+    let request = SHOP.put("/users/?v=1").query("a&", "=/ ").segment("ä?@").path(":ban");
+    let effect = sent(request.header("Content-Type", "a").form(&[("b", "&+"), ("c", "")])).unwrap();
+    assert_eq!(effect.path, "/users/%C3%A4%3F%40:ban?v=1&a%26=%3D%2F%20");
+    assert_eq!(effect.body, "b=%26%2B&c=");
+    let [(name, value)] = &effect.headers[..] else { panic!("{effect:?}") };
+    assert_eq!([name, value], ["content-type", "application/x-www-form-urlencoded"]);
+}
+
+#[test]
+fn text_that_could_name_another_path_is_an_error() {
+    for text in ["", ".", "..", "a/b", "\\", "%2e", "\r\n", "..;"] {
+        let request = SHOP.delete("/users").segment(text);
+        assert_eq!(sent(request.clone().segment("cards")), Err(Code::InvalidArgument), "{text}");
+        assert_eq!(sent(request), Err(Code::InvalidArgument), "{text}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_text_is_one_value_of_a_query(text in "(?s).{0,40}") {
+        let path = sent(SHOP.get("").query("q", &text)).unwrap().path;
+        prop_assert!(!path["?q=".len()..].contains(['&', '=', '#', '+', ';']));
+    }
+}
+
+#[test]
+fn a_handler_runs_once_with_what_a_node_keeps() {
+    let mut host = Host::of(EXPORTS);
+    host.set_caller("cert:ann", &[]);
+    let effect = send(&mut host, SHOP.post(""), &HTTP);
+    host.answer(&effect, Response::new(503, "")).unwrap();
+    let response = Response::new(402, "no").with_header("etag", "1").with_header("x-a", "2");
+    host.answer(&effect, response).unwrap();
+    host.give_up(&effect).unwrap();
+    assert_eq!((&*seen(&mut host), host.effects()), (r#"402 b"no" [Some("1"), None]"#, vec![]));
+}
+
+#[test]
+fn without_an_answer_that_fits_the_outcome_is_unknown() {
+    let mut host = Host::of(EXPORTS);
+    let [first, second] = [(); 2].map(|()| send(&mut host, SHOP.post(""), &HTTP));
+    host.answer(&second, Response::new(200, vec![0; ANSWER_BYTES_MAX + 1])).unwrap();
+    assert_eq!(seen(&mut host), second.key);
+    host.give_up(&first).unwrap();
+    assert_eq!(seen(&mut host), first.key);
+}
+
+#[test]
+fn grpc_has_typed_messages() {
+    let mut host = Host::of(EXPORTS);
+    let [first, second] = [(); 2].map(|()| send(&mut host, SHOP.grpc(ORDER, &"tea".into()), &GRPC));
+    assert_eq!((&*first.path, &*first.message::<String>()), ("/shop.Shop/Order", "tea"));
+    let undecodable = host.answer(&first, Ok("five".to_owned())).unwrap_err();
+    assert!(undecodable.message().starts_with("the answer does not decode"));
+    host.answer(&first, Ok(5_u64)).unwrap();
+    assert_eq!(seen(&mut host), "Answered(Ok(5))");
+    let error = Err::<u64, _>(Status::not_found("no tea"));
+    host.answer(&second, error.clone()).unwrap();
+    assert_eq!(seen(&mut host), format!("Answered({error:?})"));
+}
+
+#[test]
+fn nothing_is_sent_for_an_unlisted_handler_even_if_its_name_is_listed() {
+    for mut host in [Host::new(), Host::of(EXPORTS)] {
+        let error =
+            host.change(|ctx| Ok(SHOP.post("").send(ctx, &MIXED, &1))).unwrap().unwrap_err();
+        assert!(error.message().starts_with("`grpc` is not in `handlers = [..]`"));
+        assert_eq!(host.effects(), []);
+    }
+}
+
+#[test]
+#[should_panic(expected = "two handlers with the same name")]
+fn handlers_have_distinct_names() {
+    const LISTED: private::Handlers = &[GRPC.listed(), HTTP.listed(), MIXED.listed()];
+    private::distinct(LISTED);
+}
+
+#[test]
+fn an_answer_waits_for_a_version_that_can_take_it() {
+    let mut host = Host::of(EXPORTS);
+    let effect = send(&mut host, SHOP.grpc(ORDER, &String::new()), &GRPC);
+    let backfilling = EXPORTS.migrate(|ctx, _| {
+        ctx.start_backfill();
+        Ok(())
+    });
+    for (version, code) in [
+        (EXPORTS.handlers(&[]), Code::Unimplemented),
+        (EXPORTS.handlers(crate::export_handlers!([MIXED])), Code::Internal),
+        (backfilling, Code::Unavailable),
+    ] {
+        host.upgrade(version).unwrap();
+        assert_eq!(host.answer(&effect, Ok(5_u64)).unwrap_err().code(), code);
+    }
+    host.backfill(|_, token| Ok(token)).unwrap();
+    host.answer(&effect, Ok(5_u64)).unwrap();
+    assert_eq!(seen(&mut host), "Answered(Ok(5))");
+}

@@ -1,0 +1,131 @@
+//! Targets in tests: the test sees what was sent, and answers it.
+
+use prost::Message;
+use prost::bytes::Bytes;
+
+use super::Host;
+use crate::abi::{self, Answer};
+use crate::effects::private::{self, Protocol};
+use crate::imports;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::status::{Code, Status};
+
+/// The headers of an answer that nodes keep.
+const KEPT_HEADERS: [&str; 3] = ["content-type", "etag", "location"];
+
+/// A request that a module has sent. See [`Host::effects`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Effect {
+    /// Its `idempotency-key`.
+    pub key: String,
+    /// The name of the module.
+    pub module: String,
+    /// The name of the target.
+    pub target: String,
+    /// That of HTTP, or `GRPC`.
+    pub method: String,
+    /// Percent-encoded, with the query.
+    pub path: String,
+    /// Those that the module has set.
+    pub headers: Vec<(String, String)>,
+    /// For gRPC, see [`message`](Self::message).
+    pub body: Bytes,
+    handler: String,
+    tag: Bytes,
+}
+
+impl Effect {
+    /// The message of a gRPC request.
+    ///
+    /// # Panics
+    /// If the body is no `M`.
+    pub fn message<M: Message + Default>(&self) -> M {
+        M::decode(self.body.clone()).expect("the body is such a message")
+    }
+}
+
+impl Host {
+    /// The effects of all modules that have not ended, the oldest first. Every target exists, and
+    /// time alone gives up nothing.
+    pub fn effects(&self) -> Vec<Effect> {
+        self.world.effects.clone()
+    }
+
+    /// Answers an effect: with a [`Response`](crate::effects::Response), or for gRPC with a
+    /// `Result` of a message. Runs its handler at the next index, and returns the result. If that
+    /// is an error, the effect stays, and another answer is like an operator's `retry`.
+    ///
+    /// As on a node, nothing happens if the effect has ended, or if the status is one that is
+    /// always retried, such as 503. Others reach the handler, as with `retry_on = []`.
+    ///
+    /// # Panics
+    /// If the answer is of the other protocol.
+    pub fn answer<R: Protocol>(&mut self, effect: &Effect, answer: R) -> Result<(), Status> {
+        let method = &effect.method;
+        assert!(R::IS_GRPC == (method == abi::GRPC), "this is no answer to a {method} request");
+        let mut response = answer.into_wire();
+        response.headers.retain(|header| KEPT_HEADERS.contains(&header.name.as_str()));
+        if is_retried(response.status) {
+            Ok(())
+        } else if response.body.len() > ANSWER_BYTES_MAX {
+            self.end(effect, None, "the answer is too large")
+        } else {
+            self.end(effect, Some(response), "")
+        }
+    }
+
+    /// The same with [`Outcome::Unknown`](crate::effects::Outcome::Unknown).
+    pub fn give_up(&mut self, effect: &Effect) -> Result<(), Status> {
+        self.end(effect, None, "the target has not answered")
+    }
+
+    fn end(
+        &mut self,
+        effect: &Effect,
+        response: Option<abi::Response>,
+        reason: &str,
+    ) -> Result<(), Status> {
+        let waits = self.world.effects.iter().any(|it| it.key == effect.key);
+        if waits && !effect.handler.is_empty() {
+            let Effect { key, handler, tag, .. } = effect.clone();
+            let answer = Answer { key, handler, tag, response, reason: reason.into() };
+            self.within(&effect.module, |host| host.handle(&answer))?;
+        }
+        self.world.effects.retain(|it| it.key != effect.key);
+        Ok(())
+    }
+
+    fn handle(&mut self, answer: &Answer) -> Result<(), Status> {
+        if self.backfill.is_some() {
+            let name = self.module.name();
+            return Err(Status::unavailable(format!("module {name} is backfilling")));
+        }
+        self.without_caller(|host| host.command(private::answer, answer.encode_to_vec().into()))
+    }
+}
+
+/// Whether nodes send a request again after this status or code, whatever their settings.
+fn is_retried(status: u32) -> bool {
+    use Code::{Cancelled, DataLoss, DeadlineExceeded, Internal, Unavailable, Unknown};
+    let codes = [Cancelled, Unknown, DeadlineExceeded, Internal, Unavailable, DataLoss];
+    status >= 500 || codes.iter().any(|code| *code as u32 == status)
+}
+
+/// The import `send`.
+pub(crate) fn send(effect: abi::Effect) -> Result<String, Status> {
+    imports::with(|call| {
+        assert!(call.writable, "write_in_query: a query tried to send");
+        call.expect_active("send");
+        call.charge(imports::WRITE_FUEL, 2 * effect.encoded_len());
+        effect.check().map_err(Status::invalid_argument)?;
+        let abi::Effect { target, method, path, headers, body, handler, tag } = effect;
+        let headers = headers.into_iter().map(|header| (header.name, header.value)).collect();
+        let (module, world) = (call.world.running().name().into(), &mut call.world);
+        world.effect_count += 1;
+        let key = format!("00000000-0000-4000-8000-{:012x}", world.effect_count);
+        let sent =
+            Effect { key: key.clone(), module, target, method, path, headers, body, handler, tag };
+        world.effects.push(sent);
+        Ok(key)
+    })
+}
