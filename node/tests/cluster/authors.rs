@@ -35,7 +35,7 @@ pub(crate) async fn cargo_test(project: &Path) {
     cargo(project, "test").await;
 }
 
-async fn cargo(project: &Path, arguments: &str) {
+pub(crate) async fn cargo(project: &Path, arguments: &str) {
     let mut cargo =
         tokio::process::Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     cargo.args(arguments.split(' ')).env("CARGO_NET_OFFLINE", "true").current_dir(project);

@@ -30,6 +30,7 @@ mod load;
 mod operator;
 mod provider;
 mod recorder;
+mod reference;
 mod volume;
 mod witness;
 
