@@ -18,6 +18,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .client_mod_attribute(".", grpc)
         .server_mod_attribute(".", grpc)
         .type_attribute("balsa.raft.v1.LogId", "#[derive(PartialOrd, Ord)]")
+        .type_attribute("balsa.command.v1.Effect", "#[derive(Eq)]")
+        .type_attribute("balsa.command.v1.Response", "#[derive(Eq)]")
         .include_file("protos.rs")
         .compile_fds_with_config(protox::compile(&protos, ["proto"])?, with_names())?;
     // Reflection serves the operators' API beside the modules'.

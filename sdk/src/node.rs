@@ -42,7 +42,8 @@ pub struct Member {
 }
 
 impl View {
-    /// The node that runs this query. Other calls trap, because nodes would differ.
+    /// The node that runs this query. Other calls trap, because nodes would differ. A query that a
+    /// command has called gets zeros, and no members.
     pub fn node(&self) -> Node {
         imports::node()
     }

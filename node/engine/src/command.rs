@@ -11,10 +11,11 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::measure::Span;
+use crate::state_machine::EffectEvent;
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Raised with any
 /// change of that meaning. A cluster uses it once all of its members know it.
-pub const APPLY_VERSION: u32 = 5;
+pub const APPLY_VERSION: u32 = 6;
 
 /// The version that every member knows without saying so, and that needs no agreement.
 pub const BASE_APPLY_VERSION: u32 = 3;
@@ -46,11 +47,21 @@ pub const PACKS_APPLY_VERSION: u32 = 5;
 /// count keys, and ask about its node.
 pub const CONFIG_APPLY_VERSION: u32 = 5;
 
+/// The version from which modules can call each other, and ask for effects.
+pub const EFFECTS_APPLY_VERSION: u32 = 6;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
 pub fn apply_version(kind: &Kind) -> u32 {
     match kind {
+        Kind::Answers(_) | Kind::ChangeEffects(_) | Kind::PauseEffects(_) => EFFECTS_APPLY_VERSION,
+        Kind::SetPolicy(pb::SetPolicy { policy: Some(policy) }) if !policy.targets.is_empty() => {
+            EFFECTS_APPLY_VERSION
+        }
+        Kind::Call(call) | Kind::BoundedCall(call) if !call.traceparent.is_empty() => {
+            EFFECTS_APPLY_VERSION
+        }
         Kind::SetPolicy(pb::SetPolicy { policy: Some(policy) })
             if policy.rules.iter().any(|rule| rule.people.is_some()) =>
         {
@@ -249,6 +260,18 @@ pub enum Refusal {
     /// The node that received the call did not know yet which metadata the module reads.
     #[error("the module was replaced by one that reads other metadata; send the call again")]
     LacksMetadata = 22,
+    /// The module calls a method that no active module serves.
+    #[error("the module calls a method that no active module serves")]
+    CalleeMissing = 23,
+    /// The policy does not allow a call that the module makes.
+    #[error("the module may not call a method that it needs")]
+    CalleeNotAllowed = 24,
+    /// The target of an effect is unknown, or not for this module.
+    #[error("the module sends to a target that is unknown, or that it may not use")]
+    TargetNotAllowed = 25,
+    /// Too many effects wait for a target.
+    #[error("too many effects wait for their target; retry later")]
+    OutboxFull = 26,
 }
 
 impl Refusal {
@@ -328,12 +351,15 @@ pub struct Executed {
     pub trap_detail: Option<String>,
     /// The headers and trailers that the module has set.
     pub metadata: Vec<pb::Metadatum>,
+    /// What a query took on this node.
+    pub timing: Timing,
 }
 
 impl Executed {
     /// An outcome at this index that is not replayed, and has nothing else.
     pub fn new(index: u64, outcome: Outcome) -> Self {
-        Self { index, outcome, replayed: false, trap_detail: None, metadata: Vec::new() }
+        let (metadata, timing) = (Vec::new(), Timing::default());
+        Self { index, outcome, replayed: false, trap_detail: None, metadata, timing }
     }
 }
 
@@ -350,6 +376,8 @@ pub struct Reply {
     pub trap_detail: Option<String>,
     /// What that took there.
     pub timing: Timing,
+    /// What the entry has done with effects, in order. It is not sent to other nodes.
+    pub effects: Vec<EffectEvent>,
 }
 
 impl Reply {
@@ -372,12 +400,27 @@ pub type Ran = (Span, u64);
 
 /// How long a node worked on a command. Any is equal to any other, since replies are compared
 /// without it.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Timing {
     /// Its turn on the apply thread.
     pub applied: Option<Span>,
     /// The module's run, with its fuel, if there was one.
     pub ran: Option<Ran>,
+    /// The first calls that it made of other modules, in order of their start.
+    pub nested: Vec<Nested>,
+}
+
+/// A call of one module by another.
+#[derive(Debug, Clone)]
+pub struct Nested {
+    /// The full gRPC path.
+    pub method: String,
+    /// 1 if the outermost module made it, 2 if a callee of that did, and so on.
+    pub depth: usize,
+    /// Its time and fuel, with those of its callees.
+    pub ran: Ran,
+    /// Whether it returned a message.
+    pub is_ok: bool,
 }
 
 impl PartialEq for Timing {
@@ -400,7 +443,7 @@ mod tests {
 
     #[test]
     fn trap_classes_and_refusals_are_read_back_from_their_numbers() {
-        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 22));
+        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 26));
         assert!(TrapClass::all().all(|class| TrapClass::from_number(class as u32) == Some(class)));
         assert_eq!((TrapClass::from_number(0), Refusal::from_number(0)), (None, None));
     }
@@ -425,6 +468,8 @@ mod tests {
             (Kind::Call(pb::Call { metadata: "a\tb".into(), ..pb::Call::default() }), 4),
             (Kind::Call(pb::Call { canonical_hash: "a".into(), ..pb::Call::default() }), 4),
             (Kind::SetPolicy(pb::SetPolicy { policy }), 4),
+            (Kind::Call(pb::Call { traceparent: "a".into(), ..pb::Call::default() }), 6),
+            (skip(Kind::Answers(pb::Answers::default())), 6),
             (Kind::Tick(pb::Tick {}), 1),
             (activate(0), 1),
             (activate(3), 3),

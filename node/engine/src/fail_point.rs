@@ -21,6 +21,16 @@ pub enum FailPoint {
     ForgottenKey,
     /// A live stream misses changes between a call of its query and the start of its wait.
     MissedWakeUp,
+    /// Some effects wait again after their handler has run.
+    AnswerTwice,
+    /// Later leaders send an effect with another key.
+    KeyOfLeader,
+    /// An effect without a handler is deleted although it has failed.
+    LostEffect,
+    /// The effects of a command stay although it returns an error.
+    EffectOfFailure,
+    /// The writes of a callee stay although it returns an error.
+    CalleeNotUndone,
 }
 
 static ON: OnceLock<FailPoint> = OnceLock::new();

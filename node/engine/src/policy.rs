@@ -6,7 +6,8 @@
 //!
 //! A caller's name is the URI of its certificate or `cert:CN`, `token:NAME` for a token,
 //! `jwt:SUBJECT` for a JWT, or [`OPERATOR`]. It is empty for anonymous callers. A caller with a JWT
-//! also has claims, which only the node that received the token has verified.
+//! also has claims, which only the node that received the token has verified. A module that calls
+//! another is `module:NAME`.
 
 use balsa_protocol::command as pb;
 
@@ -15,6 +16,9 @@ use crate::wasm::MethodKind;
 /// The caller on the node's own socket, who may do all of an operator's work. The socket serves no
 /// modules. All other names have a colon.
 pub const OPERATOR: &str = "operator";
+
+/// How the name of a module begins, as a caller. No credential has such a name.
+pub const MODULE_PREFIX: &str = "module:";
 
 /// The entry of a rule that stands for all callers, methods or operations.
 const ALL: &str = "*";
@@ -180,7 +184,7 @@ mod tests {
     }
 
     fn policy(rules: impl Into<Vec<pb::Rule>>) -> Policy {
-        pb::Policy { rules: rules.into(), tokens: Vec::new() }.into()
+        pb::Policy { rules: rules.into(), ..pb::Policy::default() }.into()
     }
 
     #[test]
@@ -250,7 +254,7 @@ mod tests {
     fn a_token_is_known_by_its_hash() {
         let hash = blake3::hash(b"secret").as_bytes().to_vec().into();
         let tokens = vec![pb::Token { name: "ci".into(), hash }];
-        let policy = Policy::from(pb::Policy { tokens, rules: Vec::new() });
+        let policy = Policy::from(pb::Policy { tokens, ..<_>::default() });
         assert_eq!(policy.token(&blake3::hash(b"secret")), Some("ci"));
         assert_eq!(policy.token(&blake3::hash(b"Secret")), None);
     }

@@ -3,6 +3,8 @@
 
 pub mod almanac;
 mod board;
+pub mod courier;
+pub mod relay;
 mod rows;
 mod section;
 pub mod shelf;

@@ -90,6 +90,17 @@ pub const PUSHED_BY_BYTES_MAX: usize = 256;
 /// The reason in the history why a module was refused.
 pub const REASON_BYTES_MAX: usize = 4 * 1024;
 
+/// The body of a target's answer. The outcome of an effect with a larger one is unknown.
+pub const ANSWER_BYTES_MAX: usize = 256 * 1024;
+/// Answers in one log entry, and effects that one entry retries or drops.
+pub const ANSWERS_MAX: usize = 256;
+/// Bytes after which such an entry takes no further one.
+pub const ANSWERS_BYTES_MAX: usize = 1024 * 1024;
+/// Rows of the effects of one target that wait, are held or have failed.
+pub const OUTBOX_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Effects of one target that stay listed after their handlers got "unknown".
+pub const UNKNOWN_EFFECTS_MAX: u64 = 10_000;
+
 /// Linear memory that is set aside (as address space) for one call: what `limits.memory_bytes` can
 /// be raised to.
 pub const MEMORY_BYTES_MAX: u64 = 256 * 1024 * 1024;

@@ -62,6 +62,10 @@ reasons! {
     NoModule = ("NO_MODULE", Unavailable, Safe),
     /// The module is converting its data.
     Backfilling = ("BACKFILLING", Unavailable, Safe),
+    /// The module calls a method that no active module serves.
+    CalleeMissing = ("CALLEE_MISSING", Unavailable, Safe),
+    /// Too many effects wait for a target.
+    OutboxFull = ("OUTBOX_FULL", ResourceExhausted, Safe),
     /// A queue is full.
     Overloaded = ("OVERLOADED", ResourceExhausted, Safe),
     /// Proposed, and the outcome is not known yet.
@@ -97,6 +101,10 @@ reasons! {
     Unauthenticated = ("UNAUTHENTICATED", Unauthenticated, Never),
     /// No rule allows the caller to do this.
     NotAllowed = ("NOT_ALLOWED", PermissionDenied, Never),
+    /// No rule allows a call that the module makes.
+    CalleeNotAllowed = ("CALLEE_NOT_ALLOWED", FailedPrecondition, Never),
+    /// The target of an effect is unknown, or not for the module.
+    TargetNotAllowed = ("TARGET_NOT_ALLOWED", FailedPrecondition, Never),
     /// No active module has the method.
     UnknownMethod = ("UNKNOWN_METHOD", Unimplemented, Never),
     /// The module was stopped.

@@ -95,6 +95,8 @@ pub(super) enum Error {
     Unprintable(serde_json::Error),
     #[error(transparent)]
     Bench(#[from] super::bench::Error),
+    #[error("effect {key} {why}; nothing was changed")]
+    Effect { key: String, why: &'static str },
 
     // --- Modules ---
     #[error("{} {why}", .path.display())]
@@ -217,7 +219,8 @@ impl Error {
                 Client::Rejected(_) => Exit::Rejected,
                 Client::Refused(refusal) => match refusal.reason.as_deref().unwrap_or_default() {
                     "MODULE_REFUSED" | "MEMBER_REFUSED" | "DISK_FULL" | "QUOTA_EXCEEDED"
-                    | "REPLY_TOO_LARGE" | "KEY_FORGOTTEN" | "NOT_ALLOWED" => Exit::Rejected,
+                    | "REPLY_TOO_LARGE" | "KEY_FORGOTTEN" | "NOT_ALLOWED"
+                    | "CALLEE_NOT_ALLOWED" | "TARGET_NOT_ALLOWED" => Exit::Rejected,
                     _ => Exit::Usage,
                 },
                 Client::Undecodable { .. }
@@ -234,6 +237,7 @@ impl Error {
                 why: binary::Error::Missing | binary::Error::Unreadable(_), ..
             } => Exit::Usage,
             Self::ModuleFile { .. } | Self::Module { .. } | Self::Upgrade { .. } => Exit::No,
+            Self::Effect { .. } => Exit::No,
             Self::NoRollback => Exit::Rejected,
             _ => Exit::Usage,
         }

@@ -155,7 +155,7 @@ impl Call {
     }
 
     fn cluster(&self) -> &Cluster {
-        assert!(!self.world.is_command, "bad_host_call: only a query can ask about its node");
+        assert!(!self.writable, "bad_host_call: only a query can ask about its node");
         &self.cluster
     }
 
@@ -391,11 +391,17 @@ pub(crate) fn config() -> Option<String> {
 }
 
 pub(crate) fn node() -> Node {
-    with(|call| call.cluster().node)
+    with(|call| {
+        let node = call.cluster().node;
+        if call.world.is_command { Node::default() } else { node }
+    })
 }
 
 pub(crate) fn members() -> Vec<Member> {
-    with(|call| call.cluster().members.clone())
+    with(|call| {
+        let members = call.cluster().members.clone();
+        if call.world.is_command { Vec::new() } else { members }
+    })
 }
 
 pub(crate) fn set_metadata(is_trailer: bool, name: &str, value: &str) {

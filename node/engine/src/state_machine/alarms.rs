@@ -23,21 +23,18 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::digest::Fold;
+use super::execute::Job;
 use super::{ActiveModule, StateMachine, View, rows};
-use crate::command::{Outcome, Reply, TASKS_APPLY_VERSION, Timing};
-use crate::storage::ReadView;
+use crate::command::{Outcome, Reply, TASKS_APPLY_VERSION};
 use crate::storage::keys::{self, Key};
-use crate::wasm::{Call, Context, Export, HostFault, Module};
+use crate::storage::{ReadView, Txn};
+use crate::wasm::{Call, CallResult, Context, HostFault, Module};
 
 /// Delay after the first failure. It doubles with each further one.
 const RETRY_MS: u64 = 1_000;
 const RETRY_MS_MAX: u64 = 60_000;
 /// Delay after an alarm that stopped every node: time to fix the cause.
 const SKIPPED_MS: u64 = 24 * 3600 * 1_000;
-
-/// What a module may add beyond its quota for a task that has failed. Otherwise that one would hold
-/// up the others, also those that delete.
-const SET_ASIDE_BYTES: i64 = 4096;
 
 /// The alarms that are set, by module. Few, so all are held in memory beside their rows.
 pub(super) type Alarms = BTreeMap<String, pb::NextAlarm>;
@@ -50,13 +47,10 @@ pub(super) struct Ringing<'a> {
     pub(super) may_grow: bool,
 }
 
-/// How a call for it has ended.
-pub(super) struct Rung {
-    pub(super) reply: Reply,
-    pub(super) outcome: Outcome,
-    pub(super) fuel: u64,
-    /// The module's own words before a trap.
-    pub(super) panic: Option<String>,
+/// The reply to the entry of an alarm that has ended like this.
+pub(super) fn reply_of(rung: &CallResult) -> Reply {
+    let (trap_detail, timing) = (rung.trap_detail.clone(), rung.timing());
+    Reply { trap_detail, timing, ..Reply::with(&rung.outcome) }
 }
 
 /// Whether `module` exports the function that `row` schedules.
@@ -83,17 +77,27 @@ pub(super) fn note(alarms: &mut Arc<Alarms>, key: &[u8], value: Option<&[u8]>) {
     }
 }
 
-impl StateMachine {
+/// The alarm of a module, as the running command sees it.
+fn alarm(txn: &Txn, module: &str) -> Result<Option<pb::NextAlarm>, HostFault> {
+    txn.get(&Key::Alarm(module).encode())?.map(|row| rows::decode(&row)).transpose()
+}
+
+impl View {
     /// Sets the alarm of a module, as a part of the running command. 0 cancels it.
-    pub(super) fn set_alarm(&mut self, module: &str, time_ms: u64) -> Result<(), HostFault> {
-        let (key, before) = (Key::Alarm(module).encode(), self.alarm(module)?);
+    pub(super) fn set_alarm(
+        &self,
+        txn: &mut Txn,
+        module: &str,
+        time_ms: u64,
+    ) -> Result<(), HostFault> {
+        let (key, before) = (Key::Alarm(module).encode(), alarm(txn, module)?);
         if time_ms == 0 {
             if before.is_some() {
-                self.txn.delete(key);
+                txn.delete(key);
             }
             return Ok(());
         }
-        let now_ms = self.view.progress.time_ms;
+        let now_ms = self.progress.time_ms;
         let row = before.unwrap_or_else(|| pb::NextAlarm {
             module: module.to_owned(),
             time_ms: now_ms,
@@ -103,37 +107,34 @@ impl StateMachine {
         // due already, and keeps its place if it is one of them.
         let time_ms = if time_ms > now_ms { time_ms } else { row.time_ms.min(now_ms) };
         let row = pb::NextAlarm { time_ms: time_ms.max(row.retry_ms), ..row };
-        self.txn.put(key, row.encode_to_vec());
+        txn.put(key, row.encode_to_vec());
         Ok(())
     }
 
-    /// The alarm, as the running command sees it.
-    fn alarm(&self, module: &str) -> Result<Option<pb::NextAlarm>, HostFault> {
-        self.txn.get(&Key::Alarm(module).encode())?.map(|row| rows::decode(&row)).transpose()
-    }
-
     /// Its log time, also if it waits for a backfill. `u64::MAX` if none is set.
-    pub(super) fn alarm_ms(&self, module: &str) -> Result<u64, HostFault> {
+    pub(super) fn alarm_ms(&self, txn: &Txn, module: &str) -> Result<u64, HostFault> {
         let time_ms = |row: &pb::NextAlarm| match row.backfill {
             Some(_) if row.alarm_ms == 0 => u64::MAX,
             Some(_) => row.alarm_ms,
             None => row.time_ms,
         };
         // Calls of methods begin without writes, and need not search the state.
-        Ok(match self.txn.has_written() {
-            true => self.alarm(module)?.as_ref().map(time_ms),
-            false => self.view.alarms.get(module).map(time_ms),
+        Ok(match txn.has_written() && txn.has_changed(&Key::Alarm(module).encode()) {
+            true => alarm(txn, module)?.as_ref().map(time_ms),
+            false => self.alarms.get(module).map(time_ms),
         }
         .unwrap_or(u64::MAX))
     }
+}
 
+impl StateMachine {
     /// Schedules the first or the next step of a backfill. The module's alarm waits for the last.
     pub(super) fn set_backfill(&mut self, module: &str, token: Bytes) -> Result<(), HostFault> {
         let row = pb::NextAlarm {
             module: module.to_owned(),
             time_ms: self.view.progress.time_ms,
             backfill: Some(token),
-            alarm_ms: self.alarm(module)?.map_or(0, |alarm| alarm.time_ms),
+            alarm_ms: alarm(&self.txn, module)?.map_or(0, |alarm| alarm.time_ms),
             ..pb::NextAlarm::default()
         };
         self.txn.put(Key::Alarm(module).encode(), row.encode_to_vec());
@@ -149,7 +150,7 @@ impl StateMachine {
 
     /// The same for one that the running command may have begun. Returns its token.
     pub(super) fn pause_backfill(&mut self, module: &str) -> Result<Option<Bytes>, HostFault> {
-        let row = self.alarm(module)?.filter(|row| row.backfill.is_some());
+        let row = alarm(&self.txn, module)?.filter(|row| row.backfill.is_some());
         row.iter().for_each(|row| self.take_alarm(row));
         Ok(row.and_then(|row| row.backfill))
     }
@@ -194,7 +195,7 @@ impl StateMachine {
         if !matches!(rung.outcome, Outcome::Ok(_)) {
             self.back_off(ringing.row);
         }
-        Ok(rung.reply)
+        Ok(reply_of(&rung))
     }
 
     /// The alarm of a module, if its time has come.
@@ -209,29 +210,14 @@ impl StateMachine {
         ringing: &Ringing<'_>,
         method: &str,
         call: Call,
-    ) -> Result<Rung, HostFault> {
-        let Ringing { active, row, may_grow } = ringing;
-        let (name, mut quota, export) = (&row.module, active.limits.max_bytes, call.export);
+    ) -> Result<CallResult, HostFault> {
+        let Ringing { active, ref row, may_grow } = *ringing;
         self.take_alarm(row);
-        let situation = self.situation(name, quota, *may_grow)?;
-        let call = Call { situation, config: active.config.clone(), ..call };
-        let result = self.run(name, method, &active.module, call)?;
-        if export == Export::AlarmFailed {
-            let prefix = keys::state_prefix(name);
-            let growth =
-                self.txn.growth(&prefix, keys::after_prefix(&prefix).as_deref(), prefix.len())?;
-            quota = quota.map(|max| if growth <= SET_ASIDE_BYTES { u64::MAX } else { max });
-        }
-        let (outcome, trap_detail) = match self.refuse_writes(name, quota, false, *may_grow)? {
-            Some((refusal, detail)) => (Outcome::Refused(refusal), detail),
-            None => (result.outcome, result.trap_detail),
-        };
-        if !matches!(outcome, Outcome::Ok(_)) {
-            self.txn.roll_back();
-        }
-        let timing = Timing { applied: None, ran: Some((result.took, result.fuel_used)) };
-        let reply = Reply { trap_detail, timing, ..Reply::with(&outcome) };
-        Ok(Rung { reply, outcome, fuel: result.fuel_used, panic: result.panic })
+        let name = &row.module;
+        self.execute(
+            Job { name, active, method, may_grow, ran_before: false, traceparent: "" },
+            call,
+        )
     }
 
     /// Retries an alarm that has failed, the later the more often it has.

@@ -23,14 +23,13 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::digest::Fold;
+use super::execute::Job;
 use super::sessions::{self, Attempt, Slot, Verdict};
-use super::{StateMachine, View, alarms, settings, tasks};
-use crate::command::{
-    APPLY_VERSION, Outcome, Refusal, Reply, TASKS_APPLY_VERSION, Timing, TrapClass,
-};
+use super::{StateMachine, View, alarms, effects, settings};
+use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, TASKS_APPLY_VERSION, TrapClass};
 use crate::guest_log;
 use crate::policy::Caller;
-use crate::storage::keys::{self, Key};
+use crate::storage::keys::Key;
 use crate::wasm::{Call, CallResult, Context, HostFault, MethodKind, Module};
 
 impl StateMachine {
@@ -97,6 +96,7 @@ impl StateMachine {
             reply.index = entry.index;
         }
         self.merge(&mut fold);
+        reply.effects = std::mem::take(&mut self.effects);
         let progress = &mut self.view.progress;
         assert!(reply.index <= entry.index, "entry {got} has the outcome of a later one");
         assert!(progress.time_ms >= time_ms, "entry {got} has set log time back");
@@ -144,14 +144,19 @@ impl StateMachine {
                         self.apply_call(index, &call, None, true, fold)
                     }
                     skipped => {
-                        if let Ok(Some(Kind::Alarm(alarm))) = skipped {
-                            self.skip_alarm(&alarm.module);
+                        match skipped {
+                            Ok(Some(Kind::Alarm(alarm))) => self.skip_alarm(&alarm.module),
+                            Ok(Some(other)) => self.skip_effects(other, fold)?,
+                            _ => {}
                         }
                         Ok(Reply::with(&Outcome::Trap(TrapClass::Skipped)))
                     }
                 }
             }
             Kind::Alarm(alarm) => self.apply_alarm(&alarm, context?, fold),
+            Kind::Answers(answers) => self.apply_answers(answers, Some(context?), fold),
+            Kind::ChangeEffects(change) => self.apply_change_effects(&change, Some(context?), fold),
+            Kind::PauseEffects(pause) => Ok(self.pause_effects(pause.paused)),
             Kind::Activate(activate) => self.apply_activate(&activate, context?),
             Kind::Upload(part) => self.apply_upload(&part),
             Kind::Refuse(refuse) => self.apply_refuse(index, refuse),
@@ -207,7 +212,7 @@ impl StateMachine {
             return Ok(Reply::refused(Refusal::NotACommand, None));
         }
         let caller = Caller { name: &call.caller, claims: &call.claims, metadata: "" };
-        if !self.view.policy.may_call(caller, &call.method, method.kind) {
+        if !self.view.admits(caller, method) {
             return Ok(Reply::refused(Refusal::NotAllowed, None));
         }
         let (slot, ran_at) = match self.check_key(name, call)? {
@@ -233,25 +238,17 @@ impl StateMachine {
         let run = Call {
             caller: self.view.policy.caller(caller),
             claims: call.claims.clone(),
-            situation: self.situation(name, active.limits.max_bytes, may_grow)?,
             metadata: call.metadata.clone(),
-            config: active.config.clone(),
             ..Call::new(method, call.request.clone(), context, &limits)
         };
-        let result = self.run(name, &method.path, &active.module, run)?;
-        let quota = active.limits.max_bytes;
-        let has_tasks = self.view.progress.apply_version() >= TASKS_APPLY_VERSION;
-        // Its key is not used up, so that a retry runs again.
-        let refused = match tasks::waits_for_index(&result.outcome).filter(|_| has_tasks) {
-            Some(why) => Some((Refusal::Backfilling, Some(why))),
-            None => self.refuse_writes(name, quota, ran_at.is_some(), may_grow)?,
-        };
-        let reply = match refused {
-            Some((refusal, detail)) => {
-                self.txn.roll_back();
-                Reply::refused(refusal, detail)
-            }
-            None => {
+        let (ran_before, traceparent) = (ran_at.is_some(), &call.traceparent);
+        let job = Job { name, active, method: &method.path, may_grow, ran_before, traceparent };
+        let result = self.execute(job, run)?;
+        let timing = result.timing();
+        let reply = match result.outcome {
+            // Its key is not used up, so that a retry runs again.
+            Outcome::Refused(refusal) => Reply::refused(refusal, result.trap_detail),
+            _ => {
                 let outcome = pb::Outcome { metadata: result.metadata, ..(&result.outcome).into() };
                 let reply = self.remember(slot, index, outcome, result.trap_detail)?;
                 // It ran again only for its reply, and keeps its place in the order of its stream.
@@ -259,7 +256,6 @@ impl StateMachine {
                 Reply { index: ran_at.filter(|_| keeps_place).unwrap_or(0), ..reply }
             }
         };
-        let timing = Timing { applied: None, ran: Some((result.took, result.fuel_used)) };
         Ok(Reply { timing, ..reply })
     }
 
@@ -286,7 +282,7 @@ impl StateMachine {
     ) -> Result<CallResult, HostFault> {
         let index = call.context.index;
         if module.takes_alarms() && self.view.progress.apply_version() >= TASKS_APPLY_VERSION {
-            call.situation.alarm_ms = Some(self.alarm_ms(name)?);
+            call.situation.alarm_ms = Some(self.view.alarm_ms(&self.txn, name)?);
         }
         let mut result = module.call(call, self.txn.lend(name))?;
         let call = guest_log::Call { module: name, method, index };
@@ -297,38 +293,12 @@ impl StateMachine {
             return Ok(result);
         }
         if let Some(time_ms) = result.written.alarm {
-            self.set_alarm(name, time_ms)?;
+            self.view.set_alarm(&mut self.txn, name, time_ms)?;
         }
         if let Some(token) = &result.written.backfill {
             self.set_backfill(name, token.clone())?;
         }
         Ok(result)
-    }
-
-    /// Why the writes of a command that ran must not stay, if there are any.
-    pub(super) fn refuse_writes(
-        &mut self,
-        name: &str,
-        quota: Option<u64>,
-        ran_before: bool,
-        may_grow: bool,
-    ) -> Result<Option<(Refusal, Option<String>)>, HostFault> {
-        if !self.txn.has_written() {
-            return Ok(None);
-        }
-        if ran_before {
-            // The first attempt wrote nothing, and its client may have got that reply.
-            return Ok(Some((Refusal::ReplyTooLarge, None)));
-        }
-        if !may_grow {
-            let prefix = keys::state_prefix(name);
-            let end = keys::after_prefix(&prefix);
-            if self.txn.growth(&prefix, end.as_deref(), prefix.len())? > 0 {
-                return Ok(Some((Refusal::DiskFull, None)));
-            }
-        }
-        let exceeded = self.charge_quota(name, quota)?;
-        Ok(exceeded.map(|detail| (Refusal::QuotaExceeded, Some(detail))))
     }
 
     /// Remembers the outcome for a retry if the client gave a key. Undoes the command if there is
@@ -376,6 +346,7 @@ impl StateMachine {
                 written.insert(key.to_vec());
             }
             alarms::note(alarms, key, value);
+            effects::note(&mut self.view.outboxes, &mut self.effects, key, value);
         });
     }
 

@@ -20,6 +20,7 @@ use prost::Message;
 use super::changes::{ChangeFeed, Changes};
 use super::checkpoint::Checkpoints;
 use super::digest::Recent;
+use super::effects::{EffectEvent, Outboxes};
 use super::query::Shared;
 use super::sessions::Sessions;
 use super::snapshot_at::Requests;
@@ -27,6 +28,7 @@ use super::uploads::{self, Uploads};
 use super::{
     Progress, Reader, Received, Receiver, Registry, Snapshot, View, alarms, gaps, rows, settings,
 };
+use crate::command::EFFECTS_APPLY_VERSION;
 use crate::guest_log::GuestLog;
 use crate::storage::keys::Key;
 use crate::storage::{Database, Disk, Fence, Files, ReadView, Report, Scrubbed, Txn, Watch};
@@ -70,6 +72,8 @@ pub struct StateMachine {
     pub(super) uploads: Uploads,
     /// Digests of the batch that is being applied.
     pub(super) digests: Vec<(u64, Digest)>,
+    /// What the entry that is being applied has done with effects.
+    pub(super) effects: Vec<EffectEvent>,
     pub(super) shared: Arc<Shared>,
     pub(super) feed: ChangeFeed,
     fence: Fence,
@@ -122,6 +126,7 @@ impl StateMachine {
             sessions: Sessions::default(),
             uploads,
             digests: Vec::new(),
+            effects: Vec::new(),
             shared: Arc::new(shared),
             feed: ChangeFeed::default(),
             fence,
@@ -214,10 +219,13 @@ impl StateMachine {
     }
 
     /// Makes this state the first one of another cluster, whose only membership is `membership` and
-    /// whose log continues after `last`.
+    /// whose log continues after `last`. Effects are paused: the earlier cluster may have sent them.
     pub fn begin_anew(&mut self, last: LogId, membership: Membership) -> Result<(), HostFault> {
         self.begin_change()?;
         self.add_gap(last.index);
+        if self.view.progress.apply_version() >= EFFECTS_APPLY_VERSION {
+            self.pause_effects(true);
+        }
         self.view.progress.last_applied = Some(last);
         self.set_membership(last, membership);
         self.commit();
@@ -266,6 +274,7 @@ impl View {
             policy: Arc::new(settings::load_policy(&state)?),
             registry: Arc::new(registry),
             alarms: Arc::new(alarms::load(&state)?),
+            outboxes: Arc::new(Outboxes::load(&state)?),
             gaps: gaps::load(&state)?,
             is_stale: false,
             surroundings: Arc::default(),

@@ -19,6 +19,8 @@
 //! |---|---|
 //! | `machine` | the state machine as its thread holds it: open, install |
 //! | `apply` | entries in, outcomes out; publish |
+//! | `execute` | a module runs, and its writes stay or not |
+//! | `calls` | a module calls others |
 //! | `checkpoint` | the state becomes durable |
 //! | `modules` | which module serves which method |
 //! | `module_lifecycle` | modules uploaded, activated, refused, stopped, dropped |
@@ -27,6 +29,7 @@
 //! | `quota` | how much a module's state holds, and may hold |
 //! | `sessions` | exactly once |
 //! | `alarms` | calls that modules have scheduled, and migrations in steps |
+//! | `effects` | requests to targets outside, and their answers |
 //! | `changes` | which keys each batch changes, for streams that wait for them |
 //! | `settings` | the replicated limits and the policy |
 //! | `progress` | the row that changes with every batch |
@@ -47,10 +50,13 @@
 
 mod alarms;
 mod apply;
+mod calls;
 mod changes;
 mod checkpoint;
 pub mod collections;
 pub mod digest;
+mod effects;
+mod execute;
 mod gaps;
 mod history;
 mod large_replies;
@@ -77,6 +83,7 @@ mod tests;
 
 pub use changes::{Changes, Listener};
 pub use checkpoint::Checkpoint;
+pub use effects::{EffectEvent, Fate, Outbox, effect_problem};
 pub use machine::{Options, StateMachine, load_membership};
 pub use modules::{ActiveModule, Registry};
 pub use precheck::{Precheck, broken};

@@ -138,6 +138,7 @@ impl StateMachine {
             limits: change.activate.limits,
             config: change.activate.config.clone(),
             previous,
+            next_effect: Bytes::new(),
         };
         if let Some(old) = &change.row {
             self.delete_code(old, Some(&row));
@@ -377,11 +378,14 @@ impl StateMachine {
         let (keys, more) = self.first_rows(&keys::state_prefix(&row.name))?;
         let rows = keys.len() as u64;
         keys.into_iter().for_each(|key| self.txn.delete(key));
-        if more {
-            self.retire(pb::ActiveModule { serving: pb::Serving::Dropping.into(), ..row });
+        let next_effect = if more { Some(Bytes::new()) } else { self.drop_effects_of(&row)? };
+        let more = next_effect.is_some();
+        if let Some(next_effect) = next_effect {
+            let serving = pb::Serving::Dropping.into();
+            self.retire(pb::ActiveModule { serving, next_effect, ..row });
         } else {
             self.forget_usage(&row.name)?;
-            self.set_alarm(&row.name, 0)?;
+            self.view.set_alarm(&mut self.txn, &row.name, 0)?;
             self.delete_code(&row, None);
             self.txn.delete(Key::Module(&row.name).encode());
             self.txn.delete(Key::Decided(&row.name).encode());

@@ -24,13 +24,15 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::alarms::Alarms;
+use super::calls::Calls;
 use super::digest::{Recent, StateHash};
+use super::effects::Outboxes;
 use super::snapshot_at::{Requests, SnapshotAt};
 use super::{Progress, Registry, Snapshot, history, sessions, tasks, uploads};
 use crate::command::{Executed, Outcome, Refusal};
 use crate::guest_log::{self, GuestLog};
 use crate::policy::{Caller, Policy};
-use crate::storage::{ReadView, Txn, keys};
+use crate::storage::{ReadView, Reads, Txn, keys};
 use crate::wasm::{
     Access, Call, CallResult, Context, HostFault, Interrupted, MethodKind, Resumed, Sink,
     Situation, Surroundings, Waits,
@@ -47,6 +49,7 @@ pub struct View {
     pub(super) policy: Arc<Policy>,
     pub(super) registry: Arc<Registry>,
     pub(super) alarms: Arc<Alarms>,
+    pub(super) outboxes: Arc<Outboxes>,
     pub(super) gaps: Arc<[std::ops::Range<u64>]>,
     /// See [`View::for_reads`].
     pub(super) is_stale: bool,
@@ -142,7 +145,7 @@ impl View {
         if method.streaming != stream.is_some() {
             return Err(QueryError::OtherAnswer);
         }
-        if !self.policy.may_call(caller, path, method.kind) {
+        if !self.admits(caller, method) {
             return Err(QueryError::NotAllowed);
         }
         let index = self.index();
@@ -155,23 +158,23 @@ impl View {
         }
         let (sink, resumed) = stream.unzip();
         let context = self.context(index, self.progress.digest().0);
-        let call = Call {
+        let mut call = Call {
             caller: self.policy.caller(caller),
             claims: caller.claims.to_owned(),
             metadata: caller.metadata.to_owned(),
             config: active.config.clone(),
             surroundings: self.surroundings(),
             access: Access::Read { deadline },
-            situation: Situation {
-                is_stale: self.is_stale,
-                gaps: self.gaps.clone(),
-                ..Situation::default()
-            },
+            situation: self.query_situation(),
             sink,
             resumed: resumed.flatten(),
             ..Call::new(method, request, context, &self.limits_of(active))
         };
-        let result = active.module.call(call, Txn::new(self.state.clone()).lend(name))?;
+        let calls = self.connect(name, active, &mut call, false);
+        let mut result = active.module.call(call, Txn::new(self.state.clone()).lend(name))?;
+        let tally = calls.map(Calls::finish).unwrap_or_default();
+        result.nested = tally.nested;
+        let timing = result.timing();
         let call = guest_log::Call { module: name, method: path, index };
         self.guest_log.finished(call, &result);
         let CallResult { outcome, interrupted, trap_detail, waits, metadata, .. } = result;
@@ -180,12 +183,16 @@ impl View {
                 trap_detail: Some(why),
                 ..Executed::new(index, Outcome::Refused(Refusal::Backfilling))
             },
-            None => Executed { index, outcome, replayed: false, trap_detail, metadata },
+            None => Executed { index, outcome, replayed: false, trap_detail, metadata, timing },
         };
         match interrupted {
             Some(why) => Err(why.into()),
-            None => Ok((executed, waits.map(|waits| stored(waits, name)))),
+            None => Ok((executed, waits.map(|waits| stored(waits, name, tally.reads)))),
         }
+    }
+
+    pub(super) fn query_situation(&self) -> Situation {
+        Situation { is_stale: self.is_stale, gaps: self.gaps.clone(), ..Situation::default() }
     }
 
     /// What a call at `index` is told about this state.
@@ -314,8 +321,9 @@ impl View {
     }
 }
 
-/// Replaces the keys of the module called `name` with those under which they are stored.
-fn stored(mut waits: Waits, name: &str) -> Waits {
+/// Replaces the keys of the module called `name` with those under which they are stored, and adds
+/// what its callees have read.
+fn stored(mut waits: Waits, name: &str, reads: BTreeMap<String, Reads>) -> Waits {
     let prefix = keys::state_prefix(name);
     let stored = |key: &[u8]| [&prefix, key].concat();
     for range in &mut waits.ranges {
@@ -323,6 +331,7 @@ fn stored(mut waits: Waits, name: &str) -> Waits {
         let end = range.end.as_deref().map(stored);
         range.end = end.or_else(|| keys::after_prefix(&prefix));
     }
+    waits.ranges.extend(reads.into_iter().flat_map(|(callee, reads)| reads.into_ranges(&callee)));
     waits
 }
 

@@ -17,28 +17,31 @@ use crate::storage::Txn;
 use crate::storage::keys::{self, Key};
 use crate::wasm::{HostFault, Situation};
 
-impl StateMachine {
+impl View {
     /// What the next command or alarm of a module is told.
     pub(super) fn situation(
         &self,
+        txn: &Txn,
         name: &str,
         max_bytes: Option<u64>,
         may_grow: bool,
     ) -> Result<Situation, HostFault> {
-        if self.view.progress.apply_version() < SITUATION_APPLY_VERSION {
+        if self.progress.apply_version() < SITUATION_APPLY_VERSION {
             return Ok(Situation::default());
         }
         let room = match max_bytes {
             _ if !may_grow => Some(0),
             Some(max_bytes) => {
-                let row = self.txn.get(&Key::Usage(name).encode())?.unwrap_or_default();
+                let row = txn.get(&Key::Usage(name).encode())?.unwrap_or_default();
                 Some(max_bytes.saturating_sub(rows::decode::<Usage>(&row)?.bytes))
             }
             None => None,
         };
-        Ok(Situation { room, gaps: self.view.gaps.clone(), ..Situation::default() })
+        Ok(Situation { room, gaps: self.gaps.clone(), ..Situation::default() })
     }
+}
 
+impl StateMachine {
     /// Adds to the count by how much the running command let the module's state grow. Returns a
     /// message if that exceeds the quota; the command must be rolled back then.
     pub(super) fn charge_quota(

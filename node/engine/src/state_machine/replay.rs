@@ -30,7 +30,7 @@ impl StateMachine {
         self.checkpoints.durable = None;
         self.commit();
         self.end_change();
-        Ok(reply)
+        Ok(Reply { effects: std::mem::take(&mut self.effects), ..reply })
     }
 
     /// Makes a checkpoint on this thread if one is due, for a state without a log to sync.

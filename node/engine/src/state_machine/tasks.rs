@@ -9,10 +9,10 @@ use balsa_sdk::abi::BUILDING;
 use prost::Message;
 
 use super::StateMachine;
-use super::alarms::{Ringing, Rung};
+use super::alarms::{Ringing, reply_of};
 use super::digest::Fold;
-use crate::command::{Outcome, Reply};
-use crate::wasm::{Call, Context, HostFault};
+use crate::command::{Outcome, Refusal, Reply};
+use crate::wasm::{Call, CallResult, Context, HostFault};
 
 /// Tasks of one entry.
 const TASKS_MAX: u32 = 256;
@@ -38,9 +38,9 @@ impl StateMachine {
             let why = failure(&rung);
             // The fuel of a trap depends on where the compiler counts it.
             let is_last = matches!(rung.outcome, Outcome::Trap(_));
-            fuel += rung.fuel;
+            fuel += rung.fuel_used;
             if !has_failed {
-                (reply, has_failed) = (rung.reply, why.is_some());
+                (reply, has_failed) = (reply_of(&rung), why.is_some());
             }
             if let Some(why) = why {
                 let call = Call::alarm_failed(why, context, &limits);
@@ -49,7 +49,7 @@ impl StateMachine {
                     self.back_off(ringing.row);
                     break;
                 }
-                fuel += told.fuel;
+                fuel += told.fuel_used;
             }
             self.merge(fold);
             let may_go_on = !is_last && fuel < limits.command_fuel / FUEL_DIVISOR;
@@ -63,12 +63,18 @@ impl StateMachine {
 }
 
 /// The input of `balsa_alarm_failed`. It enters the state, so these words cannot change.
-fn failure(rung: &Rung) -> Option<String> {
+pub(super) fn failure(rung: &CallResult) -> Option<String> {
+    use Refusal::{Backfilling, CalleeMissing, CalleeNotAllowed, OutboxFull, TargetNotAllowed};
     Some(match (&rung.outcome, &rung.panic) {
         (Outcome::Ok(_), _) => return None,
         (Outcome::Status(status), _) => status.message.clone(),
         (Outcome::Trap(_), Some(panic)) => panic.clone(),
         (Outcome::Trap(class), None) => format!("trap: {}", class.name()),
+        (Outcome::Refused(Backfilling | CalleeMissing | CalleeNotAllowed), _) => {
+            rung.trap_detail.clone().unwrap_or_default()
+        }
+        (Outcome::Refused(TargetNotAllowed), _) => "a target is unknown or not allowed".into(),
+        (Outcome::Refused(OutboxFull), _) => "too many effects wait for a target".into(),
         (Outcome::Refused(_), _) => "the quota is exceeded, or a disk is full".into(),
     })
 }

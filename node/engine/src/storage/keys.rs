@@ -15,6 +15,7 @@
 //! - `0x03`: nothing. `Limits`; absent: the defaults of apply version 1.
 //! - `0x04`: nothing. `Policy`; absent: an empty one.
 //! - `0x05`: nothing. Log indexes that restores have skipped; absent: none.
+//! - `0x06`: nothing. `Pauses`; absent: effects were never paused.
 //! - `0x10`: module name. `ActiveModule`.
 //! - `0x11`: hash of a wasm (32), number of the part (u32). `MODULE_PART_BYTES_MAX` bytes of it,
 //!   uncompressed; the last part has the rest.
@@ -27,8 +28,11 @@
 //! - `0x21`: module (u8 length), method path (u16 length), opaque key. `Session`.
 //! - `0x22`: log time (u64), log index (u64). The `0x21` key that was written then.
 //! - `0x23`: beginning of a period (u64), number (u32). A pack: many `Session`s under UUIDv7s.
+//! - `0x30`: target. `Outbox`.
+//! - `0x31`: target (u8 length), `EffectState` (u8), number (u64). `Effect`.
 //! - `0x40`: module (u8 length), the module's own key. The module's own value.
 
+use balsa_protocol::command::EffectState;
 use balsa_protocol::ids::ModuleHash;
 
 /// A key of the state, taken apart.
@@ -44,6 +48,8 @@ pub enum Key<'a> {
     Policy,
     /// Log indexes that restores have skipped.
     Gaps,
+    /// When no effects were sent.
+    Pauses,
     /// A row of the module registry.
     Module(&'a str),
     /// A part of a module's code.
@@ -101,6 +107,17 @@ pub enum Key<'a> {
         /// From 0.
         number: u32,
     },
+    /// The counts of the effects of a target.
+    Outbox(&'a str),
+    /// One of them.
+    Effect {
+        /// Its name.
+        target: &'a str,
+        /// The queue.
+        state: EffectState,
+        /// The place in it.
+        number: u64,
+    },
     /// A module's own data.
     State {
         /// Its name.
@@ -119,6 +136,7 @@ mod space {
     pub(super) const LIMITS: u8 = 0x03;
     pub(super) const POLICY: u8 = 0x04;
     pub(super) const GAPS: u8 = 0x05;
+    pub(super) const PAUSES: u8 = 0x06;
     pub(super) const MODULE: u8 = 0x10;
     pub(super) const WASM: u8 = 0x11;
     pub(super) const UPLOAD: u8 = 0x12;
@@ -130,6 +148,8 @@ mod space {
     pub(super) const OPAQUE_SESSION: u8 = 0x21;
     pub(super) const OPAQUE_TIME: u8 = 0x22;
     pub(super) const SESSION_PACK: u8 = 0x23;
+    pub(super) const OUTBOX: u8 = 0x30;
+    pub(super) const EFFECT: u8 = 0x31;
     pub(super) const STATE: u8 = 0x40;
 }
 
@@ -142,6 +162,7 @@ impl<'a> Key<'a> {
             Self::Limits => vec![space::LIMITS],
             Self::Policy => vec![space::POLICY],
             Self::Gaps => vec![space::GAPS],
+            Self::Pauses => vec![space::PAUSES],
             Self::Module(name) => join(space::MODULE, &[name.as_bytes()]),
             Self::Wasm { hash, part } => join(space::WASM, &[&hash.0, &part.to_be_bytes()]),
             Self::Upload(hash) => join(space::UPLOAD, &[&hash.0]),
@@ -171,6 +192,11 @@ impl<'a> Key<'a> {
             Self::SessionPack { period_ms, number } => {
                 join(space::SESSION_PACK, &[&period_ms.to_be_bytes(), &number.to_be_bytes()])
             }
+            Self::Outbox(target) => join(space::OUTBOX, &[target.as_bytes()]),
+            Self::Effect { target, state, number } => join(
+                space::EFFECT,
+                &[&[len_u8(target)], target.as_bytes(), &[state as u8], &number.to_be_bytes()],
+            ),
             Self::State { module, key } => {
                 join(space::STATE, &[&[len_u8(module)], module.as_bytes(), key])
             }
@@ -186,6 +212,7 @@ impl<'a> Key<'a> {
             space::LIMITS => rest.is_empty().then_some(Self::Limits),
             space::POLICY => rest.is_empty().then_some(Self::Policy),
             space::GAPS => rest.is_empty().then_some(Self::Gaps),
+            space::PAUSES => rest.is_empty().then_some(Self::Pauses),
             space::MODULE => text(rest).map(Self::Module),
             space::WASM => {
                 let (hash, part) = rest.split_first_chunk()?;
@@ -229,6 +256,16 @@ impl<'a> Key<'a> {
                 let number = u32::from_be_bytes(number.try_into().ok()?);
                 Some(Self::SessionPack { period_ms: u64::from_be_bytes(*period), number })
             }
+            space::OUTBOX => text(rest).map(Self::Outbox),
+            space::EFFECT => {
+                let (target, rest) = split_u8(rest)?;
+                let (&state, number) = rest.split_first()?;
+                Some(Self::Effect {
+                    target: text(target)?,
+                    state: i32::from(state).try_into().ok()?,
+                    number: u64::from_be_bytes(number.try_into().ok()?),
+                })
+            }
             space::STATE => {
                 let (module, key) = split_u8(rest)?;
                 Some(Self::State { module: text(module)?, key })
@@ -256,6 +293,26 @@ pub fn alarms() -> (Vec<u8>, Vec<u8>) {
 /// The module whose alarm is stored under `key`. Cheaper than [`Key::decode`] for other keys.
 pub fn alarm_of(key: &[u8]) -> Option<&str> {
     key.strip_prefix(&[space::ALARM]).and_then(text)
+}
+
+/// Where outboxes lie: start and end (not included).
+pub fn outboxes() -> (Vec<u8>, Vec<u8>) {
+    (vec![space::OUTBOX], vec![space::OUTBOX + 1])
+}
+
+/// Where all effects lie: start and end (not included).
+pub fn effects() -> (Vec<u8>, Vec<u8>) {
+    (vec![space::EFFECT], vec![space::EFFECT + 1])
+}
+
+/// Where the effects of one queue lie, from `number` on: start and end (not included).
+pub fn effects_from(target: &str, state: EffectState, number: u64) -> (Vec<u8>, Vec<u8>) {
+    [number, u64::MAX].map(|number| Key::Effect { target, state, number }.encode()).into()
+}
+
+/// The key of an outbox or an effect. Cheaper than [`Key::decode`] for other keys.
+pub fn of_effects(key: &[u8]) -> Option<Key<'_>> {
+    matches!(key, [space::OUTBOX | space::EFFECT, ..]).then(|| Key::decode(key))?
 }
 
 /// Where decisions about desired states lie: start and end (not included).
@@ -358,6 +415,9 @@ mod tests {
                 Key::Limits,
                 Key::Policy,
                 Key::Gaps,
+                Key::Pauses,
+                Key::Outbox(&module),
+                Key::Effect { target: &module, state: EffectState::Failed, number: index },
                 Key::Module(&module),
                 Key::Wasm { hash, part: index as u32 },
                 Key::Upload(hash),

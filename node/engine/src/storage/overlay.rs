@@ -102,6 +102,16 @@ impl Overlay {
         self.rows.replace(row);
     }
 
+    /// The same. Returns the change that this one replaces.
+    pub(super) fn replace(&mut self, row: Row) -> Option<Row> {
+        self.rows.replace(row)
+    }
+
+    /// Forgets the change of `key`.
+    pub(super) fn forget(&mut self, key: &[u8]) {
+        self.rows.remove(key);
+    }
+
     /// The value of `key`, or `Some(None)` if it was deleted; `None` if it was not changed.
     pub fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         self.rows.get(key).map(Row::value)

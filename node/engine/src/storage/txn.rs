@@ -3,11 +3,11 @@
 //! These are merged into the state if the command succeeds, and dropped if it fails. The state is
 //! this transaction's own copy until it is published, so the merge changes it in place.
 
-use std::mem::take;
+use std::mem::{replace, take};
 use std::ops::ControlFlow;
 
 use super::gaps::Gaps;
-use super::{Error, Overlay, ReadView, Row, Visit, keys};
+use super::{Error, Overlay, ReadView, Reads, Row, Visit, keys};
 use crate::wasm::{HostFault, ScanRange, State};
 
 /// The state after the last command, and the writes of the running one.
@@ -17,12 +17,21 @@ pub struct Txn {
     command: Overlay,
     /// Some ranges of keys without rows in `view`.
     gaps: Gaps,
+    /// The writes since the last savepoint, if there is one.
+    undo: Option<Undo>,
 }
+
+/// Rows in the order in which they were written, each with the one that it replaced in the overlay.
+type Undo = Vec<(Row, Option<Row>)>;
+
+/// A point of the running command to which it can go back. Savepoints end in reverse order.
+#[must_use]
+pub(crate) struct Savepoint(Option<Undo>);
 
 impl Txn {
     /// Nothing written yet over `view`.
     pub fn new(view: ReadView) -> Self {
-        Self { view, command: Overlay::default(), gaps: Gaps::default() }
+        Self { view, command: Overlay::default(), gaps: Gaps::default(), undo: None }
     }
 
     /// The state without the running command's writes.
@@ -48,12 +57,61 @@ impl Txn {
 
     /// Writes for the running command.
     pub fn put(&mut self, key: Vec<u8>, value: impl AsRef<[u8]>) {
-        self.command.insert(Row::new(&[&key], Some(value.as_ref())));
+        self.write(Row::new(&[&key], Some(value.as_ref())));
     }
 
     /// Deletes for the running command.
     pub fn delete(&mut self, key: Vec<u8>) {
-        self.command.insert(Row::new(&[&key], None));
+        self.write(Row::new(&[&key], None));
+    }
+
+    fn write(&mut self, row: Row) {
+        match &mut self.undo {
+            Some(undo) => undo.push((row.clone(), self.command.replace(row))),
+            None => self.command.insert(row),
+        }
+    }
+
+    /// Whether the running command has written or deleted `key`.
+    pub(crate) fn has_changed(&self, key: &[u8]) -> bool {
+        self.command.get(key).is_some()
+    }
+
+    pub(crate) fn savepoint(&mut self) -> Savepoint {
+        Savepoint(self.undo.replace(Vec::new()))
+    }
+
+    /// The [growth](Self::growth) of the rows with this prefix since the last savepoint.
+    pub(crate) fn recent_growth(&self, prefix: &[u8]) -> Result<i64, HostFault> {
+        let mut growth = 0;
+        for (row, before) in self.undo.iter().flatten() {
+            let Some(key) = row.key().strip_prefix(prefix) else { continue };
+            let before = match before {
+                Some(before) => before.value().map(<[u8]>::len),
+                None => self.view.value_len(row.key())?,
+            };
+            let bytes = |value: Option<usize>| value.map_or(0, |value| (key.len() + value) as i64);
+            growth += bytes(row.value().map(<[u8]>::len)) - bytes(before);
+        }
+        Ok(growth)
+    }
+
+    /// Keeps the writes since a savepoint. An earlier one can still undo them.
+    pub(crate) fn release(&mut self, Savepoint(earlier): Savepoint) {
+        let since = replace(&mut self.undo, earlier).unwrap_or_default();
+        if let Some(earlier) = &mut self.undo {
+            earlier.extend(since);
+        }
+    }
+
+    /// Undoes the writes since a savepoint.
+    pub(crate) fn roll_back_to(&mut self, Savepoint(earlier): Savepoint) {
+        for (row, before) in replace(&mut self.undo, earlier).into_iter().flatten().rev() {
+            match before {
+                Some(before) => self.command.insert(before),
+                None => self.command.forget(row.key()),
+            }
+        }
     }
 
     /// Calls `visit` for each key from `start` up to `end` (not included; `None`: to the last),
@@ -105,15 +163,14 @@ impl Txn {
     /// Lends this transaction to the module called `name`, until [`Txn::take_back`].
     pub fn lend(&mut self, name: &str) -> Box<ModuleState> {
         let (command, gaps) = (take(&mut self.command), take(&mut self.gaps));
-        let lent = Self { view: self.view.clone(), command, gaps };
-        Box::new(ModuleState { txn: lent, prefix: keys::state_prefix(name) })
+        let lent = Self { view: self.view.clone(), command, gaps, undo: self.undo.take() };
+        Box::new(ModuleState { txn: lent, prefix: keys::state_prefix(name), reads: None })
     }
 
     /// Takes what was written to `state`, which [`Txn::lend`] made.
     pub fn take_back(&mut self, state: &mut dyn State) {
-        let state: &mut dyn std::any::Any = state;
-        let state = state.downcast_mut::<ModuleState>();
-        let lent = &mut state.expect("a call hands back the state it was given").txn;
+        let lent = &mut ModuleState::of(state).txn;
+        self.undo = lent.undo.take();
         (self.command, self.gaps) = (take(&mut lent.command), take(&mut lent.gaps));
     }
 }
@@ -122,11 +179,19 @@ impl Txn {
 /// Owned, so that a wasm instance can hold it without a lifetime.
 #[derive(Debug)]
 pub struct ModuleState {
-    txn: Txn,
+    pub(crate) txn: Txn,
     prefix: Vec<u8>,
+    /// What the module reads, if that is recorded.
+    pub(crate) reads: Option<Reads>,
 }
 
 impl ModuleState {
+    /// A state that [`Txn::lend`] made.
+    pub(crate) fn of(state: &mut dyn State) -> &mut Self {
+        let state: &mut dyn std::any::Any = state;
+        state.downcast_mut().expect("a call hands back the state it was given")
+    }
+
     fn full(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix, key].concat()
     }
@@ -135,6 +200,9 @@ impl ModuleState {
 impl State for ModuleState {
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, HostFault> {
         let (key, txn) = (self.full(key), &mut self.txn);
+        if let Some(reads) = &mut self.reads {
+            reads.add(key.clone(), Some([&key, &[0][..]].concat()));
+        }
         if let Some(value) = txn.command.get(&key) {
             return Ok(value.map(<[u8]>::to_vec));
         }
@@ -150,7 +218,7 @@ impl State for ModuleState {
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), HostFault> {
-        self.txn.command.insert(Row::new(&[&self.prefix, key], Some(value)));
+        self.txn.write(Row::new(&[&self.prefix, key], Some(value)));
         Ok(())
     }
 
@@ -171,6 +239,9 @@ impl State for ModuleState {
             Some(end) => Some(self.full(end)),
             None => keys::after_prefix(&self.prefix),
         };
+        if let Some(reads) = &mut self.reads {
+            reads.add(start.clone(), end.clone());
+        }
         let (own, txn) = (self.prefix.len(), &mut self.txn);
         let is_unchanged =
             |from: &[u8], to: &[u8]| txn.command.range(from, Some(to)).next().is_none();
@@ -347,6 +418,28 @@ mod tests {
             txn.roll_back();
             let rows = scanned(&txn, b"", None, false, usize::MAX);
             prop_assert_eq!(rows.into_iter().collect::<BTreeMap<_, _>>(), model(&[&before]));
+        }
+
+        #[test]
+        fn a_savepoint_undoes_all_that_came_after_it(
+            [before, outer, inner, after] in [layer(), layer(), layer(), layer()],
+            keeps_outer: bool, keeps_inner: bool,
+        ) {
+            let (_database, mut txn) = open();
+            write(&mut txn, &before);
+            let first = txn.savepoint();
+            write(&mut txn, &outer);
+            let second = txn.savepoint();
+            write(&mut txn, &inner);
+            if keeps_inner { txn.release(second) } else { txn.roll_back_to(second) }
+            write(&mut txn, &after);
+            if keeps_outer { txn.release(first) } else { txn.roll_back_to(first) }
+
+            let (mut expected, mut written) = (before, Changes::new());
+            let inner = inner.into_iter().filter(|_| keeps_inner);
+            expected.extend(outer.into_iter().chain(inner).chain(after).filter(|_| keeps_outer));
+            txn.merge(|key, value| drop(written.insert(key.into(), value.map(Vec::from))));
+            prop_assert_eq!(written, expected);
         }
 
         #[test]

@@ -6,19 +6,21 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_protocol::command::Metadatum;
+use balsa_protocol::command::{Effect, Metadatum};
 use balsa_protocol::limits::{MEMORY_BYTES_MAX, RESULT_BYTES_MAX, Replicated};
 use bytes::Bytes;
 use wasmtime::Store;
 
 use super::check::{CANNOT_START, Rejection, refuse};
+use super::engine::Slots;
 use super::module::{Method, MethodKind, Module};
+use super::nested::{Callees, Nesting};
 use super::outcome::{self, HostError, HostFault, Interrupted};
-use super::reuse::{Entry, Idle};
+use super::reuse::{Entry, Faults, Idle};
 use super::run::Run;
 use super::stack;
 use super::thread::on_a_deep_stack;
-use crate::command::{GuestStatus, Outcome, TrapClass};
+use crate::command::{GuestStatus, Nested, Outcome, Timing, TrapClass};
 use crate::measure::{Span, Stopwatch};
 
 /// Fuel of the run that finds out whether a module starts: far more than constructors need.
@@ -110,6 +112,10 @@ pub struct Call {
     pub sink: Option<Sink>,
     /// For a stream that has waited: what is known from the calls before.
     pub resumed: Option<Resumed>,
+    /// For the import `invoke`.
+    pub callees: Option<Box<dyn Callees>>,
+    /// If another module has made this call.
+    pub nesting: Option<Box<Nesting>>,
 }
 
 /// What a streaming query gets when it is called again.
@@ -168,6 +174,8 @@ pub enum Export {
     AlarmFailed,
     /// `balsa_backfill`: one step of a long migration.
     Backfill,
+    /// `balsa_answer`, with the answer to an effect.
+    Answer,
 }
 
 /// What a call may do with the state.
@@ -195,7 +203,7 @@ pub type Sink = Box<dyn FnMut(Bytes) -> ControlFlow<()> + Send>;
 /// How a call went.
 #[derive(Debug)]
 pub struct CallResult {
-    /// The outcome; never [`Outcome::Refused`]. A query that was interrupted ends in a status, too.
+    /// The outcome. A query that was interrupted ends in a status, too.
     pub outcome: Outcome,
     /// Why a query did not end by itself. Always absent from a command.
     pub interrupted: Option<Interrupted>,
@@ -204,7 +212,11 @@ pub struct CallResult {
     pub fuel_used: u64,
     /// When it ran on this node. No result may depend on it.
     pub took: Span,
-    /// The text of a trap, for the module's author. Never replicated.
+    /// The same for its callees.
+    pub nested: Vec<Nested>,
+    /// The size of its memory at the end.
+    pub memory_bytes: u64,
+    /// The text of a refusal, or of a trap for the module's author. That is never replicated.
     pub trap_detail: Option<String>,
     /// What the module itself said before a trap. The same on every replica.
     pub panic: Option<String>,
@@ -227,12 +239,23 @@ pub struct CallResult {
 pub struct Written {
     /// Puts and deletes, each counted even if it was the same key again.
     pub count: u64,
-    /// Bytes of their keys and values.
+    /// Bytes of their keys and values, with those of other modules in the same command.
     pub bytes: u64,
     /// The log time to which it has set the module's alarm, if it has; 0: it has cancelled it.
     pub alarm: Option<u64>,
     /// The token for the next step of a backfill, if there is one.
     pub backfill: Option<Bytes>,
+    /// Its effects, and those of its callees that succeeded.
+    pub effects: Vec<Effect>,
+}
+
+impl Written {
+    /// Notes that the call was one of the module called `name`.
+    pub(crate) fn sign(&mut self, name: &str) {
+        for asked in self.effects.iter_mut().filter(|asked| asked.module.is_empty()) {
+            name.clone_into(&mut asked.module);
+        }
+    }
 }
 
 /// A line that a guest logged.
@@ -296,6 +319,11 @@ impl Call {
         Self { export: Export::Backfill, input: token, ..Self::alarm(context, limits) }
     }
 
+    /// `balsa_answer` with an encoded `balsa.module.v1.Answer`, with the limits of a command.
+    pub fn answer(input: Bytes, context: Context, limits: &Replicated) -> Self {
+        Self { export: Export::Answer, input, ..Self::alarm(context, limits) }
+    }
+
     /// Nothing to run yet.
     pub(super) fn none() -> Self {
         Self {
@@ -314,12 +342,15 @@ impl Call {
             access: Access::Read { deadline: None },
             sink: None,
             resumed: None,
+            callees: None,
+            nesting: None,
         }
     }
 
     /// The fuel limit and the setting that it comes from, for the text of a trap.
     fn fuel_limit(&self) -> String {
         let setting = match (self.export, self.access) {
+            _ if self.nesting.is_some() => " (what its caller had left)",
             (Export::Init | Export::Migrate | Export::Configure, Access::Write { .. }) => {
                 " (`migrate_fuel` in [limits])"
             }
@@ -346,6 +377,7 @@ impl Export {
             Self::Alarm => "balsa_alarm",
             Self::AlarmFailed => "balsa_alarm_failed",
             Self::Backfill => "balsa_backfill",
+            Self::Answer => "balsa_answer",
         }
     }
 }
@@ -362,18 +394,28 @@ impl Module {
         }
     }
 
+    /// The slots for `call`, and how long it waits for one.
+    fn slots(&self, call: &Call) -> (&Slots, Option<Instant>) {
+        let shared = &self.engine.shared;
+        match (call.access, call.depth()) {
+            (Access::Write { .. }, 0) => (&shared.commands, None),
+            // Slow clients of other streams do not hold them up.
+            (Access::Read { deadline }, 0) if call.resumed.is_some() => (&shared.live, deadline),
+            (Access::Read { deadline }, 0) if call.sink.is_some() => (&shared.streams, deadline),
+            (Access::Read { deadline }, 0) => (&shared.queries, deadline),
+            (Access::Read { deadline }, depth) if !call.is_replicated() => {
+                (&shared.query_callees[depth - 1], deadline)
+            }
+            (_, depth) => (&shared.command_callees[depth - 1], None),
+        }
+    }
+
     fn run(&self, call: Call, state: Box<dyn State>) -> Result<CallResult, HostFault> {
-        let (shared, export) = (&self.engine.shared, call.export);
+        let (export, faults) = (call.export, Faults::last_counted());
         let (fuel, is_stream) = (call.fuel, call.sink.is_some());
         // First calls of streams are rare, and their many slots would each keep an instance.
         let keeps_instance = !is_stream || call.resumed.is_some();
-        let (slots, deadline) = match call.access {
-            Access::Write { .. } => (&shared.commands, None),
-            // Slow clients of other streams do not hold them up.
-            Access::Read { deadline } if call.resumed.is_some() => (&shared.live, deadline),
-            Access::Read { deadline } if is_stream => (&shared.streams, deadline),
-            Access::Read { deadline } => (&shared.queries, deadline),
-        };
+        let (slots, deadline) = self.slots(&call);
         let Some(mut slot) = slots.take(&self.compiled, deadline) else {
             let why = Interrupted::Deadline;
             let result = CallResult::new(state);
@@ -411,7 +453,7 @@ impl Module {
         let mut run = match entry.filter(|_| keeps_instance) {
             Some(entry) => {
                 let run = std::mem::replace(store.data_mut(), Run::none());
-                slot.idle = Idle::new(store, entry, &self.compiled);
+                slot.idle = Idle::new(store, entry, &self.compiled, faults);
                 run
             }
             None => store.into_data(),
@@ -421,10 +463,16 @@ impl Module {
             Ok(outcome) => (outcome, None, None),
             Err((HostError::Fault(fault), _)) => return Err(fault),
             Err((HostError::Interrupted(why), _)) => (why.outcome(), Some(why), None),
+            Err((HostError::Refused(refusal, why), _)) => {
+                let _ = run.flush();
+                (Outcome::Refused(refusal), None, Some(why))
+            }
             Err((HostError::Trap { class, detail }, backtrace)) => {
                 // The stream's last message was made before the trap. Its client may be gone.
                 let _ = run.flush();
-                let (panic, detail) = (run.logs.panic.take(), Some(detail));
+                // The text of a callee's trap begins with its panic.
+                let panic = run.logs.panic.take().filter(|panic| !detail.starts_with(panic));
+                let detail = Some(detail);
                 // Of a limit, clients get the first line.
                 let [first, second] =
                     if class.is_limit() { [detail, panic] } else { [panic, detail] };
@@ -434,7 +482,8 @@ impl Module {
         let goes_on = matches!(outcome, Outcome::Ok(_))
             && (!run.waits.ranges.is_empty() || run.waits.until_ms.is_some());
         // Fuel does not limit a stream that gets more, and a trap is logged in any case.
-        let may_warn = refuelled == 0 && !matches!(outcome, Outcome::Trap(_));
+        let may_warn =
+            refuelled == 0 && run.call.nesting.is_none() && !matches!(outcome, Outcome::Trap(_));
         let fuel_warning = may_warn.then(|| self.fuel_warning(&run.call, fuel_used)).flatten();
         Ok(CallResult {
             metadata: if trap_detail.is_none() { run.metadata } else { Vec::new() },
@@ -442,6 +491,8 @@ impl Module {
             interrupted,
             fuel_used,
             took,
+            nested: Vec::new(),
+            memory_bytes: memory.unwrap_or(0) as u64,
             trap_detail,
             panic,
             logs: run.logs.into_lines(),
@@ -529,7 +580,7 @@ impl Module {
             Export::Init | Export::Alarm | Export::Configure => {
                 instance.get_typed_func::<(), u32>(&mut *store, export.name())?.call(store, ())
             }
-            Export::Migrate | Export::Backfill | Export::AlarmFailed => {
+            Export::Migrate | Export::Backfill | Export::AlarmFailed | Export::Answer => {
                 let function = instance.get_typed_func::<u32, u32>(&mut *store, export.name())?;
                 function.call(store, input_len)
             }
@@ -553,6 +604,12 @@ impl Module {
 }
 
 impl CallResult {
+    /// How long it and its callees ran.
+    pub(crate) fn timing(&self) -> Timing {
+        let (ran, nested) = (Some((self.took, self.fuel_used)), self.nested.clone());
+        Timing { ran, nested, ..Timing::default() }
+    }
+
     /// A success for which nothing ran.
     pub(crate) fn new(state: Box<dyn State>) -> Self {
         Self {
@@ -560,6 +617,8 @@ impl CallResult {
             interrupted: None,
             fuel_used: 0,
             took: Stopwatch::start().stop(),
+            nested: Vec::new(),
+            memory_bytes: 0,
             trap_detail: None,
             panic: None,
             metadata: Vec::new(),

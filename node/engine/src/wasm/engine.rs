@@ -4,6 +4,9 @@
 //! module twice). Commands, queries, start-up runs and streams, which wait for their clients, have
 //! slots of their own ([`Slots`]), so that queries never delay commands, and the pool of instances
 //! is never exhausted. A free slot can keep an instance for the next call ([`super::reuse`]).
+//!
+//! Callees have slots for each depth. So a call that holds a slot waits only for a deeper one, and
+//! the deepest calls wait for nothing: there is no deadlock. A callee never waits for a client.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -22,6 +25,7 @@ use wasmtime::{
 use super::cache::Cache;
 use super::host;
 use super::module::Compiled;
+use super::nested::MODULES_MAX;
 use super::outcome::HostFault;
 use super::reuse::Idle;
 use super::run::Run;
@@ -34,6 +38,8 @@ pub(super) const TABLE_ELEMENTS_MAX: usize = 10_000;
 /// Only one thread applies commands. The other slots keep instances of other modules, and allow an
 /// operator's dry run at the same time.
 const COMMAND_SLOTS: u32 = 8;
+/// The same for the callees of commands, at each depth. Those of queries have at least as many.
+const CALLEE_SLOTS: u32 = 4;
 /// Modules are loaded rarely, and one after the other.
 const START_UP_SLOTS: u32 = 1;
 /// Compiled modules kept for the next `Module::load` of the same bytes.
@@ -66,6 +72,8 @@ pub(super) struct Shared {
     pub(super) streams: Slots,
     /// For streams that are called again.
     pub(super) live: Slots,
+    pub(super) command_callees: [Slots; MODULES_MAX - 1],
+    pub(super) query_callees: [Slots; MODULES_MAX - 1],
     pub(super) start_ups: Slots,
     /// Of the methods of what is loaded.
     pub(super) meters: ByMethod<RunMeter>,
@@ -97,7 +105,10 @@ impl Engine {
         change: impl FnOnce(&mut Config),
     ) -> Result<Self, HostFault> {
         let others = COMMAND_SLOTS + START_UP_SLOTS + STREAMS_MAX + LIVE_CALLS_MAX;
-        let slots = query_slots.saturating_add(others);
+        let query_callees = query_slots.saturating_add(LIVE_CALLS_MAX).max(CALLEE_SLOTS);
+        let callees =
+            query_callees.saturating_add(CALLEE_SLOTS).saturating_mul(MODULES_MAX as u32 - 1);
+        let slots = query_slots.saturating_add(others).saturating_add(callees);
         let fault = |error: wasmtime::Error| {
             HostFault(format!("the wasm engine cannot be set up: {error:#}"))
         };
@@ -112,6 +123,8 @@ impl Engine {
             queries: Slots::new(query_slots),
             streams: Slots::new(STREAMS_MAX),
             live: Slots::new(LIVE_CALLS_MAX),
+            command_callees: std::array::from_fn(|_| Slots::new(CALLEE_SLOTS)),
+            query_callees: std::array::from_fn(|_| Slots::new(query_callees)),
             start_ups: Slots::new(START_UP_SLOTS),
             meters: ByMethod::default(),
             cache: OnceLock::new(),

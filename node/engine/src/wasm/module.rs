@@ -22,12 +22,14 @@ use super::reuse::InitialMemory;
 use super::run::Run;
 use super::stack;
 use super::thread::on_a_deep_stack;
-use crate::command::{CONFIG_APPLY_VERSION, METADATA_APPLY_VERSION, TASKS_APPLY_VERSION};
+use crate::command::{
+    CONFIG_APPLY_VERSION, EFFECTS_APPLY_VERSION, METADATA_APPLY_VERSION, TASKS_APPLY_VERSION,
+};
 use crate::measure::RunMeter;
 
 /// Imports that came after version 1 of the host's semantics, with their version. New ones need a
 /// new version.
-const LATER_IMPORTS: [(&str, u32); 20] = [
+const LATER_IMPORTS: [(&str, u32); 23] = [
     ("caller", 2),
     ("alarm", 2),
     ("running", 2),
@@ -48,6 +50,9 @@ const LATER_IMPORTS: [(&str, u32); 20] = [
     ("members", CONFIG_APPLY_VERSION),
     ("elected", CONFIG_APPLY_VERSION),
     ("restored", CONFIG_APPLY_VERSION),
+    ("invoke", EFFECTS_APPLY_VERSION),
+    ("origin", EFFECTS_APPLY_VERSION),
+    ("send", EFFECTS_APPLY_VERSION),
 ];
 
 /// A checked, instrumented and compiled module. Cheap to clone.
@@ -96,6 +101,12 @@ impl Method {
     pub fn collects(&self) -> bool {
         self.client_streaming && !self.descriptor.is_server_streaming()
     }
+
+    fn has_wait_option(&self) -> bool {
+        let options = self.descriptor.options();
+        let own = options.extensions().find(|(of, _)| of.full_name() == "balsa_v1.method");
+        own.and_then(|(_, own)| own.as_message()).is_some_and(|own| own.has_field_by_name("wait"))
+    }
 }
 
 /// What loading makes of a module's bytes.
@@ -113,6 +124,8 @@ pub(super) struct Compiled {
     pub(super) instance: InstancePre<Run>,
     pub(super) initial_memory: InitialMemory,
     imports: Imports,
+    /// For each method, whether it has the option `wait`.
+    waits: Vec<bool>,
     request_metadata: Vec<String>,
     apply_version: u32,
     /// The fuel that the log last warned of, by export.
@@ -127,6 +140,8 @@ struct Imports {
     backfill: bool,
     set_metadata: bool,
     config: bool,
+    invoke: bool,
+    send: bool,
 }
 
 impl Module {
@@ -221,7 +236,27 @@ impl Module {
 
     /// Whether its alarm runs one of many tasks, and is to be told if that fails.
     pub fn has_tasks(&self) -> bool {
-        let export = self.compiled.instance.module().get_export("balsa_alarm_failed");
+        self.takes_input(Export::AlarmFailed)
+    }
+
+    /// Whether it can call other modules.
+    pub fn invokes(&self) -> bool {
+        self.compiled.imports.invoke
+    }
+
+    /// Whether it can ask for effects.
+    pub fn sends(&self) -> bool {
+        self.compiled.imports.send
+    }
+
+    /// Whether it can be told their answers.
+    pub fn takes_answers(&self) -> bool {
+        self.takes_input(Export::Answer)
+    }
+
+    /// Whether it has `export`, with the length of an input as its parameter.
+    fn takes_input(&self, export: Export) -> bool {
+        let export = self.compiled.instance.module().get_export(export.name());
         let Some(ExternType::Func(function)) = export else { return false };
         let expected = FuncType::new(function.engine(), [ValType::I32], [ValType::I32]);
         FuncType::eq(&function, &expected)
@@ -292,6 +327,11 @@ impl Module {
         &self.compiled.meters[method.index as usize]
     }
 
+    /// Whether the node lets the clients of `method` wait after it has run.
+    pub(crate) fn lets_wait(&self, method: &Method) -> bool {
+        self.compiled.waits[method.index as usize]
+    }
+
     /// Its protobuf types and services.
     pub fn descriptors(&self) -> &DescriptorPool {
         &self.compiled.descriptors
@@ -319,6 +359,7 @@ impl Compiled {
         let does_import = |name: &str| imports.contains(&format!("{ABI}.{name}"));
         let [alarm, running, elected, backfill, set_metadata, config] =
             ["alarm", "running", "elected", "backfill", "set_metadata", "config"].map(does_import);
+        let [invoke, send] = ["invoke", "send"].map(does_import);
         // Older nodes accept any names in a module that cannot read them.
         let request_metadata =
             if does_import("metadata") { declared(&metadata)? } else { Vec::new() };
@@ -360,6 +401,7 @@ impl Compiled {
             hash,
             size,
             declaration: metadata.declared().and_then(Result::ok),
+            waits: methods.iter().map(|method| has_options && method.has_wait_option()).collect(),
             metadata,
             methods,
             meters,
@@ -367,7 +409,16 @@ impl Compiled {
             descriptors,
             instance,
             initial_memory,
-            imports: Imports { alarm, running, elected, backfill, set_metadata, config },
+            imports: Imports {
+                alarm,
+                running,
+                elected,
+                backfill,
+                set_metadata,
+                config,
+                invoke,
+                send,
+            },
             request_metadata,
             apply_version,
             warned_fuel: Mutex::default(),

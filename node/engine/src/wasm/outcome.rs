@@ -9,14 +9,15 @@ use wasmtime::{Trap, WasmBacktrace};
 
 use super::call::DETAIL_BYTES_MAX;
 use super::stack;
-use crate::command::{GuestStatus, Outcome, TrapClass};
+use crate::command::{GuestStatus, Outcome, Refusal, TrapClass};
 
 /// Prefixes of functions of Rust's libraries and the SDK, which backtraces leave out.
 const LIBRARIES: [&str; 8] =
     ["core::", "std::", "alloc::", "hashbrown::", "prost::", "bytes::", "balsa_sdk::", "__"];
 /// Others that they leave out: exports, and the panic functions of older compilers.
-const GLUE: [&str; 7] = [
+const GLUE: [&str; 8] = [
     "balsa_call",
+    "balsa_answer",
     "balsa_alarm",
     "balsa_backfill",
     "balsa_init",
@@ -35,10 +36,18 @@ pub struct HostFault(pub String);
 
 /// Why a host function does not return to the guest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum HostError {
-    /// The guest did what it must not; `detail` says what, for its author.
+pub enum HostError {
+    /// The guest did what it must not.
     #[error("{detail}")]
-    Trap { class: TrapClass, detail: String },
+    Trap {
+        /// The same on all nodes.
+        class: TrapClass,
+        /// What it did, for its author.
+        detail: String,
+    },
+    /// A module that the guest calls cannot run now. The text names it.
+    #[error("{1}")]
+    Refused(Refusal, String),
     /// The host failed.
     #[error(transparent)]
     Fault(#[from] HostFault),
@@ -63,7 +72,7 @@ pub enum Interrupted {
 
 impl HostError {
     /// A trap of `class`. The text is made on this path only, which ends the call.
-    pub(super) fn trap(class: TrapClass, detail: impl Into<String>) -> Self {
+    pub(crate) fn trap(class: TrapClass, detail: impl Into<String>) -> Self {
         Self::Trap { class, detail: detail.into() }
     }
 }
@@ -193,7 +202,7 @@ mod tests {
     fn class(trap: Trap, denied: Option<&str>, stack_spent: bool) -> Option<TrapClass> {
         match from_trap(trap, denied, stack_spent) {
             HostError::Trap { class, .. } => Some(class),
-            HostError::Fault(_) | HostError::Interrupted(_) => None,
+            _ => None,
         }
     }
 

@@ -27,6 +27,7 @@ impl Parts {
     pub(super) fn add(&mut self, part: &[u8], call: &Call) -> Result<bool, HostError> {
         let (before, len) = (self.bytes.len(), self.bytes.len() + part.len());
         let (max, limit) = match call.access {
+            _ if call.nesting.is_some() => (RESULT_BYTES_MAX, "the limit between modules"),
             Access::Write { .. } if call.response_bytes > COMMAND_RESPONSE_BYTES_MAX => {
                 (COMMAND_RESPONSE_BYTES_MAX, "the limit of a command")
             }

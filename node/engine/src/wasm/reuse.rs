@@ -35,8 +35,27 @@ const MEMORY_BYTES_MAX: usize = 1024 * 1024;
 const WRITTEN_PAGES_MAX: usize = 48;
 
 thread_local! {
-    /// The number of this thread's page faults, when [`has_faulted`] was last called.
+    /// The number of this thread's page faults, when they were last counted.
     static FAULTS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// No more page faults than this thread has had. A call takes it at its start, since the reset of
+/// a callee counts them again.
+#[derive(Clone, Copy)]
+pub(super) struct Faults(u64);
+
+impl Faults {
+    pub(super) fn last_counted() -> Self {
+        Self(FAULTS.get())
+    }
+
+    /// Whether there have been more since.
+    fn have_grown(self) -> bool {
+        let faults = platform::current().page_faults();
+        FAULTS.set(faults);
+        // An emulated kernel may not count them.
+        faults != self.0 || faults == 0
+    }
 }
 
 /// The memory of a new instance of a module. `None` if its instances are not reused.
@@ -150,10 +169,11 @@ impl Idle {
         mut store: Store<Run>,
         mut entry: Entry,
         module: &Arc<Compiled>,
+        faults: Faults,
     ) -> Option<Self> {
         let initial = module.initial_memory.0.as_ref().filter(|_| !entry.globals.is_empty())?;
         let memory = entry.memory.data_mut(&mut store);
-        if memory.len() != initial.len() || !reset(memory, initial, &mut entry.written) {
+        if memory.len() != initial.len() || !reset(memory, initial, &mut entry.written, faults) {
             return None;
         }
         debug_assert!(
@@ -186,8 +206,13 @@ impl Idle {
 
 /// Gives the pages that were ever `written` their `initial` contents, unless there are too many or
 /// the kernel does not list them. An emulated one may list none.
-fn reset(memory: &mut [u8], initial: &[u8], written: &mut Vec<Range<usize>>) -> bool {
-    if has_faulted() || written.is_empty() {
+fn reset(
+    memory: &mut [u8],
+    initial: &[u8],
+    written: &mut Vec<Range<usize>>,
+    faults: Faults,
+) -> bool {
+    if faults.have_grown() || written.is_empty() {
         *written = platform::current().written_pages(memory).unwrap_or_default();
     }
     if !(1..=WRITTEN_PAGES_MAX).contains(&written.len()) {
@@ -197,11 +222,4 @@ fn reset(memory: &mut [u8], initial: &[u8], written: &mut Vec<Range<usize>>) -> 
         memory[page.clone()].copy_from_slice(&initial[page]);
     }
     true
-}
-
-/// Whether this thread has had a page fault since the last call of this function.
-fn has_faulted() -> bool {
-    let faults = platform::current().page_faults();
-    // An emulated kernel may not count them.
-    FAULTS.replace(faults) != faults || faults == 0
 }

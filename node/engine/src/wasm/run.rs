@@ -52,6 +52,7 @@ impl Run {
     pub(super) fn new(call: Call, state: Box<dyn State>) -> Self {
         // What a module keeps of a stream stays until it keeps something else.
         let kept = call.resumed.as_ref().map(|resumed| resumed.kept.clone()).unwrap_or_default();
+        let bytes = call.nesting.as_ref().map_or(0, |nesting| nesting.written_bytes);
         Self {
             call,
             state,
@@ -62,7 +63,7 @@ impl Run {
             unread: Vec::new(),
             random: None,
             logs: Logs::default(),
-            written: Written::default(),
+            written: Written { bytes, ..Written::default() },
             metadata: Vec::new(),
             refuelled: 0,
             waits: Waits { kept, ..Waits::default() },
@@ -99,9 +100,11 @@ impl Run {
             return Ok(());
         };
         let remedy = match self.call.export {
-            Export::Call(_) | Export::Alarm | Export::AlarmFailed | Export::Backfill => {
-                "write less in one command, or raise limits.command_write_bytes"
-            }
+            Export::Call(_)
+            | Export::Alarm
+            | Export::AlarmFailed
+            | Export::Answer
+            | Export::Backfill => "write less in one command, or raise limits.command_write_bytes",
             Export::Init | Export::Migrate | Export::Configure => {
                 "change the rest when it is next read, by a version in each value, or raise \
                  limits.migrate_writes and limits.migrate_bytes"

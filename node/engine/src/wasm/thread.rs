@@ -12,12 +12,15 @@ use std::cell::Cell;
 use std::io;
 use std::thread::{self, Builder, JoinHandle};
 
+use super::nested::MODULES_MAX;
 use super::outcome::HostFault;
 
 /// Of this, the frames of a module may take all: see `stack.rs`.
 pub(super) const MODULE_BYTES: usize = 64 * 1024 * 1024;
 /// And this is for the host's frames, above and below.
 const HOST_BYTES: usize = 16 * 1024 * 1024;
+/// And this is for the modules that wait for a callee, each with 8 MiB at worst.
+const CALLERS_BYTES: usize = (MODULES_MAX - 1) * 8 * 1024 * 1024;
 
 thread_local! {
     static IS_DEEP: Cell<bool> = const { Cell::new(false) };
@@ -43,7 +46,7 @@ pub fn on_a_deep_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Ho
 }
 
 fn builder(name: &str) -> Builder {
-    Builder::new().name(name.to_owned()).stack_size(MODULE_BYTES + HOST_BYTES)
+    Builder::new().name(name.to_owned()).stack_size(MODULE_BYTES + HOST_BYTES + CALLERS_BYTES)
 }
 
 fn deep<T>(work: impl FnOnce() -> T) -> T {

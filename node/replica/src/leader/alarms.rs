@@ -115,7 +115,9 @@ impl Alarms {
             Outcome::Ok(_) => ("ok", None),
             Outcome::Status(status) => ("status", Some(status.message)),
             Outcome::Trap(class) => (class.name(), Some(class.to_string())),
-            Outcome::Refused(refusal) => ("refused", Some(refusal.to_string())),
+            Outcome::Refused(refusal) => {
+                ("refused", reply.trap_detail.or(Some(refusal.to_string())))
+            }
         };
         if let Some(why) = why {
             tracing::warn!(

@@ -15,7 +15,7 @@ use crate::service::{Execute, Result, ServiceError};
 pub(crate) fn executed(reply: Reply) -> Result<Executed> {
     let Reply { index, outcome, replayed, trap_detail, .. } = reply;
     let (outcome, metadata) = with_metadata(outcome)?;
-    Ok(Executed { index, outcome, replayed, trap_detail, metadata })
+    Ok(Executed { replayed, trap_detail, metadata, ..Executed::new(index, outcome) })
 }
 
 /// The result of a forwarded command, from the leader's response.
@@ -50,7 +50,7 @@ impl From<Execute> for pb::Call {
         let Execute { method, request, key, caller, claims, metadata, canonical_hash, .. } =
             command;
         let key = key.unwrap_or_default();
-        Self { method, request, key, caller, claims, metadata, canonical_hash, turn: None }
+        Self { method, request, key, caller, claims, metadata, canonical_hash, ..Self::default() }
     }
 }
 

@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 use balsa_consensus::cluster::{Leader, LeaderTerm, Proposal};
 use balsa_consensus::raft::peers::Purpose;
 use balsa_engine::command::{Executed, Outcome, Refusal, Reply, TURNS_APPLY_VERSION};
+use balsa_protocol::command::Turn;
 use balsa_protocol::command::command::Kind;
-use balsa_protocol::command::{Call, Turn};
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::limits::STREAMED_COMMANDS_MAX;
 use balsa_protocol::peer;
@@ -263,7 +263,7 @@ impl Pipeline {
             self.error = Some(error);
             return;
         }
-        let mut call = Call::from(command);
+        let mut call = writes.call_of(command);
         if !call.key.is_empty() {
             let before = std::mem::replace(&mut self.last_key, call.key.clone());
             // If none is under way, all have succeeded, and their keys may have expired since.
@@ -321,12 +321,15 @@ fn in_order(outcomes: impl Stream<Item = Result<Executed>> + Send + 'static) -> 
 /// Whether this end of a stream tells its client to go on after the last response, which is right
 /// only if no later command was applied.
 fn invites_retry(result: &Result<Executed>) -> bool {
-    use Refusal::{Backfilling, KeysFull, LacksMetadata, NotACommand, OutOfTurn};
+    use Refusal::{
+        Backfilling, CalleeMissing, KeysFull, LacksMetadata, NotACommand, OutOfTurn, OutboxFull,
+    };
     match result {
         Ok(done) => {
             matches!(
                 done.outcome,
                 Outcome::Refused(Backfilling | KeysFull | LacksMetadata | NotACommand | OutOfTurn)
+                    | Outcome::Refused(CalleeMissing | OutboxFull)
             )
         }
         Err(error) => *error != ServiceError::OutcomeUnknown,

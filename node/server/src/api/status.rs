@@ -99,7 +99,7 @@ impl From<Full> for Status {
 
 /// The message and the metadata of a success, or the status of any other outcome.
 fn outcome(executed: Executed) -> Result<(Bytes, Vec<Metadatum>), Status> {
-    let Executed { index, outcome, replayed, trap_detail, metadata } = executed;
+    let Executed { index, outcome, replayed, trap_detail, metadata, .. } = executed;
     let mut status = match outcome {
         Outcome::Ok(message) => return Ok((message, metadata)),
         Outcome::Status(guest) => of_guest(guest),
@@ -151,6 +151,13 @@ fn of_refusal(refusal: Refusal, detail: Option<String>) -> Status {
         (Refusal::QuotaExceeded, Some(detail)) => detail,
         // The module's own words.
         (Refusal::Backfilling, Some(detail)) => format!("{}; retry later", clip(&detail)),
+        (
+            Refusal::CalleeMissing
+            | Refusal::CalleeNotAllowed
+            | Refusal::TargetNotAllowed
+            | Refusal::OutboxFull,
+            Some(detail),
+        ) => clip(&detail),
         _ => refusal.to_string(),
     };
     match reason_of_refusal(refusal) {
@@ -176,6 +183,10 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         Refusal::DiskFull => Reason::DiskFull,
         Refusal::NotAllowed => Reason::NotAllowed,
         Refusal::Backfilling => Reason::Backfilling,
+        Refusal::CalleeMissing => Reason::CalleeMissing,
+        Refusal::CalleeNotAllowed => Reason::CalleeNotAllowed,
+        Refusal::TargetNotAllowed => Reason::TargetNotAllowed,
+        Refusal::OutboxFull => Reason::OutboxFull,
         _ => return None,
     })
 }
@@ -273,6 +284,10 @@ mod tests {
             (Refusal::DiskFull, Code::ResourceExhausted, Reason::DiskFull),
             (Refusal::NotAllowed, Code::PermissionDenied, Reason::NotAllowed),
             (Refusal::Backfilling, Code::Unavailable, Reason::Backfilling),
+            (Refusal::CalleeMissing, Code::Unavailable, Reason::CalleeMissing),
+            (Refusal::CalleeNotAllowed, Code::FailedPrecondition, Reason::CalleeNotAllowed),
+            (Refusal::TargetNotAllowed, Code::FailedPrecondition, Reason::TargetNotAllowed),
+            (Refusal::OutboxFull, Code::ResourceExhausted, Reason::OutboxFull),
         ];
         for refusal in Refusal::all() {
             let of_call = of_calls.iter().find(|(of_call, ..)| *of_call == refusal);

@@ -126,7 +126,7 @@ fn calls_trap_where_they_do_on_a_node() {
 
     host.fake("b", READ, |ctx, ()| Ok(ctx.node().id));
     assert_eq!(host.read(|ctx| call(ctx, READ, &())), Ok(1));
-    assert!(trap(|| host.change(|ctx| call(ctx, READ, &()))).contains("only a query"));
+    assert_eq!(host.change(|ctx| call(ctx, READ, &())), Ok(0));
 }
 
 #[test]

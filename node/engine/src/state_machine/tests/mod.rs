@@ -1,13 +1,18 @@
 //! Tests of the whole state machine: golden scripts, replay, crashes, snapshots.
 
 mod alarms;
+mod answers;
 mod backfills;
+mod calls;
 mod collections;
 mod crash;
 mod damage;
+mod effects;
 mod elections;
 mod harness;
 mod keys;
+mod languages;
+mod outbox;
 mod own_limits;
 mod packs;
 mod policy;

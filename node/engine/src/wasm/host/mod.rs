@@ -8,7 +8,9 @@
 //! `APPLY_VERSION`.
 
 mod alarm;
+mod effect;
 pub(super) mod headers;
+mod invoke;
 mod live;
 pub(super) mod log;
 mod node;
@@ -19,7 +21,7 @@ use std::time::Instant;
 
 use wasmtime::{AsContextMut, Caller, Extern, Linker};
 
-use super::call::Access;
+use super::call::{Access, Export};
 use super::outcome::{HostError, Interrupted};
 use super::run::Run;
 use crate::command::TrapClass;
@@ -62,7 +64,15 @@ pub(super) mod cost {
     /// As much as a `put`: both become a row.
     pub(super) const ALARM: Cost = cost(2_000, 0, 0);
     pub(super) const BACKFILL: Cost = cost(2_000, 2, 0);
+    /// An effect is checked, and becomes a row that is counted, read and deleted.
+    pub(super) const SEND: Cost = cost(10_000, 4, 0);
     pub(super) const CALLER: Cost = cost(100, 1, 0);
+    /// The callee's instance is made or reset.
+    pub(super) const INVOKE: Cost = cost(10_000, 1, 0);
+    /// Its pages are reset for each call, and those of a large one are mapped anew.
+    pub(super) fn callee_memory(bytes: u64) -> u64 {
+        bytes / 16 + bytes.saturating_sub(1024 * 1024) / 4
+    }
     pub(super) const NODE: Cost = cost(500, 0, 0);
     /// It asks the file system for free space.
     pub(super) const MEMBERS: Cost = cost(20_000, 0, 0);
@@ -83,7 +93,9 @@ pub(super) fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<Run>>
     let mut linker = Linker::new(engine);
     state::link(&mut linker)?;
     alarm::link(&mut linker)?;
+    effect::link(&mut linker)?;
     headers::link(&mut linker)?;
+    invoke::link(&mut linker)?;
     live::link(&mut linker)?;
     log::link(&mut linker)?;
     node::link(&mut linker)?;
@@ -161,6 +173,18 @@ impl Guest<'_> {
         Err(bad_host_call(
             "input, output and state are there during balsa_call only, not in constructors",
         ))
+    }
+
+    /// Refuses an import that reaches beyond the module, unless the module serves. An activation
+    /// and a backfill must not depend on anything else.
+    fn may_reach(&self, import: &str) -> Result<(), HostError> {
+        match self.run.call.export {
+            Export::Call(_) | Export::Alarm | Export::AlarmFailed | Export::Answer => Ok(()),
+            export @ (Export::Init | Export::Migrate | Export::Configure | Export::Backfill) => {
+                let name = export.name();
+                Err(bad_host_call(format!("{import}: {name} cannot call this; an alarm can")))
+            }
+        }
     }
 
     /// Gives the call all of its fuel again.

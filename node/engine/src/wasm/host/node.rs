@@ -28,6 +28,7 @@ fn tell(
 ) -> Result<u32, HostError> {
     guest.begun()?;
     guest.meter.charge(cost.call)?;
+    // A query that a command has called has no surroundings, and so gets the same on all nodes.
     if let Access::Write { .. } = guest.run.call.access {
         return Err(bad_host_call("only a query can ask about its node: a command runs on all"));
     }

@@ -199,7 +199,10 @@ fn append(guest: &mut Guest<'_>, from: Span) -> Result<(), HostError> {
     let part = from.of(guest.memory)?;
     guest.run.flush()?;
     let is_step = guest.run.parts.add(part, &guest.run.call)?;
-    if is_step && matches!(guest.run.call.access, Access::Read { .. }) {
+    if is_step
+        && guest.run.call.nesting.is_none()
+        && matches!(guest.run.call.access, Access::Read { .. })
+    {
         guest.refuel();
     }
     Ok(())
@@ -224,7 +227,12 @@ fn is_key(key: &[u8]) -> bool {
 
 /// Hands a result over, or keeps it when the guest's buffer is too small; in both ways its length
 /// is the answer.
-fn deliver(guest: &mut Guest<'_>, result: Vec<u8>, buf: Span, byte: u64) -> Result<i64, HostError> {
+pub(super) fn deliver(
+    guest: &mut Guest<'_>,
+    result: Vec<u8>,
+    buf: Span,
+    byte: u64,
+) -> Result<i64, HostError> {
     let len = result.len();
     guest.meter.charge(byte * len as u64)?;
     match buf.of_mut(guest.memory)?.get_mut(..len) {

@@ -1,0 +1,112 @@
+//! Runs a module that serves, and decides whether its writes stay.
+
+use std::collections::BTreeSet;
+
+use super::calls::Calls;
+use super::{ActiveModule, StateMachine, tasks};
+use crate::command::{Outcome, Refusal, TASKS_APPLY_VERSION};
+use crate::fail_point::FailPoint;
+use crate::storage::keys;
+use crate::wasm::{Call, CallResult, Export, HostFault};
+
+/// What a module may add beyond its quota for a task that has failed. Otherwise that one would hold
+/// up the others, also those that delete.
+const SET_ASIDE_BYTES: i64 = 4096;
+
+/// Why the writes of a call must not stay, perhaps with a text.
+type Refused = Option<(Refusal, Option<String>)>;
+
+/// The circumstances of a command, an alarm, a step of a backfill, or the handler of an answer.
+#[derive(Clone, Copy)]
+pub(super) struct Job<'a> {
+    pub(super) name: &'a str,
+    pub(super) active: &'a ActiveModule,
+    /// For the log: a path, or what else it runs for.
+    pub(super) method: &'a str,
+    /// No disk is full.
+    pub(super) may_grow: bool,
+    /// An earlier attempt wrote nothing, and its client may have got that reply.
+    pub(super) ran_before: bool,
+    /// The trace that its effects continue. Empty: none.
+    pub(super) traceparent: &'a str,
+}
+
+impl StateMachine {
+    /// Runs `call`, with its callees. If it succeeds, their writes, alarms and effects are left in
+    /// the transaction. Otherwise all of the transaction is rolled back.
+    pub(super) fn execute(
+        &mut self,
+        job: Job<'_>,
+        mut call: Call,
+    ) -> Result<CallResult, HostFault> {
+        let (Job { name, active, may_grow, .. }, export) = (job, call.export);
+        call.situation = self.view.situation(&self.txn, name, active.limits.max_bytes, may_grow)?;
+        call.config.clone_from(&active.config);
+        let calls = self.view.connect(name, active, &mut call, may_grow);
+        let mut result = self.run(name, job.method, &active.module, call)?;
+        // Its view would keep the rows that the next merge replaces.
+        result.state = Box::new(());
+        let tally = calls.map(Calls::finish).unwrap_or_default();
+        result.nested = tally.nested;
+        if let Some((refusal, detail)) = self.settle(job, export, &mut result, &tally.writers)? {
+            self.txn.roll_back();
+            (result.outcome, result.trap_detail) = (Outcome::Refused(refusal), detail);
+        }
+        Ok(result)
+    }
+
+    /// Stores the effects of a call, and charges each module for its writes.
+    fn settle(
+        &mut self,
+        job: Job<'_>,
+        export: Export,
+        result: &mut CallResult,
+        callees: &BTreeSet<String>,
+    ) -> Result<Refused, HostFault> {
+        if !matches!(result.outcome, Outcome::Ok(_)) && !FailPoint::EffectOfFailure.is_on() {
+            let can_wait = matches!(export, Export::Call(_) | Export::Answer)
+                && self.view.progress.apply_version() >= TASKS_APPLY_VERSION;
+            let why = tasks::waits_for_index(&result.outcome).filter(|_| can_wait);
+            return Ok(why.map(|why| (Refusal::Backfilling, Some(why))));
+        }
+        result.written.sign(job.name);
+        let effects = std::mem::take(&mut result.written.effects);
+        if let Some(refused) = self.store_effects(effects, job, export)? {
+            return Ok(Some(refused));
+        }
+        if !self.txn.has_written() {
+            return Ok(None);
+        }
+        if job.ran_before {
+            return Ok(Some((Refusal::ReplyTooLarge, None)));
+        }
+        for name in callees {
+            let quota = self.view.registry.get(name).and_then(|callee| callee.limits.max_bytes);
+            if let Some(refused) = self.charge(name, quota, job.may_grow)? {
+                return Ok(Some(refused));
+            }
+        }
+        let is_exempt = export == Export::AlarmFailed && self.growth(job.name)? <= SET_ASIDE_BYTES;
+        let quota = job.active.limits.max_bytes.map(|max| if is_exempt { u64::MAX } else { max });
+        self.charge(job.name, quota, job.may_grow)
+    }
+
+    fn charge(
+        &mut self,
+        name: &str,
+        quota: Option<u64>,
+        may_grow: bool,
+    ) -> Result<Refused, HostFault> {
+        if !may_grow && self.growth(name)? > 0 {
+            return Ok(Some((Refusal::DiskFull, None)));
+        }
+        let exceeded = self.charge_quota(name, quota)?;
+        Ok(exceeded.map(|detail| (Refusal::QuotaExceeded, Some(detail))))
+    }
+
+    /// By how many bytes the running command has enlarged the state of a module.
+    fn growth(&self, name: &str) -> Result<i64, HostFault> {
+        let prefix = keys::state_prefix(name);
+        Ok(self.txn.growth(&prefix, keys::after_prefix(&prefix).as_deref(), prefix.len())?)
+    }
+}
