@@ -505,6 +505,7 @@ fn a_certificate_cannot_pretend_to_be_another_kind_of_caller() {
     };
     assert_eq!(name("alice", &[]).as_deref(), Some("cert:alice"));
     assert_eq!(name("alice", &["spiffe://a/b", "spiffe://c"]).as_deref(), Some("spiffe://a/b"));
+    assert_eq!(name("module:shop", &["module:shop"]).as_deref(), Some("cert:module:shop"));
     assert_eq!(name("alice", &["token:ci", "jwt:x", "cert:bob"]).as_deref(), Some("cert:alice"));
     assert_eq!(name("alice\nteller", &[]), None);
     assert_eq!(name("alice", &["spiffe://a\nteller"]).as_deref(), Some("cert:alice"));

@@ -82,9 +82,11 @@ impl Config {
             ("jwt", _) if self.issuers.is_empty() => "there is no [[issuer]]".into(),
             ("jwt", _) => return None,
             (_, name) if name.ends_with('*') => "`who` has no patterns".into(),
+            // It may be one that is pushed.
+            ("module", _) => return None,
             (kind, name) if !["cert", "urn"].contains(&kind) && !name.starts_with("//") => {
-                "only a certificate with this URI has that name; others begin with cert:, token: \
-                 or jwt:"
+                "only a certificate with this URI has that name; others begin with cert:, token:, \
+                 jwt: or module:"
                     .into()
             }
             _ if [self.tls.clients, self.tls.peers] == [Mode::Off; 2] => {
