@@ -2,9 +2,12 @@
 //!
 //! Files only propose changes. The leader carries out what more than half of the voters agree on.
 
-use std::collections::BTreeMap;
+mod targets;
 
-use balsa_engine::command::CLAIMS_APPLY_VERSION;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use balsa_engine::command::{CLAIMS_APPLY_VERSION, EFFECTS_APPLY_VERSION};
 use balsa_protocol::admin::DesiredState;
 use balsa_protocol::command::{Limits, Policy, Rule};
 use balsa_protocol::ids::ModuleHash;
@@ -12,6 +15,11 @@ use balsa_tls::Mode;
 use bytes::Bytes;
 use prost::Message;
 use tracing::Level;
+
+use crate::target::Endpoint;
+
+/// By the name of each target: its endpoint, or why this node has none.
+pub type Endpoints = BTreeMap<String, Result<Arc<Endpoint>, String>>;
 
 /// The configuration and module files of this node.
 #[derive(Debug, Clone, PartialEq)]
@@ -24,6 +32,8 @@ pub struct FileState {
     pub restart_for: Vec<String>,
     /// The issuers whose keys come from a URL.
     pub issuers: Vec<IssuerState>,
+    /// The URLs and secrets of the targets.
+    pub targets: Endpoints,
     /// The TLS on the client port.
     pub clients: Mode,
     /// Whether other machines can reach the client port, or a peer port that does not require TLS.
@@ -75,6 +85,7 @@ impl FileState {
             problems: Vec::new(),
             restart_for: Vec::new(),
             issuers: Vec::new(),
+            targets: Endpoints::new(),
             clients: Mode::Off,
             is_reachable: false,
             level,
@@ -132,7 +143,8 @@ pub fn next_policy(
     if files.len() <= voters / 2 {
         return None;
     }
-    let agreed = majority(files.iter(), voters, |policy| policy.encode_to_vec());
+    let access = |it: &&Policy| Policy { targets: Vec::new(), ..(*it).clone() }.encode_to_vec();
+    let agreed = majority(files.iter(), voters, access);
     let mut next = agreed.cloned().unwrap_or_else(|| {
         // Files that differ can still agree on what they revoke.
         let stays = |is_in: &dyn Fn(&Policy) -> bool| {
@@ -149,6 +161,8 @@ pub fn next_policy(
     if is_closed && next.rules.is_empty() {
         next.rules.push(Rule::default());
     }
+    next.targets = targets::next(in_force, files, voters);
+    next.targets.retain(|_| version >= EFFECTS_APPLY_VERSION);
     Some(next)
 }
 
@@ -192,7 +206,7 @@ mod tests {
         let rule = |who: char| Rule { who: vec![who.into()], ..Rule::default() };
         let token = |name: char| Token { name: name.into(), ..Token::default() };
         let (rules, tokens) = (callers.chars().map(rule), callers.chars().map(token));
-        Policy { rules: rules.collect(), tokens: tokens.collect() }
+        Policy { rules: rules.collect(), tokens: tokens.collect(), targets: Vec::new() }
     }
 
     fn closed() -> Policy {

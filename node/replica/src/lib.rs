@@ -11,7 +11,7 @@
 //! | `base` | Raft, the applied state, the volume, read indexes, whether the node serves |
 //! | `health`, `maintenance` | peers, clocks, digests, stalls, readiness; checkpoints, trimming |
 //! | `write`, `read`, `checks`, `join` | commands; queries; whether a module fits; own membership |
-//! | `leader` | exists for one term: members, modules, alarms, ticks |
+//! | `leader` | exists for one term: members, modules, alarms, effects, ticks |
 //! | `admin` | operators' calls, status, gauges |
 //! | `peer_service` | calls of other nodes |
 //!
@@ -31,11 +31,13 @@ mod read;
 pub mod readiness;
 pub mod service;
 pub mod stream;
+pub mod target;
 #[cfg(test)]
 mod tests;
 mod write;
 
 pub use crate::admin::audit_entry;
+pub use self::leader::queues as effect_queues;
 pub use crate::peer_service::PeerService;
 
 use std::sync::Arc;

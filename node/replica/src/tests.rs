@@ -147,19 +147,20 @@ pub(crate) struct Rig {
     pub(crate) health: Health,
     pub(crate) writes: Arc<Writes>,
     pub(crate) reads: Arc<Reads>,
+    pub(crate) files: watch::Sender<Arc<FileState>>,
     _dir: TempDir,
 }
 
 impl Rig {
     pub(crate) async fn open() -> Self {
         let (dir, fatal) = (tempfile::tempdir().unwrap(), Fatal::default());
-        let (_, files) = watch::channel(Arc::new(FileState::new(tracing::Level::INFO)));
+        let files = watch::Sender::new(Arc::new(FileState::new(tracing::Level::INFO)));
         let mut opened = Opened::open(config(dir.path().into()), &fatal).await.unwrap();
         let live = opened.listen(|view| Live::start(view, &fatal));
-        let base = opened.start(files).await.unwrap();
+        let base = opened.start(files.subscribe()).await.unwrap();
         let health = Health::new(&base);
         let (writes, reads) = (Writes::new(&base, &health), Reads::new(&base, &health, live));
-        Self { base, health, writes, reads, _dir: dir }
+        Self { base, health, writes, reads, files, _dir: dir }
     }
 
     /// The only voter of its cluster, with the modules `board` and `tape`. It logs nothing

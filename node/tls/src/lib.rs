@@ -8,7 +8,7 @@
 //! each other's CA, but no host names, so addresses may change. Clients verify the host name of a
 //! node as usual.
 //!
-//! **Handshakes.** Balsa connects with TLS 1.3. In that version a server verifies the client's
+//! **Handshakes.** Nodes and clients use TLS 1.3. In that version a server verifies the client's
 //! certificate after the client's last message. Clients wait for the result, so that no call is
 //! sent on a connection that the server refuses. Handshakes run on a thread of their own.
 //! A port accepts TLS 1.2 only if it is given a [`Tls12Suite`].
@@ -23,6 +23,7 @@ mod identity;
 mod presented;
 mod subject;
 mod suite;
+mod target;
 
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ pub use error::Error;
 pub use identity::{Identity, Stream};
 pub use presented::Presented;
 pub use suite::Tls12Suite;
+pub use target::TargetTls;
 
 /// Whether a port uses TLS. The last is the strictest.
 #[derive(

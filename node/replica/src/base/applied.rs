@@ -10,6 +10,13 @@ use tokio::sync::watch;
 
 use crate::service::{Result, ServiceError};
 
+/// What the apply thread announces, as in [`Applied`].
+pub(super) struct Announced {
+    pub(super) published: watch::Receiver<u64>,
+    pub(super) next_alarm: watch::Receiver<u64>,
+    pub(super) effects: watch::Receiver<u64>,
+}
+
 /// Reads the state, and waits for it to reach an index.
 pub(crate) struct Applied {
     reader: Reader,
@@ -17,17 +24,17 @@ pub(crate) struct Applied {
     published: watch::Receiver<u64>,
     /// The log time of the next alarm; 0: none is set.
     next_alarm: watch::Receiver<u64>,
+    /// How many rows have entered the outboxes.
+    effects: watch::Receiver<u64>,
     /// The highest index of a command that this node has answered, and when.
     answered: Mutex<(u64, Instant)>,
 }
 
 impl Applied {
-    pub(super) fn new(
-        reader: Reader,
-        published: watch::Receiver<u64>,
-        next_alarm: watch::Receiver<u64>,
-    ) -> Arc<Self> {
-        Arc::new(Self { reader, published, next_alarm, answered: Mutex::new((0, Instant::now())) })
+    pub(super) fn new(reader: Reader, announced: Announced) -> Arc<Self> {
+        let Announced { published, next_alarm, effects } = announced;
+        let answered = Mutex::new((0, Instant::now()));
+        Arc::new(Self { reader, published, next_alarm, effects, answered })
     }
 
     pub(crate) fn reader(&self) -> &Reader {
@@ -42,6 +49,11 @@ impl Applied {
     /// Changes when another alarm is the next one.
     pub(crate) fn alarms(&self) -> watch::Receiver<u64> {
         self.next_alarm.clone()
+    }
+
+    /// Changes when an outbox gets a row.
+    pub(crate) fn effects(&self) -> watch::Receiver<u64> {
+        self.effects.clone()
     }
 
     pub(crate) fn view(&self) -> Arc<View> {

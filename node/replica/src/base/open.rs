@@ -21,20 +21,22 @@ use balsa_telemetry::metrics::Meters;
 use balsa_telemetry::traces::Traces;
 use tokio::sync::watch;
 
+use super::applied::Announced;
 use super::volume::{code_cache, log_bytes_at_start};
 use crate::base::{Applied, Base, Disks, Files, Lifecycle, Quorum, Volume};
 use crate::desired::FileState;
 
-/// The state machine, the index as of which its state can be read, and when the next alarm is due.
+/// The state machine, and what it announces.
 fn open_state(
     config: &Config,
     engine: Engine,
     disks: &Disks,
     log: &LogHandle,
     fatal: &Fatal,
-) -> Result<(StateMachine, watch::Receiver<u64>, watch::Receiver<u64>), HostFault> {
+) -> Result<(StateMachine, Announced), HostFault> {
     let (publish, published) = watch::channel(0);
     let (alarm, next_alarm) = watch::channel(0);
+    let (entered, effects) = watch::channel(0);
     let publish = Arc::new(publish);
     let on_publish = Arc::clone(&publish);
     let checkpoint_bytes = config.storage.changes_bytes_max();
@@ -50,7 +52,11 @@ fn open_state(
         checkpoint_bytes,
         on_publish: Arc::new(move |view: &View| {
             let alarm_ms = view.next_alarm().map_or(0, |(_, time_ms)| time_ms);
-            for (sender, now) in [(&*on_publish, view.index()), (&alarm, alarm_ms)] {
+            for (sender, now) in [
+                (&*on_publish, view.index()),
+                (&alarm, alarm_ms),
+                (&entered, view.effects_entered()),
+            ] {
                 sender.send_if_modified(|at| std::mem::replace(at, now) != now);
             }
         }),
@@ -78,7 +84,7 @@ fn open_state(
         return Err(HostFault(damage));
     }
     publish.send_replace(machine.progress().index());
-    Ok((machine, published, next_alarm))
+    Ok((machine, Announced { published, next_alarm, effects }))
 }
 
 /// The contents of a data directory.
@@ -90,8 +96,7 @@ pub(crate) struct Opened {
     log_store: LogStore,
     engine: Engine,
     machine: StateMachine,
-    published: watch::Receiver<u64>,
-    next_alarm: watch::Receiver<u64>,
+    announced: Announced,
 }
 
 impl Opened {
@@ -118,8 +123,7 @@ impl Opened {
 
     /// Starts the apply thread and Raft.
     pub(crate) async fn start(self, files: watch::Receiver<Arc<FileState>>) -> Result<Base, Error> {
-        let Self { config, fatal, meta, disks, log_store, machine, published, next_alarm, .. } =
-            self;
+        let Self { config, fatal, meta, disks, log_store, machine, announced, .. } = self;
         let fenced = machine.fence().reason().map_err(HostFault::from)?;
         let (log, reader, receiver) = (log_store.handle(), machine.reader(), machine.receiver());
         let last = log.flushed().map_or(0, |id| id.index);
@@ -146,7 +150,7 @@ impl Opened {
             scrubbed,
             ..Meters::default()
         };
-        let applied = Applied::new(reader, published, next_alarm);
+        let applied = Applied::new(reader, announced);
         let lifecycle = Arc::new(Lifecycle::default());
         if let Some(why) = fenced {
             lifecycle.fence(why);
@@ -172,12 +176,12 @@ impl Opened {
         let query_slots = u32::try_from(config.query_threads).unwrap_or(u32::MAX);
         let engine = Engine::with_cache(query_slots, code_cache(config))?;
         meta.raise_version()?;
-        let (machine, published, next_alarm) =
+        let (machine, announced) =
             open_state(config, engine.clone(), &disks, &log_store.handle(), fatal)?;
         if let Some(bytes) = log_bytes_at_start(config) {
             log_store.shorten(machine.last_applied().map(ToRaft::raft), bytes)?;
         }
         let (config, fatal) = (config.clone(), fatal.clone());
-        Ok(Self { config, fatal, meta, disks, log_store, engine, machine, published, next_alarm })
+        Ok(Self { config, fatal, meta, disks, log_store, engine, machine, announced })
     }
 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use balsa_engine::command::CLAIMS_APPLY_VERSION;
+use balsa_engine::command::{CLAIMS_APPLY_VERSION, EFFECTS_APPLY_VERSION};
 use balsa_protocol::command::{Policy, Rule};
 
 use crate::base::{Applied, Base, Files, Lifecycle};
@@ -87,6 +87,9 @@ impl Rules {
             && self.applied.apply_version() < CLAIMS_APPLY_VERSION
         {
             "an [[allow]] with `issuer` has no effect until all nodes are upgraded"
+        } else if !files.targets.is_empty() && self.applied.apply_version() < EFFECTS_APPLY_VERSION
+        {
+            "a [[target]] cannot be used until all nodes are upgraded"
         } else {
             return None;
         };

@@ -9,8 +9,10 @@ use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 
 use super::alarms::Alarms;
+use super::effects::Effects;
 use super::members::{Members, Turn};
 use super::modules::{Modules, Notes};
+use super::outbox::Outbox;
 use crate::base::{Applied, Base, Lifecycle, start};
 use crate::checks::Checks;
 use crate::health::Health;
@@ -33,6 +35,8 @@ pub(crate) struct Leading {
     term: Arc<Term>,
     members: Arc<Members>,
     modules: Arc<Modules>,
+    effects: Arc<Effects>,
+    outbox: Outbox,
 }
 
 impl Leading {
@@ -54,6 +58,8 @@ impl Leading {
             term: term.clone(),
             members,
             modules,
+            effects: Effects::new(base, health, writes, term),
+            outbox: Outbox::new(base, writes),
         })
     }
 
@@ -63,6 +69,7 @@ impl Leading {
         start!(base.fatal, spawn, self => lead);
         start!(base.fatal, spawn, self.members => reconcile_members);
         start!(base.fatal, spawn, alarms => run_alarms);
+        start!(base.fatal, spawn, self.effects => send_effects);
     }
 
     pub(super) fn term(&self) -> &Arc<Term> {
@@ -77,9 +84,13 @@ impl Leading {
         &self.modules
     }
 
+    pub(crate) fn effects(&self) -> &Effects {
+        &self.effects
+    }
+
     /// Carries out an operator's call.
     pub(super) async fn carry_out(&self, call: Call, stages: &Stages) -> Result<Done> {
-        let (mut names, mut activation) = (Vec::new(), None);
+        let (mut names, mut activation, mut effects, mut changed) = (Vec::new(), None, None, None);
         match call {
             Call::ChangeMember(change) => names.push(self.members.change_members(&change).await?),
             Call::PushModule(push) => {
@@ -87,8 +98,14 @@ impl Leading {
             }
             Call::RetryModules(request) => names = self.modules.retry_modules(&request).await?,
             Call::DropModule(request) => self.modules.drop_module(&request).await?,
+            Call::Effects(request) => {
+                effects = Some(self.outbox.list(request, self.effects()).await?);
+            }
+            Call::ChangeEffects(change) => {
+                changed = Some(self.outbox.change(change, self.effects()).await?);
+            }
         }
-        Ok(Done { names, activation })
+        Ok(Done { names, activation, effects, changed })
     }
 
     /// Applies changes of the files, and advances log time while there are no commands.

@@ -1,12 +1,16 @@
 //! What only a leader does. It exists for one term.
 
 mod alarms;
+mod effects;
 mod leading;
 mod members;
 mod modules;
+mod outbox;
 
 pub(crate) use self::members::versions;
 pub(crate) use self::modules::SEND_TIMEOUT;
+pub use self::outbox::queues;
+pub(crate) use self::outbox::target_status;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

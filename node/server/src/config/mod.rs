@@ -13,6 +13,7 @@ mod mistakes;
 mod nodes;
 mod policy;
 mod settings;
+mod target;
 mod template;
 mod value;
 
@@ -29,6 +30,7 @@ pub use self::issuer::Issuer;
 pub(crate) use self::issuer::{Transport, is_loopback, one_or_more};
 pub(crate) use self::policy::RIGHTS;
 pub use self::settings::{Effect, Error, Settings, Source};
+pub use self::target::Target;
 use balsa_consensus::raft::types::Member;
 use balsa_engine::policy::Policy;
 use balsa_engine::wasm::embedded;
@@ -68,10 +70,12 @@ pub struct Config {
     pub tls: Tls,
     /// `[web]`
     pub web: Web,
-    /// `[[token]]` and `[[allow]]`
+    /// `[[token]]`, `[[allow]]`, and the replicated part of `[[target]]`
     pub policy: Policy,
     /// `[[issuer]]`
     pub issuers: Vec<Issuer>,
+    /// `[[target]]`
+    pub targets: Vec<Target>,
     /// The merged keys, to be shown and compared.
     pub settings: Settings,
 }

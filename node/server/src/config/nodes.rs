@@ -22,7 +22,7 @@ use super::template::Variables;
 use super::value::{GIB, MIB, bytes, number};
 use super::{
     Cluster, Config, Issuer, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft, Settings,
-    Storage, Tls, Web, beside,
+    Storage, Target, Tls, Web, beside, target,
 };
 
 /// Ordinals that names are known for: nodes beyond [`REPLICAS_MAX`] may be added by operators.
@@ -52,6 +52,8 @@ pub(super) struct File {
     rules: Vec<Rule>,
     #[serde(default, rename = "issuer")]
     issuers: Vec<Issuer>,
+    #[serde(default, rename = "target")]
+    targets: Vec<Target>,
 }
 
 /// `[node]`, for all nodes.
@@ -106,6 +108,7 @@ impl File {
         for issuer in &mut self.issuers {
             issuer.resolve(source.path.as_deref())?;
         }
+        let targets = target::resolve(&mut self.targets, source.path.as_deref())?;
         let is_set = |key| settings.origin("tls", key) != DEFAULT;
         (self.tls.has_clients, self.tls.has_peers) = (is_set("clients"), is_set("peers"));
         self.tls.has_mode = self.tls.has_clients || self.tls.has_peers;
@@ -137,7 +140,8 @@ impl File {
             otlp: self.otlp,
             tls: self.tls,
             web: self.web,
-            policy: policy(self.tokens, self.rules)?,
+            policy: policy(self.tokens, self.rules, targets)?,
+            targets: self.targets,
             issuers: self.issuers,
             settings,
         })

@@ -19,7 +19,7 @@ const POLICY_BYTES_MAX: usize = 64 * 1024;
 const TOKEN_PREFIX: &str = "balsa_";
 
 /// What rules can allow operators to do. `*` stands for all of them.
-pub(crate) const RIGHTS: [&str; 3] = ["backup", "modules", "members"];
+pub(crate) const RIGHTS: [&str; 4] = ["backup", "modules", "members", "effects"];
 
 /// `[[token]]`
 #[derive(Deserialize)]
@@ -91,17 +91,22 @@ impl Rule {
 }
 
 /// The policy of these sections. It does not depend on their order.
-pub(super) fn policy(tokens: Vec<Token>, rules: Vec<Rule>) -> Result<Policy, String> {
+pub(super) fn policy(
+    tokens: Vec<Token>,
+    rules: Vec<Rule>,
+    targets: Vec<pb::Target>,
+) -> Result<Policy, String> {
     let token = |Token { name, hash }| pb::Token { name, hash };
     let mut tokens: Vec<_> = tokens.into_iter().map(token).collect();
     tokens.sort_by(|a, b| (&a.name, &a.hash).cmp(&(&b.name, &b.hash)));
     let mut rules = rules.into_iter().map(Rule::check).collect::<Result<Vec<_>, _>>()?;
     rules.sort_by_cached_key(Message::encode_to_vec);
-    let policy = pb::Policy { tokens, rules };
+    let policy = pb::Policy { tokens, rules, targets };
     match policy.encoded_len() {
         0..=POLICY_BYTES_MAX => Ok(policy.into()),
         bytes => Err(format!(
-            "[[token]] and [[allow]] take {bytes} bytes; the limit is {POLICY_BYTES_MAX}"
+            "[[token]], [[allow]] and [[target]] take {bytes} bytes; the limit is \
+             {POLICY_BYTES_MAX}"
         )),
     }
 }
@@ -153,7 +158,8 @@ fn callers<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> 
         let parts = who.split_once(':');
         who == "*" || parts.is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())
     };
-    let expected = "\"cert:NAME\", \"token:NAME\", \"jwt:SUBJECT\", a certificate's URI, or \"*\"";
+    let expected = "\"cert:NAME\", \"token:NAME\", \"jwt:SUBJECT\", \"module:NAME\", \
+                    a certificate's URI, or \"*\"";
     list(from, is_caller, expected)
 }
 
@@ -170,7 +176,7 @@ fn calls<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
 }
 
 fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
-    let expected = "\"backup\", \"modules\", \"members\", or \"*\"";
+    let expected = "\"backup\", \"modules\", \"members\", \"effects\", or \"*\"";
     list(from, |what| what == "*" || RIGHTS.contains(&what), expected)
 }
 

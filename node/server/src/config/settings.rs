@@ -13,7 +13,7 @@ use toml::{Spanned, Table, Value};
 use super::nodes::File;
 use super::policy::{closed, without_tokens};
 use super::value::MIB;
-use super::{Config, beside};
+use super::{Config, beside, target};
 use crate::files::binary;
 
 /// Every key with its default; `docs/configuration.md` has the same text.
@@ -118,7 +118,7 @@ impl Source {
         let wrong = |error: toml::de::Error| {
             let start = error.span().map_or(0, |span| span.start);
             let at = text.bytes().take(start).filter(|byte| *byte == b'\n').count();
-            let line = text.lines().nth(at).unwrap_or_default();
+            let line = target::quote_line(text, at);
             let place = format!("{path}:{}: {line}", at + 1);
             Error::Value { place: without_tokens(&place), problem: without_tokens(error.message()) }
         };
@@ -236,7 +236,7 @@ impl Config {
         let (Settings { source, text, .. }, mut config) = (&self.settings, self.clone());
         let mut new: Table = text::read(source.path.as_ref()?).ok()?.parse().ok()?;
         let (mut valid, wants_rules) = (text.parse::<Table>().ok()?, new.contains_key("allow"));
-        for name in ["tls", "web", "token", "allow", "issuer"] {
+        for name in ["tls", "web", "token", "allow", "issuer", "target"] {
             let mut tried = valid.clone();
             tried.remove(name);
             let is_valid = |entry: &Value| {
@@ -244,6 +244,10 @@ impl Config {
                 Source::default().parse(&alone.to_string()).is_ok()
             };
             match new.remove(name) {
+                // All or none, so that a half-edited target has no command refused.
+                Some(targets) if name == "target" => {
+                    tried.insert(name.into(), targets);
+                }
                 Some(Value::Array(mut entries)) => {
                     entries.retain(is_valid);
                     tried.insert(name.into(), entries.into());
@@ -297,7 +301,8 @@ impl Effect {
     /// When a change of this key takes effect.
     pub fn of(section: &str, key: &str) -> Self {
         match (section, key) {
-            ("log", "level") | ("tls" | "web" | "issuer", _) => Self::Reload,
+            ("target", key) if target::REPLICATED.contains(&key) => Self::Replicated,
+            ("log", "level") | ("tls" | "web" | "issuer" | "target", _) => Self::Reload,
             ("cluster", "replicas") | ("limits" | "module" | "token" | "allow", _) => {
                 Self::Replicated
             }

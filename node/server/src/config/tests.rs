@@ -162,7 +162,8 @@ fn an_error_has_the_line_and_the_remedy() {
     ].map(refused).join("\n"), @"
     balsa.toml:1: [raft: unclosed table, expected `]`
     balsa.toml:1: [http]: unknown field `http`, expected one of `node`, `cluster`, `module`, \
-        `limits`, `raft`, `storage`, `log`, `otlp`, `tls`, `web`, `token`, `allow`, `issuer`
+        `limits`, `raft`, `storage`, `log`, `otlp`, `tls`, `web`, `token`, `allow`, `issuer`, \
+        `target`
     balsa.toml:1: raft = 5: invalid type: integer `5`, expected struct Raft
     balsa.toml:2: levle = \"info\": unknown field `levle`, expected `format` or `level`
     balsa.toml:2: level = \"loud\": error parsing level: expected one of \"error\", \"warn\", \
@@ -180,11 +181,11 @@ fn an_error_has_the_line_and_the_remedy() {
         valid; use what browsers send, such as \"https://app.example.com\"
     balsa.toml:3: hash = \"5f\": must be the 64 hex digits that `balsa token new NAME` prints
     balsa.toml:2: who = [\"alice\"]: \"alice\" is not valid; use \"cert:NAME\", \"token:NAME\", \
-        \"jwt:SUBJECT\", a certificate's URI, or \"*\"
+        \"jwt:SUBJECT\", \"module:NAME\", a certificate's URI, or \"*\"
     balsa.toml:3: call = [\"Put\"]: \"Put\" is not valid; use \"package.Service/Method\", \
         \"package.Service/*\", \"queries\", or \"*\"
     balsa.toml:3: operate = [\"all\"]: \"all\" is not valid; use \"backup\", \"modules\", \
-        \"members\", or \"*\"
+        \"members\", \"effects\", or \"*\"
     ");
 }
 
@@ -325,7 +326,7 @@ fn the_reference_has_every_key_with_its_range() {
         "node/server/src/config/defaults.toml",
         &format!("```toml\n{DEFAULTS}```\n"),
     );
-    let lists = ["module", "token", "allow", "issuer"];
+    let lists = ["module", "token", "allow", "issuer", "target"];
     let tables = ["node", "cluster", "limits", "raft", "storage", "log", "otlp", "tls", "web"];
     for section in lists.into_iter().chain(tables) {
         let is_list = lists.contains(&section);
@@ -425,6 +426,7 @@ fn access_that_is_ignored_or_can_never_match_has_a_warning() {
         (who("jwt:*") + issuer, "use issuer = \"URL\" and subjects = [\"*\"] instead"),
         (who("jwt:ann"), "there is no [[issuer]]"),
         (who("cert:*"), "`who` has no patterns"),
+        (who("module:*"), "`who` has no patterns"),
         (who("cert:ann"), "TLS is off"),
         (who("tokn:ci"), "only a certificate with this URI"),
         (token("ci"), "no caller needs a token"),
@@ -442,6 +444,7 @@ fn access_that_is_ignored_or_can_never_match_has_a_warning() {
         let warnings = load(&text).warnings();
         assert!(warnings.len() == 1 && warnings[0].contains(warning), "{text}: {warnings:?}");
     }
+    assert_eq!(load(&who("module:shop")).warnings(), [""; 0]);
     assert_eq!(load(&(people("shop:*") + issuer)).warnings(), [""; 0]);
 }
 

@@ -1,4 +1,4 @@
-//! Watches `balsa.toml` and the files that it names: modules, certificates and keys.
+//! Watches `balsa.toml` and the files that it names: modules, certificates, keys and secrets.
 //!
 //! The watcher polls once a second. After a change, it reads all files as soon as two polls agree.
 //! If none changed meanwhile, they become the node's new [`FileState`], so a directory that is
@@ -16,6 +16,7 @@
 mod accidents;
 pub mod binary;
 mod security;
+mod targets;
 mod tls;
 
 use std::fs;
@@ -39,7 +40,7 @@ use tracing::Level;
 pub(crate) use self::security::Security;
 pub use self::security::check;
 pub use self::tls::tls_to_peers;
-use crate::config::{self, Config, Module, Settings};
+use crate::config::{self, Config, Module, Settings, Target};
 
 /// Longer than a tick of any file system's clock.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -180,12 +181,14 @@ impl Watcher {
             }
         }
         let security = self.security.read(&config);
+        let targets = targets::read(&config, &self.state.targets);
         if now.first() != self.seen.first() || (is_settled && now != stamps(&config)) {
             return None;
         }
         let mut state = FileState {
             restart_for: self.started.restart_for(&config.settings),
             level: config.log.level,
+            targets,
             ..self.state.clone()
         };
         let DesiredState { boot, sequence, modules: mut wanted, .. } = state.desired;
@@ -194,7 +197,8 @@ impl Watcher {
             state.modules = if modules.is_empty() { vec![EMBEDDED.clone()] } else { modules };
         }
         state.desired = DesiredState { boot, sequence, ..desired(&config, wanted) };
-        let unused = self.security.apply(&config, security);
+        let mut unused = self.security.apply(&config, security);
+        unused.extend(targets::problems(&state.targets));
         // A certificate may become valid without a change of its file.
         retry |= !unused.is_empty();
         problems.extend(unused);
@@ -255,6 +259,7 @@ fn stamps(config: &Config) -> Vec<(PathBuf, Stamp)> {
     let certificates = config.tls.dir.iter().flat_map(|dir| FILES.map(|file| dir.join(file)));
     let certificates = certificates.chain(config.tls.clients_files().into_iter().flatten());
     let keys = config.issuers.iter().filter_map(|issuer| issuer.jwks.clone());
+    let keys = keys.chain(config.targets.iter().flat_map(Target::files).cloned());
     let file = config.settings.source.path.iter().cloned();
     let files = file.chain(modules).chain(certificates).chain(keys);
     files.map(|path| (path.clone(), stamp(&path))).collect()

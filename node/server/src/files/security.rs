@@ -98,8 +98,8 @@ impl Security {
     }
 }
 
-/// Checks certificates and key sets without a node. Fails for those that would stop a node or an
-/// issuer, and returns the other problems.
+/// Checks certificates, key sets and secrets without a node. Fails for those that would stop a
+/// node, an issuer or a target, and returns the other problems.
 pub fn check(config: &Config) -> Result<Vec<String>, String> {
     let opened = Ports::open(config);
     let (ports, mut problems) =
@@ -122,5 +122,6 @@ pub fn check(config: &Config) -> Result<Vec<String>, String> {
             )
         }));
     }
+    problems.extend(super::targets::check(config)?);
     Ok(problems)
 }

@@ -307,3 +307,37 @@ async fn a_running_node_follows_its_file() {
     }
     assert_eq!(*levels.lock(), [Level::DEBUG]);
 }
+
+#[test]
+fn a_secret_is_reloaded_and_a_half_edited_file_changes_no_target() {
+    let mail = "[[target]]\nname = \"mail\"\nmodules = [\"a\"]\nurl = \"http://127.0.0.1:1\"\n";
+    let text = format!("{ONE}{mail}bearer_file = \"token\"\n");
+    let mut world = World::new(&[
+        ("balsa.toml", text.as_bytes()),
+        ("a.wasm", &wasm(1)),
+        ("token", b"first-token"),
+    ]);
+    let endpoint = |world: &World| world.watcher.state.targets["mail"].clone();
+    let targets = |world: &World| world.watcher.state.desired.policy.clone().unwrap().targets;
+    let (first, desired) = (endpoint(&world).unwrap(), targets(&world));
+    for half in [&text[..text.len() - 3], &text.replace("url", "ur"), &format!("{text}[[allow]]")] {
+        world.put("balsa.toml", half);
+        assert_ne!(world.settled().1, "");
+        assert!(Arc::ptr_eq(&first, &endpoint(&world).unwrap()) && targets(&world) == desired);
+    }
+    world.put("balsa.toml", text.replace("[\"a\"]", "[]") + "[log]\nlevle = 1");
+    assert!(world.settled().1.contains("levle") && targets(&world)[0].modules.is_empty());
+    world.put("balsa.toml", text);
+    world.put("token", "");
+    world.put("a.wasm", wasm(2));
+    let problem = "this node cannot send to the [[target]] \"mail\": its `bearer_file` is empty";
+    assert_eq!(world.settled(), (vec![2], problem.into()));
+    assert!(endpoint(&world).is_err() && targets(&world) == desired);
+    assert_eq!(check(&world.watcher.config), Err(problem.into()));
+    world.put("token", "second-token");
+    assert_eq!(world.settled().1, "");
+    assert_ne!(endpoint(&world).unwrap(), first);
+    assert!(!format!("{:?}", world.watcher.state.targets).contains("second-token"));
+    fs::remove_file(world.dir.path().join("token")).unwrap();
+    assert!(check(&world.watcher.config).unwrap()[0].contains("`bearer_file` cannot be read"));
+}

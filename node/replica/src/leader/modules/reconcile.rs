@@ -138,10 +138,13 @@ impl Modules {
     }
 
     async fn set_policy(&self, policy: pb::Policy) -> Result<(), Undecided> {
-        let (tokens, rules) = (policy.tokens.len(), policy.rules.len());
+        let (tokens, rules, targets) =
+            (policy.tokens.len(), policy.rules.len(), policy.targets.len());
         let set = pb::SetPolicy { policy: Some(policy) };
         let (index, _) = self.log_change(Kind::SetPolicy(set)).await?;
-        tracing::info!(target: "balsa::audit", index, tokens, rules, "access rules changed");
+        tracing::info!(
+            target: "balsa::audit", index, tokens, rules, targets, "access rules changed"
+        );
         Ok(())
     }
 

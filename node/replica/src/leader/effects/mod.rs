@@ -1,0 +1,184 @@
+//! The leader sends the effects that wait in the outboxes, and logs their answers.
+//!
+//! This runs on the thread `effects`, so TLS, slow targets and reads of the disk delay neither Raft
+//! nor commands. The thread starts with the first effect of a term. Each target has a [`Lane`],
+//! which shares no limit with the others.
+//!
+//! Attempts are not logged. A new leader sends all that still waits, with the same keys, and the
+//! state machine takes only the first answer.
+
+mod answers;
+mod entries;
+mod lane;
+mod pace;
+mod schedule;
+#[cfg(test)]
+mod tests;
+mod untried;
+mod warnings;
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+use balsa_engine::state_machine::Outbox;
+use balsa_protocol::command::EffectState;
+use futures::future::select;
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use self::lane::{Lane, Remote};
+use crate::base::Base;
+use crate::health::{Clock, Health, Rules};
+use crate::leader::Term;
+use crate::target::Endpoint;
+use crate::write::Writes;
+
+/// How often the term, the policy, the files and a pause are looked at. New rows are announced.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// What this leader knows about a target.
+#[derive(Debug, Default)]
+pub(crate) struct TargetState {
+    pub(crate) in_flight: u32,
+    /// Why the last attempt has failed, if it has.
+    pub(crate) last_error: Option<String>,
+    /// Why this node cannot send to it.
+    pub(crate) problem: Option<String>,
+}
+
+/// What this leader knows about a waiting effect.
+#[derive(Debug, Default)]
+pub(crate) struct Attempts {
+    pub(crate) failed: u32,
+    pub(crate) last_error: String,
+}
+
+/// Sends effects during one term.
+pub(crate) struct Effects {
+    base: Base,
+    clock: Arc<Clock>,
+    rules: Arc<Rules>,
+    writes: Arc<Writes>,
+    term: Arc<Term>,
+    lanes: Mutex<BTreeMap<String, Arc<Remote>>>,
+}
+
+impl Effects {
+    pub(super) fn new(
+        base: &Base,
+        health: &Health,
+        writes: &Arc<Writes>,
+        term: &Arc<Term>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            base: base.clone(),
+            clock: health.clock.clone(),
+            rules: health.rules.clone(),
+            writes: writes.clone(),
+            term: term.clone(),
+            lanes: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn target(&self, name: &str) -> TargetState {
+        let mut state = TargetState { problem: self.endpoint(name).err(), ..Default::default() };
+        if let Some(lane) = self.lanes.lock().get(name) {
+            let schedule = lane.schedule.lock();
+            (state.in_flight, state.last_error) = (schedule.in_flight(), schedule.last_error());
+        }
+        state
+    }
+
+    /// `None` if it has not failed in this term, or too many others have.
+    pub(crate) fn attempts(&self, target: &str, number: u64) -> Option<Attempts> {
+        self.lanes.lock().get(target)?.schedule.lock().attempts(number)
+    }
+
+    /// Ends the back-off of one effect, or of all.
+    pub(crate) fn hurry(&self, target: &str, number: Option<u64>) {
+        if let Some(lane) = self.lanes.lock().get(target) {
+            lane.hurry(number);
+        }
+    }
+
+    fn endpoint(&self, target: &str) -> Result<Arc<Endpoint>, String> {
+        let own = self.base.files.get().targets.get(target).cloned();
+        own.unwrap_or_else(|| Err("the leader's balsa.toml has no such [[target]]".into()))
+    }
+
+    /// Whether an answer could be logged now.
+    fn leads(&self) -> bool {
+        let Base { lifecycle, cluster, .. } = &self.base;
+        self.term.holds() && lifecycle.accepting().is_ok() && cluster.hears_majority()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.term.has_ended() || self.base.lifecycle.is_draining()
+    }
+
+    /// Waits for the first effect, and then has the thread run until the term ends.
+    pub(super) async fn send_effects(self: Arc<Self>) {
+        let mut changes = self.base.applied.effects();
+        while !self.has_ended() {
+            if !self.base.applied.view().outboxes().iter().any(has_work) {
+                if let Ok(Err(_)) = timeout(4 * INTERVAL, changes.changed()).await {
+                    return;
+                }
+            } else if self
+                .base
+                .quorum
+                .read_index()
+                .await
+                .and_then(|_| self.rules.expect_rules())
+                .is_err()
+            {
+                // The last leader may have logged answers or a pause that are not applied here.
+                // And targets from before the start may allow more than the files do.
+                sleep(INTERVAL).await;
+            } else {
+                let Err(error) = self.run_thread().await else { return };
+                tracing::warn!(%error, "cannot start to send effects; trying again");
+                sleep(20 * INTERVAL).await;
+            }
+        }
+    }
+
+    /// The thread also ends if this future is dropped.
+    async fn run_thread(self: &Arc<Self>) -> io::Result<()> {
+        let (effects, node) = (Arc::clone(self), Handle::current());
+        let (mut end, ended) = oneshot::channel();
+        thread::Builder::new().name("effects".into()).spawn(move || {
+            let _guard = effects.base.fatal.guard("effects");
+            let runtime = Builder::new_current_thread().thread_name("dns").enable_all().build();
+            let result = runtime.map(|runtime| {
+                runtime.block_on(select(pin!(effects.start_lanes(&node)), pin!(end.closed())));
+                // A DNS lookup may hang.
+                runtime.shutdown_background();
+            });
+            let _ = end.send(result);
+        })?;
+        ended.await.unwrap_or(Ok(()))
+    }
+
+    async fn start_lanes(self: &Arc<Self>, node: &Handle) {
+        let mut changes = self.base.applied.effects();
+        while !self.has_ended() {
+            for outbox in self.base.applied.view().outboxes().into_iter().filter(has_work) {
+                let start = || Lane::start(self, outbox.target(), node);
+                self.lanes.lock().entry(outbox.target().into()).or_insert_with(start);
+            }
+            if let Ok(Err(_)) = timeout(INTERVAL, changes.changed()).await {
+                return;
+            }
+        }
+    }
+}
+
+fn has_work(outbox: &Outbox) -> bool {
+    outbox.queue(EffectState::Waiting).count + outbox.queue(EffectState::Held).count > 0
+}

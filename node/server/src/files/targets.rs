@@ -1,0 +1,213 @@
+//! Reads the URLs, secrets and certificates of targets.
+//!
+//! A target with an unusable file has no endpoint, so its effects wait. With an old secret or none,
+//! they would be refused and given up. Errors name the key and not the path, which may be a secret
+//! that was pasted there.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use balsa_engine::wasm::embedded;
+use balsa_protocol::text;
+use balsa_replica::desired::Endpoints;
+use balsa_replica::target::{Endpoint, SECRET_BYTES_MIN, Url};
+use balsa_tls::TargetTls;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use crate::config::{Config, Target, is_loopback};
+use crate::transport::descriptors::connections;
+
+/// Servers accept no header of this size.
+const FILE_BYTES_MAX: u64 = 32 * 1024;
+
+/// The endpoints of all targets. Those that have not changed are the same as `before`.
+pub(super) fn read(config: &Config, before: &Endpoints) -> Endpoints {
+    // Half of the files that the ports leave.
+    let share = connections(8, usize::MAX) / config.targets.len().max(1);
+    let read = |target: &Target| {
+        let new = endpoint(target).map(|endpoint| Arc::new(endpoint.with_connections(share)));
+        let same = before.get(&target.name).filter(|old| **old == new).cloned();
+        (target.name.clone(), same.unwrap_or(new))
+    };
+    config.targets.iter().map(read).collect()
+}
+
+pub(super) fn problems(endpoints: &Endpoints) -> impl Iterator<Item = String> {
+    endpoints.iter().filter_map(|(name, endpoint)| Some(problem(name, endpoint.as_ref().err()?)))
+}
+
+fn problem(target: &str, why: &str) -> String {
+    format!("this node cannot send to the [[target]] {target:?}: {why}")
+}
+
+/// Fails for invalid files. Missing ones are only warnings: the nodes may have them.
+pub(super) fn check(config: &Config) -> Result<Vec<String>, String> {
+    let mut warnings = Vec::new();
+    let is_listed = |name: &str| {
+        ["*", embedded::NAME].contains(&name)
+            || config.modules.iter().any(|module| module.name == name)
+    };
+    for target @ Target { name, .. } in &config.targets {
+        match endpoint(target).map_err(|why| problem(name, &why)) {
+            Err(problem) if target.files().all(|path| path.exists()) => return Err(problem),
+            read => warnings.extend(read.err()),
+        }
+        let is_exposed = url(target).is_ok_and(|url| !url.has_tls() && !is_loopback(&url.origin()));
+        if is_exposed && target.files().next().is_some() {
+            warnings.push(format!("the [[target]] {name:?} gets secrets without TLS; use https"));
+        }
+        warnings.extend(target.modules.iter().filter(|module| !is_listed(module)).map(|module| {
+            format!("the [[target]] {name:?} names {module:?}, but no [[module]] has this name")
+        }));
+    }
+    Ok(warnings)
+}
+
+fn endpoint(target: &Target) -> Result<Endpoint, String> {
+    let (url, mut headers) = (url(target)?, HeaderMap::new());
+    if let Some(path) = &target.bearer_file {
+        let value = bearer(path).map_err(|why| format!("its `bearer_file` {why}"))?;
+        headers.insert(AUTHORIZATION, value);
+    }
+    for (name, path) in &target.header_files {
+        let value = header(name, path).and_then(|text| value(&text));
+        headers.insert(name, value.map_err(|why| format!("its file for {name} {why}"))?);
+    }
+    let (ca, pair) = (target.ca.as_deref(), target.cert.as_deref().zip(target.key.as_deref()));
+    if !url.has_tls() && (ca.is_some() || pair.is_some()) {
+        return Err("`ca`, `cert` and `key` need a URL with https".into());
+    }
+    let tls = url.has_tls().then(|| TargetTls::load(ca, pair)).transpose();
+    let tls = tls.map_err(|error| without_paths(target, error.to_string()))?;
+    Ok(Endpoint::new(url, target.url_file.is_some(), headers, tls))
+}
+
+fn without_paths(Target { ca, cert, key, .. }: &Target, error: String) -> String {
+    let files = [(ca, "its `ca`"), (cert, "its `cert`"), (key, "its `key`")].into_iter();
+    let mut files: Vec<_> =
+        files.filter_map(|(path, key)| Some((path.as_ref()?.to_str()?, key))).collect();
+    // One path can be the start of another.
+    files.sort_by_key(|(path, _)| std::cmp::Reverse(path.len()));
+    files.into_iter().fold(error, |error, (path, key)| error.replacen(path, key, 1))
+}
+
+fn url(target: &Target) -> Result<Url, String> {
+    let Some(path) = &target.url_file else {
+        return Ok(target.url.clone().expect("a valid target has `url` or `url_file`"));
+    };
+    line(path)
+        .and_then(|text| Ok(text.parse::<Url>()?))
+        .map_err(|why| format!("its `url_file` {why}"))
+}
+
+fn bearer(path: &Path) -> Result<HeaderValue, String> {
+    let text = header(&AUTHORIZATION, path)?;
+    let token = without(&text, "bearer ");
+    let is_variable = token
+        .trim_end_matches('=')
+        .split_once('=')
+        .is_some_and(|(name, _)| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'));
+    if is_variable || token.contains([' ', '"']) || token.eq_ignore_ascii_case("bearer") {
+        return Err("must have only the token; `header_files` can set any `authorization`".into());
+    }
+    value(&format!("Bearer {token}"))
+}
+
+/// The value of a header, which may have been copied with its name.
+fn header(name: &HeaderName, path: &Path) -> Result<String, String> {
+    Ok(without(&line(path)?, &format!("{name}: ")).to_owned())
+}
+
+fn value(text: &str) -> Result<HeaderValue, String> {
+    let value = text.parse().ok().filter(|_| text.is_ascii());
+    let value = value.ok_or("has a character that is not printable ASCII")?;
+    if text.split_once(' ').map_or(text, |(_, secret)| secret).len() < SECRET_BYTES_MIN {
+        return Err(format!(
+            "has fewer than {SECRET_BYTES_MIN} characters, too few to be blanked in answers; if it \
+             is no secret, let the module send it"
+        ));
+    }
+    Ok(value)
+}
+
+fn without<'a>(text: &'a str, prefix: &str) -> &'a str {
+    match text.split_at_checked(prefix.len()) {
+        Some((start, rest)) if start.eq_ignore_ascii_case(prefix) => rest.trim_start(),
+        _ => text,
+    }
+}
+
+/// The only line of a file, without the space around it, and the quotes that Windows' `echo` keeps.
+fn line(path: &Path) -> Result<String, String> {
+    let unreadable = |error| format!("cannot be read: {error}");
+    let file = fs::metadata(path).map_err(unreadable)?;
+    if !file.is_file() || file.len() > FILE_BYTES_MAX {
+        return Err(format!("is not a file of at most {} KiB", FILE_BYTES_MAX / 1024));
+    }
+    let text = text::read(path).map_err(unreadable)?;
+    let text = text.trim_matches(|c: char| c.is_whitespace() || "\u{200b}\u{1a}".contains(c));
+    let unquoted = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
+    match unquoted('"').or(unquoted('\'')).unwrap_or(text).trim() {
+        "" => Err("is empty".into()),
+        text if text.contains(['\n', '\r']) => Err("has more than one line".into()),
+        text => Ok(text.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token(bytes: impl AsRef<[u8]>) -> Result<HeaderValue, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, bytes).unwrap();
+        bearer(file.path())
+    }
+
+    #[test]
+    fn a_token_is_read_as_people_save_it() {
+        for text in [
+            "AB/cd+e==",
+            "\n\t AB/cd+e==\u{a0}\n\n",
+            "\"AB/cd+e==\" \n",
+            "'AB/cd+e=='",
+            "bearer  AB/cd+e==\n",
+            "Authorization: Bearer AB/cd+e==\n",
+        ] {
+            for bytes in text::saved_forms(text) {
+                assert_eq!(token(bytes).unwrap(), "Bearer AB/cd+e==", "{text:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn other_contents_are_refused_and_not_quoted() {
+        for (text, expected) in [
+            (" \n", "is empty"),
+            ("1234567", "fewer than 8 characters"),
+            ("Bearer \n", "only the token"),
+            ("# for mail\nsecret", "more than one line"),
+            ("MAIL_TOKEN=secret", "only the token"),
+            ("{\"token\":\"secret\"}", "only the token"),
+            ("“secret”", "not printable ASCII"),
+            ("secret\0", "not printable ASCII"),
+            (&"secret".repeat(10_000), "at most 32 KiB"),
+        ] {
+            let error = token(text).unwrap_err();
+            assert!(error.contains(expected) && !error.contains(text), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_is_pasted_in_place_of_its_file_is_not_quoted() {
+        let mail = "[[target]]\nname = 'mail'\nmodules = ['*']\nurl = 'https://localhost'\n";
+        for (key, more) in [("bearer_file", ""), ("ca", ""), ("cert", "key = 'LS0t'")] {
+            let text = format!("{mail}{key} = 'LS0tLS1C'\n{more}");
+            let said =
+                check(&crate::config::Source::default().parse(&text).unwrap()).unwrap().concat();
+            assert!(said.contains(&format!("its `{key}`")) && !said.contains("LS"), "{said}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! TLS to the targets of effects. These are any servers, so TLS 1.2 is offered too.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use crate::certificates::{read_pair, roots};
+use crate::error::reason;
+use crate::{Error, Stream, provider, read_certificates, system_cas};
+
+/// The CAs of a target, and this node's certificate for it.
+#[derive(Debug, Clone)]
+pub struct TargetTls {
+    config: Arc<ClientConfig>,
+    roots: Arc<RootCertStore>,
+    chain: Vec<CertificateDer<'static>>,
+}
+
+impl PartialEq for TargetTls {
+    fn eq(&self, other: &Self) -> bool {
+        self.roots.roots == other.roots.roots && self.chain == other.chain
+    }
+}
+
+impl TargetTls {
+    /// Reads the CAs, and a certificate with its key. The default CAs are the system's, else
+    /// Mozilla's.
+    pub fn load(ca: Option<&Path>, pair: Option<(&Path, &Path)>) -> Result<Self, Error> {
+        let roots = Arc::new(match ca.map(Path::to_owned).or_else(system_cas) {
+            Some(path) => Some(roots(read_certificates(&path)?))
+                .filter(|roots| !roots.is_empty())
+                .ok_or_else(|| Error::missing(&path, "CA certificate"))?,
+            None => RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() },
+        });
+        let own = pair.map(|(certificate, key)| read_pair(certificate, key)).transpose()?;
+        let chain = own.as_ref().map(|own| own.cert.clone()).unwrap_or_default();
+        let config = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has TLS 1.2 and 1.3")
+            .with_root_certificates(Arc::clone(&roots));
+        let mut config = match own {
+            Some(own) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+            None => config.with_no_client_auth(),
+        };
+        config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+        Ok(Self { config: config.into(), roots, chain })
+    }
+
+    /// Runs the handshake on the caller's thread. Also returns whether `host` has chosen HTTP/2.
+    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<(Stream, bool)> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let connector = TlsConnector::from(Arc::clone(&self.config));
+        let stream = connector.connect(name.map_err(io::Error::other)?, stream).await;
+        let stream = stream.map_err(explain)?;
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        Ok((Stream::Right(stream.into()), is_http2))
+    }
+}
+
+fn explain(error: io::Error) -> io::Error {
+    io::Error::other(match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(invalid @ rustls::Error::InvalidCertificate(_)) => {
+            let why = reason(invalid, &"the target's `ca` (default: the system's)");
+            format!("its certificate is not valid: {why}")
+        }
+        Some(rustls::Error::InvalidMessage(_)) => "it does not answer with TLS".to_owned(),
+        _ => format!("the TLS handshake has failed: {error}"),
+    })
+}
