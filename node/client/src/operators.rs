@@ -130,6 +130,22 @@ impl Client {
         self.ask("Operator/Rows", request, attempt_timeout).await
     }
 
+    /// A page of the effects in the outbox.
+    pub async fn effects(
+        &self,
+        request: &admin::EffectsRequest,
+    ) -> Result<admin::EffectsResponse, Error> {
+        self.ask("Operator/Effects", request, attempt_timeout).await
+    }
+
+    /// Retries or drops as many effects as one log entry can, or pauses or resumes sending.
+    pub async fn change_effects(
+        &self,
+        change: &admin::EffectsChange,
+    ) -> Result<admin::EffectsChangeResponse, Error> {
+        self.ask("Operator/ChangeEffects", change, all).await
+    }
+
     /// A token for the console of the node that answers.
     pub async fn console_token(&self) -> Result<admin::ConsoleTokenResponse, Error> {
         self.ask("Operator/ConsoleToken", &admin::ConsoleTokenRequest {}, attempt_timeout).await

@@ -231,7 +231,7 @@ pub trait AdminBackend: Clone + Send + Sync + 'static {
         &self,
         request: admin::RowsRequest,
     ) -> impl Future<Output = Result<admin::RowsResponse>> + Send;
-    /// Has the leader change members or modules.
+    /// Has the leader change members or modules, or list or change effects.
     fn operate(&self, call: Call) -> impl Future<Output = Result<Done>> + Send;
 }
 

@@ -8,7 +8,7 @@ use balsa_engine::state_machine::View;
 use balsa_protocol::admin::AuditEntry;
 use serde_json::{Value, json};
 
-use super::archive::{Archive, Point, Replay, Rows, Scratch, Step, row_change};
+use super::archive::{Archive, Point, Replay, Scratch, Step, row_changes};
 use super::module::{engine, on_a_deep_stack};
 use super::output::{printable, time, to_json};
 use super::{Error, Exit, SLOW_TIMEOUT, Session, Terminal};
@@ -28,10 +28,10 @@ pub(super) struct Args {
     /// The last log index or time [default: the last one that is applied]
     #[arg(long, visible_alias = "until", value_name = "TIME|INDEX")]
     to: Option<Point>,
-    /// Replay this archive instead, and also show requests, outcomes, rows and timers
+    /// Replay this archive instead, and also show requests, outcomes, rows, timers and effects
     #[arg(long, value_name = "DIR")]
     archive: Option<PathBuf>,
-    /// With --archive: only the entries of this module
+    /// With --archive: only the entries in which this module took part
     #[arg(long, value_name = "NAME", requires = "archive")]
     module: Option<String>,
     /// With --archive: only changes of rows whose name has this text, such as 'accounts "ann"'
@@ -101,11 +101,11 @@ fn of_archive(
 
 /// What an entry did, if it is asked for.
 fn explain(step: &Step, args: &Args, is_json: bool) -> Result<Option<String>, Error> {
-    let head = step.head().filter(|head| args.module.as_ref().is_none_or(|it| *it == head.module));
+    let modules = step.modules();
+    let head = step.head().filter(|_| args.module.as_ref().is_none_or(|it| modules.contains(it)));
     let Some(head) = head else { return Ok(None) };
-    let sides = [&step.before, &step.after].map(|view| Rows::new(view, &head.module));
-    let rows = step.written.iter().filter_map(|key| row_change(key, &sides).transpose());
-    let mut rows: Vec<_> = rows.collect::<Result<_, _>>()?;
+    let views = [&*step.before, &step.after];
+    let mut rows = row_changes(step.written.iter(), views, &modules, &head.module)?;
     if let Some(text) = &args.row {
         rows.retain(|row| row["row"].as_str().is_some_and(|name| name.contains(text)));
         if rows.is_empty() {
@@ -125,19 +125,25 @@ fn explain(step: &Step, args: &Args, is_json: bool) -> Result<Option<String>, Er
         ("next_timer", (was != next).then(|| next.map(|it| Point::Time(it).to_string()).into())),
     ];
     let details = details.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let (calls, effects) = (step.calls(), step.effects()?);
     if is_json {
         let mut json = to_json(&head);
+        let lists = [("calls", calls), ("effects", effects)].into_iter();
+        lists.filter(|it| !it.1.is_empty()).for_each(|(name, list)| json[name] = list.into());
         details.chain([("rows", rows.into())]).for_each(|(name, value)| json[name] = value);
         return Ok(Some(json.to_string()));
     }
+    let details = details.chain(calls.into_iter().map(|call| ("call", call)));
+    let details = details.chain(effects.into_iter().map(|effect| ("effect", effect)));
     let details = details.map(|(name, value)| format!("  {name} {value}"));
     let lines = [describe(&head)].into_iter().chain(details).chain(rows.iter().map(describe_row));
     Ok(Some(lines.collect::<Vec<_>>().join("\n")))
 }
 
-/// The lines of a [`row_change`].
+/// The lines of a [`row_change`](super::archive::row_change).
 pub(super) fn describe_row(row: &Value) -> String {
     let name = row["row"].as_str().unwrap_or_default();
+    let module = row["module"].as_str().map(|name| format!("{name}: ")).unwrap_or_default();
     let lines =
         [('-', &row["before"]), ('+', &row["after"])].into_iter().filter_map(|(sign, side)| {
             let holds = match side {
@@ -150,16 +156,16 @@ pub(super) fn describe_row(row: &Value) -> String {
                     .collect(),
                 other => format!(" = {}", other.as_str()?),
             };
-            Some(format!("  {sign} {name}{holds}"))
+            Some(format!("  {sign} {module}{name}{holds}"))
         });
     lines.collect::<Vec<_>>().join("\n")
 }
 
 pub(super) fn describe(entry: &AuditEntry) -> String {
-    let AuditEntry { index, time_ms, caller, method, key, kind, module } = entry;
+    let AuditEntry { index, time_ms, caller, method, key, kind, module, detail } = entry;
     let caller = if caller.is_empty() { "-" } else { caller };
     let (index, time) = (index.to_string(), time(*time_ms));
     let method = method.trim_start_matches('/');
-    let parts: [&str; 7] = [&index, &time, caller, kind, module, method, key];
+    let parts: [&str; 8] = [&index, &time, caller, kind, module, method, key, detail];
     parts.into_iter().filter(|part| !part.is_empty()).map(printable).collect::<Vec<_>>().join("  ")
 }

@@ -20,6 +20,8 @@ use super::module::{check, engine, is_refused, load, project, push, upgrade};
 use super::up::{self, Log};
 use super::{Error, Exit, Session, file_error};
 
+/// Tells a node to log each effect and its answer.
+pub(super) const SHOWS_EFFECTS: &str = "BALSA_DEV_EFFECTS";
 /// Between two looks at the sources.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -31,6 +33,13 @@ pub(super) struct Args {
     /// Client port of a new node [default: 6100]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=64_000))]
     port: Option<u16>,
+    /// Also serve this module, for the project to call: the name of one that is installed with
+    /// Balsa, or a file. Can be repeated
+    #[arg(long = "module", value_name = "NAME|FILE")]
+    modules: Vec<PathBuf>,
+    /// Let all modules send effects to this URL, under this name. Can be repeated
+    #[arg(long = "target", value_name = "NAME=URL")]
+    targets: Vec<up::Target>,
     /// Start with an empty state
     #[arg(long)]
     fresh: bool,
@@ -41,8 +50,15 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     if !project.join("Cargo.toml").exists() {
         return Err(Error::NoProject(project));
     }
-    let node =
-        up::Args { nodes: Some(1), port: args.port, fresh: args.fresh, ..up::Args::default() };
+    let node = up::Args {
+        nodes: Some(1),
+        port: args.port,
+        fresh: args.fresh,
+        modules: args.modules.clone(),
+        adds_modules: true,
+        targets: args.targets.clone(),
+        ..up::Args::default()
+    };
     up::run(&node, &project.join(DEV_DIRECTORY), Some(&project), session).await
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::module::{engine, on_a_deep_stack};
 use super::restore::refuse_beside_others;
-use super::{Error, Exit, Terminal, keep_private, serve};
+use super::{Error, Exit, Terminal, effects, keep_private, serve};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -42,7 +42,9 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
         }
     }
     let (old, member) = (survivor.node.cluster_id, config.node.member.clone());
-    let cluster_id = on_a_deep_stack(|| Ok::<_, Error>(survivor.recover(member, engine()?)?))?;
+    let look = |view: &_| effects::will_wait(view, &config);
+    let (cluster_id, waits) =
+        on_a_deep_stack(|| Ok::<_, Error>(survivor.recover(member, engine()?, look)?))?;
     terminal.result(
         &json!({ "cluster_id": cluster_id.to_string(), "was": old.to_string() }),
         format!(
@@ -50,6 +52,10 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
              Start it. The others join it with empty data directories."
         ),
     )?;
+    if waits {
+        terminal.flush()?;
+        terminal.note(effects::PAUSED);
+    }
     Ok(Exit::Ok)
 }
 

@@ -20,7 +20,7 @@ use super::archive::{Archive, History, Point, Replay};
 use super::backup::{Backup, MAY_BE_OLD};
 use super::module::{engine, on_a_deep_stack};
 use super::output::time;
-use super::{Error, Exit, Terminal, keep_private, serve, up};
+use super::{Error, Exit, Terminal, effects, keep_private, serve, up};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -62,10 +62,11 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     }
     let dir = terminal.directory.join(&config.node.data_dir);
     let (member, name) = (config.node.member.clone(), &config.node.name);
-    let (from, progress, restored) = on_a_deep_stack(|| {
+    let (from, progress, waits, restored) = on_a_deep_stack(|| {
         let mut draft = Draft::begin(&dir, engine()?)?;
         let from = origin.install(draft.machine(), terminal)?;
-        Ok::<_, Error>((from, draft.machine().progress().clone(), draft.finish(member)?))
+        let waits = effects::will_wait(&draft.machine().reader().view(), &config);
+        Ok::<_, Error>((from, draft.machine().progress().clone(), waits, draft.finish(member)?))
     })?;
     let Restored { cluster_id, index, log_begins_after, .. } = restored;
     terminal.result(
@@ -82,6 +83,10 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
             dir.display()
         ),
     )?;
+    if waits {
+        terminal.flush()?;
+        terminal.note(effects::PAUSED);
+    }
     if let Some(own) = up::plan::data_dir_of(&config)
         && own.canonicalize().ok() != dir.canonicalize().ok()
     {

@@ -16,6 +16,7 @@ use balsa_engine::platform;
 use balsa_server::config::{self, Config, LogFormat, Source};
 use balsa_server::run::{self, Stop};
 use balsa_server::transport::descriptors;
+use balsa_telemetry::effects;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::field::Field;
@@ -195,7 +196,9 @@ const OPENRAFT: [(&str, LevelFilter); 6] = [
 ];
 
 fn targets(level: tracing::Level) -> Targets {
-    let targets = Targets::new().with_default(level);
+    let is_dev = std::env::var_os(super::dev::SHOWS_EFFECTS).is_some();
+    let contents = if is_dev { LevelFilter::DEBUG } else { LevelFilter::OFF };
+    let targets = Targets::new().with_default(level).with_target(effects::CONTENTS, contents);
     if level > tracing::Level::INFO {
         return targets;
     }

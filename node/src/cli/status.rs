@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use balsa_protocol::admin::{Change, ModuleStatus, NodeStatus, StatusResponse, Task};
+use balsa_protocol::admin::{Change, ModuleStatus, NodeStatus, StatusResponse, TargetStatus, Task};
 use balsa_protocol::ids::{NodeId, short};
 
 use super::output::{BAD, GOOD, PLAIN, printable, to_json};
@@ -41,7 +41,7 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
         _ => PLAIN,
     })?;
     let (modes, warnings) = (tls_modes(&status.nodes), warnings(&status));
-    let is_idle = status.changes.is_empty() && status.tasks.is_empty();
+    let is_idle = status.changes.is_empty() && status.tasks.is_empty() && status.targets.is_empty();
     if !(modes.is_empty() && is_idle && status.notes.is_empty() && warnings.is_empty()) {
         terminal.line("")?;
     }
@@ -51,6 +51,11 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
     }
     for task in &status.tasks {
         terminal.line(format!("module {}: {}", task.module, describe_task(task)))?;
+    }
+    let paused = if status.effects_paused { " (paused)" } else { "" };
+    for TargetStatus { name, waiting, held, failed, .. } in &status.targets {
+        let counts = format!("{waiting} waiting, {held} held, {failed} failed");
+        terminal.line(format!("effects for {name}: {counts}{paused}"))?;
     }
     status.notes.iter().try_for_each(|note| terminal.line(format!("note: {note}")))?;
     warnings.iter().try_for_each(|warning| terminal.warn(warning))?;

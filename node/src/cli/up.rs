@@ -17,6 +17,7 @@ mod child;
 mod log;
 mod modules;
 pub(super) mod plan;
+mod targets;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use balsa_server::config;
 pub(super) use child::die_with_parent;
 use futures::future::select_all;
 pub(super) use log::Log;
+pub(super) use targets::Target;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -59,6 +61,12 @@ pub(super) struct Args {
     /// installed with Balsa, or a file. Can be repeated
     #[arg(long = "module", value_name = "NAME|FILE", conflicts_with = "config")]
     pub(super) modules: Vec<PathBuf>,
+    /// Whether they are added to an existing configuration that lacks them.
+    #[arg(skip)]
+    pub(super) adds_modules: bool,
+    /// Let all modules send effects to this URL, under this name. Can be repeated
+    #[arg(long = "target", value_name = "NAME=URL", conflicts_with = "config")]
+    pub(super) targets: Vec<Target>,
     /// Start with an empty state
     #[arg(long)]
     pub(super) fresh: bool,
@@ -92,7 +100,9 @@ pub(super) async fn run(
     for (at, node) in plan.nodes.iter().enumerate() {
         let log = log.of_node(&node.name, at);
         let restart = !args.no_restart;
-        nodes.spawn(child::supervise(plan.serve(node), restart, STOP_TIMEOUT, log, stop.clone()));
+        let mut command = plan.serve(node);
+        command.envs(project.map(|_| (dev::SHOWS_EFFECTS, "1")));
+        nodes.spawn(child::supervise(command, restart, STOP_TIMEOUT, log, stop.clone()));
     }
     // The cluster's own clients find it by its directory.
     session.global.local_dir = Some(dir.to_owned());

@@ -11,6 +11,9 @@
 //! │   ├ log flush               on each node: writing and syncing the batch with its entry
 //! │   └ apply                   on each node: its turn on the apply thread
 //! │     └ wasm                  execution in the module, with its fuel
+//! │       └ a.v1.B/C            a call to another module
+//! ├ effect                      later, on the leader: one attempt to send an effect
+//! └ answer                      on the leader: the run of its handler
 //! ```
 //!
 //! Replication takes place between `log flush` and `apply`. A follower may apply an entry before
@@ -28,8 +31,9 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use balsa_engine::command::Timing;
+use balsa_engine::command::{Nested, Ran, Timing};
 use balsa_engine::measure::Span;
+use balsa_engine::state_machine::{EffectEvent, Fate};
 use http::HeaderMap;
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{
@@ -128,21 +132,74 @@ impl Traces {
     /// Creates the spans of an applied command. `flush` is when its batch of log records was
     /// written and the number of entries in it.
     pub fn applied(&self, parent: &Parent, flush: Option<(Span, u64)>, timing: Timing) {
-        let past = |parent: &Parent, name, time: Span, attribute: Option<(&'static str, u64)>| {
-            let ActiveSpan(mut span) =
-                self.span(Some(parent), name, SpanKind::Internal, time.from)?;
-            let attribute = attribute.map(|(key, value)| KeyValue::new(key, value.cast_signed()));
-            span.set_attributes(attribute);
-            span.end_with_timestamp(wall_clock(time.to));
-            Some(Parent(span.span_context().clone()))
-        };
         if let Some((time, entries)) = flush {
-            past(parent, "log flush", time, Some(("balsa.entries", entries)));
+            self.past(parent, "log flush", time, |it| {
+                it.set("balsa.entries", entries.cast_signed())
+            });
         }
-        let apply = timing.applied.and_then(|time| past(parent, "apply", time, None));
-        if let (Some(apply), Some((time, fuel))) = (apply, timing.ran) {
-            past(&apply, "wasm", time, Some(("balsa.fuel", fuel)));
+        let apply = timing.applied.and_then(|time| self.past(parent, "apply", time, |_| ()));
+        if let (Some(apply), Some(ran)) = (apply, timing.ran)
+            && let Some(wasm) = self.ran(&apply, "wasm", ran, |_| ())
+        {
+            self.nested(wasm, &timing.nested);
         }
+    }
+
+    /// Creates the spans of a handler, in the trace of its effect.
+    pub fn handled(&self, EffectEvent { effect, fate, timing, .. }: &EffectEvent) {
+        let Some(ran) = timing.ran.filter(|_| !effect.traceparent.is_empty()) else { return };
+        let Some(parent) = Parent::parse(&effect.traceparent) else { return };
+        let answer = self.ran(&parent, "answer", ran, |span| {
+            span.set("balsa.module", effect.module.clone());
+            span.set("balsa.handler", effect.handler.clone());
+            span.set("balsa.key", effect.key.clone());
+            if matches!(fate, Fate::Held | Fate::Failed) {
+                span.0.set_status(Status::error("the handler has not taken the answer"));
+            }
+        });
+        if let Some(answer) = answer {
+            self.nested(answer, &timing.nested);
+        }
+    }
+
+    /// Creates the spans of calls between modules, each below that of its caller.
+    pub fn nested(&self, outermost: Parent, calls: &[Nested]) {
+        let mut callers = vec![outermost];
+        for call in calls {
+            callers.truncate(call.depth);
+            let Some(caller) = callers.last() else { return };
+            let name = call.method.trim_start_matches('/').to_owned();
+            let span = self.ran(caller, name, call.ran, |span| span.set("balsa.ok", call.is_ok));
+            callers.extend(span);
+        }
+    }
+
+    /// The span of a module's run.
+    fn ran(
+        &self,
+        parent: &Parent,
+        name: impl Into<Cow<'static, str>>,
+        (time, fuel): Ran,
+        describe: impl FnOnce(&mut ActiveSpan),
+    ) -> Option<Parent> {
+        self.past(parent, name, time, |span| {
+            span.set("balsa.fuel", fuel.cast_signed());
+            describe(span);
+        })
+    }
+
+    /// A span that has ended.
+    fn past(
+        &self,
+        parent: &Parent,
+        name: impl Into<Cow<'static, str>>,
+        time: Span,
+        describe: impl FnOnce(&mut ActiveSpan),
+    ) -> Option<Parent> {
+        let mut span = self.span(Some(parent), name, SpanKind::Internal, time.from)?;
+        describe(&mut span);
+        span.0.end_with_timestamp(wall_clock(time.to));
+        Some(span.parent())
     }
 
     /// Sends the last spans.
@@ -168,6 +225,11 @@ impl ActiveSpan {
             KeyValue::new("balsa.index", index.cast_signed()),
             KeyValue::new("balsa.replayed", replayed),
         ]);
+    }
+
+    /// Sets an attribute.
+    pub fn set(&mut self, key: &'static str, value: impl Into<opentelemetry::Value>) {
+        self.0.set_attribute(KeyValue::new(key, value));
     }
 
     /// Ends the span of a call.

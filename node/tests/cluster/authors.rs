@@ -54,6 +54,10 @@ pub(crate) struct Dev {
 
 impl Dev {
     pub(crate) fn start(project: &Path) -> Self {
+        Self::start_with(project, &[])
+    }
+
+    pub(crate) fn start_with(project: &Path, arguments: &[&str]) -> Self {
         let log = project.with_extension("log");
         let mut dev = program();
         // Its HTTP port is the first one + 80, where another test's ports may begin.
@@ -62,6 +66,7 @@ impl Dev {
             .find(|port| reserve(port + 80))
             .unwrap();
         dev.args(["dev", "--port", &port.to_string()]).current_dir(project).stdin(Stdio::null());
+        dev.args(arguments);
         dev.env("CARGO_TARGET_DIR", target_dir()).env("CARGO_NET_OFFLINE", "true");
         dev.stdout(Stdio::null()).stderr(File::create(&log).unwrap()).kill_on_drop(true);
         end_with_this_process(&mut dev);

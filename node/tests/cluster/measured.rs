@@ -192,11 +192,17 @@ async fn documents_and_rules_name_what_is_there(leader: &Node) {
         );
     }
     // Families without series are left out: here nodes have no certificates or issuers, no module was refused,
-    // and none has an alarm or a quota.
+    // and none has an alarm, a quota or a target.
     let absent: Vec<_> = documented.keys().filter(|name| !families.contains_key(*name)).collect();
     let expected = [
         "balsa_alarms",
         "balsa_certificate_expires_seconds",
+        "balsa_effect_attempts",
+        "balsa_effects",
+        "balsa_effects_fill_ratio",
+        "balsa_effects_given_up",
+        "balsa_effects_in_flight",
+        "balsa_effects_oldest_seconds",
         "balsa_issuer_failing",
         "balsa_issuer_keys_expire_seconds",
         "balsa_module_failing_entries",

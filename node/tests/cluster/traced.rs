@@ -6,6 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use balsa_engine::testing::courier::{Effect, effect, invocation};
+use balsa_engine::testing::relay;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
@@ -26,7 +28,7 @@ use prost::Message;
 use rustix::process::{Resource, Rlimit};
 use tonic::{Request, Response, Status};
 
-use crate::harness::{Cluster, Node, SLOW_ELECTIONS, Setup, until};
+use crate::harness::{Act, Cluster, File, Node, SLOW_ELECTIONS, Setup, Target, until};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const OTHER_TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
@@ -137,6 +139,10 @@ struct Put {
 /// Puts a key with a client that traces, and returns `balsa-index`.
 async fn put(node: &Node, trace: &str, flags: &str) -> i64 {
     let message = Put { key: b"fruit".to_vec(), value: b"apple".to_vec() }.encode_to_vec();
+    call(node, CALL, message, trace, flags).await
+}
+
+async fn call(node: &Node, method: &str, message: Vec<u8>, trace: &str, flags: &str) -> i64 {
     let mut framed = vec![0];
     framed.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
     framed.extend(message);
@@ -146,7 +152,7 @@ async fn put(node: &Node, trace: &str, flags: &str) -> i64 {
             .await
             .unwrap();
     tokio::spawn(connection);
-    let request = http::Request::post(format!("{}/kvstore.v1.KvStore/Put", node.uri()))
+    let request = http::Request::post(format!("{}/{method}", node.uri()))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .header("traceparent", format!("00-{trace}-{CLIENT}-{flags}"))
@@ -311,5 +317,69 @@ async fn an_unavailable_collector_delays_neither_calls_nor_the_stop() {
         let begun = Instant::now();
         assert!(cluster.nodes[0].terminate().await.success());
         assert!(begun.elapsed() < EXPORT, "the end waits for the collector: {:?}", begun.elapsed());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_trace_continues_through_calls_effects_and_handlers() {
+        let (collector, endpoint) = Collector::start().await;
+        let otlp = format!("endpoint = \"{endpoint}\"\nsample_ratio = 0\n");
+        let setup = Setup { replicas: 1, otlp: Some(&otlp), ..Setup::default() };
+        let mail = Target::start(|_| Act::answer(200, "")).await;
+        let cluster = crate::tended::start(setup, &mail).await;
+        let tag = invocation("/shop.v1.Courier/Send", &effect("mail", "").encode_to_vec()).into();
+        let first = Effect { tag, ..effect("mail", "invoke") }.encode_to_vec();
+        let (root, request) =
+            ("shop.v1.Courier/Invoke", invocation("/depot.v1.Courier/Send", &first));
+        call(&cluster.nodes[0], root, request, TRACE, "01").await;
+        let spans = until("both effects have a span", async || {
+            let spans = collector.of(TRACE).into_iter().map(|(_, span)| (hex(&span.span_id), span));
+            let spans: BTreeMap<_, _> = spans.collect();
+            (spans.values().filter(|span| span.name == "effect").count() == 2).then_some(spans)
+        })
+        .await;
+        for (name, parent) in [
+            ("depot.v1.Courier/Send", "wasm"),
+            ("effect", root),
+            ("answer", root),
+            ("shop.v1.Courier/Send", "answer"),
+        ] {
+            let span = spans.values().find(|span| span.name == name).expect(name);
+            assert_eq!(spans[&hex(&span.parent_span_id)].name, parent);
+        }
+        for request in mail.received() {
+            let parts: Vec<_> = request.header("traceparent").unwrap().split('-').collect();
+            assert_eq!(parts[1], TRACE);
+            assert_eq!(text(&spans[parts[2]].attributes, "balsa.key"), request.key());
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn the_calls_of_a_query_are_spans_below_their_callers() {
+        let (collector, endpoint) = Collector::start().await;
+        let otlp = format!("endpoint = \"{endpoint}\"\nsample_ratio = 0\n");
+        let wasm =
+            ["a", "b", "c", "d"].map(|name| (name, relay::wasm(name, &name.to_uppercase(), "")));
+        let files = wasm.each_ref().map(|(name, wasm)| File { name, wasm, allow_breaking: false });
+        let setup =
+            Setup { replicas: 1, otlp: Some(&otlp), modules: Some(&files), ..Setup::default() };
+        let cluster = Cluster::start(setup).await;
+        let node = &cluster.nodes[0];
+        until("all are active", async || {
+            node.own_status().await.filter(|it| it.modules.len() == 4)
+        })
+        .await;
+        let [a, b, c, d] = ["AQ", "BQ", "CQ", "DQ"].map(|it| relay::request(it).0[1..].to_owned());
+        call(node, &a, relay::request("AQ(BQ(CQ))(DQ)").1.into(), TRACE, "01").await;
+        let spans = collector.spans(TRACE, &[(&*node.name, &*a)].into()).await;
+        let span = |name: &String| &spans[&(node.name.clone(), name.clone())];
+        for (callee, caller) in [(&b, &a), (&c, &b), (&d, &a)] {
+            assert_eq!(span(callee).parent_span_id, span(caller).span_id, "{callee}");
+        }
     }
 }

@@ -13,6 +13,7 @@
 
 use std::path::Path;
 
+use balsa_engine::state_machine::View;
 use balsa_engine::wasm::Engine;
 use balsa_protocol::ids::{ClusterId, NodeId};
 use openraft::EntryPayload;
@@ -64,8 +65,14 @@ impl Survivor {
         Ok(Self { node, vote, last, committed, members })
     }
 
-    /// Makes the node the only voter of a new cluster. Needs a thread that can run modules.
-    pub fn recover(self, member: Member, engine: Engine) -> Result<ClusterId, Error> {
+    /// Makes the node the only voter of a new cluster, and lets `look` read its state. Needs a
+    /// thread that can run modules.
+    pub fn recover<T>(
+        self,
+        member: Member,
+        engine: Engine,
+        look: impl FnOnce(&View) -> T,
+    ) -> Result<(ClusterId, T), Error> {
         let Self { mut node, vote, last, .. } = self;
         let (id, cluster) = (node.node_id(), ClusterId::random());
         let mut machine = node.apply_log(engine, BATCH_ENTRIES, &mut |_| ())?;
@@ -73,7 +80,7 @@ impl Survivor {
         let voted = vote.map_or(0, |vote| vote.leader_id.term);
         let own_term = voted.max(last.committed_leader_id().term) + 1;
         begin_cluster(&mut machine, &mut node.log, own_term, id, member)?;
-        Ok(cluster)
+        Ok((cluster, look(&machine.reader().view())))
     }
 }
 

@@ -355,6 +355,7 @@ impl ApplyThread {
             let (entry, responder) = &mut batch[at];
             meter.applied.store(entry.log_id.index, Ordering::Relaxed);
             if let Some(responder) = responder.take() {
+                reply.effects.iter().for_each(|event| traces.handled(event));
                 replies.add(move || responder.send(Reply { timing, ..reply }));
             } else if let Some(parent) = trace_of(entry) {
                 // On the leader, the proposer makes these spans.

@@ -86,6 +86,24 @@ pub fn of_command(command: pb::Command) -> Option<AuditEntry> {
             return Some(AuditEntry { time_ms, kind, ..of_command(skipped).unwrap_or_default() });
         }
         Kind::Tick(_) | Kind::Upload(_) | Kind::Alarm(_) | Kind::UseVersion(_) => return None,
+        Kind::Answers(_) => return None,
+        // The leader retries held answers by itself.
+        Kind::ChangeEffects(change) if change.proposed_by.is_empty() => return None,
+        Kind::ChangeEffects(change) => {
+            let queue = change.state().as_str_name().to_lowercase();
+            return Some(AuditEntry {
+                time_ms,
+                caller: change.proposed_by,
+                kind: if change.drop { "drop_effects" } else { "retry_effects" }.into(),
+                module: change.module,
+                detail: format!("{} {queue} {}-{}", change.target, change.first, change.last),
+                ..AuditEntry::default()
+            });
+        }
+        Kind::PauseEffects(pb::PauseEffects { paused, proposed_by: caller, .. }) => {
+            let kind = if paused { "pause_effects" } else { "resume_effects" }.into();
+            return Some(AuditEntry { time_ms, caller, kind, ..AuditEntry::default() });
+        }
         Kind::Activate(change) => ("activate", change.name),
         Kind::Refuse(change) => ("refuse", change.name),
         Kind::Deactivate(change) => ("deactivate", change.name),
@@ -127,7 +145,7 @@ mod tests {
             method: "/test.v1.Test/Put".into(),
             key: "k-1".into(),
             kind: kind.into(),
-            module: String::new(),
+            ..AuditEntry::default()
         }
     }
 

@@ -226,7 +226,7 @@ impl Admin {
                 Some(rollback) => this.checks.check_rollback(rollback, push.allow_breaking).await?,
                 None => (this.checks.check_module(push).await?, Vec::new()),
             };
-            Ok(Done { activation: Some(activation), names: notes })
+            Ok(Done { activation: Some(activation), names: notes, ..Done::default() })
         });
         events.flat_map(|event| stream::iter(checked(event))).boxed()
     }

@@ -230,10 +230,22 @@ impl Writes {
         tokio::spawn(executed).await.unwrap_or(Err(ServiceError::OutcomeUnknown))
     }
 
+    /// A command as the log has it. It has its trace only if effects can follow from it.
+    fn call_of(&self, command: Execute) -> pb::Call {
+        let may_send = |_: &&Parent| {
+            let registry = self.applied.reader().registry();
+            let found = registry.resolve(&command.method);
+            // Such a module is active only from the apply version on that has this field.
+            found.is_some_and(|(_, active, _)| active.module.invokes() || active.module.sends())
+        };
+        let traceparent = command.trace.as_ref().filter(may_send).map(Parent::header);
+        pb::Call { traceparent: traceparent.unwrap_or_default(), ..command.into() }
+    }
+
     /// Proposes a client's command on this node, if it leads.
     async fn propose_call(&self, command: &Execute, deadline: Instant) -> Result<Executed> {
         let span = self.traces.begin(command.trace.as_ref(), "propose", SpanKind::Internal);
-        let kind = Kind::Call(command.clone().into());
+        let kind = Kind::Call(self.call_of(command.clone()));
         let trace = span.as_ref().map(ActiveSpan::parent);
         let reply = self.propose(trace, kind, deadline).await;
         match (span, &reply) {
@@ -243,7 +255,7 @@ impl Writes {
                 // The index of a replayed command is that of its first attempt.
                 let log = self.volume.log().metrics();
                 let flush = log.flush_of(reply.index).filter(|_| !reply.replayed);
-                self.traces.applied(&span.parent(), flush, reply.timing);
+                self.traces.applied(&span.parent(), flush, reply.timing.clone());
             }
             (None, _) => {}
         }
@@ -358,6 +370,8 @@ fn bounded(kind: Kind) -> Kind {
     match kind {
         Kind::Call(call) => Kind::BoundedCall(call),
         Kind::Alarm(alarm) => Kind::Alarm(pb::Alarm { bounded: true, ..alarm }),
+        Kind::Answers(answers) => Kind::Answers(pb::Answers { bounded: true, ..answers }),
+        Kind::ChangeEffects(it) => Kind::ChangeEffects(pb::ChangeEffects { bounded: true, ..it }),
         other => other,
     }
 }

@@ -156,6 +156,7 @@ impl Access {
             "Backup" | "FollowLog" | "Audit" | "Rows" => &["backup"][..],
             "ModulePush" | "ModuleCheck" | "ModuleRetry" | "ModuleDrop" => &["modules"],
             "ChangeMember" => &["members"],
+            "Effects" | "ChangeEffects" => &["effects"],
             // The session has no more rights than its operator.
             "ConsoleToken" => &RIGHTS,
             _ => &["*"],

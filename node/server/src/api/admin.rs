@@ -382,6 +382,23 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         rows::page(&self.backend, request.into_inner()).await.map(Response::new)
     }
 
+    async fn effects(
+        &self,
+        request: Request<pb::EffectsRequest>,
+    ) -> Result<Response<pb::EffectsResponse>, Status> {
+        let done = self.backend.operate(Call::Effects(request.into_inner())).await;
+        Ok(Response::new(done.map_err(of_error)?.effects.unwrap_or_default()))
+    }
+
+    async fn change_effects(
+        &self,
+        request: Request<pb::EffectsChange>,
+    ) -> Result<Response<pb::EffectsChangeResponse>, Status> {
+        let change = pb::EffectsChange { changed_by: named(&request, ""), ..request.into_inner() };
+        let done = self.backend.operate(Call::ChangeEffects(change)).await;
+        Ok(Response::new(done.map_err(of_error)?.changed.unwrap_or_default()))
+    }
+
     async fn console_token(
         &self,
         request: Request<pb::ConsoleTokenRequest>,

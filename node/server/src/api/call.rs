@@ -479,6 +479,9 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         .map_err(of_error)?;
         let (index, replayed) = (executed.index, executed.replayed);
         call.record.at(index, replayed);
+        if let (Some(span), MethodKind::Query) = (&call.record.span, kind) {
+            self.traces.nested(span.parent(), &executed.timing.nested);
+        }
         let (message, metadata) = outcome_for(executed, call.shows_traps)?;
         let message =
             call.record.route.options.fill.apply(message, || self.core.backend.responder());

@@ -3,11 +3,12 @@
 // `page` is the state. `draw` renders the open page from it, and `morph` applies the differences to
 // the document. Data from the cluster is inserted as text, never as HTML.
 
+import { EFFECT_ACTIONS, effects } from "./console-effects.js";
 import { ROW_ACTIONS, ROW_INPUTS, rows } from "./console-rows.js";
 
 export {
-  base64, button, bytes, count, decode, draw, encode, h, hex, joined, may, operator, plural, save,
-  shown, time,
+  act, base64, button, bytes, confirmed, count, decode, draw, encode, h, hex, joined, may, notice,
+  operator, plural, save, shown, time,
 };
 
 const ADMIN = "balsa.admin.v1.Admin/";
@@ -861,6 +862,7 @@ const PAGES = {
   cluster,
   modules,
   call: calls,
+  effects: (target) => effects(target, page.status),
   rows: (module) => rows(module, [...new Set(page.history.map((row) => row.name))].sort()),
 };
 
@@ -926,6 +928,7 @@ const ACTIONS = {
   forget: () => { page.push = undefined; },
   send,
   stop: () => page.call.running.abort(),
+  ...EFFECT_ACTIONS,
   ...ROW_ACTIONS,
 };
 

@@ -65,7 +65,10 @@ impl Step {
                 let kind = if row?.backfill.is_some() { "backfill" } else { "timer" };
                 AuditEntry { kind: kind.into(), module: module.clone(), ..Default::default() }
             }
-            _ => balsa_replica::audit_entry(self.command.clone())?,
+            _ => balsa_replica::audit_entry(self.command.clone()).or_else(|| {
+                let answers = AuditEntry { kind: "answers".into(), ..Default::default() };
+                (!self.reply.effects.is_empty()).then_some(answers)
+            })?,
         };
         if let Some((module, ..)) = self.before.registry().resolve(&head.method) {
             head.module = module.into();

@@ -112,12 +112,20 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         let json = json!({
             "ok": ok, "name": name, "version": version, "hash": module.hash().to_string(),
             "failure": failure, "warnings": warnings, "rest_paths": paths,
+            "calls_modules": module.invokes(), "sends_effects": module.sends(),
         });
         terminal.line(json.to_string())?;
     } else {
         terminal
             .line(format!("{name} {version} {hash}: {methods} methods, {size} bytes; valid"))?;
         paths.iter().try_for_each(|path| terminal.line(format!("  {path}")))?;
+        if module.invokes() {
+            terminal.line("it calls other modules, which the cluster must serve too")?;
+        }
+        if module.sends() {
+            terminal
+                .line(format!("it sends effects: each [[target]] needs {name:?} in `modules`"))?;
+        }
         failure.iter().try_for_each(|failure| terminal.styled(BAD, failure))?;
         warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
         terminal.verdict(ok)?;

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use balsa_client::Code;
-use balsa_engine::command::{Outcome, apply_version};
+use balsa_engine::command::{Outcome, Reply, apply_version};
 use balsa_engine::guest_log::TARGET;
 use balsa_engine::state_machine::collections::kind;
-use balsa_engine::state_machine::{Precheck, Registry, StateMachine, View, upload_parts};
+use balsa_engine::state_machine::{Fate, Precheck, Registry, StateMachine, View, upload_parts};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{Engine, HostFault, Module};
 use balsa_protocol::admin::Task;
@@ -88,6 +88,8 @@ pub(super) struct Rehearsal {
     origin: String,
     /// Whether entries of a log will follow, which must keep their indexes.
     keeps_index: bool,
+    /// How many effects its own entries have asked for, by target. Nothing here sends them.
+    effects: BTreeMap<String, usize>,
 }
 
 /// What the report needs of the state before the change. A view would keep all its pages.
@@ -110,6 +112,8 @@ pub(super) struct Ran {
     total: Duration,
     rows_changed: usize,
     first_rows: Rows,
+    /// Of timers that were due, by target.
+    effects: BTreeMap<String, usize>,
 }
 
 /// Values before and after, by the module's own key.
@@ -165,7 +169,7 @@ fn report(
             json!({
                 "fuel": ran.activated.fuel, "writes": ran.activated.writes,
                 "bytes": ran.activated.bytes, "rows": ran.rows_changed, "steps": ran.steps,
-                "longest_ms": ms(ran.longest), "ms": ms(ran.total),
+                "longest_ms": ms(ran.longest), "ms": ms(ran.total), "effects": ran.effects,
             })
         });
         let mut json = json!({
@@ -220,11 +224,12 @@ impl Rehearsal {
         let origin = format!("backup of cluster {cluster_id}, made {}", time(*made_ms));
         let mut scratch = Scratch::new(engine)?;
         backup.install(&mut scratch.machine, terminal)?;
-        Ok(Self { scratch, origin, keeps_index: false })
+        Ok(Self { scratch, origin, keeps_index: false, effects: BTreeMap::new() })
     }
 
     pub(super) fn empty(engine: Engine) -> Result<Self, Error> {
-        Ok(Self { scratch: Scratch::new(engine)?, origin: String::new(), keeps_index: false })
+        let scratch = Scratch::new(engine)?;
+        Ok(Self { scratch, origin: String::new(), keeps_index: false, effects: BTreeMap::new() })
     }
 
     /// A copy of a state that is being replayed.
@@ -242,7 +247,7 @@ impl Rehearsal {
         scratch.machine.install(received)?;
         let (cluster, time) = (&history.folder.cluster_id, time(real.progress().time_ms));
         let origin = format!("archive of cluster {cluster}, at {time}");
-        Ok(Self { scratch, origin, keeps_index: true })
+        Ok(Self { scratch, origin, keeps_index: true, effects: BTreeMap::new() })
     }
 
     pub(super) fn machine(&mut self) -> &mut StateMachine {
@@ -308,6 +313,7 @@ impl Rehearsal {
         // There is no log to sync.
         self.scratch.machine.checkpoint(&mut |_| Ok(()))?;
         ran.total = begun.elapsed();
+        ran.effects = std::mem::take(&mut self.effects);
         let after = self.scratch.machine.reader().view();
         let mut tasks = after.tasks()?.into_iter().filter(|task| task.module == name);
         let stopped = tasks.find(|task| task.failures > 0 && task.kind != kind::RETRY);
@@ -346,17 +352,20 @@ impl Rehearsal {
             clock_ms: 0,
         };
         let command = command.encode_to_vec().into();
-        let (mut outcome, begun) = (Bytes::new(), Instant::now());
+        let (mut reply, begun) = (Reply::default(), Instant::now());
         if self.keeps_index {
-            outcome = self.scratch.machine.apply_aside(&command)?.outcome;
+            reply = self.scratch.machine.apply_aside(&command)?;
         } else {
             let payload = Some(Payload::Command(command));
             let entry = Entry { term: last.term, index: last.index + 1, payload };
-            self.scratch.machine.apply(&[entry], &mut |_, reply| outcome = reply.outcome)?;
+            self.scratch.machine.apply(&[entry], &mut |_, got| reply = got)?;
         }
         let took = begun.elapsed();
         self.scratch.machine.checkpoint_if_due()?;
-        let outcome = pb::Outcome::decode(outcome).expect("the state machine has encoded it");
+        for event in reply.effects.into_iter().filter(|event| event.fate == Fate::Asked) {
+            *self.effects.entry(event.effect.target).or_default() += 1;
+        }
+        let outcome = pb::Outcome::decode(reply.outcome).expect("the state machine has encoded it");
         // An alarm that cannot run has no outcome.
         Ok((outcome.try_into().unwrap_or(Outcome::Ok(Bytes::new())), took))
     }
@@ -451,6 +460,9 @@ impl Ran {
         if let Some(it) = self.activated.configured {
             let (writes, bytes, fuel) = (it.writes, it.bytes, it.fuel);
             terminal.line(format!("configure: {writes} writes, {bytes} bytes, {fuel} fuel"))?;
+        }
+        for (target, count) in &self.effects {
+            terminal.line(format!("effects for {target}: {count}, not sent"))?;
         }
         terminal.line(format!("rows changed: {}", self.rows_changed))?;
         let Some(new) = RowDecoder::new(module) else {

@@ -2,11 +2,12 @@
 //!
 //! Two states apply the same entries, with the same indexes, times and random bytes. One repeats
 //! what the cluster did. The other has the new version from the start, and keeps it.
+//! Neither sends effects: their handlers get the answers in the archive.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use balsa_engine::state_machine::{StateMachine, View};
+use balsa_engine::state_machine::{EffectEvent, Fate, StateMachine, View};
 use balsa_engine::storage::keys::{self, Key};
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::{self as pb, command::Kind};
@@ -16,7 +17,7 @@ use prost::Message;
 use serde_json::{Value, json};
 
 use super::dry_run::{Rehearsal, failure};
-use crate::cli::archive::{Point, Replay, Rows, Step, row_change};
+use crate::cli::archive::{Point, Replay, Rows, Step, effect_changes, row_change, row_changes};
 use crate::cli::audit::{describe, describe_row};
 use crate::cli::output::to_json;
 use crate::cli::{Error, Terminal};
@@ -51,10 +52,17 @@ impl Differences {
         terminal: &mut Terminal,
     ) -> Result<Self, Error> {
         let mut found = Self { limit, ..Self::default() };
+        let mut numbers = BTreeMap::new();
         while let Some(old) = replay.step(real, terminal)? {
             rehearsal.machine().checkpoint_if_due()?;
-            let entry = adapted(&old, module, &rehearsal.machine().reader().view());
+            let entry = adapted(&old, module, &numbers, &rehearsal.machine().reader().view());
             let new = Step::apply(entry, rehearsal.machine())?;
+            for EffectEvent { effect, fate, .. } in &new.reply.effects {
+                match fate {
+                    Fate::Asked => numbers.insert(effect.key.clone(), effect.number),
+                    _ => numbers.remove(&effect.key),
+                };
+            }
             let [before, after] = [&old.before, &old.after]
                 .map(|view| view.registry().row(module).map(|row| (&row.hash, row.serving)));
             found.left_out.extend((before != after).then_some(old.entry.index));
@@ -81,11 +89,14 @@ impl Differences {
     }
 
     fn compare(&mut self, module: &str, old: &Step, new: &Step) -> Result<(), HostFault> {
-        let mut heads = [old, new].into_iter().filter_map(Step::head);
-        let Some(head) = heads.find(|head| head.module == module) else { return Ok(()) };
-        let sides = [old, new].map(|step| Rows::new(&step.after, module));
-        let rows = old.written.union(&new.written).map(|key| difference(key, &sides).transpose());
-        let rows: Vec<_> = rows.flatten().take(self.limit.max(1)).collect::<Result<_, _>>()?;
+        let modules = &old.modules() | &new.modules();
+        let head = old.head().or_else(|| new.head()).filter(|_| modules.contains(module));
+        let Some(head) = head else { return Ok(()) };
+        let keys = old.written.union(&new.written).filter(|key| !is_about_versions(key));
+        let mut rows = effect_changes(old, new)?;
+        rows.extend(row_changes(keys, [&old.after, &new.after], &modules, module)?);
+        rows.retain(|row| row["before"] != row["after"]);
+        rows.truncate(self.limit.max(1));
         // A timer that only one version has due has no answer to compare.
         let has_both = !old.reply.outcome.is_empty() && !new.reply.outcome.is_empty();
         // A map can be encoded in any order.
@@ -203,7 +214,8 @@ fn changed_module(step: &Step) -> Option<&str> {
 
 /// The entry of `step` for the state with the new version. Of a change of the module, only its
 /// limits and settings are left. Calls lack metadata that the old version did not ask for.
-fn adapted(step: &Step, module: &str, view: &View) -> Entry {
+/// Answers get the `numbers` that their effects have there, by key.
+fn adapted(step: &Step, module: &str, numbers: &BTreeMap<String, u64>, view: &View) -> Entry {
     let (mut command, registry) = (step.command.clone(), view.registry());
     if changed_module(step) == Some(module) {
         command.kind = Some(match registry.row(module).zip(step.after.registry().row(module)) {
@@ -228,6 +240,10 @@ fn adapted(step: &Step, module: &str, view: &View) -> Entry {
         let names = new.module.request_metadata().iter().map(String::as_str);
         let line = |name| call.metadata.lines().find(|it| it.split('\t').next() == Some(name));
         call.metadata = names.map(|name| line(name).unwrap_or(name)).collect::<Vec<_>>().join("\n");
+    } else if let Some(Kind::Answers(all)) = &mut command.kind {
+        for answer in &mut all.answers {
+            answer.number = numbers.get(&answer.key).copied().unwrap_or(answer.number);
+        }
     } else {
         return step.entry.clone();
     }
@@ -238,10 +254,14 @@ pub(super) fn is_due(view: &View, module: &str) -> bool {
     view.alarms().any(|row| row.module == module && row.time_ms <= view.progress().time_ms)
 }
 
+fn is_about_versions(stored: &[u8]) -> bool {
+    let is_own = |key: &[u8]| [RECORD, WORK].iter().any(|name| key.starts_with(name.as_bytes()));
+    matches!(Key::decode(stored), Some(Key::State { key, .. }) if is_own(key))
+}
+
 /// A row that means something else in the two states. Those about versions do not count.
 fn difference(stored: &[u8], sides: &[Rows<'_>; 2]) -> Result<Option<Value>, HostFault> {
-    let is_own = |key: &[u8]| [RECORD, WORK].iter().any(|name| key.starts_with(name.as_bytes()));
-    if matches!(Key::decode(stored), Some(Key::State { key, .. }) if is_own(key)) {
+    if is_about_versions(stored) {
         return Ok(None);
     }
     Ok(row_change(stored, sides)?.filter(|row| row["before"] != row["after"]))

@@ -113,7 +113,7 @@ fn an_audit_is_a_line_for_each_command() {
         method: "/a.B/C".into(),
         key: "k".into(),
         kind: "call".into(),
-        module: String::new(),
+        ..AuditEntry::default()
     };
     let policy = AuditEntry { index: 8, kind: "set_policy".into(), ..AuditEntry::default() };
     let (kind, module) = ("drop".into(), "lock".into());

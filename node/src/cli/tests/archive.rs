@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use balsa_engine::testing::{Tape, engine, install};
+use balsa_engine::testing::{Tape, courier, engine, install, relay};
 use balsa_protocol::admin::{CommittedEntry, LogPosition};
 use balsa_protocol::command::{self as pb, command::Kind};
 use prost::Message;
@@ -327,4 +327,89 @@ fn a_backup_is_not_written_into_the_directory_that_it_reads() {
     let line = format!("backup --data-dir @ {}/node.meta", dir.path().display());
     refused(on(dir.path(), &line).run(), "it is inside the data directory");
     refused(on(dir.path(), "backup --socket none @").run(), "use --follow");
+}
+
+/// `shop` has `depot` send two effects, and writes to `tape`. Returns the key of the second effect,
+/// which is answered.
+fn with_an_effect(dir: &Path) -> String {
+    let mut recorder = Recorder::begin(dir, "a");
+    let policy = Some(pb::Policy { targets: vec![courier::target("mail")], ..Default::default() });
+    for name in ["shop", "depot"] {
+        recorder.file(install(name, &courier::wasm(name, "0.1.0"), 0));
+    }
+    let effect = courier::effect("mail", "error").encode_to_vec();
+    let request = courier::invocation(&courier::path("depot", "Send"), &effect).into();
+    let call = pb::Call { method: courier::path("shop", "Invoke"), request, ..Default::default() };
+    let request = courier::invocation("/tape.v1.Tape/Put", &b"a=b".to_vec().encode_to_vec()).into();
+    recorder.log(Kind::SetPolicy(pb::SetPolicy { policy }));
+    recorder.file([call.clone(), call.clone(), pb::Call { request, ..call }].map(Kind::Call));
+    let view = recorder.state.machine.reader().view();
+    let pb::Effect { target, number, key, .. } =
+        view.effects("mail", pb::EffectState::Waiting, 1, 1).unwrap().remove(0);
+    let response = Some(pb::Response { status: 201, body: "a\nb".into(), headers: Vec::new() });
+    let answer = pb::Answer { target, number, key: key.clone(), response, reason: String::new() };
+    recorder.file([Kind::Answers(pb::Answers { answers: vec![answer], bounded: false })]);
+    key
+}
+
+#[test]
+fn an_audit_shows_calls_effects_and_answers() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = with_an_effect(dir.path());
+    let of = |index: u64| {
+        let line = format!("audit --archive @ --module depot -o json --from {index} --to {index}");
+        on(dir.path(), &line).run().exits(Exit::Ok).json()
+    };
+    let (call, answers) = (of(9), of(11));
+    assert_eq!(
+        call["calls"],
+        json!([{ "method": "depot.v1.Courier/Send", "depth": 1, "ok": true }])
+    );
+    let (asked, answered) = (&call["effects"][0], &answers["effects"][0]);
+    assert_eq!([&asked["event"], &asked["key"], &asked["body"]], ["asked", &key, "{}"]);
+    assert_eq!([&answers["kind"], &answered["event"]], ["answers", "failed"]);
+    assert_eq!(answered["answer"], json!({ "status": 201, "body": r"a\nb" }));
+    let ran = on(dir.path(), "audit --archive @ --module tape").run().exits(Exit::Ok);
+    assert!(ran.text().contains("\n  + tape: a = b"), "{}", ran.text());
+}
+
+#[test]
+fn a_replay_gives_the_archived_answers_to_a_new_version_of_a_callee() {
+    let (dir, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    with_an_effect(dir.path());
+    let run = |version, command: &str| {
+        fs::write(&file, courier::wasm("depot", version)).unwrap();
+        on(dir.path(), &format!("-o json module {command} {}", file.path().display())).run()
+    };
+    let checked = run("0.2.0", "check").exits(Exit::Ok).json();
+    assert_eq!([&checked["calls_modules"], &checked["sends_effects"]], [true, true]);
+    let same = run("0.1.0", "dry-run --replay @ --from 8").exits(Exit::Ok).json();
+    assert_eq!(same["replay"]["methods"].as_array().unwrap().len(), 2, "{same}");
+    let mended = run("0.2.0", "dry-run --replay @ --from 8").exits(Exit::No).json();
+    let effect = &mended["replay"]["differences"][0]["rows"][0];
+    assert_eq!([&effect["before"]["event"], &effect["after"]["event"]], ["failed", "done"]);
+
+    // In this version's `br_table`, `Send` sends twice. So later effects have other numbers.
+    let mut twice = courier::wasm("depot", "0.1.0");
+    let table = twice.windows(5).position(|code| code == [0x0e, 7, 1, 0, 2]).unwrap();
+    twice[table + 2] = 0;
+    fs::write(&file, twice).unwrap();
+    let line = format!("-o json module dry-run --replay @ --from 8 {}", file.path().display());
+    let methods = &on(dir.path(), &line).run().exits(Exit::No).json()["replay"]["methods"];
+    assert_eq!(methods[0]["method"], "answers");
+    assert_eq!([&methods[0]["other_rows"], &methods[1]["other_rows"]], [0, 2]);
+}
+
+#[test]
+fn a_dry_run_counts_the_effects_of_a_timer_that_is_due() {
+    let (dir, wasm) = (tempfile::tempdir().unwrap(), relay::wasm("a", "A", ""));
+    let (mut recorder, (method, request)) =
+        (Recorder::begin(dir.path(), "a"), relay::request("AC=e"));
+    let policy = Some(pb::Policy { targets: vec![courier::target("t")], ..Default::default() });
+    install("a", &wasm, 0).for_each(|kind| recorder.log(kind));
+    recorder.log(Kind::SetPolicy(pb::SetPolicy { policy }));
+    recorder.log(Kind::Call(pb::Call { method, request, ..Default::default() }));
+    let ran =
+        on(&recorder.back_up(), "module dry-run a.wasm --backup @").file("a.wasm", &wasm).run();
+    assert!(ran.text().contains("effects for t: 1, not sent"), "{} {}", ran.text(), ran.err);
 }

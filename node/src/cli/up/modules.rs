@@ -38,6 +38,11 @@ impl Wanted {
         format!("[[module]]\nname = {name}\npath = {path}\n")
     }
 
+    /// Whether one of the `listed` modules has its name.
+    pub(super) fn is_named_in(&self, listed: &[config::Module]) -> bool {
+        listed.iter().any(|each| each.name == self.name)
+    }
+
     /// Fails unless it is among the `listed` modules of the configuration in `file`.
     pub(super) fn expect_in(&self, listed: &[config::Module], file: &Path) -> Result<(), Error> {
         let own = fs::canonicalize(&self.path).map_err(file_error("read", &self.path))?;

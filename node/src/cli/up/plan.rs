@@ -70,9 +70,16 @@ impl Plan {
         let config = args.config.clone().unwrap_or_else(|| own.clone());
         let modules = args.modules.iter().map(|argument| Wanted::find(argument));
         let modules = modules.collect::<Result<Vec<_>, _>>()?;
+        let mut added = String::new();
         let before = if config.exists() {
             let loaded = load(&config, dir)?;
-            modules.iter().try_for_each(|module| module.expect_in(&loaded.modules, &config))?;
+            for module in &modules {
+                if args.adds_modules && !module.is_named_in(&loaded.modules) {
+                    added += &format!("\n{}", module.section());
+                } else {
+                    module.expect_in(&loaded.modules, &config)?;
+                }
+            }
             loaded.cluster.nodes.len()
         } else {
             0
@@ -84,13 +91,14 @@ impl Plan {
         let old = balsa_protocol::text::read(&own).ok();
         if args.config.is_none() {
             let text = match &old {
-                Some(old) => resized(old, before, args, dir)?,
+                Some(old) => resized(old, before, args, dir)? + &added,
                 None => {
                     let nodes = args.nodes.unwrap_or(NODES);
                     let port = if nodes == 1 { SINGLE_PORT } else { PORT };
                     default_config(nodes, args.port.unwrap_or(port), &modules)
                 }
             };
+            let text = args.targets.iter().try_fold(text, |text, it| it.add_to(&text, &own))?;
             fs::write(&own, text).map_err(file_error("write", &own))?;
         }
         let checked = check(args, &config, dir);

@@ -361,3 +361,20 @@ fn the_number_of_nodes_can_change_by_a_majority_of_them() {
     );
     assert_eq!(Plan::new(&resized(2), dir.path()).unwrap().nodes.len(), 2);
 }
+
+#[test]
+fn dev_adds_modules_and_targets_to_its_file_unless_they_are_invalid() {
+    let dir = TempDir::new().unwrap();
+    let (args, wasm) = (new_cluster(), dir.path().join("store.wasm"));
+    let file = Plan::new(&args, dir.path()).unwrap().config;
+    fs::write(&wasm, balsa_engine::wasm::embedded::KVSTORE).unwrap();
+    let start = |target: &str| {
+        let (modules, targets) = (vec![wasm.clone()], vec![target.parse().unwrap()]);
+        let args = Args { modules, targets, adds_modules: true, ..args.clone() };
+        (Plan::new(&args, dir.path()).is_ok(), fs::read_to_string(&file).unwrap())
+    };
+    let (is_ok, text) = start("mail=http://127.0.0.1:1");
+    assert!(is_ok && text.contains("store.wasm") && text.contains("[[target]]"), "{text}");
+    assert_eq!(start("mail=http://127.0.0.1:1"), (true, text.clone()));
+    assert_eq!(start("mail=nowhere"), (false, text));
+}

@@ -24,6 +24,7 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 
 use self::calls::{Methods, Served, Shown};
 use self::process::Process;
+use crate::effects::EffectMeter;
 use crate::log::LogMeter;
 use crate::measure::{ApplyMeter, CallMeter, LATENCY_NS, Labels, OwnedLabels, ReplicationMeter};
 
@@ -35,6 +36,7 @@ pub const ROLES: [&str; 8] =
 const OPENING: [&str; 2] = ["ready", "state_damaged"];
 
 type Seconds = Gauge<f64, AtomicU64>;
+type Ratios = Family<OwnedLabels, Gauge<f64, AtomicU64>>;
 type Gauges<L = Labels> = Family<L, Gauge>;
 type Counters<L = Labels> = Family<L, Counter>;
 
@@ -53,6 +55,8 @@ pub struct Meters {
     pub proposals: Histogram,
     /// Alarms that this leader has logged, by `module` and `outcome`.
     pub alarms: Counters<OwnedLabels<2>>,
+    /// Effects that this leader has sent.
+    pub effects: EffectMeter,
     /// Clients' calls.
     pub calls: Arc<ByMethod<CallMeter>>,
 }
@@ -66,6 +70,7 @@ impl Default for Meters {
             scrubbed: Scrubbed::default(),
             proposals: Histogram::new(LATENCY_NS),
             alarms: Counters::default(),
+            effects: EffectMeter::default(),
             calls: Arc::default(),
         }
     }
@@ -186,6 +191,14 @@ metrics! {
     module_work_rows: Gauges<OwnedLabels<2>>, "Rows that work in steps has read in its phase";
     module_failing_entries: Gauges<OwnedLabels>, "Entries of schedules that fail, at most 100";
 
+    effects: Gauges<OwnedLabels<2>>, "Effects in the outbox, by state";
+    effects_fill_ratio: Ratios, "Used part of the outbox; at 1, commands that send are refused";
+    effects_oldest_seconds: Gauges<OwnedLabels>, "Age of the first waiting effect, in log time";
+    effects_paused: Gauge, "1 if there are targets, and sending is paused";
+    effects_in_flight: Gauges<OwnedLabels>, "Requests of this leader that have no answer yet";
+    effects_given_up: Counters<OwnedLabels>, "Effects that this leader has given up";
+    effect_attempts: Counters<OwnedLabels<2>>, "Requests of this leader to a target, by outcome";
+
     clock_offset_seconds: Seconds, "This node's clock minus the median of the voters' clocks";
     clock_off: Gauge, "1 if the clock is so far off that the node leads only if no other can";
     log_time_seconds: Seconds, "Log time of the last applied entry, since 1970";
@@ -215,9 +228,11 @@ impl Metrics {
 
     /// Registers all metrics, including those of `meters`.
     pub fn with(meters: &Meters) -> Self {
-        let Meters { replication, apply, log, proposals, alarms, calls, .. } = meters;
+        let Meters { replication, apply, log, proposals, alarms, effects, calls, .. } = meters;
         let mut metrics = Self {
             alarms: alarms.clone(),
+            effect_attempts: effects.attempts.clone(),
+            effects_given_up: effects.given_up.clone(),
             panics: crate::panics::PANICS.clone(),
             calls: Arc::clone(calls),
             log_entries: log.entries.clone(),
@@ -244,6 +259,7 @@ impl Metrics {
             ("log_fsync_seconds", "Writing and syncing a batch of log records", &log.syncs),
             ("apply_batch_seconds", "Applying a batch and publishing the state", &apply.batch),
             ("checkpoint_seconds", "Syncing the log and the state", &apply.checkpoint),
+            ("effect_attempt_seconds", "A request to a target, with its answer", &effects.latency),
         ];
         for (name, help, histogram) in histograms {
             register(&mut metrics.registry, name, help, Shown::seconds(histogram));

@@ -32,6 +32,13 @@ fn full() -> Metrics {
     metrics.module_state_bytes.get_or_create(&module()).set(7);
     metrics.module_quota_bytes.get_or_create(&module()).set(8);
     metrics.module_desired.get_or_create(&module()).set(1);
+    let mail = || ("target", "mail".into());
+    metrics.effects.get_or_create(&[mail(), ("state", "held".into())]).set(1);
+    metrics.effects_fill_ratio.get_or_create(&[mail()]).set(0.5);
+    metrics.effects_oldest_seconds.get_or_create(&[mail()]).set(1);
+    metrics.effects_in_flight.get_or_create(&[mail()]).set(1);
+    metrics.effect_attempts.get_or_create(&[mail(), ("outcome", "failed".into())]).inc();
+    meters.effects.given_up("mail");
     let lock = || ("module", "lock".into());
     metrics.module_stalled.get_or_create(&[lock(), ("task", "timer".into())]).set(1);
     metrics.module_work_rows.get_or_create(&[lock(), ("collection", "locks".into())]).set(1);

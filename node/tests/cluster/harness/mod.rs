@@ -7,6 +7,7 @@ mod node;
 mod ports;
 mod programs;
 mod shim;
+mod target;
 mod turns;
 mod waiting;
 
@@ -18,6 +19,7 @@ pub(crate) use node::{Node, agreed_leader, get, show_end};
 pub(crate) use ports::{free_ports, reserve};
 pub(crate) use programs::{Ran, balsa, end_with_this_process, program, program_at, run};
 pub(crate) use shim::Disk;
+pub(crate) use target::{Act, Received, Target};
 pub(crate) use turns::{turn, turn_alone};
 pub(crate) use waiting::{TIMEOUT, calm, stays, until, until_at_once, until_within};
 

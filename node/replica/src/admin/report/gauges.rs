@@ -11,9 +11,11 @@ use balsa_protocol::limits::{PENDING_COMMANDS_MAX, PENDING_QUERIES_MAX, STREAMS_
 use balsa_telemetry::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
 
+use super::effects::fill;
 use super::warnings::refused_by;
 use crate::admin::Report;
 use crate::base::files_bytes;
+use crate::leader::target_status;
 
 fn set(gauge: &Gauge, value: impl TryInto<i64>) {
     gauge.set(value.try_into().unwrap_or(i64::MAX));
@@ -39,6 +41,7 @@ impl Report {
         self.set_guard_gauges(metrics, &status);
         self.set_module_gauges(metrics, &status);
         self.set_task_gauges(metrics);
+        self.set_effect_gauges(metrics);
     }
 
     fn set_raft_gauges(&self, metrics: &Metrics, status: &admin::NodeStatus) {
@@ -202,6 +205,32 @@ impl Report {
             metrics.module_refused.get_or_create(&labels).set(1);
         }
         set(&metrics.module_changes, status.changes.len());
+    }
+
+    fn set_effect_gauges(&self, metrics: &Metrics) {
+        let (view, leading) = (self.applied.view(), self.seat.leading());
+        let targets = target_status(&view);
+        set(&metrics.effects_paused, view.are_effects_paused() && !targets.is_empty());
+        metrics.effects.clear();
+        metrics.effects_fill_ratio.clear();
+        metrics.effects_oldest_seconds.clear();
+        metrics.effects_in_flight.clear();
+        for it in targets {
+            let labels = [("target", it.name.clone())];
+            for (state, count) in [
+                ("waiting", it.waiting),
+                ("held", it.held),
+                ("failed", it.failed - it.unknown),
+                ("unknown", it.unknown),
+            ] {
+                let labels = [labels[0].clone(), ("state", state.into())];
+                set(&metrics.effects.get_or_create(&labels), count);
+            }
+            metrics.effects_fill_ratio.get_or_create(&labels).set(fill(&view, &it));
+            set(&metrics.effects_oldest_seconds.get_or_create(&labels), it.oldest_ms / 1000);
+            let sent = leading.as_ref().map_or(0, |own| own.effects().target(&it.name).in_flight);
+            set(&metrics.effects_in_flight.get_or_create(&labels), sent);
+        }
     }
 
     fn set_task_gauges(&self, metrics: &Metrics) {

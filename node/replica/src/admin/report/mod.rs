@@ -1,5 +1,6 @@
 //! The status of this node, and of the others as of their last answers.
 
+mod effects;
 mod gauges;
 mod losses;
 mod warnings;
@@ -21,7 +22,7 @@ use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
 use crate::health::{
     Agreement, Clock, Elections, Fitness, Health, PeerStatus, Rivals, Rules, Shrunk, Tasks,
 };
-use crate::leader::{Seat, versions};
+use crate::leader::{Seat, target_status, versions};
 use crate::read::Reads;
 use crate::write::Writes;
 
@@ -155,7 +156,7 @@ impl Report {
             node.desired.iter_mut().for_each(|desired| desired.policy = None);
         }
         nodes.sort_by(|left, right| left.name.cmp(&right.name));
-        let tasks = self.tasks.all();
+        let (tasks, view) = (self.tasks.all(), self.applied.view());
         admin::StatusResponse {
             cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
             answered_by: self.cluster.own_name().to_owned(),
@@ -165,6 +166,8 @@ impl Report {
             apply_version: self.applied.apply_version(),
             nodes,
             tasks,
+            targets: target_status(&view),
+            effects_paused: view.are_effects_paused(),
         }
     }
 

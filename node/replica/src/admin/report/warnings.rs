@@ -26,6 +26,7 @@ impl Report {
         let serves = |alarm: &&command::NextAlarm| view.registry().get(&alarm.module).is_some();
         warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));
         warnings.extend(tasks.iter().filter_map(tasks::warning));
+        warnings.extend(super::effects::warnings(&view));
         let store = view.registry().get(embedded::NAME);
         warnings.extend(store.and_then(|store| older_store(store.module.version())));
         warnings.extend(nodes.iter().flat_map(warnings_of));

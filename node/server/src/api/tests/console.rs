@@ -82,7 +82,7 @@ async fn a_token_of_the_socket_is_for_an_operator_with_all_rights() {
     let mut admin = AdminClient::new(server(&sessions).await.channel().await);
     let request = ConsoleSessionRequest { token: given.token };
     let begun = admin.console_session(request).await.unwrap().into_inner();
-    assert_eq!((&*begun.operator, begun.operate.len()), ("operator", 3));
+    assert_eq!((&*begun.operator, begun.operate.len()), ("operator", 4));
 }
 
 #[tokio::test]

@@ -1,0 +1,149 @@
+// The page "Effects". The counts follow the status. The list is read on request, so that rows do
+// not move while an operator chooses one.
+
+import { act, button, confirmed, count, h, may, notice, operator, time } from "./console.js";
+
+/**
+ * The messages of admin.proto.
+ * @typedef {{ name: string, waiting?: string, held?: string, failed?: string, oldestMs?: string,
+ *   maxWaiting?: string }} Target
+ * @typedef {{ key: string, target: string, module: string, state: string, method?: string,
+ *   path?: string, reason?: string, attempts?: number, timeMs: string, queue?: string,
+ *   number: string }} Effect
+ *
+ * What is listed. `cursors` has the start of this page, and of those before it.
+ * @typedef {{ target: string, state: string, cursors: string[],
+ *   page?: { effects?: Effect[], next?: string } }} List
+ */
+
+const EFFECTS_SHOWN = 50;
+const STATES = { All: "", Waiting: "waiting", Held: "held", Failed: "failed" };
+
+/** @type {List} */
+let list = { target: "", state: "", cursors: [""] };
+let isRead = false;
+window.addEventListener("hashchange", () => { isRead = false; });
+
+/** @param {Partial<List>} changes */
+async function read(changes = {}) {
+  // Another list can be chosen meanwhile.
+  /** @type {List} */
+  const own = { ...list, ...changes, page: undefined };
+  list = own;
+  const { target, state, cursors } = own;
+  const request = { target, state, after: cursors.at(-1), limit: EFFECTS_SHOWN };
+  own.page = await operator("Effects", request);
+}
+
+/**
+ * @param {string} chosen The name of a target; empty: all.
+ * @param {{ targets?: Target[], effectsPaused?: boolean }} status
+ */
+export function effects(chosen, { targets = [], effectsPaused }) {
+  const title = h("h1", { tabindex: -1 }, "Effects");
+  if (!targets.length) {
+    return [title, h("p", { class: "quiet" }, "Modules send nothing: balsa.toml has no target.")];
+  }
+  if (may("effects") && !isRead) {
+    isRead = true;
+    act(() => read({ target: chosen, cursors: [""] }));
+  }
+  const columns = ["Target", "Waiting", "Longest wait", "Held", "Failed"];
+  return [
+    title,
+    h("section", { class: effectsPaused && "warnings" },
+      h("h2", {}, effectsPaused ? "Sending is paused" : "Targets"),
+      h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Targets" },
+        h("table", {},
+          h("thead", {}, h("tr", {}, columns.map((name) => h("th", { scope: "col" }, name)))),
+          h("tbody", {}, targets.map(counts)))),
+      may("effects") && (effectsPaused
+        ? button("Resume", "resumeEffects", { class: "primary" })
+        : button("Pause", "pauseEffects"))),
+    may("effects") ? listing() : h("p", { class: "quiet" },
+      "To list, retry and drop effects, open the link of ", h("code", {}, "balsa console"), "."),
+  ];
+}
+
+/** @param {Target} target */
+function counts({ name, waiting, held, failed, oldestMs, maxWaiting }) {
+  return h("tr", {},
+    h("th", { scope: "row" }, h("a", { href: `#effects/${name}` }, name),
+      !maxWaiting && h("span", { class: "bad" }, " not in balsa.toml")),
+    h("td", {}, count(Number(waiting ?? 0))),
+    h("td", {}, waiting ? `${count(Math.round(Number(oldestMs ?? 0) / 1000))} s` : "–"),
+    [held, failed].map((it) => h("td", { class: it && "bad" }, count(Number(it ?? 0)))));
+}
+
+function listing() {
+  const { target, state, cursors, page } = list;
+  return h("section", {},
+    h("h2", {}, target ? `Outbox of ${target}` : "Outbox"),
+    h("div", { class: "chips" }, Object.entries(STATES).map(([title, it]) =>
+      button(title, "listEffects", { "data-state": it, "aria-pressed": `${it === state}` }))),
+    h("ul", { class: "effects" }, page?.effects?.map(item)),
+    page && !page.effects && h("p", { class: "quiet" }, "No effects."),
+    button("Refresh", "refreshEffects"),
+    button("Previous", "previousEffects", { disabled: cursors.length === 1 && "" }),
+    button("Next", "nextEffects", { disabled: !page?.next && "" }));
+}
+
+/** @param {Effect} effect */
+function item({ key, state, module, target, method, path, reason, attempts, timeMs, queue }) {
+  return h("li", { "data-key": key },
+    h("div", {},
+      h("strong", { class: state !== "waiting" && "bad" }, state), ` ${module} → ${target} `,
+      h("code", {}, method, " ", path),
+      h("div", {}, reason, attempts && ` (failed attempts: ${count(attempts)})`),
+      h("div", { class: "quiet" }, `${time(timeMs)} · `, h("code", {}, key))),
+    h("div", {},
+      queue !== "UNKNOWN" && button("Retry", "retryEffect", { "data-effect": key }),
+      button("Drop", "dropEffect", { "data-effect": key })));
+}
+
+/**
+ * @param {"Retry" | "Drop"} verb
+ * @param {string} key
+ */
+async function change(verb, key) {
+  const effect = list.page?.effects?.find((it) => it.key === key);
+  if (!effect) return;
+  const { target, queue, number, state } = effect;
+  const text = {
+    Retry: "If its handler has failed, only that runs again. Otherwise it is sent with its key.",
+    Drop: state === "waiting"
+      ? "The target may have acted. The handler is told that the outcome is unknown."
+      : "It is deleted with its answer. No handler runs.",
+  }[verb];
+  if (!await confirmed(`${verb} effect ${key}?`, text, `${verb} it`)) return;
+  const request = { kind: verb.toUpperCase(), target, queue, first: number, last: number };
+  const changed = await operator("ChangeEffects", request);
+  const done = verb === "Drop" ? "was dropped" : "was retried";
+  notice(`Effect ${key} ${changed.count ? done : "is no longer in that state"}.`);
+  await read();
+}
+
+/**
+ * @param {"Pause" | "Resume"} verb
+ * @param {string} text
+ */
+async function turn(verb, text) {
+  if (!await confirmed(`${verb} sending to all targets?`, text, `${verb} sending`)) return;
+  await operator("ChangeEffects", { kind: verb.toUpperCase() });
+  await read();
+}
+
+/** @type {Record<string, (data: Record<string, string>) => Promise<void>>} */
+export const EFFECT_ACTIONS = {
+  listEffects: ({ state }) => read({ state, cursors: [""] }),
+  refreshEffects: () => read(),
+  previousEffects: () => read({ cursors: list.cursors.slice(0, list.cursors.length - 1 || 1) }),
+  nextEffects: async () => {
+    if (list.page?.next) await read({ cursors: [...list.cursors, list.page.next] });
+  },
+  retryEffect: ({ effect }) => change("Retry", effect),
+  dropEffect: ({ effect }) => change("Drop", effect),
+  pauseEffects: () => turn("Pause", "Effects wait. Once an outbox is full, commands are refused."),
+  resumeEffects: () =>
+    turn("Resume", "After a restore, targets may have received some of these effects before."),
+};
