@@ -265,6 +265,58 @@ groups:
           description: A task of the kind {{ $labels.task }} keeps failing, or is overdue. balsa module list shows why.
           runbook: docs/alerts.md#balsamodulestalled
 
+      - alert: BalsaEffectsLate
+        expr: |-
+          max by (job, target) (balsa_effects_oldest_seconds) > 300
+          unless on (job) balsa_effects_paused == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Effects of Balsa in job {{ $labels.job }} wait for target {{ $labels.target }}
+          description: One has had no answer for more than five minutes. balsa effects list shows why.
+          runbook: docs/alerts.md#balsaeffectslate
+
+      - alert: BalsaEffectsHeld
+        expr: max by (job, target) (balsa_effects{state="held"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa in job {{ $labels.job }} holds answers of target {{ $labels.target }}
+          description: Their handlers cannot run. balsa effects list shows why.
+          runbook: docs/alerts.md#balsaeffectsheld
+
+      - alert: BalsaEffectsFailed
+        expr: max by (job, target, state) (balsa_effects{state=~"failed|unknown"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Effects of Balsa in job {{ $labels.job }} for target {{ $labels.target }} have failed
+          description: They stay until an operator retries or drops them. balsa effects list --state {{ $labels.state }} shows why.
+          runbook: docs/alerts.md#balsaeffectsfailed
+
+      - alert: BalsaEffectsPaused
+        expr: max by (job) (balsa_effects_paused) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa in job {{ $labels.job }} sends no effects
+          description: An operator, a restore or a recovery has paused them, until balsa effects resume.
+          runbook: docs/alerts.md#balsaeffectspaused
+
+      - alert: BalsaOutboxFull
+        expr: max by (job, target) (balsa_effects_fill_ratio) > 0.8
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The outbox of Balsa in job {{ $labels.job }} for target {{ $labels.target }} is nearly full
+          description: When it is full, commands that send to this target are refused.
+          runbook: docs/alerts.md#balsaoutboxfull
+
       - alert: BalsaClockOff
         expr: balsa_clock_off == 1 or abs(balsa_clock_offset_seconds) > 2
         for: 5m

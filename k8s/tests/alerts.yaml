@@ -57,6 +57,12 @@ tests:
       - {series: 'balsa_issuer_failing{namespace="a",pod="balsa-0",issuer="https://a"}', values: 0+0x120}
       - {series: 'kube_cronjob_created{namespace="a",cronjob="balsa-backup"}', values: -900000x120}
       - {series: 'kube_cronjob_status_last_successful_time{namespace="a",cronjob="balsa-backup"}', values: -86400x120}
+      - {series: 'balsa_effects{namespace="a",pod="balsa-0",target="mail",state="waiting"}', values: 500x120}
+      - {series: 'balsa_effects{namespace="a",pod="balsa-0",target="mail",state="held"}', values: 0+0x110 3x9}
+      - {series: 'balsa_effects{namespace="a",pod="balsa-0",target="mail",state="failed"}', values: 0+0x120}
+      - {series: 'balsa_effects_oldest_seconds{namespace="a",pod="balsa-0",target="mail"}', values: 20x120}
+      - {series: 'balsa_effects_fill_ratio{namespace="a",pod="balsa-0",target="mail"}', values: 0.5x120}
+      - {series: 'balsa_effects_paused{namespace="a",pod="balsa-0"}', values: 0+0x120}
     alert_rule_test: NONE
 
   - name: no alert for a healthy cluster of one node
@@ -74,6 +80,24 @@ tests:
       - {series: 'up{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1x10}
     at: 1440m
     alert_rule_test: NONE
+
+  - name: effects in trouble; paused ones are not late
+    interval: 1m
+    input_series:
+      - {series: 'balsa_effects{namespace="a",pod="balsa-0",target="mail",state="held"}', values: 1x120}
+      - {series: 'balsa_effects{namespace="a",pod="balsa-0",target="mail",state="failed"}', values: 1x120}
+      - {series: 'balsa_effects{namespace="a",pod="balsa-0",target="mail",state="unknown"}', values: 1x120}
+      - {series: 'balsa_effects_oldest_seconds{namespace="a",pod="balsa-0",target="mail"}', values: 0+60x120}
+      - {series: 'balsa_effects_fill_ratio{namespace="a",pod="balsa-0",target="mail"}', values: 0.9x120}
+      - {series: 'balsa_effects_paused{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_effects_oldest_seconds{namespace="b",pod="balsa-0",target="mail"}', values: 0+60x120}
+      - {series: 'balsa_effects_paused{namespace="b",pod="balsa-0"}', values: 1x120}
+    alert_rule_test:
+      BalsaEffectsLate: [{namespace: a, target: mail}]
+      BalsaEffectsHeld: [{namespace: a, target: mail}]
+      BalsaEffectsFailed: [{namespace: a, target: mail, state: failed}, {namespace: a, target: mail, state: unknown}]
+      BalsaEffectsPaused: [{namespace: b}]
+      BalsaOutboxFull: [{namespace: a, target: mail}]
 
   - name: all alerts
     interval: 1m
