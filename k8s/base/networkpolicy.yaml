@@ -11,7 +11,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: balsa
       app.kubernetes.io/component: server
-  # Outgoing connections are not restricted: the addresses of DNS and trace collectors vary.
+  # Outgoing connections are not restricted: the addresses of DNS, targets and collectors vary.
   policyTypes: [Ingress]
   ingress:
     # Raft, and commands that change the cluster: only servers.

@@ -139,6 +139,9 @@ spec:
             - name: tls
               mountPath: /etc/balsa-tls
               readOnly: true
+            - name: targets
+              mountPath: /etc/balsa-targets
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -149,6 +152,12 @@ spec:
             secretName: balsa-tls
             optional: true
             # Read through fsGroup.
+            defaultMode: 0440
+        # Tokens and certificates for the targets of effects, if there are any.
+        - name: targets
+          secret:
+            secretName: balsa-targets
+            optional: true
             defaultMode: 0440
   # The volumes remain when pods or the StatefulSet are deleted.
   volumeClaimTemplates:

@@ -64,6 +64,9 @@ spec:
         - name: tls
           mountPath: /etc/balsa-tls
           readOnly: true
+        - name: targets
+          mountPath: /etc/balsa-targets
+          readOnly: true
   volumes:
     - name: data
       persistentVolumeClaim:
@@ -74,5 +77,10 @@ spec:
     - name: tls
       secret:
         secretName: balsa-tls
+        optional: true
+        defaultMode: 0440
+    - name: targets
+      secret:
+        secretName: balsa-targets
         optional: true
         defaultMode: 0440

@@ -231,7 +231,7 @@ def check_files(o, server, config, toml):
 
 
 def secret_of(server):
-    [secret] = [each["secret"] for each in server["spec"]["volumes"] if "secret" in each]
+    [secret] = [each["secret"] for each in server["spec"]["volumes"] if each["name"] == "tls"]
     return secret
 
 

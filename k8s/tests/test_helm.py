@@ -150,6 +150,26 @@ def test_replicas_and_required_tls_reach_all_objects(render):
     assert '"balsa-tls"' not in json.dumps(objects)
 
 
+def test_a_target_changes_only_the_configmap_and_finds_its_secret(render):
+    config = """
+        [[target]]
+        name = "payments"
+        modules = ["booking"]
+        url = "http://payments:8400"
+        header_files = { x-api-key = "/etc/balsa-targets/payments.key" }
+        give_up_after_ms = 86_400_000
+        retry_on = [429, "ABORTED"]
+    """
+    before, after = (render(targets={"secretName": "mine"}, config=it) for it in ["", config])
+    assert [name for name in after if after[name] != before[name]] == ["ConfigMap/balsa"]
+    got, given = toml_of(after)["target"], tomllib.loads(config)["target"]
+    assert json.dumps(got, sort_keys=True) == json.dumps(given, sort_keys=True)
+    server = leaves(after["StatefulSet/balsa"])
+    assert {("secretName", "mine"), ("mountPath", "/etc/balsa-targets")} <= set(server)
+    assert ("secretName", "mine") not in leaves(after["Deployment/balsa-client"])
+    assert after["NetworkPolicy/balsa"]["spec"]["policyTypes"] == ["Ingress"]
+
+
 def test_members_can_be_fewer_than_pods(render):
     objects = render(replicas=5, members=3)
     assert objects["StatefulSet/balsa"]["spec"]["replicas"] == 5
@@ -238,6 +258,7 @@ MISTAKES = {
     "the chart sets node.data_dir": {"config": "node.data_dir = '/tmp'"},
     "use the value replicas": {"config": "cluster.replicas = 5"},
     "a list of sections": {"config": "[module]\nname = 'a'"},
+    "[[target]]": {"config": "[target]\nname = 'a'"},
     "modules.a is missing": {"config": "[[module]]\nname = 'a'\npath = 'a.wasm'"},
     "has both /a and modules.a": {
         "config": "[[module]]\nname = 'a'\npath = '/a'",

@@ -49,6 +49,11 @@ tls:
   # A Secret with tls.crt, tls.key and ca.crt. Default: NAME-tls. `[tls]` in `config` has the modes.
   secretName: ""
 
+targets:
+  # A Secret with the files that a `[[target]]` in `config` names, in /etc/balsa-targets. It can be
+  # created later. Default: NAME-targets.
+  secretName: ""
+
 affinity: {}
 priorityClassName: ""
 podLabels: {}
@@ -71,6 +76,7 @@ service:
   type: ClusterIP
   annotations: {}
 
+# It restricts only incoming connections, so servers reach their targets.
 networkPolicy:
   enabled: true
   # Sources that may reach the ports for clients and metrics, besides the pods of this namespace.

@@ -59,6 +59,9 @@
   {{- if not (.config.module | default list | kindIs "slice") }}
     {{- fail "config: module must be a list of sections, [[module]]" }}
   {{- end }}
+  {{- if not (.config.target | default list | kindIs "slice") }}
+    {{- fail "config: target must be a list of sections, [[target]]" }}
+  {{- end }}
   {{- $values := dict "cluster.replicas" "replicas" "cluster.name" "fullnameOverride"
     "tls.dir" "tls.secretName" "cluster.node_name" "" "node.name" "" "node.data_dir" ""
     "node.client_addr" "" "node.peer_addr" "" "node.http_addr" ""

@@ -136,6 +136,9 @@ spec:
             - name: tls
               mountPath: /etc/balsa-tls
               readOnly: true
+            - name: targets
+              mountPath: /etc/balsa-targets
+              readOnly: true
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -147,6 +150,11 @@ spec:
           secret:
             secretName: {{ include "balsa.secretName" . }}
             optional: {{ list $tls.clients $tls.peers | has "required" | not }}
+            defaultMode: 0440
+        - name: targets
+          secret:
+            secretName: {{ (.Values.targets).secretName | default (print $name "-targets") | quote }}
+            optional: true
             defaultMode: 0440
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
