@@ -86,7 +86,7 @@ async fn answered(client: &Client, sent: &Sent) -> bool {
 fn whatever_is_sent_is_answered() {
     let runtime = Runtime::new().unwrap();
     let fake = Fake::serving(&[&*TEST]);
-    fake.set_policy(Policy { tokens: vec![Token::default()], rules: Vec::new() });
+    fake.set_policy(Policy { tokens: vec![Token::default()], ..<_>::default() });
     let server = runtime.block_on(Server::start(fake));
     let client = runtime.block_on(server.client());
     let outcome = TestRunner::new(config(256)).run(&sent(), |sent| {

@@ -114,7 +114,10 @@ mod long {
     async fn a_generated_client_calls_a_module() {
         let (fake, dir) = (Fake::serving(&[&SHOP]), tempfile::tempdir().unwrap());
         let hash = blake3::hash(b"secret").as_bytes().to_vec().into();
-        fake.set_policy(Policy { tokens: vec![Token { name: "ci".into(), hash }], rules: vec![] });
+        fake.set_policy(Policy {
+            tokens: vec![Token { name: "ci".into(), hash }],
+            ..<_>::default()
+        });
         let server = Server::start(fake).await;
         std::fs::write(dir.path().join("api.json"), document(&server).await.to_string()).unwrap();
         let program = |name: &str| {

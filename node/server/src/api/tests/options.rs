@@ -361,7 +361,11 @@ async fn all_steps_of_a_wait_are_calls_of_its_caller() {
     let allow = |methods: &[&str], token: &[u8]| {
         let hash = blake3::hash(token).as_bytes().to_vec().into();
         let rules = methods.iter().map(|it| rule("token:ci", &path(it)[1..], "")).collect();
-        server.fake.set_policy(Policy { tokens: vec![Token { name: "ci".into(), hash }], rules });
+        server.fake.set_policy(Policy {
+            tokens: vec![Token { name: "ci".into(), hash }],
+            rules,
+            targets: Vec::new(),
+        });
     };
     for methods in [["Take", "Await"], ["Take", "Put"], ["Await", "Put"]] {
         allow(&methods, b"secret");

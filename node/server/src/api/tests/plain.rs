@@ -173,7 +173,7 @@ async fn other_host_names_need_a_setting_or_a_valid_token() {
     let hash = blake3::hash(b"secret").as_bytes().to_vec().into();
     server
         .fake
-        .set_policy(Policy { tokens: vec![Token { name: "ci".into(), hash }], rules: vec![] });
+        .set_policy(Policy { tokens: vec![Token { name: "ci".into(), hash }], ..<_>::default() });
     assert_eq!(get("other.example", token).await, 200);
     assert_eq!(get("other.example", ("authorization", "Bearer wrong")).await, 401);
     assert_eq!(get("other.example", plain).await, 403);
@@ -217,7 +217,7 @@ async fn next_head(stream: &mut TcpStream) -> String {
 #[tokio::test]
 async fn after_an_early_error_a_connection_is_usable_or_says_that_it_closes() {
     let server = server().await;
-    server.fake.set_policy(Policy { tokens: vec![Token::default()], rules: Vec::new() });
+    server.fake.set_policy(Policy { tokens: vec![Token::default()], ..<_>::default() });
     for (path, header, code) in [
         (PUT, "authorization: Bearer wrong", 401),
         (PUT, "origin: https://other.example", 403),

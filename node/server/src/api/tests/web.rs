@@ -464,7 +464,11 @@ async fn a_request_is_read_only_for_a_caller_that_is_allowed() {
     let hash = blake3::hash(b"secret").as_bytes().to_vec().into();
     let call = vec!["test.v1.Test/Put".to_owned()];
     let rule = Rule { who: vec!["token:ci".into()], call, ..Rule::default() };
-    fake.set_policy(Policy { tokens: vec![Token { name: "ci".into(), hash }], rules: vec![rule] });
+    fake.set_policy(Policy {
+        tokens: vec![Token { name: "ci".into(), hash }],
+        rules: vec![rule],
+        targets: Vec::new(),
+    });
     let server = Server::start(fake).await;
     let allowed = [JSON[0], ("authorization", "Bearer secret")];
     assert_eq!(post(&server, PUT, &allowed, "{}").await.code, 200);
