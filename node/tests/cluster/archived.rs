@@ -204,8 +204,10 @@ async fn a_backup_without_a_majority_has_only_what_is_committed() {
 /// The files in `fixtures/archive-*` are never made again: READMEs say what they hold.
 #[tokio::test]
 async fn a_kept_archive_is_replayed_to_the_same_digests() {
-    let (audit, expected) = audit_of("archive-1").await;
-    assert_eq!(audit, expected);
+    for name in ["archive-1", "archive-3"] {
+        let (audit, expected) = audit_of(name).await;
+        assert_eq!(audit, expected, "{name}");
+    }
     let (audit, end) = audit_of("archive-2").await;
     assert_eq!(audit[audit.len() - end.len()..], end);
 }
