@@ -3,7 +3,7 @@
 use balsa_sdk::{Context, Status, View};
 
 use crate::{
-    ACCOUNTS, Account, ENTRIES, Entry, LIMITS, LimitExceeded, Limits, LimitsChange,
+    ACCOUNTS, Account, ENTRIES, Entry, INTERIM_LIMITS, LIMITS, LimitExceeded, Limits, LimitsChange,
     OpenAccountRequest, Posting, SetLimitsRequest,
 };
 
@@ -25,7 +25,20 @@ pub(crate) fn open(ctx: &mut Context, request: OpenAccountRequest) -> Result<Acc
 pub(crate) fn set_limits(ctx: &mut Context, request: SetLimitsRequest) -> Result<Account, Status> {
     let limits = checked(request.limits)?;
     let account = Account { limits, ..find(ctx, &request.name)? };
+    keep_interim_limits(ctx, &account.name)?;
     store(ctx, account)
+}
+
+/// Keeps the present limits of an account in its history, if they were set at this log index.
+fn keep_interim_limits(ctx: &mut Context, name: &str) -> Result<(), Status> {
+    match LIMITS.history(ctx, name).next().transpose()? {
+        Some((index, Some(change))) if index == ctx.index() => {
+            let last = INTERIM_LIMITS.prefix(ctx, &(name, index)).reverse().limit(1).keys().next();
+            let number = last.transpose()?.map_or(0, |(_, _, number)| number + 1);
+            INTERIM_LIMITS.insert(ctx, &(name, index, number), &change)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Stores an account with new limits.

@@ -2,7 +2,7 @@
 
 use balsa_sdk::{Start, Status, View, page_limit};
 
-use crate::{ACCOUNTS, BY_REFERENCE, ENTRIES, LIMITS, TRANSFERS, account};
+use crate::{ACCOUNTS, BY_REFERENCE, ENTRIES, INTERIM_LIMITS, LIMITS, TRANSFERS, account};
 use crate::{
     GetTransferRequest, ListAccountsRequest, ListAccountsResponse, ListHistoryRequest,
     ListHistoryResponse, ListLimitsRequest, ListLimitsResponse, Transfer,
@@ -44,7 +44,16 @@ pub(crate) fn entries(
 
 pub(crate) fn limits(ctx: &View, request: ListLimitsRequest) -> Result<ListLimitsResponse, Status> {
     let account = account::find(ctx, &request.account)?;
-    let versions = LIMITS.history(ctx, &account.name).take(PAGE_MAX);
-    let changes = versions.filter_map(|version| version.map(|(_, change)| change).transpose());
-    Ok(ListLimitsResponse { changes: changes.collect::<Result<_, _>>()? })
+    let interim = INTERIM_LIMITS.prefix(ctx, &(&account.name,)).reverse().limit(PAGE_MAX);
+    let mut interim = interim.collect::<Result<Vec<_>, _>>()?.into_iter().peekable();
+    let mut changes = Vec::new();
+    for version in LIMITS.history(ctx, &account.name).take(PAGE_MAX) {
+        let (index, last) = version?;
+        changes.extend(last);
+        while let Some((_, change)) = interim.next_if(|((_, at, _), _)| *at == index) {
+            changes.push(change);
+        }
+    }
+    changes.truncate(PAGE_MAX);
+    Ok(ListLimitsResponse { changes })
 }

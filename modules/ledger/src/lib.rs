@@ -24,6 +24,9 @@ balsa_sdk::include_proto!("ledger.v1");
 const ACCOUNTS: Map<String, Account> = Map::new("accounts");
 /// Current and earlier limits of each account, by its name.
 const LIMITS: Versions<String, LimitsChange> = Versions::new("limits");
+/// Limits that were replaced at the log index that set them, by name, index and number. [`LIMITS`]
+/// keeps one value for each index, but another module can make several calls in one log entry.
+const INTERIM_LIMITS: Map<(String, u64, u32), LimitsChange> = Map::new("interim-limits");
 /// The id of the last transfer. A counter rather than the log index, which has gaps.
 const LAST_TRANSFER: Item<u64> = Item::new("last-transfer");
 /// Transfers by id.
@@ -38,8 +41,15 @@ static BY_REFERENCE: Index<String, u64, Transfer> =
     });
 /// Postings by account name and number.
 const ENTRIES: Map<(String, u64), Entry> = Map::new("entries");
-static COLLECTIONS: Collections =
-    balsa_sdk::collections![ACCOUNTS, LIMITS, LAST_TRANSFER, TRANSFERS, BY_REFERENCE, ENTRIES];
+static COLLECTIONS: Collections = balsa_sdk::collections![
+    ACCOUNTS,
+    LIMITS,
+    LAST_TRANSFER,
+    TRANSFERS,
+    BY_REFERENCE,
+    ENTRIES,
+    INTERIM_LIMITS
+];
 
 struct Books;
 

@@ -210,6 +210,40 @@ fn earlier_limits_are_listed_with_the_latest_first() {
 }
 
 #[test]
+fn all_limits_that_were_set_at_one_log_index_are_listed() {
+    let mut bank = Bank::with_accounts();
+    bank.0.set_caller("module:shop", &[]);
+    let set = |ctx: &mut Context, most| {
+        let limits = Some(Limits { least: None, most: Some(most) });
+        Books::set_limits(ctx, SetLimitsRequest { name: "bob".into(), limits }).map(drop)
+    };
+    for command in [101..=103, 104..=104, 105..=106, 107..=600, 601..=1200] {
+        bank.0.change(|ctx| command.clone().try_for_each(|most| set(ctx, most))).unwrap();
+        let listed = bank.0.query(Books::list_limits, ListLimitsRequest { account: "bob".into() });
+        let listed = listed.unwrap().changes.into_iter().map(|it| it.limits.unwrap().most());
+        let expected = (100..=*command.end()).rev().take(1000);
+        assert_eq!(listed.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn transfers_at_one_log_index_have_their_own_ids_and_pages() {
+    let mut bank = Bank::with_accounts();
+    bank.0.set_caller("module:shop", &[]);
+    let pay = |ctx: &mut Context| {
+        let postings = [("world", -5), ("alice", 5)]
+            .map(|(account, amount)| Posting { account: account.into(), amount });
+        let request = TransferRequest { postings: postings.into(), ..TransferRequest::default() };
+        Books::transfer(ctx, request).map(|response| response.id)
+    };
+    assert_eq!(bank.0.change(|ctx| Ok([pay(ctx)?, pay(ctx)?])), Ok([1, 2]));
+    let first = bank.history("alice", 1, Bytes::new());
+    let second = bank.history("alice", 1, first.next_page_token.clone());
+    let shown = [first, second].map(|page| (page.entries[0].transfer_id, page.entries[0].balance));
+    assert_eq!(shown, [(2, 10), (1, 5)]);
+}
+
+#[test]
 fn history_is_listed_in_pages_with_the_latest_first() {
     let mut bank = Bank::with_accounts();
     bank.0.set_now(Duration::from_secs(1));

@@ -2,7 +2,7 @@
 
 use balsa_sdk::{Context, Status, View};
 
-use crate::{EXPIRIES, LEASES, Lease};
+use crate::{EXPIRIES, LAST_TOKEN, LEASES, Lease};
 
 pub(crate) fn is_held(lease: &Lease, now_ms: u64) -> bool {
     now_ms < lease.expires_ms
@@ -15,8 +15,7 @@ pub(crate) fn held(ctx: &View, name: &str) -> Result<Option<Lease>, Status> {
     Ok(LEASES.get(ctx, name)?.filter(|lease| is_held(lease, now_ms)))
 }
 
-/// Creates a lease, and deletes an expired one. The token is the log index, which never repeats. A
-/// counter in the state would repeat after a restore from a backup.
+/// Creates a lease, and deletes an expired one.
 pub(crate) fn begin(
     ctx: &mut Context,
     name: String,
@@ -26,8 +25,16 @@ pub(crate) fn begin(
     if let Some(expired) = LEASES.get(ctx, &name)? {
         end(ctx, &expired);
     }
-    let (token, acquired_ms) = (ctx.index(), ctx.running_ms());
+    let (token, acquired_ms) = (next_token(ctx)?, ctx.running_ms());
     write(ctx, Lease { name, owner, token, acquired_ms, expires_ms })
+}
+
+/// Returns a token above all earlier ones. A counter alone would repeat after a restore from a
+/// backup, and the log index alone if another module acquires several locks in one log entry.
+fn next_token(ctx: &mut Context) -> Result<u64, Status> {
+    let token = ctx.index().max(LAST_TOKEN.get_or_default(ctx)? + 1);
+    LAST_TOKEN.set(ctx, &token)?;
+    Ok(token)
 }
 
 /// Extends a lease to `expires_ms`, unless it expires later already.

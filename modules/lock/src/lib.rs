@@ -11,7 +11,7 @@ mod tests;
 use std::time::Duration;
 
 use balsa_sdk::collections::Collections;
-use balsa_sdk::{Context, Map, Range, Schedule, Sender, Start, Status, View, page_limit};
+use balsa_sdk::{Context, Item, Map, Range, Schedule, Sender, Start, Status, View, page_limit};
 
 balsa_sdk::include_proto!("lock.v1");
 
@@ -19,7 +19,9 @@ balsa_sdk::include_proto!("lock.v1");
 const LEASES: Map<String, Lease> = Map::new("leases");
 /// When each lease expires, by name.
 const EXPIRIES: Schedule<String> = Schedule::running("expiries").on(lease::expire);
-static COLLECTIONS: Collections = balsa_sdk::collections![LEASES, EXPIRIES];
+/// The token of the newest lease. Versions before 0.4 did not store it.
+const LAST_TOKEN: Item<u64> = Item::new("last-token");
+static COLLECTIONS: Collections = balsa_sdk::collections![LEASES, EXPIRIES, LAST_TOKEN];
 
 /// Maximum bytes of a name or owner.
 const TEXT_MAX: usize = 256;

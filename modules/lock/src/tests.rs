@@ -109,6 +109,48 @@ fn tokens_increase_across_all_locks() {
     }
 }
 
+/// Acquires and releases a lock five times at one log index, and returns the tokens.
+fn tokens_of_one_command(cluster: &mut Cluster) -> Vec<u64> {
+    let turn = |ctx: &mut Context| {
+        let request = AcquireRequest { name: "db".into(), owner: "jobs".into(), ttl_ms: 1000 };
+        let token = Locks::acquire(ctx, request)?.lease.unwrap().token;
+        assert!(Locks::release(ctx, ReleaseRequest { name: "db".into(), token })?.released);
+        Ok(token)
+    };
+    cluster.0.set_caller("module:jobs", &[]);
+    cluster.0.change(|ctx| (0..5).map(|_| turn(ctx)).collect()).unwrap()
+}
+
+#[test]
+fn tokens_increase_within_one_log_index_and_after_it() {
+    let mut cluster = Cluster::new();
+    assert_eq!(tokens_of_one_command(&mut cluster), [1, 2, 3, 4, 5]);
+    assert_eq!(cluster.token("db", "ann"), Some(6));
+}
+
+#[test]
+fn tokens_increase_after_a_restore_has_lost_the_last_one() {
+    let mut cluster = Cluster::new();
+    cluster.acquire("mail", "ann");
+    let backup = cluster.0.state().clone();
+    let lost = tokens_of_one_command(&mut cluster);
+    *cluster.0.state_mut() = backup;
+    cluster.0.restore_at(cluster.0.now().as_micros() as u64);
+    assert!(cluster.token("db", "ann").unwrap() > lost[4]);
+}
+
+#[test]
+fn tokens_of_versions_without_a_counter_stay_valid_and_lower() {
+    static BEFORE: Collections = balsa_sdk::collections![LEASES, EXPIRIES];
+    let mut cluster = Cluster(Host::with(&BEFORE));
+    cluster.0.set_index(99);
+    let lease = Lease { name: "db".into(), token: 100, expires_ms: 1000, ..Lease::default() };
+    cluster.0.change(|ctx| LEASES.insert(ctx, "db", &lease)).unwrap();
+    cluster.0.activate("0.4.0", &COLLECTIONS, |_, _| Ok(())).unwrap();
+    assert!(cluster.release("db", 100));
+    assert!(cluster.token("db", "ann").unwrap() > 100);
+}
+
 #[test]
 fn acquire_extends_the_owners_lease_but_never_shortens_it() {
     let mut cluster = Cluster::new();
@@ -230,10 +272,10 @@ fn expired_leases_are_deleted() {
         cluster.acquire(&format!("job/{number}"), "ann");
         cluster.0.advance(SECOND);
     }
-    // Those of the last nine seconds are held, with two rows each.
-    assert_eq!(cluster.0.dump().lines().count(), 2 * 9, "{}", cluster.0.dump());
+    // Those of the last nine seconds are held, with two rows each. The last token stays.
+    assert_eq!(cluster.0.dump().lines().count(), 2 * 9 + 1, "{}", cluster.0.dump());
     cluster.0.advance(9 * SECOND);
-    assert!(cluster.0.dump().is_empty() && cluster.0.alarm().is_none());
+    assert_eq!((cluster.0.dump().lines().count(), cluster.0.alarm()), (1, None));
 }
 
 #[test]
@@ -252,7 +294,8 @@ fn leases_do_not_expire_while_the_cluster_is_down() {
 fn leases_of_versions_without_an_alarm_expire_too() {
     let mut cluster = Cluster::new();
     cluster.acquire("db", "ann");
-    let state = cluster.0.state().clone();
+    let mut state = cluster.0.state().clone();
+    state.retain(|key, _| !key.starts_with(b"last-token"));
     let mut cluster = Cluster::new();
     *cluster.0.state_mut() = state;
     cluster.0.activate("0.3.0", &COLLECTIONS, |_, _| Ok(())).unwrap();

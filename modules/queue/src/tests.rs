@@ -170,6 +170,26 @@ impl Worker {
 }
 
 #[test]
+fn calls_at_one_log_index_get_their_own_ids_and_receipts() {
+    let mut mail = Mail::new();
+    mail.0.set_caller("module:shop", &[]);
+    let queue = || "mail".to_owned();
+    let command = mail.0.change(|ctx| {
+        let enqueue = EnqueueRequest { queue: queue(), ..EnqueueRequest::default() };
+        let ids = [Queues::enqueue(ctx, enqueue.clone())?.id, Queues::enqueue(ctx, enqueue)?.id];
+        let dequeue = DequeueRequest { queue: queue(), limit: 1, visibility_ms: 0 };
+        let first = Queues::dequeue(ctx, dequeue.clone())?.deliveries.remove(0);
+        let receipt = first.receipt.clone();
+        Queues::nack(ctx, NackRequest { queue: queue(), receipt, ..NackRequest::default() })?;
+        Ok((ids, first, Queues::dequeue(ctx, dequeue)?.deliveries.remove(0)))
+    });
+    let (ids, first, again) = command.unwrap();
+    assert_eq!((ids, first.id, again.id), ([1, 2], 1, 1));
+    assert_eq!((mail.ack(&first.receipt), mail.ack(&again.receipt)), (0, 1));
+    assert_eq!(mail.dequeue(10)[0].id, 2);
+}
+
+#[test]
 fn messages_come_in_the_order_in_which_they_were_enqueued() {
     let mut mail = Mail::new();
     mail.enqueue_all(&["a", "b", "c"]);

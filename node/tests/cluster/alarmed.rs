@@ -93,7 +93,9 @@ async fn an_alarm_runs_once_though_leaders_are_killed() {
 
     exits(&cluster, &["get", "fruit"], 1).await;
     // Nothing is left of the lease.
-    exits(&cluster, &["module", "rows", "lock"], 1).await;
+    for collection in ["leases", "expiries"] {
+        exits(&cluster, &["module", "rows", "lock", collection], 1).await;
+    }
     convert(&mut cluster, &client).await;
     cluster.assert_same_state().await;
     assert_eq!(runs(&client).await, 2, "none has run again");
