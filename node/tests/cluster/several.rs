@@ -27,7 +27,7 @@ fn serves(status: &StatusResponse) -> Vec<Vec<&str>> {
 }
 
 /// Until all nodes serve these modules.
-async fn serve(cluster: &Cluster, modules: &[&str]) {
+pub(crate) async fn serve(cluster: &Cluster, modules: &[&str]) {
     until(&format!("all nodes serve {modules:?}"), async || {
         serves(&cluster.status().await).iter().all(|served| served == modules).then_some(())
     })

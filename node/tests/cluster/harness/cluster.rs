@@ -36,7 +36,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) limits: &'a str,
     /// Lines for `[otlp]`.
     pub(crate) otlp: Option<&'a str>,
-    /// `[tls]`, `[[token]]`, `[[allow]]` and `[[issuer]]`.
+    /// `[tls]`, `[[token]]`, `[[allow]]`, `[[issuer]]` and `[[target]]`.
     pub(crate) security: &'a str,
     /// Whether a test can set each node's wall clock.
     pub(crate) clocks: bool,
