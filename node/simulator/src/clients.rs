@@ -51,7 +51,7 @@ pub(crate) async fn pause(usual: Duration) {
 }
 
 /// Whether an error of a command promises that it was not applied.
-fn was_not_applied(world: &World, error: &Error) -> bool {
+pub(crate) fn was_not_applied(world: &World, error: &Error) -> bool {
     let is_explained = |reason: Option<&str>| match reason {
         Some("DISK_FULL") => world.scenario.has(faults::Kind::FullDisk),
         Some("KEY_INVALID") => world.history.borrow().may_lag,

@@ -12,6 +12,7 @@ use balsa_server::run::{self, Stop};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use crate::effects::{service, shop};
 use crate::faults::Kind;
 use crate::kernel::{self, NODES_MAX, Pid};
 use crate::module;
@@ -67,6 +68,13 @@ fn files_dir(node: usize) -> PathBuf {
     format!("files-{node}").into()
 }
 
+/// Writes a version of the shop, and returns its part of `balsa.toml`.
+fn write_shop(node: usize, version: u64) -> String {
+    let file = format!("shop-{version}.wasm");
+    fs::write(files_dir(node).join(&file), shop::wasm(version)).expect("files can be written");
+    format!("[[module]]\nname = \"shop\"\npath = {file:?}\n{}", service::target())
+}
+
 /// The data directory of a node.
 pub(crate) fn data_dir(node: usize) -> PathBuf {
     kernel::volume_dir(node).join("data")
@@ -97,6 +105,8 @@ impl Cluster {
         let age = if connection_age_ms == 0 { "" } else { &age };
         let etcd = "[[module]]\nname = \"etcd\"\npath = \"../etcd.wasm\"\n";
         let etcd = if self.scenario.has_etcd { etcd } else { "" };
+        let shop =
+            if self.scenario.has_effects { write_shop(node, version) } else { String::new() };
         let toml = format!(
             r#"[node]
 client_addr = "127.0.0.1{{ordinal}}:{CLIENT_PORT}"
@@ -111,7 +121,7 @@ replicas = {replicas}
 [[module]]
 name = "books"
 path = "books-{version}.wasm"
-{etcd}[storage]
+{etcd}{shop}[storage]
 cache_bytes = "1 MiB"
 checkpoint_interval_ms = {checkpoint_interval_ms}
 reserve_bytes = {RESERVE_BYTES}

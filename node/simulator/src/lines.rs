@@ -75,6 +75,9 @@ fn check(node: usize, line: &str) {
     for (name, _) in PATHS.iter().filter(|(_, start)| line.starts_with(start)) {
         count("paths", name);
     }
+    if line.starts_with("an answer is held") {
+        count("effects", "answer held");
+    }
     if DIVERGED.iter().any(|start| line.starts_with(start)) {
         fail(line);
     }

@@ -7,6 +7,7 @@
 
 mod clients;
 mod cluster;
+mod effects;
 mod etcd;
 mod faults;
 mod history;
@@ -29,7 +30,7 @@ use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-const BUGS: [(&str, FailPoint); 7] = [
+const BUGS: [(&str, FailPoint); 12] = [
     ("stale-read", FailPoint::StaleRead),
     ("no-step-down", FailPoint::NoStepDown),
     ("hung-leader", FailPoint::HungLeader),
@@ -37,6 +38,11 @@ const BUGS: [(&str, FailPoint); 7] = [
     ("early-checkpoint", FailPoint::EarlyCheckpoint),
     ("forgotten-key", FailPoint::ForgottenKey),
     ("missed-wake-up", FailPoint::MissedWakeUp),
+    ("answer-twice", FailPoint::AnswerTwice),
+    ("key-of-leader", FailPoint::KeyOfLeader),
+    ("lost-effect", FailPoint::LostEffect),
+    ("effect-of-failure", FailPoint::EffectOfFailure),
+    ("callee-not-undone", FailPoint::CalleeNotUndone),
 ];
 
 /// Simulates a Balsa cluster under faults, and checks what its clients see
@@ -60,6 +66,9 @@ struct Arguments {
     /// Runs this build of modules/etcd too, with clients of its own
     #[arg(long, value_name = "FILE", value_parser = |path: &str| std::fs::canonicalize(path))]
     etcd: Option<PathBuf>,
+    /// Runs a module that calls another and sends effects, with a target that fails
+    #[arg(long)]
+    effects: bool,
     /// Prints the logs of all nodes: a level, or such as info,openraft=debug
     #[arg(long, value_parser = levels)]
     log: Option<Targets>,
@@ -112,6 +121,6 @@ fn main() -> ExitCode {
     sched_setaffinity(None, &core).expect("it runs there already");
     report::catch_panics();
     lines::read(arguments.log.unwrap_or_default());
-    world::run(*arguments.seeds[0].start(), arguments.etcd);
+    world::run(*arguments.seeds[0].start(), arguments.etcd, arguments.effects);
     report::end(None)
 }

@@ -20,6 +20,8 @@ pub(crate) struct Scenario {
     pub(crate) nodes: usize,
     /// Whether `modules/etcd` runs too.
     pub(crate) has_etcd: bool,
+    /// Whether the [shop](crate::effects) does.
+    pub(crate) has_effects: bool,
     /// Few kinds in a run find more than all at once, since some faults hide others.
     pub(crate) faults: Vec<Kind>,
     /// How long faults come at random, and the usual time between two.
@@ -49,7 +51,7 @@ pub(crate) fn pick<T: Copy>(dice: &mut Dice, choices: &[T]) -> T {
 }
 
 impl Scenario {
-    pub(crate) fn new(dice: &mut Dice, has_etcd: bool) -> Self {
+    pub(crate) fn new(dice: &mut Dice, has_etcd: bool, has_effects: bool) -> Self {
         let nodes = pick(dice, &[1, 3, 3, 3, 3, 3, 3, 5, 5, 5]);
         let share = pick(dice, &[0.2, 0.4, 0.8]);
         let possible = Kind::ALL.iter().copied().filter(|kind| nodes > 1 || kind.suits_one_node());
@@ -60,6 +62,7 @@ impl Scenario {
         Self {
             nodes,
             has_etcd,
+            has_effects,
             faults,
             storm: Duration::from_secs(dice.random_range(15..=45)),
             fault_pause: Duration::from_millis(pick(dice, &[800, 2000, 5000])),

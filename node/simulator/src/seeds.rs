@@ -94,6 +94,7 @@ fn run_seed(seed: u64, arguments: &Arguments) -> Report {
     command.args(arguments.bug.iter().map(|(name, _)| format!("--bug={name}")));
     command.args(arguments.log.iter().map(|targets| format!("--log={targets}")));
     command.args(arguments.etcd.iter().flat_map(|path| ["--etcd".as_ref(), path.as_os_str()]));
+    command.args(arguments.effects.then_some("--effects"));
     let mut child = command.spawn().expect("this program can be started");
     let (mut output, (sender, printed)) = (child.stdout.take().expect("a pipe"), mpsc::channel());
     thread::spawn(move || {
@@ -113,7 +114,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> Report {
 fn replay(seed: u64, arguments: &Arguments) -> String {
     let bug = arguments.bug.map_or(String::new(), |(name, _)| format!(" BUG={name}"));
     let etcd = if arguments.etcd.is_some() { " ETCD=1" } else { "" };
-    format!("make simulate SEEDS={seed}{etcd}{bug} LOG=info")
+    let effects = if arguments.effects { " EFFECTS=1" } else { "" };
+    format!("make simulate SEEDS={seed}{etcd}{effects}{bug} LOG=info")
 }
 
 fn show(seed: u64, report: &Report, totals: &Totals, arguments: &Arguments, shown: &mut Instant) {

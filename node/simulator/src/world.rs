@@ -20,7 +20,7 @@ use crate::module::{BOOKS, ECHOES, Line, READ, SINGLE, TIMED, request};
 use crate::queues::Gauges;
 use crate::report::{self, count, fail};
 use crate::scenario::{Dice, Scenario, pick};
-use crate::{clients, etcd, lines, runtime};
+use crate::{clients, effects, etcd, lines, runtime};
 
 /// A healed majority serves within this time. The manual promises 10 s; before these begin, its
 /// nodes must start, and TCP must notice that links are back.
@@ -48,9 +48,9 @@ pub(crate) fn true_time_ms() -> u64 {
 }
 
 /// Runs a seed in the working directory. Returns if all checks have passed.
-pub(crate) fn run(seed: u64, etcd: Option<PathBuf>) {
+pub(crate) fn run(seed: u64, etcd: Option<PathBuf>, has_effects: bool) {
     let mut dice = Dice::seed_from_u64(seed % SCENARIOS);
-    let scenario = Scenario::new(&mut dice, etcd.is_some());
+    let scenario = Scenario::new(&mut dice, etcd.is_some(), has_effects);
     if let Some(module) = etcd {
         std::fs::copy(module, "etcd.wasm").expect("the module can be copied");
     }
@@ -68,6 +68,7 @@ pub(crate) fn run(seed: u64, etcd: Option<PathBuf>) {
         let (clients, watching) =
             (clients::start(&world), spawn_local(world.clone().watch_queues()));
         let etcd = world.scenario.has_etcd.then(|| etcd::Clients::start(&world));
+        let effects = has_effects.then(|| effects::Clients::start(&world));
         // Each part has its own dice, so that it draws the same whatever happens in the others.
         world.storm(&mut Dice::from_rng(&mut dice)).await;
         for _ in 0..SIEGES {
@@ -80,6 +81,9 @@ pub(crate) fn run(seed: u64, etcd: Option<PathBuf>) {
         }
         drop(clients);
         watching.abort();
+        if let Some(effects) = effects {
+            effects.check().await;
+        }
         world.check_end().await;
         if world.replicas() > 1 && seed.is_multiple_of(4) {
             world.check_leader_stays().await;
@@ -368,7 +372,7 @@ async fn fuel_of_appends(node: &Client) -> Option<[u64; 2]> {
     Some([append.runs, append.fuel])
 }
 
-async fn read_book(node: &Client, book: u64) -> Option<Vec<Line>> {
+pub(crate) async fn read_book(node: &Client, book: u64) -> Option<Vec<Line>> {
     let mut lines = node.query_stream(READ, request(book, 0, 0), Read::Linearizable).await.ok()?;
     let mut read = Vec::new();
     while let Some(line) = lines.next().await.ok()? {

@@ -16,6 +16,15 @@ const BUGS: [(&str, u64, &[&str]); 7] = [
     ("missed-wake-up", 9, &["does not send line"]),
 ];
 
+/// The bugs that need `--effects`, each with words of its failure.
+const BUGS_OF_EFFECTS: [(&str, &str); 5] = [
+    ("answer-twice", "applied twice"),
+    ("key-of-leader", "has two keys"),
+    ("lost-effect", "is lost"),
+    ("effect-of-failure", "is of a failed command"),
+    ("callee-not-undone", "writes of a failed callee"),
+];
+
 /// Seeds that have found a fault in Balsa.
 const FOUND: &[u64] = &[
     1,     // A power cut takes a new data directory away.
@@ -43,16 +52,30 @@ fn list(seeds: impl Iterator<Item = u64>) -> String {
     seeds.map(|seed| seed.to_string()).collect::<Vec<_>>().join(",")
 }
 
-fn passes(seeds: &str) -> String {
-    let (printed, has_passed) = simulate(&[seeds]);
+fn passes(arguments: &[&str]) -> String {
+    let (printed, has_passed) = simulate(arguments);
     assert!(has_passed, "{printed}");
     printed
 }
 
+fn traces(arguments: &[&str]) -> Vec<String> {
+    let printed = passes(&[arguments, &["--traces", "--jobs=1"]].concat());
+    let trace = |line: &str| Some(line.split_once(" has the trace ")?.1.into());
+    printed.lines().filter_map(trace).collect()
+}
+
+fn assert_reached(printed: &str, names: &[&str]) {
+    for name in names {
+        let is_reached = |line: &str| line.ends_with(name) && !line.trim().starts_with("0 ");
+        assert!(printed.lines().any(is_reached), "{name}: {printed}");
+    }
+}
+
 /// Demands that one of `seeds` finds `bug`, and prints the command that replays it.
-fn finds(bug: &str, seeds: &str, words: &[&str]) {
-    let (printed, has_passed) = simulate(&[seeds, "--bug", bug, "--failures=1", "--jobs=1"]);
-    assert!(!has_passed, "{seeds} do not find {bug}; `make simulate BUG={bug}` has other seeds");
+fn finds(bug: &str, seeds: &[&str], words: &[&str]) {
+    let (printed, has_passed) =
+        simulate(&[seeds, &["--bug", bug, "--failures=1", "--jobs=1"]].concat());
+    assert!(!has_passed, "{seeds:?} do not find {bug}; `make simulate BUG={bug}` has other seeds");
     let lines: Vec<_> = printed.lines().collect();
     assert!(words.iter().any(|words| lines[0].contains(words)), "{bug}: {printed}");
     assert!(lines[1].ends_with(&format!("BUG={bug} LOG=info")), "{printed}");
@@ -64,12 +87,6 @@ mod fixed {
 
     #[test]
     fn a_seed_has_one_trace_whatever_is_logged() {
-        let traces = |arguments: &[&str]| -> Vec<String> {
-            let (printed, has_passed) = simulate(&[arguments, &["--traces", "--jobs=1"]].concat());
-            assert!(has_passed, "{printed}");
-            let trace = |line: &str| Some(line.split_once(" has the trace ")?.1.into());
-            printed.lines().filter_map(trace).collect()
-        };
         let (quiet, logged) = (traces(&["2,1000000002"]), traces(&["2", "--log=debug"]));
         assert_eq!(quiet[0], logged[0]);
         assert_ne!(quiet[0], quiet[1]);
@@ -77,18 +94,22 @@ mod fixed {
 
     #[test]
     fn seeds_that_have_found_a_fault_pass() {
-        let printed = passes(&list(FOUND.iter().copied()));
-        for name in ["election without a timeout", "leader that refuses a minority stays"] {
-            let is_reached = |line: &str| line.ends_with(name) && !line.trim().starts_with("0 ");
-            assert!(printed.lines().any(is_reached), "{name}: {printed}");
-        }
+        let printed = passes(&[&list(FOUND.iter().copied())]);
+        let names = ["election without a timeout", "leader that refuses a minority stays"];
+        assert_reached(&printed, &names);
+    }
+
+    #[test]
+    fn effects_are_answered_once_or_listed() {
+        // One node, which takes a quarter of the time of three.
+        assert_reached(&passes(&["82", "--effects"]), &["sent again", "effects and answers"]);
     }
 
     #[test]
     fn each_bug_is_found_by_its_seed() {
         for (bug, seed, words) in BUGS {
             // If a change has shifted the timing, the same scenario soon has another one that fits.
-            finds(bug, &list((0..24).map(|timing| seed + timing * 1_000_000_000)), words);
+            finds(bug, &[&list((0..24).map(|timing| seed + timing * 1_000_000_000))], words);
         }
     }
 }
@@ -99,7 +120,40 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn each_bug_is_found_within_200_seeds() {
-        BUGS.iter().for_each(|(bug, _, words)| finds(bug, "1-200", words));
+        BUGS.iter().for_each(|(bug, _, words)| finds(bug, &["1-200"], words));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn each_bug_of_calls_and_effects_is_found() {
+        for (bug, words) in BUGS_OF_EFFECTS {
+            finds(bug, &["1-200", "--effects"], &[words]);
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_seed_with_effects_has_one_trace() {
+        let quiet = traces(&["1-3", "--effects"]);
+        assert_eq!(quiet.len(), 3);
+        assert_eq!(quiet, traces(&["1-3", "--effects", "--log=debug"]));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn many_seeds_with_effects_pass_and_reach_each_outcome() {
+        let outcomes = [
+            "answer applied",
+            "answer held",
+            "answered twice and differently",
+            "command failed",
+            "done without a handler",
+            "failed in its handler",
+            "failed without a handler",
+            "given up",
+            "OUTBOX_FULL",
+        ];
+        assert_reached(&passes(&["1-40", "--effects"]), &outcomes);
     }
 
     #[test]
@@ -116,7 +170,7 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn many_seeds_pass_and_reach_the_faults_and_paths() {
-        let printed = passes("1-100");
+        let printed = passes(&["1-100"]);
         let mut missed = printed.lines().filter_map(|line| line.trim_start().strip_prefix("0  "));
         // That one takes several hundred seeds.
         assert!(missed.all(|path| path == "joint membership completed"), "{printed}");

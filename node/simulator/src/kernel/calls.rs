@@ -212,6 +212,11 @@ fn socket_of(fd: c_int) -> Option<SocketId> {
     if let Object::Socket(id) = object(fd)? { Some(id) } else { None }
 }
 
+fn poll_of(fd: c_int) -> poll::PollId {
+    let Some(Object::Poll(id)) = object(fd) else { panic!("{fd} is no instance of epoll") };
+    id
+}
+
 unsafe fn read_address(address: *const sockaddr) -> SocketAddrV4 {
     let address = unsafe { &*address.cast::<sockaddr_in>() };
     SocketAddrV4::new(u32::from_be(address.sin_addr.s_addr).into(), u16::from_be(address.sin_port))
@@ -323,14 +328,26 @@ calls! {
         answer(checked(real()).inspect(add))
     }
 
-    fn epoll_ctl(_poll: c_int, operation: c_int, fd: c_int, event: *mut libc::epoll_event) -> c_int {
-        let token = (operation != libc::EPOLL_CTL_DEL).then(|| (*event).u64);
+    fn epoll_create1(_flags: c_int) -> c_int {
+        answer(checked(real()).inspect(|fd| with(|kernel| kernel.add_poll(*fd))))
+    }
+
+    // tokio registers sockets with a duplicate of the descriptor on which it waits.
+    fn fcntl(fd: c_int, command: c_int, _argument: usize) -> c_int {
+        let original = (command == libc::F_DUPFD_CLOEXEC).then(|| object(fd)).flatten();
+        let Some(poll @ Object::Poll(_)) = original else { return real() };
+        answer(checked(real()).inspect(|fd| with(|kernel| kernel.add_descriptor(*fd, poll))))
+    }
+
+    fn epoll_ctl(poll: c_int, operation: c_int, fd: c_int, event: *mut libc::epoll_event) -> c_int {
+        let token = (operation != libc::EPOLL_CTL_DEL).then(|| (poll_of(poll), (*event).u64));
         with(|kernel| kernel.watch(fd, token));
         0
     }
 
-    fn epoll_wait(_poll: c_int, events: *mut libc::epoll_event, count: c_int, ms: c_int) -> c_int {
-        let ready = poll::wait(count as usize, u64::try_from(ms).ok().map(|ms| ms * 1000));
+    fn epoll_wait(poll: c_int, events: *mut libc::epoll_event, count: c_int, ms: c_int) -> c_int {
+        let timeout = u64::try_from(ms).ok().map(|ms| ms * 1000);
+        let ready = poll::wait(poll_of(poll), count as usize, timeout);
         for (at, (token, ready)) in ready.iter().enumerate() {
             *events.add(at) = libc::epoll_event { events: ready.cast_unsigned(), u64: *token };
         }

@@ -85,6 +85,7 @@ struct Kernel {
     /// A thread that has ended, and that the next one must join.
     ended: Option<libc::pthread_t>,
     descriptors: BTreeMap<c_int, Descriptor>,
+    polls: Vec<poll::Poll>,
     network: net::Network,
     volumes: [disk::Volume; HOSTS],
 }
@@ -106,20 +107,19 @@ struct Process {
     is_frozen: bool,
     /// Its operations on the disk that were made to fail.
     disk_errors: u64,
-    /// A process has one runtime with sockets, so all its instances of epoll are this one.
-    poll: poll::Poll,
 }
 
 struct Descriptor {
     owner: Pid,
     object: Object,
-    /// Its data in epoll.
-    token: Option<u64>,
+    /// The instance of epoll that watches it, and its data there.
+    token: Option<(poll::PollId, u64)>,
 }
 
 #[derive(Clone)]
 enum Object {
     Socket(net::SocketId),
+    Poll(poll::PollId),
     /// An eventfd.
     Waker,
     File(disk::Opened),
@@ -179,6 +179,7 @@ pub(crate) fn start(seed: u64, conditions: Conditions) {
         held: Vec::new(),
         ended: None,
         descriptors: BTreeMap::new(),
+        polls: Vec::new(),
         network: net::Network::default(),
         volumes: Default::default(),
     };

@@ -79,6 +79,7 @@
       (then
         (call $put (i32.const 1033) (i32.const 2) (i32.const 1024) (local.get $length))
         (call $append (local.get $book) (local.get $token))
+        (if (i64.eq (local.get $book) (i64.const {CLOSED})) (then (return (i32.const 9))))
         (call $output (i32.const 128) (i32.const 54))
         (if (i64.eq (local.get $book) (i64.const {TIMED})) (then (call $set_alarm)))
         (return (i32.const 0))))

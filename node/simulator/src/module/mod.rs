@@ -25,6 +25,8 @@ pub(crate) const SINGLE: [u64; 3] = [TIMED, 3, 4];
 /// The books for streams of commands.
 pub(crate) const STREAMED: [u64; 2] = [5, 6];
 pub(crate) const BOOKS: u64 = 7;
+/// An append to this book fails after it has written. Only the shop uses it, and those above.
+pub(crate) const CLOSED: u64 = BOOKS;
 
 #[derive(Clone, Message)]
 struct Request {
@@ -67,14 +69,6 @@ pub(crate) fn request(book: u64, token: u64, padding: usize) -> Bytes {
     Request { book, token, padding: vec![b'.'; padding] }.encode_to_vec().into()
 }
 
-struct Proto;
-
-impl FileResolver for Proto {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        File::from_source(name, include_str!("books.proto"))
-    }
-}
-
 /// A version of the module.
 pub(crate) fn wasm(version: u64) -> Vec<u8> {
     let constants = [
@@ -83,23 +77,52 @@ pub(crate) fn wasm(version: u64) -> Vec<u8> {
         ("{ECHOES}", ECHOES),
         ("{ECHO_MS}", ECHO_MS),
         ("{VERSIONS}", VERSIONS),
+        ("{CLOSED}", CLOSED),
     ];
-    let fill = |text: String, (name, value): (&str, u64)| text.replace(name, &value.to_string());
-    let text = constants.into_iter().fold(include_str!("books.wat").into(), fill);
-    let mut wasm = wat::parse_str(text).expect("books.wat is a module");
-    let mut protos = protox::Compiler::with_file_resolver(Proto);
-    protos.open_file("books.proto").expect("it is valid");
     let methods =
         [(APPEND, COMMAND), (APPEND_MANY, COMMAND), (LAST, QUERY), (READ, QUERY), (FOLLOW, QUERY)];
-    let section = ModuleSection {
-        abi: 1,
-        name: "books".into(),
-        version: version.to_string(),
-        file_descriptor_set: protos.encode_file_descriptor_set(),
-        methods: methods.map(|(path, kind)| MethodRow { path: path.into(), kind }).into(),
-        declaration: None,
-        request_metadata: Vec::new(),
-    };
-    section.append_to(&mut wasm);
-    wasm
+    let (wat, proto) = (include_str!("books.wat"), include_str!("books.proto"));
+    Source { name: "books", wat, proto }.build(version, &constants, &methods)
+}
+
+/// The texts of a module.
+#[derive(Clone, Copy)]
+pub(crate) struct Source {
+    pub(crate) name: &'static str,
+    pub(crate) wat: &'static str,
+    pub(crate) proto: &'static str,
+}
+
+impl FileResolver for Source {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        File::from_source(name, self.proto)
+    }
+}
+
+impl Source {
+    pub(crate) fn build(
+        self,
+        version: u64,
+        constants: &[(&str, u64)],
+        methods: &[(&str, u32)],
+    ) -> Vec<u8> {
+        let fill =
+            |text: String, (name, value): &(&str, u64)| text.replace(name, &value.to_string());
+        let text = constants.iter().fold(self.wat.into(), fill);
+        let mut wasm = wat::parse_str(text).expect("it is a module");
+        let mut protos = protox::Compiler::with_file_resolver(self);
+        protos.open_file(format!("{}.proto", self.name)).expect("it is valid");
+        let row = |&(path, kind): &(&str, u32)| MethodRow { path: path.into(), kind };
+        let section = ModuleSection {
+            abi: 1,
+            name: self.name.into(),
+            version: version.to_string(),
+            file_descriptor_set: protos.encode_file_descriptor_set(),
+            methods: methods.iter().map(row).collect(),
+            declaration: None,
+            request_metadata: Vec::new(),
+        };
+        section.append_to(&mut wasm);
+        wasm
+    }
 }
