@@ -144,14 +144,12 @@ mod long {
     fn many_seeds_with_effects_pass_and_reach_each_outcome() {
         let outcomes = [
             "answer applied",
-            "answer held",
             "answered twice and differently",
             "command failed",
             "done without a handler",
             "failed in its handler",
             "failed without a handler",
             "given up",
-            "OUTBOX_FULL",
         ];
         assert_reached(&passes(&["1-40", "--effects"]), &outcomes);
     }

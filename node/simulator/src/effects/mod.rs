@@ -108,7 +108,7 @@ impl Market {
 
     fn was_refused(&self, error: &Error) -> bool {
         // A new cluster gets its modules and its target one by one.
-        let reasons = ["OUTBOX_FULL", "UNKNOWN_METHOD", "TARGET_NOT_ALLOWED", "CALLEE_MISSING"];
+        let reasons = ["UNKNOWN_METHOD", "TARGET_NOT_ALLOWED"];
         if let Error::Refused(refusal) = error
             && let Some(reason) = refusal.reason.as_deref().filter(|it| reasons.contains(it))
         {

@@ -19,7 +19,7 @@ use crate::report::count;
 const PORT: u16 = 8400;
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Its part of `balsa.toml`, with limits that runs reach.
+/// Its part of `balsa.toml`, with low limits.
 pub(crate) fn target() -> String {
     let (address, timeout_ms) = (kernel::address(WORLD, PORT), TIMEOUT.as_millis());
     format!(
