@@ -36,8 +36,8 @@ pub mod target;
 mod tests;
 mod write;
 
-pub use crate::admin::audit_entry;
 pub use self::leader::queues as effect_queues;
+pub use crate::admin::audit_entry;
 pub use crate::peer_service::PeerService;
 
 use std::sync::Arc;

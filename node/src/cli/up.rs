@@ -29,7 +29,7 @@ pub(super) use log::Log;
 pub(super) use targets::Target;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Credentials, Error, Exit, Session, check, console, dev, health};
@@ -40,6 +40,8 @@ pub(super) const TLS_DIRECTORY: &str = "tls";
 
 /// A node transfers leadership, answers its calls and writes a checkpoint.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// For all modules to be compiled and activated.
+const MODULES_TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two requests to a node that is not ready.
 const READY_INTERVAL: Duration = Duration::from_millis(50);
 /// Between two lines about it.
@@ -136,6 +138,13 @@ async fn serve(
     ready(plan, log).await;
     if let Err(error) = plan.write_endpoints() {
         log.say(&format!("cannot write the nodes' addresses: {error}; clients need --endpoints"));
+    }
+    // A node is ready with its first module.
+    if plan.modules.len() > 1 {
+        let settled = timeout(MODULES_TIMEOUT, modules::settled(&plan.modules, session)).await;
+        if settled.is_err() {
+            log.say("some modules are not active yet; `balsa module list` says why");
+        }
     }
     if args.check {
         let checked = check::run(&check::Args::default(), session).await;

@@ -105,7 +105,7 @@ impl Example {
     async fn follow(&self, block: &str) {
         for step in format!("\n{block}").split("\n$ ").skip(1) {
             let (line, shown) = step.trim_end().split_once('\n').unwrap_or((step, ""));
-            let is_query = ["/Get", "module list", "curl"].iter().any(|it| line.contains(it));
+            let is_query = ["/Get", "curl"].iter().any(|it| line.contains(it));
             until(&format!("{line} prints {shown}"), async || {
                 let Ran { code, out, err } = run(self.shell(line)).await;
                 let printed = out + &err;

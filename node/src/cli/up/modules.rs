@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use balsa_protocol::admin::NodeStatus;
 use balsa_server::config;
 use balsa_server::files::binary;
 use toml::Value;
 
-use crate::cli::{Error, file_error, module};
+use crate::cli::{Error, Session, file_error, module};
 
 /// Where packages and images have modules, relative to the parent of the program's directory.
 const INSTALLED: &str = "share/balsa/modules";
@@ -51,6 +52,22 @@ impl Wanted {
         }
         Err(Error::NotListed { config: file.into(), section: self.section() })
     }
+}
+
+/// Waits until each of these modules is active on all nodes, or was refused.
+pub(super) async fn settled(names: &[String], session: &mut Session<'_>) -> Result<(), Error> {
+    let client = session.client()?;
+    for name in names {
+        let has_it = |node: &NodeStatus| node.modules.iter().any(|module| module.name == *name);
+        // A member that does not answer lists none.
+        let lacks_it = |node: &NodeStatus| !node.modules.is_empty() && !has_it(node);
+        while client.status().await?.nodes.iter().any(lacks_it)
+            && !client.module_history(name).await?.last().is_some_and(module::is_refused)
+        {
+            tokio::time::sleep(super::READY_INTERVAL).await;
+        }
+    }
+    Ok(())
 }
 
 /// `make release` leaves modules beside the program.

@@ -45,8 +45,8 @@ pub(super) struct Plan {
     /// The configuration file.
     pub(super) config: PathBuf,
     dir: PathBuf,
-    /// Whether the built-in key/value store is the only module.
-    built_in: bool,
+    /// Their names. Without any, nodes serve the built-in key/value store.
+    pub(super) modules: Vec<String>,
     /// TLS on the ports for clients.
     tls: Mode,
     /// Held until the plan is dropped.
@@ -112,7 +112,7 @@ impl Plan {
             set_aside(&dir.join(&node.name))?;
         }
         let plan = Self {
-            built_in: loaded.modules.is_empty(),
+            modules: loaded.modules.iter().map(|module| module.name.clone()).collect(),
             tls: loaded.tls.clients,
             nodes: loaded.cluster.nodes,
             config,
@@ -169,7 +169,7 @@ impl Plan {
             text += &format!("  export BALSA_DIR={}\n", dir.display());
         }
         let store = ["put hello world", "get hello", "watch"];
-        let tries = if self.built_in { &store[..] } else { &[] };
+        let tries = if self.modules.is_empty() { &store[..] } else { &[] };
         for arguments in tries.iter().chain(&["status", "call --list"]) {
             text += &format!("  {name} {arguments}\n");
         }
