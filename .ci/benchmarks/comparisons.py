@@ -3,13 +3,15 @@
 import argparse
 from collections.abc import Iterator
 
-from . import etcd_api, failover, keys, large, transfers
+from . import etcd_api, failover, keys, large, reach, transfers
 from .report import Figures
 
 # By their names in target/bench.json: the loads of each, and what measures and prints them.
 COMPARISONS = {
     "transfers": (list(transfers.LOADS), transfers.measure),
     "keys": (["keys"], keys.measure),
+    "calls": (["calls"], reach.calls),
+    "effects": (["effects"], reach.effects),
     "failover": (["failover"], failover.measure),
     "etcd-api": ([*etcd_api.LOADS, etcd_api.KUBERNETES], etcd_api.measure),
     "large": (list(large.LOADS), large.measure),
@@ -28,11 +30,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     others = ["etcd", "postgres"]
     text = "what to compare with; without a name, Balsa runs alone; default: both"
     add("--against", nargs="*", choices=others, default=others, help=text)
-    for option, name in [("--ledger", "ledger"), ("--etcd-module", "etcd")]:
+    for option, name in [("--ledger", "ledger"), ("--etcd-module", "etcd"), ("--relay", "relay")]:
         built = f"target/wasm/wasm32-wasip1/wasm/{name}.wasm"
-        add(option, default=built, metavar="FILE", help="default: that of `make modules`")
+        add(option, default=built, metavar="FILE", help="default: that of `make bench`")
     for option, default, text in [
-        ("--long-seconds", 12, "of each measurement of transfers, etcd's API and the 10M loads"),
+        ("--long-seconds", 12, "of each measurement of transfers, etcd's API and 10M; effects 3N"),
         ("--keys-seconds", 300, "of the loads `keys` and `etcd-kubernetes`"),
         ("--accounts", 100_000, "for transfers"),
         ("--large-keys", 10_000_000, "of the 10M loads"),

@@ -29,6 +29,7 @@ pub(crate) const BATCH: u32 = 64;
 pub(crate) const KEYS: u32 = 10_000;
 /// Log time of the first entries.
 pub(crate) const START_MS: u64 = 1_800_000_000_000;
+pub(crate) const PUT: &str = "/kvstore.v1.KvStore/Put";
 const VALUE: [u8; 256] = [7; 256];
 
 /// A copy of the state, to which native code applies the puts.
@@ -124,25 +125,38 @@ pub(crate) fn store(wasm: Bytes) -> Result<(StateMachine, TempDir)> {
 /// A new state machine in which this module is active.
 pub(crate) fn with_module(options: Options, name: &str, wasm: Bytes) -> Result<StateMachine> {
     let mut machine = StateMachine::open(Engine::new(1)?, options)?;
-    let (hash, name) = (ModuleHash::of(&wasm), name.into());
+    activate(&mut machine, name, wasm)?;
+    Ok(machine)
+}
+
+pub(crate) fn activate(machine: &mut StateMachine, module: &str, wasm: Bytes) -> Result<()> {
+    let (hash, name) = (ModuleHash::of(&wasm), module.into());
     let activate = pb::Activate { name, hash: hash.0.to_vec().into(), ..pb::Activate::default() };
     let kinds = upload_parts(hash, wasm).map(Kind::Upload).chain([Kind::Activate(activate)]);
-    machine.apply(&(1..).zip(kinds).map(entry).collect::<Vec<_>>(), &mut |_, _| ())?;
-    ensure!(!machine.reader().registry().is_empty(), "the module was refused");
-    Ok(machine)
+    let entries: Vec<_> = (machine.progress().index() + 1..).zip(kinds).map(entry).collect();
+    machine.apply(&entries, &mut |_, _| ())?;
+    ensure!(machine.reader().registry().get(module).is_some(), "the module was refused");
+    Ok(())
 }
 
 /// The next batch.
 pub(crate) fn puts(machine: &StateMachine) -> Vec<Entry> {
-    (machine.progress().index() + 1..).zip((0..BATCH).map(|_| put())).map(entry).collect()
+    (machine.progress().index() + 1..)
+        .zip((0..BATCH).map(|_| Kind::Call(put())))
+        .map(entry)
+        .collect()
 }
 
 /// A put of a random key.
-fn put() -> Kind {
+pub(crate) fn put() -> pb::Call {
     let (key, value) = (key(rand::random_range(0..KEYS)), Bytes::from_static(&VALUE));
     let request = PutRequest { key, value, ..PutRequest::default() }.encode_to_vec().into();
-    let method = "/kvstore.v1.KvStore/Put".into();
-    Kind::Call(pb::Call { method, request, ..pb::Call::default() })
+    pb::Call { method: PUT.into(), request, ..pb::Call::default() }
+}
+
+/// An idempotency key of this time.
+pub(crate) fn key_at(time_ms: u64) -> String {
+    uuid::Builder::from_unix_timestamp_millis(time_ms, &rand::random()).into_uuid().to_string()
 }
 
 fn entry((index, kind): (u64, Kind)) -> Entry {

@@ -2,9 +2,11 @@
 //! clusters.
 //!
 //! It has the load generator of `balsa bench` ([`balsa_client::load`]), and adds etcd, streams,
-//! watchers and the transfers of `modules/ledger`.
+//! watchers, effects and the transfers of `modules/ledger`.
 
 mod apply;
+mod calls;
+mod effects;
 mod etcd;
 mod failover;
 mod figures;
@@ -41,6 +43,13 @@ enum Command {
     Transfers(transfers::Command),
     /// Update keys by compare-and-swap through etcd's API, as Kubernetes does; needs `fill`
     Updates(updates::Args),
+    /// Send commands of node/bench/relay that each have an effect, and serve their target
+    Effects(effects::Args),
+    /// Apply puts in this process, as commands and as calls of another module
+    Calls {
+        /// The .wasm file of node/bench/relay
+        relay: std::path::PathBuf,
+    },
     /// Connect, wait for a line of input, and then try to put a key until that succeeds
     Failover(target::Target),
     /// Apply puts in this process, with the module and with native code; or transfers
@@ -61,6 +70,8 @@ async fn main() -> Result<()> {
         Command::Keys(args) => keys::run(&args).await?,
         Command::Transfers(command) => command.run().await?,
         Command::Updates(args) => updates::run(&args).await?,
+        Command::Effects(args) => effects::run(&args).await?,
+        Command::Calls { relay } => calls::run(&relay)?,
         Command::Failover(target) => failover::run(&target).await?,
         Command::Apply(args) => match &args.ledger {
             Some(ledger) => transfers::apply::run(ledger, &args)?,

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::ledger;
 use super::pairs::{Choice, Pairs};
-use crate::apply::{BATCH, START_MS, entry_at, with_module};
+use crate::apply::{BATCH, START_MS, entry_at, key_at, with_module};
 
 /// As in a node with plenty of memory.
 const CACHE_BYTES: usize = 1 << 30;
@@ -69,9 +69,8 @@ fn measure(wasm: Vec<u8>, args: &Args, checkpoint_bytes: usize) -> Result<Cost> 
     apply(&mut machine, (0..args.choice.accounts).map(open))?;
     let transfer = |at| {
         let time_ms = START_MS + u64::from(at) * 1000 / args.rate;
-        let key = uuid::Builder::from_unix_timestamp_millis(time_ms, &rand::random()).into_uuid();
         let call = call(ledger::TRANSFER, &ledger::transfer(pairs.random()));
-        (time_ms, pb::Call { key: key.to_string(), ..call })
+        (time_ms, pb::Call { key: key_at(time_ms), ..call })
     };
     apply(&mut machine, (0..args.transfers).map(transfer))
 }
