@@ -76,6 +76,13 @@ ETCD_WASM := $(BALSA_MODULES_DIR)/etcd.wasm
 etcd-module: setup-wasm
 	@$(BUILD_WASM) -p etcd
 
+# Packages also have the modules that others call.
+PARTS := ledger lock queue
+INSTALLED_WASM = $(foreach name,etcd $(PARTS),"$(BALSA_MODULES_DIR)/$(name).wasm")
+.PHONY: installed-modules
+installed-modules: setup-wasm
+	@$(BUILD_WASM) $(addprefix -p ,etcd $(PARTS))
+
 modules: setup-modules ## Build all wasm modules
 	$(call say,building the wasm modules (a minute the first time))
 	@$(BUILD_WASM) $(addprefix -p ,$(DEFAULT_MODULE) $(MODULES))
@@ -111,10 +118,10 @@ PROFILE := target/profile/balsa.profdata
 # Without warnings about code that has changed since.
 USE_PROFILE = \037-C\037profile-use=$(CURDIR)/$(PROFILE)\037-C\037llvm-args=-no-pgo-warn-mismatch
 BUILD_RELEASE = $(call BUILD_WITH,$(if $(PGO),$(USE_PROFILE)))
-release: setup etcd-module $(if $(PGO),$(PROFILE)) ## Build a static release binary
+release: setup installed-modules $(if $(PGO),$(PROFILE)) ## Build a static release binary
 	$(call say,building the release binary (many minutes the first time))
 	@$(BUILD_RELEASE) -p balsa -p balsa-etcd-import
-	@install -p -m 644 "$(ETCD_WASM)" "$(TARGET_DIR)/$(RELEASE_TARGET)/release/"
+	@install -p -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/$(RELEASE_TARGET)/release/"
 	@ls -l "$(RELEASE)"
 
 # A new profile causes a complete build. An old one still fits all code that has not changed.
@@ -156,11 +163,11 @@ static: setup # Link the debug binary statically, for images
 	@mv "$(TARGET_DIR)/static/balsa.new" "$(TARGET_DIR)/static/balsa"
 
 .PHONY: static-etcd
-static-etcd: static etcd-module # Put the module etcd and its tool beside that binary
+static-etcd: static installed-modules # Put the packages' modules and etcd's tool beside that binary
 	@$(CARGO) rustc $(LOCKED) -p balsa-etcd-import --bin balsa-etcd-import -- \
 		-C target-feature=+crt-static
 	@install -s "$(TARGET_DIR)/debug/balsa-etcd-import" "$(TARGET_DIR)/static/"
-	@install -m 644 "$(ETCD_WASM)" "$(TARGET_DIR)/static/"
+	@install -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/static/"
 
 # --- Tests ----------------------------------------------------------------------------------------
 
@@ -251,9 +258,9 @@ test-platforms: modules # Run the engine's tests for arm64, and type-check the b
 
 # docs/simulator.md describes the variables.
 SEEDS ?= 1-100
-simulate: simulator $(if $(ETCD),modules) ## Simulate clusters under faults: SEEDS=1-100, MINUTES=, LOG=info, BUG=, ETCD=1
+simulate: simulator $(if $(ETCD),modules) ## Simulate clusters under faults: SEEDS=1-100, MINUTES=, LOG=info, BUG=, ETCD=1, EFFECTS=1
 	@"$(SIMULATOR)" "$(SEEDS)" $(addprefix --minutes=,$(MINUTES)) \
-		$(addprefix --log=,$(LOG)) $(addprefix --bug=,$(BUG)) \
+		$(addprefix --log=,$(LOG)) $(addprefix --bug=,$(BUG)) $(if $(EFFECTS),--effects) \
 		$(if $(ETCD),"--etcd=$(BALSA_MODULES_DIR)/etcd.wasm")
 
 SIMULATOR := $(TARGET_DIR)/simulation/balsa-simulator
@@ -347,9 +354,11 @@ check: setup-check ## Check formatting, dependencies, lints and documentation; c
 BENCH = PATH="$(dir $(RELEASE)):$$PATH" .ci/bench
 # One command for both, so that dependencies have the same features and are compiled once.
 BUILD_BENCH = $(BUILD_RELEASE) -p balsa -p balsa-etcd-import -p balsa-bench
-bench: release ledger-module ## Compare Balsa with etcd and PostgreSQL on this machine (an hour)
+bench: release ## Compare Balsa with etcd and PostgreSQL on this machine (an hour)
 	@$(BUILD_BENCH)
-	@$(BENCH) --ledger "$(LEDGER)" --etcd-module "$(ETCD_WASM)" $(BENCH_ARGS)
+	@$(BUILD_WASM) -p relay
+	@$(BENCH) --ledger "$(LEDGER)" --etcd-module "$(ETCD_WASM)" \
+		--relay "$(BALSA_MODULES_DIR)/relay.wasm" $(BENCH_ARGS)
 
 .PHONY: bench-swap
 bench-swap: release setup-wasm # Measure how clients are affected when a module changes

@@ -89,7 +89,7 @@ else
 fi
 
 # Only a binary with debug information is larger.
-limit_mb=40
+limit_mb=45
 size=$($DOCKER image inspect --format '{{.Size}}' "balsa:$tag")
 if [ "$size" -gt ${limit_mb}000000 ]; then
     echo "warning: balsa:$tag has $((size / 1000000)) MB, more than $limit_mb" >&2

@@ -12,10 +12,13 @@ def test_each_file_has_a_checksum(packages):
     assert sorted(file.suffix for file in files) == [".deb", ".gz", ".tgz"]
 
 
-def test_the_tarball_has_the_module_etcd_and_its_tool(packages, tmp_path):
+def test_the_tarball_has_modules_and_the_tool_for_etcd(packages, tmp_path):
     run("tar", "-xf", *packages.glob("*.tar.gz"), "--strip-components=1", cwd=tmp_path)
     module = tmp_path / "share/balsa/modules/etcd.wasm"
     assert "etcdserverpb.KV" in run(tmp_path / "bin/balsa", "module", "inspect", module)
+    for name in ["ledger", "lock", "queue"]:
+        part = module.with_stem(name)
+        assert f"{name}.v1." in run(tmp_path / "bin/balsa", "module", "inspect", part)
     assert "--from" in run(tmp_path / "bin/balsa-etcd-import", "--help")
 
 
