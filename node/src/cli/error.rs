@@ -173,7 +173,8 @@ pub(super) enum Error {
     )]
     NotListed { config: PathBuf, section: String },
     #[error(
-        "no module {name} is installed in {}; pass a file, such as ./{name}.wasm",
+        "no module {name} is installed in {}; pass a file, such as ./{name}.wasm. Balsa's own \
+         come with its packages, or from `make modules` in a checkout: see docs/modules.md",
         .dir.display()
     )]
     NotInstalled { name: String, dir: PathBuf },
@@ -220,7 +221,9 @@ impl Error {
                 Client::Refused(refusal) => match refusal.reason.as_deref().unwrap_or_default() {
                     "MODULE_REFUSED" | "MEMBER_REFUSED" | "DISK_FULL" | "QUOTA_EXCEEDED"
                     | "REPLY_TOO_LARGE" | "KEY_FORGOTTEN" | "NOT_ALLOWED"
-                    | "CALLEE_NOT_ALLOWED" | "TARGET_NOT_ALLOWED" => Exit::Rejected,
+                    | "CALLEE_NOT_ALLOWED" | "TARGET_NOT_ALLOWED" | "EFFECT_REFUSED" => {
+                        Exit::Rejected
+                    }
                     _ => Exit::Usage,
                 },
                 Client::Undecodable { .. }
@@ -243,8 +246,29 @@ impl Error {
         }
     }
 
+    /// A remedy that the node's message lacks.
+    fn hint(&self) -> Option<&'static str> {
+        let (Self::Client(error) | Self::Call { error, .. }) = self else { return None };
+        match error {
+            balsa_client::Error::Unavailable { last, .. } if last.contains("(CALLEE_MISSING)") => {
+                Some("activate the callee with `balsa module push` or `balsa dev --module`")
+            }
+            balsa_client::Error::Refused(refusal) => {
+                let import = wasm::Rejection::missing_import(&refusal.message)?;
+                super::module::engine().ok()?.offers(import).then_some(
+                    "the node is older than this program, which has that import: finish the \
+                     upgrade of all nodes, and try again",
+                )
+            }
+            _ => None,
+        }
+    }
+
     /// The error as text: the message, and the module's details, a line each.
     pub(super) fn text(&self) -> String {
+        if let Some(hint) = self.hint() {
+            return format!("{self}\n  hint: {hint}");
+        }
         let Some((rejection, pool)) = self.rejection() else { return self.to_string() };
         let details = rejection
             .details

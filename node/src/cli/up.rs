@@ -63,7 +63,7 @@ pub(super) struct Args {
     /// installed with Balsa, or a file. Can be repeated
     #[arg(long = "module", value_name = "NAME|FILE", conflicts_with = "config")]
     pub(super) modules: Vec<PathBuf>,
-    /// Whether they are added to an existing configuration that lacks them.
+    /// Whether they are added to the key/value store, and to a configuration that lacks them.
     #[arg(skip)]
     pub(super) adds_modules: bool,
     /// Let all modules send effects to this URL, under this name. Can be repeated

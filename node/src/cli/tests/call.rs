@@ -309,3 +309,12 @@ fn the_error_details_of_google_rpc_are_described_for_every_command() {
         r#"google.rpc.BadRequest {"fieldViolations":[{"description":"is empty","field":"key"}]}"#;
     assert!(ran.err.contains(detail), "{}", ran.err);
 }
+
+#[test]
+fn a_missing_callee_has_a_hint_to_activate_it() {
+    let cluster = FakeCluster::answering(|_| {
+        Err(balsa_client::fake::refuse_for_long(Code::Unavailable, "CALLEE_MISSING"))
+    });
+    let ran = Shell::on(&cluster, &["call", "Notes/Watch"]).run().exits(Exit::Unavailable);
+    assert!(ran.err.contains("hint: activate the callee"), "{}", ran.err);
+}

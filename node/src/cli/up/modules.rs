@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use balsa_engine::wasm::embedded;
 use balsa_protocol::admin::NodeStatus;
 use balsa_server::config;
 use balsa_server::files::binary;
@@ -31,6 +32,16 @@ impl Wanted {
         let unreadable = |error| config::Error::Module { path: path.clone(), error };
         let wasm = binary::read(&path).map_err(unreadable)?;
         Ok(Self { name: module::inspect(&path, &wasm)?.metadata.name, path })
+    }
+
+    /// The built-in store as a file in `dir`, if `others` would stop it.
+    pub(super) fn built_in(others: &[Self], dir: &Path) -> Result<Option<Self>, Error> {
+        if others.is_empty() || others.iter().any(|other| other.name == embedded::NAME) {
+            return Ok(None);
+        }
+        let path = dir.join("kvstore.wasm");
+        fs::write(&path, embedded::KVSTORE).map_err(file_error("write", &path))?;
+        Self::find(&path).map(Some)
     }
 
     /// Its section of `balsa.toml`.

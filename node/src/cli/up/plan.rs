@@ -69,10 +69,11 @@ impl Plan {
         let own = dir.join("balsa.toml");
         let config = args.config.clone().unwrap_or_else(|| own.clone());
         let modules = args.modules.iter().map(|argument| Wanted::find(argument));
-        let modules = modules.collect::<Result<Vec<_>, _>>()?;
-        let mut added = String::new();
+        let mut modules = modules.collect::<Result<Vec<_>, _>>()?;
+        let (mut added, mut keeps_store) = (String::new(), args.adds_modules);
         let before = if config.exists() {
             let loaded = load(&config, dir)?;
+            keeps_store &= loaded.modules.is_empty();
             for module in &modules {
                 if args.adds_modules && !module.is_named_in(&loaded.modules) {
                     added += &format!("\n{}", module.section());
@@ -87,6 +88,10 @@ impl Plan {
         let lock = lock(dir)?;
         if args.fresh {
             remove_data(dir).map_err(file_error("empty", dir))?;
+        }
+        if keeps_store && let Some(store) = Wanted::built_in(&modules, dir)? {
+            added += &format!("\n{}", store.section());
+            modules.push(store);
         }
         let old = balsa_protocol::text::read(&own).ok();
         if args.config.is_none() {

@@ -258,7 +258,11 @@ fn a_module_is_configured_once_and_another_file_deletes_nothing() {
 #[test]
 fn a_missing_module_is_named_and_nothing_stays_behind() {
     let dir = TempDir::new().unwrap();
-    for (module, words) in [("none", "no module none is installed"), ("none.wasm", "/none.wasm")] {
+    for (module, words) in [
+        ("none", "no module none is installed"),
+        ("none", "docs/modules.md"),
+        ("none.wasm", "/none.wasm"),
+    ] {
         let error = refused(&Args { modules: vec![module.into()], ..new_cluster() }, dir.path());
         assert!(error.contains(words), "{error}");
     }
@@ -377,4 +381,22 @@ fn dev_adds_modules_and_targets_to_its_file_unless_they_are_invalid() {
     assert!(is_ok && text.contains("store.wasm") && text.contains("[[target]]"), "{text}");
     assert_eq!(start("mail=http://127.0.0.1:1"), (true, text.clone()));
     assert_eq!(start("mail=nowhere"), (false, text));
+}
+
+#[test]
+fn dev_keeps_the_built_in_store_beside_other_modules() {
+    for has_run in [false, true] {
+        let dir = TempDir::new().unwrap();
+        let (args, wasm) =
+            (Args { adds_modules: true, ..new_cluster() }, dir.path().join("a.wasm"));
+        if has_run {
+            assert!(Plan::new(&args, dir.path()).unwrap().modules.is_empty());
+        }
+        fs::write(&wasm, balsa_engine::testing::courier::wasm("shop", "0.1.0")).unwrap();
+        for fresh in [false, true] {
+            let args = Args { modules: vec![wasm.clone()], fresh, ..args.clone() };
+            assert_eq!(Plan::new(&args, dir.path()).unwrap().modules, ["shop", "kvstore-wasm"]);
+            assert!(dir.path().join("kvstore.wasm").exists());
+        }
+    }
 }
