@@ -41,6 +41,6 @@ pub use response::Response;
 
 #[doc(hidden)]
 pub mod private {
-    pub use super::handler::{Handlers, Listed, answer, distinct, register};
+    pub use super::handler::{Handlers, Listed, answer, distinct, register, section, section_len};
     pub use super::response::Protocol;
 }

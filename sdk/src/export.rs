@@ -225,6 +225,14 @@ macro_rules! export_function {
             };
             balsa_answer(len) => enter_answer
         );
+
+        // The linker joins it with the rest of the section.
+        #[cfg(target_arch = "wasm32")]
+        #[allow(unsafe_code)]
+        #[used]
+        #[unsafe(link_section = "balsa.module")]
+        static BALSA_HANDLER_NAMES: [u8; $crate::effects::private::section_len($handlers)] =
+            $crate::effects::private::section($handlers);
     };
     (metadata = $names:expr) => {
         #[cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]

@@ -98,7 +98,7 @@ pub const fn names_section<const N: usize>(mut names: &[&str]) -> [u8; N] {
 }
 
 /// Encodes a field, and returns the rest of `output`.
-const fn put_string<'a>(output: &'a mut [u8], number: u8, text: &str) -> &'a mut [u8] {
+pub(crate) const fn put_string<'a>(output: &'a mut [u8], number: u8, text: &str) -> &'a mut [u8] {
     assert!(text.len() < 128, "a name or the package's version is longer than 127 bytes");
     let (field, rest) = output.split_at_mut(2 + text.len());
     (field[0], field[1]) = ((number << 3) | 2, text.len() as u8);

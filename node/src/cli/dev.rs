@@ -114,6 +114,9 @@ async fn update(
         for objection in compat::stored::objections(&old, &new, None) {
             log.say(&format!("a cluster would refuse it for its data: {objection}"));
         }
+        for handler in old.handlers_lost_in(&new).unwrap_or_default() {
+            log.say(&format!("a cluster would refuse it while effects wait for handler {handler}"));
+        }
     }
     let client = session.operator(push::TIMEOUT).await?;
     let request = ModulePushRequest {

@@ -81,6 +81,7 @@ mod recovered;
 mod rejected;
 mod released;
 mod removed;
+mod renamed;
 mod resent;
 mod restored;
 mod resumed;

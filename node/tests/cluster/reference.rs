@@ -48,11 +48,11 @@ async fn a_new_project_calls_the_ledger_and_tests_with_a_fake() {
     let project = new_project("checkout").await;
     let read = |file: &str| fs::read_to_string(project.join(file)).unwrap();
     let write = |file: &str, text: String| fs::write(project.join(file), text).unwrap();
-    for file in ["ledger.proto", "lock.proto", "queue.proto"] {
+    for file in ["kvstore.proto", "ledger.proto", "lock.proto", "queue.proto"] {
         write(&format!("proto/{file}"), read(&format!("balsa-sdk/modules/{file}")));
     }
     let settings = example("Calling other modules", "toml");
-    let settings = settings.replace("\"]", r#"", "lock.proto", "queue.proto"]"#);
+    let settings = settings.replace("\"]", r#"", "kvstore.proto", "lock.proto", "queue.proto"]"#);
     write("Cargo.toml", read("Cargo.toml") + &settings);
     balsa(&project, &["module", "generate"]).await.ends(0);
 

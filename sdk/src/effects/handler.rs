@@ -8,7 +8,7 @@ use prost::bytes::Bytes;
 use super::response::{Protocol, Response};
 use crate::abi::Answer;
 use crate::context::Context;
-use crate::service::equal;
+use crate::service::{equal, put_string};
 use crate::status::Status;
 use crate::value::Value;
 use crate::{local, name};
@@ -117,6 +117,25 @@ pub const fn distinct(handlers: Handlers) -> Handlers {
         rest = others;
     }
     handlers
+}
+
+/// The bytes of [`section`].
+pub const fn section_len(mut handlers: Handlers) -> usize {
+    let mut len = 2;
+    while let [first, others @ ..] = handlers {
+        (len, handlers) = (len + 2 + first.name.len(), others);
+    }
+    len
+}
+
+/// More of the custom section: their names (field 10), after an empty one in case there are none.
+pub const fn section<const N: usize>(mut handlers: Handlers) -> [u8; N] {
+    let mut section = [0; N];
+    let mut rest = put_string(&mut section, 10, "");
+    while let [first, others @ ..] = handlers {
+        (rest, handlers) = (put_string(rest, 10, first.name), others);
+    }
+    section
 }
 
 /// Begins any call of a module with handlers.

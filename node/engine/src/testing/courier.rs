@@ -18,7 +18,7 @@ use balsa_protocol::command as pb;
 pub use balsa_sdk::abi::{Answer, Effect};
 use prost::Message;
 
-use super::section::{COMMAND, ModuleSection, QUERY, Text};
+use super::section::{COMMAND, ModuleSection, QUERY, Text, append_section};
 
 const METHODS: [(&str, u32); 8] = [
     ("Send", COMMAND),
@@ -116,10 +116,19 @@ pub struct Count {
 
 /// The module `name`, which serves `<name>.v1.Courier`.
 pub fn wasm(name: &str, version: &str) -> Vec<u8> {
+    listing(name, version, &[])
+}
+
+/// The same, with a list of handlers in its section.
+pub fn listing(name: &str, version: &str, handlers: &[&str]) -> Vec<u8> {
     let text = COURIER.replace("FAILS", if version == "0.1.0" { "1" } else { "0" });
     let mut wasm = wat::parse_str(text).expect("it is a module");
     let section = ModuleSection::of_service(name, "Courier", &METHODS, false);
-    ModuleSection { version: version.into(), ..section }.append_to(&mut wasm);
+    let mut section = ModuleSection { version: version.into(), ..section }.encode_to_vec();
+    for handler in handlers {
+        prost::encoding::string::encode(10, &(*handler).to_owned(), &mut section);
+    }
+    append_section(&mut wasm, "balsa.module", &section);
     wasm
 }
 

@@ -37,6 +37,17 @@ pub struct Metadata {
     /// What the module needs.
     #[prost(message, optional, tag = "9")]
     pub limits: Option<Limits>,
+    /// The names of its handlers, as UTF-8. No outcome of an entry depends on them.
+    #[prost(bytes = "vec", repeated, tag = "10")]
+    pub handlers: Vec<Vec<u8>>,
+}
+
+impl Metadata {
+    /// The handlers that it lists.
+    pub fn handler_names(&self) -> Vec<&str> {
+        let names = self.handlers.iter().filter_map(|name| str::from_utf8(name).ok());
+        names.filter(|name| !name.is_empty()).collect()
+    }
 }
 
 /// `balsa.module.v1.Limits`.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::state_machine::{Precheck, View};
-use balsa_engine::wasm::{Engine, Module};
+use balsa_engine::wasm::{Engine, HostFault, Module};
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::peer::PreflightRequest;
 use balsa_protocol::peer::preflight_response::Verdict;
@@ -44,8 +44,27 @@ impl Checks {
     }
 
     /// Returns why the module cannot be activated as `name`: it has another name, another module
-    /// serves one of its services, it would break clients, or it does not fit the state.
+    /// serves one of its services, it would break clients, or it does not fit the state or the
+    /// effects that wait.
     pub(crate) async fn objection(
+        &self,
+        name: &str,
+        module: &Module,
+        allow_breaking: bool,
+        view: &View,
+    ) -> Result<Option<String>> {
+        let objection = self.precheck(name, module, allow_breaking, view).await?;
+        if allow_breaking || view.effects_entered() == 0 {
+            return Ok(objection);
+        }
+        let (view, module) = (view.clone(), module.clone());
+        let read = tokio::task::spawn_blocking(move || view.missing_handlers(&module));
+        let handlers = read.await.map_err(|panic| HostFault(panic.to_string()))??;
+        // Both, since `allow_breaking` accepts both.
+        Ok(objection.into_iter().chain(handlers).reduce(|first, next| format!("{first}\n{next}")))
+    }
+
+    async fn precheck(
         &self,
         name: &str,
         module: &Module,

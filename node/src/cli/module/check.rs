@@ -40,6 +40,7 @@ pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Erro
     let module = super::inspect(path, &wasm)?;
     let (metadata, hash) = (&module.metadata, ModuleHash::of(&wasm).to_string());
     let declaration = metadata.declared().and_then(Result::ok);
+    let handlers = metadata.handler_names();
     if terminal.is_json() {
         let methods = module.methods.iter().map(|method| {
             json!({
@@ -53,7 +54,7 @@ pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Erro
             "name": metadata.name, "version": metadata.version, "abi": metadata.abi,
             "sdk": metadata.sdk, "hash": hash, "size": wasm.len(),
             "methods": methods.collect::<Vec<_>>(), "imports": module.imports,
-            "collections": declaration.as_ref().map(collections::to_json),
+            "collections": declaration.as_ref().map(collections::to_json), "handlers": handlers,
         });
         return terminal.line(json.to_string()).map(|()| Exit::Ok);
     }
@@ -81,6 +82,9 @@ pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Erro
         ))?;
     }
     declaration.iter().try_for_each(|declaration| collections::print(declaration, terminal))?;
+    if !handlers.is_empty() {
+        terminal.line(format!("\nhandlers\n  {}", handlers.join("\n  ")))?;
+    }
     terminal.line("\nimports")?;
     module.imports.iter().try_for_each(|import| terminal.line(format!("  {import}")))?;
     Ok(Exit::Ok)

@@ -379,6 +379,18 @@ pub(super) fn objection(
     engine: &Engine,
     backup: &Path,
 ) -> Result<Option<String>, Error> {
+    let objection = precheck(view, module, allow_breaking, engine, backup)?;
+    let handlers = if allow_breaking { None } else { view.missing_handlers(module)? };
+    Ok(objection.into_iter().chain(handlers).reduce(|first, next| format!("{first}\n{next}")))
+}
+
+fn precheck(
+    view: &View,
+    module: &Module,
+    allow_breaking: bool,
+    engine: &Engine,
+    backup: &Path,
+) -> Result<Option<String>, Error> {
     let row = match view.precheck(module.name(), module, allow_breaking)? {
         Precheck::Passed => return Ok(None),
         Precheck::Objection(why) => return Ok(Some(why)),

@@ -28,7 +28,7 @@ macro_rules! sdk {
     };
 }
 
-const BESIDE_SOURCES: [(&str, &str); 9] = [
+const BESIDE_SOURCES: [(&str, &str); 10] = [
     // `cargo fmt --all` follows path dependencies.
     (".rustfmt.toml", "disable_all_formatting = true\n"),
     ("ABI.md", sdk!("ABI.md")),
@@ -37,6 +37,7 @@ const BESIDE_SOURCES: [(&str, &str); 9] = [
     ("balsa.h", sdk!("balsa.h")),
     ("module.proto", sdk!("module.proto")),
     // For modules that call these.
+    ("modules/kvstore.proto", sdk!("../kvstore-wasm/proto/kvstore.proto")),
     ("modules/ledger.proto", sdk!("../modules/ledger/proto/ledger.proto")),
     ("modules/lock.proto", sdk!("../modules/lock/proto/lock.proto")),
     ("modules/queue.proto", sdk!("../modules/queue/proto/queue.proto")),

@@ -530,3 +530,24 @@ fn an_inspection_lists_the_declared_collections() {
     assert!(ran.text().contains(expected), "{}", ran.text());
     assert_eq!(inspect("json").json()["collections"][3]["kind"], "index");
 }
+
+#[test]
+fn an_inspection_lists_the_handlers() {
+    let wasm = balsa_engine::testing::module_wasm("booking");
+    let inspect = |format| shell(&["module", "inspect", "a", "-o", format], "a", &wasm).run();
+    assert!(inspect("text").text().contains("\nhandlers\n  charged\n  cancelled\n"));
+    assert_eq!(inspect("json").json()["handlers"][0], "charged");
+}
+
+#[test]
+fn an_import_that_only_the_leader_lacks_has_a_hint_to_upgrade() {
+    for (import, is_known) in [("send", true), ("sleep", false)] {
+        let cluster = pushing(move || {
+            let status = refuse(Code::FailedPrecondition, "MODULE_REFUSED", &[]);
+            let why = format!("it imports `balsa_v1.{import}`, which the host does not offer");
+            Err(tonic::Status::with_details(status.code(), why, status.details().to_vec().into()))
+        });
+        let ran = push(&cluster, b"x", &[]).exits(Exit::Rejected);
+        assert_eq!(ran.err.contains("finish the upgrade"), is_known, "{}", ran.err);
+    }
+}

@@ -18,6 +18,7 @@
 
 mod answers;
 mod change;
+mod handlers;
 mod outbox;
 mod queues;
 

@@ -117,6 +117,7 @@ pub(super) fn metadata() -> Metadata {
         methods: vec![entry(DO, Kind::Command), entry(ASK, Kind::Query)],
         sdk: "by hand".into(),
         request_metadata: Vec::new(),
+        handlers: Vec::new(),
         declaration: None,
         limits: None,
     }
