@@ -77,6 +77,9 @@ pub enum ServiceError {
     /// An operator's request about a member cannot be carried out.
     #[error("{0}")]
     Member(String),
+    /// An operator's request about effects cannot be carried out.
+    #[error("{0}")]
+    Effect(String),
     /// The idempotency key cannot be one.
     #[error("the idempotency-key is not valid: {0}")]
     KeyInvalid(String),

@@ -119,6 +119,8 @@ reasons! {
     ShuttingDown = ("SHUTTING_DOWN", Unavailable, Safe),
     /// An operator's change of a module is invalid.
     ModuleRefused = ("MODULE_REFUSED", FailedPrecondition, Never),
+    /// An operator's request about effects is invalid.
+    EffectRefused = ("EFFECT_REFUSED", FailedPrecondition, Never),
     /// An operator's change of the members is invalid.
     MemberRefused = ("MEMBER_REFUSED", FailedPrecondition, Never),
 }

@@ -21,6 +21,8 @@ use super::{Error, Exit, Session, Terminal};
 
 /// A call may wait for an election.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// A key is a UUID.
+const KEY_CHARS: usize = 36;
 
 /// For `restore` and `recover`.
 pub(super) const PAUSED: &str = "\
@@ -67,7 +69,7 @@ pub(super) struct Filter {
     /// Only the effects with these idempotency keys
     #[arg(value_name = "KEY")]
     keys: Vec<String>,
-    /// Only those in this state; unknown is the part of failed that cannot be retried
+    /// Only those in this state; failed includes unknown, which cannot be retried
     #[arg(long, value_parser = ["waiting", "held", "failed", "unknown"])]
     state: Option<String>,
     /// Only those for this target
@@ -156,7 +158,11 @@ fn print(found: &EffectsResponse, terminal: &mut Terminal) -> Result<(), Error> 
 fn describe(effect: &EffectStatus) -> String {
     let EffectStatus { key, state, module, target, method, path, reason, attempts, .. } = effect;
     let (time, path, reason) = (time(effect.time_ms), printable(path), printable(reason));
-    let line = format!("{key}  {time}  {state:<7}  {module} -> {target}  {method} {path}");
+    let state = if effect.queue() == EffectState::Unknown { "unknown" } else { state };
+    let mut line = format!("{key}  {time}  {state:<7}  {module} -> {target}  {method} {path}");
+    if !effect.handler.is_empty() {
+        line += &format!("  handler {}", printable(&effect.handler));
+    }
     match attempts {
         _ if reason.is_empty() => line,
         0 => format!("{line}\n  {reason}"),
@@ -226,6 +232,7 @@ fn of_queues(request: &EffectsRequest, found: &EffectsResponse) -> Vec<EffectsCh
 fn of_key(kind: Kind, key: &str, found: &EffectsResponse) -> Result<EffectsChange, Error> {
     let refuse = |why| Err(Error::Effect { key: key.into(), why });
     match found.effects.iter().rfind(|effect| effect.key == key) {
+        None if key.len() != KEY_CHARS => refuse("is not a whole key, which has 36 characters"),
         None => refuse("is not in the list, and may be done"),
         Some(effect) if (kind, effect.queue()) == (Kind::Retry, EffectState::Unknown) => {
             refuse("cannot be retried: its module was told that the outcome is unknown")

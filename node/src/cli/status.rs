@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use balsa_protocol::admin::{Change, ModuleStatus, NodeStatus, StatusResponse, TargetStatus, Task};
 use balsa_protocol::ids::{NodeId, short};
+use balsa_protocol::limits::UNKNOWN_EFFECTS_MAX;
 
 use super::output::{BAD, GOOD, PLAIN, printable, to_json};
 use super::{Error, Exit, Session, TIMEOUT};
@@ -53,9 +54,11 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
         terminal.line(format!("module {}: {}", task.module, describe_task(task)))?;
     }
     let paused = if status.effects_paused { " (paused)" } else { "" };
-    for TargetStatus { name, waiting, held, failed, .. } in &status.targets {
+    for TargetStatus { name, waiting, held, failed, unknown, .. } in &status.targets {
+        let failed = failed.saturating_sub(*unknown);
+        let more = if *unknown >= UNKNOWN_EFFECTS_MAX { " or more" } else { "" };
         let counts = format!("{waiting} waiting, {held} held, {failed} failed");
-        terminal.line(format!("effects for {name}: {counts}{paused}"))?;
+        terminal.line(format!("effects for {name}: {counts}, {unknown}{more} unknown{paused}"))?;
     }
     status.notes.iter().try_for_each(|note| terminal.line(format!("note: {note}")))?;
     warnings.iter().try_for_each(|warning| terminal.warn(warning))?;

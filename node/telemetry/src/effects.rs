@@ -9,6 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
 use crate::measure::{LATENCY_NS, OwnedLabels};
+use crate::metrics::Shown;
 use crate::traces::{ActiveSpan, Parent, Traces};
 
 /// The target of log lines with paths and bodies. These are clients' data, so no log level shows
@@ -22,8 +23,7 @@ const BODY_SHOWN: usize = 1000;
 pub struct EffectMeter {
     pub(crate) attempts: Family<OwnedLabels<2>, Counter>,
     pub(crate) given_up: Family<OwnedLabels, Counter>,
-    /// Nanoseconds.
-    pub(crate) latency: Histogram,
+    pub(crate) latency: Family<OwnedLabels, Shown>,
 }
 
 /// An effect, as its module has made it.
@@ -58,7 +58,8 @@ pub struct Attempt {
 
 impl Default for EffectMeter {
     fn default() -> Self {
-        let latency = Histogram::new(LATENCY_NS);
+        let new: fn() -> Shown = || Shown::seconds(&Histogram::new(LATENCY_NS));
+        let latency = Family::new_with_constructor(new);
         Self { attempts: Family::default(), given_up: Family::default(), latency }
     }
 }
@@ -115,9 +116,10 @@ impl Attempt {
     }
 
     fn end(self, outcome: &str) -> Option<ActiveSpan> {
-        let labels = [("target", self.target), ("outcome", outcome.into())];
+        let target = ("target", self.target);
+        let labels = [target.clone(), ("outcome", outcome.into())];
         self.meter.attempts.get_or_create(&labels).inc();
-        self.meter.latency.took(self.begun.elapsed());
+        self.meter.latency.get_or_create(&[target]).histogram.took(self.begun.elapsed());
         self.span
     }
 }

@@ -197,6 +197,7 @@ async fn documents_and_rules_name_what_is_there(leader: &Node) {
     let expected = [
         "balsa_alarms",
         "balsa_certificate_expires_seconds",
+        "balsa_effect_attempt_seconds",
         "balsa_effect_attempts",
         "balsa_effects",
         "balsa_effects_fill_ratio",

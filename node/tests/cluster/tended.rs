@@ -15,7 +15,8 @@ pub(crate) async fn start(setup: Setup<'_>, mail: &Target) -> Cluster {
     let wasm = ["shop", "depot"].map(|name| (name, courier::wasm(name, "0.1.0")));
     let files = wasm.each_ref().map(|(name, wasm)| File { name, wasm, allow_breaking: false });
     let target = |name, more| {
-        format!("[[target]]\nname = {name:?}\nmodules = ['*']\nurl = {:?}\n{more}\n", mail.url())
+        let modules = "modules = ['shop', 'depot', 'late']";
+        format!("[[target]]\nname = {name:?}\n{modules}\nurl = {:?}\n{more}\n", mail.url())
     };
     let security = &(target("mail", "") + &target("once", "give_up_after_ms = 0"));
     let cluster = Cluster::start(Setup { security, modules: Some(&files), ..setup }).await;
@@ -83,12 +84,15 @@ async fn an_operator_lists_retries_and_drops_effects_through_a_follower() {
     let failed = send(&cluster, to("/404", "")).await;
     let unknown = send(&cluster, Effect { target: "once".into(), ..to("/503", "store") }).await;
     operator.sees("status", "effects for mail: 1 waiting, 1 held, 1 failed").await;
-    operator.sees("status", "warning: target once: 1 failed, 1 of them given up").await;
+    operator.sees("status", "warning: target once: 1 unknown;").await;
+    operator.sees("status", "once: 0 waiting, 0 held, 0 failed, 1 unknown").await;
     let metric = r#"balsa_effects{target="once",state="unknown"}"#;
     assert_eq!(cluster.nodes[operator.1].metric(metric).await, Some(1));
     let list = operator.sees("effects list", "failed attempts: ").await;
     let reason = "failed   shop -> mail  POST /404\n  the target answered with status 404";
-    assert!(list.contains(reason), "{list}");
+    for text in [reason, "waiting  shop -> mail  POST /503  handler store", "unknown  shop"] {
+        assert!(list.contains(text), "{list}");
+    }
 
     let mut after = String::new();
     for key in [&waiting, &held, &failed, &unknown] {
@@ -101,11 +105,13 @@ async fn an_operator_lists_retries_and_drops_effects_through_a_follower() {
 
     for (line, code, why) in [
         ("list --target male", 5, "there is no target"),
+        ("list --target male", 5, "(EFFECT_REFUSED)"),
         ("list --module shopp", 5, "there is no module"),
         ("retry", 2, "or --state"),
         ("drop --state failed", 2, "--yes"),
         ("drop --state failed --yes --target=", 2, "a value is required"),
         (&format!("drop {failed} absent"), 1, "nothing was changed"),
+        (&format!("drop {}", &failed[..8]), 1, "not a whole key"),
         (&format!("retry {unknown}"), 1, "cannot be retried"),
     ] {
         let ran = operator.run(&format!("effects {line}")).await;
@@ -156,7 +162,7 @@ async fn after_a_recovery_or_a_restore_nothing_is_sent_until_an_operator_resumes
         assert_eq!(mail.received().len(), before);
 
         operator.run("effects resume").await.ends(0);
-        operator.sees("status", "effects for mail: 0 waiting, 0 held, 0 failed\n").await;
+        operator.sees("status", "effects for mail: 0 waiting, 0 held, 0 failed, 0 unknown\n").await;
         assert!(mail.received()[before..].iter().any(|it| it.key() == key));
         assert_eq!(answer(&cluster, &key).await.response.unwrap().status, 200);
         operator.sees("audit", "resume_effects").await;
@@ -170,6 +176,36 @@ mod long {
     use super::*;
     use crate::authors::{Dev, new_project};
     use crate::harness::{TIMEOUT, turn};
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_held_answer_outlives_its_leader_and_is_handled_once() {
+        let mail = mail().await;
+        let mut cluster = start(Setup::default(), &mail).await;
+        let tag = courier::invocation(&courier::path("late", "Count"), b"").into();
+        let key = send(&cluster, Effect { tag, ..to("/200", "invoke") }).await;
+        let (leader, note) = (cluster.leader().await, "names \"late\", but no such module");
+        assert!(Operator(&cluster, leader).sees("status", "1 held").await.contains(note));
+
+        cluster.nodes[leader].kill().await;
+        let other = (leader + 1) % cluster.nodes.len();
+        Operator(&cluster, other).sees("effects list --state held", &key).await;
+        assert_eq!(answer(&cluster, &key).await, Answer::default());
+        // A new module needs all nodes.
+        cluster.start_all();
+        cluster.ready().await;
+        fs::write(cluster.dir().join("late.wasm"), courier::wasm("late", "0.1.0")).unwrap();
+        let operator = Operator(&cluster, other);
+        operator.run("module push late.wasm").await.ends(0);
+
+        let status = operator.sees("status", "mail: 0 waiting, 0 held, 0 failed, 0 unknown").await;
+        assert!(!status.contains(note), "{status}");
+        assert_eq!(answer(&cluster, &key).await.response.unwrap().status, 200);
+        let count = Call::query(&courier::path("shop", "Count"), Vec::new(), Read::Linearizable);
+        let count = courier::Count::decode(cluster.client().call(&count).await.unwrap().message);
+        assert_eq!((count.unwrap().answers, mail.received().len()), (1, 1));
+        cluster.assert_same_state().await;
+    }
 
     #[tokio::test]
     #[ignore = "long"]

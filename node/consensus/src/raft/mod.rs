@@ -51,6 +51,7 @@ impl From<&ServiceError> for pb::Failure {
             ServiceError::OutOfOrder => Kind::OutOfOrder,
             ServiceError::Module(_) => Kind::Module,
             ServiceError::Member(_) => Kind::Member,
+            ServiceError::Effect(_) => Kind::Effect,
             _ => Kind::NotReady,
         };
         let text = match error {
@@ -71,6 +72,7 @@ impl From<pb::Failure> for ServiceError {
             Kind::OutOfOrder => Self::OutOfOrder,
             Kind::Module => Self::Module(failure.text),
             Kind::Member => Self::Member(failure.text),
+            Kind::Effect => Self::Effect(failure.text),
             Kind::Unspecified | Kind::OutcomeUnknown => Self::OutcomeUnknown,
         }
     }

@@ -122,6 +122,10 @@ impl Client {
         let why = match timeout_at(deadline, pool.request(request)).await {
             Ok(Ok(response)) if is_grpc => return reading.grpc(response).await,
             Ok(Ok(response)) => return reading.http(response).await,
+            // How HTTP/1.1 fails depends on whether the server first answers or closes.
+            Ok(Err(error)) if is_grpc && !error.is_connect() => {
+                format!("{} (gRPC needs a target with HTTP/2)", cause(&error))
+            }
             Ok(Err(error)) => cause(&error),
             Err(_) => {
                 // HTTP/2 would go on using a connection whose other end is gone.

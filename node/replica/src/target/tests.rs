@@ -298,6 +298,13 @@ async fn grpc(request: Request<Bytes>) -> Response<Body> {
 }
 
 #[tokio::test]
+async fn a_grpc_call_to_a_server_of_http_1_names_http_2() {
+    let client = client(&raw("HTTP/1.1 400 Bad Request\n\n", "").await);
+    let said = send(&client, &effect(GRPC, "/a.B/C")).await;
+    assert!(said.ends_with("(gRPC needs a target with HTTP/2)"), "{said}");
+}
+
+#[tokio::test]
 async fn a_grpc_call_gets_one_message_or_a_status() {
     let client = client(&serve(Identity::default(), grpc).await.0);
     for (method, handler, expected) in [

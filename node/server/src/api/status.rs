@@ -83,6 +83,7 @@ pub(super) fn of_error(error: ServiceError) -> Status {
         ServiceError::KeyInvalid(_) => Reason::KeyInvalid,
         ServiceError::Module(_) => Reason::ModuleRefused,
         ServiceError::Member(_) => Reason::MemberRefused,
+        ServiceError::Effect(_) => Reason::EffectRefused,
         ServiceError::NotAllowed(_) => Reason::NotAllowed,
     };
     with_facts(reason, reason.code(), &error.to_string(), leader)

@@ -6,7 +6,7 @@ import { act, button, confirmed, count, h, may, notice, operator, time } from ".
 /**
  * The messages of admin.proto.
  * @typedef {{ name: string, waiting?: string, held?: string, failed?: string, oldestMs?: string,
- *   maxWaiting?: string }} Target
+ *   unknown?: string, maxWaiting?: string }} Target
  * @typedef {{ key: string, target: string, module: string, state: string, method?: string,
  *   path?: string, reason?: string, attempts?: number, timeMs: string, queue?: string,
  *   number: string }} Effect
@@ -48,7 +48,7 @@ export function effects(chosen, { targets = [], effectsPaused }) {
     isRead = true;
     act(() => read({ target: chosen, cursors: [""] }));
   }
-  const columns = ["Target", "Waiting", "Longest wait", "Held", "Failed"];
+  const columns = ["Target", "Waiting", "Longest wait", "Held", "Failed", "Unknown"];
   return [
     title,
     h("section", { class: effectsPaused && "warnings" },
@@ -66,13 +66,14 @@ export function effects(chosen, { targets = [], effectsPaused }) {
 }
 
 /** @param {Target} target */
-function counts({ name, waiting, held, failed, oldestMs, maxWaiting }) {
+function counts({ name, waiting, held, failed, unknown, oldestMs, maxWaiting }) {
   return h("tr", {},
     h("th", { scope: "row" }, h("a", { href: `#effects/${name}` }, name),
       !maxWaiting && h("span", { class: "bad" }, " not in balsa.toml")),
     h("td", {}, count(Number(waiting ?? 0))),
     h("td", {}, waiting ? `${count(Math.round(Number(oldestMs ?? 0) / 1000))} s` : "–"),
-    [held, failed].map((it) => h("td", { class: it && "bad" }, count(Number(it ?? 0)))));
+    [Number(held ?? 0), Number(failed ?? 0) - Number(unknown ?? 0), Number(unknown ?? 0)]
+      .map((it) => h("td", { class: it > 0 && "bad" }, count(it))));
 }
 
 function listing() {

@@ -50,16 +50,26 @@ pub(super) fn check(config: &Config) -> Result<Vec<String>, String> {
             || config.modules.iter().any(|module| module.name == name)
     };
     for target @ Target { name, .. } in &config.targets {
-        match endpoint(target).map_err(|why| problem(name, &why)) {
-            Err(problem) if target.files().all(|path| path.exists()) => return Err(problem),
-            read => warnings.extend(read.err()),
+        if let Err(problem) = endpoint(target).map_err(|why| problem(name, &why)) {
+            let Some(missing) = target.files().find(|path| !path.exists()) else {
+                return Err(problem);
+            };
+            // The rest of the path may be a secret with slashes.
+            let dir = missing.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
+            warnings.push(format!(
+                "{problem}; nodes need a file that is not in or below {}",
+                dir.display()
+            ));
         }
         let is_exposed = url(target).is_ok_and(|url| !url.has_tls() && !is_loopback(&url.origin()));
         if is_exposed && target.files().next().is_some() {
             warnings.push(format!("the [[target]] {name:?} gets secrets without TLS; use https"));
         }
         warnings.extend(target.modules.iter().filter(|module| !is_listed(module)).map(|module| {
-            format!("the [[target]] {name:?} names {module:?}, but no [[module]] has this name")
+            format!(
+                "the [[target]] {name:?} names {module:?}, but no [[module]] has this name; \
+                 check the spelling, unless it is pushed"
+            )
         }));
     }
     Ok(warnings)
@@ -198,6 +208,19 @@ mod tests {
             let error = token(text).unwrap_err();
             assert!(error.contains(expected) && !error.contains(text), "{error}");
         }
+    }
+
+    #[test]
+    fn warnings_name_the_directory_of_a_missing_file_and_an_unlisted_module() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path().display();
+        let text = format!(
+            "[[target]]\nname = 'mail'\nmodules = ['shpo']\nurl = 'http://localhost'\n\
+             bearer_file = '{dir}/pasted/secret'"
+        );
+        let said = check(&crate::config::Source::default().parse(&text).unwrap()).unwrap();
+        assert!(said[0].ends_with(&format!("below {dir}")) && !said[0].contains("pasted"));
+        assert!(said[1].contains("shpo") && said[1].ends_with("unless it is pushed"));
     }
 
     #[test]

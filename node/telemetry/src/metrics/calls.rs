@@ -9,28 +9,32 @@ use balsa_engine::wasm::MethodKind;
 use balsa_protocol::code_name;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Unit;
 
 use crate::measure::{CallMeter, OwnedLabels};
 
 /// A histogram whose numbers are divided by `per`, for example to show nanoseconds as seconds.
 #[derive(Debug, Clone)]
-pub(super) struct Shown {
-    histogram: Histogram,
+pub(crate) struct Shown {
+    pub(crate) histogram: Histogram,
     per: f64,
 }
 
 impl Shown {
     /// Shows nanoseconds as seconds.
-    pub(super) fn seconds(histogram: &Histogram) -> Self {
+    pub(crate) fn seconds(histogram: &Histogram) -> Self {
         Self { histogram: histogram.clone(), per: 1e9 }
     }
 
     fn plain(histogram: &Histogram) -> Self {
         Self { histogram: histogram.clone(), per: 1.0 }
     }
+}
+
+impl TypedMetric for Shown {
+    const TYPE: MetricType = MetricType::Histogram;
 }
 
 impl EncodeMetric for Shown {

@@ -22,7 +22,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry, Unit};
 
-use self::calls::{Methods, Served, Shown};
+pub(crate) use self::calls::Shown;
+use self::calls::{Methods, Served};
 use self::process::Process;
 use crate::effects::EffectMeter;
 use crate::log::LogMeter;
@@ -259,11 +260,12 @@ impl Metrics {
             ("log_fsync_seconds", "Writing and syncing a batch of log records", &log.syncs),
             ("apply_batch_seconds", "Applying a batch and publishing the state", &apply.batch),
             ("checkpoint_seconds", "Syncing the log and the state", &apply.checkpoint),
-            ("effect_attempt_seconds", "A request to a target, with its answer", &effects.latency),
         ];
         for (name, help, histogram) in histograms {
             register(&mut metrics.registry, name, help, Shown::seconds(histogram));
         }
+        let help = "A request to a target, with its answer";
+        register(&mut metrics.registry, "effect_attempt_seconds", help, effects.latency.clone());
         let build = [("version", env!("CARGO_PKG_VERSION")), ("arch", std::env::consts::ARCH)];
         metrics.build_info.get_or_create(&build).set(1);
         metrics

@@ -37,7 +37,8 @@ fn full() -> Metrics {
     metrics.effects_fill_ratio.get_or_create(&[mail()]).set(0.5);
     metrics.effects_oldest_seconds.get_or_create(&[mail()]).set(1);
     metrics.effects_in_flight.get_or_create(&[mail()]).set(1);
-    metrics.effect_attempts.get_or_create(&[mail(), ("outcome", "failed".into())]).inc();
+    let request = crate::effects::Request { target: "mail", ..Default::default() };
+    meters.effects.attempt(&crate::traces::Traces::off(), request).failed(&"no answer");
     meters.effects.given_up("mail");
     let lock = || ("module", "lock".into());
     metrics.module_stalled.get_or_create(&[lock(), ("task", "timer".into())]).set(1);

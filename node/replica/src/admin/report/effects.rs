@@ -3,7 +3,7 @@
 use balsa_engine::state_machine::View;
 use balsa_protocol::admin::TargetStatus;
 use balsa_protocol::command::EffectState::{Failed, Held, Waiting};
-use balsa_protocol::limits::OUTBOX_BYTES_MAX;
+use balsa_protocol::limits::{OUTBOX_BYTES_MAX, UNKNOWN_EFFECTS_MAX};
 
 use crate::leader::target_status;
 
@@ -34,6 +34,8 @@ pub(super) fn fill(view: &View, target: &TargetStatus) -> f64 {
 
 fn warning(target: &TargetStatus, fill: f64, is_paused: bool) -> Option<String> {
     let TargetStatus { name, waiting, held, failed, unknown, oldest_ms, max_waiting, .. } = target;
+    let failed = failed - unknown;
+    let cap = if *unknown >= UNKNOWN_EFFECTS_MAX { " (only the newest are kept)" } else { "" };
     let troubles = [
         (*max_waiting == 0 && *waiting > 0, "it is not in balsa.toml, so nothing is sent".into()),
         (fill >= 0.8, format!("its outbox is {:.0} % full", fill * 100.0)),
@@ -42,8 +44,8 @@ fn warning(target: &TargetStatus, fill: f64, is_paused: bool) -> Option<String> 
             format!("an effect has waited {} s", oldest_ms / 1000),
         ),
         (*held > 0, format!("{held} held")),
-        (*failed > 0, format!("{failed} failed")),
-        (*unknown > 0, format!("{unknown} of them given up as unknown")),
+        (failed > 0, format!("{failed} failed")),
+        (*unknown > 0, format!("{unknown} unknown{cap}")),
     ];
     let found: Vec<_> = troubles.into_iter().filter_map(|(is, text)| is.then_some(text)).collect();
     (!found.is_empty())
@@ -65,6 +67,12 @@ mod tests {
             warning(&TargetStatus { held: 1, failed: 2, ..late }, 1.0, false).unwrap(),
             "target mail: its outbox is 100 % full, an effect has waited 61 s, 1 held, 2 failed; \
              see `balsa effects list`"
+        );
+        let capped = TargetStatus { failed: 10_001, unknown: 10_000, ..well.clone() };
+        let capped = warning(&capped, 0.0, false).unwrap();
+        assert!(
+            capped.contains(": 1 failed, 10000 unknown (only the newest are kept)"),
+            "{capped}"
         );
         let removed = warning(&TargetStatus { max_waiting: 0, ..well }, 0.0, false).unwrap();
         assert!(removed.contains("not in balsa.toml"), "{removed}");

@@ -3,6 +3,7 @@
 mod effects;
 mod gauges;
 mod losses;
+mod names;
 mod warnings;
 
 use std::sync::Arc;
@@ -157,11 +158,13 @@ impl Report {
         }
         nodes.sort_by(|left, right| left.name.cmp(&right.name));
         let (tasks, view) = (self.tasks.all(), self.applied.view());
+        let is_active = |name: &str| view.registry().get(name).is_some();
+        let names = names::notes(view.policy().pb(), is_active);
         admin::StatusResponse {
             cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
             answered_by: self.cluster.own_name().to_owned(),
             warnings: self.warnings(&nodes, &tasks),
-            notes: self.new_cluster(&nodes).into_iter().collect(),
+            notes: self.new_cluster(&nodes).into_iter().chain(names).collect(),
             changes: nodes.iter().flat_map(|node| node.changes.clone()).collect(),
             apply_version: self.applied.apply_version(),
             nodes,

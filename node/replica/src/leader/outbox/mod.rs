@@ -154,5 +154,5 @@ fn explain(effect: &mut EffectStatus, view: &View, sender: &Effects) {
 }
 
 fn refuse(why: impl Into<String>) -> ServiceError {
-    ServiceError::Module(why.into())
+    ServiceError::Effect(why.into())
 }
