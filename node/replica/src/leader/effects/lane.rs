@@ -16,6 +16,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
 use super::answers::Answers;
+use super::backlog::{BATCH_MAX, Backlog};
 use super::entries::Entries;
 use super::schedule::{Overdue, Schedule};
 use super::warnings::Warning;
@@ -23,7 +24,7 @@ use super::{Effects, INTERVAL};
 use crate::base::{Base, start};
 use crate::target::{Client, Failure, Sent};
 
-/// Rows that a lane reads for one purpose before other lanes get their turn.
+/// Rows that a lane reads to send them, before other lanes get their turn.
 const ROWS_MAX: usize = 64;
 /// Of the bodies in flight. One that exceeds its share counts as several requests.
 const BODIES_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -60,8 +61,7 @@ pub(super) struct Lane {
     answers: Answers,
     /// Effects become overdue in the order of their numbers. Those up to this one are dealt with.
     overdue_until: u64,
-    /// When to look at the next one.
-    overdue_at: Instant,
+    backlog: Backlog,
     cannot_send: Warning,
     fails: Warning,
     gives_up: Warning,
@@ -84,7 +84,7 @@ impl Lane {
             client: None,
             answers: Answers::new(),
             overdue_until: 0,
-            overdue_at: Instant::now(),
+            backlog: Backlog::new(Instant::now()),
             cannot_send: Warning::default(),
             fails: Warning::default(),
             gives_up: Warning::default(),
@@ -140,10 +140,11 @@ impl Lane {
             return Ok(None);
         }
         let send_at = self.send_next(&view, &outbox, &client, now)?;
-        if self.overdue_at <= now {
-            self.overdue_at = now + self.give_up_overdue(&view, &outbox, &client.target)?;
+        if self.backlog.next().is_some_and(|at| at <= now) {
+            let delay = self.give_up_overdue(&view, &outbox, &client.target, now)?;
+            self.backlog.wait_until(now + delay);
         }
-        Ok(send_at.into_iter().chain([self.overdue_at]).min())
+        Ok(send_at.into_iter().chain(self.backlog.next()).min())
     }
 
     /// Makes the client fit the policy and the files. Returns whether it is a new one.
@@ -229,18 +230,22 @@ impl Lane {
         view: &View,
         outbox: &Outbox,
         target: &pb::Target,
+        now: Instant,
     ) -> Result<Duration, HostFault> {
         let limit = Duration::from_millis(target.give_up_after_ms);
         let now_ms = self.effects.clock.now_ms();
         self.overdue_until = self.overdue_until.max(outbox.queue(Waiting).first.saturating_sub(1));
-        for _ in 0..ROWS_MAX {
+        for _ in 0..BATCH_MAX {
             let next = view.effects(&self.name, Waiting, self.overdue_until, 1)?.pop();
             let is_overdue = |it: &_| outbox.waited_ms(it, now_ms) >= target.give_up_after_ms;
             let Some(effect) = next.filter(is_overdue) else { return Ok(INTERVAL) };
             let overdue = self.schedule().overdue(effect.number, limit);
             match overdue {
                 _ if !view.may_send(&effect.module, &self.name) => {}
-                Overdue::GiveUp(why) => self.give_up(&effect, given_up(target, &why)),
+                Overdue::GiveUp(why) => {
+                    self.backlog.give_up(effect.number, now);
+                    self.give_up(&effect, given_up(target, &why));
+                }
                 Overdue::Skip => {}
                 Overdue::Wait => return Ok(INTERVAL),
             }
@@ -264,7 +269,9 @@ impl Lane {
             }
             Event::Sent(effect, Sent::Failed(failure)) => self.fail(&effect, &failure),
             Event::Logged(batch, applied) => {
+                let now = Instant::now();
                 for answer in self.answers.settle(batch, applied) {
+                    self.backlog.settle(answer.number, now);
                     self.schedule().forget(answer.number);
                 }
             }

@@ -8,6 +8,7 @@
 //! state machine takes only the first answer.
 
 mod answers;
+mod backlog;
 mod entries;
 mod lane;
 mod pace;

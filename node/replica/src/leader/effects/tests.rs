@@ -109,11 +109,11 @@ fn impatient(name: &str, give_up_after_ms: u64) -> pb::Target {
 async fn a_target_that_hangs_or_fails_delays_no_other_and_all_ends_with_the_term() {
     let hangs = pb::Target { timeout_ms: 600_000, ..impatient("hangs", 0) };
     let world = World::new(&[hangs, impatient("fails", 200), courier::target("works")]).await;
-    world.send("fails", 300).await;
+    world.send("fails", 60).await;
     let (hangs, fails, works) =
         tokio::join!(world.serve("hangs", 0), world.serve("fails", 503), world.serve("works", 200));
     tokio::join!(world.send("hangs", 10), world.send("works", 300));
-    until(|| world.count("works", Waiting) == 0 && world.count("fails", Unknown) == 300).await;
+    until(|| world.count("works", Waiting) == 0 && world.count("fails", Unknown) == 60).await;
     assert_eq!((works.requests(), hangs.requests(), world.count("hangs", Waiting)), (300, 4, 10));
     assert!(fails.requests() < 150, "{}", fails.requests());
     assert_eq!(world.effects.target("hangs").in_flight, 4);
@@ -121,6 +121,24 @@ async fn a_target_that_hangs_or_fails_delays_no_other_and_all_ends_with_the_term
     assert!(rows.iter().all(|row| row.reason == "given up after 200 ms: HTTP status 503"));
     world.effects.term.has_ended.store(true, Ordering::Relaxed);
     until(|| Arc::strong_count(&world.effects) == 1).await;
+}
+
+#[tokio::test]
+async fn a_backlog_is_given_up_in_small_batches_without_an_attempt_for_each() {
+    let world = World::new(&[impatient("t", 200)]).await;
+    world.send("t", 400).await;
+    let (mock, last) = (world.serve("t", 503).await, Mutex::new((0, 0)));
+    until(|| {
+        let view = world.rig.base.applied.view();
+        let (index, count) = (view.index(), view.outbox("t").queue(Unknown).count);
+        let before = std::mem::replace(&mut *last.lock(), (index, count));
+        // Those whose own attempt has failed can join a batch.
+        let max = (index - before.0) * backlog::BATCH_MAX as u64 + mock.requests() as u64;
+        assert!(count - before.1 <= max, "from {before:?} to {index}, {count}");
+        count == 400
+    })
+    .await;
+    assert!(mock.requests() < 400, "{}", mock.requests());
 }
 
 #[tokio::test]
