@@ -351,15 +351,15 @@ pub struct Executed {
     pub trap_detail: Option<String>,
     /// The headers and trailers that the module has set.
     pub metadata: Vec<pb::Metadatum>,
-    /// What a query took on this node.
-    pub timing: Timing,
+    /// The calls that a query has made of other modules.
+    pub nested: Vec<Nested>,
 }
 
 impl Executed {
     /// An outcome at this index that is not replayed, and has nothing else.
     pub fn new(index: u64, outcome: Outcome) -> Self {
-        let (metadata, timing) = (Vec::new(), Timing::default());
-        Self { index, outcome, replayed: false, trap_detail: None, metadata, timing }
+        let (metadata, nested) = (Vec::new(), Vec::new());
+        Self { index, outcome, replayed: false, trap_detail: None, metadata, nested }
     }
 }
 
@@ -411,7 +411,7 @@ pub struct Timing {
 }
 
 /// A call of one module by another.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Nested {
     /// The full gRPC path.
     pub method: String,

@@ -1,7 +1,5 @@
 //! Runs a module that serves, and decides whether its writes stay.
 
-use std::collections::BTreeSet;
-
 use super::calls::Calls;
 use super::{ActiveModule, StateMachine, tasks};
 use crate::command::{Outcome, Refusal, TASKS_APPLY_VERSION};
@@ -46,9 +44,12 @@ impl StateMachine {
         let mut result = self.run(name, job.method, &active.module, call)?;
         // Its view would keep the rows that the next merge replaces.
         result.state = Box::new(());
-        let tally = calls.map(Calls::finish).unwrap_or_default();
-        result.nested = tally.nested;
-        if let Some((refusal, detail)) = self.settle(job, export, &mut result, &tally.writers)? {
+        let mut writers = Vec::new();
+        if let Some(tally) = calls.map(Calls::finish) {
+            result.nested = tally.nested;
+            writers.extend(tally.writers);
+        }
+        if let Some((refusal, detail)) = self.settle(job, export, &mut result, &writers)? {
             self.txn.roll_back();
             (result.outcome, result.trap_detail) = (Outcome::Refused(refusal), detail);
         }
@@ -61,7 +62,7 @@ impl StateMachine {
         job: Job<'_>,
         export: Export,
         result: &mut CallResult,
-        callees: &BTreeSet<String>,
+        callees: &[String],
     ) -> Result<Refused, HostFault> {
         if !matches!(result.outcome, Outcome::Ok(_)) && !FailPoint::EffectOfFailure.is_on() {
             let can_wait = matches!(export, Export::Call(_) | Export::Answer)
@@ -69,10 +70,12 @@ impl StateMachine {
             let why = tasks::waits_for_index(&result.outcome).filter(|_| can_wait);
             return Ok(why.map(|why| (Refusal::Backfilling, Some(why))));
         }
-        result.written.sign(job.name);
-        let effects = std::mem::take(&mut result.written.effects);
-        if let Some(refused) = self.store_effects(effects, job, export)? {
-            return Ok(Some(refused));
+        if !result.written.effects.is_empty() {
+            result.written.sign(job.name);
+            let effects = std::mem::take(&mut result.written.effects);
+            if let Some(refused) = self.store_effects(effects, job, export)? {
+                return Ok(Some(refused));
+            }
         }
         if !self.txn.has_written() {
             return Ok(None);

@@ -171,10 +171,9 @@ impl View {
             ..Call::new(method, request, context, &self.limits_of(active))
         };
         let calls = self.connect(name, active, &mut call, false);
-        let mut result = active.module.call(call, Txn::new(self.state.clone()).lend(name))?;
-        let tally = calls.map(Calls::finish).unwrap_or_default();
-        result.nested = tally.nested;
-        let timing = result.timing();
+        let result = active.module.call(call, Txn::new(self.state.clone()).give(name))?;
+        let (nested, reads) = calls.map(Calls::finish).map(|it| (it.nested, it.reads)).unzip();
+        let nested = nested.unwrap_or_default();
         let call = guest_log::Call { module: name, method: path, index };
         self.guest_log.finished(call, &result);
         let CallResult { outcome, interrupted, trap_detail, waits, metadata, .. } = result;
@@ -183,11 +182,11 @@ impl View {
                 trap_detail: Some(why),
                 ..Executed::new(index, Outcome::Refused(Refusal::Backfilling))
             },
-            None => Executed { index, outcome, replayed: false, trap_detail, metadata, timing },
+            None => Executed { index, outcome, replayed: false, trap_detail, metadata, nested },
         };
         match interrupted {
             Some(why) => Err(why.into()),
-            None => Ok((executed, waits.map(|waits| stored(waits, name, tally.reads)))),
+            None => Ok((executed, waits.map(|it| stored(it, name, reads.unwrap_or_default())))),
         }
     }
 

@@ -163,8 +163,12 @@ impl Txn {
     /// Lends this transaction to the module called `name`, until [`Txn::take_back`].
     pub fn lend(&mut self, name: &str) -> Box<ModuleState> {
         let (command, gaps) = (take(&mut self.command), take(&mut self.gaps));
-        let lent = Self { view: self.view.clone(), command, gaps, undo: self.undo.take() };
-        Box::new(ModuleState { txn: lent, prefix: keys::state_prefix(name), reads: None })
+        Self { view: self.view.clone(), command, gaps, undo: self.undo.take() }.give(name)
+    }
+
+    /// The same for good.
+    pub(crate) fn give(self, name: &str) -> Box<ModuleState> {
+        Box::new(ModuleState { txn: self, prefix: keys::state_prefix(name), reads: None })
     }
 
     /// Takes what was written to `state`, which [`Txn::lend`] made.

@@ -480,7 +480,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         let (index, replayed) = (executed.index, executed.replayed);
         call.record.at(index, replayed);
         if let (Some(span), MethodKind::Query) = (&call.record.span, kind) {
-            self.traces.nested(span.parent(), &executed.timing.nested);
+            self.traces.nested(span.parent(), &executed.nested);
         }
         let (message, metadata) = outcome_for(executed, call.shows_traps)?;
         let message =
