@@ -17,12 +17,13 @@ const BUGS: [(&str, u64, &[&str]); 7] = [
 ];
 
 /// The bugs that need `--effects`, each with words of its failure.
-const BUGS_OF_EFFECTS: [(&str, &str); 5] = [
-    ("answer-twice", "applied twice"),
-    ("key-of-leader", "has two keys"),
-    ("lost-effect", "is lost"),
-    ("effect-of-failure", "is of a failed command"),
-    ("callee-not-undone", "writes of a failed callee"),
+const BUGS_OF_EFFECTS: [(&str, &[&str]); 5] = [
+    // A handler that runs twice can also cancel a charge twice.
+    ("answer-twice", &["applied twice", "has two keys"]),
+    ("key-of-leader", &["has two keys"]),
+    ("lost-effect", &["is lost"]),
+    ("effect-of-failure", &["is of a failed command"]),
+    ("callee-not-undone", &["writes of a failed callee"]),
 ];
 
 /// Seeds that have found a fault in Balsa.
@@ -127,7 +128,7 @@ mod long {
     #[ignore = "long"]
     fn each_bug_of_calls_and_effects_is_found() {
         for (bug, words) in BUGS_OF_EFFECTS {
-            finds(bug, &["1-200", "--effects"], &[words]);
+            finds(bug, &["1-200", "--effects"], words);
         }
     }
 
