@@ -88,6 +88,11 @@ impl KvStore for Kv {
 }
 
 #[cfg(not(feature = "rewrite"))]
-balsa_sdk::export!(KvStoreServer<Kv>, alarm = expiry::expire);
+balsa_sdk::export!(KvStoreServer<Kv>, alarm = expiry::expire, shares_index = true);
 #[cfg(feature = "rewrite")]
-balsa_sdk::export!(KvStoreServer<Kv>, migrate = rewrite::migrate, alarm = expiry::expire);
+balsa_sdk::export!(
+    KvStoreServer<Kv>,
+    migrate = rewrite::migrate,
+    alarm = expiry::expire,
+    shares_index = true
+);

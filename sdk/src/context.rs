@@ -57,9 +57,10 @@ impl View {
         if is_empty { 0 } else { imports::count(range).into() }
     }
 
-    /// The log index of this command, or for a query of the last command that it sees. It never
-    /// decreases, but is not unique: timers, answers and calls from other modules can share one.
-    /// For ids, count in an [`Item`](crate::Item).
+    /// The log index of this command, or for a query of the last command that it sees. Each call
+    /// of a command has a higher one than the call before, unless the module declares
+    /// [`shares_index`](crate::export!). Its own timers and handlers can share one in any case.
+    /// For ids that are always unique, count in an [`Item`](crate::Item).
     pub fn index(&self) -> u64 {
         imports::index_and_time().0
     }

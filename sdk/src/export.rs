@@ -37,6 +37,9 @@ macro_rules! include_proto {
 ///
 /// `handlers = [CHARGED, MAILED]` lists the [handlers](crate::effects::Handler) of its effects.
 ///
+/// `shares_index = true` lets other modules run several commands of this one in one log entry. Its
+/// ids and versions then cannot be [log indexes](crate::View::index).
+///
 /// `metadata = ["x-tenant"]` names the [metadata](crate::View::metadata) of requests that the
 /// module reads.
 ///
@@ -193,6 +196,9 @@ macro_rules! export_functions {
     (limits = $limits:expr) => {
         $crate::export_function!(limits = $limits);
     };
+    (shares_index = $shares:expr) => {
+        $crate::export_function!(shares_index = $shares);
+    };
     (configure = $function:expr) => {
         $crate::export_function!(configure = |ctx| BALSA_DECLARED.run_configure(ctx));
     };
@@ -258,10 +264,18 @@ macro_rules! export_function {
         #[cfg_attr(target_arch = "wasm32", unsafe(link_section = "balsa.module"))]
         static BALSA_LIMITS: [u8; 47] = $crate::Limits::section($limits);
     };
+    (shares_index = $shares:expr) => {
+        // Field 11. The linker joins it with the rest of the section.
+        #[allow(unsafe_code)]
+        #[used]
+        #[cfg_attr(target_arch = "wasm32", unsafe(link_section = "balsa.module"))]
+        static BALSA_SHARES_INDEX: [u8; 2] = [11 << 3, if $shares { 1 } else { 0 }];
+    };
     ($name:ident = $function:expr) => {
         compile_error!(concat!(
             "export! takes `init = f`, `migrate = g`, `alarm = h`, `backfill = k`, `metadata = \
-             [..]`, `configure = c`, `limits = L`, `handlers = [..]` and `collections = C`, not `",
+             [..]`, `configure = c`, `limits = L`, `handlers = [..]`, `shares_index = true` and \
+             `collections = C`, not `",
             stringify!($name),
             "`"
         ));

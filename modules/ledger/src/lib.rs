@@ -105,4 +105,4 @@ impl Ledger for Books {
     }
 }
 
-balsa_sdk::export!(LedgerServer<Books>, collections = COLLECTIONS);
+balsa_sdk::export!(LedgerServer<Books>, collections = COLLECTIONS, shares_index = true);

@@ -110,7 +110,7 @@ impl Lock for Locks {
     }
 }
 
-balsa_sdk::export!(LockServer<Locks>, collections = COLLECTIONS);
+balsa_sdk::export!(LockServer<Locks>, collections = COLLECTIONS, shares_index = true);
 
 fn check_text(what: &str, text: &str) -> Result<(), Status> {
     match text.len() {

@@ -91,4 +91,4 @@ impl Queue for Queues {
     }
 }
 
-balsa_sdk::export!(QueueServer<Queues>, collections = rows::COLLECTIONS);
+balsa_sdk::export!(QueueServer<Queues>, collections = rows::COLLECTIONS, shares_index = true);

@@ -263,7 +263,7 @@ pub enum Refusal {
     /// The module calls a method that no active module serves.
     #[error("the module calls a method that no active module serves")]
     CalleeMissing = 23,
-    /// The policy does not allow a call that the module makes.
+    /// The policy does not allow a call that the module makes, or the callee takes no second one.
     #[error("the module may not call a method that it needs")]
     CalleeNotAllowed = 24,
     /// The target of an effect is unknown, or not for this module.

@@ -101,7 +101,7 @@ reasons! {
     Unauthenticated = ("UNAUTHENTICATED", Unauthenticated, Never),
     /// No rule allows the caller to do this.
     NotAllowed = ("NOT_ALLOWED", PermissionDenied, Never),
-    /// No rule allows a call that the module makes.
+    /// No rule allows a call that the module makes, or the callee takes no second one.
     CalleeNotAllowed = ("CALLEE_NOT_ALLOWED", FailedPrecondition, Never),
     /// The target of an effect is unknown, or not for the module.
     TargetNotAllowed = ("TARGET_NOT_ALLOWED", FailedPrecondition, Never),

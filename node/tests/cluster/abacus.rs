@@ -168,6 +168,7 @@ impl Abacus<'_> {
             abi: 1,
             declaration: None,
             request_metadata: Vec::new(),
+            shares_index: false,
             name: self.name.into(),
             version: self.version.into(),
             file_descriptor_set: self.descriptors(),

@@ -78,6 +78,11 @@ impl Module {
         self
     }
 
+    /// That is a part of the section, and no function.
+    pub const fn shares_index(self, _: bool) -> Self {
+        self
+    }
+
     /// Those have an export of their own.
     pub const fn handlers(self, _: crate::effects::private::Handlers) -> Self {
         self

@@ -35,6 +35,8 @@ pub(crate) struct World {
     pub(crate) origin: Option<String>,
     pub(crate) is_command: bool,
     calls: u64,
+    /// The callees that do not share an index, and have used this one.
+    spent: Vec<&'static str>,
     finished: Vec<Finished>,
     reads: Vec<(&'static str, Range)>,
 }
@@ -79,11 +81,20 @@ impl World {
         let mut others = self.others.iter().enumerate();
         let Some((at, route)) = others.find_map(|(at, it)| Some((at, it.module.route(path)?)))
         else {
-            refuse(format!("no module has {path}: use Host::add or Host::fake"));
+            refuse(Status::unavailable(format!(
+                "no module has {path}: use Host::add or Host::fake"
+            )));
         };
         assert!(may_write || route.0.kind == Kind::Query, "write_in_query: {path} is a command");
+        let name = self.others[at].module.name();
         if self.others[at].backfill.is_some() {
-            refuse(format!("module {} is backfilling", self.others[at].module.name()));
+            refuse(Status::unavailable(format!("module {name} is backfilling")));
+        }
+        if route.0.kind == Kind::Command && self.spent.contains(&name) {
+            refuse(Status::failed_precondition(format!(
+                "module {name} has run a command at this log index already; that needs \
+                 `shares_index = true` in its export!"
+            )));
         }
         (self.others.remove(at), route)
     }
@@ -108,6 +119,7 @@ impl Host {
             world.others.iter_mut().for_each(|other| other.follow(self));
             (world.origin, world.is_command, world.calls) = (self.caller.clone(), is_command, 0);
             world.finished.clear();
+            world.spent.clear();
         }
         let (effects, finished) = (world.effects.len(), world.finished.len());
         world.chain.push(Frame { module: self.module.clone(), effects, finished });
@@ -154,7 +166,7 @@ pub(crate) fn invoke(path: &str, request: &[u8]) -> Result<Vec<u8>, Status> {
     let reply = run_callee(callee, &route, request).map_err(|status| {
         let is_building = status.details().iter().any(|it| it.type_url == abi::BUILDING);
         if is_building && status.code() == Code::Unavailable {
-            refuse(format!("module {name}: {}", status.message()));
+            refuse(Status::unavailable(format!("module {name}: {}", status.message())));
         }
         Status::decode(status.code() as u32, &status.encode())
     })?;
@@ -177,6 +189,10 @@ fn run_callee(mut callee: Host, route: &Route, request: &[u8]) -> Result<Vec<u8>
     let result = catch_unwind(AssertUnwindSafe(|| callee.serve(route, request)));
 
     call.world = mem::take(&mut callee.world);
+    let has_changed = route.0.kind == Kind::Command && matches!(result, Ok(Ok(_)));
+    if has_changed && !callee.module.exports.shares_index {
+        call.world.spent.push(callee.module.name());
+    }
     call.logs.extend(callee.logs.drain(logged..));
     // Without the quarter for a module's own code, which the caller's host adds again.
     call.charge(callee.fuel - callee.fuel / 5, 0);
@@ -186,8 +202,8 @@ fn run_callee(mut callee: Host, route: &Route, request: &[u8]) -> Result<Vec<u8>
     result.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-fn refuse(why: String) -> ! {
-    resume_unwind(Box::new(Refused(Status::unavailable(why))))
+fn refuse(why: Status) -> ! {
+    resume_unwind(Box::new(Refused(why)))
 }
 
 #[cfg(test)]

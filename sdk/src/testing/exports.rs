@@ -28,6 +28,7 @@ pub struct Exports {
     migrate: Option<Migrate>,
     alarm: Option<Init>,
     limits: Limits,
+    pub(super) shares_index: bool,
 }
 
 impl Exports {
@@ -44,8 +45,18 @@ impl Exports {
         version: &'static str,
         services: &'static [Served],
     ) -> Self {
-        let (collections, init, migrate, alarm, limits) = (None, None, None, None, Limits::new());
-        Self { name, version, services, handlers: &[], collections, init, migrate, alarm, limits }
+        Self {
+            name,
+            version,
+            services,
+            handlers: &[],
+            collections: None,
+            init: None,
+            migrate: None,
+            alarm: None,
+            limits: Limits::new(),
+            shares_index: false,
+        }
     }
 
     pub const fn handlers(self, handlers: Handlers) -> Self {
@@ -70,6 +81,10 @@ impl Exports {
 
     pub const fn limits(self, limits: Limits) -> Self {
         Self { limits, ..self }
+    }
+
+    pub const fn shares_index(self, shares_index: bool) -> Self {
+        Self { shares_index, ..self }
     }
 
     /// A test gives this and the next two to its host when it needs them.

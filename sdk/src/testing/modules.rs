@@ -86,7 +86,7 @@ impl Host {
     ) {
         self.expect_free(module, rpc.path);
         if self.named(module).is_none() {
-            self.add(Exports::default().named(module));
+            self.add(Exports::default().named(module).shares_index(true));
         }
         let route: Route = (
             Method { path: rpc.path, kind: rpc.kind, streaming: false },

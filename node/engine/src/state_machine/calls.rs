@@ -5,6 +5,10 @@
 //! command instead: the caller would turn a status into an outcome, which an idempotency key keeps
 //! after the cause is gone.
 //!
+//! A module can rely on a log index of its own for each command, unless it declares `shares_index`.
+//! So only one command of such a callee succeeds in an entry: a second call is refused, and further
+//! tasks and handlers wait for the next entry.
+//!
 //! Quotas are checked once, when the outermost call has [returned](super::execute).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +47,8 @@ pub(super) struct Tally {
     grown: BTreeMap<String, i64>,
     /// The modules that may have written.
     pub(super) writers: BTreeSet<String>,
+    /// The modules that do not share an index, and have used this one.
+    pub(super) spent: BTreeSet<String>,
     /// What each module has read for a stream, also in calls that failed.
     pub(super) reads: BTreeMap<String, Reads>,
     pub(super) nested: Vec<Nested>,
@@ -122,6 +128,9 @@ impl Calls {
         if is_ok && result.written.count > 0 {
             tally.writers.insert(name.to_owned());
         }
+        if is_ok && method.kind == MethodKind::Command && !active.module.shares_index() {
+            tally.spent.insert(name.to_owned());
+        }
         if number <= TIMED_MAX {
             let (method, ran) = (method.path.clone(), (result.took, result.fuel_used));
             tally.nested.insert(place, Nested { method, depth, ran, is_ok });
@@ -164,6 +173,16 @@ impl Frame {
         if view.is_backfilling(name) {
             let why = format!("module {name} is converting its data");
             return Err(HostError::Refused(Refusal::Backfilling, why));
+        }
+        if method.kind == MethodKind::Command
+            && !active.module.shares_index()
+            && self.calls.tally.lock().spent.contains(name)
+        {
+            let why = format!(
+                "{caller} calls {path}, but module {name} has run a command at this log index \
+                 already; that needs a version of {name} with `shares_index = true`"
+            );
+            return Err(HostError::Refused(Refusal::CalleeNotAllowed, why));
         }
         Ok((name, active, method))
     }

@@ -46,13 +46,14 @@ impl StateMachine {
         result.state = Box::new(());
         let mut writers = Vec::new();
         if let Some(tally) = calls.map(Calls::finish) {
-            result.nested = tally.nested;
+            (result.nested, result.ends_entry) = (tally.nested, !tally.spent.is_empty());
             writers.extend(tally.writers);
         }
         if let Some((refusal, detail)) = self.settle(job, export, &mut result, &writers)? {
             self.txn.roll_back();
             (result.outcome, result.trap_detail) = (Outcome::Refused(refusal), detail);
         }
+        result.ends_entry &= matches!(result.outcome, Outcome::Ok(_));
         Ok(result)
     }
 

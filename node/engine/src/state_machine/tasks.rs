@@ -37,7 +37,7 @@ impl StateMachine {
             let rung = self.ring(&ringing, "alarm", Call::alarm(context, &limits))?;
             let why = failure(&rung);
             // The fuel of a trap depends on where the compiler counts it.
-            let is_last = matches!(rung.outcome, Outcome::Trap(_));
+            let mut is_last = matches!(rung.outcome, Outcome::Trap(_)) || rung.ends_entry;
             fuel += rung.fuel_used;
             if !has_failed {
                 (reply, has_failed) = (reply_of(&rung), why.is_some());
@@ -50,6 +50,7 @@ impl StateMachine {
                     break;
                 }
                 fuel += told.fuel_used;
+                is_last |= told.ends_entry;
             }
             self.merge(fold);
             let may_go_on = !is_last && fuel < limits.command_fuel / FUEL_DIVISOR;

@@ -33,6 +33,11 @@ pub const BACKFILLS: &str = r#"(func (export "balsa_migrate") (param i32) (resul
 
 /// The module with this name and service, and `more` functions.
 pub fn wasm(name: &str, service: &str, more: &str) -> Vec<u8> {
+    sharing(name, service, more, true)
+}
+
+/// The same, with or without `shares_index`.
+pub fn sharing(name: &str, service: &str, more: &str, shares_index: bool) -> Vec<u8> {
     let size = BUILDING.len();
     let status = format!(r"\08\0e\12\04wait\1a\{:02x}\0a\{size:02x}{BUILDING}", size + 2);
     let text = TEXT.replace("STATUS_BYTES", &(size + 12).to_string()).replace("STATUS", &status);
@@ -50,7 +55,7 @@ pub fn wasm(name: &str, service: &str, more: &str) -> Vec<u8> {
     methods[2..].iter_mut().for_each(|method| method.server_streaming = Some(true));
     methods[3].client_streaming = Some(true);
     let (name, file_descriptor_set) = (name.into(), files.encode_to_vec());
-    ModuleSection { name, file_descriptor_set, ..section }.append_to(&mut wasm);
+    ModuleSection { name, file_descriptor_set, shares_index, ..section }.append_to(&mut wasm);
     wasm
 }
 

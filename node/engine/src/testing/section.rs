@@ -26,6 +26,8 @@ pub struct ModuleSection {
     pub request_metadata: Vec<String>,
     #[prost(bytes = "vec", optional, tag = "8")]
     pub declaration: Option<Vec<u8>>,
+    #[prost(bool, tag = "11")]
+    pub shares_index: bool,
 }
 
 /// A method of its table.
@@ -67,8 +69,7 @@ impl ModuleSection {
             version: "0.1.0".into(),
             file_descriptor_set: FileDescriptorSet { file }.encode_to_vec(),
             methods: methods.iter().map(row).collect(),
-            request_metadata: Vec::new(),
-            declaration: None,
+            ..Self::default()
         }
     }
 

@@ -214,6 +214,8 @@ pub struct CallResult {
     pub took: Span,
     /// The same for its callees.
     pub nested: Vec<Nested>,
+    /// A callee has used up the log index, so no further task or handler may run in this entry.
+    pub ends_entry: bool,
     /// The size of its memory at the end.
     pub memory_bytes: u64,
     /// The text of a refusal, or of a trap for the module's author. That is never replicated.
@@ -492,6 +494,7 @@ impl Module {
             fuel_used,
             took,
             nested: Vec::new(),
+            ends_entry: false,
             memory_bytes: memory.unwrap_or(0) as u64,
             trap_detail,
             panic,
@@ -618,6 +621,7 @@ impl CallResult {
             fuel_used: 0,
             took: Stopwatch::start().stop(),
             nested: Vec::new(),
+            ends_entry: false,
             memory_bytes: 0,
             trap_detail: None,
             panic: None,

@@ -40,6 +40,9 @@ pub struct Metadata {
     /// The names of its handlers, as UTF-8. No outcome of an entry depends on them.
     #[prost(bytes = "vec", repeated, tag = "10")]
     pub handlers: Vec<Vec<u8>>,
+    /// Other modules may run several of its commands at one log index.
+    #[prost(bool, tag = "11")]
+    pub shares_index: bool,
 }
 
 impl Metadata {

@@ -244,6 +244,11 @@ impl Module {
         self.compiled.imports.invoke
     }
 
+    /// Whether other modules may run several of its commands at one log index.
+    pub(crate) fn shares_index(&self) -> bool {
+        self.compiled.metadata.shares_index
+    }
+
     /// Whether it can ask for effects.
     pub fn sends(&self) -> bool {
         self.compiled.imports.send

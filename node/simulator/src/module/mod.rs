@@ -121,6 +121,7 @@ impl Source {
             methods: methods.iter().map(row).collect(),
             declaration: None,
             request_metadata: Vec::new(),
+            shares_index: true,
         };
         section.append_to(&mut wasm);
         wasm

@@ -55,6 +55,7 @@ pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Erro
             "sdk": metadata.sdk, "hash": hash, "size": wasm.len(),
             "methods": methods.collect::<Vec<_>>(), "imports": module.imports,
             "collections": declaration.as_ref().map(collections::to_json), "handlers": handlers,
+            "shares_index": metadata.shares_index,
         });
         return terminal.line(json.to_string()).map(|()| Exit::Ok);
     }
@@ -84,6 +85,10 @@ pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Erro
     declaration.iter().try_for_each(|declaration| collections::print(declaration, terminal))?;
     if !handlers.is_empty() {
         terminal.line(format!("\nhandlers\n  {}", handlers.join("\n  ")))?;
+    }
+    if metadata.shares_index {
+        terminal
+            .line("\nshares_index\n  other modules can run several commands in one log entry")?;
     }
     terminal.line("\nimports")?;
     module.imports.iter().try_for_each(|import| terminal.line(format!("  {import}")))?;

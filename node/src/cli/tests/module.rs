@@ -101,6 +101,7 @@ fn the_check_lists_rest_paths_and_warns_of_those_that_cannot_work() {
         abi: 1,
         declaration: None,
         request_metadata: Vec::new(),
+        shares_index: false,
         name: "a".into(),
         version: "0.1.0".into(),
         file_descriptor_set: files.encode_file_descriptor_set(),

@@ -43,6 +43,7 @@ fn module() -> Vec<u8> {
         abi: 1,
         declaration: None,
         request_metadata: Vec::new(),
+        shares_index: false,
         name: "echo".into(),
         version: "0.1.0".into(),
         file_descriptor_set: descriptors.encode_to_vec(),

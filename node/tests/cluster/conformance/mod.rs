@@ -51,6 +51,7 @@ impl Echo {
             abi: 1,
             declaration: None,
             request_metadata: Vec::new(),
+            shares_index: false,
             name,
             version,
             file_descriptor_set,

@@ -77,6 +77,24 @@ fn an_error_of_the_caller_or_any_trap_undoes_everything() {
 }
 
 #[test]
+fn a_callee_runs_one_command_at_an_index_unless_it_shares_that() {
+    for shares_index in [false, true] {
+        let mut host = Host::new();
+        host.add(Exports::default().named("b").shares_index(shares_index));
+        host.fake("b", B, |_, value| if value > 0 { Ok(value) } else { Err(Status::aborted("")) });
+        host.fake("b", READ, |_, ()| Ok(0));
+        let once = |ctx: &mut Context| {
+            call(ctx, B, &0).unwrap_err();
+            call(ctx, B, &1).and_then(|_| call(ctx, READ, &()))
+        };
+        assert_eq!([host.change(once), host.change(once)], [Ok(0), Ok(0)]);
+        let twice = host.change(|ctx| once(ctx).map(|_| call(ctx, B, &2).is_ok()));
+        let expected = if shares_index { Ok(true) } else { Err(Code::FailedPrecondition) };
+        assert_eq!(twice.map_err(|status| status.code()), expected);
+    }
+}
+
+#[test]
 fn a_caller_cannot_ignore_a_callee_that_is_missing_or_backfilling() {
     let mut host = host();
     let begin = |ctx: &mut Context| {
@@ -215,7 +233,7 @@ fn collections_take_several_calls_at_one_index() {
         (host.within("a", |host| host.stream(follow, ())).unwrap(), events)
     }
     let mut host = Host::new();
-    host.add(Exports::default().named("a").collections(&COLLECTIONS));
+    host.add(Exports::default().named("a").collections(&COLLECTIONS).shares_index(true));
     host.fake("a", A, |ctx, price| {
         PRICES.insert(ctx, &0, &price)?;
         VERSIONS.insert(ctx, &0, &price)?;

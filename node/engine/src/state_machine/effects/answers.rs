@@ -160,6 +160,7 @@ impl StateMachine {
         step.fuel_left = match result.outcome {
             // The fuel of a trap depends on where the compiler counts it.
             Outcome::Trap(_) => 0,
+            _ if result.ends_entry => 0,
             _ => step.fuel_left.saturating_sub(result.fuel_used),
         };
         Ok(Ok(result))

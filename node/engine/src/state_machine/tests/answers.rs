@@ -11,8 +11,8 @@ use super::super::effect_problem;
 use super::harness::alarm;
 use super::outbox::{MAIL, SHOP, Shop, answer, answers, request, to_mail, with_shop};
 use crate::command::{Outcome, TrapClass};
-use crate::testing::Tape;
 use crate::testing::courier::{self, Answer, Effect, effect, invocation, path};
+use crate::testing::{Tape, relay};
 
 impl Shop {
     fn problems(&self, state: EffectState) -> Vec<String> {
@@ -160,6 +160,21 @@ fn an_answer_is_held_while_a_callee_is_missing_or_an_outbox_is_full() {
         shop.answer(&rows[1..], Some(200));
         shop.holds_until("too many", |shop| drop(shop.drop_all(Waiting)));
         assert_eq!(shop.counts(), [2, 0, 0, 0], "handlers may fill it twice");
+    });
+}
+
+#[test]
+fn a_handler_ends_its_entry_if_a_callee_does_not_share_the_index() {
+    with_shop(|shop| {
+        let (path, request) = relay::request("BC+k1");
+        let calling = Effect { tag: invocation(&path, &request).into(), ..effect(MAIL, "invoke") };
+        for (shares_index, counts) in [(false, &[2, 1][..]), (true, &[3])] {
+            shop.activate("bank", &relay::sharing("bank", "B", "", shares_index), None);
+            let rows = [&effect(MAIL, "store"), &calling, &calling];
+            let rows = rows.map(|effect| shop.send_from(SHOP, effect));
+            assert_eq!(shop.answer(&rows, Some(200)), counts);
+            assert_eq!(shop.counts(), [0; 4]);
+        }
     });
 }
 

@@ -76,8 +76,12 @@ impl Modules {
     }
 
     fn activate(&mut self, service: &str, more: &str, change: fn(&mut pb::Activate)) -> String {
-        let (name, mut last) = (name(service), String::new());
-        for mut kind in install(name, &relay::wasm(name, service, more), self.generation(name)) {
+        self.install(name(service), &relay::wasm(name(service), service, more), change)
+    }
+
+    fn install(&mut self, name: &str, wasm: &[u8], change: fn(&mut pb::Activate)) -> String {
+        let mut last = String::new();
+        for mut kind in install(name, wasm, self.generation(name)) {
             if let Kind::Activate(activate) = &mut kind {
                 activate.apply_version = EFFECTS_APPLY_VERSION;
                 change(activate);
@@ -201,6 +205,39 @@ fn a_callee_that_cannot_run_refuses_the_command_and_leaves_its_key() {
             assert_eq!((&*shown(outcome(&reply)), reply.replayed), ("0", is_replayed));
         }
         assert_eq!(modules.run("AQ?k(BQ?k)"), "12");
+    });
+}
+
+#[test]
+fn a_callee_runs_one_command_at_an_index_unless_it_shares_that() {
+    with_modules(|modules| {
+        modules.install(name("F"), &relay::sharing(name("F"), "F", "", false), |_| ());
+        assert_eq!(modules.run("AC(FQ*)(FC+k1!)(FC+k2)(FQ?k)"), "092", "others do not count");
+        let twice = || call("AC+k3(FC+k4)(BC(FC+k5))", "key");
+        let refused = modules.enter(twice());
+        assert_eq!(shown(outcome(&refused)), "CalleeNotAllowed");
+        let why = "module:ab calls /relay.v1.F/C, but module abcdef has run a command at this log \
+                   index already; that needs a version of abcdef with `shares_index = true`";
+        assert_eq!(refused.trap_detail.unwrap(), why);
+        assert_eq!(modules.run("AQ*(FQ?k)"), "02");
+
+        modules.activate("F", "", |_| ());
+        assert_eq!(modules.ends(twice()), "");
+        assert_eq!(modules.run("AQ?k(FQ?k)"), "35");
+    });
+}
+
+#[test]
+fn a_task_ends_its_entry_if_a_callee_does_not_share_the_index() {
+    with_modules(|modules| {
+        for (shares_index, after_each_entry) in [(false, ["1", "2"]), (true, ["2", "2"])] {
+            modules.install(name("F"), &relay::sharing(name("F"), "F", "", shares_index), |_| ());
+            modules.run("AC=(FC+k1)=(FC+k2)");
+            for stored in after_each_entry {
+                modules.enter(alarm("a"));
+                assert_eq!(modules.run("FQ?k"), stored);
+            }
+        }
     });
 }
 
@@ -334,7 +371,7 @@ fn fuel_and_digest_of_calls_are_golden() {
         let fuel = scripts.map(|script| modules.enter(call(script, "")).timing.ran.unwrap().1);
         let digest = modules.machine.progress().digest().0;
         assert_eq!(fuel, [359, 15_038, 15_038, 15_817, 17_159, 433_186, 24_658]);
-        assert_eq!(digest[..4], [234, 164, 213, 90]);
+        assert_eq!(digest[..4], [71, 153, 150, 163]);
         let registry = modules.machine.reader().registry();
         assert!(registry.modules().all(|module| module.apply_version() == 6));
     });

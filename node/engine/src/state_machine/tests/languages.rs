@@ -37,7 +37,8 @@ fn check(mirror: &[u8]) {
     let mut shop = Shop::new();
     shop.activate("counter", &counter_in_c(), None);
     shop.activate("mirror", mirror, None);
-    assert_eq!(shop.view().registry().get("mirror").unwrap().module.handlers().unwrap(), ["added"]);
+    let module = shop.view().registry().get("mirror").unwrap().module.clone();
+    assert_eq!((module.handlers().unwrap(), module.shares_index()), (vec!["added"], true));
     for total in [5, 10] {
         let nested = request(SHOP, "Invoke", invocation(ADD, FIVE), "");
         assert_eq!(message::<i64>(shop.enter(called_by("cert:ann", nested))), total);

@@ -118,6 +118,7 @@ pub(super) fn metadata() -> Metadata {
         sdk: "by hand".into(),
         request_metadata: Vec::new(),
         handlers: Vec::new(),
+        shares_index: false,
         declaration: None,
         limits: None,
     }

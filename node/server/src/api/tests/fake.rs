@@ -501,6 +501,7 @@ fn load(name: &str, file_descriptor_set: Vec<u8>, methods: Vec<MethodRow>) -> Mo
         abi: 1,
         declaration: None,
         request_metadata: Vec::new(),
+        shares_index: false,
         name: name.to_owned(),
         version: "0.1.0".to_owned(),
         file_descriptor_set,
