@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use balsa_client::Client;
-use balsa_engine::command::EFFECTS_APPLY_VERSION;
 use balsa_engine::state_machine::View;
 use balsa_protocol::admin::effects_change::Kind;
 use balsa_protocol::admin::{EffectStatus, EffectsChange, EffectsRequest, EffectsResponse};
@@ -29,10 +28,9 @@ pub(super) const PAUSED: &str = "\
 Effects are paused, because the old cluster may have sent some of those that wait.
 Check them with `balsa effects list`, and then run `balsa effects resume`.";
 
-/// Whether a new cluster with this state begins with a pause, and has targets for which it matters.
+/// Whether a new cluster with this state has targets, for which its pause matters.
 pub(super) fn will_wait(view: &View, config: &Config) -> bool {
-    view.progress().apply_version() >= EFFECTS_APPLY_VERSION
-        && !(view.outboxes().is_empty() && config.targets.is_empty())
+    !(view.outboxes().is_empty() && config.targets.is_empty())
 }
 
 #[derive(Debug, clap::Subcommand)]

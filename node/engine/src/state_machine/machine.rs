@@ -28,7 +28,6 @@ use super::uploads::{self, Uploads};
 use super::{
     Progress, Reader, Received, Receiver, Registry, Snapshot, View, alarms, gaps, rows, settings,
 };
-use crate::command::EFFECTS_APPLY_VERSION;
 use crate::guest_log::GuestLog;
 use crate::storage::keys::Key;
 use crate::storage::{Database, Disk, Fence, Files, ReadView, Report, Scrubbed, Txn, Watch};
@@ -223,9 +222,8 @@ impl StateMachine {
     pub fn begin_anew(&mut self, last: LogId, membership: Membership) -> Result<(), HostFault> {
         self.begin_change()?;
         self.add_gap(last.index);
-        if self.view.progress.apply_version() >= EFFECTS_APPLY_VERSION {
-            self.pause_effects(true);
-        }
+        // Also before the apply version of effects: earlier releases keep the row without reading it.
+        self.pause_effects(true);
         self.view.progress.last_applied = Some(last);
         self.set_membership(last, membership);
         self.commit();

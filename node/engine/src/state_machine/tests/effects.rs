@@ -14,7 +14,7 @@ use prost::Message;
 use super::super::Fate;
 use super::harness::{TERM, checkpoint, open};
 use super::outbox::{MAIL, SHOP, Shop, message, request, to_mail, with_shop};
-use crate::command::{Outcome, Refusal, TrapClass};
+use crate::command::{EFFECTS_APPLY_VERSION, Outcome, Refusal, TrapClass};
 use crate::testing::courier::{self, Effect, effect, invocation, path};
 use crate::testing::on_a_wasm_thread;
 use crate::testing::sim_disk::SimDisk;
@@ -233,11 +233,20 @@ fn a_restored_state_is_paused_from_the_time_of_its_backup() {
         let outbox = shop.view().outbox(MAIL);
         assert_eq!((outbox.is_paused(), outbox.waited_ms(&row, shop.now_ms + 5)), (false, 5));
         assert_eq!(shop.rows(Waiting), [row]);
+    });
+}
 
-        // Older releases can join this one.
-        let mut older = open(&SimDisk::default());
-        older.begin_anew(anew, Membership::default()).unwrap();
-        assert!(!older.reader().view().are_effects_paused());
+#[test]
+fn a_restored_state_from_before_effects_is_paused_when_it_gets_them() {
+    on_a_wasm_thread(|| {
+        let mut machine = open(&SimDisk::default());
+        machine.begin_anew(LogId { term: TERM, index: 1_000 }, Membership::default()).unwrap();
+        assert!(machine.progress().apply_version() < EFFECTS_APPLY_VERSION);
+        let mut shop = Shop::on(machine);
+        shop.send("store");
+        assert!(shop.view().outbox(MAIL).is_paused());
+        shop.enter(pause(false));
+        assert!(!shop.view().outbox(MAIL).is_paused());
     });
 }
 

@@ -80,7 +80,10 @@ pub(super) fn message<M: Message + Default>(outcome: Outcome) -> M {
 
 impl Shop {
     pub(super) fn new() -> Self {
-        let machine = open(&SimDisk::default());
+        Self::on(open(&SimDisk::default()))
+    }
+
+    pub(super) fn on(machine: StateMachine) -> Self {
         let mut shop = Self { machine, now_ms: 1_000_000, log: Vec::new() };
         shop.set_targets([courier::target(MAIL)]);
         assert_eq!(shop.machine.progress().apply_version(), EFFECTS_APPLY_VERSION);
