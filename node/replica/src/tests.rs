@@ -167,17 +167,22 @@ impl Rig {
     /// by itself.
     pub(crate) async fn leading() -> Self {
         let rig = Self::open().await;
-        let Base { cluster, applied, lifecycle, quorum, fatal, .. } = &rig.base;
-        cluster.bootstrap().await.unwrap();
-        quorum.start(fatal);
-        until(|| lifecycle.accepting().is_ok()).await;
-        let deadline = Instant::now() + Duration::from_secs(20);
-        let (board, tape) = (board(), tape("Tape", ""));
-        for kind in install("board", &board, 0).chain(install("tape", &tape, 0)) {
-            let index = rig.writes.propose(None, kind, deadline).await.unwrap().index;
-            applied.wait_published(index, deadline).await.unwrap();
-        }
+        lead_alone(&rig.base, &rig.writes).await;
         rig
+    }
+}
+
+/// Makes a node the only voter, with the modules `board` and `tape`, and starts no background work.
+pub(crate) async fn lead_alone(base: &Base, writes: &Writes) {
+    let Base { cluster, applied, lifecycle, quorum, fatal, .. } = base;
+    cluster.bootstrap().await.unwrap();
+    quorum.start(fatal);
+    until(|| lifecycle.accepting().is_ok()).await;
+    let deadline = Instant::now() + Duration::from_secs(20);
+    let (board, tape) = (board(), tape("Tape", ""));
+    for kind in install("board", &board, 0).chain(install("tape", &tape, 0)) {
+        let index = writes.propose(None, kind, deadline).await.unwrap().index;
+        applied.wait_published(index, deadline).await.unwrap();
     }
 }
 

@@ -137,7 +137,7 @@ mod tests {
 
     use crate::Replica;
     use crate::service::{Execute, ServiceError};
-    use crate::tests::{open, serve, serve_as};
+    use crate::tests::{lead_alone, open, serve, serve_as};
     use crate::tests::{put, with_module};
     use balsa_consensus::fatal::Fatal;
 
@@ -218,17 +218,21 @@ mod tests {
 
     #[tokio::test]
     async fn each_command_gets_its_own_answer_even_if_a_later_one_is_answered_first() {
-        let (node, _dir) = with_module().await;
+        let (node, _dir) = open(&Fatal::default()).await;
+        lead_alone(&node.0.base, &node.0.writes).await;
         let (follower, _other_dir) = follower_of(&node).await;
-        // Commands with keys wait until the leader adapts its limits again.
+        // Nothing else adapts this limit, so commands with keys wait until the test raises it.
         node.0.writes.admission.limit_keys(0);
-        let (id, addr) = (node.peers().own(), serve(node).await);
+        let (id, addr) = (node.peers().own(), serve(node.clone()).await);
         let late = Execute { key: Some("key".into()), ..put("a=1") };
         let unknown = Execute { method: "no/method".into(), ..put("") };
-        let (late, unknown) = tokio::join!(
-            follower.0.writes.forward(id, &addr, &late, soon()),
-            follower.0.writes.forward(id, &addr, &unknown, soon()),
-        );
+        let overtaking = async {
+            let done = follower.0.writes.forward(id, &addr, &unknown, soon()).await;
+            node.0.writes.admission.limit_keys(1);
+            done
+        };
+        let late = follower.0.writes.forward(id, &addr, &late, soon());
+        let (late, unknown) = tokio::join!(biased; late, overtaking);
         let (late, unknown) = (late.unwrap(), unknown.unwrap());
         assert!(matches!(late.outcome, Outcome::Ok(_)), "{late:?}");
         assert_eq!(unknown.outcome, Outcome::Refused(Refusal::UnknownMethod));
