@@ -114,7 +114,9 @@ impl Calls {
         state.reads = self.is_stream.then(|| tally.reads.remove(name).unwrap_or_default());
         drop(tally);
         let seed = [*b"callee #", number.to_le_bytes()];
-        call.context.random = blake3::keyed_hash(&call.context.random, seed.as_flattened()).into();
+        for bytes in [&mut call.context.random].into_iter().chain(call.cause.as_deref_mut()) {
+            *bytes = blake3::keyed_hash(bytes, seed.as_flattened()).into();
+        }
 
         let mut result = active.module.call(call, state)?;
         txn.take_back(&mut *result.state);

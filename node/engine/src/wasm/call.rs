@@ -8,7 +8,9 @@ use std::time::Instant;
 
 use balsa_protocol::command::{Effect, Metadatum};
 use balsa_protocol::limits::{MEMORY_BYTES_MAX, RESULT_BYTES_MAX, Replicated};
+use balsa_sdk::abi::Answer;
 use bytes::Bytes;
+use prost::Message;
 use wasmtime::Store;
 
 use super::check::{CANNOT_START, Rejection, refuse};
@@ -116,6 +118,9 @@ pub struct Call {
     pub callees: Option<Box<dyn Callees>>,
     /// If another module has made this call.
     pub nesting: Option<Box<Nesting>>,
+    /// In a handler and its callees: stands for the answered effect and for this call's place, and
+    /// is the same if the handler runs again after a restore.
+    pub cause: Option<Box<[u8; 32]>>,
 }
 
 /// What a streaming query gets when it is called again.
@@ -321,9 +326,11 @@ impl Call {
         Self { export: Export::Backfill, input: token, ..Self::alarm(context, limits) }
     }
 
-    /// `balsa_answer` with an encoded `balsa.module.v1.Answer`, with the limits of a command.
-    pub fn answer(input: Bytes, context: Context, limits: &Replicated) -> Self {
-        Self { export: Export::Answer, input, ..Self::alarm(context, limits) }
+    /// `balsa_answer`, with the limits of a command.
+    pub fn answer(answer: &Answer, context: Context, limits: &Replicated) -> Self {
+        let cause = Some(Box::new(blake3::hash(answer.key.as_bytes()).into()));
+        let input = answer.encode_to_vec().into();
+        Self { export: Export::Answer, input, cause, ..Self::alarm(context, limits) }
     }
 
     /// Nothing to run yet.
@@ -346,6 +353,7 @@ impl Call {
             resumed: None,
             callees: None,
             nesting: None,
+            cause: None,
         }
     }
 

@@ -153,7 +153,7 @@ impl StateMachine {
         }
         let random = blake3::keyed_hash(&entry.random, row.key.as_bytes()).into();
         let (context, limits) = (Context { random, ..entry }, self.view.limits_of(active));
-        let call = Call::answer(input(row).encode_to_vec().into(), context, &limits);
+        let call = Call::answer(&input(row), context, &limits);
         let (may_grow, traceparent) = (step.may_grow, row.traceparent.as_str());
         let job = Job { name, active, method: "answer", may_grow, ran_before: false, traceparent };
         let result = self.execute(job, call)?;

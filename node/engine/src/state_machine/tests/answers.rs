@@ -1,18 +1,22 @@
 //! Answers to effects: exactly once, held, failed, retried, dropped and skipped.
 
+use std::collections::BTreeSet;
+
 use balsa_protocol::command as pb;
 use balsa_protocol::command::EffectState::{self, Failed, Held, Unknown, Waiting};
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::limits::{ANSWERS_MAX, UNKNOWN_EFFECTS_MAX};
+use balsa_protocol::raft::{LogId, Membership};
 use balsa_sdk::abi::{GRPC, Response};
 use prost::Message;
 
 use super::super::effect_problem;
-use super::harness::alarm;
+use super::harness::{TERM, alarm, open, transfer};
 use super::outbox::{MAIL, SHOP, Shop, answer, answers, request, to_mail, with_shop};
 use crate::command::{Outcome, TrapClass};
 use crate::testing::courier::{self, Answer, Effect, effect, invocation, path};
-use crate::testing::{Tape, relay};
+use crate::testing::sim_disk::SimDisk;
+use crate::testing::{Tape, on_a_wasm_thread, relay};
 
 impl Shop {
     fn problems(&self, state: EffectState) -> Vec<String> {
@@ -175,6 +179,29 @@ fn a_handler_ends_its_entry_if_a_callee_does_not_share_the_index() {
             assert_eq!(shop.answer(&rows, Some(200)), counts);
             assert_eq!(shop.counts(), [0; 4]);
         }
+    });
+}
+
+#[test]
+fn a_handler_that_runs_again_after_a_restore_gives_its_effects_the_same_keys() {
+    on_a_wasm_thread(|| {
+        let mut shop = Shop::new();
+        shop.courier("bank", "0.1.0");
+        let nested = invocation(&path("bank", "SendTwice"), &to_mail(""));
+        let rows = [("again", to_mail("")), ("again", to_mail("")), ("invoke", nested)]
+            .map(|(handler, tag)| Effect { tag: tag.into(), ..effect(MAIL, handler) })
+            .map(|effect| shop.send_from(SHOP, &effect));
+        let keys_after_restore = |index: u64| {
+            let mut machine = open(&SimDisk::default());
+            transfer(&shop.machine, &mut machine, 1 << 20).unwrap();
+            machine.begin_anew(LogId { term: TERM, index }, Membership::default()).unwrap();
+            let mut restored = Shop { machine, now_ms: shop.now_ms + index, log: Vec::new() };
+            restored.answer(&rows, Some(200));
+            BTreeSet::from_iter(restored.rows(Waiting).into_iter().map(|row| row.key))
+        };
+        let first = keys_after_restore(1_000);
+        assert_eq!(first.len(), 4, "equal requests have keys of their own");
+        assert_eq!(keys_after_restore(2_000), first);
     });
 }
 

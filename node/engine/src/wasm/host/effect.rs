@@ -8,7 +8,7 @@ use wasmtime::{Caller, Linker};
 
 use super::invoke::reply;
 use super::{ABI, Guest, Span, cost, host};
-use crate::wasm::call::Context;
+use crate::wasm::call::Call;
 use crate::wasm::outcome::HostError;
 use crate::wasm::run::Run;
 
@@ -36,8 +36,8 @@ fn send(guest: &mut Guest<'_>, encoded: Span, buf: Span) -> Result<i64, HostErro
         }
     };
     guest.run.count_write(encoded.bytes(), limits)?;
-    let (context, effects) = (&guest.run.call.context, &mut guest.run.written.effects);
-    let key = key(context, effects.len() as u64);
+    let (call, effects) = (&guest.run.call, &mut guest.run.written.effects);
+    let (key, context) = (key(call, effects.len() as u64, &effect), &call.context);
     let header = |Header { name, value }| pb::Header { name, value };
     effects.push(pb::Effect {
         key: key.clone(),
@@ -66,10 +66,53 @@ fn checked(encoded: &[u8]) -> Result<Effect, String> {
 }
 
 /// A UUID of version 4, which some services insist on. Each call has its own random bytes.
-fn key(context: &Context, position: u64) -> String {
-    let input = [&b"balsa.effect.1"[..], &context.index.to_le_bytes(), &position.to_le_bytes()];
-    let mut bytes = *blake3::keyed_hash(&context.random, &input.concat()).as_bytes();
+///
+/// A restore can bring back an effect whose handler has run. If that asks for the same request
+/// again, it gets the same key, so that the target does not act twice.
+fn key(call: &Call, position: u64, effect: &Effect) -> String {
+    let mut hasher =
+        blake3::Hasher::new_keyed(call.cause.as_deref().unwrap_or(&call.context.random));
+    hasher.update(b"balsa.effect.1").update(&position.to_le_bytes());
+    if call.cause.is_some() {
+        let Effect { target, method, path, headers, body, .. } = effect;
+        let headers = headers.iter().flat_map(|header| [&header.name, &header.value]);
+        let texts = [target, method, path].into_iter().chain(headers).map(String::as_bytes);
+        for part in texts.chain([&body[..]]) {
+            hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+        }
+    } else {
+        hasher.update(&call.context.index.to_le_bytes());
+    }
+    let mut bytes = *hasher.finalize().as_bytes();
     (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
     let hex = blake3::Hash::from(bytes).to_hex();
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32]].join("-")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_key_of_a_handlers_effect_depends_on_all_that_the_target_gets() {
+        let call = Call { cause: Some(Box::new([7; 32])), ..Call::none() };
+        let changes: [fn(&mut Effect); 8] = [
+            |_| (),
+            |it| it.target = "a".into(),
+            |it| it.method = "a".into(),
+            |it| it.path = "a".into(),
+            |it| it.headers.push(Header { name: "a".into(), value: String::new() }),
+            |it| it.headers.push(Header { name: String::new(), value: "a".into() }),
+            |it| it.body = "a".into(),
+            |it| (it.handler, it.tag) = ("a".into(), "a".into()),
+        ];
+        let keys = changes.map(|change| {
+            let mut effect = Effect::default();
+            change(&mut effect);
+            key(&call, 0, &effect)
+        });
+        assert_eq!((BTreeSet::from_iter(&keys).len(), &keys[7]), (7, &keys[0]));
+    }
 }

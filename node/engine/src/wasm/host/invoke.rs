@@ -73,6 +73,7 @@ fn inherited(run: &Run, path: &str, request: &[u8], fuel: u64) -> Result<Call, H
         fuel,
         access: caller.access,
         nesting: Some(Box::new(nesting)),
+        cause: caller.cause.clone(),
         ..Call::none()
     })
 }
