@@ -124,6 +124,11 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
     let _turn = turn().await;
     let project = new_project("basket").await;
     cargo_test(&project).await;
+    let handlers =
+        ", handlers = [balsa_sdk::effects::Handler::<()>::new(\"mailed\", |_, (), _| Ok(()))]";
+    let code = fs::read_to_string(project.join("src/lib.rs")).unwrap();
+    let code = code.replace("= COLLECTIONS);", &format!("= COLLECTIONS{handlers});"));
+    fs::write(project.join("src/lib.rs"), code).unwrap();
 
     let dev = Dev::start(&project);
     dev.says(": activated", 1).await;
@@ -157,8 +162,10 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
     // It builds only after the last of these edits.
     dev.edit("proto/basket.proto", "rpc Get(", "rpc Peek(");
     dev.edit("src/lib.rs", "fn get(", "fn peek(");
+    dev.edit("src/lib.rs", handlers, "");
     dev.edit("src/lib.rs", "total *", "total");
     dev.says("clients would notice: ", 1).await;
+    dev.says("a cluster would refuse it while effects wait for handler mailed", 1).await;
     dev.says(": activated", 3).await;
     assert_eq!(dev.call("Basket/Peek", r#"{"name":"apples"}"#).await.json()["total"], "5");
 }
