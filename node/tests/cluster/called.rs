@@ -1,11 +1,13 @@
 //! A module that calls another. [`relay`] explains the scripts.
 
+use std::time::Duration;
+
 use balsa_client::{Call, Client, Error, Read, Stream};
 use balsa_engine::testing::relay::{self, request, said};
 use futures::stream;
 
 use crate::allowed::allow;
-use crate::harness::{Cluster, Setup, until};
+use crate::harness::{Cluster, SLOW_ELECTIONS, Setup, until};
 use crate::operator::{activated, push};
 use crate::several::file;
 
@@ -42,10 +44,12 @@ async fn a_module_calls_another_that_comes_later_is_replaced_and_is_closed_to_it
     let open = open + &allow(&["*"], "balsa.admin.v1.Admin/DeepCheck");
     let rules = open.clone() + &allow(&["module:shop"], "relay.v1.B/*");
     let modules = [file("shop", &shop)];
-    let setup = Setup { modules: Some(&modules), security: &rules, ..Setup::default() };
+    // An election would end the streams.
+    let (modules, raft) = (Some(&modules[..]), Some(SLOW_ELECTIONS));
+    let setup = Setup { modules, raft, security: &rules, ..Setup::default() };
     let cluster = Cluster::start(setup).await;
     let follower = &cluster.nodes[cluster.follower().await];
-    let (client, loading) = (follower.client(), command("AL"));
+    let (client, loading) = (follower.client_within(Duration::from_secs(300)), command("AL"));
 
     let missing = load(&client, &loading).await.unwrap_err().to_string();
     assert!(missing.contains("module:shop calls /relay.v1.B/C, which no active"), "{missing}");

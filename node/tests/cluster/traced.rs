@@ -184,22 +184,24 @@ async fn a_command_through_a_follower_is_one_trace_across_all_nodes() {
     cluster.ready().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     put(&cluster.nodes[follower], OTHER_TRACE, "00").await;
-    let index = put(&cluster.nodes[follower], TRACE, "01").await;
 
     let names: Vec<_> = cluster.nodes.iter().map(|node| node.name.clone()).collect();
     let (at_leader, at_follower) = (names[leader].as_str(), names[follower].as_str());
-    let own = [
-        (at_follower, CALL),
-        (at_follower, "forward"),
-        (at_leader, "propose"),
-        (at_leader, "log flush"),
-    ];
+    let own = [(at_follower, CALL), (at_follower, "forward"), (at_leader, "propose")];
     let on_each = names.iter().flat_map(|node| [(node.as_str(), "apply"), (node.as_str(), "wasm")]);
     let expected: BTreeSet<_> = own.into_iter().chain(on_each).collect();
-    let spans = collector.spans(TRACE, &expected).await;
+    // A node that applies an entry before its own log is flushed has no span of that.
+    let mut sampled = BTreeSet::new();
+    let (trace, index, spans) = until("the leader's log is flushed in time", async || {
+        let trace = format!("{}{:04x}", &TRACE[4..], sampled.len());
+        sampled.insert(trace.clone());
+        let index = put(&cluster.nodes[follower], &trace, "01").await;
+        let spans = collector.spans(&trace, &expected).await;
+        spans.contains_key(&(at_leader.into(), "log flush".into())).then_some((trace, index, spans))
+    })
+    .await;
     let span = |node: &str, name: &str| &spans[&(node.to_owned(), name.to_owned())];
     for (node, name) in spans.keys().map(|(node, name)| (node.as_str(), name.as_str())) {
-        // A follower that applies an entry before its own log is flushed has no span of that.
         assert!(expected.contains(&(node, name)) || name == "log flush", "{node} has sent {name}");
         let parent = match name {
             CALL => CLIENT.to_owned(),
@@ -227,17 +229,17 @@ async fn a_command_through_a_follower_is_one_trace_across_all_nodes() {
 
     // A killed node that applies entries again sends no spans for them. Nodes that stop have sent
     // all sampled spans, and none of the trace that was not sampled.
-    let sent = collector.of(TRACE).len();
+    let sent = collector.of(&trace).len();
     cluster.nodes[follower].kill().await;
     cluster.nodes[follower].start();
     cluster.ready().await;
     for node in &mut cluster.nodes {
         assert!(node.terminate().await.success());
     }
-    assert_eq!(collector.of(TRACE).len(), sent);
+    assert_eq!(collector.of(&trace).len(), sent);
     let traces: BTreeSet<_> =
         collector.0.lock().iter().map(|(_, span)| hex(&span.trace_id)).collect();
-    assert_eq!(traces, BTreeSet::from([TRACE.to_owned()]));
+    assert_eq!(traces, sampled);
 }
 
 /// Allows a millisecond of difference, since each time is read from the wall clock.

@@ -143,8 +143,8 @@ async fn a_stale_query_waits_for_what_its_node_has_answered_unless_that_never_ar
     let mut waiting = pin!(reads.wait_consistent(stale, Instant::now() + QUERY_TIMEOUT));
     assert!(poll!(&mut waiting).is_pending());
     writes.run_command(put("a=1")).await.unwrap();
-    waiting.await.unwrap();
-    assert_eq!(base.applied.published(), index);
+    base.applied.wait_published(index, Instant::now() + QUERY_TIMEOUT).await.unwrap();
+    assert_eq!(waiting.now_or_never(), Some(Ok(0)));
 
     base.applied.note_answered(index + 1);
     let soon = Instant::now() + std::time::Duration::from_millis(20);

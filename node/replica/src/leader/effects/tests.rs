@@ -148,7 +148,10 @@ async fn nothing_is_sent_or_given_up_without_the_url_the_target_or_the_right() {
     join_all(all.iter().map(|target| world.send(&target.name, 1))).await;
     let revoked = pb::Target { modules: vec!["other".into()], ..all[2].clone() };
     world.set(&[all[0].clone(), all[1].clone(), revoked]).await;
-    let mocks = join_all(["revoked", "removed", "works"].map(|name| world.serve(name, 200))).await;
+    // Lanes share a thread, so after this none still has the earlier policy in hand.
+    world.serve("works", 200).await;
+    until(|| world.count("works", Waiting) == 0).await;
+    let mocks = join_all(["revoked", "removed"].map(|name| world.serve(name, 200))).await;
     // This wakes all lanes.
     world.send("works", 1).await;
     until(|| world.count("works", Waiting) == 0).await;
