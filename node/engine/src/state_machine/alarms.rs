@@ -213,11 +213,9 @@ impl StateMachine {
     ) -> Result<CallResult, HostFault> {
         let Ringing { active, ref row, may_grow } = *ringing;
         self.take_alarm(row);
-        let name = &row.module;
-        self.execute(
-            Job { name, active, method, may_grow, ran_before: false, traceparent: "" },
-            call,
-        )
+        let (name, ran_before, answered) = (&row.module, false, None);
+        let job = Job { name, active, method, may_grow, ran_before, traceparent: "", answered };
+        self.execute(job, call)
     }
 
     /// Retries an alarm that has failed, the later the more often it has.

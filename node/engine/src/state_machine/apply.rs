@@ -242,7 +242,8 @@ impl StateMachine {
             ..Call::new(method, call.request.clone(), context, &limits)
         };
         let (ran_before, traceparent) = (ran_at.is_some(), &call.traceparent);
-        let job = Job { name, active, method: &method.path, may_grow, ran_before, traceparent };
+        let (method, answered) = (&method.path, None);
+        let job = Job { name, active, method, may_grow, ran_before, traceparent, answered };
         let result = self.execute(job, run)?;
         let timing = result.timing();
         let reply = match result.outcome {

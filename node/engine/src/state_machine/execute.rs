@@ -27,6 +27,8 @@ pub(super) struct Job<'a> {
     pub(super) ran_before: bool,
     /// The trace that its effects continue. Empty: none.
     pub(super) traceparent: &'a str,
+    /// For a handler: the target that has answered.
+    pub(super) answered: Option<&'a str>,
 }
 
 impl StateMachine {
@@ -74,7 +76,7 @@ impl StateMachine {
         if !result.written.effects.is_empty() {
             result.written.sign(job.name);
             let effects = std::mem::take(&mut result.written.effects);
-            if let Some(refused) = self.store_effects(effects, job, export)? {
+            if let Some(refused) = self.store_effects(effects, job)? {
                 return Ok(Some(refused));
             }
         }

@@ -155,7 +155,8 @@ impl StateMachine {
         let (context, limits) = (Context { random, ..entry }, self.view.limits_of(active));
         let call = Call::answer(&input(row), context, &limits);
         let (may_grow, traceparent) = (step.may_grow, row.traceparent.as_str());
-        let job = Job { name, active, method: "answer", may_grow, ran_before: false, traceparent };
+        let (method, answered) = ("answer", Some(row.target.as_str()));
+        let job = Job { name, active, method, may_grow, ran_before: false, traceparent, answered };
         let result = self.execute(job, call)?;
         step.fuel_left = match result.outcome {
             // The fuel of a trap depends on where the compiler counts it.

@@ -14,7 +14,7 @@ use crate::command::Refusal;
 use crate::state_machine::execute::Job;
 use crate::state_machine::{StateMachine, rows};
 use crate::storage::keys::{self, Key};
-use crate::wasm::{Export, HostFault};
+use crate::wasm::HostFault;
 
 /// Fields of a [`pb::Effect`] that are read without a copy of its body.
 #[derive(Message)]
@@ -36,7 +36,6 @@ impl StateMachine {
         &mut self,
         effects: Vec<pb::Effect>,
         job: Job<'_>,
-        export: Export,
     ) -> Result<Option<(Refusal, Option<String>)>, HostFault> {
         for mut row in effects {
             let (module, target) = (&row.module, &row.target);
@@ -57,9 +56,11 @@ impl StateMachine {
             }
             job.traceparent.clone_into(&mut row.traceparent);
             let outbox = self.push_effect(&mut row, EffectState::Waiting)?;
-            let is_full = match export {
-                Export::Answer => outbox.exceeds_for_handlers(rows_max),
-                _ => outbox.exceeds(rows_max),
+            // Waiting effects do not leave a clogged outbox until its held answers are taken.
+            let unclogs = |from: &str| from == row.target && self.view.outbox(from).is_clogged();
+            let is_full = match job.answered {
+                Some(from) => outbox.exceeds_for_handlers(rows_max) && !unclogs(from),
+                None => outbox.exceeds(rows_max),
             };
             if is_full {
                 let why = format!(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use balsa_protocol::command as pb;
 use balsa_protocol::command::EffectState::{self, Failed, Held, Unknown, Waiting};
 use balsa_protocol::command::command::Kind;
-use balsa_protocol::limits::{ANSWERS_MAX, UNKNOWN_EFFECTS_MAX};
+use balsa_protocol::limits::{ANSWERS_MAX, OUTBOX_BYTES_MAX, UNKNOWN_EFFECTS_MAX};
 use balsa_protocol::raft::{LogId, Membership};
 use balsa_sdk::abi::{GRPC, Response};
 use prost::Message;
@@ -217,6 +217,35 @@ fn held_answers_do_not_keep_each_other_from_sending() {
             assert_eq!(shop.counts(), [2, held, 0, 0]);
             shop.answer(&shop.rows(Waiting), Some(200));
         }
+    });
+}
+
+#[test]
+fn held_answers_do_not_wait_for_room_in_the_outbox_that_they_clog() {
+    on_a_wasm_thread(|| {
+        let mut shop = Shop::new();
+        let set_room = |shop: &mut Shop, max_waiting| {
+            shop.set_targets(
+                [MAIL, "other"].map(|it| pb::Target { max_waiting, ..courier::target(it) }),
+            );
+        };
+        set_room(&mut shop, 9);
+        let again = |to| Effect { tag: to_mail("").into(), ..effect(to, "again") };
+        let rows = [MAIL, "other"].map(|to| shop.send_from(SHOP, &again(to)));
+        let [large, ..] = [(); 3].map(|()| shop.send(""));
+        set_room(&mut shop, 1);
+        shop.answer(&rows, Some(200));
+        assert_eq!(shop.counts(), [3, 1, 0, 0]);
+
+        let mut clog = answers(&[large], Some(500));
+        clog.answers[0].response.as_mut().unwrap().body = vec![0; OUTBOX_BYTES_MAX as usize].into();
+        shop.enter(Kind::Answers(clog));
+        assert!(shop.view().outbox(MAIL).is_clogged());
+        let held_after_retry = [MAIL, "other"].map(|target| {
+            shop.change(shop.view().outbox(target).retry(Held));
+            shop.view().outbox(target).queue(Held).count
+        });
+        assert_eq!(held_after_retry, [0, 1], "another target could fill it without end");
     });
 }
 
