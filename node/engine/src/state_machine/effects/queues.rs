@@ -63,9 +63,14 @@ impl StateMachine {
                 None => outbox.exceeds(rows_max),
             };
             if is_full {
+                let own = outbox.last_number() - self.view.outbox(&row.target).last_number();
+                let advice = match own > rows_max {
+                    true => "this command alone asks for more",
+                    false => "see `balsa effects list`",
+                };
                 let why = format!(
                     "the outbox of target {} is full: at most {rows_max} effects (max_waiting) or \
-                     {} MiB can wait, be held or have failed; see `balsa effects list`",
+                     {} MiB can wait, be held or have failed; {advice}",
                     row.target,
                     OUTBOX_BYTES_MAX >> 20
                 );

@@ -144,7 +144,7 @@ fn a_command_whose_effect_is_refused_keeps_its_key() {
                 Refusal::TargetNotAllowed,
                 "`modules`",
             ),
-            (pb::Target { max_waiting: 1, ..mail.clone() }, Refusal::OutboxFull, "max_waiting"),
+            (pb::Target { max_waiting: 1, ..mail.clone() }, Refusal::OutboxFull, "command alone"),
         ] {
             shop.set_targets([target]);
             assert_eq!(shop.enter(send.clone()), Outcome::Refused(refusal));
@@ -171,6 +171,7 @@ fn failed_effects_fill_only_their_own_outbox_and_unknown_ones_none() {
         }
         let refused = shop.enter(request(SHOP, "Send", to_mail(""), ""));
         assert_eq!(refused, Outcome::Refused(Refusal::OutboxFull));
+        assert!(shop.reply().trap_detail.as_ref().unwrap().ends_with("`balsa effects list`"));
         shop.send_from(SHOP, &effect("mail2", ""));
         assert_eq!(shop.counts(), [0, 0, 1, 1]);
     });
