@@ -59,7 +59,7 @@ fn of_url(url: &Uri) -> impl Iterator<Item = &str> {
     };
     let (path, pairs) = (url.path(), url.query().unwrap_or_default().split('&'));
     let values = pairs.clone().filter_map(|pair| Some(pair.split_once('=')?.1));
-    let wholes = pairs.chain([path]).filter(|it| it.len() >= SECRET_BYTES_MIN || it.contains('='));
+    let wholes = pairs.chain([path]).filter(|it| it.len() >= SECRET_BYTES_MIN);
     wholes.chain(path.split('/').chain(values).filter(is_key))
 }
 
@@ -87,12 +87,12 @@ mod tests {
 
     #[test]
     fn parts_of_a_url_and_of_a_header_are_secrets_but_words_and_dates_are_not() {
-        let url = "/services/Xy7Qp2Lm9?k=abc&version=2024-06-20".parse().unwrap();
+        let url = "/services/Xy7Qp2Lm9?key=abcd&v=1&version=2024-06-20".parse().unwrap();
         let header = (http::header::AUTHORIZATION, "Token token=\"abcdefgh\"".parse().unwrap());
         let secrets = Secrets::new(&HeaderMap::from_iter([header]), Some(&url));
-        for echo in ["/services/Xy7Qp2Lm9", "Xy7Qp2Lm9", "k=abc", "abcdefgh"] {
+        for echo in ["/services/Xy7Qp2Lm9", "Xy7Qp2Lm9", "key=abcd", "abcdefgh"] {
             assert_eq!(secrets.blank_text(echo), "*".repeat(echo.len()));
         }
-        assert_eq!(secrets.blank_text("services 2024-06-20"), "services 2024-06-20");
+        assert_eq!(secrets.blank_text("services 2024-06-20 rev=12"), "services 2024-06-20 rev=12");
     }
 }

@@ -153,8 +153,8 @@ async fn a_path_is_appended_and_the_urls_own_query_stays() {
         ("", "?a=1", "/?a=1"),
         ("/v1/", "", "/v1/"),
         ("/v1/", "/a%20b?c", "/v1/a%20b?c"),
-        ("/v1?code=1", "", "/v1?******"),
-        ("/v1?code=1", "/a?b=2&C%6fde=3", "/v1/a?******&b=2"),
+        ("/v1?code=1", "", "/v1?code=1"),
+        ("/v1?code=1", "/a?b=2&C%6fde=3", "/v1/a?code=1&b=2"),
         (
             "/hook/0123456789abcdef?k=0123456789%2Bcde",
             "",
