@@ -67,6 +67,10 @@ fn explain(error: io::Error) -> io::Error {
     io::Error::other(match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(invalid @ rustls::Error::InvalidCertificate(_)) => {
             let why = reason(invalid, &"the target's `ca` (default: the system's)");
+            // The host can be a part of a secret URL, and this text enters the log.
+            let why = why
+                .split_once(", not for ")
+                .map_or(why.clone(), |(names, _)| format!("{names}, not for the host of its URL"));
             format!("its certificate is not valid: {why}")
         }
         Some(rustls::Error::InvalidMessage(_)) => "it does not answer with TLS".to_owned(),

@@ -344,7 +344,7 @@ async fn tls_verifies_ca_and_name_and_presents_the_certificate() {
     for (client, expected) in [
         (secure(&url, "localhost", Some(&ca), None), "200 POST / HTTP/2.0"),
         (secure(&url, "localhost", Some(&ca), Some((&*cert, &*key))), "b\"\" true"),
-        (secure(&url, "127.0.0.1", Some(&ca), None), "it was issued for [\"localhost\"]"),
+        (secure(&url, "127.0.0.1", Some(&ca), None), "for [\"localhost\"], not for the host of"),
         (secure(&url, "localhost", Some(&other.path().join("ca.crt")), None), "no CA in the"),
         (secure(&url, "localhost", None, None), "no CA in the"),
         (secure(&plain, "localhost", Some(&ca), None), "it does not answer with TLS"),
