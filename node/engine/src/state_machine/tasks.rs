@@ -71,10 +71,10 @@ pub(super) fn failure(rung: &CallResult) -> Option<String> {
         (Outcome::Status(status), _) => status.message.clone(),
         (Outcome::Trap(_), Some(panic)) => panic.clone(),
         (Outcome::Trap(class), None) => format!("trap: {}", class.name()),
-        (Outcome::Refused(Backfilling | CalleeMissing | CalleeNotAllowed), _) => {
-            rung.trap_detail.clone().unwrap_or_default()
-        }
-        (Outcome::Refused(TargetNotAllowed), _) => "a target is unknown or not allowed".into(),
+        (
+            Outcome::Refused(Backfilling | CalleeMissing | CalleeNotAllowed | TargetNotAllowed),
+            _,
+        ) => rung.trap_detail.clone().unwrap_or_default(),
         (Outcome::Refused(OutboxFull), _) => "too many effects wait for a target".into(),
         (Outcome::Refused(_), _) => "the quota is exceeded, or a disk is full".into(),
     })

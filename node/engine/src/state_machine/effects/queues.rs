@@ -31,13 +31,14 @@ fn key_of(row: &pb::Effect) -> Vec<u8> {
 
 impl StateMachine {
     /// Stores the effects that the running command has asked for. Returns why it must be undone
-    /// instead.
+    /// instead. The texts of `TargetNotAllowed` enter the state, so they cannot change.
     pub(in crate::state_machine) fn store_effects(
         &mut self,
         effects: Vec<pb::Effect>,
         job: Job<'_>,
     ) -> Result<Option<(Refusal, Option<String>)>, HostFault> {
-        for mut row in effects {
+        let mut effects = effects.into_iter();
+        while let Some(mut row) = effects.next() {
             let (module, target) = (&row.module, &row.target);
             let rows_max = match self.view.target(target) {
                 Some(known) if self.view.may_send(module, target) => known.max_waiting,
@@ -63,15 +64,22 @@ impl StateMachine {
                 None => outbox.exceeds(rows_max),
             };
             if is_full {
-                let own = outbox.last_number() - self.view.outbox(&row.target).last_number();
-                let advice = match own > rows_max {
-                    true => "this command alone asks for more",
-                    false => "see `balsa effects list`",
-                };
+                let pb::Effect { module, target, .. } = &row;
+                let stored = outbox.last_number() - self.view.outbox(target).last_number();
+                let asked = stored + effects.filter(|it| it.target == *target).count() as u64;
+                let room = rows_max.saturating_mul(if job.answered.is_some() { 2 } else { 1 });
+                // No retry can help.
+                if asked > room {
+                    let why = format!(
+                        "module {module} sends {asked} effects to {target:?} at once, which has \
+                         room for {room}; raise `max_waiting` of that [[target]] in balsa.toml"
+                    );
+                    return Ok(Some((Refusal::TargetNotAllowed, Some(why))));
+                }
                 let why = format!(
-                    "the outbox of target {} is full: at most {rows_max} effects (max_waiting) or \
-                     {} MiB can wait, be held or have failed; {advice}",
-                    row.target,
+                    "the outbox of target {target} is full: at most {rows_max} effects \
+                     (max_waiting) or {} MiB can wait, be held or have failed; see `balsa effects \
+                     list`",
                     OUTBOX_BYTES_MAX >> 20
                 );
                 return Ok(Some((Refusal::OutboxFull, Some(why))));

@@ -168,6 +168,17 @@ fn an_answer_is_held_while_a_callee_is_missing_or_an_outbox_is_full() {
 }
 
 #[test]
+fn a_held_answer_names_the_target_that_its_handler_lacks() {
+    with_shop(|shop| {
+        let tag = effect("late", "").encode_to_vec().into();
+        let row = shop.send_from(SHOP, &Effect { tag, ..effect(MAIL, "again") });
+        shop.answer(&[row], Some(200));
+        let add = |shop: &mut Shop| shop.set_targets(["late", MAIL].map(courier::target));
+        shop.holds_until("may not send to \"late\"; add a [[target]]", add);
+    });
+}
+
+#[test]
 fn a_handler_ends_its_entry_if_a_callee_does_not_share_the_index() {
     with_shop(|shop| {
         let (path, request) = relay::request("BC+k1");

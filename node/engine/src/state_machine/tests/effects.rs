@@ -144,7 +144,11 @@ fn a_command_whose_effect_is_refused_keeps_its_key() {
                 Refusal::TargetNotAllowed,
                 "`modules`",
             ),
-            (pb::Target { max_waiting: 1, ..mail.clone() }, Refusal::OutboxFull, "command alone"),
+            (
+                pb::Target { max_waiting: 1, ..mail.clone() },
+                Refusal::TargetNotAllowed,
+                "sends 2 effects",
+            ),
         ] {
             shop.set_targets([target]);
             assert_eq!(shop.enter(send.clone()), Outcome::Refused(refusal));
@@ -171,7 +175,8 @@ fn failed_effects_fill_only_their_own_outbox_and_unknown_ones_none() {
         }
         let refused = shop.enter(request(SHOP, "Send", to_mail(""), ""));
         assert_eq!(refused, Outcome::Refused(Refusal::OutboxFull));
-        assert!(shop.reply().trap_detail.as_ref().unwrap().ends_with("`balsa effects list`"));
+        let never = shop.enter(request(SHOP, "SendTwice", to_mail(""), ""));
+        assert_eq!(never, Outcome::Refused(Refusal::TargetNotAllowed), "no retry can help");
         shop.send_from(SHOP, &effect("mail2", ""));
         assert_eq!(shop.counts(), [0, 0, 1, 1]);
     });
