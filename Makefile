@@ -339,7 +339,8 @@ test-manifests: setup-manifests default-module # Test manifests and scripts with
 check: setup-check ## Check formatting, dependencies, lints and documentation; changes nothing
 	$(call say,formatting)
 	@$(CARGO) fmt --all --check
-	$(call say,features)
+	$(call say,version and features)
+	@.ci/version --check
 	@.ci/features
 	$(call say,licences and duplicates)
 	@target/tools/cargo-deny/bin/cargo-deny $(LOCKED) check -c .ci/deny.toml licenses bans sources

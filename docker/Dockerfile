@@ -1,7 +1,7 @@
 # The images `balsa` and `balsa-client`, built from source or with an existing binary.
 #
-#   docker build -f docker/Dockerfile --target server -t balsa:0.1.0 .
-#   docker build -f docker/Dockerfile --target client -t balsa-client:0.1.0 .
+#   docker build -f docker/Dockerfile --target server -t balsa:0.2.0 .
+#   docker build -f docker/Dockerfile --target client -t balsa-client:0.2.0 .
 #
 # The context of the targets server-from-binary and client-from-binary is a directory with `balsa`,
 # its tools, `check-then-stay`, a directory `modules` and an empty one `data`; docker/build.sh
@@ -16,7 +16,7 @@ ARG RUST=rust:1.95-bookworm
 # --- With an existing binary ----------------------------------------------------------------------
 
 FROM scratch AS server-base
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="balsa" \
       org.opencontainers.image.description="Replicated gRPC service with logic in WebAssembly" \
@@ -41,7 +41,7 @@ COPY balsa /usr/local/bin/balsa
 COPY modules/ /usr/local/share/balsa/modules/
 
 FROM ${BASE} AS client-base
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="balsa-client" \
       org.opencontainers.image.description="Checks a Balsa cluster, and has its command line" \

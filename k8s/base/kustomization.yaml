@@ -30,6 +30,6 @@ generatorOptions:
 images:
   # Overlays set newName and newTag.
   - name: balsa
-    newTag: 0.1.0
+    newTag: 0.2.0
   - name: balsa-client
-    newTag: 0.1.0
+    newTag: 0.2.0

@@ -23,4 +23,4 @@ labels:
 
 images:
   - name: balsa
-    newTag: 0.1.0
+    newTag: 0.2.0

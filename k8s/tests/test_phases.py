@@ -19,7 +19,8 @@ case "$0 $*" in
     'k8s/test/run ') echo '    12 s  ERROR: a value is lost'; exit 1 ;;
 esac
 """
-PROGRAMS = """bin/cargo .ci/setup .ci/features .ci/previous k8s/test/run target/debug/balsa
+PROGRAMS = """bin/cargo .ci/setup .ci/features .ci/previous .ci/version k8s/test/run
+    target/debug/balsa
     target/venv/bin/python target/tools/cargo-deny/bin/cargo-deny target/previous/path"""
 
 

@@ -1,8 +1,8 @@
 //! What worked with the newest release still works.
 //!
-//! The release is the last commit in `.ci/releases`. `$BALSA_PREVIOUS_BINARY` names its binary,
-//! which `.ci/previous` builds. All that these tests know of it comes from that binary and from
-//! git, so a new release needs only its line in that file.
+//! `$BALSA_PREVIOUS_BINARY` names the release's binary, which `.ci/previous` builds: that of the
+//! last commit in `.ci/releases`, or in `make test-long` an older one. All that these tests know of
+//! it comes from that binary and from git, so a new release needs only its line in that file.
 
 mod command_line;
 mod modules;
@@ -52,10 +52,14 @@ impl Release {
             say("SKIPPED: BALSA_PREVIOUS_BINARY names no release; see .ci/previous");
             return None;
         };
-        let mut lines = include_str!("../../../../.ci/releases").lines();
-        let line = lines.rfind(|line| line.starts_with(|first: char| first.is_ascii_hexdigit()));
-        let (commit, data_format) = line.unwrap().split_once(' ').unwrap();
-        Some(Self { commit, data_format: data_format.parse().unwrap(), binary: binary.into() })
+        let lines = include_str!("../../../../.ci/releases").lines();
+        let mut releases = lines.filter(|line| !line.starts_with('#')).map(|line| {
+            let fields: Vec<_> = line.split(' ').collect();
+            let data_format = fields[1].parse().unwrap();
+            Self { commit: fields[0], data_format, binary: PathBuf::from(&binary) }
+        });
+        let release = releases.find(|release| binary.to_string_lossy().contains(release.commit));
+        Some(release.expect("the path in BALSA_PREVIOUS_BINARY has a commit of .ci/releases"))
     }
 
     /// What git prints.
