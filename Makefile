@@ -171,8 +171,8 @@ static-etcd: static installed-modules # Put the packages' modules and etcd's too
 
 # --- Tests ----------------------------------------------------------------------------------------
 
-# docs/testing.md explains the order of the phases. With TEST_ARGS, only cargo's tests and those of
-# the manifests run.
+# docs/internals/testing.md explains the order of the phases. With TEST_ARGS, only cargo's tests and
+# those of the manifests run.
 KUBERNETES ?=
 ifeq ($(TEST_ARGS),)
 test: setup-modules ## Run the tests
@@ -256,7 +256,7 @@ test-platforms: modules # Run the engine's tests for arm64, and type-check the b
 	@.ci/setup platforms
 	@CARGO="$(CARGO)" LOCKED="$(LOCKED)" .ci/platforms
 
-# docs/simulator.md describes the variables.
+# docs/internals/simulator.md describes the variables.
 SEEDS ?= 1-100
 simulate: simulator $(if $(ETCD),modules) ## Simulate clusters under faults: SEEDS=1-100, MINUTES=, LOG=info, BUG=, ETCD=1, EFFECTS=1
 	@"$(SIMULATOR)" "$(SEEDS)" $(addprefix --minutes=,$(MINUTES)) \

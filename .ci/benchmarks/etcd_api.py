@@ -19,7 +19,7 @@ from .report import Figures, Rounds, spread, table, with_range, with_ratios
 LOADS = {"etcd-put": "load", "etcd-txn": "updates", "etcd-range": "load --puts=0"}
 KUBERNETES = "etcd-kubernetes"
 OBJECTS = "--keys=10000 --value-size=2048"
-# As in docs/etcd.md. The default depends on the machine's memory.
+# As in docs/operating/etcd.md. The default depends on the machine's memory.
 CACHE = "128 MiB"
 
 

@@ -76,7 +76,7 @@ spec:
           emptyDir:
             sizeLimit: 256Mi
         # The servers' CA, once the Secret exists, and a token for this pod's ServiceAccount.
-        # `balsa` uses them if BALSA_CA and BALSA_TOKEN_FILE are set (docs/security.md).
+        # `balsa` uses them if BALSA_CA and BALSA_TOKEN_FILE are set (docs/operating/security.md).
         - name: identity
           projected:
             sources:

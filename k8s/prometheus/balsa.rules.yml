@@ -1,5 +1,5 @@
 # Alerts for Prometheus. Each cluster is one scrape job, named `balsa` or `balsa-NAME`.
-# docs/alerts.md has a scrape configuration, and describes what to do.
+# docs/operating/alerts.md has a scrape configuration, and describes what to do.
 #
 # k8s/prometheus/generate writes this file from k8s/overlays/monitoring/prometheusrule.yaml.
 groups:
@@ -15,7 +15,7 @@ groups:
         annotations:
           summary: Balsa in job {{ $labels.job }} has no leader
           description: No majority has confirmed a leader for a minute. Commands and linearizable queries fail.
-          runbook: docs/alerts.md#balsanoleader
+          runbook: docs/operating/alerts.md#balsanoleader
 
       # Without targets there are no series for the other rules. This alert ends after
       # six hours; silence it before you delete a cluster.
@@ -29,7 +29,7 @@ groups:
         annotations:
           summary: All nodes of Balsa in job {{ $labels.job }} are gone
           description: Prometheus finds no target, but did within the last six hours. Nothing is served.
-          runbook: docs/alerts.md#balsagone
+          runbook: docs/operating/alerts.md#balsagone
 
       - alert: BalsaNodeDown
         expr: up{job=~"balsa(-.+)?"} == 0
@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not answer
           description: Prometheus has received no metrics from it for two minutes. With three nodes, one more failure stops all commands.
-          runbook: docs/alerts.md#balsanodedown
+          runbook: docs/operating/alerts.md#balsanodedown
 
       # If any node reaches the peer, the network is at fault, not the peer.
       - alert: BalsaNodeLost
@@ -50,7 +50,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.peer }} in job {{ $labels.job }} is unreachable
           description: No other node has heard from it for two minutes.
-          runbook: docs/alerts.md#balsanodelost
+          runbook: docs/operating/alerts.md#balsanodelost
 
       - alert: BalsaNodeNotReady
         expr: balsa_ready == 0
@@ -60,7 +60,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} is not ready
           description: It runs, but has not been ready for clients for five minutes. balsa_ready_check and /readyz?verbose show why.
-          runbook: docs/alerts.md#balsanodenotready
+          runbook: docs/operating/alerts.md#balsanodenotready
 
       # Counted by the leader. Clusters of one or two nodes are excluded: they can never lose one.
       - alert: BalsaFewVoters
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: Balsa in job {{ $labels.job }} cannot lose another node
           description: Only a bare majority of the voters is reachable, or less. One more failure stops all commands.
-          runbook: docs/alerts.md#balsafewvoters
+          runbook: docs/operating/alerts.md#balsafewvoters
 
       - alert: BalsaShrunk
         expr: max by (job) (balsa_cluster_shrunk) == 1
@@ -84,7 +84,7 @@ groups:
         annotations:
           summary: Balsa in job {{ $labels.job }} has shrunk, and survives no failure
           description: It had three voters or more, and has one or two now. Check cluster.replicas.
-          runbook: docs/alerts.md#balsashrunk
+          runbook: docs/operating/alerts.md#balsashrunk
 
       - alert: BalsaFenced
         expr: balsa_fenced == 1
@@ -93,7 +93,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has fenced itself
           description: Its state differs from the majority's, because of its disk, its memory or a bug in Balsa. It serves nothing.
-          runbook: docs/alerts.md#balsafenced
+          runbook: docs/operating/alerts.md#balsafenced
 
       # Healing often takes less than a scrape interval. For a day after it, more damage stops the node.
       - alert: BalsaStateDamaged
@@ -103,7 +103,7 @@ groups:
         annotations:
           summary: The state of Balsa node {{ $labels.instance }} in job {{ $labels.job }} was damaged
           description: It is healing, or has healed within the last day. Its disk or its memory may be failing.
-          runbook: docs/alerts.md#balsastatedamaged
+          runbook: docs/operating/alerts.md#balsastatedamaged
 
       - alert: BalsaScrubStalled
         expr: increase(balsa_scrub_read_bytes_total[1h]) == 0
@@ -113,7 +113,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not verify its state
           description: Its scrub has read nothing for an hour, so damage may go unnoticed.
-          runbook: docs/alerts.md#balsascrubstalled
+          runbook: docs/operating/alerts.md#balsascrubstalled
 
       - alert: BalsaStatesDiffer
         expr: max by (job) (balsa_states_undecided) == 1
@@ -122,7 +122,7 @@ groups:
         annotations:
           summary: The states of the Balsa nodes in job {{ $labels.job }} differ
           description: None of the states has a majority, so the right one is unknown. No command is accepted.
-          runbook: docs/alerts.md#balsastatesdiffer
+          runbook: docs/operating/alerts.md#balsastatesdiffer
 
       - alert: BalsaLag
         expr: balsa_raft_lag_seconds > 5
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} is behind
           description: It has not applied entries that were committed {{ $value | humanizeDuration }} ago. Its queries wait.
-          runbook: docs/alerts.md#balsalag
+          runbook: docs/operating/alerts.md#balsalag
 
       # A lag that shrinks is a follower that is catching up.
       - alert: BalsaFollowerBehind
@@ -143,7 +143,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.peer }} in job {{ $labels.job }} does not catch up with the log
           description: "{{ $value }} entries of the leader's log are not on its disk, and the number is not falling."
-          runbook: docs/alerts.md#balsafollowerbehind
+          runbook: docs/operating/alerts.md#balsafollowerbehind
 
       # Each command waits for at least two syncs.
       - alert: BalsaSlowDisk
@@ -154,7 +154,7 @@ groups:
         annotations:
           summary: The disk of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is slow
           description: One in a hundred syncs of its log takes {{ $value | humanizeDuration }} or more.
-          runbook: docs/alerts.md#balsaslowdisk
+          runbook: docs/operating/alerts.md#balsaslowdisk
 
       - alert: BalsaDiskStalled
         expr: balsa_disk_stall_seconds > 10
@@ -163,7 +163,7 @@ groups:
         annotations:
           summary: The disk of Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not answer
           description: An operation on it has been waiting for {{ $value | humanizeDuration }}.
-          runbook: docs/alerts.md#balsadiskstalled
+          runbook: docs/operating/alerts.md#balsadiskstalled
 
       - alert: BalsaDiskFull
         expr: balsa_ready_check{check="disk_space"} == 0
@@ -173,7 +173,7 @@ groups:
         annotations:
           summary: The volume of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is full
           description: Less than storage.reserve_bytes is free. Commands that enlarge the state are refused.
-          runbook: docs/alerts.md#balsadiskfull
+          runbook: docs/operating/alerts.md#balsadiskfull
 
       # The log grows and is trimmed continuously, hence six hours. It needs up to 1.5 GiB, and a
       # snapshot as much as the state.
@@ -190,7 +190,7 @@ groups:
         annotations:
           summary: The volume of Balsa node {{ $labels.instance }} in job {{ $labels.job }} fills up
           description: Less than a tenth is free, or it will be full within a day at the rate of the last six hours.
-          runbook: docs/alerts.md#balsadiskfilling
+          runbook: docs/operating/alerts.md#balsadiskfilling
 
       - alert: BalsaFileProblem
         expr: balsa_files_problems > 0
@@ -200,7 +200,7 @@ groups:
         annotations:
           summary: A file of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is wrong
           description: A revocation may have no effect, and the node may not start again. balsa status shows what is wrong.
-          runbook: docs/alerts.md#balsafileproblem
+          runbook: docs/operating/alerts.md#balsafileproblem
 
       - alert: BalsaFilesDiffer
         expr: balsa_files_differ == 1
@@ -210,7 +210,7 @@ groups:
         annotations:
           summary: The files of Balsa node {{ $labels.instance }} in job {{ $labels.job }} differ from the majority's
           description: Its modules, limits or access rules have no effect.
-          runbook: docs/alerts.md#balsafilesdiffer
+          runbook: docs/operating/alerts.md#balsafilesdiffer
 
       - alert: BalsaOpen
         expr: max by (job) (balsa_access_open) == 1
@@ -220,7 +220,7 @@ groups:
         annotations:
           summary: Balsa in job {{ $labels.job }} has no access rules
           description: Anyone who can reach its client port may call all modules.
-          runbook: docs/alerts.md#balsaopen
+          runbook: docs/operating/alerts.md#balsaopen
 
       - alert: BalsaIssuerFailing
         expr: balsa_issuer_failing == 1
@@ -230,7 +230,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} cannot get the keys of {{ $labels.issuer }}
           description: New keys are not known, and the last ones expire. balsa status shows why, and when.
-          runbook: docs/alerts.md#balsaissuerfailing
+          runbook: docs/operating/alerts.md#balsaissuerfailing
 
       - alert: BalsaModuleRefused
         expr: max by (job, module, by) (balsa_module_refused) == 1
@@ -240,7 +240,7 @@ groups:
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} was refused
           description: The files name it, but {{ $labels.by }} refused it. The active module stays. balsa status shows why.
-          runbook: docs/alerts.md#balsamodulerefused
+          runbook: docs/operating/alerts.md#balsamodulerefused
 
       # The hash of the built-in module is `embedded`, which never equals that of the active one.
       - alert: BalsaModuleNotActive
@@ -253,7 +253,7 @@ groups:
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} is not the desired one
           description: The files of node {{ $labels.instance }} have {{ $labels.hash }}, and may differ from the majority's.
-          runbook: docs/alerts.md#balsamodulenotactive
+          runbook: docs/operating/alerts.md#balsamodulenotactive
 
       - alert: BalsaModuleStalled
         expr: max by (job, module, task) (balsa_module_stalled) > 0
@@ -263,7 +263,7 @@ groups:
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} has stalled
           description: A task of the kind {{ $labels.task }} keeps failing, or is overdue. balsa module list shows why.
-          runbook: docs/alerts.md#balsamodulestalled
+          runbook: docs/operating/alerts.md#balsamodulestalled
 
       - alert: BalsaEffectsLate
         expr: |-
@@ -275,7 +275,7 @@ groups:
         annotations:
           summary: Effects of Balsa in job {{ $labels.job }} wait for target {{ $labels.target }}
           description: One has had no answer for more than five minutes. balsa effects list shows why.
-          runbook: docs/alerts.md#balsaeffectslate
+          runbook: docs/operating/alerts.md#balsaeffectslate
 
       - alert: BalsaEffectsHeld
         expr: max by (job, target) (balsa_effects{state="held"}) > 0
@@ -285,7 +285,7 @@ groups:
         annotations:
           summary: Balsa in job {{ $labels.job }} holds answers of target {{ $labels.target }}
           description: Their handlers cannot run. balsa effects list shows why.
-          runbook: docs/alerts.md#balsaeffectsheld
+          runbook: docs/operating/alerts.md#balsaeffectsheld
 
       - alert: BalsaEffectsFailed
         expr: max by (job, target, state) (balsa_effects{state=~"failed|unknown"}) > 0
@@ -295,7 +295,7 @@ groups:
         annotations:
           summary: Effects of Balsa in job {{ $labels.job }} for target {{ $labels.target }} have failed
           description: They stay until an operator retries or drops them. balsa effects list --state {{ $labels.state }} shows why.
-          runbook: docs/alerts.md#balsaeffectsfailed
+          runbook: docs/operating/alerts.md#balsaeffectsfailed
 
       - alert: BalsaEffectsPaused
         expr: max by (job) (balsa_effects_paused) == 1
@@ -305,7 +305,7 @@ groups:
         annotations:
           summary: Balsa in job {{ $labels.job }} sends no effects
           description: An operator, a restore or a recovery has paused them, until balsa effects resume.
-          runbook: docs/alerts.md#balsaeffectspaused
+          runbook: docs/operating/alerts.md#balsaeffectspaused
 
       - alert: BalsaOutboxFull
         expr: max by (job, target) (balsa_effects_fill_ratio) > 0.8
@@ -315,7 +315,7 @@ groups:
         annotations:
           summary: The outbox of Balsa in job {{ $labels.job }} for target {{ $labels.target }} is nearly full
           description: When it is full, commands that send to this target are refused.
-          runbook: docs/alerts.md#balsaoutboxfull
+          runbook: docs/operating/alerts.md#balsaoutboxfull
 
       - alert: BalsaClockOff
         expr: balsa_clock_off == 1 or abs(balsa_clock_offset_seconds) > 2
@@ -325,7 +325,7 @@ groups:
         annotations:
           summary: The clock of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is wrong
           description: It differs from the other nodes' clocks. Above five seconds, the node leads only if no other can.
-          runbook: docs/alerts.md#balsaclockoff
+          runbook: docs/operating/alerts.md#balsaclockoff
 
       # Each election counts twice: the old leader is lost, the new one is known.
       - alert: BalsaElections
@@ -335,7 +335,7 @@ groups:
         annotations:
           summary: Balsa in job {{ $labels.job }} often changes its leader
           description: There were four or more elections in half an hour. Commands wait during each.
-          runbook: docs/alerts.md#balsaelections
+          runbook: docs/operating/alerts.md#balsaelections
 
       - alert: BalsaOverloaded
         expr: balsa_pending / balsa_pending_limit > 0.8
@@ -345,7 +345,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has too many pending {{ $labels.queue }}
           description: "{{ $value | humanizePercentage }} of the limit is in use. At the limit, calls wait or are refused."
-          runbook: docs/alerts.md#balsaoverloaded
+          runbook: docs/operating/alerts.md#balsaoverloaded
 
       # Without the codes that modules return.
       - alert: BalsaCallsFail
@@ -360,7 +360,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the commands of Balsa in job {{ $labels.job }} fail"
           description: These are errors of the nodes and traps of modules. balsa_commands_total shows method and code.
-          runbook: docs/alerts.md#balsacallsfail
+          runbook: docs/operating/alerts.md#balsacallsfail
 
       - alert: BalsaKeysFull
         expr: max by (job) (balsa_sessions / balsa_sessions_limit) > 0.8
@@ -370,7 +370,7 @@ groups:
         annotations:
           summary: Balsa in job {{ $labels.job }} has nearly reached its limit of idempotency keys
           description: "{{ $value | humanizePercentage }} of the limit is in use. Commands with keys are slower, or are refused."
-          runbook: docs/alerts.md#balsakeysfull
+          runbook: docs/operating/alerts.md#balsakeysfull
 
       # cert-manager renews certificates earlier. For certificates that are valid for less than
       # two months, use a shorter time.
@@ -382,7 +382,7 @@ groups:
         annotations:
           summary: Certificate of Balsa node {{ $labels.instance }} in job {{ $labels.job }} expires soon
           description: "Time left: {{ $value | humanizeDuration }}. Then other nodes and clients refuse to connect."
-          runbook: docs/alerts.md#balsacertificateexpires
+          runbook: docs/operating/alerts.md#balsacertificateexpires
 
       - alert: BalsaPanics
         expr: increase(balsa_panics_total[1h]) > 0
@@ -391,7 +391,7 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has met a bug
           description: A panic has ended a call or a connection. The node's log has the details.
-          runbook: docs/alerts.md#balsapanics
+          runbook: docs/operating/alerts.md#balsapanics
 
       - alert: BalsaRestarts
         expr: changes(process_start_time_seconds{job=~"balsa(-.+)?"}[30m]) > 2
@@ -400,4 +400,4 @@ groups:
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} restarts repeatedly
           description: It restarted more than twice in half an hour. The last lines of its log before each start show why.
-          runbook: docs/alerts.md#balsarestarts
+          runbook: docs/operating/alerts.md#balsarestarts

@@ -2,7 +2,7 @@
 # shellcheck disable=SC2154 # k8s/test/cases and k8s/test/run set these variables
 #
 # A case of k8s/test/cases with a kind cluster of its own. Its etcd is the store: three containers
-# of Balsa, set up as docs/etcd.md describes. Its pods are those of k8s/overlays/etcd.
+# of Balsa, set up as docs/operating/etcd.md describes. Its pods are those of k8s/overlays/etcd.
 
 STORE="store-0 store-1 store-2"
 store=$scratch/store
@@ -25,7 +25,7 @@ certify_store() {
 
 # etcd_page LANGUAGE: that block of the steps for kubeadm, with the names of the store.
 etcd_page() {
-    sed -n '/^## kubeadm/,/^## k3s/p' docs/etcd.md | sed -n "/^\`\`\`$1/,/^\`\`\`/p" |
+    sed -n '/^## kubeadm/,/^## k3s/p' docs/operating/etcd.md | sed -n "/^\`\`\`$1/,/^\`\`\`/p" |
         sed '/^```/d; s/a\.example\.com/store-0/; s/b\.example\.com/store-1/
             s/c\.example\.com/store-2/; s|/usr/share|/usr/local/share|'
 }

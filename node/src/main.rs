@@ -13,7 +13,7 @@
 //! | `balsa-engine` | what an entry does: state machine, wasm, storage |
 //! | `balsa-protocol` | messages, identifiers, limits |
 //!
-//! `docs/architecture.md` is the guided tour.
+//! `docs/internals/architecture.md` is the guided tour.
 
 mod cli;
 

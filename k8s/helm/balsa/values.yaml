@@ -1,4 +1,4 @@
-# With these defaults, a release named `balsa` equals k8s/base. docs/helm.md has examples.
+# With these defaults, a release named `balsa` equals k8s/base. docs/operating/helm.md has examples.
 
 # --- Files: servers reload these without a restart ------------------------------------------------
 
@@ -61,7 +61,8 @@ podAnnotations: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-# Servers need this token only to get the keys of Kubernetes' issuer (docs/security.md#pods).
+# Servers need this token only to get the keys of Kubernetes' issuer
+# (docs/operating/security.md#pods).
 automountServiceAccountToken: false
 
 # --- Network --------------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 # etcd's API at balsa:6000, instead of the key/value store: kubectl apply -k k8s/overlays/etcd
 #
-# For programs in this cluster. The cluster's own etcd cannot be a StatefulSet (docs/etcd.md).
+# For programs in this cluster. The cluster's own etcd cannot be a StatefulSet
+# (docs/operating/etcd.md).
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

@@ -1,4 +1,4 @@
-# Alerts for each namespace, which has one cluster. docs/alerts.md describes what to do.
+# Alerts for each namespace, which has one cluster. docs/operating/alerts.md describes what to do.
 #
 # `critical`: writes are refused or will be after one more failure, or data is at risk. `warning`:
 # look at it the same day.
@@ -23,7 +23,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} has no leader
             description: No majority has confirmed a leader for a minute. Commands and linearizable queries fail.
-            runbook: docs/alerts.md#balsanoleader
+            runbook: docs/operating/alerts.md#balsanoleader
 
         # Without pods there are no targets and no series for the other rules. This alert ends after
         # six hours; silence it before you delete a cluster.
@@ -37,7 +37,7 @@ spec:
           annotations:
             summary: All nodes of Balsa in {{ $labels.namespace }} are gone
             description: Prometheus finds no pod, but did within the last six hours. Nothing is served.
-            runbook: docs/alerts.md#balsagone
+            runbook: docs/operating/alerts.md#balsagone
 
         - alert: BalsaNodeDown
           expr: up{job="balsa-headless"} == 0
@@ -47,7 +47,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not answer
             description: Prometheus has received no metrics from it for two minutes. With three nodes, one more failure stops all commands.
-            runbook: docs/alerts.md#balsanodedown
+            runbook: docs/operating/alerts.md#balsanodedown
 
         # If any node reaches the peer, the network is at fault, not the peer.
         - alert: BalsaNodeLost
@@ -58,7 +58,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.peer }} in {{ $labels.namespace }} is unreachable
             description: No other node has heard from it for two minutes.
-            runbook: docs/alerts.md#balsanodelost
+            runbook: docs/operating/alerts.md#balsanodelost
 
         - alert: BalsaNodeNotReady
           expr: balsa_ready == 0
@@ -68,7 +68,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is not ready
             description: It runs, but has not been ready for clients for five minutes. balsa_ready_check and /readyz?verbose show why.
-            runbook: docs/alerts.md#balsanodenotready
+            runbook: docs/operating/alerts.md#balsanodenotready
 
         # Counted by the leader. Clusters of one or two nodes are excluded: they can never lose one.
         - alert: BalsaFewVoters
@@ -82,7 +82,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} cannot lose another node
             description: Only a bare majority of the voters is reachable, or less. One more failure stops all commands.
-            runbook: docs/alerts.md#balsafewvoters
+            runbook: docs/operating/alerts.md#balsafewvoters
 
         - alert: BalsaShrunk
           expr: max by (namespace) (balsa_cluster_shrunk) == 1
@@ -92,7 +92,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} has shrunk, and survives no failure
             description: It had three voters or more, and has one or two now. Check cluster.replicas.
-            runbook: docs/alerts.md#balsashrunk
+            runbook: docs/operating/alerts.md#balsashrunk
 
         - alert: BalsaFenced
           expr: balsa_fenced == 1
@@ -101,7 +101,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has fenced itself
             description: Its state differs from the majority's, because of its disk, its memory or a bug in Balsa. It serves nothing.
-            runbook: docs/alerts.md#balsafenced
+            runbook: docs/operating/alerts.md#balsafenced
 
         # Healing often takes less than a scrape interval. For a day after it, more damage stops the node.
         - alert: BalsaStateDamaged
@@ -111,7 +111,7 @@ spec:
           annotations:
             summary: The state of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} was damaged
             description: It is healing, or has healed within the last day. Its disk or its memory may be failing.
-            runbook: docs/alerts.md#balsastatedamaged
+            runbook: docs/operating/alerts.md#balsastatedamaged
 
         - alert: BalsaScrubStalled
           expr: increase(balsa_scrub_read_bytes_total[1h]) == 0
@@ -121,7 +121,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not verify its state
             description: Its scrub has read nothing for an hour, so damage may go unnoticed.
-            runbook: docs/alerts.md#balsascrubstalled
+            runbook: docs/operating/alerts.md#balsascrubstalled
 
         - alert: BalsaStatesDiffer
           expr: max by (namespace) (balsa_states_undecided) == 1
@@ -130,7 +130,7 @@ spec:
           annotations:
             summary: The states of the Balsa nodes in {{ $labels.namespace }} differ
             description: None of the states has a majority, so the right one is unknown. No command is accepted.
-            runbook: docs/alerts.md#balsastatesdiffer
+            runbook: docs/operating/alerts.md#balsastatesdiffer
 
         - alert: BalsaLag
           expr: balsa_raft_lag_seconds > 5
@@ -140,7 +140,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is behind
             description: It has not applied entries that were committed {{ $value | humanizeDuration }} ago. Its queries wait.
-            runbook: docs/alerts.md#balsalag
+            runbook: docs/operating/alerts.md#balsalag
 
         # A lag that shrinks is a follower that is catching up.
         - alert: BalsaFollowerBehind
@@ -151,7 +151,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.peer }} in {{ $labels.namespace }} does not catch up with the log
             description: "{{ $value }} entries of the leader's log are not on its disk, and the number is not falling."
-            runbook: docs/alerts.md#balsafollowerbehind
+            runbook: docs/operating/alerts.md#balsafollowerbehind
 
         # Each command waits for at least two syncs.
         - alert: BalsaSlowDisk
@@ -162,7 +162,7 @@ spec:
           annotations:
             summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is slow
             description: One in a hundred syncs of its log takes {{ $value | humanizeDuration }} or more.
-            runbook: docs/alerts.md#balsaslowdisk
+            runbook: docs/operating/alerts.md#balsaslowdisk
 
         - alert: BalsaDiskStalled
           expr: balsa_disk_stall_seconds > 10
@@ -171,7 +171,7 @@ spec:
           annotations:
             summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not answer
             description: An operation on it has been waiting for {{ $value | humanizeDuration }}.
-            runbook: docs/alerts.md#balsadiskstalled
+            runbook: docs/operating/alerts.md#balsadiskstalled
 
         - alert: BalsaDiskFull
           expr: balsa_ready_check{check="disk_space"} == 0
@@ -181,7 +181,7 @@ spec:
           annotations:
             summary: The volume of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is full
             description: Less than storage.reserve_bytes is free. Commands that enlarge the state are refused.
-            runbook: docs/alerts.md#balsadiskfull
+            runbook: docs/operating/alerts.md#balsadiskfull
 
         # The log grows and is trimmed continuously, hence six hours. It needs up to 1.5 GiB, and a
         # snapshot as much as the state.
@@ -198,7 +198,7 @@ spec:
           annotations:
             summary: The volume of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} fills up
             description: Less than a tenth is free, or it will be full within a day at the rate of the last six hours.
-            runbook: docs/alerts.md#balsadiskfilling
+            runbook: docs/operating/alerts.md#balsadiskfilling
 
         - alert: BalsaFileProblem
           expr: balsa_files_problems > 0
@@ -208,7 +208,7 @@ spec:
           annotations:
             summary: A file of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is wrong
             description: A revocation may have no effect, and the node may not start again. balsa status shows what is wrong.
-            runbook: docs/alerts.md#balsafileproblem
+            runbook: docs/operating/alerts.md#balsafileproblem
 
         # The kubelet takes up to two minutes to update a pod.
         - alert: BalsaFilesDiffer
@@ -219,7 +219,7 @@ spec:
           annotations:
             summary: The files of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} differ from the majority's
             description: Its modules, limits or access rules have no effect.
-            runbook: docs/alerts.md#balsafilesdiffer
+            runbook: docs/operating/alerts.md#balsafilesdiffer
 
         - alert: BalsaOpen
           expr: max by (namespace) (balsa_access_open) == 1
@@ -229,7 +229,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} has no access rules
             description: Anyone who can reach its client port may call all modules.
-            runbook: docs/alerts.md#balsaopen
+            runbook: docs/operating/alerts.md#balsaopen
 
         - alert: BalsaIssuerFailing
           expr: balsa_issuer_failing == 1
@@ -239,7 +239,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} cannot get the keys of {{ $labels.issuer }}
             description: New keys are not known, and the last ones expire. balsa status shows why, and when.
-            runbook: docs/alerts.md#balsaissuerfailing
+            runbook: docs/operating/alerts.md#balsaissuerfailing
 
         - alert: BalsaModuleRefused
           expr: max by (namespace, module, by) (balsa_module_refused) == 1
@@ -249,7 +249,7 @@ spec:
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} was refused
             description: The files name it, but {{ $labels.by }} refused it. The active module stays. balsa status shows why.
-            runbook: docs/alerts.md#balsamodulerefused
+            runbook: docs/operating/alerts.md#balsamodulerefused
 
         # The hash of the built-in module is `embedded`, which never equals that of the active one.
         - alert: BalsaModuleNotActive
@@ -262,7 +262,7 @@ spec:
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} is not the desired one
             description: The files of node {{ $labels.pod }} have {{ $labels.hash }}, and may differ from the majority's.
-            runbook: docs/alerts.md#balsamodulenotactive
+            runbook: docs/operating/alerts.md#balsamodulenotactive
 
         - alert: BalsaModuleStalled
           expr: max by (namespace, module, task) (balsa_module_stalled) > 0
@@ -272,7 +272,7 @@ spec:
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} has stalled
             description: A task of the kind {{ $labels.task }} keeps failing, or is overdue. balsa module list shows why.
-            runbook: docs/alerts.md#balsamodulestalled
+            runbook: docs/operating/alerts.md#balsamodulestalled
 
         - alert: BalsaEffectsLate
           expr: |-
@@ -284,7 +284,7 @@ spec:
           annotations:
             summary: Effects of Balsa in {{ $labels.namespace }} wait for target {{ $labels.target }}
             description: One has had no answer for more than five minutes. balsa effects list shows why.
-            runbook: docs/alerts.md#balsaeffectslate
+            runbook: docs/operating/alerts.md#balsaeffectslate
 
         - alert: BalsaEffectsHeld
           expr: max by (namespace, target) (balsa_effects{state="held"}) > 0
@@ -294,7 +294,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} holds answers of target {{ $labels.target }}
             description: Their handlers cannot run. balsa effects list shows why.
-            runbook: docs/alerts.md#balsaeffectsheld
+            runbook: docs/operating/alerts.md#balsaeffectsheld
 
         - alert: BalsaEffectsFailed
           expr: max by (namespace, target, state) (balsa_effects{state=~"failed|unknown"}) > 0
@@ -304,7 +304,7 @@ spec:
           annotations:
             summary: Effects of Balsa in {{ $labels.namespace }} for target {{ $labels.target }} have failed
             description: They stay until an operator retries or drops them. balsa effects list --state {{ $labels.state }} shows why.
-            runbook: docs/alerts.md#balsaeffectsfailed
+            runbook: docs/operating/alerts.md#balsaeffectsfailed
 
         - alert: BalsaEffectsPaused
           expr: max by (namespace) (balsa_effects_paused) == 1
@@ -314,7 +314,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} sends no effects
             description: An operator, a restore or a recovery has paused them, until balsa effects resume.
-            runbook: docs/alerts.md#balsaeffectspaused
+            runbook: docs/operating/alerts.md#balsaeffectspaused
 
         - alert: BalsaOutboxFull
           expr: max by (namespace, target) (balsa_effects_fill_ratio) > 0.8
@@ -324,7 +324,7 @@ spec:
           annotations:
             summary: The outbox of Balsa in {{ $labels.namespace }} for target {{ $labels.target }} is nearly full
             description: When it is full, commands that send to this target are refused.
-            runbook: docs/alerts.md#balsaoutboxfull
+            runbook: docs/operating/alerts.md#balsaoutboxfull
 
         - alert: BalsaClockOff
           expr: balsa_clock_off == 1 or abs(balsa_clock_offset_seconds) > 2
@@ -334,7 +334,7 @@ spec:
           annotations:
             summary: The clock of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is wrong
             description: It differs from the other nodes' clocks. Above five seconds, the node leads only if no other can.
-            runbook: docs/alerts.md#balsaclockoff
+            runbook: docs/operating/alerts.md#balsaclockoff
 
         # Each election counts twice: the old leader is lost, the new one is known.
         - alert: BalsaElections
@@ -344,7 +344,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} often changes its leader
             description: There were four or more elections in half an hour. Commands wait during each.
-            runbook: docs/alerts.md#balsaelections
+            runbook: docs/operating/alerts.md#balsaelections
 
         - alert: BalsaOverloaded
           expr: balsa_pending / balsa_pending_limit > 0.8
@@ -354,7 +354,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has too many pending {{ $labels.queue }}
             description: "{{ $value | humanizePercentage }} of the limit is in use. At the limit, calls wait or are refused."
-            runbook: docs/alerts.md#balsaoverloaded
+            runbook: docs/operating/alerts.md#balsaoverloaded
 
         # Without the codes that modules return.
         - alert: BalsaCallsFail
@@ -369,7 +369,7 @@ spec:
           annotations:
             summary: "{{ $value | humanizePercentage }} of the commands of Balsa in {{ $labels.namespace }} fail"
             description: These are errors of the nodes and traps of modules. balsa_commands_total shows method and code.
-            runbook: docs/alerts.md#balsacallsfail
+            runbook: docs/operating/alerts.md#balsacallsfail
 
         - alert: BalsaKeysFull
           expr: max by (namespace) (balsa_sessions / balsa_sessions_limit) > 0.8
@@ -379,7 +379,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} has nearly reached its limit of idempotency keys
             description: "{{ $value | humanizePercentage }} of the limit is in use. Commands with keys are slower, or are refused."
-            runbook: docs/alerts.md#balsakeysfull
+            runbook: docs/operating/alerts.md#balsakeysfull
 
         # cert-manager renews certificates earlier. For certificates that are valid for less than
         # two months, use a shorter time.
@@ -391,7 +391,7 @@ spec:
           annotations:
             summary: Certificate of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} expires soon
             description: "Time left: {{ $value | humanizeDuration }}. Then other nodes and clients refuse to connect."
-            runbook: docs/alerts.md#balsacertificateexpires
+            runbook: docs/operating/alerts.md#balsacertificateexpires
 
         # The metrics are those of kube-state-metrics. Without any successful backup, the age of the
         # CronJob counts.
@@ -405,7 +405,7 @@ spec:
           annotations:
             summary: Balsa in {{ $labels.namespace }} has had no backup for {{ $value | humanizeDuration }}
             description: The CronJob balsa-backup has not succeeded for more than two days.
-            runbook: docs/alerts.md#balsabackupold
+            runbook: docs/operating/alerts.md#balsabackupold
 
         - alert: BalsaPanics
           expr: increase(balsa_panics_total[1h]) > 0
@@ -414,7 +414,7 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has met a bug
             description: A panic has ended a call or a connection. The node's log has the details.
-            runbook: docs/alerts.md#balsapanics
+            runbook: docs/operating/alerts.md#balsapanics
 
         - alert: BalsaRestarts
           expr: changes(process_start_time_seconds{job="balsa-headless"}[30m]) > 2
@@ -423,4 +423,4 @@ spec:
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} restarts repeatedly
             description: It restarted more than twice in half an hour. The last lines of its log before each start show why.
-            runbook: docs/alerts.md#balsarestarts
+            runbook: docs/operating/alerts.md#balsarestarts

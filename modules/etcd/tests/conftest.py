@@ -1,4 +1,4 @@
-"""Fixtures. docs/testing.md describes these tests."""
+"""Fixtures. docs/internals/testing.md describes these tests."""
 
 import contextlib
 import json

@@ -97,8 +97,8 @@ pub enum Error {
     #[error(
         "{} is damaged: {why}. Restore this file from a copy of this volume. If there is none \
          and the other members are a majority, empty the data directory and start the node, which \
-         joins again (docs/recovery.md, A lost node). Otherwise move the directory elsewhere, \
-         and restore a backup", .path.display()
+         joins again (docs/operating/recovery.md, A lost node). Otherwise move the directory \
+         elsewhere, and restore a backup", .path.display()
     )]
     Damaged {
         /// The file.
@@ -109,7 +109,8 @@ pub enum Error {
     /// It was written by a version with other formats.
     #[error(
         "the data directory {} was written by a version of balsa with other formats. Make a backup \
-         with that version, and restore it with this one (docs/recovery.md, Restoring a backup)",
+         with that version, and restore it with this one \
+         (docs/operating/recovery.md, Restoring a backup)",
         .0.display()
     )]
     OtherFormats(PathBuf),
@@ -117,8 +118,8 @@ pub enum Error {
     #[error(
         "the data directory {} belongs to a cluster, and its log (log/) is missing. Restore the \
          log. If it is lost and the other members are a majority, empty the data directory and \
-         start the node, which joins again (docs/recovery.md, A lost node). Otherwise move the \
-         directory elsewhere, and restore a backup", .0.display()
+         start the node, which joins again (docs/operating/recovery.md, A lost node). Otherwise \
+         move the directory elsewhere, and restore a backup", .0.display()
     )]
     LostLog(PathBuf),
     /// A restore was interrupted.

@@ -5,7 +5,7 @@
 //! release of one `APPLY_VERSION`.
 //!
 //! Those that bound memory add up to less than the 512 MiB of a pod in `k8s/base`; the sum is in
-//! `docs/limits.md`.
+//! `docs/reference/limits.md`.
 
 use crate::command;
 

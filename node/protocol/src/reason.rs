@@ -1,6 +1,6 @@
 //! Why a call failed, for programs: `google.rpc.ErrorInfo` with the domain [`DOMAIN`].
 //!
-//! `docs/errors.md` is the list for users.
+//! `docs/reference/errors.md` is the list for users.
 
 use tonic::Code;
 
@@ -39,7 +39,7 @@ macro_rules! reasons {
         }
 
         impl Reason {
-            /// All of them, in the order of `docs/errors.md`.
+            /// All of them, in the order of `docs/reference/errors.md`.
             pub const ALL: [Self; [$($name,)*].len()] = [$(Self::$reason,)*];
 
             const fn row(self) -> (&'static str, Code, Retry) {

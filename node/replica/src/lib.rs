@@ -88,9 +88,9 @@ impl std::fmt::Debug for Replica {
 }
 
 /// Timeout for closing, after the node has stopped serving. In total, a stop takes less than 30 s
-/// (docs/operations.md): 7 s for load balancers, 5 s for calls, 5 s for commands forwarded by other
-/// nodes, 2 s for the last spans, and a few for leadership. Closing only makes the next start
-/// faster.
+/// (docs/operating/operations.md): 7 s for load balancers, 5 s for calls, 5 s for commands
+/// forwarded by other nodes, 2 s for the last spans, and a few for leadership. Closing only makes
+/// the next start faster.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a damaged leader tries to hand over. An election takes about as long.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);

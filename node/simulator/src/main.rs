@@ -1,5 +1,5 @@
-//! A whole cluster and its clients in one process, from one seed. `docs/simulator.md` is its
-//! manual.
+//! A whole cluster and its clients in one process, from one seed. `docs/internals/simulator.md` is
+//! its manual.
 //!
 //! Unchanged nodes run on a simulated [`kernel`]. A seed chooses the [`scenario`], the [`faults`],
 //! and the order of all threads and packets. [`clients`] call a [`module`] and check their

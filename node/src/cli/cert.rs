@@ -19,7 +19,7 @@ use super::output::time;
 use super::{Error, Exit, Terminal, file_error};
 
 /// Names in each node's certificate: those for clients on the same machine, and `balsa`, which
-/// clients with a list of addresses expect (docs/clients.md).
+/// clients with a list of addresses expect (docs/modules/clients.md).
 const NAMES: [&str; 4] = ["127.0.0.1", "::1", "balsa", "localhost"];
 
 #[derive(Debug, clap::Subcommand)]

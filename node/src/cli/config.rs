@@ -129,7 +129,8 @@ pub(super) fn load_to_run(
 /// A file that can be loaded again, with comments.
 fn show(config: &Config) -> String {
     let mut text = String::from(
-        "# Each key with what set it and when a change takes effect (docs/configuration.md).\n",
+        "# Each key with what set it and when a change takes effect\n\
+         # (docs/reference/configuration.md).\n",
     );
     for (section, keys) in &config.settings.values {
         let (title, tables) = match keys {
@@ -176,7 +177,8 @@ mod tests {
         assert_eq!(first.settings.values, second.settings.values);
         assert!(!second.sets_idempotency_keys());
         insta::assert_snapshot!(shown, @r#"
-        # Each key with what set it and when a change takes effect (docs/configuration.md).
+        # Each key with what set it and when a change takes effect
+        # (docs/reference/configuration.md).
 
         [cluster]
         name = "balsa"                                    # default; bootstrap

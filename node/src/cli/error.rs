@@ -174,7 +174,7 @@ pub(super) enum Error {
     NotListed { config: PathBuf, section: String },
     #[error(
         "no module {name} is installed in {}; pass a file, such as ./{name}.wasm. Balsa's own \
-         come with its packages, or from `make modules` in a checkout: see docs/modules.md",
+         come with its packages, or from `make modules` in a checkout: see docs/modules/modules.md",
         .dir.display()
     )]
     NotInstalled { name: String, dir: PathBuf },

@@ -236,7 +236,8 @@ fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal) -
     };
     terminal.format = global.output;
     // One thread for the network and Raft: with a second, work stealing costs more than it brings
-    // (docs/performance.md). It is this one: nodes of `up` die with the thread that started them.
+    // (docs/reference/performance.md). It is this one: nodes of `up` die with the thread that
+    // started them.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -1,6 +1,6 @@
 
-# A test appends this file to the client in docs/clients.md. It puts values until its input ends,
-# and 20 more. Each value must be put exactly once, although nodes restart.
+# A test appends this file to the client in docs/modules/clients.md. It puts values until its input
+# ends, and 20 more. Each value must be put exactly once, although nodes restart.
 import sys
 import threading
 import uuid

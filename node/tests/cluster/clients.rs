@@ -13,7 +13,7 @@ use crate::python::python;
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients");
 const PROTO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../kvstore-wasm/proto");
 
-/// The clients are the text of `docs/clients.md`.
+/// The clients are the text of `docs/modules/clients.md`.
 #[tokio::test]
 async fn python_and_node_clients_retry_when_the_leader_is_killed() {
     let Some(python) = python().await else { return };
@@ -90,7 +90,7 @@ async fn ends_well(mut client: Child) {
     assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
 }
 
-/// `docs/clients.md`, with the addresses of a cluster, and a directory for its programs.
+/// `docs/modules/clients.md`, with the addresses of a cluster, and a directory for its programs.
 struct Page<'a> {
     text: String,
     dir: &'a Path,
@@ -99,7 +99,8 @@ struct Page<'a> {
 impl<'a> Page<'a> {
     fn for_cluster(cluster: &'a Cluster) -> Self {
         let text =
-            fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/clients.md")).unwrap();
+            fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/modules/clients.md"))
+                .unwrap();
         let text =
             text.replace("127.0.0.1:6000,127.0.0.1:6100,127.0.0.1:6200", &cluster.endpoints());
         let page = Self { text, dir: cluster.dir() };

@@ -265,7 +265,7 @@ async fn ask(client: Client, stop: Arc<AtomicBool>) -> Tally {
     tally
 }
 
-/// Reads streams. Restarts one whose node stops, as docs/errors.md recommends.
+/// Reads streams. Restarts one whose node stops, as docs/reference/errors.md recommends.
 async fn listen(client: Client, stop: Arc<AtomicBool>) -> Tally {
     let (mut tally, mut begun) = (Tally::default(), Instant::now());
     while !stop.load(Ordering::Relaxed) {

@@ -183,12 +183,13 @@ async fn metrics_show_a_node_that_was_not_admitted() {
 async fn documents_and_rules_name_what_is_there(leader: &Node) {
     let (told, families, documented) = (text(leader).await, families(leader).await, documented());
     for (name, family) in &families {
-        let known =
-            documented.get(name).unwrap_or_else(|| panic!("{name} is not in docs/metrics.md"));
+        let known = documented
+            .get(name)
+            .unwrap_or_else(|| panic!("{name} is not in docs/reference/metrics.md"));
         assert_eq!(
             (&family.kind, family.labels()),
             (&known.kind, known.labels.clone()),
-            "{name} in docs/metrics.md"
+            "{name} in docs/reference/metrics.md"
         );
     }
     // Families without series are left out: here nodes have no certificates or issuers, no module was refused,
@@ -213,7 +214,7 @@ async fn documents_and_rules_name_what_is_there(leader: &Node) {
         "balsa_module_state_bytes",
         "balsa_module_work_rows",
     ];
-    assert_eq!(absent, expected, "they are in docs/metrics.md");
+    assert_eq!(absent, expected, "they are in docs/reference/metrics.md");
     let samples: BTreeMap<_, _> = documented
         .iter()
         .flat_map(|(name, Documented { kind, labels })| {
@@ -264,7 +265,7 @@ async fn strictly_parsed(text: &str) {
     assert_eq!(said.trim().parse::<usize>().unwrap(), exposition::read(text).len());
 }
 
-/// A row of the table in `docs/metrics.md`.
+/// A row of the table in `docs/reference/metrics.md`.
 struct Documented {
     kind: String,
     labels: BTreeSet<String>,
@@ -272,7 +273,7 @@ struct Documented {
 
 /// All of them, by the families' names.
 fn documented() -> BTreeMap<String, Documented> {
-    let text = fs::read_to_string(root().join("docs/metrics.md")).unwrap();
+    let text = fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `"));
     let row = |row: &str| {
         let mut cells = row.split('|').map(str::trim);

@@ -1,11 +1,15 @@
-//! The examples of calls and effects in `docs/module-reference.md`, in a new project.
+//! The examples of calls and effects in `docs/modules/`, in a new project.
 
 use std::fs;
 
 use crate::authors::{cargo, new_project};
 use crate::harness::{balsa, turn};
 
-const REFERENCE: &str = include_str!("../../../docs/module-reference.md");
+const REFERENCE: &str = concat!(
+    include_str!("../../../docs/modules/calls.md"),
+    include_str!("../../../docs/modules/effects.md"),
+    include_str!("../../../docs/modules/testing.md"),
+);
 
 /// The first block in this language below a heading.
 fn example(heading: &str, language: &str) -> &'static str {

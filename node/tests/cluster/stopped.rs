@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::{Cluster, Setup, until};
 
-/// What docs/operations.md says, with the usual time for load balancers.
+/// What docs/operating/operations.md says, with the usual time for load balancers.
 const END: Duration = Duration::from_secs(30);
 
 /// The longest drain wait, to distinguish a node that waits for load balancers from one that does

@@ -310,7 +310,7 @@ fn number(text: &[u8]) -> u64 {
     std::str::from_utf8(text).unwrap().parse().unwrap()
 }
 
-/// What an error says about its command, according to docs/errors.md.
+/// What an error says about its command, according to docs/reference/errors.md.
 fn outcome(status: &Status) -> Outcome {
     let Some(info) = status.get_details_error_info() else { return Outcome::Unknown };
     match info.metadata["retry"].as_str() {

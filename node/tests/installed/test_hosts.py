@@ -7,7 +7,7 @@ import pytest
 from conftest import build_module, make_package
 from shell import commands, run, until
 
-INSTALL = commands("docs/install.md")
+INSTALL = commands("docs/start/install.md")
 ADD = """balsa call Basket/Add '{"name": "apples", "amount": 2}'"""
 # The container has its own cgroups, which systemd must be able to write.
 BOOT = """
@@ -156,7 +156,7 @@ def test_the_page_for_three_hosts_works(host, boot, binary, basket, tmp_path):
         node.sh(f"mkdir .ssh; echo '{key}' >.ssh/authorized_keys")
         host.sh(f"ssh -o StrictHostKeyChecking=accept-new {node.name} true")
 
-    page = commands("docs/hosts.md")
+    page = commands("docs/operating/hosts.md")
     upgrade = page.pop("Upgrade")
     print(host.sh("".join(page.values()) + "declare -p hosts ${!BALSA_@} >session"))
 

@@ -31,7 +31,8 @@
   */}}
   {{- if gt $size (mul 280 1024) }}
     {{- fail (cat "modules, config and files have" (div (add $size 1023) 1024) "KiB, but a release"
-      "holds 280 KiB; compress modules with `zstd -19`, or see docs/helm.md#large-modules") }}
+      "holds 280 KiB; compress modules with `zstd -19`, or see"
+      "docs/operating/helm.md#large-modules") }}
   {{- end }}
   {{- toJson $modules }}
 {{- end }}

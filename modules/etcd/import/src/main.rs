@@ -1,4 +1,4 @@
-//! `balsa-etcd-import`: copies a running etcd into the module `etcd` (docs/etcd.md).
+//! `balsa-etcd-import`: copies a running etcd into the module `etcd` (docs/operating/etcd.md).
 
 mod connection;
 mod copy;

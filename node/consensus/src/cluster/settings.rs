@@ -46,8 +46,8 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // links. Otherwise the followers that it still reaches would vote for nobody else.
         quorum_loss_probe_interval: Some(3 * config.raft.election_timeout_max_ms)
             .filter(|_| !FailPoint::NoStepDown.is_on()),
-        // Putting back an old copy of a volume is forbidden (docs/recovery.md). A leader that
-        // meets one must not panic over it.
+        // Putting back an old copy of a volume is forbidden (docs/operating/recovery.md). A leader
+        // that meets one must not panic over it.
         allow_log_reversion: Some(true),
         // A restarted leader that leads on in its old term may answer reads from before its
         // restart.

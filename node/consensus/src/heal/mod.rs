@@ -44,7 +44,8 @@ const CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A damaged state that the node cannot replace by itself.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{damage}. {}This node cannot heal itself: {obstacle} (docs/recovery.md, A damaged state)",
+    "{damage}. {}This node cannot heal itself: {obstacle} \
+     (docs/operating/recovery.md, A damaged state)",
     .rebuild.as_deref().map(rebuild_in_words).unwrap_or_default()
 )]
 pub struct Unhealed {

@@ -14,7 +14,7 @@ pub enum Error {
     /// have been acknowledged.
     #[error(
         "{} is damaged at byte {offset}: {damage}. Acknowledged entries may be lost, so this node \
-         does not start; docs/recovery.md says what can be done", file.display()
+         does not start; docs/operating/recovery.md says what can be done", file.display()
     )]
     Damaged {
         /// The segment.

@@ -1,7 +1,7 @@
 //! The Raft log on disk: append-only segments.
 //!
 //! An acknowledged entry or vote survives any crash, or the node refuses to start.
-//! `docs/formats.md` documents the files.
+//! `docs/internals/formats.md` documents the files.
 //!
 //! # How it works
 //!

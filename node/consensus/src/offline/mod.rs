@@ -62,7 +62,9 @@ pub enum Error {
     #[error("the state cannot be used: {0}")]
     State(#[from] HostFault),
     /// The state is damaged.
-    #[error("{0}. Use another node, or restore a backup (docs/recovery.md, A damaged state)")]
+    #[error(
+        "{0}. Use another node, or restore a backup (docs/operating/recovery.md, A damaged state)"
+    )]
     Damaged(String),
     /// The log.
     #[error("the log cannot be used: {0}")]

@@ -14,7 +14,7 @@ use crate::wasm::HostFault;
 pub(super) fn corrupt(what: impl Display) -> HostFault {
     HostFault(format!(
         "the state is damaged: {what}; this volume is lost: empty it and start the node, which \
-         joins anew (docs/recovery.md, A lost node)"
+         joins anew (docs/operating/recovery.md, A lost node)"
     ))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! It replaces only the compiler's work: a module is still checked, instrumented, given its image
 //! (`image.rs`) and started once. A file that is missing or damaged means compiling again, so
-//! nothing is synced, and no error leaves this file. docs/formats.md has the format.
+//! nothing is synced, and no error leaves this file. docs/internals/formats.md has the format.
 
 use std::fs::{self, File};
 use std::hash::{Hash, Hasher};

@@ -87,8 +87,8 @@ impl Fencing {
         let why = format!(
             "its state differs from the majority's: first seen at index {first} (at {index} its \
              digest is {own}, the majority's {majority}); it serves nothing any more, and its \
-             volume is lost: once it is emptied, the node joins anew (docs/recovery.md, A lost \
-             node)"
+             volume is lost: once it is emptied, the node joins anew \
+             (docs/operating/recovery.md, A lost node)"
         );
         tracing::error!("this node fences itself: {why}");
         self.lifecycle.fence(why.clone());

@@ -72,7 +72,7 @@ impl Rivals {
         let why = format!(
             "{name} at {addr} is a member of cluster {theirs}, and this node of cluster {own}: \
              keep one of them, and start the nodes of the other with empty data directories \
-             (docs/recovery.md, Two clusters)"
+             (docs/operating/recovery.md, Two clusters)"
         );
         let prevails = rival.voters > 0 && rival.voters as usize >= cluster.voters().len();
         Some(Rival { why, prevails })

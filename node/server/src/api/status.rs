@@ -2,8 +2,8 @@
 //!
 //! Client libraries may retry the **code** UNAVAILABLE, so it means that the call was not applied.
 //! Programs use the **reason**: a `google.rpc.ErrorInfo` with the domain `balsa`, a [`Reason`], and
-//! in its metadata whether a retry is safe. `docs/errors.md` lists the reasons; a test compares
-//! them.
+//! in its metadata whether a retry is safe. `docs/reference/errors.md` lists the reasons; a test
+//! compares them.
 //!
 //! A module's own statuses pass through unchanged. Violations of the gRPC protocol itself (a
 //! compressed message, a truncated body) have a code and a message, and no reason.
@@ -371,7 +371,7 @@ mod tests {
 
     /// The rows of the table in the documentation that comes after a heading, cell by cell.
     fn documented_below<const N: usize>(heading: &str) -> Vec<[String; N]> {
-        let below = include_str!("../../../../docs/errors.md")
+        let below = include_str!("../../../../docs/reference/errors.md")
             .split_once(heading)
             .expect("the heading is there")
             .1;

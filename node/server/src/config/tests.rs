@@ -322,7 +322,7 @@ fn changes_that_need_a_restart_are_listed() {
 #[test]
 fn the_reference_has_every_key_with_its_range() {
     testing::assert_generated(
-        "configuration.md",
+        "reference/configuration.md",
         "node/server/src/config/defaults.toml",
         &format!("```toml\n{DEFAULTS}```\n"),
     );
@@ -361,7 +361,7 @@ fn the_reference_has_every_key_with_its_range() {
 fn the_examples_of_the_documents_and_the_shipped_files_are_accepted() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
-    let text = read("docs/configuration.md");
+    let text = read("docs/reference/configuration.md");
     for example in text.split("```toml\n").skip(1) {
         load(example.split("```").next().unwrap());
     }

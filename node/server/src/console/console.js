@@ -1,4 +1,5 @@
-// The console, as docs/console.md describes it. Nothing is built: browsers get this file as it is.
+// The console, as docs/operating/console.md describes it. Nothing is built: browsers get this file
+// as it is.
 //
 // `page` is the state. `draw` renders the open page from it, and `morph` applies the differences to
 // the document. Data from the cluster is inserted as text, never as HTML.
@@ -163,7 +164,7 @@ function escaped(bytes) {
 
 /**
  * Why a call failed: its code, such as `not_found`, its reason, such as `NO_LEADER`, and whether it
- * can be tried again (docs/errors.md).
+ * can be tried again (docs/reference/errors.md).
  */
 class Failure extends Error {
   constructor({ code, message, details = [] }) {
@@ -528,7 +529,7 @@ function crc32c(bytes) {
   return ~crc >>> 0;
 }
 
-/** The header of a backup file; the state follows it (docs/formats.md). */
+/** The header of a backup file; the state follows it (docs/internals/formats.md). */
 function backupHeader() {
   const [cluster, version] = [page.status.clusterId, ownStatus().version].map(encode);
   const made = [2 << 3, ...varint(Date.now())];

@@ -1,4 +1,4 @@
-//! The static files of the web console on the client port (`docs/console.md`).
+//! The static files of the web console on the client port (`docs/operating/console.md`).
 
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, REFERRER_POLICY,

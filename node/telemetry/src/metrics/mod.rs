@@ -2,8 +2,8 @@
 //!
 //! Names end in a base unit (seconds, bytes), and counters in `_total`. Labels have few values:
 //! methods of active modules, members, gRPC codes and fixed words, never client input. Calls are
-//! counted in [`crate::measure`]; gauges are read on each scrape. `docs/metrics.md` is generated
-//! from what is registered here.
+//! counted in [`crate::measure`]; gauges are read on each scrape. `docs/reference/metrics.md` is
+//! generated from what is registered here.
 
 mod calls;
 mod process;

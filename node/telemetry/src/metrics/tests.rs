@@ -132,15 +132,19 @@ fn only_methods_of_active_modules_have_series() {
 }
 
 /// `BALSA_UPDATE_DOCS=1 cargo test -p balsa-telemetry the_list_of_metrics` generates
-/// `docs/metrics.md`.
+/// `docs/reference/metrics.md`.
 #[test]
 fn the_list_of_metrics_is_current() {
-    testing::assert_generated("metrics.md", "node/telemetry/src/metrics/mod.rs", &table());
+    testing::assert_generated(
+        "reference/metrics.md",
+        "node/telemetry/src/metrics/mod.rs",
+        &table(),
+    );
 }
 
 #[test]
 fn all_roles_are_documented() {
-    let document = include_str!("../../../../docs/metrics.md");
+    let document = include_str!("../../../../docs/reference/metrics.md");
     let (_, words) = document.split_once("`role`:").expect("the labels are documented");
     let (words, _) = words.split_once('.').expect("it is a sentence");
     let quoted: Vec<_> = words.split('`').skip(1).step_by(2).collect();

@@ -74,7 +74,7 @@ impl Ca {
     /// A new certificate for the nodes of `cluster`.
     pub(crate) fn node(&self, cluster: &str) -> ClientTls {
         let dir = self.dir.join(format!("{cluster}-{:08x}", rand::random::<u32>()));
-        // Some clients expect `balsa` of a list of addresses (docs/clients.md, TLS).
+        // Some clients expect `balsa` of a list of addresses (docs/modules/clients.md, TLS).
         let names = ["127.0.0.1".to_owned(), "balsa".to_owned()];
         self.authority.issue_node(&dir, cluster, &names).unwrap();
         self.files(&dir, "tls")

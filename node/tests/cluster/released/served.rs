@@ -112,8 +112,8 @@ async fn no_http_route_is_gone() {
     }
 }
 
-/// Each metric in `docs/metrics.md` with its type and labels. Another test generates that table
-/// from the code, so it also has the metrics for which a healthy node has no series.
+/// Each metric in `docs/reference/metrics.md` with its type and labels. Another test generates that
+/// table from the code, so it also has the metrics for which a healthy node has no series.
 fn documented(document: &str) -> Surface {
     let mut surface = Surface::new();
     for row in document.lines().filter(|line| line.starts_with("| `")) {
@@ -150,7 +150,8 @@ async fn no_metric_is_gone() {
     })
     .await;
     released.extend(documented(&release.text("docs/metrics.md")));
-    present.extend(documented(&fs::read_to_string(root().join("docs/metrics.md")).unwrap()));
+    present
+        .extend(documented(&fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap()));
     for example in ["balsa_commands_total{code}", "gauge balsa_peer_reachable{peer}"] {
         assert_none_is_gone(&released, &present, example);
     }

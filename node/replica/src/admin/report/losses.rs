@@ -47,7 +47,7 @@ impl Report {
             format!(
                 "this cluster began with empty data directories {} min ago. If you expected \
                  earlier data, check the volumes; if they are lost, use `balsa restore FILE` \
-                 (docs/recovery.md, Restoring a backup)",
+                 (docs/operating/recovery.md, Restoring a backup)",
                 age.as_secs() / 60
             )
         })
@@ -59,7 +59,8 @@ impl Report {
             Some(_) => "",
             None => {
                 ". Start all nodes. If this is not a new cluster, check the volumes first; only if \
-                 all are lost, use `balsa restore FILE` (docs/recovery.md, Restoring a backup)"
+                 all are lost, use `balsa restore FILE` \
+                 (docs/operating/recovery.md, Restoring a backup)"
             }
         };
         Some(format!("{name} has no data, and is not a member yet: {why}{advice}"))
@@ -111,7 +112,8 @@ impl Voters<'_> {
         if has_majority && let Some(first) = silent.first() {
             advice.push(format!(
                 "{count}. Start {} (`balsa serve --name {first}`), or repair the network. If a \
-                 disk is lost, start its node with an empty one (docs/recovery.md, A lost node)",
+                 disk is lost, start its node with an empty one \
+                 (docs/operating/recovery.md, A lost node)",
                 silent.join(", ")
             ));
         } else if !has_majority && !is_led {
@@ -143,7 +145,7 @@ impl Voters<'_> {
         Some(format!(
             "only if the data of {} of the {all} voters is lost for good: save what is left with \
              `balsa backup --stale FILE`, then {survivor}. This can lose acknowledged commands \
-             (docs/recovery.md, A permanently lost majority)",
+             (docs/operating/recovery.md, A permanently lost majority)",
             all.div_ceil(2)
         ))
     }
