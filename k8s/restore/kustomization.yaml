@@ -1,5 +1,5 @@
 # Restores a backup to the volume of balsa-0, for a new cluster: kubectl apply -k k8s/restore
-# docs/operating/recovery.md ("Restoring a backup") describes the other steps.
+# docs/operating/backups.md ("Restoring a backup") describes the other steps.
 #
 # The claim and the image must be those of the StatefulSet. This is for k8s/base; for
 # k8s/overlays/production use:

@@ -114,6 +114,20 @@ def test_alerts_md_describes_all_alerts_in_order():
     assert re.findall(r"^## (Balsa\w+)$", text, re.MULTILINE) == list(ALERTS)
 
 
+@pytest.mark.parametrize("release", ["dc83a70", "0670b9a", "c2421df8"])
+def test_the_runbook_links_of_released_alerts_lead_on(release):
+    rules = f"{release}:k8s/overlays/monitoring/prometheusrule.yaml"
+    shown = subprocess.run(["git", "show", rules], cwd=ROOT, capture_output=True, text=True)
+    if shown.returncode:
+        pytest.skip(f"git does not have the released commit {release}")
+    links = re.findall(r"runbook: (\S+)#(\w+)", shown.stdout)
+    assert links
+    for page, anchor in links:
+        section = (ROOT / page).read_text().lower().partition(f"## {anchor}\n")[2]
+        assert f"(operating/alerts.md#{anchor})" in section
+        assert anchor in map(str.lower, ALERTS)
+
+
 def test_the_queries_of_the_dashboard_are_valid(write):
     panels = DASHBOARD["panels"]
     queries = [target["expr"] for panel in panels for target in panel.get("targets", [])]
