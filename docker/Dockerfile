@@ -76,7 +76,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     && install -D "$built/balsa" /image/balsa \
     && install -D "$built/balsa-etcd-import" /image/balsa-etcd-import \
     && install -d /image/modules \
-    && cp "$built/etcd.wasm" /image/modules/ \
+    && cp "$built"/*.wasm /image/modules/ \
     && install -d /image/data
 
 FROM server-base AS server

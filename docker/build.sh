@@ -4,7 +4,7 @@
 #
 #   --tag TAG             [default: the version in Cargo.toml]
 #   --binary FILE         use this binary of `make release`, instead of compiling in Docker, with
-#                         etcd.wasm and balsa-etcd-import from its directory
+#                         the modules and balsa-etcd-import from its directory
 #   --base IMAGE          base of the client: any image with /bin/sh and sleep [default: Alpine]
 #
 # DOCKER names another command than docker.
@@ -82,7 +82,7 @@ else
             echo "warning: $2 is left out, because it is not in $beside" >&2
         fi
     }
-    add 644 etcd.wasm modules/
+    for name in etcd ledger lock queue; do add 644 $name.wasm modules/; done
     add 755 balsa-etcd-import ./
     build server-from-binary balsa "$context"
     build client-from-binary balsa-client "$context"
