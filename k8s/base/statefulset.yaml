@@ -142,6 +142,9 @@ spec:
             - name: targets
               mountPath: /etc/balsa-targets
               readOnly: true
+            - name: modules-d
+              mountPath: /etc/balsa/modules.d
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -159,6 +162,19 @@ spec:
             secretName: balsa-targets
             optional: true
             defaultMode: 0440
+        # More modules. These ConfigMaps can be created later, without a restart. If two have the
+        # same file, that with the lower number counts.
+        - name: modules-d
+          projected:
+            sources:
+              - configMap: {name: balsa-modules-8, optional: true}
+              - configMap: {name: balsa-modules-7, optional: true}
+              - configMap: {name: balsa-modules-6, optional: true}
+              - configMap: {name: balsa-modules-5, optional: true}
+              - configMap: {name: balsa-modules-4, optional: true}
+              - configMap: {name: balsa-modules-3, optional: true}
+              - configMap: {name: balsa-modules-2, optional: true}
+              - configMap: {name: balsa-modules-1, optional: true}
   # The volumes remain when pods or the StatefulSet are deleted.
   volumeClaimTemplates:
     - metadata:

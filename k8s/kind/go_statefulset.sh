@@ -19,7 +19,7 @@ check_overlay
 
 delete statefulset/balsa
 say "applying $overlay"
-kube apply --kustomize "$overlay" ||
+apply "$overlay" ||
     fail "the servers are deleted, but their volumes are not; correct $overlay and try again"
 say "waiting until all servers are ready"
 kube rollout status statefulset/balsa --timeout="${timeout}s" || {

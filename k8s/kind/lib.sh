@@ -116,10 +116,19 @@ read_overlay() {
     manifests=$($KUBECTL kustomize "$overlay") || fail "$overlay is not a valid overlay"
 }
 
+# apply DIRECTORY [OPTIONS]: on the server's side if an object is too large for the annotation in
+# which kubectl keeps a copy of it.
+apply() {
+    case $(kube apply --dry-run=server --kustomize "$@" 2>&1) in
+        *'annotations: Too long'*) kube apply --server-side --force-conflicts --kustomize "$@" ;;
+        *) kube apply --kustomize "$@" ;;
+    esac
+}
+
 # Stops the script if Kubernetes would reject the overlay, before anything is deleted. Options limit
 # what is checked.
 check_overlay() {
-    reason=$(kube apply --dry-run=server --kustomize "$overlay" "$@" 2>&1 >/dev/null) && return
+    reason=$(apply "$overlay" --dry-run=server "$@" 2>&1 >/dev/null) && return
     case $reason in
         # These changes are possible once the object is deleted.
         *'updates to statefulset spec'* | *'field is immutable'*) ;;
@@ -137,7 +146,7 @@ check_replicas() {
         /^  replicas: / && kind == "StatefulSet" { print $2 }')
     [ -n "$fewer" ] || [ "${running:-0}" -le "${desired:-1}" ] ||
         fail "there are $running servers, but $overlay has $desired. Change its replicas," \
-            "remove members first (k8s/README.md#scale), or pass --fewer"
+            "remove members first (docs/operating/kubernetes.md#scale), or pass --fewer"
 }
 
 # delete OBJECT [OPTIONS]: deletes it, and waits until its pods are gone.

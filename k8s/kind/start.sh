@@ -1,17 +1,18 @@
 #!/bin/sh
-# start.sh [--binary FILE] [--fewer]: creates a kind cluster and a registry if there are none,
-# builds and pushes the images, deploys, and shows the client's check of the cluster.
+# start.sh [--binary FILE] [--fewer]: builds the images, creates a kind cluster and a registry if
+# there are none, pushes the images, deploys, and shows the client's check of the cluster.
 #
 # Run again, it deploys what has changed in the images and manifests, and rollout.sh restarts one
 # server at a time. Modules of swap-module.sh are replaced by those in the manifests.
 #
 #   --binary FILE         use this binary of `make release`, instead of compiling in Docker
+#                         [default: $BALSA_BINARY]
 #   --fewer               allow fewer servers than run now; they may lack a majority
 #
 # Without --overlay it deploys the same overlay as the last time, at first k8s/overlays/kind.
 . "$(dirname "$0")/lib.sh"
 
-binary=
+binary=${BALSA_BINARY:-}
 own_option() {
     case $1 in
         --fewer) fewer=1 ;;
@@ -63,13 +64,13 @@ replace_image() {
 set -- --context "$context"
 [ -z "$timeout_given" ] || set -- "$@" --timeout "$timeout"
 [ -z "$namespace" ] || set -- "$@" --namespace "$namespace"
-"$here/kind-with-registry.sh" "$@"
-check_replicas
 
 say "building the images"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$root/Cargo.toml")
 "$root/docker/build.sh" --tag "$version" ${binary:+--binary "$binary"}
-say "pushing them to localhost:$registry_port"
+"$here/kind-with-registry.sh" "$@"
+check_replicas
+say "pushing the images to localhost:$registry_port"
 push balsa
 images=$(replace_image balsa)
 push balsa-client
@@ -88,7 +89,7 @@ cat >"$deployed/kustomization.yaml" <<-YAML
 	images:
 	$images
 	YAML
-kube apply --kustomize "$deployed"
+apply "$deployed"
 "$here/rollout.sh" "$@"
 wait_for_check
 say "try: kubectl ${context:+--context $context }${namespace:+--namespace $namespace }exec -it" \

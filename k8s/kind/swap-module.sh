@@ -5,14 +5,18 @@
 # It replaces the module of the same name, or is added to balsa.toml. Before that, it is checked,
 # also for changes that would break clients. Exit code 5 if the cluster refuses it nevertheless.
 #
-#   --unchecked           skip this check, for example if balsa.toml allows breaking changes
+#   --save DIR            then write it to the manifests in DIR too, such as k8s/base, so that the
+#                         next `kubectl apply` keeps it
+#   --unchecked           skip the check, for example if balsa.toml allows breaking changes
 . "$(dirname "$0")/lib.sh"
 
 file=
 unchecked=
+save=
 own_option() {
     case $1 in
         --unchecked) unchecked=1 ;;
+        --save) take_value "$@"; save=$value ;;
         -*) return 1 ;;
         *) [ -z "$file" ] || return 1; file=$1 ;;
     esac
@@ -24,6 +28,9 @@ size=$(($(wc -c <"$file")))
 [ $size -le 1000000 ] ||
     fail "$file has $size bytes, too many for a ConfigMap; compress it: zstd -19 $file"
 command -v base64 >/dev/null || fail "base64 is missing"
+for each in ${save:+balsa.toml kustomization.yaml}; do
+    [ -w "$save/$each" ] || fail "--save needs $save/$each, and the right to write it"
+done
 need_cluster
 
 # --- The module -----------------------------------------------------------------------------------
@@ -55,30 +62,91 @@ if [ -z "$unchecked" ]; then
         fail "the module did not pass; nothing was changed"
 fi
 
-# --- The ConfigMap --------------------------------------------------------------------------------
-
-patch=$(mktemp)
-trap 'rm -f "$patch"' EXIT
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
 trap 'exit 130' INT TERM HUP
 
+# The module's path in the balsa.toml on standard input, if it has one.
+path_in_toml() {
+    settings=$(balsa config show) || return 1
+    printf '%s\n' "$settings" | awk -F '"' -v name="$name" '
+        /^\[/ { is_module = /^\[\[module]]/; found = 0 }
+        /^name = / { found = is_module && $2 == name }
+        /^(path|url) = "[^"]/ && found { print $2; exit }'
+}
+section() { printf '\n[[module]]\nname = "%s"\npath = "%s"\n' "$name" "$1"; }
+is_compressed() { [ "$(od -An -N4 -tx1 <"$file" | tr -d ' \n')" = 28b52ffd ]; }
+
+# --- The manifests --------------------------------------------------------------------------------
+
+# Prints the kustomization with one more ConfigMap, which has the file $1.
+with_configmap() {
+    manifests=$($KUBECTL kustomize "$save") || fail "$save is not a valid overlay"
+    number=1
+    while printf '%s\n' "$manifests" | grep -qx "  name: balsa-modules-$number"; do
+        number=$((number + 1))
+    done
+    [ $number -le 8 ] || fail "$save has all eight ConfigMaps for modules; add $1 to one of them"
+    awk -v number=$number -v file="$1" '
+        /^[a-zA-Z]/ { is_list = /^configMapGenerator:/ }
+        is_list && !done && match($0, /^ *- /) {
+            indent = substr($0, 1, RLENGTH - 2)
+            print indent "- name: balsa-modules-" number
+            print indent "  files: [" file "]"
+            print indent "  options: {disableNameSuffixHash: true}"
+            done = 1
+        }
+        { print }
+        END { exit !done }' "$save/kustomization.yaml" ||
+        fail "$save/kustomization.yaml needs a configMapGenerator whose entries begin with '- '"
+}
+
+# The new files wait in $scratch until the cluster has accepted the module.
+if [ -n "$save" ]; then
+    saved=$(path_in_toml <"$save/balsa.toml") || fail "$save/balsa.toml is invalid"
+    if [ -z "$saved" ]; then
+        saved=modules.d/$name.wasm
+        if is_compressed || command -v zstd >/dev/null; then saved=$saved.zst; fi
+        with_configmap "$saved" >"$scratch/kustomization.yaml"
+    elif [ ! -w "$save/$saved" ]; then
+        fail "$save/balsa.toml has $name in $saved, which is not a writable file in $save"
+    fi
+    if [ "${saved%.zst}" = "$saved" ] || is_compressed; then
+        cat <"$file"
+    else
+        need zstd https://facebook.github.io/zstd
+        zstd -19 <"$file"
+    fi >"$scratch/module"
+fi
+
+# --- The ConfigMap --------------------------------------------------------------------------------
+
+patch=$scratch/patch
+map=balsa
 toml=$(kube get configmap balsa --output 'jsonpath={.data.balsa\.toml}')
-settings=$(printf '%s\n' "$toml" | balsa config show) ||
-    fail "balsa.toml in the ConfigMap is invalid"
-key=$(printf '%s\n' "$settings" | awk -F '"' -v name="$name" '
-    /^name = / { found = $2 == name }
-    /^path = / && found { print $2; exit }')
-case $key in */*) fail "balsa.toml has $name in $key, which is not in the ConfigMap" ;; esac
+key=$(printf '%s\n' "$toml" | path_in_toml) || fail "balsa.toml in the ConfigMap is invalid"
+case $key in
+    modules.d/*)
+        key=${key#*/}
+        # shellcheck disable=SC2016 # kubectl's variables
+        map=$(kube get configmaps --output 'go-template={{range $map := .items}}
+            {{range $key, $_ := .binaryData}}{{println $map.metadata.name $key}}{{end}}{{end}}' |
+            awk -v key="$key" '$1 ~ /^balsa-modules-[1-8]$/ && $2 == key { print $1; exit }')
+        [ -n "$map" ] || fail "balsa.toml has $name in modules.d, but no ConfigMap there has $key"
+        ;;
+    */*) fail "balsa.toml has $name in $key, which is not in a ConfigMap" ;;
+esac
 if [ -z "$key" ]; then
     say "adding $name to balsa.toml"
     key=$name.wasm
     cat >"$patch" <<-YAML
 	data:
 	  balsa.toml: |2
-	$(printf '%s\n\n[[module]]\nname = "%s"\npath = "%s"\n' "$toml" "$name" "$key" | sed 's/^/    /')
+	$({ printf '%s\n' "$toml"; section "$key"; } | sed 's/^/    /')
 	YAML
 fi
 echo "binaryData: {\"$key\": \"$(base64 <"$file" | tr -d '\n')\"}" >>"$patch"
-answer=$(kube patch configmap balsa --type merge --patch-file "$patch")
+answer=$(kube patch configmap "$map" --type merge --patch-file "$patch")
 say "$answer"
 
 # --- The cluster ----------------------------------------------------------------------------------
@@ -104,3 +172,14 @@ if [ "$state" != active ]; then
     echo "error: the cluster refuses $hash; the previous module stays active" >&2
     exit 5
 fi
+
+[ -n "$save" ] || exit 0
+mkdir -p "$(dirname "$save/$saved")"
+cat "$scratch/module" >"$save/$saved"
+if [ -e "$scratch/kustomization.yaml" ]; then
+    cat "$scratch/kustomization.yaml" >"$save/kustomization.yaml"
+    section "$saved" >>"$save/balsa.toml"
+fi
+say "saved as $save/$saved"
+[ $(($(wc -c <"$scratch/module"))) -le $((180 * 1024)) ] ||
+    say "a file of this size needs: kubectl apply --server-side --force-conflicts"

@@ -67,6 +67,9 @@ spec:
         - name: targets
           mountPath: /etc/balsa-targets
           readOnly: true
+        - name: modules-d
+          mountPath: /etc/balsa/modules.d
+          readOnly: true
   volumes:
     - name: data
       persistentVolumeClaim:
@@ -84,3 +87,14 @@ spec:
         secretName: balsa-targets
         optional: true
         defaultMode: 0440
+    - name: modules-d
+      projected:
+        sources:
+          - configMap: {name: balsa-modules-8, optional: true}
+          - configMap: {name: balsa-modules-7, optional: true}
+          - configMap: {name: balsa-modules-6, optional: true}
+          - configMap: {name: balsa-modules-5, optional: true}
+          - configMap: {name: balsa-modules-4, optional: true}
+          - configMap: {name: balsa-modules-3, optional: true}
+          - configMap: {name: balsa-modules-2, optional: true}
+          - configMap: {name: balsa-modules-1, optional: true}

@@ -64,7 +64,11 @@ def toml_of(objects, name="balsa"):
 
 
 def modules_of(objects):
-    files = objects["ConfigMap/balsa"]["binaryData"]
+    files = dict(objects["ConfigMap/balsa"]["binaryData"])
+    volumes = objects["StatefulSet/balsa"]["spec"]["template"]["spec"]["volumes"]
+    for source in volumes[-1]["projected"]["sources"]:
+        more = objects.get(f"ConfigMap/{source['configMap']['name']}", {}).get("binaryData", {})
+        files |= {f"modules.d/{name}": text for name, text in more.items()}
     sections = toml_of(objects)["module"]
     return {each["name"]: base64.b64decode(files[each["path"]]) for each in sections}
 
@@ -106,6 +110,18 @@ def test_modules_keep_their_bytes_and_change_only_the_configmap(render, tmp_path
     )
     assert modules_of(after) == {**modules_of(before), "kvstore": WASM, "packed": ZSTD}
     assert [name for name in after if after[name] != before[name]] == ["ConfigMap/balsa"]
+
+
+@pytest.mark.parametrize("sizes", [[85], [85, 178], [90, 90, 90], [20] * 13, [1, 200, 1]])
+def test_modules_fit_a_client_side_apply_unless_one_alone_is_too_large(render, sizes):
+    modules = {f"m{at}": WASM + bytes([at]) * kib * 1024 for at, kib in enumerate(sizes)}
+    before = render()
+    after = render(modules={name: encoded(data) for name, data in modules.items()})
+    assert modules_of(after) == modules_of(before) | modules
+    assert after["StatefulSet/balsa"] == before["StatefulSet/balsa"]
+    large = [text for text in map(json.dumps, after.values()) if len(text) > 256 * 1024]
+    assert len(large) == sum(kib > 190 for kib in sizes)
+    assert all("ServerSideApply=true" in text for text in large)
 
 
 def test_the_key_value_store_can_be_replaced_or_left_out(render):

@@ -210,7 +210,7 @@ BACKUP_MISTAKES = [
     (f"{BACKUP} spec containers 0 command 1", "/scripts/other.sh"),
     ("NetworkPolicy balsa-backup spec ingress 0 from 0 podSelector", {}),
     (f"{RESTORE} containers 0 args 1", "/other/latest"),
-    (f"{RESTORE} volumes 4 persistentVolumeClaim claimName", "other"),
+    (f"{RESTORE} volumes 5 persistentVolumeClaim claimName", "other"),
 ]
 CERTIFICATE = "Certificate balsa spec"
 CLIENT_VOLUMES = "Deployment balsa-client spec template spec volumes"

@@ -1,4 +1,7 @@
-{{/* The modules as JSON: {NAME: {"path": ..., "base64": ...}}. */}}
+{{/*
+The modules as JSON: {NAME: {"path": ..., "base64": ..., "map": ...}}. `map` is 0 for the ConfigMap
+of balsa.toml, and otherwise the number of one in modules.d.
+*/}}
 {{- define "balsa.modules" }}
   {{- $modules := dict }}
   {{- if .Values.kvstore.enabled }}
@@ -9,6 +12,7 @@
   {{- range .Values.files }}
     {{- $size = add $size (len .) }}
   {{- end }}
+  {{- $used := $size }}
 
   {{- range $name, $text := .Values.modules }}
     {{- if not $text }}{{ continue }}{{ end }}
@@ -34,5 +38,39 @@
       "holds 280 KiB; compress modules with `zstd -19`, or see"
       "docs/operating/helm.md#large-modules") }}
   {{- end }}
+
+  {{- /* `kubectl apply` copies each ConfigMap into an annotation of 256 KiB. */}}
+  {{- $map := 0 }}
+  {{- $canSplit := not (include "balsa.podsWithOneConfigMap" .) }}
+  {{- range $name := prepend (keys $modules | sortAlpha) "kvstore-wasm" | uniq }}
+    {{- with get $modules $name }}
+      {{- $used = add $used (len .base64) }}
+      {{- if and $canSplit (gt $used (mul 240 1024)) }}
+        {{- $map = add1 $map }}
+        {{- $used = len .base64 }}
+      {{- end }}
+      {{- $_ := set . "map" $map }}
+      {{- if $map }}
+        {{- $_ = set . "path" (print "modules.d/" .path) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
   {{- toJson $modules }}
+{{- end }}
+
+{{/* Servers of an older chart, which would miss files in modules.d until they restart. */}}
+{{- define "balsa.podsWithOneConfigMap" }}
+  {{- /* Looked up once, so that balsa.toml and the ConfigMaps agree. */}}
+  {{- if not (hasKey . "podsWithOneConfigMap") }}
+    {{- $pods := list }}
+    {{- range until (int .Values.replicas) }}
+      {{- with printf "%s-%d" (include "balsa.name" $) . | lookup "v1" "Pod" $.Release.Namespace }}
+        {{- if not (toJson .spec.volumes | contains `"modules-d"`) }}
+          {{- $pods = append $pods .metadata.name }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
+    {{- $_ := set . "podsWithOneConfigMap" $pods }}
+  {{- end }}
+  {{- join " " .podsWithOneConfigMap }}
 {{- end }}

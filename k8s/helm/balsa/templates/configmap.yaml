@@ -1,24 +1,42 @@
 {{- /* Pods have no checksum of these files, because servers reload them. */}}
-{{- $binary := dict }}
+{{- $name := include "balsa.name" . }}
+{{- $data := dict "balsa.toml" (include "balsa.toml" . | trim) }}
+{{- $maps := dict $name (dict "data" $data "binaryData" dict) }}
+{{- $written := keys $data }}
 {{- range include "balsa.modules" . | fromJson }}
-  {{- $_ := set $binary .path .base64 }}
+  {{- $map := empty .map | ternary $name (print $name "-modules-" .map) }}
+  {{- $_ := merge $maps (dict $map (dict "binaryData" (dict (base .path) .base64))) }}
+  {{- $written = append $written .path }}
 {{- end }}
+{{- range $file, $text := .Values.files }}
+  {{- if has $file $written }}
+    {{- fail (cat "files: the chart writes" $file "itself; use config or modules") }}
+  {{- end }}
+  {{- if regexMatch "[\x00\ufffd]" $text }}
+    {{- fail (cat "files:" $file "is not text in UTF-8") }}
+  {{- end }}
+{{- end }}
+{{- range $map, $contents := $maps }}
+{{- $files := and $contents.data $.Values.files }}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "balsa.name" . }}
-  namespace: {{ quote .Release.Namespace }}
+  name: {{ $map }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
-    {{- include "balsa.labels" . | nindent 4 }}
-data:
-  {{- dict "balsa.toml" (include "balsa.toml" . | trim) | toYaml | nindent 2 }}
-  {{- range $name, $text := .Values.files }}
-    {{- if or (eq $name "balsa.toml") (hasKey $binary $name) }}
-      {{- fail (cat "files: the chart writes" $name "itself; use config or modules") }}
-    {{- end }}
-    {{- if regexMatch "[\x00\ufffd]" $text }}
-      {{- fail (cat "files:" $name "is not text in UTF-8") }}
-    {{- end }}
-  {{ quote $name }}: {{ quote $text }}
+    {{- include "balsa.labels" $ | nindent 4 }}
+  {{- if gt (list $contents $files | toJson | len) (mul 250 1024) }}
+  annotations:
+    # Too large for a client-side apply.
+    argocd.argoproj.io/sync-options: ServerSideApply=true
   {{- end }}
-binaryData: {{- toYaml $binary | nindent 2 }}
+{{- with $contents.data }}
+data:
+  {{- toYaml . | nindent 2 }}
+  {{- range $file, $text := $files }}
+  {{ quote $file }}: {{ quote $text }}
+  {{- end }}
+{{- end }}
+binaryData: {{- toYaml $contents.binaryData | nindent 2 }}
+{{- end }}

@@ -139,6 +139,9 @@ spec:
             - name: targets
               mountPath: /etc/balsa-targets
               readOnly: true
+            - name: modules-d
+              mountPath: /etc/balsa/modules.d
+              readOnly: true
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -156,6 +159,12 @@ spec:
             secretName: {{ (.Values.targets).secretName | default (print $name "-targets") | quote }}
             optional: true
             defaultMode: 0440
+        - name: modules-d
+          projected:
+            sources:
+              {{- range untilStep 8 0 -1 }}
+              - configMap: {name: {{ $name }}-modules-{{ . }}, optional: true}
+              {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
