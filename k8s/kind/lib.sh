@@ -97,7 +97,10 @@ need_docker() {
 }
 need_cluster() {
     need_kubectl
-    kube get --raw /readyz --request-timeout=10s >/dev/null ||
+    limit=--request-timeout=10s
+    # With this option, kubectl would not use the ServiceAccount of a pod.
+    [ -z "${KUBERNETES_SERVICE_HOST:-}" ] || limit=
+    kube get --raw /readyz ${limit:+"$limit"} >/dev/null ||
         fail "no cluster answers${context:+ in context $context}; k8s/kind/start.sh creates one"
 }
 

@@ -6,17 +6,20 @@
 # Servers that are not ready come first. If none is ready, all are restarted at once.
 #
 #   --image IMAGE         change the image first
+#   --name NAME           of the StatefulSet, for a release of the chart [default: balsa]
 #   --restart             restart servers that have the newest template, too
 #   --undo                return to the template that all servers had before
 default_timeout=720
 . "$(dirname "$0")/lib.sh"
 
+statefulset=balsa
 image=
 restart=
 undo=
 own_option() {
     case $1 in
         --image) take_value "$@"; image=$value ;;
+        --name) take_value "$@"; statefulset=$value ;;
         --restart) restart=1 ;;
         --undo) undo=1 ;;
         *) return 1 ;;
@@ -24,14 +27,16 @@ own_option() {
 }
 take_options "$@"
 [ -z "$undo" ] || [ -z "$image$restart" ] || wrong "--undo excludes --image and --restart"
+servers=app.kubernetes.io/name=$statefulset,app.kubernetes.io/component=server
 need_cluster
-kube get statefulset balsa >/dev/null || fail "there are no servers; go_statefulset.sh creates them"
+kube get statefulset "$statefulset" >/dev/null ||
+    fail "there are no servers; go_statefulset.sh creates them"
 trap 'exit 130' INT TERM HUP
 
 # --- The update strategy --------------------------------------------------------------------------
 
 set_strategy() {
-    kube patch statefulset balsa --type merge \
+    kube patch statefulset "$statefulset" --type merge \
         --patch "{\"spec\": {\"updateStrategy\": $1}}" >/dev/null
 }
 # With a partition above all ordinals, Kubernetes restarts nothing, and a pod that fails returns
@@ -49,7 +54,7 @@ read_templates() {
     fields='{.metadata.generation} {.status.observedGeneration} {.spec.replicas}'
     fields=$fields' {.status.currentRevision} {.status.updateRevision}'
     # shellcheck disable=SC2046 # words
-    set -- $(kube get statefulset balsa --output "jsonpath=$fields")
+    set -- $(kube get statefulset "$statefulset" --output "jsonpath=$fields")
     [ $# = 5 ] && [ "$1" = "$2" ] || return 1
     replicas=$3
     previous=$4
@@ -73,7 +78,7 @@ is_ready() { has_pod "$1" "$any" True "$any"; }
 # The servers with an older template: those that are not ready, then by ordinal, highest first.
 outdated() {
     printf '%s\n' "$pods" | awk -F '|' -v newest="$newest" -v replicas="$replicas" '
-        $1 != "" && substr($1, 7) + 0 < replicas && $2 != newest {
+        $1 != "" && substr($1, length($1)) + 0 < replicas && $2 != newest {
             print ($3 == "True" && $5 == ""), $1
         }' | sort -k 1,1 -k 2,2r | cut -d ' ' -f 2
 }
@@ -81,8 +86,8 @@ outdated() {
 # All servers except $1 are ready and voters, and one of them leads.
 healthy() {
     read_pods || return 1
-    others=$(awk -v replicas="$replicas" -v except="$1" 'BEGIN {
-        for (at = 0; at < replicas; at++) if ("balsa-" at != except) print "balsa-" at
+    others=$(awk -v replicas="$replicas" -v prefix="$statefulset-" -v except="$1" 'BEGIN {
+        for (at = 0; at < replicas; at++) if (prefix at != except) print prefix at
     }')
     for name in $others; do
         why="$name is not ready"
@@ -97,7 +102,7 @@ healthy() {
         printf '%s\n' "$status" | grep -Eq "^$name +[^ ]+ +(leader|follower) " || return 1
     done
     why="there is not exactly one leader"
-    [ "$(printf '%s\n' "$status" | grep -Ec '^balsa-[0-9] +[^ ]+ +leader ')" = 1 ]
+    [ "$(printf '%s\n' "$status" | grep -Ec "^$statefulset-[0-9] +[^ ]+ +leader ")" = 1 ]
 }
 
 # --- Steps ----------------------------------------------------------------------------------------
@@ -135,12 +140,12 @@ restart_pods() {
 
 hold
 eventually "$timeout" read_templates || fail "$why"
-[ -z "$image" ] || kube set image statefulset/balsa "balsa=$image"
-[ -z "$restart" ] || kube rollout restart statefulset/balsa
+[ -z "$image" ] || kube set image "statefulset/$statefulset" "balsa=$image"
+[ -z "$restart" ] || kube rollout restart "statefulset/$statefulset"
 if [ -n "$undo" ] && [ "$previous" != "$newest" ]; then
     # Without a revision, kubectl selects the last but one, which may never have run.
     revision=$(kube get controllerrevision "$previous" --output 'jsonpath={.revision}')
-    kube rollout undo statefulset/balsa --to-revision="$revision"
+    kube rollout undo "statefulset/$statefulset" --to-revision="$revision"
 fi
 
 eventually "$timeout" read_pods || fail "$why"

@@ -73,8 +73,17 @@ def modules_of(objects):
     return {each["name"]: base64.b64decode(files[each["path"]]) for each in sections}
 
 
-def test_the_defaults_equal_the_base(render):
-    release, base = render(), by_name(rendered("base"))
+@pytest.mark.parametrize("rollout", [False, True])
+def test_the_defaults_equal_the_manifests(render, rollout):
+    release, base = render(rollout={"enabled": rollout}), by_name(rendered("base"))
+    if rollout:
+        base |= by_name(rendered("overlays/rollout"))
+        # Helm starts and deletes the Job as a hook.
+        del base["Job/balsa-rollout"]["spec"]["ttlSecondsAfterFinished"]
+        for objects in [release, base]:
+            del objects["Job/balsa-rollout"]["metadata"]["annotations"]
+            scripts = objects["ConfigMap/balsa-rollout"]["data"]
+            scripts.update({name: text.strip() for name, text in scripts.items()})
     for each in release.values():
         assert each["metadata"].pop("namespace") == "here"
         for label in HELM_LABELS:
@@ -187,7 +196,8 @@ def test_a_target_changes_only_the_configmap_and_finds_its_secret(render):
 
 
 def test_members_can_be_fewer_than_pods(render):
-    objects = render(replicas=5, members=3)
+    objects = render(replicas=5, members=3, rollout={"enabled": True})
+    assert "Job/balsa-rollout" not in objects
     assert objects["StatefulSet/balsa"]["spec"]["replicas"] == 5
     assert toml_of(objects)["cluster"]["replicas"] == 3
 
@@ -201,13 +211,13 @@ def leaves(value, key=None):
 
 
 def test_another_release_shares_no_name_selector_or_address(render):
-    objects = render(release="shop")
+    objects = render(release="shop", rollout={"enabled": True})
     assert toml_of(objects, "shop-balsa")["cluster"]["name"] == "shop-balsa"
     assert container_of(objects["StatefulSet/shop-balsa"]["spec"]["template"]).pop("name")
     shared = {key for key, text in leaves(objects) if "balsa" in text.replace("shop-balsa", "")}
     assert shared == {
         *("app.kubernetes.io/part-of", "helm.sh/chart", "kubectl.kubernetes.io/default-container"),
-        *("audience", "balsa.toml", "image", "mountPath"),
+        *("audience", "balsa.toml", "image", "mountPath", "lib.sh", "rollout.sh"),
     }
 
 
@@ -231,6 +241,7 @@ def test_values_reach_the_objects(render):
         "podLabels": {"b": "1"},
         "podSecurityContext": {"runAsUser": 1000660000},
         "resources": {"limits": {"memory": "4Gi"}},
+        "serviceAccount": {"annotations": {"e": "f"}},
         "service": {"type": "NodePort", "annotations": {"c": "d"}},
     }
     objects = render(
@@ -252,6 +263,35 @@ def test_values_reach_the_objects(render):
     assert "cluster.local" not in json.dumps(objects)
 
 
+def pods_of(objects):
+    names = ["StatefulSet/balsa", "Deployment/balsa-client", "Job/balsa-rollout"]
+    return [objects[name]["spec"]["template"] for name in names]
+
+
+def test_common_labels_reach_all_objects_and_pods_but_no_selector(render):
+    objects = render(commonLabels={"team": "1"}, rollout={"enabled": True})
+    for each in [*objects.values(), *pods_of(objects)]:
+        assert each["metadata"]["labels"].pop("team") == "1"
+    assert objects == render(rollout={"enabled": True})
+
+
+def test_openshift_assigns_the_users_of_all_pods(render):
+    for pod in pods_of(render(openshift=True, rollout={"enabled": True})):
+        keys = pod["spec"]["securityContext"].keys() - {"fsGroupChangePolicy"}
+        assert keys == {"runAsNonRoot", "seccompProfile"}
+
+
+def test_with_ipv6_all_ports_listen_on_it(render):
+    objects = render(ipv6=True)
+    assert {"[::]:6000", "[::]:6001", "[::]:6080"} <= set(toml_of(objects)["node"].values())
+    assert objects["Service/balsa"]["spec"]["ipFamilyPolicy"] == "PreferDualStack"
+
+
+def test_values_that_an_older_chart_has_stored_lack_the_newer_keys(render):
+    newer = ["rollout", "serviceAccount", "commonLabels", "ipv6", "openshift"]
+    assert render(**dict.fromkeys(newer)) == render()
+
+
 def test_the_client_and_the_policy_are_optional(render):
     objects = render(client={"enabled": False}, networkPolicy={"enabled": False})
     missing = by_name(rendered("base")).keys() - objects.keys()
@@ -259,6 +299,8 @@ def test_the_client_and_the_policy_are_optional(render):
 
 
 MISTAKES = {
+    "leave partition at 9": {"rollout": {"enabled": True}, "partition": 0},
+    "the chart sets app.kubernetes.io/name": {"commonLabels": {"app.kubernetes.io/name": "a"}},
     "replicaCount": {"replicaCount": 3},
     "replicas": {"replicas": 10},
     "tag": {"image": {"tag": 1.10}},

@@ -90,6 +90,6 @@ def test_trivy_reports_mistakes(tmp_path, files):
 @pytest.mark.parametrize("overlay", OVERLAYS)
 def test_all_containers_except_the_servers_have_a_cpu_limit(overlay):
     for each in rendered(overlay):
-        if each["kind"] in ("Deployment", "Pod", "CronJob"):
+        if each["kind"] in ("Deployment", "Pod", "CronJob", "Job"):
             for container in pod_of(each)["spec"]["containers"]:
                 assert "cpu" in container["resources"]["limits"]

@@ -14,6 +14,7 @@ BESIDE = {
     "overlays/cert-manager": ["base"],
     "overlays/monitoring": ["base"],
     "overlays/restore": ["overlays/backup", "base"],
+    "overlays/rollout": ["base"],
     "restore": ["base"],
 }
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]

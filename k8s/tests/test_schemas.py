@@ -12,6 +12,7 @@ GROUPS = {
     "batch/v1",
     "networking.k8s.io/v1",
     "policy/v1",
+    "rbac.authorization.k8s.io/v1",
     "storage.k8s.io/v1",
 }
 # Operators define these, so Kubernetes has no schema for them.

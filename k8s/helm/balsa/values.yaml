@@ -27,6 +27,12 @@ members: 0
 # one restart: by default none. With 0, Kubernetes restarts all in turn, even while one is down.
 partition: 9
 
+# After each upgrade, a Job restarts outdated servers one at a time, while the others are healthy.
+rollout:
+  enabled: false
+  # Any image with kubectl and the tools of busybox.
+  image: alpine/kubectl:1.34.1
+
 image:
   repository: balsa
   # Default: the chart's appVersion. It can end with @sha256:DIGEST.
@@ -71,6 +77,8 @@ automountServiceAccountToken: false
 # contains "balsa". Another name is another cluster, with new volumes.
 fullnameOverride: ""
 clusterDomain: cluster.local
+# Listen on IPv6 as well as IPv4. Required if IPv6 is the cluster's only or first family.
+ipv6: false
 
 # The Service for clients.
 service:
@@ -99,9 +107,15 @@ client:
 
 # --- Servers and client ---------------------------------------------------------------------------
 
+# For all objects and pods.
+commonLabels: {}
+serviceAccount:
+  annotations: {}
 imagePullSecrets: []
 nodeSelector: {}
 tolerations: []
+# Leave out runAsUser, runAsGroup and fsGroup, which OpenShift assigns.
+openshift: false
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -7,6 +7,11 @@
   {{- end }}
   {{- $name := include "balsa.name" . }}
   {{- $_ = set $toml.cluster "name" $name }}
+  {{- if .Values.ipv6 }}
+    {{- range $key, $address := pick $toml.node "client_addr" "peer_addr" "http_addr" }}
+      {{- $_ = set $toml.node $key (replace "0.0.0.0" "[::]" $address) }}
+    {{- end }}
+  {{- end }}
 
   {{- $config := .Values.config | default "" | fromToml }}
   {{- with $config.Error }}

@@ -19,6 +19,13 @@ app.kubernetes.io/part-of: balsa
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ replace "+" "_" .Chart.Version }}
+{{- range $key, $value := .Values.commonLabels }}
+  {{- $own := "^(app.kubernetes.io/(name|component|part-of|instance|managed-by)|helm.sh/chart)$" }}
+  {{- if regexMatch $own $key }}
+    {{- fail (cat "commonLabels: the chart sets" $key "itself") }}
+  {{- end }}
+{{ quote $key }}: {{ quote $value }}
+{{- end }}
 {{- end }}
 
 {{- define "balsa.secretName" }}

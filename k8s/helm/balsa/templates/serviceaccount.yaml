@@ -7,4 +7,7 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "balsa.labels" . | nindent 4 }}
+  {{- with (.Values.serviceAccount).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 automountServiceAccountToken: false
