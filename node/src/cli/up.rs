@@ -104,7 +104,8 @@ pub(super) async fn run(
         let restart = !args.no_restart;
         let mut command = plan.serve(node);
         command.envs(project.map(|_| (dev::SHOWS_EFFECTS, "1")));
-        nodes.spawn(child::supervise(command, restart, STOP_TIMEOUT, log, stop.clone()));
+        let pid_file = Some(dir.join(format!("{}.pid", node.name)));
+        nodes.spawn(child::supervise(command, pid_file, restart, STOP_TIMEOUT, log, stop.clone()));
     }
     // The cluster's own clients find it by its directory.
     session.global.local_dir = Some(dir.to_owned());

@@ -1,5 +1,7 @@
 //! One node's process: started, restarted when it dies, stopped.
 
+use std::fs;
+use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -22,8 +24,10 @@ const PARENT: &str = "BALSA_UP_PID";
 
 /// Runs a node until `stop`, and kills it if it has not stopped `grace` later. Returns 0 if it was
 /// stopped, the exit code that forbids a restart, or 1 if it died and `restart` is off.
+/// `pid_file` has the id of its process while it runs.
 pub(super) async fn supervise(
     mut command: Command,
+    pid_file: Option<PathBuf>,
     restart: bool,
     grace: Duration,
     log: Log,
@@ -34,7 +38,15 @@ pub(super) async fn supervise(
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     loop {
         let status = match command.spawn() {
-            Ok(child) => run(child, grace, &log, &stop).await,
+            Ok(child) => {
+                if let (Some(file), Some(id)) = (&pid_file, child.id()) {
+                    // The node works without it.
+                    let _ = fs::write(file, format!("{id}\n"));
+                }
+                let status = run(child, grace, &log, &stop).await;
+                let _ = pid_file.as_ref().map(fs::remove_file);
+                status
+            }
             Err(error) => {
                 log.say(&format!("cannot start: {error}"));
                 return config::EXIT_CODE;

@@ -71,7 +71,7 @@ impl Node {
         let mut command = Command::new("/usr/bin/env");
         command.args(["--default-signal=INT", "/bin/sh", "-c", script]);
         let log = page.log().of_node("balsa-0", 0);
-        let task = tokio::spawn(child::supervise(command, restart, grace, log, stop.clone()));
+        let task = tokio::spawn(child::supervise(command, None, restart, grace, log, stop.clone()));
         Self { page, stop, task }
     }
 
