@@ -153,6 +153,10 @@ def test_config_is_merged_and_text_stays_text(render):
         [[module]]
         name = "large"
         path = "/modules/large.wasm"
+        [[module]]
+        name = "fetched"
+        url = "https://modules.example/fetched.wasm"
+        sha256 = "00"
     """
     text = " {{ ä }}\r\n---\n\n"
     objects = render(config="\ufeff" + config.replace("\n", "\r\n"), files={"1.0": text})

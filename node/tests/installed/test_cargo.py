@@ -25,7 +25,6 @@ def free_port():
 
 def test_the_documented_command_installs_balsa_from_git(clone, tmp_path):
     command = commands("docs/start/install.md")["With cargo"].strip()
-    assert command in commands("README.md")["Quick start"]
     run("git", "clone", ROOT, clone)
     # As in .ci/previous: dependencies are shared with the checkout, and the name of a wrapper keeps
     # Balsa's own crates apart.

@@ -28,14 +28,14 @@
     {{- end }}
   {{- end }}
 
-  {{- /* A [[module]] in `config` has options, or names a file on another volume. */}}
+  {{- /* A [[module]] in `config` has options, or names a URL or a file on another volume. */}}
   {{- $modules := include "balsa.modules" . | fromJson }}
   {{- $sections := list }}
   {{- range $config.module }}
     {{- $module := required "config: a [[module]] has no name" .name | toString | get $modules }}
-    {{- if toString .path | isAbs }}
+    {{- if or .url (toString .path | isAbs) }}
       {{- if get ($.Values.modules | default dict) .name }}
-        {{- fail (printf "config: the module %s has both %s and modules.%[1]s" .name .path) }}
+        {{- fail (printf "config: the module %s has both %s and modules.%[1]s" .name (.path | default "url")) }}
       {{- end }}
     {{- else if $module }}
       {{- $_ = set . "path" $module.path }}
