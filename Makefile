@@ -155,19 +155,19 @@ images-from-binary: release # Build both images with the binary of `make release
 # The flag applies only to the last step, and the features are those of `cargo test`, so that the
 # node's crates are compiled once for both.
 .PHONY: static
-static: setup # Link the debug binary statically, for images
+static: setup installed-modules # Link the debug binary statically, for images
 	$(call say,building a static balsa (several minutes the first time))
 	@$(CARGO) rustc $(LOCKED) -p balsa --bin balsa --features testing -- -C target-feature=+crt-static
 	@mkdir -p "$(TARGET_DIR)/static"
 	@cp "$(TARGET_DIR)/debug/balsa" "$(TARGET_DIR)/static/balsa.new"
 	@mv "$(TARGET_DIR)/static/balsa.new" "$(TARGET_DIR)/static/balsa"
+	@install -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/static/"
 
 .PHONY: static-etcd
-static-etcd: static installed-modules # Put the packages' modules and etcd's tool beside that binary
+static-etcd: static # Put etcd's tool beside that binary
 	@$(CARGO) rustc $(LOCKED) -p balsa-etcd-import --bin balsa-etcd-import -- \
 		-C target-feature=+crt-static
 	@install -s "$(TARGET_DIR)/debug/balsa-etcd-import" "$(TARGET_DIR)/static/"
-	@install -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/static/"
 
 # --- Tests ----------------------------------------------------------------------------------------
 
@@ -295,12 +295,15 @@ TEST_ON_KUBERNETES = env BALSA_BINARY="$(or $(BALSA_BINARY),$(TARGET_DIR)/static
 test-kubernetes: $(if $(BALSA_BINARY),,static) # Run the tests on a kind cluster
 	@$(TEST_ON_KUBERNETES)
 
-test-long: $(if $(TEST_ARGS),,test-helm)
+test-long: $(if $(TEST_ARGS),,test-kubernetes-long)
+.PHONY: test-kubernetes-long
+test-kubernetes-long: $(if $(BALSA_BINARY),,static-etcd) # Run the long tests on kind and Docker
+	@$(TEST_ON_KUBERNETES) --long || [ $$? = 77 ]
+
 .PHONY: test-helm
 test-helm: $(if $(BALSA_BINARY),,static) # Install and upgrade the Helm chart on a kind cluster
 	@$(TEST_ON_KUBERNETES) adopt helm || [ $$? = 77 ]
 
-test-long: $(if $(TEST_ARGS),,test-kind-on-balsa)
 .PHONY: test-kind-on-balsa
 test-kind-on-balsa: $(if $(BALSA_BINARY),,static-etcd) # Run a kind cluster with Balsa as its etcd
 	@$(TEST_ON_KUBERNETES) etcd || [ $$? = 77 ]

@@ -16,16 +16,17 @@ labels:
   - pairs:
       app.kubernetes.io/part-of: balsa
 
+# `kubectl apply` takes 180 KiB for each ConfigMap, so more modules go into balsa-modules-1 to
+# balsa-modules-8. `k8s/kind/swap-module.sh --save k8s/base FILE` adds one like this:
+#
+#   - name: balsa-modules-1
+#     files: [modules.d/basket.wasm.zst]
 configMapGenerator:
   - name: balsa
     files:
       - balsa.toml
       # The same module as in the binary, as an example to replace.
       - kvstore.wasm
-  # `kubectl apply` takes 180 KiB for each ConfigMap, so more modules go into balsa-modules-1 to
-  # balsa-modules-8. `k8s/kind/swap-module.sh --save k8s/base FILE` adds one like this:
-  # - name: balsa-modules-1
-  #   files: [modules.d/basket.wasm.zst]
 
 generatorOptions:
   # With a hash in the name, each change would restart all pods. Nodes watch the files instead.

@@ -59,7 +59,10 @@ install_with_tls() {
         --from-file "$tls/ca.crt,$tls/tls.crt,$tls/tls.key" >/dev/null
     printf '%s\n' 'node.drain_wait_ms = 1000' '[tls]' 'clients = "required"' 'peers = "required"' \
         >"$scratch/shop.toml"
-    install_release shop --set-file "config=$scratch/shop.toml"
+    # With such a user as OpenShift assigns.
+    install_release shop --set-file "config=$scratch/shop.toml" --set ipv6=true \
+        --set commonLabels.team=shop --set-json \
+        'podSecurityContext={"runAsUser": 1000660000, "runAsGroup": 0, "fsGroup": 1000660000}'
     refused "requires TLS" env -u BALSA_CA balsa get a || fail_with "$scratch/why" "no TLS"
 }
 
@@ -109,6 +112,10 @@ change_image() {
     done
     [ "$updated" = 01233 ] || fail "ready servers with the new image after each step: $updated"
     step "each step has restarted one server"
+    push_kubectl
+    upgrade --set "rollout.enabled=true,rollout.image=$REGISTRY/kubectl:test,image.tag=$VERSION"
+    [ "$(pods | grep -c " True .*:$VERSION\$")" = 3 ] || fail "the Job leaves an old image"
+    step "with the Job, one upgrade has restarted all servers"
 }
 
 change_replicas() {

@@ -1,38 +1,11 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2154 # k8s/test/cases and k8s/test/run set these variables
 #
-# Cases of k8s/test/cases that need no cluster: the images built from source, and the compose file.
+# Cases of k8s/test/cases for the images and the compose file.
 #
-# No image is pulled. The base of the client is busybox, and k8s/test/rust replaces the image with
-# Rust: it compiles nothing, but checks what it gets.
+# No image is pulled. The base of the client is busybox, and k8s/test/rust-image makes the builder.
 
 VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-BUILDER=$(sed -n 's/^ARG RUST=//p' docker/Dockerfile)
-BASE=$(sed -n 's/^ARG BASE=//p' docker/Dockerfile)
-
-# The files that `make release PGO=` needs: the workspace without tests, and what its crates
-# include.
-sources() {
-    {
-        sed -n '/^members = \[/,/^\]/s/^ *"\(.*\)",/\1/p' Cargo.toml
-        printf '%s\n' modules sdk
-    } | xargs -I {} find {} \( -name target -o -name __pycache__ -o -path node/tests \
-        -o -path node/package \) -prune -o -type f ! -name '*.redb' -print >"$scratch/sources"
-    printf '%s\n' .ci/setup Cargo.lock Cargo.toml LICENSE Makefile docker/check-then-stay \
-        k8s/base/kvstore.wasm >>"$scratch/sources"
-    LC_ALL=C sort -u "$scratch/sources"
-}
-
-create_builder() {
-    ! docker image inspect "$BUILDER" >/dev/null 2>&1 || return 0
-    root=$scratch/builder
-    mkdir -p "$root/bin" "$root/rust"
-    docker export "$(docker create "$BASE" none)" | tar -C "$root" -x bin
-    cp k8s/test/rust/make k8s/test/rust/install "$root/bin/"
-    sources >"$root/rust/sources"
-    strip --strip-debug -o "$root/rust/balsa" "$BINARY"
-    tar -C "$root" -c bin rust | docker import - "$BUILDER" >/dev/null
-}
 
 # build DIRECTORY ARGUMENTS...: runs docker/build.sh of this checkout.
 build() {
@@ -47,22 +20,15 @@ expect() {
 }
 expect_label() { expect "$1" "{{index .Config.Labels \"org.opencontainers.image.$2\"}}" "$3"; }
 
-# appended IMAGE FIELD: what k8s/test/rust/make appends to the binary. 1 is the checksum of the
-# sources, and 2 the commit.
-appended() {
-    container=$(docker create "$1" none)
-    docker cp "$container:/usr/local/bin/balsa" - | tar -x --to-stdout | tail -n 1 |
-        cut -d ' ' -f "$2"
-    docker rm "$container" >/dev/null
+case_images() {
+    build . --tag test --binary "$BINARY"
+    check_images .
 }
 
-case_images() {
-    create_builder
-    build . --tag test
-    step "docker/build.sh: both images, from $(sources | wc -l) files"
-
-    revision=$(git rev-parse HEAD 2>/dev/null || echo unknown)
-    [ -z "$(git status --porcelain 2>/dev/null)" ] || revision=$revision+
+# check_images CHECKOUT: those with the tag `test`.
+check_images() {
+    revision=$(git -C "$1" rev-parse HEAD 2>/dev/null || echo unknown)
+    [ -z "$(git -C "$1" status --porcelain 2>/dev/null)" ] || revision=$revision+
     for image in balsa balsa-client; do
         expect_label $image:test title $image
         expect_label $image:test licenses Apache-2.0
@@ -93,45 +59,99 @@ case_images() {
 	drwxr-xr-x 0/0 usr/local/share/balsa/
 	drwxr-xr-x 0/0 usr/local/share/balsa/modules/
 	-rw-r--r-- 0/0 usr/local/share/balsa/modules/etcd.wasm
+	-rw-r--r-- 0/0 usr/local/share/balsa/modules/ledger.wasm
+	-rw-r--r-- 0/0 usr/local/share/balsa/modules/lock.wasm
+	-rw-r--r-- 0/0 usr/local/share/balsa/modules/queue.wasm
 	drwxr-xr-x 65532/65532 var/lib/balsa/
 	FILES
     [ "$(docker run --rm --network none balsa:test -V)" = "balsa $VERSION" ] ||
         fail "the image balsa does not run"
     [ "$(docker run --rm --network none balsa-client:test balsa -V)" = "balsa $VERSION" ] ||
         fail "the image balsa-client does not run"
-    docker run --rm --network none balsa-client:test test -x /usr/local/bin/balsa-etcd-import ||
-        fail "the image balsa-client lacks balsa-etcd-import"
-    step "balsa has only the binary, a module and a directory for data, and both images run"
+    step "balsa has only the binary, the modules and a directory for data, and both images run"
+}
 
-    commit=$(appended balsa:test 2)
-    if git rev-parse HEAD >/dev/null 2>&1; then
-        sources | xargs git diff --quiet "$commit" HEAD -- ||
-            fail "the binary names the commit '$commit', which has other sources"
-        step "the build gets the commit of its sources"
-    fi
+# copy_context CHECKOUT DIRECTORY: what the engine gets for `COPY . .`.
+copy_context() {
+    rm -rf "$2"
+    printf 'FROM scratch\nCOPY . .\n' |
+        DOCKER_BUILDKIT=1 docker build --file - --output "$2" "$1" >"$scratch/log" 2>&1 ||
+        fail_with "$scratch/log" "Docker does not copy the context"
+}
+files_in() { (cd "$1" && find . -type f); }
 
-    # Otherwise start.sh would restart the servers.
-    DOCKER_BUILDKIT=1 docker build --quiet --file docker/Dockerfile --target server \
-        --build-arg BALSA_COMMIT="$commit" \
-        --tag balsa:relabelled --build-arg REVISION=another . >"$scratch/log" 2>&1 ||
-        fail_with "$scratch/log" "docker build fails"
-    expect_label balsa:relabelled revision another
-    expect balsa:relabelled '{{json .RootFS.Layers}}' \
-        "$(docker image inspect --format '{{json .RootFS.Layers}}' balsa:test)"
+case_context() {
+    copied=$TARGET/tmp/context
+    copy_context . "$copied"
+    files_in "$copied" | grep -vx ./k8s/base/kvstore.wasm >"$scratch/files"
+    ! grep -E '^./(\.git|README|docs/|k8s/|target/|node/tests/|node/package/)' "$scratch/files" ||
+        fail "a change of these files would cause a new build"
+    (
+        cd "$copied"
+        # Dependencies are those that `make check` has compiled: --examples selects their features.
+        # The name of a wrapper keeps Balsa's own crates apart from those of the checkout.
+        export CARGO_BUILD_BUILD_DIR="$TARGET" RUSTC_WORKSPACE_WRAPPER=env
+        make setup-wasm && make --dry-run release PGO= &&
+            cargo check --locked --workspace --lib --bins --examples
+    ) >"$scratch/log" 2>&1 || fail_with "$scratch/log" "the context does not compile"
+    step "cargo check passes on Docker's copy, after $(grep -cE '^ +(Checking|Compiling)' \
+        "$scratch/log") crates"
+}
+
+# With the manifests as they are shipped, and no binary but the one that Docker compiles.
+case_source() {
+    script close_cl.sh
+    CHECKOUT=$scratch/clone
+    SCRIPTS=$CHECKOUT/k8s/kind
+    # shellcheck disable=SC2034 # for k8s/test/cases
+    OVERLAY=$CHECKOUT/target/kind
+    git clone --quiet . "$CHECKOUT"
+    unset BALSA_BINARY BALSA_COMMIT
+    timeout --kill-after=60 3h "$SCRIPTS/start.sh" >"$scratch/log" 2>&1 ||
+        fail_with "$scratch/log" "start.sh fails"
+    ! grep '^warning: balsa:' "$scratch/log" || fail "the image is too large"
+    step "start.sh has compiled and deployed Balsa"
+    mkdir "$scratch/bin"
+    docker cp "$(docker create "balsa:$VERSION"):/usr/local/bin/balsa" "$scratch/bin/" >/dev/null
+    PATH=$scratch/bin:$PATH
+    page docs/start/kind.md '3. Use it'
+    start_writer source
+    apply_modules
+    check_writes
+    case_pods
+    script close_cl.sh
+
+    check_build
+    # With the same argument, the compiled layer is in the cache.
+    export BALSA_COMMIT="$commit"
+    page README.md 'Deploy'
+    compose down --volumes --timeout 1
+
+    # All checkouts share compiled crates, and cargo compares modification times.
+    echo 'compile_error!("an older file was compiled");' >>"$CHECKOUT/modules/lock/src/lib.rs"
+    find "$CHECKOUT" -type f -exec touch -d 2001-01-01 {} +
+    limited "$CHECKOUT/docker/build.sh" --tag other >"$scratch/log" 2>&1 || true
+    grep -q 'error: an older file was compiled' "$scratch/log" ||
+        fail_with "$scratch/log" "the image of one checkout has the code of another one"
+    step "a checkout with older files is compiled again"
+}
+
+# Sets `commit` to the one that the binary names.
+check_build() {
+    commit=$(git rev-parse --verify "$(balsa --version | sed 's/.*(\(.*\))/\1/')")
+    copy_context "$CHECKOUT" "$scratch/context"
+    files_in "$scratch/context" | xargs git -C "$CHECKOUT" diff --quiet "$commit" HEAD -- ||
+        fail "the binary names the commit $commit, which has other sources"
+    # Other layers would make start.sh restart the servers.
+    git -C "$CHECKOUT" -c user.name=test -c user.email=test@localhost \
+        commit --quiet --all --message 'Add modules'
+    build "$CHECKOUT" --tag test
+    expect balsa:test '{{json .RootFS.Layers}}' \
+        "$(docker image inspect --format '{{json .RootFS.Layers}}' "balsa:$VERSION")"
     step "another commit with the same sources has the same layers"
-
-    # Both checkouts share compiled crates, and cargo compares modification times.
-    other=$scratch/other
-    mkdir "$other"
-    { sources; printf '%s\n' .dockerignore docker/Dockerfile docker/build.sh; } |
-        tar -c -T - | tar -C "$other" -x
-    echo '// other' >>"$other/node/src/main.rs"
-    find "$other" -type f -exec touch -d 2001-01-01 {} +
-    build "$other" --tag other
-    checksum=$(cd "$other" && sources | xargs sha256sum | sha256sum | cut -c 1-64)
-    [ "$(appended balsa:other 1)" = "$checksum" ] ||
-        fail "the image of one checkout has the binary of another one"
-    step "another checkout with older files gets its own binary"
+    check_images "$CHECKOUT"
+    docker run --rm --network none balsa-client:test balsa-etcd-import --help >/dev/null ||
+        fail "the image balsa-client lacks balsa-etcd-import"
 }
 
 compose() {
@@ -143,10 +163,10 @@ compose_get() {
     grep -qx world "$scratch/log" || fail_with "$scratch/log" "balsa get does not return the value"
 }
 
-# As docker/README.md describes.
+# The case `source` has `up --build`.
 case_compose() {
-    create_builder
-    compose up --build --detach --wait
+    build . --binary "$BINARY"
+    compose up --detach --wait
     step "docker compose up: three nodes and the client are healthy"
     compose logs client
     grep -q ' OK$' "$scratch/log" || fail_with "$scratch/log" "the client's check is missing"

@@ -1,0 +1,95 @@
+# shellcheck shell=sh
+# shellcheck disable=SC2154 # k8s/test/cases and k8s/test/run set these variables
+#
+# Cases of k8s/test/cases that follow documents, and take their commands from there.
+
+# block FILE HEADING LANGUAGE: the first such block below the heading.
+block() { sed -n "/^#* $2\$/,\$p" "$1" | sed "1,/^\`\`\`$3/d" | sed '/^```/,$d'; }
+
+new_basket() {
+    rm -rf "$scratch/basket"
+    balsa module new basket --dir "$scratch/basket" >/dev/null
+    build_basket
+}
+build_basket() {
+    (cd "$scratch/basket" && limited cargo build --quiet --release --target wasm32-wasip1)
+    cp "$scratch/basket/target/wasm32-wasip1/release/basket.wasm" "$CHECKOUT/"
+}
+# add_gives SERVICE NAME TOTAL: after adding 1.
+add_gives() {
+    client balsa call "$1/Add" "{\"name\": \"$2\", \"amount\": 1}" >"$scratch/log"
+    grep -q "\"total\": \"$3\"" "$scratch/log" || fail_with "$scratch/log" "the total is not $3"
+}
+
+# A plain `kubectl apply` adds the ledger and a new project, and then replaces the latter.
+apply_modules() {
+    manual=docs/operating/kubernetes.md
+    base=$CHECKOUT/k8s/base
+    for edit in '' 's/basket/ledger/; s/modules-1/modules-2/'; do
+        block $manual 'With kubectl alone' yaml | sed "$edit" >"$scratch/entry"
+        sed -i "/^configMapGenerator:/r $scratch/entry" "$base/kustomization.yaml"
+        block $manual 'With kubectl alone' toml | sed "$edit" >>"$base/balsa.toml"
+    done
+    mkdir -p "$base/modules.d"
+    client cat /usr/local/share/balsa/modules/ledger.wasm |
+        zstd -19 >"$base/modules.d/ledger.wasm.zst"
+    new_basket
+    apply_basket
+    all_serve "$base/modules.d/ledger.wasm.zst"
+    add_gives Basket apples 1
+    sed -i 's/checked_add(request.amount)/checked_add(10 * request.amount)/' \
+        "$scratch/basket/src/lib.rs"
+    build_basket
+    apply_basket
+    add_gives Basket apples 11
+}
+# With the overlay that the page names for kind.
+apply_basket() {
+    block "$manual" 'With kubectl alone' sh | sed 's|-k k8s/base|-k target/kind|' >"$scratch/steps"
+    (cd "$CHECKOUT" && limited sh -e "$scratch/steps") >"$scratch/log" 2>&1 ||
+        fail_with "$scratch/log" "the commands of $manual fail"
+    all_serve "$CHECKOUT/basket.wasm"
+}
+
+case_uses() {
+    healthy 3
+    pods >"$scratch/before"
+    page README.md 'Four uses'
+    block README.md 'Four uses' toml >"$scratch/shown"
+    grep -q tally "$scratch/shown" || fail "the README shows no balsa.toml"
+    ! grep -vxFf "$CHECKOUT/k8s/base/balsa.toml" "$scratch/shown" || fail "balsa.toml lacks these"
+    # The second swap finds the module in the ConfigMap that this creates.
+    kubectl apply --kustomize "$OVERLAY" >/dev/null
+    { cat "$CHECKOUT"/tally/target/*/release/tally.wasm; printf '\000\005\004test'; } \
+        >"$scratch/tally.wasm"
+    script swap-module.sh --save "$CHECKOUT/k8s/base" "$scratch/tally.wasm"
+    grep -q 'balsa-modules-. patched' "$scratch/log" ||
+        fail_with "$scratch/log" "kubectl apply has not kept the module"
+    all_serve "$CHECKOUT/k8s/base/modules.d/tally.wasm.zst"
+    add_gives Tally visits 4
+    pods | cmp -s "$scratch/before" - || fail "pods were restarted"
+}
+
+case_steps() {
+    healthy 3
+    uid=$(pod_uid balsa-0)
+    page docs/start/kind.md '4. Delete a pod'
+    eventually "balsa-0 returns" replaced balsa-0 "$uid"
+    page docs/start/kind.md '5. Stop a machine'
+    healthy 3
+    page docs/start/kind.md '6. Turn on TLS'
+    update_files
+    kubectl rollout status deployment/balsa-client >/dev/null
+    eventually "the client uses TLS" quietly client sh -c 'env | grep BALSA_CA && balsa get a'
+    grep -qx c "$scratch/why" || fail_with "$scratch/why" "the value of step 5 is lost"
+}
+
+case_tour() {
+    mkdir "$scratch/tour"
+    (cd "$scratch/tour" && exec balsa up --check) >"$scratch/up" 2>&1 &
+    up=$!
+    trap 'kill $up; wait $up' EXIT
+    eventually "balsa up has checked its nodes" grep -qx OK "$scratch/up"
+    page README.md 'A tour in five minutes' "$scratch/tour"
+    grep -q 'SIGKILL.*restarting' "$scratch/up" || fail_with "$scratch/up" "no node was killed"
+}
