@@ -13,15 +13,15 @@ const REFERENCE: &str = concat!(
 
 /// The first block in this language below a heading.
 fn example(heading: &str, language: &str) -> &'static str {
-    let (_, section) = REFERENCE.split_once(&format!("\n## {heading}\n")).unwrap();
+    let (_, section) = REFERENCE.split_once(&format!("# {heading}\n")).unwrap();
     let (_, block) = section.split_once(&format!("```{language}\n")).unwrap();
     block.split_once("```").unwrap().0
 }
 
 /// The examples, and what they leave to the reader.
 fn code() -> String {
-    let (imports, calls) = example("Calling other modules", "rust").split_once("\n\n").unwrap();
-    let effects = example("Effects", "rust").replace("BasketServer", "v1::CheckoutServer");
+    let (imports, calls) = example("Calls between modules", "rust").split_once("\n\n").unwrap();
+    let effects = example("Effects", "rust").replace("BasketServer", "CheckoutServer");
     let test = example("Testing calls and effects", "rust");
     format!(
         r#"{imports} {effects}
@@ -55,7 +55,7 @@ async fn a_new_project_calls_the_ledger_and_tests_with_a_fake() {
     for file in ["kvstore.proto", "ledger.proto", "lock.proto", "queue.proto"] {
         write(&format!("proto/{file}"), read(&format!("balsa-sdk/modules/{file}")));
     }
-    let settings = example("Calling other modules", "toml");
+    let settings = example("Calls between modules", "toml");
     let settings = settings.replace("\"]", r#"", "kvstore.proto", "lock.proto", "queue.proto"]"#);
     write("Cargo.toml", read("Cargo.toml") + &settings);
     balsa(&project, &["module", "generate"]).await.ends(0);
