@@ -8,17 +8,42 @@ use serde_json::Value;
 use super::{Release, Surface, assert_none_is_gone, current};
 use crate::harness::{program_at, run};
 
+/// Some keys exclude each other. Each of these lists is left out of one file, and no key of all.
+const LEFT_OUT: [&str; 3] = [
+    "allow.issuer allow.subjects allow.claim allow.values allow.roles_from issuer.discovery \
+     issuer.jwks_url issuer.ca issuer.bearer_file issuer.refresh_ms issuer.keep_ms \
+     target.url_file module.url module.sha256",
+    "allow.who allow.claim allow.values issuer.jwks issuer.jwks_url target.url module.url \
+     module.sha256",
+    "allow.who allow.subjects issuer.jwks issuer.discovery target.url module.path",
+];
+
 /// The reference as a file that sets every key, including those that it shows in comments.
-fn every_key(release: &Release) -> String {
+fn every_key(release: &Release) -> toml::Table {
     let is_toml = |line: &&str| {
         let key = line.split_once(" = ").map(|(key, _)| key);
         line.starts_with('[') && line.ends_with(']') || key.is_some_and(|key| !key.contains(' '))
     };
     let reference = release.text("node/server/src/config/defaults.toml");
+    // A long list continues on an indented line.
+    let reference = reference.replace(",\n#  ", ",");
     let lines = reference.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
     let text: String = lines.filter(is_toml).map(|line| format!("{line}\n")).collect();
     // It abbreviates a hash of 64 digits to four.
-    text.replace("...\"", &format!("{}\"", "0".repeat(60)))
+    text.replace("...\"", &format!("{}\"", "0".repeat(60))).parse().unwrap()
+}
+
+/// The file without these keys, except those that have no alternative in this release.
+fn without(left_out: &str, all: &toml::Table) -> String {
+    let has = |list: &str, name: &str| list.split(' ').any(|listed| listed == name);
+    let mut file = all.clone();
+    for (section, tables) in &mut file {
+        let Some(table) = tables.get_mut(0).and_then(toml::Value::as_table_mut) else { continue };
+        if table.keys().any(|key| has(LEFT_OUT[0], &format!("{section}.{key}"))) {
+            table.retain(|key, _| !has(left_out, &format!("{section}.{key}")));
+        }
+    }
+    file.to_string()
 }
 
 /// Each setting with its value, as `balsa config show` reads this file and these variables.
@@ -40,13 +65,15 @@ async fn shown(binary: &Path, dir: &Path, file: &str, variables: &[(String, Stri
 #[tokio::test]
 async fn no_setting_is_gone() {
     let Some(release) = Release::newest() else { return };
-    let (dir, file) = (tempfile::tempdir().unwrap(), every_key(&release));
-    let released = shown(&release.binary, dir.path(), &file, &[]).await;
-    let present = shown(current(), dir.path(), &file, &[]).await;
-    assert_none_is_gone(&released, &present, "module.allow_breaking = false");
+    let (dir, all) = (tempfile::tempdir().unwrap(), every_key(&release));
+    for file in LEFT_OUT.map(|keys| without(keys, &all)) {
+        let released = shown(&release.binary, dir.path(), &file, &[]).await;
+        let present = shown(current(), dir.path(), &file, &[]).await;
+        assert_none_is_gone(&released, &present, "module.allow_breaking = false");
+    }
 
     let mut variables = Vec::new();
-    for (section, keys) in file.parse::<toml::Table>().unwrap() {
+    for (section, keys) in all {
         // Sections that can be repeated, and lists, have no variables.
         for (key, value) in keys.as_table().into_iter().flatten().filter(|it| !it.1.is_array()) {
             let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
