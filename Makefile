@@ -4,7 +4,7 @@ SHELL := /bin/sh
 .DEFAULT_GOAL := help
 .PHONY: help setup modules build run test test-quick test-long simulate check bench release images clean
 
-# `make setup` may have just installed Rust, which is not in the caller's PATH yet.
+# Rust may have just been installed, and not be in the caller's PATH yet.
 export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 
 CARGO ?= cargo
@@ -50,8 +50,6 @@ MODULES := booking counter etcd ledger lock queue hostile \
 export BALSA_MODULES_DIR := $(WASM_DIR)/wasm32-wasip1/wasm
 export BALSA_KVSTORE_WASM := $(BALSA_MODULES_DIR)/kvstore_wasm.wasm
 export BALSA_HOSTILE_WASM := $(BALSA_MODULES_DIR)/hostile.wasm
-export BALSA_COUNTER_C_WASM := $(WASM_DIR)/counter-c/counter.wasm
-export BALSA_TEST_PYTHON := $(CURDIR)/target/venv/bin/python
 
 # Panic messages of modules contain no paths of this machine.
 BUILD_WASM_IN = CARGO_ENCODED_RUSTFLAGS="$$(printf '%s\037%s' \
@@ -83,10 +81,9 @@ INSTALLED_WASM = $(foreach name,etcd $(PARTS),"$(BALSA_MODULES_DIR)/$(name).wasm
 installed-modules: setup-wasm
 	@$(BUILD_WASM) $(addprefix -p ,etcd $(PARTS))
 
-modules: setup-modules ## Build all wasm modules
+modules: setup-wasm ## Build all modules in Rust
 	$(call say,building the wasm modules (a minute the first time))
 	@$(BUILD_WASM) $(addprefix -p ,$(DEFAULT_MODULE) $(MODULES))
-	@$(MAKE) --no-print-directory -C modules/counter-c BUILD="$(WASM_DIR)/counter-c"
 
 # This file is checked in, because the binary contains it and `kubectl apply -k` needs it.
 .PHONY: shipped-module
@@ -171,16 +168,22 @@ static-etcd: static # Put etcd's tool beside that binary
 
 # --- Tests ----------------------------------------------------------------------------------------
 
-# docs/internals/testing.md explains the order of the phases. With TEST_ARGS, only cargo's tests and
-# those of the manifests run.
-KUBERNETES ?=
-ifeq ($(TEST_ARGS),)
-test: setup-modules ## Run the tests
-	@$(call together,phase-test-tools phase-$(if $(KUBERNETES),static,test-build))
+# docs/internals/testing.md explains the order of the phases. ALL=1 adds the tests on Kubernetes,
+# the comparison with the newest release, and the simulator. With TEST_ARGS, only cargo's tests run.
+ALL ?= $(KUBERNETES)
+test: ## Run the tests; ALL=1 adds Kubernetes, the last release and the simulator
+	@.ci/report $(SUBMAKE) $(if $(TEST_ARGS),test-cargo,test-phases)
+
+# Without a compiler, all other gaps are named too. With one, tools are installed during the build.
+TEST_TOOLS := build modules test etcd manifests
+test-phases:
+	@.ci/setup build wasm 2>/dev/null || .ci/setup $(TEST_TOOLS)
+	@$(call together,phase-test-tools phase-modules phase-$(if $(ALL),static,test-build))
 	@$(call in_turn,test-first phase-test-etcd-built phase-test-clusters test-last)
-else
-test: setup-test modules test-manifests test-cargo
-endif
+
+# $(call with,PROBE,TOOL,WHAT) COMMAND: skips the command if the probe fails.
+with = $(1) >/dev/null 2>&1 || { echo "==> SKIPPED: without $(2): $(3)"; exit; };
+with_python = $(call with,test -e target/venv/ready,Python,$(1))
 
 # If one target fails, the others continue. Without MAKEFLAGS, `-j` reaches neither cargo nor later
 # calls of make.
@@ -192,20 +195,22 @@ phase-%: always
 	@begun=$$(date +%s); result=passed; $(NICE) $(SUBMAKE) $* || result=FAILED; \
 		echo; echo "==> phase $* $$result in $$(($$(date +%s) - begun)) s"; [ $$result = passed ]
 # These take only the processor time that the tests beside them leave.
-phase-test-build phase-modules phase-test-seeds: NICE = nice -n 19
+$(addprefix phase-,test-manifests test-seeds $(if $(ALL),test-build previous)): NICE = nice -n 19
 
-.PHONY: $(addprefix test-,first patient last tools build units clusters alone seeds cargo beside)
+.PHONY: $(addprefix test-,phases first patient last tools build units clusters alone seeds)
+.PHONY: test-cargo test-beside
 test-first:
-	@$(call together,test-patient $(if $(KUBERNETES),phase-test-beside))
+	@$(call together,test-patient $(if $(ALL),phase-test-beside))
 test-patient:
-	@$(call in_turn,$(if $(KUBERNETES),phase-test-build) phase-modules \
-		phase-test-manifests phase-test-units)
+	@$(call in_turn,$(if $(ALL),phase-test-build phase-previous) phase-test-units)
 test-last:
-	@$(call together,phase-test-alone phase-test-seeds)
+	@$(call together,phase-test-alone phase-test-manifests $(if $(ALL),phase-test-seeds))
 
-test-tools: setup-test setup-etcd setup-manifests $(if $(KUBERNETES),kubernetes)
+test-tools:
+	@.ci/setup $(TEST_TOOLS)
+	@$(if $(ALL),$(SUBMAKE) kubernetes)
 
-test-build: previous
+test-build:
 	$(call say,building the tests (several minutes the first time))
 	@$(CARGO) test $(LOCKED) --workspace --no-run
 
@@ -221,8 +226,8 @@ test-units:
 
 test-clusters:
 	$(call say,running the tests with real clusters)
-	@$(MORE_THREADS) BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" \
-		$(CARGO_TEST) --test '*' -- --skip alone:: --skip fixed::
+	@$(MORE_THREADS) $(if $(ALL),$(WITH_PREVIOUS)) $(CARGO_TEST) --test '*' -- \
+		--skip alone:: --skip fixed:: $(if $(ALL),,--skip released::)
 
 test-alone:
 	$(call say,running the tests that need the whole machine)
@@ -233,22 +238,31 @@ test-seeds:
 	$(call say,simulating the fixed seeds)
 	@$(CARGO_TEST) --test '*' fixed::
 
-test-cargo:
+test-cargo: test-tools modules
 	@$(MORE_THREADS) $(CARGO) test $(LOCKED) --workspace $(TEST_ARGS)
 
-# TEST_ARGS are those of `cargo nextest run`, such as a part of a test's path.
-test-quick: setup-quick modules ## Run the unit tests, without clusters, Docker or a browser
+# Without the tests that need nginx, and those that repeat a run with many inputs or faults.
+# TEST_ARGS are those of the test programs, such as a part of a test's path.
+test-quick: setup-modules setup-quick modules ## Run the unit tests, without clusters or a browser
 	$(call say,running the unit tests)
-	@target/tools/cargo-nextest/bin/cargo-nextest nextest run $(LOCKED) \
-		--config-file .ci/nextest.toml --workspace --lib --bins $(TEST_ARGS)
+	@.ci/report $(CARGO_TEST) --lib --bins -- \
+		$(patsubst %,--skip %::,proxied fuzz garbage crash) $(TEST_ARGS)
 
-# Other ignored tests measure, and have no `long::` in their path. TEST_ARGS are those of the test
-# programs, such as `--skip NAME`.
-test-long: setup-test setup-long modules previous simulator ## Run the long tests that `make test` leaves out
+# With TEST_ARGS, which are those of the test programs, only the first part runs.
+LONG := rust-long format-2 kubernetes-long etcd-long package platforms bare
+test-long: ## Run the long tests that `make test ALL=1` leaves out
+	@.ci/report $(call in_turn,$(addprefix phase-test-,$(if $(TEST_ARGS),rust-long,$(LONG))))
+
+# Other ignored tests measure, and have no `long::` in their path.
+.PHONY: test-rust-long
+test-rust-long: setup-test setup-long modules previous simulator
 	$(call say,running the long tests)
-	@BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")" BALSA_SIMULATOR="$(SIMULATOR)" \
-		$(CARGO) test $(LOCKED) --workspace --tests --no-fail-fast -- --ignored long:: $(TEST_ARGS)
-	@$(if $(TEST_ARGS),,$(MAKE) --no-print-directory test-etcd-long test-package test-platforms)
+	@$(WITH_PREVIOUS) BALSA_SIMULATOR="$(SIMULATOR)" \
+		$(CARGO_TEST) --tests -- --ignored long:: $(TEST_ARGS)
+
+.PHONY: test-bare
+test-bare: setup # Run `make test` and `make check` in a bare Debian, without root
+	@.ci/bare
 
 .PHONY: test-platforms
 test-platforms: modules # Run the engine's tests for arm64, and type-check the binary for macOS
@@ -278,10 +292,19 @@ test-beside:
 		cat "$(TARGET_DIR)/kubernetes.log"; [ $$status = 0 ] || [ $$status = 77 ]
 
 PREVIOUS := $(TARGET_DIR)/previous
+WITH_PREVIOUS = BALSA_PREVIOUS_BINARY="$$(cat "$(PREVIOUS)/path")"
 .PHONY: previous
 previous: setup # Build the newest release's binary, for the tests that compare with it
-	$(call say,building the newest release's binary (minutes the first time))
-	@CARGO="$(CARGO)" CARGO_TARGET_DIR="$(TARGET_DIR)" .ci/previous "$(PREVIOUS)"
+	$(call say,building a release's binary (minutes the first time))
+	@CARGO="$(CARGO)" CARGO_TARGET_DIR="$(TARGET_DIR)" .ci/previous "$(PREVIOUS)" $(RELEASED)
+
+.PHONY: test-released test-format-2
+test-released: previous modules # Compare with the newest release, or with the commit RELEASED
+	@$(WITH_PREVIOUS) $(CARGO_TEST) --test cluster -- released:: $(TEST_ARGS)
+
+# Only this release needs a conversion of its data, and lacks an apply version.
+test-format-2: # Compare with the release of data format 2
+	@$(SUBMAKE) test-released RELEASED=0670b9a TEST_ARGS="--include-ignored resent::"
 
 .PHONY: kubernetes
 kubernetes: # Install kind, and build the image of its nodes
@@ -295,7 +318,6 @@ TEST_ON_KUBERNETES = env BALSA_BINARY="$(or $(BALSA_BINARY),$(TARGET_DIR)/static
 test-kubernetes: $(if $(BALSA_BINARY),,static) # Run the tests on a kind cluster
 	@$(TEST_ON_KUBERNETES)
 
-test-long: $(if $(TEST_ARGS),,test-kubernetes-long)
 .PHONY: test-kubernetes-long
 test-kubernetes-long: $(if $(BALSA_BINARY),,static-etcd) # Run the long tests on kind and Docker
 	@$(TEST_ON_KUBERNETES) --long || [ $$? = 77 ]
@@ -314,7 +336,7 @@ TEST_ETCD = target/venv/bin/python -B -m pytest -q -ra modules/etcd/tests
 test-etcd: setup-etcd modules etcd-import $(if $(BALSA_BINARY),,build) # Test the module etcd
 test-etcd test-etcd-built:
 	$(call say,testing the module etcd)
-	@$(TEST_ETCD) -m "not long" $(TEST_ETCD_ARGS)
+	@$(call with_python,the module etcd) $(TEST_ETCD) -m "not long" $(TEST_ETCD_ARGS)
 
 # A debug build is too slow for the timeouts in etcd's tests.
 test-etcd-long: setup-etcd-long modules etcd-import $(if $(BALSA_BINARY),,release)
@@ -335,22 +357,30 @@ test-package: setup-package $(if $(BALSA_BINARY),,static-etcd) # Test the ways t
 .PHONY: test-manifests
 test-manifests: setup-manifests default-module # Test manifests and scripts without a cluster
 	$(call say,testing the manifests)
-	@PYTHONDONTWRITEBYTECODE=1 PATH="$(CURDIR)/target/venv/bin:$$PATH" \
-		target/venv/bin/python -m pytest -q -p no:cacheprovider -p no:asyncio k8s/tests \
+	@$(call with_python,manifests and scripts) \
+		PYTHONDONTWRITEBYTECODE=1 PATH="$(CURDIR)/target/venv/bin:$$PATH" \
+		target/venv/bin/python -m pytest -q -ra -p no:cacheprovider -p no:asyncio k8s/tests \
 		$(TEST_MANIFESTS_ARGS)
 
-check: setup-check ## Check formatting, dependencies, lints and documentation; changes nothing
+check: ## Check formatting, dependencies, lints and documentation; changes nothing
+	@.ci/report $(SUBMAKE) checks
+
+.PHONY: checks
+checks: export PATH := $(CURDIR)/target/tools/cargo-deny/bin:$(PATH)
+checks: setup-check
 	$(call say,formatting)
-	@$(CARGO) fmt --all --check
+	@$(call with,$(CARGO) fmt --version,rustfmt,formatting) $(CARGO) fmt --all --check
 	$(call say,version and features)
 	@.ci/version --check
 	@.ci/features
 	$(call say,licences and duplicates)
-	@target/tools/cargo-deny/bin/cargo-deny $(LOCKED) check -c .ci/deny.toml licenses bans sources
+	@$(call with,cargo-deny --version,cargo-deny,licences and duplicates) \
+		cargo-deny $(LOCKED) check -c .ci/deny.toml licenses bans sources
 	$(call say,Python and JavaScript)
-	@target/venv/bin/python .ci/lint
+	@$(call with_python,the lints of Python and JavaScript) target/venv/bin/python .ci/lint
 	$(call say,lints)
-	@$(CARGO) clippy $(LOCKED) --workspace --all-targets -- -D warnings
+	@$(call with,$(CARGO) clippy --version,clippy,the lints of Rust) \
+		$(CARGO) clippy $(LOCKED) --workspace --all-targets -- -D warnings
 	$(call say,documentation)
 	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" \
 		$(CARGO) doc $(LOCKED) --workspace --no-deps --document-private-items

@@ -28,11 +28,9 @@ def chart(tmp_path_factory):
 
 
 @pytest.fixture
-def helm(capsys):
+def helm():
     if not shutil.which("helm"):
-        with capsys.disabled():
-            print("\n==> SKIPPED: a test of the chart needs Helm, or micromamba to install it")
-        pytest.skip()
+        pytest.skip("without Helm")
 
     def helm(*arguments, **values):
         command = ["helm", *arguments, "--values", "-"]

@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 
+import pytest
 from conftest import ROOT
 
 # Stands for every program. It fails in one phase of each kind.
@@ -19,21 +20,38 @@ case "$0 $*" in
     'k8s/test/run ') echo '    12 s  ERROR: a value is lost'; exit 1 ;;
 esac
 """
-PROGRAMS = """bin/cargo .ci/setup .ci/features .ci/previous .ci/version k8s/test/run
-    target/debug/balsa
-    target/venv/bin/python target/tools/cargo-deny/bin/cargo-deny target/previous/path"""
+SKIPPING = r"""#!/bin/sh
+case "$0 $*" in
+    *cargo*--lib*) echo 'test a::b ... ==> SKIPPED: without nginx: a::b' >&2 ;;
+    *python*k8s/tests*) echo 'SKIPPED [7] k8s/tests/test_c.py:3: without Helm' ;;
+esac
+"""
+PROGRAMS = """bin/cargo bin/cargo-deny bin/install .ci/setup .ci/features .ci/previous .ci/version
+    .ci/cache k8s/test/run target/debug/balsa target/venv/bin/python target/venv/ready
+    target/previous/path"""
+
+
+def run(checkout, program, *command):
+    for name in PROGRAMS.split():
+        (checkout / name).parent.mkdir(parents=True, exist_ok=True)
+        (checkout / name).write_text(program)
+        (checkout / name).chmod(0o755)
+    for name in "Makefile", ".ci/run", ".ci/report":
+        shutil.copy(ROOT / name, checkout / name)
+    options = {"cwd": checkout, "env": {"PATH": f"{checkout}/bin:{os.defpath}"}}
+    return subprocess.run(command, capture_output=True, text=True, check=False, **options)
+
+
+@pytest.mark.parametrize(("command", "status"), [("make test", 0), (".ci/run", 1)])
+def test_skipped_tests_are_in_one_list_and_fail_only_ci(tmp_path, command, status):
+    ran = run(tmp_path, SKIPPING, *command.split())
+    _, summary = ran.stdout.split("==> summary")
+    assert "skipped:\n  without Helm: 7 in k8s/tests/test_c.py\n  without nginx: a::b\n" in summary
+    assert ran.returncode == status
 
 
 def test_failures_hide_no_phase_and_the_last_lines_have_times_and_reasons(tmp_path):
-    files = dict.fromkeys(PROGRAMS.split(), FAKE) | {"modules/counter-c/Makefile": "all:"}
-    for name, text in files.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-        (tmp_path / name).chmod(0o755)
-    for name in "Makefile", ".ci/run":
-        shutil.copy(ROOT / name, tmp_path / name)
-    env = {"PATH": f"{tmp_path}/bin:{os.defpath}"}
-    ran = subprocess.run(tmp_path / ".ci/run", env=env, capture_output=True, text=True, check=False)
+    ran = run(tmp_path, FAKE, ".ci/run")
     assert ran.returncode != 0
     end = " ".join(" ".join(ran.stdout.splitlines()[-20:]).split())
     results = dict(re.findall(r"([a-z-]+) (FAILED )?\d+ s", end))

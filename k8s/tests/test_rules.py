@@ -5,6 +5,7 @@ node/tests/cluster/measured.rs compares the names of metrics and labels with tho
 
 import json
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -19,6 +20,8 @@ DASHBOARD = json.loads((MONITORING / "dashboard.json").read_text())
 
 
 def promtool(*arguments):
+    if not shutil.which("promtool"):
+        pytest.skip("without promtool")
     ran = subprocess.run(["promtool", *arguments], capture_output=True, text=True)
     return ran.returncode, ran.stdout + ran.stderr
 
@@ -119,7 +122,7 @@ def test_the_runbook_links_of_released_alerts_lead_on(release):
     rules = f"{release}:k8s/overlays/monitoring/prometheusrule.yaml"
     shown = subprocess.run(["git", "show", rules], cwd=ROOT, capture_output=True, text=True)
     if shown.returncode:
-        pytest.skip(f"git does not have the released commit {release}")
+        pytest.skip("without the history (git fetch --unshallow)")
     links = re.findall(r"runbook: (\S+)#(\w+)", shown.stdout)
     assert links
     for page, anchor in links:

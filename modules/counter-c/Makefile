@@ -15,8 +15,9 @@ LDFLAGS := -Wl,-zstack-size=65536,--stack-first,--strip-debug
 .PHONY: module compiler
 module: $(BUILD)/counter.wasm
 
-# Checks that compiler, linker and libraries are installed.
+# Checks that compiler, linker, libraries and protoc are installed.
 compiler:
+	$(PROTOC) --version
 	echo '#include <stdlib.h>' | $(CLANG) $(CFLAGS) -x c - $(LDFLAGS) -o /dev/null
 
 SOURCES := counter.c protobuf.c protobuf.h ../../sdk/balsa.h

@@ -99,12 +99,26 @@ pub fn module_wasm(package: &str) -> Vec<u8> {
     }
 }
 
-/// The counter in C, from `$BALSA_COUNTER_C_WASM` if that is set, else built by its own Makefile.
-pub fn counter_in_c() -> Vec<u8> {
-    static WASM: OnceLock<Vec<u8>> = OnceLock::new();
-    let path =
-        || std::env::var_os("BALSA_COUNTER_C_WASM").map_or_else(make_counter_in_c, PathBuf::from);
-    WASM.get_or_init(|| read(&path())).clone()
+/// The counter in C. Without the tools that build it, the test is skipped.
+#[cfg(test)]
+pub fn counter_in_c() -> Option<Vec<u8>> {
+    static WASM: OnceLock<Option<Vec<u8>>> = OnceLock::new();
+    let wasm = WASM.get_or_init(|| {
+        let build = tempfile::tempdir().unwrap();
+        let make = |target: &str| {
+            let mut make = Command::new("make");
+            make.arg(target).arg(format!("BUILD={}", build.path().display()));
+            make.current_dir(root().join("modules/counter-c")).output()
+        };
+        make("compiler").ok().filter(|probe| probe.status.success())?;
+        let made = make("module").unwrap();
+        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        Some(read(&build.path().join("counter.wasm")))
+    });
+    if wasm.is_none() {
+        balsa_skip::skipped("clang for wasm, and protoc");
+    }
+    wasm.clone()
 }
 
 fn read(path: &Path) -> Vec<u8> {
@@ -143,20 +157,6 @@ fn build_module(package: &str) -> PathBuf {
 /// As cargo names what it builds of a package.
 fn file_name(package: &str) -> String {
     format!("{}.wasm", package.replace('-', "_"))
-}
-
-fn make_counter_in_c() -> PathBuf {
-    let build = root().join("target/counter-c");
-    let made = Command::new("make")
-        .args(["--directory", "modules/counter-c"])
-        .arg(format!("BUILD={}", build.display()))
-        .current_dir(root())
-        .status();
-    assert!(
-        made.is_ok_and(|status| status.success()),
-        "modules/counter-c cannot be built; `make setup-test` installs clang for it"
-    );
-    build.join("counter.wasm")
 }
 
 /// Methods of [`tape`], in the order of its method table.

@@ -9,8 +9,8 @@ use balsa_engine::clock::wall_clock_ms;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
-use tokio::process::Command;
 use tonic::Code;
 
 use crate::clients::clients_use_tls_and_a_token;
@@ -152,7 +152,7 @@ async fn a_caller_is_known_by_its_certificate_or_its_token() {
     let mut cluster = Cluster::stopped(one).await;
     let ca = Ca::create(cluster.dir(), "ca");
     ca.renew(&Volume::new(cluster.dir().join("tls")), &[&ca]);
-    let issuer = Issuer::create(cluster.dir().to_owned()).await;
+    let issuer = Issuer::create(cluster.dir().to_owned());
     let (token, lines) = token(&cluster, "ci").await;
     let security = [
         tls("required"),
@@ -169,9 +169,9 @@ async fn a_caller_is_known_by_its_certificate_or_its_token() {
     rules_apply(&cluster, LIST).await;
 
     let now = wall_clock_ms() / 1000;
-    let jwt = issuer.token("balsa", now + 3600).await;
-    let expired = issuer.token("balsa", now - 3600).await;
-    let foreign = issuer.token("another", now + 3600).await;
+    let jwt = issuer.token("balsa", now + 3600);
+    let expired = issuer.token("balsa", now - 3600);
+    let foreign = issuer.token("another", now + 3600);
     let alice = ca.client("alice");
     for (tls, token, put, list) in [
         (ca.anonymous(), None, "an anonymous caller may not call", "may not call"),
@@ -201,43 +201,28 @@ async fn a_caller_is_known_by_its_certificate_or_its_token() {
     run(put).await.ends(0);
 }
 
-/// Signs JWTs with `openssl`, in this directory.
-struct Issuer(PathBuf);
+/// Signs JWTs, and keeps its files in this directory.
+struct Issuer(PathBuf, Ed25519KeyPair);
 
 impl Issuer {
     /// Writes the public key to `jwks.json`.
-    async fn create(dir: PathBuf) -> Self {
-        let issuer = Self(dir);
-        issuer.openssl("genpkey -algorithm ed25519 -out jwt.key").await;
-        issuer.openssl("pkey -in jwt.key -pubout -outform DER -out jwt.pub").await;
-        // The key is after twelve bytes that describe it (RFC 8410).
-        let x = URL_SAFE_NO_PAD.encode(&issuer.read("jwt.pub")[12..]);
+    fn create(dir: PathBuf) -> Self {
+        let issuer = Self(dir, Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap());
+        let x = URL_SAFE_NO_PAD.encode(issuer.1.public_key());
         let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": x }] });
         issuer.write("jwks.json", &keys.to_string());
         issuer
     }
 
     /// The file with a token of `checkout`.
-    async fn token(&self, audience: &str, expires_s: u64) -> PathBuf {
+    fn token(&self, audience: &str, expires_s: u64) -> PathBuf {
         let part = |json: Value| URL_SAFE_NO_PAD.encode(json.to_string());
         let header = part(json!({ "alg": "EdDSA", "kid": "1" }));
         let (url, subject) = ("https://issuer", "checkout");
         let claims = part(json!({ "iss": url, "sub": subject, "aud": audience, "exp": expires_s }));
         let signed = format!("{header}.{claims}");
-        self.write("signed", &signed);
-        self.openssl("pkeyutl -sign -rawin -inkey jwt.key -in signed -out signature").await;
-        let signature = URL_SAFE_NO_PAD.encode(self.read("signature"));
+        let signature = URL_SAFE_NO_PAD.encode(self.1.sign(signed.as_bytes()));
         self.write(&format!("{audience}-{expires_s}.jwt"), &format!("{signed}.{signature}"))
-    }
-
-    async fn openssl(&self, arguments: &str) {
-        let mut openssl = Command::new("openssl");
-        openssl.args(arguments.split(' ')).current_dir(&self.0);
-        run(openssl).await.ends(0);
-    }
-
-    fn read(&self, name: &str) -> Vec<u8> {
-        fs::read(self.0.join(name)).unwrap()
     }
 
     fn write(&self, name: &str, text: &str) -> PathBuf {

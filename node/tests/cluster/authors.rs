@@ -100,6 +100,9 @@ impl Dev {
 
 #[tokio::test]
 async fn a_new_project_passes_rustfmt_and_clippy_whatever_its_name() {
+    if balsa_skip::lacks("cargo fmt --version") || balsa_skip::lacks("cargo clippy --version") {
+        return;
+    }
     let _turn = turn().await;
     // Not below this workspace, of which `cargo fmt --all` would take the SDK to be a part.
     let projects = tempfile::tempdir().unwrap();

@@ -157,6 +157,9 @@ async fn has_seat(browser: &Browser, label: &str) {
 
 #[tokio::test]
 async fn the_page_books_seats_and_follows_the_hall() {
+    if balsa_skip::lacks("python3 --version") || balsa_skip::lacks("chromedriver --version") {
+        return;
+    }
     let _turn = turn().await;
     let profile = tempfile::tempdir().unwrap();
     let (example, browser) = tokio::join!(Example::start(), Browser::start(profile.path()));

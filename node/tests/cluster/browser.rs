@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::harness::{free_ports, say, until};
+use crate::harness::{free_ports, until};
 
 /// Chromium makes no requests of its own, because there may be no network. The pipe closes when the
 /// driver exits, which ends Chromium too.
@@ -39,14 +39,14 @@ pub(crate) struct Browser {
 impl Browser {
     /// Starts a browser that keeps its files and downloads in `dir`, if one is installed.
     pub(crate) async fn start(dir: &Path) -> Option<Self> {
+        if balsa_skip::lacks("chromedriver --version") {
+            return None;
+        }
         let port = free_ports(1);
         let mut driver = Command::new("chromedriver");
         driver.arg(format!("--port={port}")).env("TMPDIR", dir).kill_on_drop(true);
         driver.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let driver = driver.spawn();
-        let missing = |error| say(&format!("SKIPPED: no browser, since chromedriver: {error}"));
-        let mut browser =
-            Self { _driver: driver.map_err(missing).ok()?, port, session: String::new() };
+        let mut browser = Self { _driver: driver.spawn().unwrap(), port, session: String::new() };
         let mut arguments = ARGUMENTS.to_vec();
         if rustix::process::geteuid().is_root() {
             arguments.push("--no-sandbox");

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::harness::{Ca, Cluster, Node, Setup, TIMEOUT, run, say};
+use crate::harness::{Ca, Cluster, Node, Setup, TIMEOUT, run};
 use crate::python::python;
 
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients");
@@ -16,7 +16,7 @@ const PROTO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../kvstore-wasm/proto"
 /// The clients are the text of `docs/modules/clients.md`.
 #[tokio::test]
 async fn python_and_node_clients_retry_when_the_leader_is_killed() {
-    let Some(python) = python().await else { return };
+    let Some(python) = python() else { return };
     let mut cluster = Cluster::start(Setup::default()).await;
 
     let mut by_reflection = Command::new(&python);
@@ -49,7 +49,10 @@ async fn a_refused_authority_is_logged_once(node: &Node, python: &Path) {
 
 #[tokio::test]
 async fn curl_and_the_clients_of_connect_call_a_module() {
-    let Some(python) = python().await else { return };
+    if balsa_skip::lacks("curl --version") {
+        return;
+    }
+    let Some(python) = python() else { return };
     let cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
     let (dir, url) = (cluster.dir(), cluster.nodes[0].uri());
     let mut generate = Command::new(&python);
@@ -74,7 +77,7 @@ async fn curl_and_the_clients_of_connect_call_a_module() {
 /// Runs the clients against nodes that require TLS, if there is a Python. They have the token in
 /// `ci.token`.
 pub(crate) async fn clients_use_tls_and_a_token(cluster: &Cluster, ca: &Ca) {
-    let Some(python) = python().await else { return };
+    let Some(python) = python() else { return };
     fs::write(cluster.dir().join("ca.crt"), ca.certificate()).unwrap();
     let page = Page::for_cluster(cluster).with_tls();
     for client in page.begin_clients(&python).await {
@@ -180,18 +183,13 @@ fn block<'a>(text: &'a str, language: &str) -> &'a str {
 /// Node.js with the packages that `.ci/setup` has installed.
 fn node_js(python: &Path) -> Option<Command> {
     let packages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/node/node_modules");
-    if packages.exists() {
+    if packages.with_file_name("ready").exists() {
         let mut node = Command::new("node");
         // Where no Node.js was installed, it is beside Python.
         let (path, beside) = (std::env::var("PATH").unwrap(), python.parent().unwrap());
         node.env("PATH", format!("{path}:{}", beside.display())).env("NODE_PATH", packages);
         return Some(node);
     }
-    assert!(
-        std::env::var_os("MAKELEVEL").is_none(),
-        "make runs this test, and {} is not there",
-        packages.display()
-    );
-    say("SKIPPED: no client in Node.js, since `.ci/setup test` has not installed its packages");
+    balsa_skip::skipped("Node.js");
     None
 }

@@ -69,7 +69,7 @@ async fn a_leader_with_a_wrong_clock_moves_no_log_time_and_transfers_leadership(
     let setup = Setup { clocks: true, limits: WINDOW, ..Setup::default() };
     let mut cluster = Cluster::stopped(setup).await;
     // The node that bootstraps the cluster.
-    cluster.nodes[0].set_clock("+10y");
+    cluster.nodes[0].set_clock(TEN_YEARS);
     cluster.start_all();
     cluster.ready().await;
     another_leads(&cluster, 0).await;
@@ -77,11 +77,11 @@ async fn a_leader_with_a_wrong_clock_moves_no_log_time_and_transfers_leadership(
     let early = (call.clone(), cluster.client().call(&call).await.unwrap());
     assert_time_stands(&cluster, &early).await;
     let said = cluster.nodes[0].log().len();
-    cluster.nodes[0].set_clock("+0");
+    cluster.nodes[0].set_clock(Duration::ZERO);
     cluster.nodes[0].says(said, "agrees with the majority's again").await;
 
     let odd = cluster.leader().await;
-    cluster.nodes[odd].set_clock("+10y");
+    cluster.nodes[odd].set_clock(TEN_YEARS);
     // It still sets the time of entries until it notices.
     until("another node leads", async || {
         cluster.client().call(&put("meanwhile", Uuid::now_v7().to_string())).await.unwrap();
@@ -121,7 +121,7 @@ async fn a_node_with_a_wrong_clock_leads_if_it_alone_has_all_entries() {
         Cluster::start(Setup { clocks: true, raft: Some(quick), ..Setup::default() }).await;
     let leader = cluster.leader().await;
     let (odd, behind) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.nodes[odd].set_clock("+10y");
+    cluster.nodes[odd].set_clock(TEN_YEARS);
     cluster.nodes[odd].says(0, "clock is more than 5 s off").await;
     // Only the leader and the node with the wrong clock have this entry.
     cluster.nodes[behind].kill().await;

@@ -10,10 +10,9 @@ use balsa_replica::service::why_refused;
 use balsa_sdk::Member;
 use bytes::Bytes;
 use prost::Message;
-use tokio::process::Command;
 
 use crate::abacus::Abacus;
-use crate::harness::{Cluster, Node, Setup, run, until};
+use crate::harness::{Cluster, Node, Setup, until};
 use crate::operator::{decided, refused};
 use crate::several::file;
 
@@ -40,14 +39,6 @@ async fn text(node: &Node, method: &str) -> String {
     String::decode(reply.unwrap().message).unwrap()
 }
 
-async fn curl(node: &Node, method: &str, request: &str) -> String {
-    let mut curl = Command::new("curl");
-    curl.args(["-sS", "-H", "content-type: application/json", "-d", request]);
-    curl.args(["-H", "connect-timeout-ms: 120000"]);
-    curl.arg(node.uri() + &path(method));
-    run(curl).await.ends(0)
-}
-
 async fn messages_are_as_large_as_module_and_memory_allow(cluster: &Cluster) {
     let node = &cluster.nodes[cluster.follower().await];
     let client = node.client_within(Duration::from_secs(120));
@@ -56,7 +47,7 @@ async fn messages_are_as_large_as_module_and_memory_allow(cluster: &Cluster) {
     let measured = client.command(&path("Measure"), request.encode_to_vec()).await.unwrap();
     assert_eq!(u32::decode(measured.message), Ok(request.len() as u32));
 
-    let refusal = curl(node, "Read", "129").await;
+    let refusal = node.post_json(&path("Read"), "129").await;
     assert!(refusal.contains("node.client_memory_bytes"), "{refusal}");
     // More than the budget for calls and the fuel of a query. Each time, the memory is free again.
     for _ in 0..2 {
@@ -64,7 +55,7 @@ async fn messages_are_as_large_as_module_and_memory_allow(cluster: &Cluster) {
         assert_blocks(read.unwrap().message, 70);
     }
     for method in ["Read", "Write"] {
-        let json: serde_json::Value = curl(node, method, "4").await.parse().unwrap();
+        let json: serde_json::Value = node.post_json(&path(method), "4").await.parse().unwrap();
         assert_eq!(json["blocks"].as_array().map(Vec::len), Some(5));
     }
 

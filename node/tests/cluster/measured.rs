@@ -252,7 +252,7 @@ async fn documents_and_rules_name_what_is_there(leader: &Node) {
 
 /// Prometheus' own strict parser for Python accepts the text.
 async fn strictly_parsed(text: &str) {
-    let Some(python) = python().await else { return };
+    let Some(python) = python() else { return };
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(text.as_bytes()).unwrap();
     let program = "import sys\n\

@@ -10,7 +10,7 @@ use futures::stream;
 use prost::Message;
 use uuid::Uuid;
 
-use crate::harness::{Cluster, Node, Setup, say, until};
+use crate::harness::{Cluster, Node, Setup, until};
 
 const SERVICE: &str = "/kvstore.v1.KvStore";
 
@@ -113,10 +113,11 @@ async fn a_refused_stream_succeeds_when_it_is_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release of data format 2: make test-format-2"]
 async fn a_new_apply_version_is_used_only_when_the_last_member_knows_it() {
     let Some(older) = std::env::var_os("BALSA_PREVIOUS_BINARY").filter(|path| !path.is_empty())
     else {
-        return say("SKIPPED: BALSA_PREVIOUS_BINARY names no previous version; see .ci/previous");
+        return balsa_skip::skipped("the binary of a release");
     };
     let older = PathBuf::from(older);
     let mut cluster = with_quota().await;
@@ -128,9 +129,7 @@ async fn a_new_apply_version_is_used_only_when_the_last_member_knows_it() {
         Some(status.nodes[2].known_apply_version).filter(|known| *known > 0)
     })
     .await;
-    if known > 3 {
-        return say("SKIPPED: the previous version knows apply version 4");
-    }
+    assert_eq!(known, 3);
 
     // With an older leader, and with a new one while the older member is down.
     cluster.lead(2).await;

@@ -252,6 +252,9 @@ async fn errors_say_what_the_other_end_speaks(cluster: &Cluster, ca: &Ca, other:
 }
 
 async fn openssl_finds_tls_1_3_and_http_2(cluster: &Cluster, ca: &Ca) {
+    if balsa_skip::lacks("openssl version") {
+        return;
+    }
     let (address, ca) = (cluster.nodes[0].address(), ca.anonymous().ca.unwrap());
     let connect = async |version: &str| {
         let mut openssl = Command::new("openssl");

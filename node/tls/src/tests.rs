@@ -418,6 +418,9 @@ fn a_node_cannot_use_a_certificate_that_others_would_refuse() {
 /// PKCS #8, and since there is no subject, the names are a critical extension.
 #[tokio::test]
 async fn nodes_accept_the_files_of_cert_manager() {
+    if balsa_skip::lacks("openssl version") {
+        return;
+    }
     const NAMES: &str = "DNS:balsa,DNS:*.balsa-headless.default.svc.cluster.local,IP:127.0.0.1,\
                          URI:spiffe://balsa/node";
     let dir = tempfile::tempdir().unwrap();
@@ -549,6 +552,9 @@ fn an_expired_ca_counts_only_if_it_is_the_node_s_own() {
 
 #[test]
 fn files_that_cannot_be_used_have_a_cause_and_a_remedy() {
+    if balsa_skip::lacks("openssl version") {
+        return;
+    }
     let key = |curve| format!("-newkey ec -pkeyopt ec_paramgen_curve:{curve} -nodes");
     let ca =
         |curve| format!("openssl req -x509 {} -subj /CN=ca -keyout ca.key -out ca.crt", key(curve));

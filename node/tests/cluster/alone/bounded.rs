@@ -9,7 +9,7 @@ use balsa_client::{Client, Read};
 use futures::future::join_all;
 use prost::Message;
 
-use crate::harness::{Cluster, Setup, say, turn_alone};
+use crate::harness::{Cluster, Setup, turn_alone};
 use crate::hostile::{GET, GetRequest, GetResponse, PUT, PUT_MANY, PutManyRequest, PutRequest};
 
 /// `resources.limits.memory` of the shipped StatefulSet.
@@ -89,7 +89,7 @@ async fn a_node_under_full_load_stays_within_its_memory() {
     let turn = turn_alone().await;
     let groups: Option<Vec<_>> = (0..3).map(|ordinal| Group::new(&ordinal.to_string())).collect();
     let Some(groups) = groups else {
-        return say("SKIPPED: no control groups here: bounded");
+        return balsa_skip::skipped("the right to create control groups");
     };
     let mut cluster = Cluster::stopped_in(turn, Setup { hostile: true, ..Setup::default() });
     let dir = cluster.dir().to_owned();

@@ -6,10 +6,9 @@ use balsa_engine::testing::{COMMAND, MethodRow, ModuleSection};
 use futures::future::join_all;
 use prost::Message;
 use serde_json::Value;
-use tokio::process::Command;
 
 use super::bounded::Group;
-use crate::harness::{Cluster, File, Setup, calm, run, say, turn_alone};
+use crate::harness::{Cluster, File, Setup, calm, turn_alone};
 
 const PROTO: &str = r#"
     syntax = "proto3";
@@ -60,13 +59,8 @@ fn lists(count: usize, depth: usize) -> String {
 }
 
 async fn post(cluster: &Cluster, at: usize, method: &str, body: &str) -> Value {
-    let file = tempfile::NamedTempFile::new_in(cluster.dir()).unwrap();
-    fs::write(&file, body).unwrap();
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--header", "content-type: application/json", "--data-binary"]);
-    curl.arg(format!("@{}", file.path().display()));
-    curl.arg(format!("{}/echo.v1.Echo/{method}", cluster.nodes[at].uri()));
-    serde_json::from_str(&run(curl).await.ends(0)).unwrap()
+    let answer = cluster.nodes[at].post_json(&format!("/echo.v1.Echo/{method}"), body).await;
+    serde_json::from_str(&answer).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,7 +78,7 @@ async fn costly_json_is_refused_or_converted_within_512_mib_and_deposes_no_leade
             .iter_mut()
             .zip(groups)
             .for_each(|(node, group)| node.program = Some(group.program(&dir))),
-        None => say("SKIPPED: no control groups here: the memory for JSON is only measured"),
+        None => balsa_skip::skipped("the right to create control groups"),
     }
     cluster.start_all();
     cluster.ready().await;

@@ -56,7 +56,7 @@ pub(super) async fn with_engine<T: Copy>(test: T, body: impl AsyncFnOnce(Engine)
     let (_, name) = type_name_of(test).split_once("::").expect("it begins with the crate's name");
     match PLACE.get_or_init(|| std::panic::catch_unwind(find).ok()) {
         None => panic!("there is no engine for containers; the test that looked for one says why"),
-        Some(Place::Forbidden) => say(&format!("SKIPPED: no containers here: {name}")),
+        Some(Place::Forbidden) => balsa_skip::skipped("containers"),
         Some(place) => run_inside(place, name).await,
     }
 }

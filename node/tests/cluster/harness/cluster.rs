@@ -17,7 +17,7 @@ use super::ports::free_ports;
 use super::programs::{Ran, balsa};
 use super::shim::Shim;
 use super::turns::{Turn, turn, turn_alone};
-use super::{TIMEOUT, say, until};
+use super::{TIMEOUT, until};
 
 /// The configuration of a cluster.
 #[derive(Debug, Clone, Copy)]
@@ -136,7 +136,7 @@ impl Cluster {
         let program = std::env::var_os("BALSA_TEST_BINARY");
         let program = PathBuf::from(program.unwrap_or(env!("CARGO_BIN_EXE_balsa").into()));
         if !Shim::fits(&program).await {
-            say("SKIPPED: faults of links and disks need a binary that is linked dynamically");
+            balsa_skip::skipped("a binary that is linked dynamically");
             return None;
         }
         let mut cluster = Self::stopped_in(turn_alone().await, setup);

@@ -11,11 +11,12 @@ use balsa_client::{Client, Endpoint};
 use balsa_protocol::admin::{NodeStatus, StatusResponse};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::process::Child;
 
 use super::access::Access;
 use super::programs::{end_with_this_process, program, program_at};
-use super::shim::{Disk, Shim};
+use super::shim::{Disk, LIBRARY, Shim};
 use super::waiting::until_at_once;
 use super::{TIMEOUT, until};
 use crate::volume::Volume;
@@ -35,7 +36,7 @@ pub(crate) struct Node {
     pub(super) endpoint: Endpoint,
     pub(super) peer: Endpoint,
     pub(super) http: SocketAddr,
-    /// The file from which libfaketime reads the offset of the node's wall clock.
+    /// The file from which the shim reads the offset of the node's wall clock.
     pub(super) clock: Option<PathBuf>,
     /// Set in a cluster with faults.
     pub(super) shim: Option<Shim>,
@@ -87,11 +88,7 @@ impl Node {
         command.args(["serve", "--name", &self.name, "--config"]).arg(&self.config);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).kill_on_drop(true);
         if let Some(clock) = &self.clock {
-            command.env("LD_PRELOAD", fake_clock()).env("FAKETIME_TIMESTAMP_FILE", clock);
-            command
-                .env("FAKETIME_CACHE_DURATION", "1")
-                .env("NO_FAKE_STAT", "1")
-                .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+            command.env("LD_PRELOAD", &*LIBRARY).env("SHIM_CLOCK", clock);
         }
         if let Some(shim) = &self.shim {
             shim.preload(&mut command);
@@ -119,15 +116,27 @@ impl Node {
 
     pub(super) fn give_clock(&mut self) {
         self.clock = Some(self.log.with_extension("clock"));
-        self.set_clock("+0");
+        self.set_clock(Duration::ZERO);
     }
 
-    /// Sets the node's wall clock ahead, such as by `+10y`. It takes up to a second.
-    pub(crate) fn set_clock(&self, offset: &str) {
+    /// Sets the node's wall clock ahead.
+    pub(crate) fn set_clock(&self, ahead: Duration) {
         let clock = self.clock.as_ref().expect("the cluster was set up with clocks");
         let draft = clock.with_extension("new");
-        fs::write(&draft, offset).unwrap();
+        fs::write(&draft, ahead.as_secs().to_string()).unwrap();
         fs::rename(draft, clock).unwrap();
+    }
+
+    /// The body of the answer to a call with JSON.
+    pub(crate) async fn post_json(&self, path: &str, body: &str) -> String {
+        // In HTTP/1.0, the answer has no chunks.
+        let request = format!(
+            "POST {path} HTTP/1.0\r\nhost: localhost\r\ncontent-type: application/json\r\n\
+             connect-timeout-ms: 120000\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let answer = tokio::time::timeout(2 * TIMEOUT, exchange(self.address(), &request)).await;
+        answer.expect("it answers").unwrap().split_once("\r\n\r\n").unwrap().1.to_owned()
     }
 
     /// Changes how long its syncs take, also those that have begun, and after restarts.
@@ -372,31 +381,14 @@ pub(crate) fn show_end(name: &str, log: &str) {
 
 /// What an HTTP port answers.
 pub(crate) async fn get(address: SocketAddr, path: &str) -> Option<String> {
-    let answer = async {
-        let mut stream = tokio::net::TcpStream::connect(address).await?;
-        let request = format!("GET {path} HTTP/1.1\r\nHost: balsa\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        std::io::Result::Ok(answer)
-    };
-    tokio::time::timeout(Duration::from_secs(2), answer).await.ok()?.ok()
+    let request = format!("GET {path} HTTP/1.1\r\nHost: balsa\r\nConnection: close\r\n\r\n");
+    tokio::time::timeout(Duration::from_secs(2), exchange(address, &request)).await.ok()?.ok()
 }
 
-/// The library that changes a process's wall clock.
-fn fake_clock() -> PathBuf {
-    let library = "faketime/libfaketime.so.1";
-    let places = [
-        format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH),
-        "/usr/lib64".into(),
-        "/usr/lib".into(),
-    ];
-    let found = places
-        .into_iter()
-        .chain(["/usr/local/lib".into()])
-        .map(|place| Path::new(&place).join(library));
-    found
-        .into_iter()
-        .find(|path| path.exists())
-        .expect("libfaketime is not installed; `make setup-test` installs it")
+async fn exchange(address: impl ToSocketAddrs, request: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(request.as_bytes()).await?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await?;
+    Ok(answer)
 }

@@ -5,12 +5,13 @@
 #include <stdlib.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <time.h>
 #include <unistd.h>
 
-// The number in the file SHIM_DISK: milliseconds for each sync, or -1 while the disk hangs.
-static long sync_ms(void) {
+// The number in the file that this variable names, or 0.
+static long setting(const char *variable) {
     char text[32] = {0};
-    const char *path = getenv("SHIM_DISK");
+    const char *path = getenv(variable);
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (file < 0) return 0;
     ssize_t count = read(file, text, sizeof text - 1);
@@ -18,10 +19,11 @@ static long sync_ms(void) {
     return count > 0 ? atol(text) : 0;
 }
 
-// Reads the file again at each step, so a change also affects the syncs that are waiting.
+// SHIM_DISK has the milliseconds for each sync, or -1 while the disk hangs. It is read again at
+// each step, so a change also affects the syncs that are waiting.
 static void wait_for_disk(void) {
     const long step_ms = 10;
-    for (long waited = 0, ms; (ms = sync_ms()) < 0 || waited < ms; waited += step_ms) {
+    for (long waited = 0, ms; (ms = setting("SHIM_DISK")) < 0 || waited < ms; waited += step_ms) {
         usleep(1000 * step_ms);
     }
 }
@@ -34,6 +36,13 @@ int fsync(int file) {
 int fdatasync(int file) {
     wait_for_disk();
     return syscall(SYS_fdatasync, file);
+}
+
+// SHIM_CLOCK has the seconds by which the wall clock is ahead.
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    if (syscall(SYS_clock_gettime, clock, time) < 0) return -1;
+    if (clock == CLOCK_REALTIME) time->tv_sec += setting("SHIM_CLOCK");
+    return 0;
 }
 
 // Connects from the loopback address SHIM_SOURCE.

@@ -1,5 +1,6 @@
-//! A library that is preloaded into a node (`shim.c`). It makes the node's syncs wait,
-//! and gives its connections a source address by which the [`network`](super::network) knows it.
+//! A library that is preloaded into a node (`shim.c`). It makes the node's syncs wait, sets its
+//! wall clock ahead, and gives its connections a source address by which the
+//! [`network`](super::network) knows it.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -53,7 +54,7 @@ impl Shim {
     }
 }
 
-static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
+pub(super) static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/harness/shim.c");
     let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join("shim.so");
     // Nodes of another run may have the old file open.

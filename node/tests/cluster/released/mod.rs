@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::harness::{Cluster, Ran, Setup, program_at, run, say};
+use crate::harness::{Cluster, Ran, Setup, program_at, run};
 
 /// The root of this checkout.
 fn root() -> &'static Path {
@@ -49,7 +49,7 @@ impl Release {
     fn newest() -> Option<Self> {
         let binary = std::env::var_os("BALSA_PREVIOUS_BINARY").filter(|path| !path.is_empty());
         let Some(binary) = binary else {
-            say("SKIPPED: BALSA_PREVIOUS_BINARY names no release; see .ci/previous");
+            balsa_skip::skipped("the binary of a release");
             return None;
         };
         let lines = include_str!("../../../../.ci/releases").lines();

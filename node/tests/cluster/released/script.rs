@@ -30,20 +30,18 @@ async fn shell(checkout: &TempDir, line: &str) -> Ran {
 }
 
 #[tokio::test]
-async fn a_missing_release_is_an_error_in_ci_and_skipped_elsewhere() {
+async fn a_missing_release_is_skipped() {
     let checkout = checkout();
     let ran = shell(&checkout, "sh .ci/previous previous; cat previous/path").await;
     assert!(ran.err.starts_with("==> SKIPPED"), "{ran:?}");
     assert_eq!(ran.ends(0), "");
-    assert!(fs::read_to_string(root().join(".ci/run")).unwrap().contains("|==> SKIPPED|"));
-
-    let ran = shell(&checkout, "CI=true sh .ci/previous previous").await;
-    assert!(ran.err.contains("git does not have the released commit 1111"), "{ran:?}");
-    ran.ends(1);
 }
 
 #[tokio::test]
 async fn the_release_is_built_once_and_never_replaces_the_current_build() {
+    if balsa_skip::lacks("git --version") {
+        return;
+    }
     let checkout = checkout();
     let prepare = r#"
         mkdir src

@@ -33,9 +33,9 @@ fn in_c(in_rust: &[u8]) -> Vec<u8> {
     wasm
 }
 
-fn check(mirror: &[u8]) {
+fn check(mirror: &[u8], counter: &[u8]) {
     let mut shop = Shop::new();
-    shop.activate("counter", &counter_in_c(), None);
+    shop.activate("counter", counter, None);
     shop.activate("mirror", mirror, None);
     let module = shop.view().registry().get("mirror").unwrap().module.clone();
     assert_eq!((module.handlers().unwrap(), module.shares_index()), (vec!["added"], true));
@@ -62,10 +62,11 @@ fn check(mirror: &[u8]) {
 
 #[test]
 fn a_module_in_rust_calls_sends_and_gets_answers() {
-    on_a_wasm_thread(|| check(&module_wasm("balsa-sdk-mirror")));
+    on_a_wasm_thread(|| check(&module_wasm("balsa-sdk-mirror"), &module_wasm("counter")));
 }
 
 #[test]
 fn a_module_in_c_calls_sends_and_gets_answers() {
-    on_a_wasm_thread(|| check(&in_c(&module_wasm("balsa-sdk-mirror"))));
+    let Some(counter) = counter_in_c() else { return };
+    on_a_wasm_thread(|| check(&in_c(&module_wasm("balsa-sdk-mirror")), &counter));
 }

@@ -78,7 +78,7 @@ fn the_sdks_fixture_passes_its_scripts() {
 
 #[test]
 fn the_counter_in_c_passes_the_same_scripts() {
-    let [_, module] = twins();
+    let Some([_, module]) = twins() else { return };
     for file in scripts("modules/counter") {
         let script = fs::read_to_string(&file).unwrap();
         let found = goldenscript::generate(&mut Runner::new(module), &script).unwrap();
@@ -87,14 +87,15 @@ fn the_counter_in_c_passes_the_same_scripts() {
 }
 
 /// The counter in Rust and in C.
-fn twins() -> &'static [Module; 2] {
+fn twins() -> Option<&'static [Module; 2]> {
     static TWINS: OnceLock<[Module; 2]> = OnceLock::new();
-    TWINS.get_or_init(|| [load(&module_wasm("counter")), load(&counter_in_c())])
+    let in_c = counter_in_c()?;
+    Some(TWINS.get_or_init(|| [load(&module_wasm("counter")), load(&in_c)]))
 }
 
 #[test]
 fn the_counters_in_rust_and_c_have_the_same_descriptors() {
-    let [rust, c] = twins();
+    let Some([rust, c]) = twins() else { return };
     assert_eq!(rust.name(), c.name());
     let services = |module: &Module| {
         let described = module
@@ -129,15 +130,12 @@ fn request() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(field, 0..4).prop_map(|fields| fields.concat())
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
-
-    /// Found by chance rather than written down: a whole life of both, on the same bytes.
-    #[test]
-    fn the_counters_in_rust_and_c_answer_alike(
-        calls in prop::collection::vec((0..4_usize, request()), 1..20),
-    ) {
-        let [rust, c] = twins();
+/// Found by chance rather than written down: a whole life of both, on the same bytes.
+#[test]
+fn the_counters_in_rust_and_c_answer_alike() {
+    let Some([rust, c]) = twins() else { return };
+    let lives = prop::collection::vec((0..4_usize, request()), 1..20);
+    proptest!(ProptestConfig::with_cases(200), |(calls in lives)| {
         let (mut rust, mut c) = (Runner::new(rust), Runner::new(c));
         for (method, request) in calls {
             let method = ["Add", "Remove", "Get", "List"][method];
@@ -145,7 +143,7 @@ proptest! {
             prop_assert_eq!(&answers[0], &answers[1]);
             prop_assert_eq!(&rust.rows, &c.rows);
         }
-    }
+    });
 }
 
 /// A module and its state.

@@ -225,6 +225,9 @@ fn a_modulus_can_have_a_leading_zero_padding_or_the_other_alphabet() {
 
 #[test]
 fn the_usual_algorithms_work_unless_the_key_names_another_one() {
+    if balsa_skip::lacks("openssl version") {
+        return;
+    }
     let dir = tempfile::tempdir().unwrap();
     let openssl = |arguments: &str| {
         let mut openssl = Command::new("openssl");

@@ -184,6 +184,9 @@ async fn other_host_names_need_a_setting_or_a_valid_token() {
 
 #[tokio::test]
 async fn any_host_name_can_be_used_with_tls() {
+    if balsa_skip::lacks("curl --version") {
+        return;
+    }
     let dir = tempfile::tempdir().unwrap();
     let authority = balsa_tls::create::Authority::open_or_create(dir.path(), "test").unwrap();
     authority.issue_node(dir.path(), "shop", &["127.0.0.1".into()]).unwrap();

@@ -41,8 +41,7 @@ impl Proxied {
     async fn start(config: &str) -> Option<Self> {
         let program = Path::new(ROOT).join("target/nginx/nginx");
         if !program.exists() {
-            assert!(std::env::var_os("MAKELEVEL").is_none(), "make has not installed nginx");
-            println!("==> SKIPPED: `.ci/setup test` has not installed nginx");
+            balsa_skip::skipped("nginx");
             return None;
         }
         let server = Server::start(Fake::serving(&[&TEST, &STREAM])).await;

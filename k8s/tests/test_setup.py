@@ -1,0 +1,45 @@
+"""`.ci/setup` on a host that has no package manager. `.ci/bare` covers a whole run."""
+
+import shutil
+import subprocess
+
+import pytest
+from conftest import ROOT
+
+BASICS = "sh cat cmp cut dirname grep id mkdir rm sed sort uname"
+OPTIONAL = "clang", "openssl", "Python", "Node.js", "nginx", "Chromium", "etcd", "Helm"
+
+
+@pytest.fixture
+def setup(tmp_path):
+    """Runs it in a new checkout, with only the basic programs."""
+    for name in ".ci/setup", ".ci/requirements.txt", "modules/etcd/tests/install", "Cargo.toml":
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, tmp_path / name)
+    (tmp_path / "bin").mkdir()
+    for name in BASICS.split():
+        (tmp_path / "bin" / name).symlink_to(shutil.which(name))
+
+    def setup(parts, **variables):
+        command = [tmp_path / ".ci/setup", *parts.split()]
+        env = {"PATH": f"{tmp_path}/bin", "HOME": str(tmp_path), **variables}
+        ran = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+        return ran.returncode, ran.stderr
+
+    return setup
+
+
+def test_all_gaps_are_named_at_once(setup):
+    status, said = setup("build modules test etcd manifests")
+    _, gaps = said.split("please install:")
+    assert status == 1
+    for name in "a C compiler", "Rust 1.", "Rust's target":
+        assert gaps.count(f"needed:   {name}") == 1
+    for name in OPTIONAL:
+        assert gaps.count(f"optional: {name}") == 1
+
+
+@pytest.mark.parametrize(("ci", "expected"), [("", 0), ("true", 1)])
+def test_a_missing_tool_is_an_error_only_in_ci(setup, ci, expected):
+    status, said = setup("test etcd manifests check", CI=ci)
+    assert (status, "nginx" in said) == (expected, True)
