@@ -120,13 +120,16 @@ can_restart() {
 is_restarted() {
     read_pods || return 1
     why="$1 is not ready"
-    has_pod "$1" "$newest" True "$any"
+    has_pod "$1" "$newest" True "$any" ||
+        # A corrected template has arrived meanwhile, so the pod needs another restart.
+        { [ "$newest" != "$tried" ] && outdated | grep -qx "$1"; }
 }
 # restart_pods NAME...: at once.
 restart_pods() {
     trap hold EXIT
     release
     eventually "$timeout" read_templates || stop "$why"
+    tried=$newest
     kube delete pod "$@" --ignore-not-found --wait=false
     for name; do
         eventually "$timeout" is_restarted "$name" ||

@@ -76,10 +76,12 @@ def test_the_defaults_equal_the_manifests(render, rollout):
     release, base = render(rollout={"enabled": rollout}), by_name(rendered("base"))
     if rollout:
         base |= by_name(rendered("overlays/rollout"))
-        # Helm starts and deletes the Job as a hook.
+        # Helm starts and deletes the Job as a hook, and keeps one that has failed.
         del base["Job/balsa-rollout"]["spec"]["ttlSecondsAfterFinished"]
         for objects in [release, base]:
-            del objects["Job/balsa-rollout"]["metadata"]["annotations"]
+            job = objects["Job/balsa-rollout"]
+            del job["metadata"]["annotations"], job["spec"]["backoffLimit"]
+            del job["spec"]["template"]["spec"]["restartPolicy"]
             scripts = objects["ConfigMap/balsa-rollout"]["data"]
             scripts.update({name: text.strip() for name, text in scripts.items()})
     for each in release.values():

@@ -8,7 +8,8 @@ metadata:
 spec:
   # Deleted when it ends, so that the next apply creates it again.
   ttlSecondsAfterFinished: 0
-  backoffLimit: 2
+  # So it must not give up: a failure would vanish with it.
+  backoffLimit: 1000000
   template:
     metadata:
       labels:
@@ -17,8 +18,7 @@ spec:
     spec:
       serviceAccountName: balsa-rollout
       enableServiceLinks: false
-      # Keeps the logs of each attempt.
-      restartPolicy: Never
+      restartPolicy: OnFailure
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
