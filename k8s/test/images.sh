@@ -105,7 +105,7 @@ case_source() {
     SCRIPTS=$CHECKOUT/k8s/kind
     # shellcheck disable=SC2034 # for k8s/test/cases
     OVERLAY=$CHECKOUT/target/kind
-    git clone --quiet . "$CHECKOUT"
+    git clone . "$CHECKOUT" 2>"$scratch/log" || fail_with "$scratch/log" "git clone fails"
     unset BALSA_BINARY BALSA_COMMIT
     timeout --kill-after=60 3h "$SCRIPTS/start.sh" >"$scratch/log" 2>&1 ||
         fail_with "$scratch/log" "start.sh fails"
