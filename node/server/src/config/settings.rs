@@ -16,7 +16,7 @@ use super::value::MIB;
 use super::{Config, beside, target};
 use crate::files::binary;
 
-/// Every key with its default; `docs/reference/configuration.md` has the same text.
+/// Every key with its default; `docs/reference/configuration.md` is generated from it.
 pub(super) const DEFAULTS: &str = include_str!("defaults.toml");
 
 /// The origin of a key that is not set.

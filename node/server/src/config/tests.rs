@@ -317,6 +317,27 @@ fn changes_that_need_a_restart_are_listed() {
     assert_eq!(changes(""), "");
 }
 
+/// The defaults as the manual shows them: without the keys that have an effect by being set.
+fn reference() -> String {
+    let computed = ["cache_bytes", "client_memory_bytes", "idempotency_keys"];
+    let keys = computed.into_iter().chain(["max_connection_age_ms", "clients", "peers"]);
+    let keys: Vec<_> = keys.map(|key| format!("{key} = ")).collect();
+    let shown = |line: &str| match keys.iter().any(|key| line.starts_with(key)) {
+        true => format!("# {}\n", line.replacen("  #", "#", 1)),
+        false => format!("{line}\n"),
+    };
+    DEFAULTS.lines().map(shown).collect()
+}
+
+#[test]
+fn a_copy_of_the_reference_behaves_like_an_empty_file() {
+    let source = Source { memory_bytes: Some(24 << 30), ..Source::default() };
+    let [copy, empty] = [&*reference(), ""].map(|text| source.parse(text).unwrap());
+    assert_eq!(copy.settings.values, empty.settings.values);
+    assert!(!copy.sets_connection_age() && !copy.sets_idempotency_keys());
+    assert!(!copy.tls.has_clients && !copy.tls.has_peers);
+}
+
 /// serde lists all keys of a section when it meets one that is none, and the range of a number when
 /// it is far too large.
 #[test]
@@ -324,7 +345,7 @@ fn the_reference_has_every_key_with_its_range() {
     testing::assert_generated(
         "reference/configuration.md",
         "node/server/src/config/defaults.toml",
-        &format!("```toml\n{DEFAULTS}```\n"),
+        &format!("```toml\n{}```\n", reference()),
     );
     let lists = ["module", "token", "allow", "issuer", "target"];
     let tables = ["node", "cluster", "limits", "raft", "storage", "log", "otlp", "tls", "web"];
