@@ -6,6 +6,7 @@ mod bench;
 mod call;
 mod dry_run;
 mod kv;
+mod manual;
 mod module;
 mod project;
 mod recover;
