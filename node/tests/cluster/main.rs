@@ -30,7 +30,6 @@ mod load;
 mod operator;
 mod provider;
 mod recorder;
-mod reference;
 mod volume;
 mod witness;
 
@@ -67,6 +66,7 @@ mod large;
 mod listeners;
 mod loaded;
 mod lost;
+mod manual;
 mod measured;
 mod midway;
 mod minority;

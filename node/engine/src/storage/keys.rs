@@ -8,29 +8,7 @@
 //! hold the same bytes, and `state_hash` covers all of them. What belongs to one node (identity,
 //! vote, fence) is kept in files of its own, never here.
 //!
-//! Space, key after the space byte, value (messages are those of `balsa.command.v1`):
-//!
-//! - `0x01`: nothing. `Progress`: last applied, log time, digest, counters.
-//! - `0x02`: nothing. `balsa.raft.v1.StoredMembership`.
-//! - `0x03`: nothing. `Limits`; absent: the defaults of apply version 1.
-//! - `0x04`: nothing. `Policy`; absent: an empty one.
-//! - `0x05`: nothing. Log indexes that restores have skipped; absent: none.
-//! - `0x06`: nothing. `Pauses`; absent: effects were never paused.
-//! - `0x10`: module name. `ActiveModule`.
-//! - `0x11`: hash of a wasm (32), number of the part (u32). `MODULE_PART_BYTES_MAX` bytes of it,
-//!   uncompressed; the last part has the rest.
-//! - `0x12`: hash of a wasm (32). `Uploaded`: how many of its parts have arrived.
-//! - `0x13`: module name. `Decided`.
-//! - `0x14`: module name (u8 length), log index (u64). `Activation`.
-//! - `0x15`: module name. `Usage`: how much its state holds, if it has a quota.
-//! - `0x16`: module name. `NextAlarm`; absent: none is set.
-//! - `0x20`: UUIDv7 (16), module (u8 length), method path. `Session`.
-//! - `0x21`: module (u8 length), method path (u16 length), opaque key. `Session`.
-//! - `0x22`: log time (u64), log index (u64). The `0x21` key that was written then.
-//! - `0x23`: beginning of a period (u64), number (u32). A pack: many `Session`s under UUIDv7s.
-//! - `0x30`: target. `Outbox`.
-//! - `0x31`: target (u8 length), `EffectState` (u8), number (u64). `Effect`.
-//! - `0x40`: module (u8 length), the module's own key. The module's own value.
+//! `docs/internals/formats.md` lists each space with its key and value.
 
 use balsa_protocol::command::EffectState;
 use balsa_protocol::ids::ModuleHash;
