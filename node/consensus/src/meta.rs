@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use balsa_protocol::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::log_store::Skipped;
+use crate::log_store::{RECEIPT, Skipped};
 
 /// The name of the file.
 pub const FILE: &str = "node.meta";
@@ -304,10 +304,11 @@ pub fn replace(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
     sync_dir(dir)
 }
 
-/// Whether `dir` has a log with a segment.
+/// Whether `dir` has a log with a segment, or with the receipt for one.
 fn has_log(dir: &Path) -> bool {
     let files = fs::read_dir(dir.join("log")).into_iter().flatten().flatten();
-    files.map(|file| file.path()).any(|path| path.extension().is_some_and(|end| end == "log"))
+    let is_segment = |path: &Path| path.extension().is_some_and(|end| end == "log");
+    files.map(|file| file.path()).any(|path| is_segment(&path) || path.ends_with(RECEIPT))
 }
 
 /// Locks `dir` until the returned file is closed.

@@ -72,6 +72,9 @@ fn explain(survivor: &Survivor, name: &str) -> String {
     let retired = node.retired().map_or_else(String::new, |why| {
         format!("The cluster has removed it: this node {why}. It can be recovered all the same.\n")
     });
+    let lost = node.lost().map_or_else(String::new, |lost| {
+        format!("It had more: {lost}. Another member may have those entries.\n")
+    });
     let kept = match last.saturating_sub(*committed) {
         0 => String::new(),
         count => {
@@ -81,7 +84,7 @@ fn explain(survivor: &Survivor, name: &str) -> String {
     format!(
         "{name} (node {own}) of cluster {cluster_id}, with these members:\n{members}\
          Its log ends with index {last} of term {term}; index {committed} is known to be \
-         committed.\n{retired}\n\
+         committed.\n{lost}{retired}\n\
          This makes it the only voter of a new cluster.\n\
          Given up: every entry after {last}, although the other nodes may have acknowledged \
          some.\n{kept}\

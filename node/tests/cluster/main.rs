@@ -65,6 +65,7 @@ mod killed;
 mod large;
 mod listeners;
 mod loaded;
+mod log_end;
 mod lost;
 mod manual;
 mod measured;

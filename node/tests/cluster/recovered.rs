@@ -8,7 +8,7 @@ use crate::harness::{Cluster, Node, Ran, Setup, balsa, until};
 use crate::hostile::{add, total};
 use crate::load::Load;
 
-async fn recover(cluster: &Cluster, node: &Node, more: &[&str]) -> Ran {
+pub(crate) async fn recover(cluster: &Cluster, node: &Node, more: &[&str]) -> Ran {
     let config = node.config().display().to_string();
     let arguments = [&["recover", "--config", &config, "--name", &node.name], more].concat();
     balsa(cluster.dir(), &arguments).await

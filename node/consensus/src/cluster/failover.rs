@@ -108,6 +108,7 @@ impl Cluster {
         // Unlike the metrics, this has all that the closed streams have brought.
         let state = self.raft.with_raft_state(|it| (*it.vote_ref(), it.log_ids.last().copied()));
         let (vote, last) = state.await.map_err(unavailable)?;
+        let last = last.max(self.lost().map(|lost| lost.last));
         let (vote, last) = (Some(vote.pb()), last.as_ref().map(ToPb::pb));
         Ok(CheckLeaderResponse { vote, last, misses, stands: self.stands() })
     }

@@ -8,7 +8,7 @@ use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer as pb;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use tonic::{Status, Streaming};
 
@@ -71,7 +71,11 @@ impl Cluster {
         from: NodeId,
         message: pb::VoteRequest,
     ) -> Result<pb::VoteResponse, Status> {
-        Ok(self.raft.vote(self.checked_vote(from, message)?).await.map_err(unavailable)?.pb())
+        let request = self.checked_vote(from, message)?;
+        if self.lacks_lost_entries(&request) {
+            return self.refuse_vote().await;
+        }
+        Ok(self.raft.vote(request).await.map_err(unavailable)?.pb())
     }
 
     /// Answers a node that asks whether it could win.
@@ -80,7 +84,23 @@ impl Cluster {
         from: NodeId,
         message: pb::VoteRequest,
     ) -> Result<pb::VoteResponse, Status> {
-        Ok(self.raft.pre_vote(self.checked_vote(from, message)?).await.map_err(unavailable)?.pb())
+        let request = self.checked_vote(from, message)?;
+        if self.lacks_lost_entries(&request) {
+            return self.refuse_vote().await;
+        }
+        Ok(self.raft.pre_vote(request).await.map_err(unavailable)?.pb())
+    }
+
+    /// Raft compares a candidate's log only with what is left of this node's.
+    fn lacks_lost_entries(&self, candidate: &VoteRequest<TypeConfig>) -> bool {
+        candidate.last_log_id < self.lost().map(|lost| lost.last)
+    }
+
+    async fn refuse_vote(&self) -> Result<pb::VoteResponse, Status> {
+        let refusal = self.raft.with_raft_state(|it| {
+            VoteResponse::<TypeConfig>::new(it.vote_ref(), it.log_ids.last().copied(), false)
+        });
+        Ok(refusal.await.map_err(unavailable)?.pb())
     }
 
     fn checked_vote(
@@ -132,6 +152,10 @@ impl Cluster {
         let (leader, last) =
             (message.from.unwrap_or_default().raft(), message.last.map(ToRaft::raft));
         check(self.open_term()?, from, &leader, last).map_err(malformed)?;
+        // Raft would stand even though its elections are off.
+        if let Some(lost) = self.lost().filter(|_| NodeId(message.to) == self.own_id()) {
+            return Err(unavailable(lost));
+        }
         let request = TransferLeaderRequest::new(leader, NodeId(message.to), last);
         self.raft.handle_transfer_leader(request).await.map_err(unavailable)?.map_err(unavailable)
     }

@@ -29,7 +29,7 @@ use self::settings::{identity, raft_config};
 use crate::config::Config;
 use crate::error::{Result, ServiceError};
 use crate::fatal::Fatal;
-use crate::log_store::{LogHandle, LogStore};
+use crate::log_store::{LogHandle, LogStore, Lost};
 use crate::meta::Meta;
 use crate::raft::Raft;
 use crate::raft::acks::Sent;
@@ -139,7 +139,6 @@ impl Cluster {
         let (raft_config, log) = (Arc::new(raft_config(config)?), log_store.handle());
         let raft = Raft::new(meta.node_id, raft_config, network.clone(), log_store, applier).await;
         let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
-        raft.runtime_config().elect(false);
         if is_fenced {
             raft.runtime_config().tick(false);
         }
@@ -187,10 +186,17 @@ impl Cluster {
             .is_some_and(|vote| vote.is_committed() && vote.leader_id.voted_for == self.own_id())
     }
 
-    /// Sets whether this node stands for elections.
+    /// Sets whether this node stands for elections. It never does while it has [lost](Self::lost)
+    /// entries.
     pub fn elect(&self, stands: bool) {
+        let stands = stands && self.lost().is_none();
         self.stands.store(stands, Ordering::Relaxed);
         self.raft.runtime_config().elect(stands);
+    }
+
+    /// The entries that this node's disk has lost, until a leader has made up for them.
+    pub fn lost(&self) -> Option<Lost> {
+        self.log.lost()
     }
 
     /// The connections to other nodes.

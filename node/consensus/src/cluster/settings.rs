@@ -41,13 +41,14 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // core that waits misses heartbeats: so it holds more than a stalled apply can gather in
         // many election timeouts.
         state_machine_channel_size: Some(1 << 20),
+        // Until the node knows that it may stand.
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // A leader without a majority pauses its heartbeats, long enough for an election on slow
         // links. Otherwise the followers that it still reaches would vote for nobody else.
         quorum_loss_probe_interval: Some(3 * config.raft.election_timeout_max_ms)
             .filter(|_| !FailPoint::NoStepDown.is_on()),
-        // Putting back an old copy of a volume is forbidden (docs/operating/recovery.md). A leader
-        // that meets one must not panic over it.
+        // A follower whose disk has lost the end of its log gets those entries again.
         allow_log_reversion: Some(true),
         // A restarted leader that leads on in its old term may answer reads from before its
         // restart.

@@ -1,4 +1,5 @@
-//! Prepares a node's log for a snapshot that no leader has sent.
+//! Prepares a node's log for a snapshot that no leader has sent. The node's own state is such a
+//! snapshot if the log has lost its end, and with it perhaps a truncation.
 //!
 //! The snapshot ends with a committed entry, which is not before the log's beginning.
 //!
@@ -23,7 +24,7 @@ use crate::raft::types::LogId;
 
 /// Lets Raft start with `log` and a state that ends with `last`. The log stays valid for any other
 /// snapshot.
-pub(super) async fn prepare(log: &mut LogStore, node: NodeId, last: LogId) -> io::Result<()> {
+pub async fn prepare(log: &mut LogStore, node: NodeId, last: LogId) -> io::Result<()> {
     let (handle, term) = (log.handle(), last.pb().term);
     // Otherwise the node could follow an earlier leader, which lacks the snapshot's entries.
     if handle.vote().is_none_or(|own| own.pb().term < term) {

@@ -9,7 +9,7 @@
 //! and durable before the log is prepared for it ([`log`]), and the mark is removed last. After a
 //! crash at any step, the node is either healed or heals again.
 
-mod log;
+pub mod log;
 pub mod members;
 mod source;
 
@@ -133,9 +133,10 @@ pub async fn heal(
     let (dir, opening) = (config.data_dir.clone(), config.clone());
     let (meta, mut log, receiver) = blocking(move || open(&opening)).await?;
     let first = log.handle().range().start;
+    let is_complete = first == 0 && log.handle().lost().is_none();
     let unhealed = |obstacle| {
         let helps = matches!(obstacle, Obstacle::Alone | Obstacle::NoSource(_));
-        let rebuild = (helps && first == 0).then(|| dir.join("state"));
+        let rebuild = (helps && is_complete).then(|| dir.join("state"));
         Error::Unhealed(Unhealed { damage: damage.clone(), obstacle, rebuild })
     };
     if Fence::new(Arc::new(Files), &dir).reason().map_err(HostFault::from)?.is_some() {

@@ -14,7 +14,8 @@ pub enum Error {
     /// have been acknowledged.
     #[error(
         "{} is damaged at byte {offset}: {damage}. Acknowledged entries may be lost, so this node \
-         does not start; docs/operating/recovery.md says what can be done", file.display()
+         does not start. Keep its data directory, which may have the last copy of other entries \
+         (docs/operating/recovery.md, A damaged log)", file.display()
     )]
     Damaged {
         /// The segment.
@@ -116,6 +117,9 @@ pub enum Damage {
     /// `log.meta` is missing or unreadable, although there are segments.
     #[error("the log's identity cannot be read, and without it no record can be checked")]
     Meta,
+    /// Neither the receipt nor any segment can be read.
+    #[error("its checksum is wrong, and no segment has any record")]
+    NothingLeft,
 }
 
 impl From<prost::DecodeError> for Damage {

@@ -10,6 +10,7 @@ use super::Backlog;
 use super::Options;
 use super::error::Error;
 use super::index::Size;
+use super::loss::Lost;
 use super::view::View;
 use crate::raft::types::{LogId, Vote};
 use balsa_telemetry::log::LogMeter;
@@ -50,6 +51,12 @@ impl LogHandle {
     /// The last durable log id.
     pub fn flushed(&self) -> Option<LogId> {
         self.0.view.lock().flushed
+    }
+
+    /// The entries that this node may have acknowledged, and does not have. It must help to elect
+    /// no node whose log ends before them. Once this is `None`, it stays so.
+    pub fn lost(&self) -> Option<Lost> {
+        self.0.view.lock().lost.map(|last| Lost { last })
     }
 
     /// The durable vote.

@@ -1,6 +1,7 @@
 //! The Raft log on disk: append-only segments.
 //!
-//! An acknowledged entry or vote survives any crash, or the node refuses to start.
+//! An acknowledged entry or vote survives any crash. If the disk loses one, the node restores it,
+//! or knows that it is [`Lost`], or refuses to start.
 //! `docs/internals/formats.md` documents the files.
 //!
 //! # How it works
@@ -17,7 +18,8 @@
 //! fails, and [`LogHandle::failed`] tells the node to stop.
 //!
 //! Recovery reads records until none is valid. Each record has a watermark, `synced`, which
-//! distinguishes a torn write (truncated) from damage (an error that names file and offset).
+//! distinguishes a torn write (truncated) from damage (an error that names file and offset). A
+//! separate file, the receipt, shows whether records at the end are missing.
 //!
 //! # Assumptions
 //!
@@ -27,8 +29,7 @@
 //! # Limitations
 //!
 //! - Memory for queued entries is bounded by callers, who wait for the [`Backlog`].
-//! - Two faults look like a torn write: damage to the last batch before its seal is written, and a
-//!   deleted last segment whose successor was not created yet.
+//! - Damage to the last batches before a power cut can look like a torn write: see `receipt.rs`.
 
 mod allocator;
 mod backlog;
@@ -37,7 +38,9 @@ mod dir;
 mod error;
 mod handle;
 mod index;
+mod loss;
 mod reader;
+mod receipt;
 mod record;
 mod recover;
 mod segment;
@@ -67,6 +70,8 @@ use self::dir::Dir;
 pub use self::error::{Damage, Error};
 pub use self::handle::{LogHandle, Pin};
 pub use self::index::Size;
+pub use self::loss::Lost;
+pub(crate) use self::receipt::RECEIPT;
 use self::record::Record;
 use self::recover::Recovered;
 pub use self::skipped::Skipped;
@@ -90,8 +95,8 @@ pub struct Options {
     pub read_bytes_max: usize,
     /// Entries in a message to a follower.
     pub read_entries_max: u64,
-    /// Idle time before the last batch gets a seal. Until then, damage to that batch looks like a
-    /// torn write. A shorter time costs more writes under light load.
+    /// Idle time before the last batch gets a seal. Until then, only the receipt shows that it was
+    /// synced. A shorter time costs more writes under light load.
     pub seal_after: Duration,
     /// Entries to read as a `Skip`.
     pub skipped: Vec<Skipped>,
@@ -127,7 +132,9 @@ pub struct LogStore {
 impl LogStore {
     /// Opens the log in `dir`, or creates one. Blocks while it reads and checks all of it.
     pub fn open(dir: &Path, options: Options) -> Result<Self, Error> {
-        let (mut store, writer) = Self::assemble(Dir::open(options.disk.clone(), dir)?, options)?;
+        let (mut store, mut writer) =
+            Self::assemble(Dir::open(options.disk.clone(), dir)?, options)?;
+        writer.receipt.sync_in_background(store.handle())?;
         let thread = std::thread::Builder::new().name("log".to_owned());
         let started = thread.spawn(move || writer.run());
         store.writer = Some(started.map_err(Error::io("start a thread for", dir))?);
@@ -137,12 +144,14 @@ impl LogStore {
     /// The store, and the writer for its thread.
     fn assemble(dir: Dir, options: Options) -> Result<(Self, Writer), Error> {
         let segment_bytes = options.segment_bytes;
-        let Recovered { salt, state, index, tail } = recover::open(&dir, segment_bytes)?;
-        let log = LogHandle::new(options, salt, View::new(state.clone(), index));
+        let Recovered { salt, state, index, tail, receipt, loss } =
+            recover::open(&dir, segment_bytes)?;
+        let log = LogHandle::new(options, salt, View::new(state.clone(), index, loss.last));
         // Not crossbeam's, whose receiver spins and yields before it sleeps.
         let (queue, batches) = mpsc::channel();
         let allocator = SegmentAllocator::new(dir, segment_bytes);
-        let writer = Writer::new(log.clone(), batches, allocator, tail, state);
+        let mut writer = Writer::new(log.clone(), batches, allocator, tail, receipt, state);
+        writer.restore(loss.records)?;
         Ok((Self { log, queue: Some(queue), writer: None }, writer))
     }
 

@@ -8,14 +8,18 @@
 //! **Damage.** Each record has a watermark, `synced`: the offset up to which the segment was
 //! durable when the record was written. If any later record has a watermark beyond the bad record,
 //! that was synced, so it is damaged, and the node does not start. After each batch the writer
-//! appends a seal with such a watermark. If the power fails before that, within about a
-//! millisecond, damage to the last batch looks like a torn write.
+//! appends a seal with such a watermark.
+//!
+//! **A lost end.** Damage can take the later records too. Then the log ends before its
+//! [receipt](super::receipt), which says what is missing. So the segment that the receipt names
+//! may be cut short, empty or missing, if it is the last one. The loss is made durable in the
+//! receipt before the log is changed.
 //!
 //! Recovery looks for later records at every multiple of 8 bytes, since a damaged frame does not
 //! tell the length of its record.
 //!
 //! These are always errors: a bad record in a segment that has a successor, a record with valid
-//! checksums that does not decode, a file shorter than its header says, and missing segments.
+//! checksums that does not decode, and any other segment that is cut short or missing.
 //!
 //! **Prepared files** after the last segment have no valid header and are removed.
 //!
@@ -31,10 +35,14 @@ use std::sync::Arc;
 use super::dir::Dir;
 use super::error::{Damage, Error};
 use super::index::Index;
+use super::loss::Loss;
+use super::receipt::{RECEIPT, Receipt, ReceiptFile};
 use super::record::{ALIGN, FORMAT, FRAME_BYTES, Frame, HEADER_BYTES_MAX, Header, Key, Record};
 use super::segment::{META, Segment, UNFINISHED, segment_name, segment_number};
 use super::state::{State, next};
 use super::writer::Tail;
+use crate::raft::codec::{ToPb, ToRaft};
+use crate::raft::types::LogId;
 
 /// An opened log.
 #[derive(Debug)]
@@ -43,6 +51,8 @@ pub(super) struct Recovered {
     pub(super) state: State,
     pub(super) index: Index,
     pub(super) tail: Tail,
+    pub(super) receipt: ReceiptFile,
+    pub(super) loss: Loss,
 }
 
 /// Opens the log in `dir`, or creates one.
@@ -56,21 +66,44 @@ pub(super) fn open(dir: &Dir, segment_bytes: u64) -> Result<Recovered, Error> {
     }
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
-    let is_new = numbers.is_empty() && !names.contains(&META);
+    let was_begun = names.contains(&RECEIPT);
+    let is_new = numbers.is_empty() && !names.contains(&META) && !was_begun;
     let salt = if is_new { new_salt(dir)? } else { read_salt(dir)? };
+    let found = Receipt::read(dir, salt)?;
     let (segments, prepared) = open_segments(dir, &numbers, salt)?;
+    check_files(&segments, &prepared, found.map(|receipt| receipt.segment))?;
+    if was_begun && found.is_none() && segments.is_empty() {
+        let file = dir.path.join(RECEIPT);
+        return Err(Error::Damaged { file, offset: 0, damage: Damage::NothingLeft });
+    }
     let mut replay = Replay { salt, state: State::default(), index: Index::default() };
-    let end = replay.segments(&segments)?;
+    let end = replay.segments(&segments, found.and_then(|it| it.purged).map(ToRaft::raft))?;
+    let Replay { state, mut index, .. } = replay;
+    let place = end.as_ref().map_or((0, 0), |end| (end.segment.number, end.end));
+    let (mut receipt, mut loss) = (None, Loss::default());
+    if let Some(found) = found {
+        loss = Loss::find(&found, place, &state, &index);
+        let file = receipt.insert(ReceiptFile::open(dir, salt, found)?);
+        if place < found.place() {
+            let (path, synced) = (dir.path.join(segment_name(found.segment)), found.offset);
+            tracing::error!(file = %path.display(), synced, "the log has lost synced records");
+            file.write(Receipt { lost: loss.last.as_ref().map(ToPb::pb), ..found })?;
+            file.sync()?;
+        }
+    }
     // In reverse order, so that a crash leaves no gap in the numbers.
     for segment in prepared.iter().rev() {
         dir.remove(&segment_name(segment.number))?;
     }
-    let Replay { state, mut index, .. } = replay;
     let tail = match end {
         Some(end) => end.truncate()?,
         None => begin(Segment::create(dir, 1, segment_bytes, drop)?, salt, &mut index)?,
     };
-    Ok(Recovered { salt, state, index, tail })
+    let receipt = match receipt {
+        Some(file) => file,
+        None => ReceiptFile::create(dir, salt, Receipt::new(tail.durable(), &state, None))?,
+    };
+    Ok(Recovered { salt, state, index, tail, receipt, loss })
 }
 
 /// Begins the first segment of a log.
@@ -117,6 +150,8 @@ struct Begun {
     header: Box<Header>,
     /// Offset after the header.
     begin: u64,
+    /// The size of the file as it was found. `segment` has the size that it should have.
+    found_bytes: u64,
 }
 
 /// Opens the segments of these numbers, and returns those with a header and those without.
@@ -125,26 +160,46 @@ fn open_segments(
     numbers: &[u64],
     salt: u32,
 ) -> Result<(Vec<Begun>, Vec<Segment>), Error> {
-    let (mut begun, mut prepared) = (Vec::new(), Vec::<Segment>::new());
-    // Without a header, the first file can only be the first segment of a new log.
-    let mut previous = 0;
+    let (mut begun, mut prepared) = (Vec::<Begun>::new(), Vec::<Segment>::new());
     for &number in numbers {
-        let segment = Segment::open(dir, number)?;
-        let header = read_header(&segment, salt)?;
-        let is_first = begun.is_empty() && prepared.is_empty();
-        if number != previous + 1 && !(is_first && header.is_some()) {
-            return Err(segment.damaged(0, Damage::MissingSegment(number - 1)));
-        }
-        match (header, prepared.last()) {
+        let mut segment = Segment::open(dir, number)?;
+        match (read_header(&segment, salt)?, prepared.last()) {
             (Some(_), Some(last)) => return Err(last.damaged(0, Damage::Frame)),
             (Some((header, begin)), None) => {
-                begun.push(Begun { segment: Arc::new(segment), header, begin });
+                if begun.last().is_some_and(|last| last.segment.number + 1 != number) {
+                    return Err(segment.damaged(0, Damage::MissingSegment(number - 1)));
+                }
+                let found_bytes = segment.file_bytes;
+                segment.file_bytes = found_bytes.max(header.file_bytes);
+                begun.push(Begun { segment: Arc::new(segment), header, begin, found_bytes });
             }
             (None, _) => prepared.push(segment),
         }
-        previous = number;
     }
     Ok((begun, prepared))
+}
+
+/// Refuses files that are cut short or missing, unless the receipt says what they had. It names the
+/// segment `newest`.
+fn check_files(begun: &[Begun], prepared: &[Segment], newest: Option<u64>) -> Result<(), Error> {
+    let last = begun.last().map_or(0, |last| last.segment.number);
+    let is_end_known = newest >= Some(last);
+    for Begun { segment, found_bytes, .. } in begun {
+        let (expected, found) = (segment.file_bytes, *found_bytes);
+        if found < expected && !(segment.number == last && is_end_known) {
+            return Err(segment.damaged(found, Damage::Short { expected, found }));
+        }
+    }
+    let Some(next) = prepared.first().filter(|_| !is_end_known) else { return Ok(()) };
+    if next.number != last + 1 {
+        return Err(next.damaged(0, Damage::MissingSegment(next.number.saturating_sub(1))));
+    }
+    // A file has its full size before it gets its name.
+    let (expected, found) = (HEADER_BYTES_MAX as u64, next.file_bytes);
+    if found < expected {
+        return Err(next.damaged(found, Damage::Short { expected, found }));
+    }
+    Ok(())
 }
 
 /// Reads the header of a segment, and where it ends; `None` if it was never synced.
@@ -156,19 +211,15 @@ fn read_header(segment: &Segment, salt: u32) -> Result<Option<(Box<Header>, u64)
         Ok((Record::Header(header), frame)) => (header, frame.span() as u64),
         Ok(_) => return Err(segment.damaged(0, Damage::Misplaced)),
         Err(bad) if bad.may_be_torn() => {
-            return match Remains::search(&read_all(segment)?, key, 0).synced {
+            return match Remains::search(&read_all(segment, segment.file_bytes)?, key, 0).synced {
                 0 => Ok(None),
                 synced => Err(segment.damaged(0, Damage::Synced { bad: Box::new(bad), synced })),
             };
         }
         Err(bad) => return Err(segment.damaged(0, bad)),
     };
-    let (expected, found) = (header.file_bytes, segment.file_bytes);
     if header.format != FORMAT {
         return Err(segment.damaged(0, Damage::Format(header.format)));
-    }
-    if found < expected {
-        return Err(segment.damaged(found, Damage::Short { expected, found }));
     }
     Ok(Some((header, end)))
 }
@@ -180,9 +231,10 @@ impl Damage {
     }
 }
 
-fn read_all(segment: &Segment) -> Result<Vec<u8>, Error> {
+/// The content of a segment, with zeros after the `found_bytes` of its file.
+fn read_all(segment: &Segment, found_bytes: u64) -> Result<Vec<u8>, Error> {
     let mut bytes = vec![0; segment.file_bytes as usize];
-    segment.read(&mut bytes, 0)?;
+    segment.read(&mut bytes[..found_bytes as usize], 0)?;
     Ok(bytes)
 }
 
@@ -234,12 +286,15 @@ struct End {
     end: u64,
     /// Offset after the torn records that follow; 0 if there are none.
     torn_end: u64,
+    /// The size of the file.
+    found_bytes: u64,
 }
 
 impl End {
-    /// Overwrites torn records, and makes the valid ones durable.
+    /// Gives the file its size, overwrites torn records, and makes the valid ones durable.
     fn truncate(self) -> Result<Tail, Error> {
-        let Self { segment, synced, end, torn_end } = self;
+        let Self { segment, synced, end, torn_end, found_bytes } = self;
+        segment.zero(found_bytes, segment.file_bytes, drop)?;
         if torn_end > end {
             let number = segment.number;
             tracing::warn!(segment = number, end, torn_end, "truncated a torn write of the log");
@@ -262,8 +317,12 @@ struct Replay {
 }
 
 impl Replay {
-    /// Replays all segments. Returns the end of the last one.
-    fn segments(&mut self, segments: &[Begun]) -> Result<Option<End>, Error> {
+    /// Replays all segments. Returns the end of the last one. `purged` is that of the receipt.
+    fn segments(
+        &mut self,
+        segments: &[Begun],
+        purged: Option<LogId>,
+    ) -> Result<Option<End>, Error> {
         let mut end = None;
         for (n, begun) in segments.iter().enumerate() {
             let state = State::begin(&begun.header);
@@ -280,7 +339,7 @@ impl Replay {
         let first = self.index.first().unwrap_or_else(|| next(self.state.last));
         match segments.first().map(|first| &first.segment) {
             // Older segments may only be missing if their entries were purged.
-            Some(segment) if segment.number > 1 && first > next(self.state.purged) => {
+            Some(segment) if segment.number > 1 && first > next(self.state.purged.max(purged)) => {
                 Err(segment.damaged(0, Damage::MissingSegment(segment.number - 1)))
             }
             _ => Ok(end),
@@ -291,7 +350,8 @@ impl Replay {
     fn segment(&mut self, begun: &Begun, synced_end: Option<u64>) -> Result<End, Error> {
         let segment = &begun.segment;
         let key = Key { salt: self.salt, segment: segment.number };
-        let all = read_all(segment)?;
+        let found_bytes = begun.found_bytes;
+        let all = read_all(segment, found_bytes)?;
         let limit = synced_end.map_or(all.len(), |end| all.len().min(end as usize));
         let (mut at, mut synced, mut torn_end) = (begun.begin as usize, 0, 0);
         while at < limit {
@@ -316,7 +376,7 @@ impl Replay {
                 }
             }
         }
-        Ok(End { segment: segment.clone(), synced, end: at as u64, torn_end })
+        Ok(End { segment: segment.clone(), synced, end: at as u64, torn_end, found_bytes })
     }
 
     fn record(&mut self, record: &Record, offsets: Range<u64>) -> Result<(), Damage> {

@@ -23,6 +23,8 @@ pub(super) struct View {
     pub(super) index: Index,
     /// The last durable entry.
     pub(super) flushed: Option<LogId>,
+    /// The last entry that the disk has lost, until `flushed` reaches it.
+    pub(super) lost: Option<LogId>,
     /// The writer has ended.
     pub(super) closed: bool,
     /// First indexes to keep, while their [`Pin`](super::Pin)s exist.
@@ -31,9 +33,9 @@ pub(super) struct View {
 
 impl View {
     /// The view of a log that was just opened.
-    pub(super) fn new(mut state: State, index: Index) -> Self {
+    pub(super) fn new(mut state: State, index: Index, lost: Option<LogId>) -> Self {
         state.committed = std::cmp::min_by_key(state.committed, state.last, |id| next(*id));
-        Self { flushed: state.last, state, index, ..Self::default() }
+        Self { flushed: state.last, state, index, lost, ..Self::default() }
     }
 
     /// Indexes of the log.

@@ -16,9 +16,11 @@ use openraft::storage::IOFlushed;
 use super::allocator::SegmentAllocator;
 use super::error::Error;
 use super::handle::LogHandle;
+use super::receipt::{Place, Receipt, ReceiptFile};
 use super::record::{self, FRAME_BYTES, Key, Record};
 use super::segment::Segment;
 use super::state::{State, next};
+use super::view::View;
 use crate::raft::types::{Entry, LogId, TypeConfig};
 
 /// What a queued record takes besides its bytes: its place in the cache, and its callback.
@@ -69,12 +71,20 @@ pub(super) struct Tail {
     pub(super) synced: u64,
 }
 
+impl Tail {
+    /// Up to where the log is durable.
+    pub(super) fn durable(&self) -> Place {
+        (self.segment.number, self.synced)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Writer {
     log: LogHandle,
     queue: Receiver<Batch>,
     pub(super) allocator: SegmentAllocator,
     pub(super) tail: Tail,
+    pub(super) receipt: ReceiptFile,
     /// The state after the last written record.
     state: State,
     /// The last record is a seal.
@@ -89,9 +99,23 @@ impl Writer {
         queue: Receiver<Batch>,
         allocator: SegmentAllocator,
         tail: Tail,
+        receipt: ReceiptFile,
         state: State,
     ) -> Self {
-        Self { log, queue, allocator, tail, state, sealed: false, retiring: true }
+        Self { log, queue, allocator, tail, receipt, state, sealed: false, retiring: true }
+    }
+
+    /// Completes the opening: writes lost `records` again, and then a durable receipt, since Raft
+    /// acknowledges all that it finds in the log.
+    pub(super) fn restore(&mut self, records: Vec<Record>) -> Result<(), Error> {
+        let mut batch = Batch::default();
+        records.into_iter().for_each(|record| batch.push(record));
+        self.write_records(&mut batch)?;
+        self.log.update(|view| {
+            *view = View::new(self.state.clone(), std::mem::take(&mut view.index), view.lost);
+        });
+        self.write_receipt()?;
+        self.receipt.sync()
     }
 
     /// Runs until the log is closed. After a failure, all waiters get an error.
@@ -140,10 +164,23 @@ impl Writer {
         if let Some(committed) = self.log.committed().filter(is_new) {
             batch.push(Record::Committed(committed));
         }
-        let Batch { bytes, records, .. } = batch;
-        if records.is_empty() {
+        if batch.records.is_empty() {
             return Ok(());
         }
+        self.write_records(batch)?;
+        self.write_receipt()?;
+        self.retire()?;
+        if self.tail.end > self.tail.segment.file_bytes / 2 {
+            self.allocator.prepare(self.tail.segment.number + 1);
+        }
+        if self.tail.end > self.tail.segment.file_bytes / 4 * 3 {
+            self.allocator.end_pauses();
+        }
+        Ok(())
+    }
+
+    /// Makes the records of a batch durable, in as many segments as they need.
+    fn write_records(&mut self, Batch { bytes, records, .. }: &mut Batch) -> Result<(), Error> {
         let (mut from, mut at, mut first) = (0, 0, 0);
         for (n, (_, size)) in records.iter().enumerate() {
             if !self.fits(at - from + size) {
@@ -155,15 +192,18 @@ impl Writer {
             at += size;
         }
         self.fill_page(bytes, from);
-        self.commit(&bytes[from..], &records[first..])?;
-        self.retire()?;
-        if self.tail.end > self.tail.segment.file_bytes / 2 {
-            self.allocator.prepare(self.tail.segment.number + 1);
+        self.commit(&bytes[from..], &records[first..])
+    }
+
+    /// Notes how far the log is durable, and whether it has made up for a loss.
+    fn write_receipt(&mut self) -> Result<(), Error> {
+        let mut view = self.log.0.view.lock();
+        let (regained, lost) = (view.lost.take_if(|id| Some(*id) <= self.state.last), view.lost);
+        drop(view);
+        if let Some(id) = regained {
+            tracing::info!(index = id.index, "the log is complete again");
         }
-        if self.tail.end > self.tail.segment.file_bytes / 4 * 3 {
-            self.allocator.end_pauses();
-        }
-        Ok(())
+        self.receipt.write(Receipt::new(self.tail.durable(), &self.state, lost))
     }
 
     fn key(&self) -> Key {
@@ -191,7 +231,12 @@ impl Writer {
         }
         let watch = Stopwatch::start();
         self.tail.segment.write(bytes, self.tail.end)?;
-        self.tail.segment.sync()?;
+        match records.iter().rfind(|(record, _)| matches!(record, Record::Vote(_))) {
+            Some((Record::Vote(vote), _)) => {
+                self.receipt.save_vote(*vote, || self.tail.segment.sync())?;
+            }
+            _ => self.tail.segment.sync()?,
+        }
         let record_bytes = records.iter().map(|(_, size)| *size as u64).sum();
         let indexes = records.iter().filter_map(|(record, _)| match record {
             Record::Entry(id) => Some(id.index),

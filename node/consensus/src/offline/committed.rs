@@ -12,6 +12,7 @@ use balsa_engine::wasm::Engine;
 use balsa_protocol::ids::ClusterId;
 
 use super::{CACHE_BYTES, Error, Stopped};
+use crate::log_store::Lost;
 use crate::meta::{self, io_error};
 use crate::raft::codec::ToPb;
 
@@ -24,6 +25,8 @@ pub struct Committed {
     pub machine: StateMachine,
     /// Later entries of its log, which may not be committed.
     pub left_out: u64,
+    /// Entries that its disk has lost.
+    pub lost: Option<Lost>,
 }
 
 impl Committed {
@@ -49,7 +52,12 @@ impl Committed {
             let next = machine.last_applied().map_or(0, |id| id.index + 1);
             if next >= end {
                 let left_out = log.range().end.saturating_sub(next);
-                return Ok(Self { cluster_id: node.cluster_id, machine, left_out });
+                return Ok(Self {
+                    cluster_id: node.cluster_id,
+                    machine,
+                    left_out,
+                    lost: node.lost(),
+                });
             }
             let entries: Vec<_> = log.read(next..end)?.iter().map(ToPb::pb).collect();
             if machine.apply(&entries, &mut |_, _| ())? == 0 {

@@ -33,7 +33,7 @@ use balsa_engine::wasm::{Engine, HostFault};
 use balsa_protocol::ids::{ClusterId, NodeId};
 use openraft::storage::RaftLogStorage;
 
-use crate::log_store::{self, LogStore};
+use crate::log_store::{self, LogStore, Lost};
 use crate::meta::{self, Meta};
 use crate::raft::codec::{ToPb, ToRaft, log_id};
 use crate::raft::types::{Entry, LogId, Member, Membership, StoredMembership, Vote};
@@ -75,6 +75,9 @@ pub enum Error {
     /// The log does not continue where the state ends.
     #[error("the log has no entry {0}, which is the next one for the state; this volume is lost")]
     Missing(u64),
+    /// Neither the log nor the state has any entry left.
+    #[error("{0}, and no entry is left. Use another node, or restore a backup")]
+    NothingLeft(Lost),
     /// The node belongs to no cluster.
     #[error("{} holds no node of a cluster, so there is nothing to recover", .0.display())]
     NoCluster(PathBuf),
@@ -167,7 +170,7 @@ impl Stopped {
         }
         let options =
             log_store::Options { skipped: meta.skipped.clone(), ..log_store::Options::default() };
-        let log = LogStore::open(&dir.join("log"), options)?;
+        let mut log = LogStore::open(&dir.join("log"), options)?;
         meta.raise_version()?;
         let state = crate::heal::state_file(dir);
         if log.handle().range().start > 0 && !state.exists() {
@@ -181,12 +184,20 @@ impl Stopped {
             Progress::load(&view)?.last_applied.map(ToRaft::raft),
             load_membership(&view)?.raft().map_err(|error| HostFault(error.to_string()))?,
         );
+        if let Some(applied) = applied.filter(|id| id.index + 1 >= log.handle().range().start) {
+            block_on(crate::heal::log::prepare(&mut log, meta.node_id, applied))?;
+        }
         Ok(Self { dir: dir.into(), meta, log, cluster_id, applied, membership })
     }
 
     /// The id of the node.
     pub fn node_id(&self) -> NodeId {
         self.meta.node_id
+    }
+
+    /// The entries that its log has lost, unless its state has them.
+    pub fn lost(&self) -> Option<Lost> {
+        self.log.handle().lost().filter(|lost| Some(lost.last) > self.applied)
     }
 
     /// Why the node was removed from its cluster, if it was.

@@ -45,7 +45,11 @@ impl Survivor {
     pub fn open(dir: &Path, name: &str) -> Result<Self, Error> {
         let node = Stopped::open(dir, name)?;
         let (own, log) = (node.node_id(), node.log.handle());
-        let Some(last) = log.flushed() else { return Err(Error::NoCluster(dir.into())) };
+        let Some(last) = log.flushed().max(node.applied) else {
+            return Err(node
+                .lost()
+                .map_or_else(|| Error::NoCluster(dir.into()), Error::NothingLeft));
+        };
         let membership = last_membership(&node)?;
         let voters: Vec<_> = membership.voter_ids().collect();
         let member = |(id, member): (&NodeId, &Member)| (*id, member.clone(), voters.contains(id));
@@ -53,9 +57,9 @@ impl Survivor {
         if !members.iter().any(|(id, ..)| *id == own) {
             return Err(Error::NotAMember(own));
         }
-        let (last_term, voted) = (last.committed_leader_id().term, log.vote());
+        let (last_term, voted) = (last_term(&node, last), log.vote());
         let vote = voted.filter(|vote| check_term(last_term.max(1), vote).is_ok());
-        if voters == [own] && vote == voted {
+        if voters == [own] && vote == voted && node.lost().is_none() {
             return Err(Error::AloneAlready);
         }
         if last_term > u64::MAX - 2 * TERMS_AHEAD_MAX {
@@ -78,10 +82,15 @@ impl Survivor {
         let mut machine = node.apply_log(engine, BATCH_ENTRIES, &mut |_| ())?;
         node.meta.move_to(cluster)?;
         let voted = vote.map_or(0, |vote| vote.leader_id.term);
-        let own_term = voted.max(last.committed_leader_id().term) + 1;
+        let own_term = voted.max(last_term(&node, last)) + 1;
         begin_cluster(&mut machine, &mut node.log, own_term, id, member)?;
         Ok((cluster, look(&machine.reader().view())))
     }
+}
+
+/// The term of the last entry that a node has had, if it now ends with `last`.
+fn last_term(node: &Stopped, last: LogId) -> u64 {
+    node.lost().map_or(last, |lost| lost.last).committed_leader_id().term
 }
 
 /// The last membership in a node's log. Raft uses it even if it is not committed.

@@ -123,7 +123,18 @@ impl Opened {
 
     /// Starts the apply thread and Raft.
     pub(crate) async fn start(self, files: watch::Receiver<Arc<FileState>>) -> Result<Base, Error> {
-        let Self { config, fatal, meta, disks, log_store, machine, announced, .. } = self;
+        let Self { config, fatal, meta, disks, mut log_store, machine, announced, .. } = self;
+        let applied = machine.last_applied().map(ToRaft::raft);
+        if let Some(applied) = applied {
+            let prepared = heal::log::prepare(&mut log_store, meta.node_id, applied).await;
+            prepared.map_err(|error| Error::Fault(error.to_string()))?;
+        }
+        if let Some(lost) = log_store.handle().lost().filter(|lost| Some(lost.last) > applied) {
+            tracing::error!("{}", lost.advice());
+        }
+        if let Some(bytes) = log_bytes_at_start(&config) {
+            log_store.shorten(applied, bytes)?;
+        }
         let fenced = machine.fence().reason().map_err(HostFault::from)?;
         let (log, reader, receiver) = (log_store.handle(), machine.reader(), machine.receiver());
         let last = log.flushed().map_or(0, |id| id.index);
@@ -178,9 +189,6 @@ impl Opened {
         meta.raise_version()?;
         let (machine, announced) =
             open_state(config, engine.clone(), &disks, &log_store.handle(), fatal)?;
-        if let Some(bytes) = log_bytes_at_start(config) {
-            log_store.shorten(machine.last_applied().map(ToRaft::raft), bytes)?;
-        }
         let (config, fatal) = (config.clone(), fatal.clone());
         Ok(Self { config, fatal, meta, disks, log_store, engine, machine, announced })
     }

@@ -35,9 +35,10 @@ impl Elections {
         })
     }
 
-    /// Whether this node may lead: its clock is right, and it is neither fenced nor removed.
+    /// Whether this node may lead: its clock is right, its log has lost nothing, and it is neither
+    /// fenced nor removed.
     pub(crate) fn may_lead(&self) -> bool {
-        self.may_vote() && !self.clock.is_off()
+        self.may_vote() && !self.clock.is_off() && self.cluster.lost().is_none()
     }
 
     fn may_vote(&self) -> bool {

@@ -64,7 +64,9 @@ impl Fitness {
             Some(why) => format!("this node is not a member of its cluster yet: {why}"),
             None => "this node is not a voter of a cluster yet".to_owned(),
         };
-        let recovered = lifecycle.is_recovered();
+        let recovered = none(cluster.lost().map(|lost| lost.advice())).and_then(|()| {
+            expect(lifecycle.is_recovered(), "it is catching up with the log after its start")
+        });
         let clock_off = self.clock.is_off();
         let caught_up = self.quorum.expect_caught_up();
         // An operator reads them from top to bottom: what is first explains what follows.
@@ -74,7 +76,7 @@ impl Fitness {
             ("disk_answers", self.volume.disks().check_log()),
             ("states_agree", none(lifecycle.undecided())),
             ("one_cluster", self.rivals.prevails()),
-            ("recovered", expect(recovered, "it is catching up with the log after its start")),
+            ("recovered", recovered),
             ("voter", expect(cluster.is_committed_voter(), &no_voter)),
             ("leader_known", self.quorum.expect_led()),
             ("module_active", expect(self.applied.has_module(), "no module is active yet")),

@@ -197,7 +197,10 @@ fn of_stopped(dir: &Path, target: &Target, terminal: &mut Terminal) -> Result<Wr
         error => error.to_string().replace(&*copy.path().to_string_lossy(), &dir.to_string_lossy()),
     });
     drop(waiting);
-    let Committed { cluster_id, machine, left_out } = read.map_err(refused)?;
+    let Committed { cluster_id, machine, left_out, lost } = read.map_err(refused)?;
+    if let Some(lost) = lost {
+        terminal.note(&format!("left out: {lost}; another member may have those entries"));
+    }
     if left_out > 0 {
         terminal.note(&format!("left out: {left_out} entries that are not known to be committed"));
     }

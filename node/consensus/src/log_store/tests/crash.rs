@@ -23,10 +23,15 @@ fn run(disk: &SimDisk, seed: u64, groups: usize) -> Option<Rig> {
     Some(rig)
 }
 
-/// Checks that the log is in one of the states since the last acknowledged one.
+/// Checks that the log is in one of the states since the last acknowledged one. Its vote may be
+/// that of a later one, from the receipt.
 fn check(found: &Model, states: &[Model], acknowledged: usize, what: &str) {
+    let is_found = |at: usize| {
+        Model { vote: found.vote, ..states[at].clone() } == *found
+            && states[at..].iter().any(|state| state.vote == found.vote)
+    };
     assert!(
-        states[acknowledged..].contains(found),
+        (acknowledged..states.len()).any(is_found),
         "{what}: {found:#?}\nis none of\n{:#?}",
         &states[acknowledged..]
     );
@@ -41,6 +46,7 @@ fn reopen(disk: &SimDisk, seed: u64, what: &str) -> (SimDisk, Model) {
     let disk = if after.is_err() { interrupted.after_power_cut(seed) } else { disk.after_kill() };
     let mut rig = Rig::open(&disk, small()).unwrap_or_else(|error| panic!("{what}: {error}"));
     let found = Model::of(&rig.store);
+    assert_eq!(rig.lost(), None, "{what}");
     // The log can be used as before.
     rig.append(rig.term(), 3, 100);
     rig.settle();
@@ -48,6 +54,7 @@ fn reopen(disk: &SimDisk, seed: u64, what: &str) -> (SimDisk, Model) {
     let again = Rig::open(&disk.after_power_cut(seed), small())
         .unwrap_or_else(|error| panic!("{what}: {error}"));
     assert_eq!(&Model::of(&again.store), rig.model(), "{what}");
+    assert_eq!(again.lost(), None, "{what}");
     (disk, found)
 }
 
@@ -128,7 +135,7 @@ fn pages_of_a_failed_sync_are_written_again_at_the_next_start() {
                 let what = format!("script {script}, {fault:?} after {at}, seed {seed}");
                 let after = Rig::open(&disk.after_power_cut(seed), small());
                 let after = after.unwrap_or_else(|error| panic!("{what}: {error}"));
-                assert_eq!(Model::of(&after.store), found, "{what}");
+                assert_eq!((after.model(), after.lost()), (&found, None), "{what}");
             }
         }
     }
@@ -156,10 +163,9 @@ fn many_calls_share_one_sync() {
     let mut rig = Rig::open(&disk, small()).unwrap();
     let before = disk.operations();
     (0..5).for_each(|_| rig.append(1, 2, 10));
-    rig.vote(3);
     rig.step();
-    assert_eq!(disk.operations() - before, 2, "one write, one sync");
-    assert_eq!(rig.acknowledged, 11);
+    assert_eq!(disk.operations() - before, 3, "one write, one sync, and a write of the receipt");
+    assert_eq!(rig.acknowledged, 10);
 }
 
 #[test]

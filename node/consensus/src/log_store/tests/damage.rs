@@ -5,7 +5,7 @@ use balsa_engine::testing::sim_disk::SimDisk;
 
 use super::rig::{Model, Rig, small};
 use crate::log_store::segment::segment_name;
-use crate::log_store::{Damage, Error};
+use crate::log_store::{Damage, Error, RECEIPT};
 use crate::raft::codec::log_id;
 
 /// A log of several segments with all kinds of records.
@@ -114,11 +114,20 @@ fn a_torn_batch_is_truncated_for_good() {
     assert_eq!(&Model::of(&reopened.store), rig.model());
 }
 
+/// A copy of `disk` on which no receipt says what segment `number` had.
+fn unexplained(disk: &SimDisk, rig: &Rig, number: u64) -> SimDisk {
+    let disk = disk.after_kill();
+    if number == end(rig).0 {
+        disk.remove(RECEIPT.as_ref()).unwrap();
+    }
+    disk
+}
+
 #[test]
 fn a_truncated_segment_is_detected() {
     let (disk, rig) = log();
     for number in 1..=end(&rig).0 {
-        let disk = disk.after_kill();
+        let disk = unexplained(&disk, &rig, number);
         disk.tamper(segment_name(number), |content| content.truncate(1500));
         assert_eq!(refused(&disk), (segment_name(number), 1500));
     }
@@ -131,7 +140,7 @@ fn a_missing_segment_is_detected() {
     rig.append(2, 9, 100);
     rig.settle();
     for number in 1..=end(&rig).0 {
-        let disk = disk.after_kill();
+        let disk = unexplained(&disk, &rig, number);
         disk.remove(segment_name(number).as_ref()).unwrap();
         match Rig::open(&disk, small()).map(drop) {
             Err(Error::Damaged { damage: Damage::MissingSegment(missing), .. }) => {

@@ -4,6 +4,7 @@
 
 mod crash;
 mod damage;
+mod loss;
 mod reading;
 mod rig;
 mod thread;

@@ -90,6 +90,11 @@ impl Rig {
         self.states.last().unwrap()
     }
 
+    /// The last entry that the log knows to be lost.
+    pub(crate) fn lost(&self) -> Option<LogId> {
+        self.store.log.lost().map(|lost| lost.last)
+    }
+
     fn changed(&mut self, change: impl FnOnce(&mut Model)) {
         let mut model = self.model().clone();
         change(&mut model);

@@ -183,6 +183,7 @@ impl Report {
         let certificates = self.volume.config().tls.certificates();
         let issuers = files.issuers.iter().filter_map(|issuer| issuer.problem.clone());
         let expiry = certificates.and_then(|own| expires_soon(&own, wall_clock_ms()));
+        let lost = self.cluster.lost().map(|lost| lost.advice());
         admin::NodeStatus {
             name: member.name.clone(),
             id: self.cluster.own_id().0,
@@ -204,7 +205,14 @@ impl Report {
             time_ms: progress.time_ms,
             recent: self.applied.recent_digests(DIGESTS_SENT),
             desired: Some(files.desired.clone()),
-            problems: files.problems.iter().cloned().chain(issuers).chain(expiry).collect(),
+            problems: files
+                .problems
+                .iter()
+                .cloned()
+                .chain(issuers)
+                .chain(expiry)
+                .chain(lost)
+                .collect(),
             restart_for: files.restart_for.clone(),
             changes: self.seat.leading().map(|it| it.modules().running()).unwrap_or_default(),
             waiting: self.waiting(),
