@@ -1,6 +1,7 @@
 //! What goes wrong, and what else happens to a cluster meanwhile.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use balsa_consensus::heal::state_file;
@@ -413,8 +414,14 @@ async fn destroy(world: &World, kind: Kind, node: usize, dice: &mut Dice) -> boo
             let files = std::fs::read_dir(data_dir(node).join("log")).into_iter().flatten();
             let mut files: Vec<_> = files.flatten().map(|file| file.path()).collect();
             files.sort();
-            // Damage to the last batch looks like a torn write. Two files may be spare ones.
-            let is_done = files.len() > 3 && kernel::flip_bit(node, &files[0]);
+            files.retain(|file| file.extension().is_some_and(|it| it == "log"));
+            // Two files may be spare ones.
+            let is_done = if files.len() > 2 && dice.random() {
+                kernel::flip_bit(node, &files[0])
+            } else {
+                cluster.kill(node);
+                lose_log_end(node, &files, dice)
+            };
             cluster.nodes[node].has_damaged_log |= is_done;
             is_done
         }
@@ -429,6 +436,26 @@ async fn destroy(world: &World, kind: Kind, node: usize, dice: &mut Dice) -> boo
         cluster.kill(node);
     }
     is_done
+}
+
+/// Zeroes or cuts off the end of the newest of a stopped node's `segments`, or all of it.
+fn lose_log_end(node: usize, segments: &[PathBuf], dice: &mut Dice) -> bool {
+    // Each frame has the number of its segment. A spare file has zeros, or an earlier number.
+    let in_use = |path: &PathBuf| {
+        let number: u64 = path.file_stem()?.to_str()?.parse().ok()?;
+        let content = std::fs::read(path).ok()?;
+        let is_frame = |word: &[u8]| word[0] != 0 && word[1..] == number.to_le_bytes()[..7];
+        content.get(16..24).filter(|word| is_frame(word))?;
+        Some((path.clone(), 8 * content.chunks(8).rposition(is_frame)?))
+    };
+    let Some((path, end)) = segments.iter().rev().find_map(in_use) else { return false };
+    let from = end.saturating_sub(pick(dice, &[100, 4096, usize::MAX])) / 512 * 512;
+    // A power cut that takes the last receipt as well would hide the loss, as the manual says.
+    kernel::tamper(node, &path.with_file_name("log.receipt"), |_| ())
+        && kernel::tamper(node, &path, |content| match dice.random() {
+            true => content[from..].fill(0),
+            false => content.truncate(from),
+        })
 }
 
 /// Changes the nodes' files, one after the other.

@@ -24,6 +24,7 @@ pub(crate) const PATHS: &[(&str, &str)] = &[
     ("clock found wrong", "this machine's clock is more than"),
     ("log trimmed", "trimming the log"),
     ("torn write truncated", "truncated a torn write"),
+    ("lost end of a log regained", REGAINED),
     ("log failed", "the log failed"),
     ("snapshot sent", "sending a snapshot"),
     ("state healed", "healed: "),
@@ -39,17 +40,26 @@ const DIVERGED: [&str; 2] = ["this node fences itself", "these nodes' states dif
 
 const UPGRADED: &str = "all members know a new version";
 const RECEIVES: &str = "receiving a snapshot";
+const SHORT: &str = "the log has lost synced records";
+const LACKS: &str = "the disk has lost the end of the log";
+const REGAINED: &str = "the log is complete again";
 const OPENED: &str = "opened the log and the state applied=";
 
 struct Known {
     leader: usize,
     has_new_version: bool,
-    /// Whether each node may have installed a snapshot since it last started with a complete log.
-    has_snapshot: [bool; NODES_MAX],
+    /// Whether each node may have installed a snapshot, or lost the end of its log, since it last
+    /// started with a complete log.
+    may_be_ahead: [bool; NODES_MAX],
+    lacks_entries: [bool; NODES_MAX],
 }
 
-static KNOWN: Mutex<Known> =
-    Mutex::new(Known { leader: 0, has_new_version: false, has_snapshot: [false; NODES_MAX] });
+static KNOWN: Mutex<Known> = Mutex::new(Known {
+    leader: 0,
+    has_new_version: false,
+    may_be_ahead: [false; NODES_MAX],
+    lacks_entries: [false; NODES_MAX],
+});
 
 /// Reads the lines of all nodes from now on, and prints those of `shown`.
 pub(crate) fn read(shown: Targets) {
@@ -71,6 +81,11 @@ pub(crate) fn has_new_version() -> bool {
     KNOWN.lock().has_new_version
 }
 
+/// Whether a node waits for entries that its disk has lost.
+pub(crate) fn lacks_entries(node: usize) -> bool {
+    KNOWN.lock().lacks_entries[node]
+}
+
 fn check(node: usize, line: &str) {
     for (name, _) in PATHS.iter().filter(|(_, start)| line.starts_with(start)) {
         count("paths", name);
@@ -86,14 +101,16 @@ fn check(node: usize, line: &str) {
         known.leader = node;
     }
     known.has_new_version |= line.starts_with(UPGRADED);
-    known.has_snapshot[node] |= line.starts_with(RECEIVES);
+    known.may_be_ahead[node] |= line.starts_with(RECEIVES) || line.starts_with(SHORT);
+    known.lacks_entries[node] &= !line.starts_with(REGAINED) && !line.starts_with("starting name=");
+    known.lacks_entries[node] |= line.starts_with(LACKS);
     if let Some((applied, last)) = line.strip_prefix(OPENED).and_then(|it| it.split_once(" last="))
     {
         let [applied, last] = [applied, last].map(|it| it.parse::<u64>().expect("it is an index"));
-        if applied > last && !known.has_snapshot[node] {
+        if applied > last && !known.may_be_ahead[node] {
             fail(format!("the state has entry {applied}, but the log was synced up to {last}"));
         }
-        known.has_snapshot[node] = applied > last;
+        known.may_be_ahead[node] = applied > last;
         count("checks", "log synced before the state");
     }
 }

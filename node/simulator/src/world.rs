@@ -153,6 +153,7 @@ impl World {
         let ids = views.iter().map(|view| Some(view.as_ref()?.iter().map(|it| it.id).collect()));
         let ids: Option<Vec<Vec<u64>>> = ids.collect();
         ids.is_some_and(|ids| ids.iter().all(|view| *view == ids[0]))
+            && !(0..self.replicas()).any(lines::lacks_entries)
     }
 
     async fn supervise(self: Rc<Self>) {

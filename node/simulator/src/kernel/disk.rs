@@ -137,6 +137,16 @@ pub(crate) fn flip_bit(host: usize, path: &Path) -> bool {
     .is_some()
 }
 
+/// Changes a file on a host's volume, durably. Returns whether it exists.
+pub(crate) fn tamper(host: usize, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> bool {
+    with(|kernel| {
+        let inode = kernel.volumes[host].inodes.get(&fs::metadata(path).ok()?.ino())?.upgrade()?;
+        inode.model.tamper(CONTENT, change);
+        fs::write(path, inode.model.content(CONTENT)).ok()
+    })
+    .is_some()
+}
+
 impl Disk {
     /// Changes the trouble of a part.
     pub(crate) fn change(&mut self, part: Part, change: impl Fn(&mut Trouble)) {

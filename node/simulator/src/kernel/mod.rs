@@ -25,7 +25,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 pub(crate) use self::calls::{exit, fix_addresses};
-pub(crate) use self::disk::{Disk, Hang, Part, Trap, flip_bit, volume_bytes, volume_dir};
+pub(crate) use self::disk::{Disk, Hang, Part, Trap, flip_bit, tamper, volume_bytes, volume_dir};
 pub(crate) use self::net::{Link, address, reset_connections};
 use self::threads::{Thread, ThreadId};
 
