@@ -95,10 +95,11 @@ pub enum Error {
     },
     /// The file is not as balsa wrote it.
     #[error(
-        "{} is damaged: {why}. Restore this file from a copy of this volume. If there is none \
-         and the other members are a majority, empty the data directory and start the node, which \
-         joins again (docs/operating/recovery.md, A lost node). Otherwise move the directory \
-         elsewhere, and restore a backup", .path.display()
+        "{} is damaged: {why}. Restore this file from a copy of this volume. If there is none and \
+         the other members have a leader, empty the data directory and start the node, which joins \
+         again (docs/operating/recovery.md, A lost node). Otherwise move the directory elsewhere, \
+         and restore a backup",
+        .path.display()
     )]
     Damaged {
         /// The file.
@@ -117,9 +118,10 @@ pub enum Error {
     /// There is an identity, but no log.
     #[error(
         "the data directory {} belongs to a cluster, and its log (log/) is missing. Restore the \
-         log. If it is lost and the other members are a majority, empty the data directory and \
+         log. If it is lost and the other members have a leader, empty the data directory and \
          start the node, which joins again (docs/operating/recovery.md, A lost node). Otherwise \
-         move the directory elsewhere, and restore a backup", .0.display()
+         move the directory elsewhere, and restore a backup",
+        .0.display()
     )]
     LostLog(PathBuf),
     /// A restore was interrupted.

@@ -68,23 +68,27 @@ fn rebuild_in_words(state: &Path) -> String {
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
     #[error(
-        "its cluster has no other member. Restore a backup into an empty data directory. If you \
-         can repair the file instead, do that and delete state/damaged"
+        "its cluster has no other member. Restore a backup into an empty data directory, and keep \
+         this one. If you can repair the file instead, do that and delete state/damaged"
     )]
     Alone,
     #[error(
         "no member gave it a snapshot ({0}). Start it again when a healthy member runs. If the \
-         others are a majority, you can also empty its data directory, and it joins anew. If no \
-         member is healthy, restore a backup"
+         others have a leader, you can also empty its data directory, and it joins anew. If no \
+         member is healthy, keep their data directories, and restore a backup"
     )]
     NoSource(String),
     #[error(
         "the damage has returned within a day of the last healing, so its disk or its memory is \
-         faulty. Replace them, and start the node with an empty data directory. To let it heal \
-         once more instead, delete {}", .0.display()
+         faulty. Replace them, but keep its data until the others have a leader. Then start the \
+         node with an empty data directory. To let it heal once more instead, delete {}",
+        .0.display()
     )]
     Returned(PathBuf),
-    #[error("it has fenced itself. Empty its data directory, and it joins anew")]
+    #[error(
+        "it has fenced itself. Keep a copy of its data directory. Once the others have a leader, \
+         empty the directory, and it joins anew"
+    )]
     Fenced,
     #[error("it belongs to no cluster yet. Empty its data directory, and start it again")]
     Unjoined,

@@ -96,14 +96,15 @@ pub enum Error {
     /// The entry did not crash this node.
     #[error(
         "this node has applied entry {0} already. If other nodes skip it, their states differ from \
-         this one: start them, then empty this data directory and start this node, which joins them"
+         this one: start them, wait until they have a leader, then empty this data directory and \
+         start this node, which joins them"
     )]
     AlreadyApplied(u64),
     /// The entry is not in the log.
     #[error(
         "this node's log does not have entry {index}; it ends with entry {last}. If other nodes \
-         skip that entry: start them, then empty this data directory and start this node, which \
-         joins them"
+         skip that entry: start them, wait until they have a leader, then empty this data \
+         directory and start this node, which joins them"
     )]
     NoEntry {
         /// The requested index.
@@ -117,7 +118,8 @@ pub enum Error {
     /// The hash does not match.
     #[error(
         "this node has another entry {0} than the one with that hash. If most nodes have that one: \
-         start them, then empty this data directory and start this node, which joins them"
+         start them, wait until they have a leader, then empty this data directory and start this \
+         node, which joins them"
     )]
     AnotherEntry(u64),
     /// The node is not in the last membership.

@@ -225,14 +225,14 @@ impl Identity {
         if let Some(other) = met.iter().find(|other| other.cluster != cluster) {
             return waiting(format!(
                 "{name} and {} belong to different clusters; empty the data directory of the wrong \
-                 one",
+                 one, but keep a copy",
                 other.place.name
             ));
         }
         match self.meta.lock().cluster_id {
             Some(own) if own != cluster => waiting(format!(
                 "this data directory belongs to cluster {own}, and {name} to {cluster}; to join \
-                 that one, empty the directory"
+                 that one, empty the directory, but keep a copy"
             )),
             _ => Ok(Found {
                 cluster,

@@ -13,8 +13,9 @@ use crate::wasm::HostFault;
 /// A row that no balsa wrote.
 pub(super) fn corrupt(what: impl Display) -> HostFault {
     HostFault(format!(
-        "the state is damaged: {what}; this volume is lost: empty it and start the node, which \
-         joins anew (docs/operating/recovery.md, A lost node)"
+        "the state is damaged: {what}; keep this volume until the other members have a leader, \
+         then empty it and start the node, which joins anew \
+         (docs/operating/recovery.md, A lost node)"
     ))
 }
 

@@ -86,9 +86,9 @@ impl Fencing {
         let (own, majority) = (own.short(), majority.short());
         let why = format!(
             "its state differs from the majority's: first seen at index {first} (at {index} its \
-             digest is {own}, the majority's {majority}); it serves nothing any more, and its \
-             volume is lost: once it is emptied, the node joins anew \
-             (docs/operating/recovery.md, A lost node)"
+             digest is {own}, the majority's {majority}); it serves nothing any more. Its data \
+             directory may have writes that the others have lost: keep a copy of it before you \
+             replace the node (docs/operating/recovery.md, A lost node)"
         );
         tracing::error!("this node fences itself: {why}");
         self.lifecycle.fence(why.clone());

@@ -71,7 +71,7 @@ impl Rivals {
         let (name, addr, theirs) = (&rival.place.name, &rival.place.peer_addr, rival.cluster);
         let why = format!(
             "{name} at {addr} is a member of cluster {theirs}, and this node of cluster {own}: \
-             keep one of them, and start the nodes of the other with empty data directories \
+             keep one of them, back up the other, and start its nodes with empty data directories \
              (docs/operating/recovery.md, Two clusters)"
         );
         let prevails = rival.voters > 0 && rival.voters as usize >= cluster.voters().len();
