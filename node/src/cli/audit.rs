@@ -29,7 +29,7 @@ pub(super) struct Args {
     #[arg(long, visible_alias = "until", value_name = "TIME|INDEX")]
     to: Option<Point>,
     /// Replay this archive instead, and also show requests, outcomes, rows, timers and effects
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = super::backup::place::archive())]
     archive: Option<PathBuf>,
     /// With --archive: only the entries in which this module took part
     #[arg(long, value_name = "NAME", requires = "archive")]

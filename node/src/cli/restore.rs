@@ -17,15 +17,15 @@ use balsa_server::files::tls_to_peers;
 use serde_json::json;
 
 use super::archive::{Archive, History, Point, Replay};
-use super::backup::{Backup, MAY_BE_OLD};
+use super::backup::{Backup, MAY_BE_OLD, place};
 use super::module::{engine, on_a_deep_stack};
 use super::output::time;
 use super::{Error, Exit, Terminal, effects, keep_private, serve, up};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// A file that `balsa backup` wrote, /dev/stdin, or the directory of an archive
-    #[arg(value_name = "FILE")]
+    /// A file that `balsa backup` wrote, - for standard input, or the directory of an archive
+    #[arg(value_name = "FILE", value_parser = place::input())]
     file: PathBuf,
     /// Of an archive: the last log index or time, such as 2026-12-27T08:30:00Z [default: its end]
     #[arg(long, value_name = "TIME|INDEX")]

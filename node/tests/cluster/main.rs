@@ -39,6 +39,7 @@ mod allowed;
 mod alone;
 mod archived;
 mod authors;
+mod backup_places;
 mod behind;
 mod bootstrapped;
 mod box_office;

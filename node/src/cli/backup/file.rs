@@ -10,14 +10,15 @@
 //! It is verified while it is written, and gets its name once it is whole and durable.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::state_machine::{Contents, SnapshotDecoder, SnapshotError, StateMachine};
 use prost::Message;
-use tempfile::NamedTempFile;
 
+use super::place::STDIN;
 use crate::cli::progress::{Progress, Unit};
 use crate::cli::{Error, Terminal, file_error};
 
@@ -44,8 +45,8 @@ pub(crate) struct BackupHeader {
 }
 
 /// A backup that is being written.
-pub(crate) struct Writer {
-    file: NamedTempFile,
+pub(crate) struct Writer<F> {
+    file: F,
     /// For errors.
     path: PathBuf,
     decoder: SnapshotDecoder,
@@ -54,8 +55,8 @@ pub(crate) struct Writer {
 }
 
 /// A whole and durable backup without its name.
-pub(crate) struct Written {
-    pub(crate) file: NamedTempFile,
+pub(crate) struct Written<F> {
+    pub(crate) file: F,
     pub(crate) contents: Contents,
     /// Of the stream.
     pub(crate) bytes: u64,
@@ -63,9 +64,9 @@ pub(crate) struct Written {
     pub(crate) blake3: blake3::Hash,
 }
 
-impl Writer {
+impl<F: Write + AsFd> Writer<F> {
     pub(crate) fn begin(
-        file: NamedTempFile,
+        file: F,
         path: &Path,
         cluster_id: String,
         is_stale: bool,
@@ -93,12 +94,18 @@ impl Writer {
         self.file.write_all(bytes).map_err(file_error("write", &self.path))
     }
 
-    pub(crate) fn finish(self) -> Result<Written, Error> {
+    pub(crate) fn finish(self) -> Result<Written<F>, Error> {
         let Self { file, path, decoder, hasher, bytes } = self;
         let contents = decoder.finish().map_err(damaged(&path))?;
-        file.as_file().sync_all().map_err(file_error("sync", &path))?;
+        sync(&file).map_err(file_error("sync", &path))?;
         Ok(Written { file, contents, bytes, blake3: hasher.finalize() })
     }
+}
+
+/// Makes a plain file durable. Pipes and devices cannot be synced.
+fn sync(file: &impl AsFd) -> io::Result<()> {
+    let file = File::from(file.as_fd().try_clone_to_owned()?);
+    if file.metadata()?.is_file() { file.sync_all() } else { Ok(()) }
 }
 
 /// A backup that is being read.
@@ -111,7 +118,15 @@ pub(crate) struct Backup {
 impl Backup {
     /// Opens the backup at `path`, and reads its header.
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
-        let mut file = File::open(path).map_err(file_error("open", path))?;
+        // A socket, or the pipe of another user, cannot be opened by that name.
+        let file = match path == Path::new(STDIN) {
+            true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            false => File::open(path),
+        };
+        let mut file = file.map_err(file_error("open", path))?;
+        if file.is_terminal() {
+            return Err(Error::Usage("a backup cannot come from a terminal; use a file or a pipe"));
+        }
         let header = read_header(&mut file).map_err(file_error("read", path))?;
         let header = header.ok_or_else(|| Error::NotABackup(path.into()))?;
         Ok(Self { path: path.into(), file, header })
@@ -127,12 +142,32 @@ impl Backup {
     /// Makes it the state of `machine`, as a node does with a snapshot: all checksums are verified
     /// and the modules compiled first.
     pub(crate) fn install(
-        mut self,
+        self,
         machine: &mut StateMachine,
         terminal: &mut Terminal,
     ) -> Result<(), Error> {
+        self.install_with(machine, terminal, |_| Ok(()))
+    }
+
+    /// Does both in one pass, since a pipe can be read only once.
+    pub(super) fn verify_and_install(
+        self,
+        machine: &mut StateMachine,
+        terminal: &mut Terminal,
+    ) -> Result<Contents, Error> {
+        let (mut decoder, path) = (SnapshotDecoder::default(), self.path.clone());
+        self.install_with(machine, terminal, |piece| decoder.write(piece, &mut |_| Ok(())))?;
+        decoder.finish().map_err(damaged(path))
+    }
+
+    fn install_with(
+        mut self,
+        machine: &mut StateMachine,
+        terminal: &mut Terminal,
+        mut see: impl FnMut(&[u8]) -> Result<(), SnapshotError>,
+    ) -> Result<(), Error> {
         let mut writer = machine.receiver().begin().map_err(damaged(&self.path))?;
-        self.read(terminal, &mut |piece| writer.write(piece))?;
+        self.read(terminal, &mut |piece| see(piece).and_then(|()| writer.write(piece)))?;
         let _progress = Progress::waiting("checking the state and compiling its modules");
         Ok(machine.install(writer.finish().map_err(damaged(self.path))?)?)
     }

@@ -205,7 +205,7 @@ fn last_backup_ms(history: &History) -> Result<Option<u64>, Error> {
     Ok(Some(history.open_backup(backup)?.header.made_ms))
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("it does not panic")
 }
 

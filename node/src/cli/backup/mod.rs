@@ -3,9 +3,12 @@
 
 mod file;
 mod follow;
+pub(super) mod place;
 mod source;
+mod target;
 mod verify;
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,14 +18,14 @@ use balsa_consensus::offline::{self, committed::Committed};
 use balsa_protocol::ids::hex;
 use futures::future::join_all;
 use serde_json::json;
-use tempfile::NamedTempFile;
 
 pub(super) use self::file::{Backup, BackupHeader, Writer, Written, damaged};
-use super::archive::sync_folder;
+use self::follow::blocking;
+use self::target::Target;
 use super::module::{engine, on_a_deep_stack};
 use super::output::time;
 use super::progress::{Progress, Unit};
-use super::{Error, Exit, Session, TIMEOUT, Terminal, file_error, keep_private};
+use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
 
 /// Said of a stale backup.
 pub(super) const MAY_BE_OLD: &str =
@@ -35,11 +38,11 @@ balsa backup [--stale | --data-dir DIR] <FILE>
        balsa backup --follow <DIR> [--every <DURATION>] [--keep <DURATION>]
        balsa backup verify [--deep] <PATH>")]
 pub(super) struct Args {
-    /// Where to write it; an older file is replaced once the new one is whole
-    #[arg(value_name = "FILE", required_unless_present = "follow")]
+    /// A file, a pipe, or - for standard output; a file is replaced once the new one is whole
+    #[arg(value_name = "FILE", required_unless_present = "follow", value_parser = place::output())]
     file: Option<PathBuf>,
-    /// After `verify`: a backup or an archive to check; exit code 1 if it is damaged
-    #[arg(value_name = "PATH", group = "mode")]
+    /// After `verify`: a backup, - for standard input, or an archive; exit code 1 if it is damaged
+    #[arg(value_name = "PATH", group = "mode", value_parser = place::input())]
     verified: Option<PathBuf>,
     /// With `verify`: also replay the archive, and compare its digests and backups
     #[arg(long, requires = "verified", conflicts_with_all = ["stale", "data_dir", "follow"])]
@@ -52,6 +55,7 @@ pub(super) struct Args {
     data_dir: Option<PathBuf>,
     /// Keep an archive in this directory, until stopped: backups, and the log between them
     #[arg(long, value_name = "DIR", group = "mode", conflicts_with = "file")]
+    #[arg(value_parser = place::archive())]
     follow: Option<PathBuf>,
     /// With --follow: the time between two backups
     #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = period)]
@@ -83,15 +87,13 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
             .note("writing a backup to the file `verify`; `balsa backup verify PATH` checks one"),
         (None, false) => {}
     }
-    let target = Target(here.join(name));
-    target.check(args.data_dir.as_ref().map(|dir| here.join(dir)))?;
+    let target = &mut Target::open(&here, name, args.data_dir.as_deref())?;
     let writer = match &args.data_dir {
-        Some(dir) => on_a_deep_stack(|| of_stopped(&here.join(dir), &target, session.terminal))?,
-        None => of_running(args.stale, &target, session).await?,
+        Some(dir) => on_a_deep_stack(|| of_stopped(&here.join(dir), target, session.terminal))?,
+        None => of_running(args.stale, target, session).await?,
     };
-    let Written { file, contents, bytes, blake3 } = writer.finish()?;
-    file.persist(&target.0).map_err(|error| file_error("rename", &target.0)(error.error))?;
-    sync_folder(target.folder())?;
+    let Written { contents, bytes, blake3, .. } = writer.finish()?;
+    target.finish()?;
 
     let (index, rows) = (contents.progress.index(), contents.state.keys);
     let (state, blake3) = (hex(&contents.state.hash), blake3.to_hex());
@@ -99,59 +101,30 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     if is_stale {
         session.terminal.note(&format!("warning: {MAY_BE_OLD}. It ends at {}", time(time_ms)));
     }
-    session.terminal.result(
-        &json!({
-            "file": name.to_string_lossy(), "index": index, "rows": rows, "bytes": bytes,
-            "state_hash": state, "blake3": blake3.as_str(), "time_ms": time_ms, "stale": is_stale,
-        }),
-        format!(
-            "{}: the state after index {index}, {rows} rows, {bytes} bytes\n\
+    let json = json!({
+        "file": name.to_string_lossy(), "index": index, "rows": rows, "bytes": bytes,
+        "state_hash": state, "blake3": blake3.as_str(), "time_ms": time_ms, "stale": is_stale,
+    });
+    let text = format!(
+        "{}: the state after index {index}, {rows} rows, {bytes} bytes\n\
              state hash  {state}\nBLAKE3      {blake3}",
-            name.display()
-        ),
-    )?;
+        name.display()
+    );
+    match (target.is_stdout, session.terminal.is_json()) {
+        (true, true) => session.terminal.note(&json.to_string()),
+        (true, false) => session.terminal.note(&text),
+        (false, _) => session.terminal.result(&json, text)?,
+    }
     Ok(Exit::Ok)
-}
-
-/// The path of the backup.
-struct Target(PathBuf);
-
-impl Target {
-    fn check(&self, data_dir: Option<PathBuf>) -> Result<(), Error> {
-        let real =
-            self.folder().canonicalize().ok().zip(data_dir.and_then(|it| it.canonicalize().ok()));
-        let why = if self.0.is_dir() {
-            "it is a directory; name a file, or use --follow for an archive"
-        } else if real.is_some_and(|(folder, data_dir)| folder.starts_with(data_dir)) {
-            "it is inside the data directory, which must not change"
-        } else {
-            return Ok(());
-        };
-        Err(Error::Unusable { path: self.0.clone(), why: why.into() })
-    }
-
-    fn folder(&self) -> &Path {
-        self.0.parent().unwrap_or(Path::new("/"))
-    }
-
-    /// Of temporary files beside it.
-    fn prefix(&self) -> String {
-        format!("{}.partial-", self.0.file_name().unwrap_or_default().display())
-    }
-
-    fn draft(&self) -> Result<NamedTempFile, Error> {
-        let file = NamedTempFile::with_prefix_in(self.prefix(), self.folder());
-        file.map_err(file_error("create a file in", self.folder()))
-    }
 }
 
 async fn of_running(
     is_stale: bool,
-    target: &Target,
+    target: &mut Target,
     session: &mut Session<'_>,
-) -> Result<Writer, Error> {
+) -> Result<Writer<File>, Error> {
     let mut client = session.operator(TIMEOUT).await?;
-    let (status, draft) = (client.status().await?, target.draft()?);
+    let status = client.status().await?;
     if is_stale && let Some(node) = furthest(&client, session.global.timeout).await {
         client = node;
     }
@@ -162,11 +135,12 @@ async fn of_running(
     }
     let (cluster_id, mut chunks) = opened?;
     let cluster_id = cluster_id.unwrap_or(status.cluster_id);
-    let mut writer = Writer::begin(draft, &target.0, cluster_id, is_stale)?;
+    let mut writer = target.begin(cluster_id, is_stale)?;
     let mut progress = Progress::new("written", Unit::Bytes, None);
     while let Some(chunk) = chunks.next().await? {
-        writer.write(&chunk.data)?;
         progress.add(chunk.data.len(), session.terminal);
+        // While a pipe is full, this thread must answer the node's pings.
+        writer = blocking(move || writer.write(&chunk.data).map(|()| writer)).await?;
     }
     Ok(writer)
 }
@@ -183,9 +157,12 @@ async fn furthest(client: &Client, timeout: Option<Duration>) -> Option<Client> 
     Some(join_all(applied).await.into_iter().flatten().max_by_key(|(index, _)| *index)?.1)
 }
 
-fn of_stopped(dir: &Path, target: &Target, terminal: &mut Terminal) -> Result<Writer, Error> {
-    let copy = tempfile::TempDir::with_prefix_in(target.prefix(), target.folder());
-    let copy = copy.map_err(file_error("create a directory in", target.folder()))?;
+fn of_stopped(
+    dir: &Path,
+    target: &mut Target,
+    terminal: &mut Terminal,
+) -> Result<Writer<File>, Error> {
+    let copy = target.scratch()?;
     let refused = |why: String| Error::Unusable { path: dir.into(), why };
     let waiting = Progress::waiting("copying the directory and applying its log");
     let read = Committed::read(dir, copy.path(), engine()?).map_err(|error| match error {
@@ -206,7 +183,7 @@ fn of_stopped(dir: &Path, target: &Target, terminal: &mut Terminal) -> Result<Wr
     }
     let snapshot = machine.reader().snapshot();
     let mut chunks = snapshot.ok_or_else(|| refused("it has no committed entry".into()))?.reader();
-    let mut writer = Writer::begin(target.draft()?, &target.0, cluster_id.to_string(), true)?;
+    let mut writer = target.begin(cluster_id.to_string(), true)?;
     let mut progress = Progress::new("written", Unit::Bytes, None);
     while let Some(chunk) = chunks.next_chunk().map_err(|fault| refused(fault.0))? {
         writer.write(&chunk)?;

@@ -69,11 +69,12 @@ impl Check<'_> {
             backup => {
                 let backup = backup?;
                 let header = backup.header.clone();
-                let Contents { progress, state } = backup.verify(self.terminal)?;
-                if self.is_deep {
+                let Contents { progress, state } = if self.is_deep {
                     let mut scratch = Scratch::new(engine()?)?;
-                    Backup::open(path)?.install(&mut scratch.machine, self.terminal)?;
-                }
+                    backup.verify_and_install(&mut scratch.machine, self.terminal)?
+                } else {
+                    backup.verify(self.terminal)?
+                };
                 self.warnings.extend(header.is_stale.then(|| MAY_BE_OLD.to_owned()));
                 let (cluster, rows, hash) = (header.cluster_id, state.keys, hex(&state.hash));
                 let json = json!({ "cluster_id": cluster, "rows": rows, "state_hash": hash });

@@ -41,7 +41,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use super::replay::{Differences, is_due};
 use super::{check, engine, load, on_a_deep_stack, read, rows};
 use crate::cli::archive::{Archive, History, Point, Replay, Scratch};
-use crate::cli::backup::{Backup, BackupHeader, damaged};
+use crate::cli::backup::{Backup, BackupHeader, damaged, place};
 use crate::cli::output::{BAD, escape, time};
 use crate::cli::serve::lines;
 use crate::cli::{Error, Exit, Terminal};
@@ -60,12 +60,12 @@ pub(crate) struct Args {
     /// A .wasm file, or a .wasm.zst
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// A file that `balsa backup` wrote
+    /// A file that `balsa backup` wrote, or - for standard input
     #[arg(long, value_name = "FILE", required_unless_present = "replay")]
-    #[arg(conflicts_with_all = ["replay", "from", "until", "limit"])]
+    #[arg(conflicts_with_all = ["replay", "from", "until", "limit"], value_parser = place::input())]
     backup: Option<PathBuf>,
     /// An archive, whose commands it also runs; exit code 1 if answers or rows differ
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = place::archive())]
     replay: Option<PathBuf>,
     /// With --replay: the first log index or time, such as '1d ago' [default: the first]
     #[arg(long, value_name = "TIME|INDEX")]

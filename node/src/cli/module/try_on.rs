@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::dry_run::{self, ROWS_SHOWN, Rehearsal, Rows, failure, ms, refused};
 use super::{check, engine, load, on_a_deep_stack, read};
-use crate::cli::backup::Backup;
+use crate::cli::backup::{Backup, place};
 use crate::cli::output::{BAD, escape};
 use crate::cli::{Error, Exit, Terminal};
 
@@ -25,8 +25,8 @@ pub(crate) struct Args {
     /// A .wasm file, or a .wasm.zst
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// A file that `balsa backup` wrote
-    #[arg(long, value_name = "BACKUP")]
+    /// A file that `balsa backup` wrote, or - for standard input
+    #[arg(long, value_name = "BACKUP", value_parser = place::input())]
     on: PathBuf,
     /// Run it even if it is incompatible with clients of the active version
     #[arg(long)]

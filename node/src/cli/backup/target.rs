@@ -1,0 +1,106 @@
+//! Where `balsa backup` writes: a plain file, which is replaced once the new one is whole, or a
+//! stream.
+
+use std::fs::{File, Metadata};
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use tempfile::{NamedTempFile, TempDir, TempPath};
+
+use super::Writer;
+use crate::cli::archive::sync_folder;
+use crate::cli::{Error, file_error};
+
+pub(super) struct Target {
+    path: PathBuf,
+    /// `None`: it is a plain file.
+    stream: Option<File>,
+    /// The plain file until it is whole.
+    draft: Option<TempPath>,
+    /// Then nothing else may be printed there.
+    pub(super) is_stdout: bool,
+}
+
+impl Target {
+    /// Waits for a reader, if `name` is a named pipe. `data_dir` must not change.
+    pub(super) fn open(here: &Path, name: &Path, data_dir: Option<&Path>) -> Result<Self, Error> {
+        let refuse = |why: &str| Error::Unusable { path: name.into(), why: why.into() };
+        let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let (path, id) = (here.join(name), |it: Metadata| (it.dev(), it.ino()));
+        let is_stdout =
+            name.as_os_str() == "-" || path.metadata().ok().map(id) == Some(id(stdout.metadata()?));
+        let (stream, path) = match path.metadata().map(|it| it.file_type()) {
+            _ if is_stdout => (Some(stdout), "standard output".into()),
+            // A link stays, and leads to the new file.
+            Ok(kind) if kind.is_file() => {
+                (None, path.canonicalize().map_err(file_error("open", &path))?)
+            }
+            Ok(kind) if kind.is_fifo() || kind.is_char_device() => {
+                let stream = File::options().write(true).open(&path);
+                (Some(stream.map_err(file_error("open", &path))?), path)
+            }
+            Ok(kind) if kind.is_dir() => {
+                return Err(refuse(
+                    "it is a directory; name a file, or use --follow for an archive",
+                ));
+            }
+            Ok(_) => return Err(refuse("it is a socket or a disk; name a file, a pipe or `-`")),
+            Err(error) if path.is_symlink() => {
+                return Err(file_error("follow the link", path)(error));
+            }
+            Err(_) => (None, path),
+        };
+        if stream.as_ref().is_some_and(File::is_terminal) {
+            return Err(refuse("it is a terminal; redirect the backup to a file or a pipe"));
+        }
+        let target = Self { path, stream, draft: None, is_stdout };
+        let data_dir = data_dir.and_then(|dir| here.join(dir).canonicalize().ok());
+        let real = target.folder().canonicalize().ok().zip(data_dir);
+        if real.is_some_and(|(folder, data_dir)| folder.starts_with(data_dir)) {
+            let why = "it is inside the data directory, which must not change".into();
+            return Err(Error::Unusable { path: target.folder(), why });
+        }
+        Ok(target)
+    }
+
+    /// For temporary files.
+    fn folder(&self) -> PathBuf {
+        match self.stream {
+            Some(_) => std::env::temp_dir(),
+            None => self.path.parent().unwrap_or(Path::new("/")).into(),
+        }
+    }
+
+    fn prefix(&self) -> String {
+        format!("{}.partial-", self.path.file_name().unwrap_or_default().display())
+    }
+
+    /// A directory for the copy of a stopped node.
+    pub(super) fn scratch(&self) -> Result<TempDir, Error> {
+        let dir = TempDir::with_prefix_in(self.prefix(), self.folder());
+        dir.map_err(file_error("create a directory in", self.folder()))
+    }
+
+    pub(super) fn begin(&mut self, cluster: String, is_stale: bool) -> Result<Writer<File>, Error> {
+        let file = match &self.stream {
+            Some(stream) => stream.try_clone().map_err(file_error("open", &self.path))?,
+            None => {
+                let draft = NamedTempFile::with_prefix_in(self.prefix(), self.folder());
+                let (file, draft) =
+                    draft.map_err(file_error("create a file in", self.folder()))?.into_parts();
+                self.draft = Some(draft);
+                file
+            }
+        };
+        Writer::begin(file, &self.path, cluster, is_stale)
+    }
+
+    /// Gives a whole and durable file its name.
+    pub(super) fn finish(&mut self) -> Result<(), Error> {
+        let Some(draft) = self.draft.take() else { return Ok(()) };
+        draft.persist(&self.path).map_err(|error| file_error("rename", &self.path)(error.error))?;
+        sync_folder(&self.folder())
+    }
+}
