@@ -12,6 +12,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::Replica;
+use crate::admin::Audience;
 use crate::service::{
     AdminBackend, Backend, BackupStream, Commands, Consistency, Events, Execute, LogStream, Memory,
     Outcomes, PushPermit, Query, Requests, Responder, Result, Streaming, Turn,
@@ -81,7 +82,11 @@ impl Backend for Replica {
 
 impl AdminBackend for Replica {
     async fn status(&self) -> admin::StatusResponse {
-        self.0.admin.status().await
+        self.0.admin.status(Audience::Operators).await
+    }
+
+    async fn public_status(&self) -> admin::StatusResponse {
+        self.0.admin.status(Audience::Anyone).await
     }
 
     async fn members(&self) -> admin::MembersResponse {

@@ -142,6 +142,24 @@ pub fn why_refused(refused: &command::Refused) -> String {
         .unwrap_or_else(|| "for a reason that only a newer version of balsa knows".to_owned())
 }
 
+/// Stands in for a text that may quote a file.
+pub(crate) const FOR_OPERATORS: &str =
+    "the details are for operators: use --socket, or an operator's token or certificate";
+
+/// Removes a module's own words from a refusal. They may quote its settings or its data.
+pub fn withhold_words(refused: &mut command::Refused) {
+    if let Some(status) = &mut refused.status {
+        *status = command::Status {
+            code: status.code,
+            message: FOR_OPERATORS.into(),
+            ..Default::default()
+        };
+        // The history repeats them here.
+        refused.reason.clear();
+        refused.reason = why_refused(refused);
+    }
+}
+
 /// Who answers a call, as in a [`Node`](balsa_engine::wasm::Node).
 #[derive(Debug, Clone, Copy)]
 pub struct Responder {
@@ -194,6 +212,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
 pub trait AdminBackend: Clone + Send + Sync + 'static {
     /// The cluster as this node sees it.
     fn status(&self) -> impl Future<Output = admin::StatusResponse> + Send;
+    /// The same without texts that quote files, if this backend has any.
+    fn public_status(&self) -> impl Future<Output = admin::StatusResponse> + Send {
+        self.status()
+    }
     /// The members of the cluster.
     fn members(&self) -> impl Future<Output = admin::MembersResponse> + Send;
     /// Hashes this node's state after entry `index`, or the present one if that is 0. Without a

@@ -230,7 +230,14 @@ async fn only_other_nodes_are_told_the_rules() {
     let config = config(dir.path().into());
     let node = Replica::open(config, files, &Fatal::default()).await.unwrap();
     assert!(node.0.report.own_status().desired.unwrap().policy.is_some());
-    let told = node.0.report.cluster_status().nodes.remove(0).desired.unwrap();
+    let told = node
+        .0
+        .report
+        .cluster_status(crate::admin::Audience::Operators)
+        .nodes
+        .remove(0)
+        .desired
+        .unwrap();
     assert_eq!((told.hash.len(), told.policy), (32, None));
 }
 

@@ -361,6 +361,11 @@ impl Session<'_> {
         Ok(self.connect(endpoints, timeout))
     }
 
+    /// A client for the status and the history, which tell an operator more.
+    async fn observer(&mut self) -> Result<Client, Error> {
+        if self.global.prefers_socket { self.operator(TIMEOUT).await } else { self.client() }
+    }
+
     fn connect(&mut self, mut endpoints: Endpoints, timeout: Duration) -> Client {
         let tls = self.tls(&endpoints);
         // In the file of a local cluster, the endpoints themselves show whether they use TLS.

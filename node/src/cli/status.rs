@@ -7,7 +7,7 @@ use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::limits::UNKNOWN_EFFECTS_MAX;
 
 use super::output::{BAD, GOOD, PLAIN, printable, to_json};
-use super::{Error, Exit, Session, TIMEOUT};
+use super::{Error, Exit, Session};
 
 const HEADER: [&str; 11] = [
     "NAME",
@@ -24,11 +24,7 @@ const HEADER: [&str; 11] = [
 ];
 
 pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
-    let client = match session.global.prefers_socket {
-        true => session.operator(TIMEOUT).await?,
-        false => session.client()?,
-    };
-    let status = client.status().await?;
+    let status = session.observer().await?.status().await?;
     let terminal = &mut *session.terminal;
     if terminal.is_json() {
         return terminal.line(to_json(&status).to_string()).map(|()| Exit::Ok);

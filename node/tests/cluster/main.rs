@@ -73,6 +73,7 @@ mod measured;
 mod midway;
 mod minority;
 mod moved;
+mod pasted_secrets;
 mod poisoned;
 mod portable;
 mod pushed;

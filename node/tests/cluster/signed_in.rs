@@ -34,7 +34,8 @@ async fn is_refused(node: &Node, user: &Access, why: &str) {
 /// The problem that the status has about this provider.
 async fn problem(node: &Node, provider: &Provider, why: &str) -> String {
     until(why, async || {
-        let mut problems = node.own_status().await?.problems.into_iter();
+        let mut nodes = node.operators_status().await?.nodes.into_iter();
+        let mut problems = nodes.find(|it| it.name == node.name)?.problems.into_iter();
         problems.find(|problem| problem.contains(&provider.url) && problem.contains(why))
     })
     .await

@@ -6,7 +6,7 @@ mod follow;
 mod report;
 
 pub use self::audit::of_command as audit_entry;
-pub(crate) use self::report::Report;
+pub(crate) use self::report::{Audience, Report};
 
 use std::future::Future;
 use std::sync::Arc;
@@ -106,9 +106,9 @@ impl Admin {
         })
     }
 
-    pub(crate) async fn status(&self) -> admin::StatusResponse {
+    pub(crate) async fn status(&self, audience: Audience) -> admin::StatusResponse {
         self.peers.exchange_status().await;
-        self.report.cluster_status()
+        self.report.cluster_status(audience)
     }
 
     pub(crate) async fn members(&self) -> admin::MembersResponse {

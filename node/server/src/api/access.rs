@@ -47,6 +47,15 @@ pub(crate) struct Access {
     pub(crate) origins: Origins,
 }
 
+/// What a caller sees beyond what anyone does.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Shown {
+    /// Keys and errors of modules' tasks, which are data of clients.
+    pub(super) data: bool,
+    /// Errors that quote files, in which there may be a pasted secret.
+    pub(super) files: bool,
+}
+
 impl Access {
     /// Refuses a call in plaintext, if the port requires TLS.
     pub(super) fn check_tls(&self, usage: &Usage) -> Result<(), Status> {
@@ -183,21 +192,20 @@ impl Access {
         !policy.has_rules() || self.may_operate(caller, "modules", policy)
     }
 
-    /// Whether the status shows keys and errors of modules to a caller, or to a console's session.
-    pub(super) fn shows_data(
-        &self,
-        headers: &HeaderMap,
-        usage: &Usage,
-        policy: &Arc<Policy>,
-    ) -> bool {
-        let caller = || {
+    /// What the status and the history show to a caller, or to a console's session.
+    pub(super) fn shows(&self, headers: &HeaderMap, usage: &Usage, policy: &Arc<Policy>) -> Shown {
+        if !policy.has_rules() {
+            return Shown { data: true, files: true };
+        }
+        let caller = {
             let token = bearer(headers).ok().flatten();
             match token.and_then(|it| self.sessions.operator(it, Instant::now())) {
                 Some(it) => self.check_again(&it, || Arc::clone(policy)).map(|()| it),
                 None => self.identify(headers, usage, policy),
             }
         };
-        !policy.has_rules() || caller().is_ok_and(|it| self.may_operate(&it, "backup", policy))
+        let may = |right: &str| caller.as_ref().is_ok_and(|it| self.may_operate(it, right, policy));
+        Shown { data: may("backup"), files: RIGHTS.into_iter().any(may) }
     }
 
     /// Fails if a credential that was valid is not any more.

@@ -13,11 +13,14 @@ use balsa_protocol::Reason;
 use balsa_protocol::admin as pb;
 use balsa_protocol::admin::admin_server::{Admin, AdminServer};
 use balsa_protocol::admin::operator_server::{Operator, OperatorServer};
+use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::limits::{MODULE_BYTES_MAX, PUSHED_BY_BYTES_MAX, SERVICE_REQUEST_BYTES_MAX};
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::peer_server::PeerServer;
 use balsa_replica::Replica;
-use balsa_replica::service::{AdminBackend, Backend, Consistency, PushPermit, ServiceError};
+use balsa_replica::service::{
+    AdminBackend, Backend, Consistency, PushPermit, ServiceError, withhold_words,
+};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::{HeaderValue, Method, StatusCode, Version};
@@ -28,7 +31,7 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use super::access::{Access, DEEP_CHECK, log_refusal};
+use super::access::{Access, DEEP_CHECK, Shown, log_refusal};
 use super::credential::{Credential, Lease};
 use super::examples::describe;
 use super::message::{self, RequestBody};
@@ -125,22 +128,23 @@ pub(super) fn called_by<T>(
     }
 }
 
-/// Marks a request for the status whose caller may see the keys and errors of modules' tasks.
-#[derive(Clone)]
-struct SeesData;
-
-/// Any client may ask for the status, but keys and errors are data of clients.
+/// Any client may ask for the status and the history, but may not see all of them.
 pub(super) fn note_reader<T>(
     request: &mut http::Request<T>,
     (access, usage): (&Access, &Usage),
     backend: &impl Backend,
 ) {
-    if request.uri().path() == "/balsa.admin.v1.Admin/Status"
+    let method = request.uri().path().strip_prefix("/balsa.admin.v1.Admin/");
+    if matches!(method, Some("Status" | "ModuleHistory"))
         && (usage.connection().is_local || backend.rules_hold().is_ok())
-        && access.shows_data(request.headers(), usage, &backend.policy())
     {
-        request.extensions_mut().insert(SeesData);
+        let shown = access.shows(request.headers(), usage, &backend.policy());
+        request.extensions_mut().insert(shown);
     }
+}
+
+fn shown<T>(request: &Request<T>) -> Shown {
+    request.extensions().get().copied().unwrap_or_default()
 }
 
 /// The caller of a request, for the history: its name if it has proved one, and what it says.
@@ -220,8 +224,12 @@ impl<B: Backend + AdminBackend> Admin for AdminService<B> {
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let mut status = self.backend.status().await;
-        if request.extensions().get::<SeesData>().is_none() {
+        let shown = shown(&request);
+        let mut status = match shown.files {
+            true => self.backend.status().await,
+            false => self.backend.public_status().await,
+        };
+        if !shown.data {
             status.tasks.iter_mut().for_each(|task| task.detail.clear());
         }
         Ok(Response::new(status))
@@ -239,8 +247,14 @@ impl<B: Backend + AdminBackend> Admin for AdminService<B> {
         &self,
         request: Request<pb::ModuleHistoryRequest>,
     ) -> Result<Response<pb::ModuleHistoryResponse>, Status> {
+        let shown = shown(&request);
         let name = Some(request.into_inner().name).filter(|name| !name.is_empty());
-        let activations = self.backend.module_history(name).await.map_err(of_error)?;
+        let mut activations = self.backend.module_history(name).await.map_err(of_error)?;
+        for row in activations.iter_mut().filter(|_| !shown.files) {
+            if let Some(Outcome::Refused(refused)) = &mut row.outcome {
+                withhold_words(refused);
+            }
+        }
         Ok(Response::new(pb::ModuleHistoryResponse { activations }))
     }
 

@@ -17,7 +17,7 @@ use crate::cli::status::{describe, describe_task};
 use crate::cli::{Error, Exit, Session, Terminal};
 
 pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
-    let client = session.client()?;
+    let client = session.observer().await?;
     let (status, history) = (client.status().await?, client.module_history("").await?);
     let modules = status.nodes.iter().flat_map(|node| {
         let desired = node.desired.iter().flat_map(|desired| &desired.modules);
@@ -124,7 +124,7 @@ impl<'a> Module<'a> {
 }
 
 pub(super) async fn history(name: &str, session: &mut Session<'_>) -> Result<Exit, Error> {
-    let history = session.client()?.module_history(name).await?;
+    let history = session.observer().await?.module_history(name).await?;
     let terminal = &mut *session.terminal;
     if terminal.is_json() {
         history.iter().try_for_each(|row| terminal.line(to_json(row).to_string()))?;

@@ -251,6 +251,12 @@ impl Node {
         self.client_within(Duration::from_secs(8)).status().await.ok()
     }
 
+    /// The same as an operator sees it.
+    pub(crate) async fn operators_status(&self) -> Option<StatusResponse> {
+        let options = Access::default().options([Endpoint::Socket(self.socket())], TIMEOUT / 8);
+        Client::new(options).status().await.ok()
+    }
+
     /// The status of this node alone.
     pub(crate) async fn own_status(&self) -> Option<NodeStatus> {
         let status = self.status().await?;

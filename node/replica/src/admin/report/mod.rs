@@ -1,5 +1,6 @@
 //! The status of this node, and of the others as of their last answers.
 
+mod audience;
 mod effects;
 mod gauges;
 mod losses;
@@ -18,6 +19,7 @@ use balsa_protocol::admin;
 use balsa_protocol::ids::NodeId;
 use balsa_telemetry::metrics::Meters;
 
+pub(crate) use self::audience::Audience;
 use self::warnings::expires_soon;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
 use crate::health::{
@@ -133,7 +135,7 @@ impl Report {
     }
 
     /// The cluster, as of the last exchange of status.
-    pub(crate) fn cluster_status(&self) -> admin::StatusResponse {
+    pub(crate) fn cluster_status(&self, audience: Audience) -> admin::StatusResponse {
         let mut nodes = vec![self.own_status()];
         nodes.extend(self.cluster.others().into_iter().map(|(id, member)| {
             let known = self.peers.of(id).map(|view| admin::NodeStatus {
@@ -155,15 +157,19 @@ impl Report {
             node.lag = last.saturating_sub(node.applied_index);
             // Any client may ask for the status, and the rules name all callers.
             node.desired.iter_mut().for_each(|desired| desired.policy = None);
+            if audience == Audience::Anyone {
+                audience::withhold_files(node);
+            }
         }
         nodes.sort_by(|left, right| left.name.cmp(&right.name));
         let (tasks, view) = (self.tasks.all(), self.applied.view());
         let is_active = |name: &str| view.registry().get(name).is_some();
-        let names = names::notes(view.policy().pb(), is_active);
+        let names = names::notes(view.policy().pb(), is_active).into_iter();
+        let names = names.filter(|_| audience == Audience::Operators);
         admin::StatusResponse {
             cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
             answered_by: self.cluster.own_name().to_owned(),
-            warnings: self.warnings(&nodes, &tasks),
+            warnings: self.warnings(&nodes, &tasks, audience),
             notes: self.new_cluster(&nodes).into_iter().chain(names).collect(),
             changes: nodes.iter().flat_map(|node| node.changes.clone()).collect(),
             apply_version: self.applied.apply_version(),

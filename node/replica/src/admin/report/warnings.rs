@@ -7,21 +7,26 @@ use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::{admin, command};
 use balsa_tls::Certificates;
 
-use crate::admin::Report;
+use crate::admin::{Audience, Report};
 use crate::health::tasks;
 use crate::leader::versions;
-use crate::service::why_refused;
+use crate::service::{why_refused, withhold_words};
 
 impl Report {
     pub(super) fn warnings(
         &self,
         nodes: &[admin::NodeStatus],
         tasks: &[admin::Task],
+        audience: Audience,
     ) -> Vec<String> {
         let mut warnings: Vec<_> = self.lifecycle.undecided().into_iter().collect();
         warnings.extend(self.quorum.expect_led().err());
         warnings.extend(self.rivals.warning());
-        warnings.extend(self.refused_modules().iter().map(refused_in_words));
+        let mut refusals = self.refused_modules();
+        if audience == Audience::Anyone {
+            refusals.iter_mut().for_each(|(_, refused)| withhold_words(refused));
+        }
+        warnings.extend(refusals.iter().map(refused_in_words));
         let view = self.applied.view();
         let serves = |alarm: &&command::NextAlarm| view.registry().get(&alarm.module).is_some();
         warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));

@@ -44,7 +44,10 @@ async fn a_silent_learner_prevents_a_new_version_and_does_not_end_the_one_in_use
     assert_eq!(members.common_version(None), BASE_APPLY_VERSION);
     drop(turn);
     members.raise_apply_version().await;
-    assert_eq!(node.0.report.cluster_status().apply_version, APPLY_VERSION);
+    assert_eq!(
+        node.0.report.cluster_status(crate::admin::Audience::Operators).apply_version,
+        APPLY_VERSION
+    );
 }
 
 #[tokio::test]
