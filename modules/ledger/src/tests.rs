@@ -277,6 +277,25 @@ fn an_entry_leads_to_its_transfer() {
 }
 
 #[test]
+fn a_repeated_reference_names_its_transfer_after_the_funds_are_used() {
+    let mut bank = Bank::with_accounts();
+    bank.transfer(&[("world", -5), ("alice", 5)]).unwrap();
+    let transfer_id = bank.transfer_as("A-17", &[("alice", -5), ("world", 5)]).unwrap().id;
+    for (postings, same_postings) in [
+        ([("alice", -5), ("world", 5)], true),
+        ([("world", 5), ("alice", -5)], true),
+        ([("alice", -6), ("world", 6)], false),
+        ([("alice", -5), ("nobody", 5)], false),
+    ] {
+        let status = bank.transfer_as("A-17", &postings).unwrap_err();
+        assert_eq!(status.code(), Code::AlreadyExists);
+        let detail = DuplicateReference::decode(status.details()[0].value.as_slice()).unwrap();
+        assert_eq!(detail, DuplicateReference { transfer_id, same_postings });
+    }
+    assert_eq!(bank.balance("alice"), 0);
+}
+
+#[test]
 fn a_reference_belongs_to_one_transfer() {
     let mut bank = Bank::with_accounts();
     let postings = [("world", -5), ("alice", 5)];

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use balsa_sdk::{Context, Status};
+use balsa_sdk::{Context, Status, View};
 
 use crate::{
-    LAST_TRANSFER, Posting, TRANSFERS, Transfer, TransferRequest, TransferResponse, account,
+    BY_REFERENCE, DuplicateReference, LAST_TRANSFER, Posting, TRANSFERS, Transfer, TransferRequest,
+    TransferResponse, account,
 };
 
 const POSTINGS_MAX: usize = 100;
@@ -19,6 +20,7 @@ pub(crate) fn transfer(
     request: TransferRequest,
 ) -> Result<TransferResponse, Status> {
     check(&request)?;
+    check_reference(ctx, &request)?;
     let TransferRequest { postings, description, reference } = request;
 
     let id = LAST_TRANSFER.get_or_default(ctx)? + 1;
@@ -71,6 +73,24 @@ fn check(request: &TransferRequest) -> Result<(), Status> {
         }
     }
     Ok(())
+}
+
+/// Refuses a reference that is taken. The index would too, but only after the postings, and those
+/// fail if the first transfer has used the funds: a paid order would look declined.
+fn check_reference(ctx: &View, request: &TransferRequest) -> Result<(), Status> {
+    let TransferRequest { postings, reference, .. } = request;
+    if reference.is_empty() {
+        return Ok(());
+    }
+    let Some((transfer_id, first)) = BY_REFERENCE.get(ctx, reference)? else { return Ok(()) };
+    // Neither has an account twice.
+    let same_postings = postings.len() == first.postings.len()
+        && postings.iter().all(|posting| first.postings.contains(posting));
+    let which = if same_postings { "the same" } else { "other" };
+    let message =
+        format!("transfer {transfer_id} has the reference {reference}, with {which} postings");
+    Err(Status::already_exists(message)
+        .with_detail(&DuplicateReference { transfer_id, same_postings }))
 }
 
 /// Checks that the postings add up to 0 in every unit.
