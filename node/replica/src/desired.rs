@@ -3,6 +3,7 @@
 //! Files only propose changes. The leader carries out what more than half of the voters agree on.
 
 mod targets;
+pub mod urls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use prost::Message;
 use tracing::Level;
 
+use self::urls::Download;
 use crate::target::Endpoint;
 
 /// By the name of each target: its endpoint, or why this node has none.
@@ -42,6 +44,8 @@ pub struct FileState {
     pub level: Level,
     /// The desired modules.
     pub modules: Vec<Held>,
+    /// Those that are at a URL instead.
+    pub downloads: Vec<Download>,
 }
 
 /// How fresh the keys of an issuer are.
@@ -90,12 +94,18 @@ impl FileState {
             is_reachable: false,
             level,
             modules: Vec::new(),
+            downloads: Vec::new(),
         }
     }
 
     /// Whether the modules' files have all been read once.
     pub fn is_known(&self) -> bool {
         !self.desired.hash.is_empty()
+    }
+
+    /// Where the file with this SHA-256 is.
+    pub(crate) fn download(&self, sha256: &[u8]) -> Option<Download> {
+        self.downloads.iter().find(|download| download.sha256 == sha256).cloned()
     }
 
     /// The uncompressed bytes of a desired module.

@@ -9,6 +9,7 @@ pub mod config;
 pub mod console;
 pub mod files;
 pub mod http;
+mod http_client;
 mod listeners;
 pub mod protojson;
 pub mod run;

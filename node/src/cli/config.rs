@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use balsa_consensus::meta;
 use balsa_engine::wasm::{Inspection, embedded};
 use balsa_server::config::{self, Config, Effect, Node, Source};
-use balsa_server::files::{self, binary};
+use balsa_server::files::{self, binary, download};
 use serde_json::json;
 use toml::Value;
 
@@ -82,10 +82,24 @@ fn check(config: &Config) -> Result<Vec<String>, Error> {
     let mut problems = files::check(config).map_err(invalid)?;
     let built_in = Inspection::of(embedded::KVSTORE).ok().filter(|_| config.modules.is_empty());
     let mut methods = built_in.map(|module| module.methods).unwrap_or_default();
-    for config::Module { name, path, config: settings, .. } in &config.modules {
-        let wasm = binary::read(path);
-        let wasm = wasm.map_err(|error| config::Error::Module { path: path.clone(), error })?;
-        let path = path.display().to_string();
+    let mut has_all = true;
+    for entry @ config::Module { name, path, config: settings, .. } in &config.modules {
+        let (path, wasm) = match entry.remote() {
+            None => {
+                let unusable = |error| config::Error::Module { path: path.clone(), error };
+                (path.display().to_string(), binary::read(path).map_err(unusable)?)
+            }
+            Some((url, sha256)) => match download::module(url, sha256) {
+                Ok(wasm) => (download::shown(url), wasm),
+                Err(download::Error::Wrong(why)) => return Err(invalid(why)),
+                // The nodes may reach it, or have the module already.
+                Err(download::Error::Unavailable(why)) => {
+                    problems.push(format!("module {name} is not checked: {why}"));
+                    has_all = false;
+                    continue;
+                }
+            },
+        };
         let engine = module::engine()?;
         let module = module::load(&engine, &path, &wasm);
         let module = module.map_err(|why| invalid(why.to_string()))?;
@@ -110,7 +124,10 @@ fn check(config: &Config) -> Result<Vec<String>, Error> {
         }
         methods.extend_from_slice(module.methods());
     }
-    Ok([config.warnings(), problems, config.unknown_methods(&methods)].concat())
+    if has_all {
+        problems.extend(config.unknown_methods(&methods));
+    }
+    Ok([config.warnings(), problems].concat())
 }
 
 /// Loads a configuration for nodes with these data directories. Modules' files are checked only if

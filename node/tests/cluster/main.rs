@@ -72,6 +72,7 @@ mod manual;
 mod measured;
 mod midway;
 mod minority;
+mod module_urls;
 mod moved;
 mod pasted_secrets;
 mod poisoned;

@@ -256,6 +256,10 @@ impl Peer for PeerService {
 
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Answer<pb::FetchResponse> {
         let (_, message) = self.admit(request)?;
+        if let Some(download) = self.files.get().download(&message.sha256) {
+            let wasm = download.run().await.map_err(Status::not_found)?;
+            return Ok(Response::new(pb::FetchResponse { wasm }));
+        }
         let hash = ModuleHash::try_from(&message.hash[..]).ok();
         let wasm = hash.and_then(|hash| self.files.get().bytes(hash)).unwrap_or_default();
         Ok(Response::new(pb::FetchResponse { wasm }))

@@ -130,8 +130,13 @@ pub struct Cluster {
 pub struct Module {
     /// The name it was built with.
     pub name: String,
-    /// The `.wasm` or `.wasm.zst` file.
+    /// The `.wasm` or `.wasm.zst` file; empty if it has a URL.
+    #[serde(default)]
     pub path: PathBuf,
+    #[serde(default, deserialize_with = "value::url")]
+    url: Option<String>,
+    #[serde(default, deserialize_with = "value::sha256")]
+    sha256: Option<Vec<u8>>,
     /// Whether it may be incompatible with clients of the active version.
     #[serde(default)]
     pub allow_breaking: bool,
@@ -287,6 +292,16 @@ pub struct Web {
 }
 
 impl Module {
+    /// Its path, unless it has a URL.
+    pub fn file(&self) -> Option<&Path> {
+        self.url.is_none().then_some(&self.path)
+    }
+
+    /// Its URL and the SHA-256 of the file there, unless it has a path.
+    pub fn remote(&self) -> Option<(&str, &[u8])> {
+        self.url.as_deref().zip(self.sha256.as_deref())
+    }
+
     /// Its own limits.
     pub fn limits(&self) -> ModuleLimits {
         let Self { command_fuel, query_fuel, max_bytes, .. } = *self;
@@ -319,11 +334,11 @@ impl Config {
         }
     }
 
-    /// Refuses modules' files that are missing or broken.
+    /// Refuses modules' files that are missing or broken. It fetches no URL.
     pub fn check_modules(&self) -> Result<(), Error> {
-        self.modules.iter().try_for_each(|module| {
-            let refused = |error| Error::Module { path: module.path.clone(), error };
-            binary::read(&module.path).map(drop).map_err(refused)
+        self.modules.iter().filter_map(Module::file).try_for_each(|path| {
+            let refused = |error| Error::Module { path: path.into(), error };
+            binary::read(path).map(drop).map_err(refused)
         })
     }
 

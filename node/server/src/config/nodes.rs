@@ -102,7 +102,7 @@ impl File {
     pub(super) fn build(mut self, settings: Settings) -> Result<Config, String> {
         self.check()?;
         let source = &settings.source;
-        for module in &mut self.modules {
+        for module in self.modules.iter_mut().filter(|module| module.url.is_none()) {
             module.path = beside(source.path.as_deref(), &module.path);
         }
         for issuer in &mut self.issuers {
@@ -231,8 +231,14 @@ impl File {
                 return Err(format!("raft.{high} ({value}) must be above raft.{low} ({least})"));
             }
         }
-        for (at, Module { name, path, .. }) in self.modules.iter().enumerate() {
-            if self.modules[..at].iter().any(|other| other.name == *name || other.path == *path) {
+        for (at, Module { name, path, url, sha256, .. }) in self.modules.iter().enumerate() {
+            if path.as_os_str().is_empty() != url.is_some() || url.is_some() != sha256.is_some() {
+                return Err(format!(
+                    "the [[module]] {name:?} needs either `path`, or `url` and `sha256`"
+                ));
+            }
+            let is_same = |other: &Module| other.name == *name || other.file() == Some(path);
+            if self.modules[..at].iter().any(is_same) {
                 return Err(format!("two [[module]] have the name {name:?} or the path {path:?}"));
             }
         }

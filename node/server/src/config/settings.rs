@@ -302,7 +302,9 @@ impl Effect {
     pub fn of(section: &str, key: &str) -> Self {
         match (section, key) {
             ("target", key) if target::REPLICATED.contains(&key) => Self::Replicated,
-            ("log", "level") | ("tls" | "web" | "issuer" | "target", _) => Self::Reload,
+            ("log", "level") | ("module", "url") | ("tls" | "web" | "issuer" | "target", _) => {
+                Self::Reload
+            }
             ("cluster", "replicas") | ("limits" | "module" | "token" | "allow", _) => {
                 Self::Replicated
             }

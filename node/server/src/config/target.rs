@@ -159,7 +159,9 @@ pub(super) fn quote_line(text: &str, at: usize) -> String {
     let is_title = |line: &&str| line.trim_start().starts_with('[');
     let title = text.lines().take(at + 1).filter(is_title).last().unwrap_or(line);
     if is_title(&line) || !title.trim_start_matches(['[', ' ', '\t', '"']).starts_with("target") {
-        return line.to_owned();
+        // Credentials and the query of a URL.
+        let url = line.split_once("://").filter(|(_, rest)| rest.contains(['@', '?']));
+        return url.map_or_else(|| line.to_owned(), |(start, _)| format!("{start}://..."));
     }
     match line.split_once('=').map(|(key, value)| (key.trim(), value.trim_matches(['=', ' ']))) {
         Some((key, _)) if REPLICATED.contains(&key) => line.to_owned(),

@@ -174,7 +174,7 @@ fn an_error_has_the_line_and_the_remedy() {
     balsa.toml:2: cache_bytes = \"64 KB\": must be 1 MiB to 1 TiB
     balsa.toml:2: cache_bytes = true: must be 1 MiB to 1 TiB, written like \"1.5 GiB\" or \"64 MB\"
     balsa.toml:2: heartbeat_interval_ms = 5: must be 10 to 60000
-    balsa.toml:1: [[module]]: missing field `path`
+    the [[module]] \"a\" needs either `path`, or `url` and `sha256`
     balsa.toml:2: peers = \"on\": unknown variant `on`, expected one of `off`, `optional`, \
         `required`
     balsa.toml:2: origins = [\"https://app.example.com/\"]: \"https://app.example.com/\" is not \
@@ -510,5 +510,26 @@ fn the_settings_of_a_module_are_text_in_order_of_their_names() {
     {
         let error = refused(&file(&format!("config = {{ a = {value} }}")));
         assert!(error.starts_with("balsa.toml:4") && error.contains(why), "{error}");
+    }
+}
+
+#[test]
+fn a_module_has_a_path_or_a_url_with_its_digest() {
+    let sha256 = format!("sha256 = '{}'\n", "5F".repeat(32));
+    let module = |name: &str, lines: &str| format!("[[module]]\nname = '{name}'\n{lines}\n");
+    let remote = format!("{sha256}url = 'https://a:secret@[::1]/a?secret'");
+    load(&(module("a", &remote) + &module("b", &remote))).check_modules().unwrap();
+    for (lines, why) in [
+        (String::new(), "needs either"),
+        (format!("{remote}\npath = 'a'"), "needs either"),
+        (format!("{sha256}path = 'a'"), "needs either"),
+        (remote.replace(&sha256, ""), "needs either"),
+        (remote.replacen("5F", "", 1), "64 hex digits"),
+        (remote.replace("https", "oci"), "https or http"),
+        (remote.replace('@', "/@"), "percent-encode"),
+        (remote.replace("url", "uri"), "unknown field"),
+    ] {
+        let error = refused(&module("a", &lines));
+        assert!(error.contains(why) && !error.contains("secret"), "{error}");
     }
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
+use balsa_protocol::ids::unhex;
 use balsa_protocol::limits::CONFIG_BYTES_MAX;
+use http::Uri;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
@@ -36,6 +38,25 @@ pub(super) fn settings<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::
         return Err(D::Error::custom(format!("`config` has more than {CONFIG_BYTES_MAX} bytes")));
     }
     Ok(text)
+}
+
+/// The URL of a module's file. The error does not repeat it, since it may have credentials.
+pub(super) fn url<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    let text = String::deserialize(from)?;
+    let url: Uri = text.parse().unwrap_or_default();
+    let host = url.host().unwrap_or_default();
+    // A `/` in a password makes its first part look like a port.
+    let has_valid_port =
+        url.port().is_some() || url.authority().is_some_and(|it| it.as_str().ends_with(host));
+    if matches!(url.scheme_str(), Some("http" | "https")) && !host.is_empty() && has_valid_port {
+        return Ok(Some(text));
+    }
+    Err(D::Error::custom("use a URL with https or http, and percent-encode special characters"))
+}
+
+pub(super) fn sha256<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<u8>>, D::Error> {
+    let digest = unhex(&String::deserialize(from)?).filter(|digest| digest.len() == 32);
+    digest.map(Some).ok_or_else(|| D::Error::custom("use the 64 hex digits that sha256sum prints"))
 }
 
 /// A value without the quotes.

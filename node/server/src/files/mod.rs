@@ -15,6 +15,7 @@
 #[cfg(test)]
 mod accidents;
 pub mod binary;
+pub mod download;
 mod security;
 mod targets;
 mod tls;
@@ -30,6 +31,7 @@ use balsa_consensus::fatal::Fatal;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command::{ModuleLimits, Policy};
+use balsa_replica::desired::urls::Download;
 use balsa_replica::desired::{FileState, Held};
 use balsa_tls::{FILES, Mode};
 use bytes::Bytes;
@@ -171,7 +173,7 @@ impl Watcher {
         let mut modules = Vec::new();
         let is_settled = self.unsettled < UNSETTLED_MAX;
         problems.extend((!is_settled).then(|| "files keep changing, so modules wait".to_owned()));
-        for Module { path, .. } in config.modules.iter().filter(|_| is_settled) {
+        for path in config.modules.iter().filter_map(Module::file).filter(|_| is_settled) {
             match binary::read(path) {
                 Ok(wasm) => modules.push(Held::of(wasm)),
                 Err(error) => {
@@ -194,7 +196,9 @@ impl Watcher {
         let DesiredState { boot, sequence, modules: mut wanted, .. } = state.desired;
         if problems.is_empty() {
             wanted = specs(&config, &modules);
-            state.modules = if modules.is_empty() { vec![EMBEDDED.clone()] } else { modules };
+            state.downloads = downloads(&config);
+            state.modules =
+                if config.modules.is_empty() { vec![EMBEDDED.clone()] } else { modules };
         }
         state.desired = DesiredState { boot, sequence, ..desired(&config, wanted) };
         let mut unused = self.security.apply(&config, security);
@@ -216,22 +220,38 @@ impl Watcher {
 /// The modules in the files. The built-in one has no hash of its own, so nodes of different
 /// releases agree on it.
 fn specs(config: &Config, files: &[Held]) -> Vec<ModuleSpec> {
-    let spec = |(module, file): (&Module, &Held)| ModuleSpec {
-        name: module.name.clone(),
-        hash: file.hash.0.to_vec().into(),
-        size: file.wasm.len() as u64,
-        allow_breaking: module.allow_breaking,
-        limits: Some(module.limits()).filter(|own| *own != ModuleLimits::default()),
-        config: module.config.clone(),
-        spec_hash: Bytes::new(),
+    let mut files = files.iter();
+    let spec = |module: &Module| {
+        let sha256 = Bytes::copy_from_slice(module.remote().unwrap_or_default().1);
+        let file = module.file().and_then(|_| files.next());
+        ModuleSpec {
+            name: module.name.clone(),
+            // Never empty: a leader of an older release would take that for the built-in module.
+            hash: file.map_or_else(|| sha256.clone(), |file| file.hash.0.to_vec().into()),
+            size: file.map_or(0, |file| file.wasm.len() as u64),
+            sha256,
+            allow_breaking: module.allow_breaking,
+            limits: Some(module.limits()).filter(|own| *own != ModuleLimits::default()),
+            config: module.config.clone(),
+            spec_hash: Bytes::new(),
+        }
     };
-    let mut modules: Vec<_> = config.modules.iter().zip(files).map(spec).collect();
+    let mut modules: Vec<_> = config.modules.iter().map(spec).collect();
     if modules.is_empty() {
         modules.push(ModuleSpec { name: embedded::NAME.into(), ..ModuleSpec::default() });
     }
     modules.sort_by(|a, b| a.name.cmp(&b.name));
     modules.iter_mut().for_each(|module| module.spec_hash = digest(module));
     modules
+}
+
+fn downloads(config: &Config) -> Vec<Download> {
+    let of = |(url, sha256): (&str, &[u8])| Download {
+        url: url.to_owned(),
+        sha256: Bytes::copy_from_slice(sha256),
+        fetch: |url, sha256| download::module(url, sha256).map_err(|error| error.to_string()),
+    };
+    config.modules.iter().filter_map(Module::remote).map(of).collect()
 }
 
 /// The desired state with these modules, except for `replicas`. Nodes compare it by hash, which
@@ -255,7 +275,7 @@ fn stamps(config: &Config) -> Vec<(PathBuf, Stamp)> {
         let file = fs::metadata(path).ok()?;
         Some((file.dev(), file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
     };
-    let modules = config.modules.iter().map(|module| module.path.clone());
+    let modules = config.modules.iter().filter_map(Module::file).map(Path::to_owned);
     let certificates = config.tls.dir.iter().flat_map(|dir| FILES.map(|file| dir.join(file)));
     let certificates = certificates.chain(config.tls.clients_files().into_iter().flatten());
     let keys = config.issuers.iter().filter_map(|issuer| issuer.jwks.clone());

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use balsa_engine::wasm::embedded;
-use balsa_protocol::admin::NodeStatus;
+use balsa_protocol::admin::{NodeStatus, StatusResponse};
+use balsa_replica::desired::urls::NOT_FETCHED;
 use balsa_server::config;
 use balsa_server::files::binary;
 use toml::Value;
@@ -65,14 +66,18 @@ impl Wanted {
     }
 }
 
-/// Waits until each of these modules is active on all nodes, or was refused.
+/// Waits until each of these modules is active on all nodes, was refused, or cannot be fetched.
 pub(super) async fn settled(names: &[String], session: &mut Session<'_>) -> Result<(), Error> {
     let client = session.client()?;
     for name in names {
         let has_it = |node: &NodeStatus| node.modules.iter().any(|module| module.name == *name);
         // A member that does not answer lists none.
         let lacks_it = |node: &NodeStatus| !node.modules.is_empty() && !has_it(node);
-        while client.status().await?.nodes.iter().any(lacks_it)
+        let is_coming = |status: StatusResponse| {
+            status.nodes.iter().any(lacks_it)
+                && !status.changes.iter().any(|it| it.name == *name && it.stage == NOT_FETCHED)
+        };
+        while is_coming(client.status().await?)
             && !client.module_history(name).await?.last().is_some_and(module::is_refused)
         {
             tokio::time::sleep(super::READY_INTERVAL).await;

@@ -163,7 +163,7 @@ impl Report {
 
     fn set_guard_gauges(&self, metrics: &Metrics, status: &admin::NodeStatus) {
         let files = self.files.get();
-        set(&metrics.files_problems, files.problems.len());
+        set(&metrics.files_problems, self.file_problems().len());
         set(&metrics.files_differ, self.odd_files(std::slice::from_ref(status)).len());
         set(&metrics.access_open, status.open);
         set(&metrics.cluster_shrunk, self.shrunk.warning(None).is_some());
@@ -195,7 +195,8 @@ impl Report {
         }
         metrics.module_desired.clear();
         for spec in status.desired.iter().flat_map(|desired| &desired.modules) {
-            let hash = if spec.hash.is_empty() { "embedded".into() } else { short(&spec.hash) };
+            let hash = self.code_hash(spec);
+            let hash = if hash.is_empty() { "embedded".into() } else { short(&hash) };
             let labels = [("module", spec.name.clone()), ("hash", hash)];
             metrics.module_desired.get_or_create(&labels).set(1);
         }

@@ -18,10 +18,12 @@ use balsa_engine::state_machine::ActiveModule;
 use balsa_protocol::admin;
 use balsa_protocol::ids::NodeId;
 use balsa_telemetry::metrics::Meters;
+use bytes::Bytes;
 
 pub(crate) use self::audience::Audience;
 use self::warnings::expires_soon;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
+use crate::desired::urls;
 use crate::health::{
     Agreement, Clock, Elections, Fitness, Health, PeerStatus, Rivals, Rules, Shrunk, Tasks,
 };
@@ -157,6 +159,9 @@ impl Report {
             node.lag = last.saturating_sub(node.applied_index);
             // Any client may ask for the status, and the rules name all callers.
             node.desired.iter_mut().for_each(|desired| desired.policy = None);
+            for spec in node.desired.iter_mut().flat_map(|desired| &mut desired.modules) {
+                spec.hash = self.code_hash(spec);
+            }
             if audience == Audience::Anyone {
                 audience::withhold_files(node);
             }
@@ -211,10 +216,9 @@ impl Report {
             time_ms: progress.time_ms,
             recent: self.applied.recent_digests(DIGESTS_SENT),
             desired: Some(files.desired.clone()),
-            problems: files
-                .problems
-                .iter()
-                .cloned()
+            problems: self
+                .file_problems()
+                .into_iter()
                 .chain(issuers)
                 .chain(expiry)
                 .chain(lost)
@@ -237,6 +241,20 @@ impl Report {
                 && self.applied.has_module()
                 && !self.applied.reader().policy().has_rules(),
         }
+    }
+
+    /// What is wrong with this node's files, and with those that it fetches as the leader.
+    fn file_problems(&self) -> Vec<String> {
+        let unfetched = self.seat.leading().map(|it| it.modules().problems());
+        [self.files.get().problems.clone(), unfetched.unwrap_or_default()].concat()
+    }
+
+    /// The hash to compare with that of active code. A file at a URL has one once it is fetched.
+    fn code_hash(&self, spec: &admin::ModuleSpec) -> Bytes {
+        let fetched =
+            || urls::code_of(spec, self.applied.view().decisions().ok()?.get(&spec.name)?);
+        let code = (!spec.sha256.is_empty()).then(fetched).flatten();
+        code.map_or_else(|| spec.hash.clone(), |code| code.0.to_vec().into())
     }
 
     fn role(&self, state: Role) -> &'static str {
@@ -266,7 +284,7 @@ impl Report {
                 version: active.module.version().into(),
                 hash: active.module.hash().0.to_vec().into(),
                 generation: active.generation,
-                file_hash: spec.map(|spec| spec.hash.clone()).unwrap_or_default(),
+                file_hash: spec.map(|spec| self.code_hash(spec)).unwrap_or_default(),
                 size: active.module.size() as u64,
                 max_bytes: active.limits.max_bytes.unwrap_or(0),
                 state_bytes: usage.bytes,

@@ -46,6 +46,8 @@ pub(super) struct Change {
     pub(super) number: u64,
     /// The entry of the files. That of a pushed module has no name and no hash.
     pub(super) spec: admin::ModuleSpec,
+    /// What the log records of that entry.
+    pub(super) decides: Bytes,
     pub(super) hash: ModuleHash,
     pub(super) wasm: Bytes,
     /// For the history.
@@ -98,6 +100,7 @@ fn row(view: &View, name: &str, version: &str) -> pb::ActiveModule {
 
 impl Drop for Change {
     fn drop(&mut self) {
+        self.modules.notes.problems.lock().remove(&self.number);
         self.modules.notes.running.lock().remove(&self.number);
     }
 }
@@ -250,7 +253,7 @@ impl Change {
             proposed_by: self.wanted_by.clone(),
             hash: self.hash.0.to_vec().into(),
             source: self.source.into(),
-            decides: self.spec.spec_hash.clone(),
+            decides: self.decides.clone(),
             // An operator sends neither limits nor settings.
             limits: if self.operator.is_some() { row.limits } else { self.spec.limits },
             config: if self.operator.is_some() { &row.config } else { &self.spec.config }.clone(),
@@ -286,7 +289,7 @@ impl Change {
             reason: why,
             proposed_by: self.wanted_by.clone(),
             source: self.source.into(),
-            decides: self.spec.spec_hash.clone(),
+            decides: self.decides.clone(),
         };
         let (index, _) = self.modules.log_change(Kind::Refuse(refuse)).await?;
         self.recorded(&row.name, index)

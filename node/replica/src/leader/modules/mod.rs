@@ -14,6 +14,7 @@
 //! and goes on. Two leaders may conduct the same change; the log takes one of them.
 
 mod change;
+mod fetch;
 mod operate;
 mod preflight;
 mod reconcile;
@@ -31,6 +32,7 @@ use parking_lot::Mutex;
 
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum};
 use crate::checks::Checks;
+use crate::desired::urls;
 use crate::health::{Agreement, Health, Rules};
 use crate::leader::Term;
 use crate::service::why_refused;
@@ -80,6 +82,11 @@ impl Modules {
         })
     }
 
+    /// Why files cannot be fetched, for `status`.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        self.notes.problems.lock().values().cloned().collect()
+    }
+
     /// The changes under way, for `status`.
     pub(crate) fn running(&self) -> Vec<admin::Change> {
         self.notes.running.lock().values().cloned().collect()
@@ -91,6 +98,10 @@ impl Modules {
 #[derive(Default)]
 pub(super) struct Notes {
     running: Mutex<BTreeMap<u64, admin::Change>>,
+    /// Why the files of running changes cannot be fetched.
+    problems: Mutex<BTreeMap<u64, String>>,
+    /// By name of a module: the last decision with fetched files. A retry deletes it in the state.
+    fetched: Mutex<BTreeMap<String, pb::Decided>>,
     /// Why changes for the files failed at the last attempt, by name of the module.
     failures: Mutex<BTreeMap<String, String>>,
     /// By name of a module: the entry of the files whose change does not wait for these nodes.
@@ -120,6 +131,17 @@ impl Notes {
         let is_new = change.stage != stage;
         change.stage = stage.to_owned();
         is_new
+    }
+
+    /// Notes that the file of a change was fetched.
+    fn set_code(&self, number: u64, hash: ModuleHash) {
+        self.problems.lock().remove(&number);
+        self.running.lock().entry(number).and_modify(|it| it.hash = hash.0.to_vec().into());
+    }
+
+    fn remember_fetched(&self, decided: &BTreeMap<String, pb::Decided>) {
+        let with_files = decided.iter().filter(|(_, last)| urls::fetched(last).next().is_some());
+        self.fetched.lock().extend(with_files.map(|(name, last)| (name.clone(), last.clone())));
     }
 
     /// Logs each new reason why a change for the files failed.

@@ -8,6 +8,7 @@ use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::{admin, command as pb};
+use bytes::Bytes;
 use prost::Message;
 
 use super::Modules;
@@ -33,6 +34,7 @@ impl Modules {
             modules: self.clone(),
             number: self.notes.show(hash, name, &push.pushed_by),
             spec,
+            decides: Bytes::new(),
             hash,
             wasm: push.wasm,
             source: pb::Source::Push,
@@ -54,6 +56,7 @@ impl Modules {
     ) -> Result<Vec<String>> {
         self.quorum.read_index().await?;
         let decided = self.applied.view().decisions()?;
+        self.notes.remember_fetched(&decided);
         let specs = self.agreement.agreed_state().map(|state| state.modules).unwrap_or_default();
         let refused = decided.iter().filter(|(_, last)| last.refused).map(|(name, _)| name);
         let waiting = specs.iter().filter(|spec| is_undecided(spec, &decided));

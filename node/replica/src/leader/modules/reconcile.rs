@@ -21,7 +21,7 @@ use super::Modules;
 use super::change::{Change, Undecided};
 use crate::desired;
 use crate::leader::SEND_TIMEOUT;
-use crate::service::Result;
+use crate::service::{Result, ServiceError};
 
 /// A difference between the desired state and the log.
 #[derive(Debug, Clone, PartialEq)]
@@ -33,7 +33,7 @@ enum Step {
 
 /// Whether the log has no decision about this entry of the files.
 pub(super) fn is_undecided(spec: &ModuleSpec, decided: &BTreeMap<String, Decided>) -> bool {
-    decided.get(&spec.name).is_none_or(|last| last.spec_hash != spec.spec_hash)
+    decided.get(&spec.name).is_none_or(|last| !last.spec_hash.starts_with(&spec.spec_hash))
 }
 
 /// The differences between the `desired` modules and the log, in order of their names.
@@ -67,6 +67,7 @@ impl Modules {
             Ok(decided) => decided,
             Err(fault) => return self.fatal.raise(fault),
         };
+        self.notes.remember_fetched(&decided);
         for (name, _) in decided.iter().filter(|(_, last)| last.refused) {
             if self.was_too_old(name, &view) {
                 tracing::info!(module = name, "trying again: this release can run it");
@@ -173,6 +174,7 @@ impl Modules {
         Change {
             modules: self.clone(),
             number: self.notes.show(hash, &spec.name, &wanted_by),
+            decides: spec.spec_hash.clone(),
             spec,
             hash,
             wasm: Bytes::new(),
@@ -192,7 +194,8 @@ impl Modules {
         }
         let peers = self.cluster.peers();
         for (id, member) in self.cluster.others() {
-            let (addr, request) = (&member.peer_addr, FetchRequest { hash: spec.hash.clone() });
+            let request = FetchRequest { hash: spec.hash.clone(), sha256: Bytes::new() };
+            let addr = &member.peer_addr;
             let file = peers.call(id, addr, SEND_TIMEOUT, request, PeerClient::fetch).await;
             let file = file.ok().filter(|file| ModuleHash::of(&file.wasm) == hash);
             if let Some(file) = file {
@@ -217,12 +220,18 @@ impl Modules {
 impl Change {
     /// Makes an entry of the files active.
     async fn conduct_for_files(mut self) {
-        let notes = &self.modules.notes;
-        let Some(wasm) = self.modules.find_file(&self.spec, self.hash).await else {
-            return notes.log_failure(&self.spec.name, "no node has the module's file".into());
+        let notes = self.modules.notes.clone();
+        let conducted = async {
+            if self.spec.sha256.is_empty() {
+                let missing = || ServiceError::Module("no node has the module's file".into());
+                self.wasm =
+                    self.modules.find_file(&self.spec, self.hash).await.ok_or_else(missing)?;
+            } else {
+                self.fetch().await?;
+            }
+            self.conduct().await
         };
-        self.wasm = wasm;
-        match self.conduct().await {
+        match conducted.await {
             Ok(_) => notes.forget(&self.spec.name),
             Err(Undecided::Withdrawn) => {
                 tracing::info!(module = self.spec.name, "the desired state has changed");

@@ -15,11 +15,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout_at;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::{Agent, Proxy};
 
 use super::{KeySet, SavedKeys};
 use crate::config::{self, Transport};
+use crate::http_client;
 
 /// For one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -201,24 +200,10 @@ impl Remote {
 
     /// The files are read each time, because Kubernetes replaces them.
     fn get(&self, url: &str) -> Result<String, String> {
-        let is_https = Transport::of(url) == Some(Transport::Https);
-        let roots = match self.ca.clone().or_else(balsa_tls::system_cas).filter(|_| is_https) {
-            Some(path) => {
-                let cas = balsa_tls::read_certificates(&path).map_err(|error| error.to_string())?;
-                cas.iter().map(|ca| Certificate::from_der(ca).to_owned()).into()
-            }
-            // The server's image has no such file.
-            None => RootCerts::WebPki,
-        };
-        let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(balsa_tls::provider());
-        let agent = Agent::config_builder()
-            .tls_config(tls.root_certs(roots).build())
-            .proxy(Proxy::try_from_env().filter(|_| !config::is_loopback(url)))
+        let agent = http_client::for_url(url, self.ca.clone())?
             .timeout_global(Some(TIMEOUT))
             // One could lead to plaintext, or take the bearer token elsewhere.
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .user_agent(concat!("balsa/", env!("CARGO_PKG_VERSION")));
+            .max_redirects(0);
         let mut request = agent.build().new_agent().get(url);
         if let Some(path) = &self.bearer_file {
             let token = balsa_protocol::text::read(path);

@@ -1,0 +1,108 @@
+//! Fetches a module's file from a URL.
+//!
+//! The digest protects the file, so plaintext and redirects are allowed. Errors have neither the
+//! credentials nor the query of a URL.
+
+use std::time::Duration;
+
+use balsa_protocol::ids::hex;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use http::{StatusCode, Uri};
+use percent_encoding::percent_decode_str;
+use ring::digest::{SHA256, digest};
+use ureq::config::RedirectAuthHeaders;
+
+use super::binary;
+use crate::http_client;
+
+/// For a whole fetch: 32 MiB at 2.3 Mbit/s.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const REDIRECTS_MAX: u32 = 5;
+
+/// Why a URL gives no module.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// No file has arrived. That may differ at another time or place.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The file has another digest, or is no module.
+    #[error("{0}")]
+    Wrong(String),
+}
+
+/// The uncompressed module in the file at `url`, which must have this SHA-256.
+pub fn module(url: &str, sha256: &[u8]) -> Result<Bytes, Error> {
+    let place = shown(url);
+    let wrong = |why: binary::Error| Error::Wrong(format!("{place} {why}"));
+    let file = get(url, TIMEOUT);
+    let file = file.map_err(|why| Error::Unavailable(format!("cannot fetch {place}: {why}")))?;
+    let file = file.ok_or_else(|| wrong(binary::Error::TooLarge))?;
+    let (found, expected) = (hex(digest(&SHA256, &file).as_ref()), hex(sha256));
+    if found != expected {
+        return Err(Error::Wrong(format!("{place} has the SHA-256 {found}, not {expected}")));
+    }
+    binary::module(file).map_err(wrong)
+}
+
+/// A URL without its credentials and its query.
+pub fn shown(url: &str) -> String {
+    let url: Uri = url.parse().unwrap_or_default();
+    let host = url.authority().and_then(|it| it.as_str().rsplit('@').next()).unwrap_or_default();
+    format!("{}://{host}{}", url.scheme_str().unwrap_or_default(), url.path())
+}
+
+/// `None`: the file is too large.
+fn get(url: &str, timeout: Duration) -> Result<Option<Vec<u8>>, String> {
+    let agent = http_client::for_url(url, None)?
+        .timeout_global(Some(timeout))
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .max_redirects(REDIRECTS_MAX)
+        .redirect_auth_headers(RedirectAuthHeaders::SameHost);
+    let mut request = agent.build().new_agent().get(url);
+    if let Some(credentials) = basic(url) {
+        request = request.header("authorization", credentials);
+    }
+    let mut response = request.call().map_err(in_words)?;
+    if response.status() != StatusCode::OK {
+        return Err(format!("the server answers {}", response.status()));
+    }
+    binary::bounded(response.body_mut().as_reader()).map_err(|error| in_words(error.into()))
+}
+
+/// The header for the credentials in a URL. The client would send them percent-encoded.
+fn basic(url: &str) -> Option<String> {
+    let url: Uri = url.parse().ok()?;
+    let (credentials, _) = url.authority()?.as_str().rsplit_once('@')?;
+    let colon = (!credentials.contains(':')).then_some(b':');
+    let credentials: Vec<_> = percent_decode_str(credentials).chain(colon).collect();
+    Some(format!("Basic {}", BASE64_STANDARD.encode(credentials)))
+}
+
+/// Some errors of the client quote a URL, which may be a signed one from a redirect.
+fn in_words(error: ureq::Error) -> String {
+    match error {
+        ureq::Error::RequireHttpsOnly(_) => "it redirects from https to http".into(),
+        ureq::Error::BadUri(_) | ureq::Error::Protocol(_) => {
+            "the answer is not valid HTTP, or redirects to no valid URL".into()
+        }
+        error if error.to_string().contains("UnknownIssuer") => {
+            "no trusted CA has issued its certificate; name the CAs in SSL_CERT_FILE".into()
+        }
+        error => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_server_is_given_up() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/", server.local_addr().unwrap());
+        assert!(get(&url, Duration::from_millis(50)).unwrap_err().starts_with("timeout"));
+    }
+}
