@@ -50,6 +50,11 @@ impl Config {
                 ));
             }
         }
+        for origin in self.web.origins.iter().filter(|origin| origin.contains('*')) {
+            warnings.push(format!(
+                "web.origins has no patterns, so {origin} never matches; list each origin"
+            ));
+        }
         if self.tls.dir.is_some() && !self.tls.has_mode {
             warnings.push("tls.dir is ignored: [tls] sets neither `clients` nor `peers`".into());
         }

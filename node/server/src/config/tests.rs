@@ -319,7 +319,7 @@ fn changes_that_need_a_restart_are_listed() {
 
 /// The defaults as the manual shows them: without the keys that have an effect by being set.
 fn reference() -> String {
-    let computed = ["cache_bytes", "client_memory_bytes", "idempotency_keys"];
+    let computed = ["cache_bytes", "client_memory_bytes", "idempotency_keys", "data_dir"];
     let keys = computed.into_iter().chain(["max_connection_age_ms", "clients", "peers"]);
     let keys: Vec<_> = keys.map(|key| format!("{key} = ")).collect();
     let shown = |line: &str| match keys.iter().any(|key| line.starts_with(key)) {
@@ -331,7 +331,8 @@ fn reference() -> String {
 
 #[test]
 fn a_copy_of_the_reference_behaves_like_an_empty_file() {
-    let source = Source { memory_bytes: Some(24 << 30), ..Source::default() };
+    let path = Some("/etc/balsa/balsa.toml".into());
+    let source = Source { path, memory_bytes: Some(24 << 30), ..Source::default() };
     let [copy, empty] = [&*reference(), ""].map(|text| source.parse(text).unwrap());
     assert_eq!(copy.settings.values, empty.settings.values);
     assert!(!copy.sets_connection_age() && !copy.sets_idempotency_keys());
@@ -461,6 +462,7 @@ fn access_that_is_ignored_or_can_never_match_has_a_warning() {
         (who("*") + "operate = [\"backup\"]", "lets anyone operate"),
         (people("*") + issuer + "ca = \"ca.crt\"", "are ignored"),
         ("[tls]\ndir = \"tls\"".into(), "tls.dir is ignored"),
+        ("[web]\norigins = [\"https://*.example.com\"]".into(), "web.origins has no patterns"),
     ] {
         let warnings = load(&text).warnings();
         assert!(warnings.len() == 1 && warnings[0].contains(warning), "{text}: {warnings:?}");
