@@ -113,7 +113,7 @@ change_image() {
     [ "$updated" = 01233 ] || fail "ready servers with the new image after each step: $updated"
     step "each step has restarted one server"
     push_kubectl
-    upgrade --set "rollout.enabled=true,rollout.image=$REGISTRY/kubectl:test,image.tag=$VERSION"
+    upgrade --set "rollout.enabled=true,rollout.image=$REGISTRY/kubectl:static,image.tag=$VERSION"
     [ "$(pods | grep -c " True .*:$VERSION\$")" = 3 ] || fail "the Job leaves an old image"
     step "with the Job, one upgrade has restarted all servers"
 }
