@@ -3,7 +3,8 @@
 # the StatefulSet, one at a time, and only while all others are ready and have a leader. After an
 # error, run it again to continue.
 #
-# Servers that are not ready come first. If none is ready, all are restarted at once.
+# Servers that are not ready come first. If none is ready, all are restarted at once, unless
+# one is already stuck with the new template.
 #
 #   --image IMAGE         change the image first
 #   --name NAME           of the StatefulSet, for a release of the chart [default: balsa]
@@ -112,10 +113,14 @@ stop() {
     fail "$1. Correct the cause and run this again, or undo the change with rollout.sh --undo"
 }
 
+# A server is not ready with the new template, so others must not get it without the checks.
+is_suspect() {
+    [ "$previous" != "$newest" ] && printf '%s\n' "$pods" | grep -F "|$newest|" | grep -qvF '|True|'
+}
 # A container that has not even started has no vote to lose.
 can_restart() {
     read_pods || return 1
-    ! has_pod "$1" "$any" "$any" true || healthy "$1"
+    if is_suspect || has_pod "$1" "$any" "$any" true; then healthy "$1"; fi
 }
 is_restarted() {
     read_pods || return 1
@@ -159,7 +164,7 @@ some_ready() {
 if [ -z "$(outdated)" ]; then
     say "nothing to restart: all servers have the newest template"
 # During an election, no server is ready for a moment.
-elif ! eventually $((timeout < 30 ? timeout : 30)) some_ready; then
+elif ! eventually $((timeout < 30 ? timeout : 30)) some_ready && ! is_suspect; then
     # shellcheck disable=SC2046 # words
     set -- $(outdated)
     say "no server is ready: restarting $* at once"

@@ -124,6 +124,20 @@ def test_a_server_that_is_not_ready_restarts_first(run):
     assert "balsa-0 did not become ready" in rollout_error(run, first_is_ready=False)
 
 
+@pytest.mark.parametrize("first_is_ready", [True, False])
+def test_a_template_with_which_a_server_is_stuck_reaches_no_other(run, first_is_ready):
+    kubectl = f"""case "$*" in
+        *generation*) echo 1 1 3 old new ;;
+        *deletionTimestamp*)
+            printf 'balsa-%s|\\n' '0|old|{first_is_ready}|true' '1|old|False|false' '2|new|False|'
+            ;;
+        *'delete pod'*) echo deleted ;;
+    esac"""
+    ran = run("k8s/kind/rollout.sh", "--timeout", "1", kubectl=kubectl)
+    assert "deleted" not in ran.stdout
+    assert "balsa-1 cannot be restarted now" in error(ran)
+
+
 def test_images_need_a_static_binary(run):
     python = str(pathlib.Path(sys.executable).resolve())
     assert "is dynamic" in error(run("docker/build.sh", "--binary", python, docker="exit 1"))
