@@ -6,13 +6,13 @@
 # server at a time. Modules of swap-module.sh are replaced by those in the manifests.
 #
 #   --binary FILE         use this binary of `make release`, instead of compiling in Docker
-#                         [default: $BALSA_BINARY]
+#                         [default: $BALSA_KIND_BINARY]
 #   --fewer               allow fewer servers than run now; they may lack a majority
 #
 # Without --overlay it deploys the same overlay as the last time, at first k8s/overlays/kind.
 . "$(dirname "$0")/lib.sh"
 
-binary=${BALSA_BINARY:-}
+binary=${BALSA_KIND_BINARY:-}
 own_option() {
     case $1 in
         --fewer) fewer=1 ;;

@@ -106,7 +106,7 @@ case_source() {
     # shellcheck disable=SC2034 # for k8s/test/cases
     OVERLAY=$CHECKOUT/target/kind
     git clone . "$CHECKOUT" 2>"$scratch/log" || fail_with "$scratch/log" "git clone fails"
-    unset BALSA_BINARY BALSA_COMMIT
+    unset BALSA_KIND_BINARY BALSA_COMMIT
     timeout --kill-after=60 3h "$SCRIPTS/start.sh" >"$scratch/log" 2>&1 ||
         fail_with "$scratch/log" "start.sh fails"
     ! grep '^warning: balsa:' "$scratch/log" || fail "the image is too large"
