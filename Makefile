@@ -81,9 +81,11 @@ INSTALLED_WASM = $(foreach name,etcd $(PARTS),"$(BALSA_MODULES_DIR)/$(name).wasm
 installed-modules: setup-wasm
 	@$(BUILD_WASM) $(addprefix -p ,etcd $(PARTS))
 
-modules: setup-wasm ## Build all modules in Rust
+IN_C = $(SUBMAKE) -C modules/counter-c
+modules: setup-modules ## Build all wasm modules; that in C only with clang
 	$(call say,building the wasm modules (a minute the first time))
 	@$(BUILD_WASM) $(addprefix -p ,$(DEFAULT_MODULE) $(MODULES))
+	@! $(IN_C) compiler >/dev/null 2>&1 || $(IN_C) BUILD="$(WASM_DIR)/counter-c"
 
 # This file is checked in, because the binary contains it and `kubectl apply -k` needs it.
 .PHONY: shipped-module
@@ -177,8 +179,8 @@ test: ## Run the tests; ALL=1 adds Kubernetes, the last release and the simulato
 # Without a compiler, all other gaps are named too. With one, tools are installed during the build.
 TEST_TOOLS := build modules test etcd manifests
 test-phases:
-	@.ci/setup build wasm 2>/dev/null || .ci/setup $(TEST_TOOLS)
-	@$(call together,phase-test-tools phase-modules phase-$(if $(ALL),static,test-build))
+	@.ci/setup build wasm || .ci/setup $(TEST_TOOLS)
+	@$(call together,phase-test-tools phase-$(if $(ALL),static,test-build))
 	@$(call in_turn,test-first phase-test-etcd-built phase-test-clusters test-last)
 
 # $(call with,PROBE,TOOL,WHAT) COMMAND: skips the command if the probe fails.
@@ -208,7 +210,7 @@ test-last:
 
 test-tools:
 	@.ci/setup $(TEST_TOOLS)
-	@$(if $(ALL),$(SUBMAKE) kubernetes)
+	@$(SUBMAKE) phase-modules $(if $(ALL),kubernetes)
 
 test-build:
 	$(call say,building the tests (several minutes the first time))
@@ -238,12 +240,12 @@ test-seeds:
 	$(call say,simulating the fixed seeds)
 	@$(CARGO_TEST) --test '*' fixed::
 
-test-cargo: test-tools modules
+test-cargo: test-tools
 	@$(MORE_THREADS) $(CARGO) test $(LOCKED) --workspace $(TEST_ARGS)
 
 # Without the tests that need nginx, and those that repeat a run with many inputs or faults.
 # TEST_ARGS are those of the test programs, such as a part of a test's path.
-test-quick: setup-modules setup-quick modules ## Run the unit tests, without clusters or a browser
+test-quick: setup-quick modules ## Run the unit tests, without clusters or a browser
 	$(call say,running the unit tests)
 	@.ci/report $(CARGO_TEST) --lib --bins -- \
 		$(patsubst %,--skip %::,proxied fuzz garbage crash) $(TEST_ARGS)

@@ -14,7 +14,7 @@ FORBIDDEN = 77
 def docker(tmp_path):
     """Runs .ci/docker with these programs instead of the machine's."""
     if os.geteuid() != 0:
-        pytest.skip("this needs root, because sudo does not pass PATH on")
+        pytest.skip("without root, because sudo does not pass PATH on")
     bin = tmp_path / "bin"
     bin.mkdir()
 

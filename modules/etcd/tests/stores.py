@@ -273,7 +273,7 @@ class ReusableBalsa(Balsa):
     """Can be emptied without compiling the module again, by dropping and pushing it. For that it
     must not be in balsa.toml, which names the smallest module instead."""
 
-    module = "counter", TARGET / "wasm/counter-c/counter.wasm"
+    module = "counter", MODULE.with_name("counter.wasm")
 
     def create(self):
         for node in self.nodes:

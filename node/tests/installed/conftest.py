@@ -70,7 +70,7 @@ def clone(tmp_path):
 def docker():
     """Runs docker with an engine that has no way out, and has the image `host`."""
     if os.geteuid() != 0 or not shutil.which("mmdebstrap"):
-        pytest.skip("hosts need root and Debian's mmdebstrap")
+        pytest.skip("without root and Debian's mmdebstrap")
     script, directory = ROOT / ".ci/docker", f"/var/tmp/balsa-hosts-{os.getpid()}"
 
     def docker(*arguments, **options):
@@ -79,7 +79,7 @@ def docker():
     try:
         started = subprocess.run([script, "up", directory])
         if started.returncode == 77:
-            pytest.skip("no containers here")
+            pytest.skip("without containers")
         started.check_returncode()
         docker("import", run(Path(__file__).with_name("host-image"), timeout=BUILD_S), "host")
         docker("network", "create", "--internal", "hosts")

@@ -149,9 +149,12 @@ async fn no_metric_is_gone() {
         scraped(&node.tells("/metrics").await)
     })
     .await;
-    released.extend(documented(&release.text("docs/metrics.md")));
-    present
-        .extend(documented(&fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap()));
+    // Its place depends on the release.
+    const METRICS_PAGE: &str = "docs/reference/metrics.md";
+    let pages = ["ls-tree", "--name-only", release.commit, "docs/metrics.md", METRICS_PAGE];
+    let page = String::from_utf8(Release::git(&pages)).unwrap();
+    released.extend(documented(&release.text(page.trim())));
+    present.extend(documented(&fs::read_to_string(root().join(METRICS_PAGE)).unwrap()));
     for example in ["balsa_commands_total{code}", "gauge balsa_peer_reachable{peer}"] {
         assert_none_is_gone(&released, &present, example);
     }
