@@ -321,7 +321,7 @@ test-kubernetes: $(if $(BALSA_BINARY),,static) # Run the tests on a kind cluster
 	@$(TEST_ON_KUBERNETES)
 
 .PHONY: test-kubernetes-long
-test-kubernetes-long: $(if $(BALSA_BINARY),,static-etcd) # Run the long tests on kind and Docker
+test-kubernetes-long: previous $(if $(BALSA_BINARY),,static-etcd) # Run the long tests on kind and Docker
 	@$(TEST_ON_KUBERNETES) --long || [ $$? = 77 ]
 
 .PHONY: test-helm
