@@ -25,6 +25,8 @@ const TINY: &[u8] = include_bytes!("../../../tests/fixtures/abi-1/tiny.wasm");
 const KVSTORE: &[u8] = include_bytes!("../../../tests/fixtures/abi-1/kvstore.wasm");
 /// Little, so that a loop is no delay.
 const FUEL: u64 = 200_000;
+/// Each message of a stream renews its fuel, so an endless one ends only when its client leaves.
+const MESSAGES: u32 = 100;
 
 /// As many cases as `usual`, unless a longer run is asked for.
 pub(crate) fn config(usual: u32) -> ProptestConfig {
@@ -38,8 +40,12 @@ fn load(wasm: &[u8]) -> Module {
 /// Runs `method` with `input`.
 fn run(module: &Module, method: &Method, input: Bytes) -> CallResult {
     let call = Call::new(method, input, CONTEXT, &Replicated::default());
-    let sink: Option<Sink> =
-        method.streaming.then(|| Box::new(|_| ControlFlow::Continue(())) as Sink);
+    let mut wanted = 0..MESSAGES;
+    let client = move |_| match wanted.next() {
+        Some(_) => ControlFlow::Continue(()),
+        None => ControlFlow::Break(()),
+    };
+    let sink = method.streaming.then(|| Box::new(client) as Sink);
     let call = Call { fuel: FUEL, sink, ..call };
     module.call(call, state()).expect("nothing a module does is a fault of the host")
 }

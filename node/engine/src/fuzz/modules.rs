@@ -86,6 +86,13 @@ fn what_is_not_changed_is_a_module() {
     }
 }
 
+#[test]
+fn an_endless_stream_does_not_hang_these_tests() {
+    let output = "(call $output (i32.const 32) (i32.const 8))";
+    let endless = generate::varied().replace(output, &format!("(loop {output} (br 0))"));
+    assert!(endless.contains("(loop ") && survive(&with_tinys_metadata(&endless)));
+}
+
 proptest! {
     #![proptest_config(config(256))]
 
