@@ -26,7 +26,7 @@ async fn every_command_refuses_a_url() {
     let others =
         ["backup", "backup verify", "restore", "module dry-run a --backup", "module try a --on"];
     for command in of_archives.iter().chain(&others) {
-        for url in ["s3://127.0.0.1/a", "S3:a", "new+store://127.0.0.1"] {
+        for url in ["s3://127.0.0.1/a", "S3:a", "new+store://127.0.0.1", "r2:a/b", "a@b:/c"] {
             let ran = ran(format!("{command} {url}")).await;
             assert!(ran.code == 2 && ran.err.contains("cannot be at a URL; "), "{ran:?}");
         }

@@ -1,6 +1,6 @@
 //! Arguments that say where a backup or an archive is.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
@@ -31,13 +31,21 @@ pub(crate) fn archive() -> impl TypedValueParser<Value = PathBuf> {
     })
 }
 
+/// Whether it begins with a missing folder that is named as in `r2:bucket/` or `ann@host:/`. A time
+/// such as `12:30/` is no such name.
+fn is_remote(path: &str) -> bool {
+    let Some((folder, _)) = path.split_once('/') else { return false };
+    let Some((_, rest)) = folder.split_once(':') else { return false };
+    !rest.starts_with(|first: char| first.is_ascii_digit()) && !Path::new(folder).exists()
+}
+
 /// Refuses a URL, which would be taken for a relative path.
 fn local(path: PathBuf, remedy: &str) -> Result<PathBuf, String> {
     let is_url = path.to_string_lossy().split_once(':').is_some_and(|(scheme, rest)| {
         !scheme.contains('/') && rest.starts_with("//")
             || STORES.iter().any(|store| store.eq_ignore_ascii_case(scheme))
     });
-    match is_url {
+    match is_url || is_remote(&path.to_string_lossy()) {
         true => Err(format!(
             "backups and archives cannot be at a URL; {remedy}. If this is a local path, begin it \
              with ./"
