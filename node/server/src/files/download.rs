@@ -49,9 +49,16 @@ pub fn module(url: &str, sha256: &[u8]) -> Result<Bytes, Error> {
 
 /// A URL without its credentials and its query.
 pub fn shown(url: &str) -> String {
+    // A password with one of these characters would be taken for a host and a path.
+    let after_host = url.splitn(4, ['/', '?', '#']).nth(3);
+    let is_ambiguous = after_host.is_some_and(|rest| rest.contains('@'));
     let url: Uri = url.parse().unwrap_or_default();
     let host = url.authority().and_then(|it| it.as_str().rsplit('@').next()).unwrap_or_default();
-    format!("{}://{host}{}", url.scheme_str().unwrap_or_default(), url.path())
+    let scheme = url.scheme_str().unwrap_or_default();
+    match is_ambiguous {
+        true => format!("{scheme}://..."),
+        false => format!("{scheme}://{host}{}", url.path()),
+    }
 }
 
 /// `None`: the file is too large.
@@ -98,6 +105,14 @@ fn in_words(error: ureq::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_part_of_a_password_is_shown() {
+        assert_eq!(shown("https://ann:secret@host/m.wasm?key=a"), "https://host/m.wasm");
+        for password in ["12/secret", "p@ss/word", "12?secret", "12#secret"] {
+            assert_eq!(shown(&format!("https://ann:{password}@host/m.wasm")), "https://...");
+        }
+    }
 
     #[test]
     fn a_silent_server_is_given_up() {
