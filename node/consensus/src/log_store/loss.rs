@@ -19,11 +19,14 @@ pub struct Lost {
 impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (index, term) = (self.last.index, self.last.committed_leader_id().term);
-        write!(f, "the disk has lost the end of the log, up to entry {index} of term {term}")
+        write!(f, "{}, up to entry {index} of term {term}", Self::WORDS)
     }
 }
 
 impl Lost {
+    /// How its messages begin.
+    pub const WORDS: &str = "the disk has lost the end of the log";
+
     /// The same, with what a node does about it, and what its operator should do.
     pub fn advice(&self) -> String {
         format!(

@@ -1,9 +1,14 @@
 //! What the status leaves out for clients. An error that quotes a file may quote a secret that was
 //! pasted there, and no pattern finds them all.
 
+use balsa_consensus::log_store::Lost;
 use balsa_protocol::admin::NodeStatus;
 
+use super::warnings::EXPIRING;
 use crate::service::FOR_OPERATORS;
+
+/// How the problems begin that quote no file. Other nodes send theirs only as text.
+const PUBLIC: [&str; 2] = [EXPIRING, Lost::WORDS];
 
 /// Who reads a status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,10 +19,26 @@ pub(crate) enum Audience {
 
 /// Leaves that there are problems, and which keys need a restart.
 pub(super) fn withhold_files(node: &mut NodeStatus) {
-    if !node.problems.is_empty() {
-        node.problems = vec![format!("it has a problem with its files; {FOR_OPERATORS}")];
+    let count = node.problems.len();
+    node.problems.retain(|problem| PUBLIC.iter().any(|start| problem.starts_with(start)));
+    if node.problems.len() < count {
+        node.problems.push(format!("it has a problem with its files; {FOR_OPERATORS}"));
     }
     for change in &mut node.restart_for {
         change.truncate(change.find(':').unwrap_or(0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn anyone_learns_of_a_lost_log_and_of_an_expiring_certificate() {
+        let problems = [EXPIRING, "balsa.toml:3: secret", Lost::WORDS].map(String::from).into();
+        let mut node = NodeStatus { problems, ..NodeStatus::default() };
+        withhold_files(&mut node);
+        assert_eq!(node.problems[..2], PUBLIC);
+        assert!(node.problems[2].ends_with(FOR_OPERATORS), "{node:?}");
     }
 }

@@ -12,6 +12,9 @@ use crate::health::tasks;
 use crate::leader::versions;
 use crate::service::{why_refused, withhold_words};
 
+/// How the warning about an expiring certificate begins.
+pub(super) const EXPIRING: &str = "a certificate in tls.crt or ca.crt";
+
 impl Report {
     pub(super) fn warnings(
         &self,
@@ -89,7 +92,7 @@ pub(super) fn expires_soon(certificates: &Certificates, now_ms: u64) -> Option<S
         hours @ 0..48 => format!("expires in {hours} hours"),
         hours => format!("expires in {} days", hours / 24),
     };
-    Some(format!("a certificate in tls.crt or ca.crt {when}; renew it"))
+    Some(format!("{EXPIRING} {when}; renew it"))
 }
 
 /// A warning if other machines can call modules without any rule.
