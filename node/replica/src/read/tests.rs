@@ -144,6 +144,10 @@ async fn a_stale_query_waits_for_what_its_node_has_answered_unless_that_never_ar
     assert!(poll!(&mut waiting).is_pending());
     writes.run_command(put("a=1")).await.unwrap();
     base.applied.wait_published(index, Instant::now() + QUERY_TIMEOUT).await.unwrap();
+    // An index can be read before its waiters are woken, but they are before the next one.
+    let index = index + 1;
+    writes.run_command(put("a=2")).await.unwrap();
+    base.applied.wait_published(index, Instant::now() + QUERY_TIMEOUT).await.unwrap();
     assert_eq!(waiting.now_or_never(), Some(Ok(0)));
 
     base.applied.note_answered(index + 1);
