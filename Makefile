@@ -306,7 +306,7 @@ test-released: previous modules # Compare with the newest release, or with the c
 
 # Only this release needs a conversion of its data, and lacks an apply version.
 test-format-2: # Compare with the release of data format 2
-	@$(SUBMAKE) test-released RELEASED=0670b9a TEST_ARGS="--include-ignored resent::"
+	@$(SUBMAKE) test-released RELEASED=0670b9a TEST_ARGS="--include-ignored stream_keys::"
 
 .PHONY: kubernetes
 kubernetes: # Install kind, and build the image of its nodes

@@ -1,6 +1,6 @@
 """The alerts and the dashboard in k8s/overlays/monitoring and k8s/prometheus, with promtool.
 
-node/tests/cluster/measured.rs compares the names of metrics and labels with those of a real node.
+node/tests/cluster/monitoring/metrics.rs compares the names of metrics and labels with those of a real node.
 """
 
 import json

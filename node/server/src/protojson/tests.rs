@@ -1,4 +1,4 @@
-//! Cases that protobuf's conformance tests lack. Those run in `tests/cluster/conformance`.
+//! Cases that protobuf's conformance tests lack. Those run in `tests/cluster/calls/conformance`.
 
 use std::sync::LazyLock;
 

@@ -5,8 +5,8 @@ use std::fs;
 use futures::future::join_all;
 use prost::Message;
 
+use crate::fixtures::hostile::{PUT_MANY, PutManyRequest};
 use crate::harness::{Cluster, Setup, turn_alone};
-use crate::hostile::{PUT_MANY, PutManyRequest};
 
 const MIB: u64 = 1024 * 1024;
 /// What each command writes: a little less than the limit of this test.

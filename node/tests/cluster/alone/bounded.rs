@@ -9,8 +9,10 @@ use balsa_client::{Client, Read};
 use futures::future::join_all;
 use prost::Message;
 
+use crate::fixtures::hostile::{
+    GET, GetRequest, GetResponse, PUT, PUT_MANY, PutManyRequest, PutRequest,
+};
 use crate::harness::{Cluster, Setup, turn_alone};
-use crate::hostile::{GET, GetRequest, GetResponse, PUT, PUT_MANY, PutManyRequest, PutRequest};
 
 /// `resources.limits.memory` of the shipped StatefulSet.
 const MEMORY_BYTES: u64 = 512 * 1024 * 1024;

@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
 
 use crate::harness::{Cluster, Node, Setup};
-use crate::several::file;
+use crate::modules::side_by_side::file;
 
 const STREAMS_OF_A_CONNECTION: usize = 500;
 

@@ -6,8 +6,10 @@ use balsa_client::Read;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
+use crate::fixtures::witness::{
+    KEYS, SERVES_WITHIN, Witness, leader_among, others, until_one_succeeds,
+};
 use crate::harness::{Cluster, DEFAULT_TIMINGS, Setup, until};
-use crate::witness::{KEYS, SERVES_WITHIN, Witness, leader_among, others, until_one_succeeds};
 
 /// Time for a message to be handled and answered.
 const STEP: Duration = Duration::from_millis(200);

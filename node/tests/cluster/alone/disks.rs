@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
+use crate::fixtures::witness::{KEYS, SERVES_WITHIN, Witness, leader_among, others};
 use crate::harness::{Cluster, DEFAULT_TIMINGS, Disk, Node, Setup, until, until_within};
-use crate::witness::{KEYS, SERVES_WITHIN, Witness, leader_among, others};
 
 const WRITERS: usize = 4;
 const COMMAND_BYTES: usize = 1_000_000;

@@ -6,8 +6,8 @@ use balsa_client::Read;
 use futures::future::join_all;
 use tokio::time::timeout;
 
+use crate::fixtures::witness::{KEYS, SERVES_WITHIN, Witness, leader_among, others};
 use crate::harness::{Cluster, DEFAULT_TIMINGS, Setup, calm, until};
-use crate::witness::{KEYS, SERVES_WITHIN, Witness, leader_among, others};
 
 async fn cluster(replicas: u16) -> Option<Cluster> {
     Cluster::with_faults(Setup { replicas, raft: Some(DEFAULT_TIMINGS), ..Setup::default() }).await
@@ -21,7 +21,7 @@ async fn assert_steady(cluster: &Cluster, witness: &Witness) {
             // Without commands, only heartbeats confirm the leader.
             let get = |node| witness.get(node, KEYS[0], Read::Linearizable, SERVES_WITHIN);
             failed += failures(join_all((0..witness.nodes()).map(get)).await);
-            crate::load::pause().await;
+            crate::fixtures::load::pause().await;
         }
         failed += failures(join_all((0..witness.nodes()).map(|at| witness.put_and_get(at))).await);
         (before, cluster.term().await + failed)
@@ -226,7 +226,7 @@ async fn a_leader_whose_round_trips_exceed_its_lease_is_replaced() {
     let writers = join_all((0..8).map(async |_| {
         while !is_done.get() {
             witness.fill(old, 1, Duration::from_secs(2)).await;
-            crate::load::pause().await;
+            crate::fixtures::load::pause().await;
         }
     }));
     let election = async {

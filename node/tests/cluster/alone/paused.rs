@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::fixtures::load::Load;
 use crate::harness::{Cluster, Setup, calm, turn_alone, until};
-use crate::load::Load;
 
 const VALUE_BYTES: usize = 16 * 1024;
 

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use balsa_protocol::admin::ModulePushRequest;
 
-use crate::abacus::{Abacus, Migrate};
+use crate::fixtures::abacus::{Abacus, Migrate};
+use crate::fixtures::operator::{Push, activated};
 use crate::harness::{Cluster, DEFAULT_TIMINGS, Setup, calm};
-use crate::operator::{Push, activated};
 
 const LINK_BYTES_PER_SECOND: u32 = 10_000_000;
 /// At this rate, sending a pushed module to the leader takes longer than another call may.

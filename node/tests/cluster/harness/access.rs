@@ -8,7 +8,7 @@ use balsa_client::{Endpoint, Options};
 use balsa_tls::ClientTls;
 use balsa_tls::create::Authority;
 
-use crate::volume::Volume;
+use crate::fixtures::volume::Volume;
 
 /// How a client connects.
 #[derive(Debug, Clone, Default)]

@@ -418,7 +418,10 @@ fn toml(dir: &Path, base: u16, setup: Setup<'_>) -> String {
         )
     };
     let modules: String = match setup.hostile {
-        true => format!("[[module]]\nname = \"hostile\"\npath = {:?}\n", crate::hostile::wasm()),
+        true => format!(
+            "[[module]]\nname = \"hostile\"\npath = {:?}\n",
+            crate::fixtures::hostile::wasm()
+        ),
         false => setup.modules.unwrap_or_default().iter().map(module).collect(),
     };
     let otlp = setup.otlp.map(|lines| format!("[otlp]\n{lines}\n")).unwrap_or_default();

@@ -19,7 +19,7 @@ use super::programs::{end_with_this_process, program, program_at};
 use super::shim::{Disk, LIBRARY, Shim};
 use super::waiting::until_at_once;
 use super::{TIMEOUT, until};
-use crate::volume::Volume;
+use crate::fixtures::volume::Volume;
 
 /// Lines of each node's log that a failed test shows.
 const LINES_SHOWN: usize = 60;

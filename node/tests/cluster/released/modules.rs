@@ -7,10 +7,10 @@ use tokio::process::Command;
 
 use super::traffic::Traffic;
 use super::{Release, balsa_at, root};
-use crate::authors::{BUILD, Dev, cargo_test, target_dir};
+use crate::fixtures::operator::{activated, decided};
 use crate::harness::{Cluster, Setup, balsa, turn};
-use crate::operator::{activated, decided};
-use crate::several::file;
+use crate::modules::authors::{BUILD, Dev, cargo_test, target_dir};
+use crate::modules::side_by_side::file;
 
 /// Runs a program that may take minutes.
 async fn succeeds(command: &mut Command) {

@@ -2,7 +2,7 @@
 
 use super::Release;
 use crate::harness::Setup;
-use crate::moved::{assert_serves, logged, stop_all};
+use crate::members::moves::{assert_serves, logged, stop_all};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_of_the_release_moves_with_an_upgraded_majority() {

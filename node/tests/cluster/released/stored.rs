@@ -11,9 +11,9 @@ use prost::Message;
 
 use super::Release;
 use super::traffic::{Change, PUT, Round, put};
+use crate::access::listeners::LIST;
+use crate::backups::restores::restore;
 use crate::harness::{Cluster, Setup};
-use crate::listeners::LIST;
-use crate::restored::restore;
 
 fn setup() -> Setup<'static> {
     Setup { replicas: 1, limits: "idempotency_window_ms = 3600000", ..Setup::default() }

@@ -18,8 +18,8 @@ use futures::{StreamExt, stream};
 use prost::Message;
 use tokio::task::JoinHandle;
 
+use crate::fixtures::load::{client, pause};
 use crate::harness::{Cluster, TIMEOUT, until};
-use crate::load::{client, pause};
 
 pub(super) const PUT: &str = "/kvstore.v1.KvStore/Put";
 pub(super) const GET: &str = "/kvstore.v1.KvStore/Get";

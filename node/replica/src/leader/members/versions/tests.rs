@@ -1,4 +1,4 @@
-//! Apply versions on one node. `tests/cluster/resent.rs` has a cluster with an older release.
+//! Apply versions on one node. `tests/cluster/calls/stream_keys.rs` has a cluster with an older release.
 
 use balsa_protocol::command::Activate;
 use balsa_protocol::ids::NodeId;

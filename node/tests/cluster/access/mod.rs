@@ -1,0 +1,8 @@
+//! Who may call what: rules, identities, TLS and listeners.
+
+mod accidents;
+mod issuers;
+pub(crate) mod listeners;
+mod pasted_secrets;
+pub(crate) mod rules;
+pub(crate) mod tls;

@@ -1,0 +1,5 @@
+//! Backups, archives and restores.
+
+mod archives;
+mod places;
+pub(crate) mod restores;

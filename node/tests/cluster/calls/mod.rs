@@ -1,0 +1,14 @@
+//! What clients can rely on: commands, queries, streams and their keys.
+
+mod command_line;
+mod command_streams;
+mod conformance;
+mod grpc;
+pub(crate) mod languages;
+mod live_streams;
+mod query_streams;
+mod reads;
+mod refusals;
+mod resumption;
+mod retries;
+mod stream_keys;

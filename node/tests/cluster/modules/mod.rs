@@ -1,0 +1,18 @@
+//! Modules are written, loaded, swapped and rolled back.
+
+mod alarms;
+pub(crate) mod authors;
+mod code_cache;
+mod declarations;
+mod files;
+mod interruptions;
+mod own_limits;
+mod pending_commands;
+mod preflight;
+mod pushes;
+mod rollback;
+mod rows;
+pub(crate) mod side_by_side;
+mod situation;
+pub(crate) mod swaps;
+mod urls;
