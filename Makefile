@@ -273,9 +273,9 @@ test-platforms: modules # Run the engine's tests for arm64, and type-check the b
 	@CARGO="$(CARGO)" LOCKED="$(LOCKED)" .ci/platforms
 
 # docs/internals/simulator.md describes the variables.
-SEEDS ?= 1-100
-simulate: simulator $(if $(ETCD),modules) ## Simulate clusters under faults: SEEDS=1-100, MINUTES=, LOG=info, BUG=, ETCD=1, EFFECTS=1
-	@"$(SIMULATOR)" "$(SEEDS)" $(addprefix --minutes=,$(MINUTES)) \
+SEEDS ?= $(if $(SCENARIO),1,1-100)
+simulate: simulator $(if $(ETCD),modules) ## Simulate clusters under faults: SEEDS=1-100, MINUTES=, SCENARIO=all, LOG=info, BUG=, ETCD=1, EFFECTS=1
+	@"$(SIMULATOR)" "$(SEEDS)" $(addprefix --minutes=,$(MINUTES)) $(addprefix --scenario=,$(SCENARIO)) \
 		$(addprefix --log=,$(LOG)) $(addprefix --bug=,$(BUG)) $(if $(EFFECTS),--effects) \
 		$(if $(ETCD),"--etcd=$(BALSA_MODULES_DIR)/etcd.wasm")
 

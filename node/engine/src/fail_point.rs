@@ -21,6 +21,14 @@ pub enum FailPoint {
     ForgottenKey,
     /// A live stream misses changes between a call of its query and the start of its wait.
     MissedWakeUp,
+    /// A start does not notice that its log has lost its end.
+    UnnoticedLoss,
+    /// A damaged record of the log stops its node.
+    NoLogRepair,
+    /// Stored replies do not count against the room on the disk.
+    UncountedReplies,
+    /// Timeouts of elections never grow.
+    FixedTimeouts,
     /// Some effects wait again after their handler has run.
     AnswerTwice,
     /// Later leaders send an effect with another key.

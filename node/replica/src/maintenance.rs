@@ -8,6 +8,7 @@ use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::heal;
 use balsa_consensus::start::blocking;
+use balsa_engine::marks::Mark;
 
 use crate::base::{Applied, Base, Space, Volume, every, start};
 
@@ -85,6 +86,7 @@ impl Maintenance {
         if !space.is_scarce() {
             upto = upto.min(self.needed_from().saturating_sub(1));
         }
+        Mark::LogTrimmed.note();
         tracing::info!(upto, bytes, "trimming the log");
         self.cluster.purge(upto).await;
         Some(upto)

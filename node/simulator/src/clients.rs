@@ -18,7 +18,7 @@ use crate::kernel::{self, NODES_MAX};
 use crate::module::{APPEND, APPEND_MANY, BOOKS, FOLLOW, LAST, Line, SINGLE, STREAMED, request};
 use crate::report::{count, fail};
 use crate::world::{World, true_time_ms};
-use crate::{faults, lines};
+use crate::{faults, observer, scraps};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Far longer than a node without faults takes to send a change that it has applied.
@@ -39,6 +39,7 @@ pub(crate) fn start(world: &Rc<World>) -> JoinSet<()> {
     for book in [STREAMED, STREAMED, [random_range(0..BOOKS), random_range(0..BOOKS)]].concat() {
         clients.spawn_local(watch(world.clone(), book));
     }
+    scraps::start(world, &mut clients);
     clients
 }
 
@@ -59,15 +60,21 @@ pub(crate) fn was_not_applied(world: &World, error: &Error) -> bool {
     };
     match error {
         Error::OutcomeUnknown { .. } => false,
+        Error::Refused(_) if is_forgotten(error) && world.scenario.forgets_keys() => false,
         Error::Unavailable { .. } | Error::Interrupted(_) => true,
         Error::Refused(refusal) if is_explained(refusal.reason.as_deref()) => true,
         _ => fail(format!("no fault explains this error: {error}")),
     }
 }
 
-/// A key that is a UUIDv7 or opaque.
-fn new_key(token: u64) -> Kind {
-    match random() {
+/// Whether the key of a command has expired, so that its outcome is unknown.
+pub(crate) fn is_forgotten(error: &Error) -> bool {
+    matches!(error, Error::Refused(it) if it.reason.as_deref() == Some("KEY_FORGOTTEN"))
+}
+
+/// A key that is a UUIDv7 or, if no retry can outlast it, opaque.
+fn new_key(world: &World, token: u64) -> Kind {
+    match random::<bool>() || world.scenario.forgets_keys() {
         true => Call::command("", "").kind,
         false => Kind::Command { key: format!("key-{token}") },
     }
@@ -77,12 +84,15 @@ fn padded(world: &World, book: u64, token: u64) -> bytes::Bytes {
     request(book, token, random_range(0..=world.scenario.padding_max))
 }
 
-/// Sends one command with a key, and retries it. Returns whether the cluster has applied or refused
-/// it.
+/// Sends one command with a key, and retries it. Returns whether the cluster has applied it, or has
+/// refused it because of a disk or a clock.
 pub(crate) async fn append(world: &World, client: &Client, book: u64) -> bool {
     let token = world.history.borrow_mut().send(book, true_time_ms());
-    let call =
-        Call { path: APPEND.into(), request: padded(world, book, token), kind: new_key(token) };
+    let call = Call {
+        path: APPEND.into(),
+        request: padded(world, book, token),
+        kind: new_key(world, token),
+    };
     let mut result = client.call(&call).await;
     match &result {
         Err(error) if was_not_applied(world, error) => {
@@ -106,7 +116,9 @@ pub(crate) async fn append(world: &World, client: &Client, book: u64) -> bool {
         Err(_) => "command with unknown outcome",
     };
     count("calls", outcome);
-    matches!(result, Ok(_) | Err(Error::Refused(_)))
+    let is_full = |reason: &Option<String>| reason.as_deref() == Some("DISK_FULL");
+    let may_lag = world.history.borrow().may_lag;
+    result.err().is_none_or(|it| matches!(it, Error::Refused(it) if may_lag || is_full(&it.reason)))
 }
 
 async fn write(world: Rc<World>) {
@@ -123,10 +135,12 @@ async fn write(world: Rc<World>) {
                 let (world, node) = (world.clone(), node.clone());
                 spawn_local(async move { append(&world, &node, book).await });
             }
-            // One attempt without a key.
+            // One attempt, without a key or with an opaque one. Its deadline can be after the key
+            // has expired, so the node must not retry for that long.
             _ => {
                 let token = world.history.borrow_mut().send(book, true_time_ms());
-                let (world, node, kind) = (world.clone(), node.clone(), no_key());
+                let key = if random() { format!("once-{token}") } else { String::new() };
+                let (world, node, kind) = (world.clone(), node.clone(), Kind::Command { key });
                 spawn_local(async move {
                     attempt(&world, &node, APPEND, kind, book, token..token + 1, 0).await
                 });
@@ -140,7 +154,7 @@ fn no_key() -> Kind {
 }
 
 /// Sends commands on one call, with `padding` each. Returns whether all were answered.
-async fn attempt(
+pub(crate) async fn attempt(
     world: &World,
     client: &Client,
     path: &str,
@@ -188,11 +202,11 @@ async fn write_streams(world: Rc<World>, book: u64) {
         let client = World::client_of(world.nodes_shuffled(), CLIENT_PORT, TIMEOUT / 2);
         let has_key: bool = random();
         // Only a key keeps commands from running after a refused one.
-        let has_turns = has_key && lines::has_new_version();
+        let has_turns = has_key && observer::apply_version() > 0;
         let may_have_gaps = !has_turns && world.scenario.has(faults::Kind::FullDisk);
         let (count, now_ms) = (random_range(2..12), true_time_ms());
         let tokens = world.history.borrow_mut().send_stream(book, now_ms, count, may_have_gaps);
-        let kind = if has_key { new_key(tokens.start) } else { no_key() };
+        let kind = if has_key { new_key(&world, tokens.start) } else { no_key() };
         let padding = random_range(0..=world.scenario.padding_max);
         for _ in 0..if has_key && !may_have_gaps { 4 } else { 1 } {
             let (kind, tokens) = (kind.clone(), tokens.clone());

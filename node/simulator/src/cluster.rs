@@ -1,12 +1,13 @@
 //! The nodes, and what their operator does: writes their files, restarts them, and empties a volume
 //! where the manual says so.
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
-use balsa_consensus::{log_store, meta, start};
+use balsa_consensus::start;
+use balsa_engine::marks::Mark;
 use balsa_server::config::Source;
 use balsa_server::run::{self, Stop};
 use parking_lot::Mutex;
@@ -15,9 +16,9 @@ use tokio::sync::mpsc;
 use crate::effects::{service, shop};
 use crate::faults::Kind;
 use crate::kernel::{self, NODES_MAX, Pid};
-use crate::module;
 use crate::report::{count, fail};
 use crate::scenario::Scenario;
+use crate::{module, observer};
 
 pub(crate) const CLIENT_PORT: u16 = 6000;
 pub(crate) const PEER_PORT: u16 = 6001;
@@ -51,9 +52,17 @@ pub(crate) struct Node {
     pub(crate) since: Duration,
     /// It has run on its present volume, so it may be a member.
     has_run: bool,
-    /// A bit on its present volume was flipped.
+    /// A file of its present volume was damaged.
     pub(crate) has_damaged_state: bool,
-    pub(crate) has_damaged_log: bool,
+    pub(crate) log_damaged_at: Option<Duration>,
+    /// When a process began that has then found no member to heal it.
+    pub(crate) unhealed_since: Option<Duration>,
+}
+
+impl Node {
+    fn is_damaged(&self) -> bool {
+        self.has_damaged_state || self.log_damaged_at.is_some()
+    }
 }
 
 struct Process {
@@ -107,6 +116,7 @@ impl Cluster {
         let etcd = if self.scenario.has_etcd { etcd } else { "" };
         let shop =
             if self.scenario.has_effects { write_shop(node, version) } else { String::new() };
+        let window_ms = self.scenario.key_window.as_millis();
         let toml = format!(
             r#"[node]
 client_addr = "127.0.0.1{{ordinal}}:{CLIENT_PORT}"
@@ -121,7 +131,9 @@ replicas = {replicas}
 [[module]]
 name = "books"
 path = "books-{version}.wasm"
-{etcd}{shop}[storage]
+{etcd}{shop}[limits]
+idempotency_window_ms = {window_ms}
+[storage]
 cache_bytes = "1 MiB"
 checkpoint_interval_ms = {checkpoint_interval_ms}
 reserve_bytes = {RESERVE_BYTES}
@@ -202,9 +214,14 @@ reserve_bytes = {RESERVE_BYTES}
         self.nodes[node] = Node { since: kernel::now(), ..Node::default() };
     }
 
+    /// The one node with a bad disk.
+    pub(crate) fn damaged_node(&self) -> Option<usize> {
+        self.nodes.iter().position(Node::is_damaged)
+    }
+
     /// Kills a node with damage, whose next start then finds it.
     pub(crate) fn reveal_damage(&mut self, node: usize) {
-        if self.nodes[node].has_damaged_log || self.nodes[node].has_damaged_state {
+        if self.nodes[node].is_damaged() {
             self.kill(node);
         }
     }
@@ -212,8 +229,7 @@ reserve_bytes = {RESERVE_BYTES}
     /// Starts the nodes that should run, unless they are kept down.
     pub(crate) fn supervise(&mut self, is_down: impl Fn(usize) -> bool) {
         // Then the vote of a surplus node may be needed for its own removal.
-        let may_lose_voter =
-            self.scenario.has(Kind::LostVolume) || self.scenario.has(Kind::DamagedLog);
+        let may_lose_voter = self.scenario.has(Kind::LostVolume) || self.damaged_node().is_some();
         for node in 0..NODES_MAX {
             self.reap(node);
             let Node { process, since, has_run, .. } = &self.nodes[node];
@@ -233,11 +249,10 @@ reserve_bytes = {RESERVE_BYTES}
 
     /// If the node has ended by itself, checks that a fault explains it.
     fn reap(&mut self, node: usize) {
-        use start::Error::{Damaged, Fault, Log, Meta, Raft, Retired, State, Unhealed};
+        use start::Error::{Damaged, Fault, Retired, Unhealed};
         let ended = self.nodes[node].process.take_if(|process| process.exit.lock().is_some());
         let Some(Process { pid, is_stopped, exit, .. }) = ended else { return };
-        self.nodes[node].since = kernel::now();
-        let Node { has_damaged_state, has_damaged_log, .. } = self.nodes[node];
+        let begun = std::mem::replace(&mut self.nodes[node].since, kernel::now());
         let exit = exit.lock().take().expect("it has ended");
         let error = match exit {
             Ok(()) if is_stopped => return count("exits", "stopped"),
@@ -245,31 +260,30 @@ reserve_bytes = {RESERVE_BYTES}
             Err(error) => error,
         };
         tracing::info!("node {node} has ended: {error}");
-        let (name, is_lost) = match &error {
-            run::Error::Node(Retired(_)) if self.was_resized => ("removed", true),
-            run::Error::Node(Log(log_store::Error::Damaged { .. })) if has_damaged_log => {
-                ("damaged log", true)
+        // An error of the disk excuses only an end that names it.
+        let is_named = |errno: &i32| {
+            error.to_string().contains(&io::Error::from_raw_os_error(*errno).to_string())
+        };
+        let name = match &error {
+            run::Error::Node(Retired(_)) if self.was_resized => {
+                self.lose_volume(node);
+                "removed"
             }
-            run::Error::Node(Fault(_)) if has_damaged_log => ("damaged log", false),
+            _ if kernel::disk_errors(pid).iter().any(is_named) => "disk error",
             // A node that was told to stop leaves the healing to its next start.
-            run::Error::Node(Fault(_)) if has_damaged_state && is_stopped => {
-                ("damaged state", false)
+            run::Error::Node(Fault(_) | Damaged(_))
+                if self.nodes[node].is_damaged() && is_stopped =>
+            {
+                "stopped with damage"
             }
-            run::Error::Node(Damaged(_) | Unhealed(_)) if has_damaged_state => {
-                ("damaged state", false)
+            run::Error::Node(Unhealed(_))
+                if observer::reached(node, Mark::NoSnapshotSource) > Some(begun) =>
+            {
+                self.nodes[node].unhealed_since = Some(begun);
+                "no member to heal from"
             }
-            run::Error::Node(
-                Fault(_)
-                | State(_)
-                | Raft(_)
-                | Log(log_store::Error::Io { .. })
-                | Meta(meta::Error::Io { .. }),
-            ) if kernel::usage(pid).disk_errors > 0 => ("disk error", false),
             _ => fail(format!("node {node} has ended without a cause: {error}")),
         };
         count("exits", name);
-        if is_lost {
-            self.lose_volume(node);
-        }
     }
 }

@@ -1,21 +1,19 @@
 //! What goes wrong, and what else happens to a cluster meanwhile.
 
 use std::ops::Range;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use balsa_consensus::heal::state_file;
 use balsa_protocol::admin::{MemberChange, member_change};
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use tokio::time::sleep;
 
-use crate::cluster::{PEER_PORT, RESERVE_BYTES, data_dir};
+use crate::cluster::{PEER_PORT, RESERVE_BYTES};
 use crate::kernel::{self, Conditions, Hang, Micros, NODES_MAX, Part, Trap};
-use crate::lines;
 use crate::report::count;
 use crate::scenario::{Dice, pick};
 use crate::world::World;
+use crate::{damage, observer};
 
 macro_rules! kinds {
     ($($kind:ident $name:literal,)*) => {
@@ -46,8 +44,10 @@ kinds! {
     Pause "process paused",
     PowerCut "power cut",
     TimedPowerCut "power cut or crash within an operation",
+    Ambush "power cut on a rare path",
     Blackout "power cut of all nodes",
     SlowDisk "slow disk",
+    SlowCluster "all disks slow",
     HungDisk "hung disk",
     FailingDisk "failing disk",
     FullDisk "full disk",
@@ -113,16 +113,24 @@ pub(crate) struct Faults {
     present: Vec<(Fault, Duration)>,
     /// When a fault of each node was last present.
     troubled: [Duration; NODES_MAX],
+    /// The same for any fault.
+    last_ended: Duration,
 }
 
 impl Faults {
     pub(crate) fn new(healthy: Conditions) -> Self {
-        Self { healthy, present: Vec::new(), troubled: Default::default() }
+        Self {
+            healthy,
+            present: Vec::new(),
+            troubled: Default::default(),
+            last_ended: Duration::ZERO,
+        }
     }
 
     pub(crate) fn add(&mut self, faults: &[Fault], span: Duration) {
         tracing::info!("for {span:.1?}: {faults:?}");
-        self.present.extend(faults.iter().map(|fault| (*fault, kernel::now() + span)));
+        self.present
+            .extend(faults.iter().map(|fault| (*fault, kernel::now().saturating_add(span))));
         self.apply();
     }
 
@@ -138,6 +146,8 @@ impl Faults {
             Fault::Node(node, _) => core.contains(&node),
         });
         self.present.iter_mut().for_each(|(_, until)| *until = Duration::MAX);
+        // The promised time begins when the links carry packets again.
+        kernel::hurry(&[core, &[kernel::WORLD]].concat());
     }
 
     pub(crate) fn is_down(&self, node: usize) -> bool {
@@ -150,6 +160,11 @@ impl Faults {
         self.troubled[node] < time && !self.present.iter().any(is_its)
     }
 
+    /// Whether there has been no fault at all from `time` on.
+    pub(crate) fn are_over_since(&self, time: Duration) -> bool {
+        self.present.is_empty() && self.last_ended < time
+    }
+
     fn end(&mut self, ends: impl Fn(Fault, Duration) -> bool) {
         let ended = self.present.extract_if(.., |(fault, until)| ends(*fault, *until));
         let ended: Vec<_> = ended.map(|(fault, _)| fault).collect();
@@ -159,6 +174,7 @@ impl Faults {
             }
         }
         if !ended.is_empty() {
+            self.last_ended = kernel::now();
             tracing::info!("over: {ended:?}");
             self.apply();
         }
@@ -197,7 +213,7 @@ impl Faults {
 }
 
 /// A time between two numbers of milliseconds. Each doubling is equally likely.
-fn span(dice: &mut Dice, ms: Range<u32>) -> Duration {
+pub(crate) fn span(dice: &mut Dice, ms: Range<u32>) -> Duration {
     let exponent = dice.random_range(f64::from(ms.start).ln()..f64::from(ms.end).ln());
     Duration::from_millis(exponent.exp() as u64)
 }
@@ -207,7 +223,8 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
     let nodes = world.cluster.borrow().desired.replicas;
     let mut others: Vec<_> = (0..nodes).collect();
     others.shuffle(dice);
-    let node = if dice.random() && lines::leader() < nodes { lines::leader() } else { others[0] };
+    let node =
+        if dice.random() && observer::leader() < nodes { observer::leader() } else { others[0] };
     others.retain(|other| *other != node);
     let mut lasts = span(dice, 300..15_000);
     let part = pick(dice, &[Part::All, Part::Log, Part::Log, Part::State]);
@@ -255,6 +272,11 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
             }
             vec![down(node)]
         }
+        Kind::Ambush => {
+            let after = pick(dice, &[0, 1, 2, 4, 8, 16, 32]);
+            observer::set_ambush(Some(Trap { after, awaits_name: false, part }));
+            Vec::new()
+        }
         Kind::Blackout => {
             (0..NODES_MAX).for_each(|node| world.cluster.borrow_mut().cut_power(node));
             // A bare majority may be the first to return, after a long time.
@@ -266,6 +288,7 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
         }
         Kind::Pause => at_node(OnNode::Paused),
         Kind::SlowDisk => at_node(OnNode::Slow(part, span(dice, 20..2000).as_micros() as Micros)),
+        Kind::SlowCluster => slow_cluster(dice),
         Kind::HungDisk => at_node(OnNode::Hung(part, pick(dice, &[Hang::Syncs, Hang::Everything]))),
         Kind::FailingDisk => at_node(OnNode::Failing(part, pick(dice, &[3, 30, 300]))),
         Kind::FullDisk => {
@@ -281,7 +304,7 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
             at_node(OnNode::Clock(ms))
         }
         Kind::DamagedState | Kind::DamagedLog | Kind::LostVolume => {
-            if !destroy(world, kind, node, dice).await {
+            if !damage::cause(world, kind, node, dice).await {
                 return;
             }
             Vec::new()
@@ -318,11 +341,17 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
     }
 }
 
+/// Throttled storage that all nodes share.
+pub(crate) fn slow_cluster(dice: &mut Dice) -> Vec<Fault> {
+    let slow = OnNode::Slow(Part::All, dice.random_range(300_000..900_000));
+    (0..NODES_MAX).map(|node| Fault::Node(node, slow)).collect()
+}
+
 /// Cuts many links of the nodes outside the `core`, and kills some of these nodes.
 pub(crate) fn scatter(world: &World, core: &[usize], dice: &mut Dice) {
     let (nodes, mut faults) = (world.cluster.borrow().desired.replicas, Vec::new());
     for node in (0..nodes).filter(|node| !core.contains(node)) {
-        if node != lines::leader() && dice.random() {
+        if node != observer::leader() && dice.random() {
             world.cluster.borrow_mut().kill(node);
             faults.push(Fault::Node(node, OnNode::Down));
         }
@@ -342,7 +371,8 @@ pub(crate) fn scatter(world: &World, core: &[usize], dice: &mut Dice) {
 pub(crate) fn strand_leader(world: &World, core: &[usize]) {
     let (nodes, mut faults) = (world.cluster.borrow().desired.replicas, Vec::new());
     for node in (0..nodes).filter(|node| !core.contains(node)) {
-        let is_cut = |other: &usize| *other != node && (node, *other) != (lines::leader(), core[0]);
+        let is_cut =
+            |other: &usize| *other != node && (node, *other) != (observer::leader(), core[0]);
         let links = (0..nodes).filter(is_cut).flat_map(|other| [(node, other), (other, node)]);
         faults.extend(links.map(|(from, to)| Fault::Link(from, to, OnLink::Cut)));
     }
@@ -352,8 +382,14 @@ pub(crate) fn strand_leader(world: &World, core: &[usize]) {
 
 /// Makes `node` and the `others` look to each other as if their processes had ended.
 pub(crate) fn rejections(node: usize, others: &[usize]) -> Vec<Fault> {
-    let links = others.iter().flat_map(|other| [(node, *other), (*other, node)]);
-    links.map(|(from, to)| Fault::Link(from, to, OnLink::Rejects)).collect()
+    between(&[node], others, OnLink::Rejects)
+}
+
+/// A fault of all links between two groups of nodes, in both directions.
+pub(crate) fn between(ones: &[usize], others: &[usize], fault: OnLink) -> Vec<Fault> {
+    let pairs = ones.iter().flat_map(|one| others.iter().map(|other| (*one, *other)));
+    let both = |(one, other)| [Fault::Link(one, other, fault), Fault::Link(other, one, fault)];
+    pairs.filter(|(one, other)| one != other).flat_map(both).collect()
 }
 
 fn on_links(kind: Kind, node: usize, others: &[usize], dice: &mut Dice) -> Vec<Fault> {
@@ -390,72 +426,6 @@ fn on_links(kind: Kind, node: usize, others: &[usize], dice: &mut Dice) -> Vec<F
     };
     let links = links.into_iter().filter(|(from, to)| from != to);
     links.map(|(from, to)| Fault::Link(from, to, fault)).collect()
-}
-
-/// Destroys data of `node`, if all other nodes have theirs. Returns whether it did.
-async fn destroy(world: &World, kind: Kind, node: usize, dice: &mut Dice) -> bool {
-    if !world.waits_for(Duration::from_secs(5), async || world.is_whole().await).await {
-        return false;
-    }
-    let mut cluster = world.cluster.borrow_mut();
-    let mut damaged = (0..NODES_MAX).filter(|other| {
-        cluster.nodes[*other].has_damaged_log || cluster.nodes[*other].has_damaged_state
-    });
-    let node = damaged.next().unwrap_or(node);
-    let is_done = match kind {
-        // A node does not heal twice in a day.
-        Kind::DamagedState if !cluster.nodes[node].has_damaged_state => {
-            let file = state_file(&data_dir(node));
-            let file = if dice.random_bool(0.8) { file } else { file.with_extension("sums") };
-            cluster.nodes[node].has_damaged_state = true;
-            (0..pick(dice, &[1, 10])).all(|_| kernel::flip_bit(node, &file))
-        }
-        Kind::DamagedLog => {
-            let files = std::fs::read_dir(data_dir(node).join("log")).into_iter().flatten();
-            let mut files: Vec<_> = files.flatten().map(|file| file.path()).collect();
-            files.sort();
-            files.retain(|file| file.extension().is_some_and(|it| it == "log"));
-            // Two files may be spare ones.
-            let is_done = if files.len() > 2 && dice.random() {
-                kernel::flip_bit(node, &files[0])
-            } else {
-                cluster.kill(node);
-                lose_log_end(node, &files, dice)
-            };
-            cluster.nodes[node].has_damaged_log |= is_done;
-            is_done
-        }
-        Kind::LostVolume => {
-            cluster.lose_volume(node);
-            return true;
-        }
-        _ => false,
-    };
-    // A start reads all of the log and the state.
-    if is_done && dice.random() {
-        cluster.kill(node);
-    }
-    is_done
-}
-
-/// Zeroes or cuts off the end of the newest of a stopped node's `segments`, or all of it.
-fn lose_log_end(node: usize, segments: &[PathBuf], dice: &mut Dice) -> bool {
-    // Each frame has the number of its segment. A spare file has zeros, or an earlier number.
-    let in_use = |path: &PathBuf| {
-        let number: u64 = path.file_stem()?.to_str()?.parse().ok()?;
-        let content = std::fs::read(path).ok()?;
-        let is_frame = |word: &[u8]| word[0] != 0 && word[1..] == number.to_le_bytes()[..7];
-        content.get(16..24).filter(|word| is_frame(word))?;
-        Some((path.clone(), 8 * content.chunks(8).rposition(is_frame)?))
-    };
-    let Some((path, end)) = segments.iter().rev().find_map(in_use) else { return false };
-    let from = end.saturating_sub(pick(dice, &[100, 4096, usize::MAX])) / 512 * 512;
-    // A power cut that takes the last receipt as well would hide the loss, as the manual says.
-    kernel::tamper(node, &path.with_file_name("log.receipt"), |_| ())
-        && kernel::tamper(node, &path, |content| match dice.random() {
-            true => content[from..].fill(0),
-            false => content.truncate(from),
-        })
 }
 
 /// Changes the nodes' files, one after the other.

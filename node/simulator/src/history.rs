@@ -21,6 +21,7 @@ macro_rules! ensure {
         }
     };
 }
+pub(crate) use ensure;
 
 #[derive(Default)]
 pub(crate) struct History {

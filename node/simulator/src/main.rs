@@ -3,10 +3,12 @@
 //!
 //! Unchanged nodes run on a simulated [`kernel`]. A seed chooses the [`scenario`], the [`faults`],
 //! and the order of all threads and packets. [`clients`] call a [`module`] and check their
-//! [`history`]; the [`world`] demands progress.
+//! [`history`]; the [`world`] demands progress. The [`observer`] checks Raft's [`promises`].
+//! [`written`] scenarios take the place of the random faults.
 
 mod clients;
 mod cluster;
+mod damage;
 mod effects;
 mod etcd;
 mod faults;
@@ -14,23 +16,29 @@ mod history;
 mod kernel;
 mod lines;
 mod module;
+mod observer;
+mod promises;
 mod queues;
 mod report;
 mod scenario;
+mod scraps;
 mod seeds;
 mod world;
+mod written;
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use balsa_engine::fail_point::FailPoint;
+use balsa_engine::marks;
 use clap::Parser;
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::LocalSet;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-const BUGS: [(&str, FailPoint); 12] = [
+const BUGS: [(&str, FailPoint); 16] = [
     ("stale-read", FailPoint::StaleRead),
     ("no-step-down", FailPoint::NoStepDown),
     ("hung-leader", FailPoint::HungLeader),
@@ -38,6 +46,10 @@ const BUGS: [(&str, FailPoint); 12] = [
     ("early-checkpoint", FailPoint::EarlyCheckpoint),
     ("forgotten-key", FailPoint::ForgottenKey),
     ("missed-wake-up", FailPoint::MissedWakeUp),
+    ("unnoticed-loss", FailPoint::UnnoticedLoss),
+    ("no-log-repair", FailPoint::NoLogRepair),
+    ("uncounted-replies", FailPoint::UncountedReplies),
+    ("fixed-timeouts", FailPoint::FixedTimeouts),
     ("answer-twice", FailPoint::AnswerTwice),
     ("key-of-leader", FailPoint::KeyOfLeader),
     ("lost-effect", FailPoint::LostEffect),
@@ -51,6 +63,9 @@ struct Arguments {
     /// Seeds and ranges of seeds: 7, or 1-200, or 3,10-20, or 1000- with --minutes
     #[arg(required = true, value_delimiter = ',', value_parser = seeds)]
     seeds: Vec<RangeInclusive<u64>>,
+    /// Plays the written scenarios with this in their name, or `all`, with the timing of each seed
+    #[arg(long, value_name = "NAME", value_parser = scenario, conflicts_with_all = ["etcd", "effects"])]
+    scenario: Option<String>,
     /// Begins no seed after this time
     #[arg(long)]
     minutes: Option<u64>,
@@ -88,6 +103,15 @@ fn seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
     if seeds.is_empty() { Err("the range is empty".into()) } else { Ok(seeds) }
 }
 
+fn scenario(part: &str) -> Result<String, String> {
+    let part = if part == "all" { "" } else { part };
+    let names: Vec<_> = written::all().map(|(name, _)| name).collect();
+    match names.iter().any(|name| name.contains(part)) {
+        true => Ok(part.into()),
+        false => Err(format!("the scenarios are\n  {}", names.join("\n  "))),
+    }
+}
+
 fn levels(text: &str) -> Result<Targets, String> {
     // `Targets` takes a mistyped level for the name of a crate.
     match text.split(',').find(|part| !part.contains('=') && part.parse::<LevelFilter>().is_err()) {
@@ -108,8 +132,9 @@ fn runtime() -> Runtime {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if arguments.bug.is_some_and(|(_, bug)| !bug.switch_on()) {
-        eprintln!("error: a build without debug assertions has no bugs to put back");
+    if !marks::observe(observer::observe) || arguments.bug.is_some_and(|(_, bug)| !bug.switch_on())
+    {
+        eprintln!("error: the simulator needs a build with debug assertions");
         return ExitCode::from(2);
     }
     if !arguments.here {
@@ -121,6 +146,16 @@ fn main() -> ExitCode {
     sched_setaffinity(None, &core).expect("it runs there already");
     report::catch_panics();
     lines::read(arguments.log.unwrap_or_default());
-    world::run(*arguments.seeds[0].start(), arguments.etcd, arguments.effects);
+    if let Some(module) = &arguments.etcd {
+        std::fs::copy(module, "etcd.wasm").expect("the module can be copied");
+    }
+    let seed = *arguments.seeds[0].start();
+    kernel::start(seed);
+    LocalSet::new().block_on(&runtime(), async {
+        match &arguments.scenario {
+            Some(name) => written::play(name).await,
+            None => world::run(seed, arguments.etcd.is_some(), arguments.effects).await,
+        }
+    });
     report::end(None)
 }

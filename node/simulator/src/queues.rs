@@ -16,8 +16,8 @@ use crate::scenario::Scenario;
 /// What the clients can have waiting at a node, with all their retries.
 const PENDING_MAX: f64 = 2000.0;
 const LIVE_STREAMS_MAX: f64 = 64.0;
-/// What one entry writes at most, besides its padding.
-const ENTRY_BYTES: u64 = 16 << 10;
+/// What one entry writes at most, besides its padding and its reply.
+const ENTRY_BYTES: u64 = 48 << 10;
 
 /// A node's metrics, each summed over its labels.
 pub(crate) struct Gauges(BTreeMap<String, f64>);
@@ -44,6 +44,7 @@ impl Gauges {
     /// Fails if a queue is longer than its limit, or than the clients can have made it.
     pub(crate) fn check(&self, node: usize, scenario: &Scenario) {
         let changes = scenario.checkpoint_bytes + scenario.padding_max as u64 + ENTRY_BYTES;
+        let changes = changes + scenario.reply_max;
         let limits = [
             ("balsa_pending", PENDING_MAX),
             ("balsa_pending_bytes", PENDING_BYTES_MAX as f64),

@@ -13,6 +13,8 @@ use crate::kernel::{Conditions, Disk, Link, Micros, WORLD};
 pub(crate) type Dice = Xoshiro256PlusPlus;
 
 const KIB: u64 = 1024;
+/// The default window, which no retry of a client outlasts.
+const KEY_WINDOW: Duration = Duration::from_secs(120);
 
 /// A cluster, its machines, and what happens to them.
 #[derive(Debug, Clone)]
@@ -30,12 +32,17 @@ pub(crate) struct Scenario {
     /// The usual pause of a client.
     pub(crate) client_pause: Duration,
     pub(crate) padding_max: usize,
+    /// Whether clients fill and delete [rows](crate::scraps), and their largest reply.
+    pub(crate) has_scraps: bool,
+    pub(crate) reply_max: u64,
+    /// `limits.idempotency_window_ms`
+    pub(crate) key_window: Duration,
 
     /// Between nodes, in one direction.
-    delay: Micros,
-    sync: Micros,
-    jitter: Micros,
-    window: usize,
+    pub(crate) delay: Micros,
+    pub(crate) sync: Micros,
+    pub(crate) jitter: Micros,
+    pub(crate) window: usize,
 
     pub(crate) log: LogSizes,
     pub(crate) snapshot_log_bytes: u64,
@@ -81,7 +88,48 @@ impl Scenario {
             checkpoint_bytes: pick(dice, &[8, 64, 1024]) * KIB,
             checkpoint_interval_ms: pick(dice, &[300, 2000, 10_000]),
             connection_age_ms: pick(dice, &[0, 0, 10_000]),
+            has_scraps: dice.random_bool(0.4),
+            reply_max: pick(dice, &[2000, 120_000]),
+            key_window: pick(dice, &[KEY_WINDOW, Duration::from_secs(4)]),
         }
+    }
+
+    /// Ordinary machines without faults, for [written scenarios](crate::written).
+    pub(crate) fn plain(nodes: usize) -> Self {
+        Self {
+            nodes,
+            has_etcd: false,
+            has_effects: false,
+            faults: Vec::new(),
+            storm: Duration::ZERO,
+            fault_pause: Duration::ZERO,
+            client_pause: Duration::from_millis(300),
+            padding_max: 1000,
+            has_scraps: false,
+            reply_max: 0,
+            key_window: KEY_WINDOW,
+            delay: 200,
+            sync: 1000,
+            jitter: 1000,
+            window: 1 << 20,
+            log: LogSizes { segment_bytes: 64 * KIB, cache_bytes: 16 << 10 },
+            snapshot_log_bytes: 1024 * KIB,
+            keep_log_bytes: 1024 * KIB,
+            checkpoint_bytes: 64 * KIB,
+            checkpoint_interval_ms: 2000,
+            connection_age_ms: 0,
+        }
+    }
+
+    /// Whether keys can expire while their clients still retry.
+    pub(crate) fn forgets_keys(&self) -> bool {
+        self.key_window < KEY_WINDOW
+    }
+
+    /// From an entry's arrival until its receipt is durable: two syncs of the log, 0.1 s and two
+    /// syncs of the receipt, each at its slowest, and some waits for a processor.
+    pub(crate) fn receipt_window(&self) -> Duration {
+        Duration::from_micros(105_000 + 4 * self.sync * 3 / 2 + 3 * self.jitter)
     }
 
     pub(crate) fn has(&self, kind: Kind) -> bool {

@@ -8,12 +8,14 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
+use balsa_engine::marks::Mark;
 use parking_lot::Mutex;
 
+use crate::damage::Harm;
 use crate::faults::Kind;
-use crate::lines::PATHS;
+use crate::kernel::Part;
 use crate::report::Report;
-use crate::{Arguments, kernel};
+use crate::{Arguments, kernel, written};
 
 /// A seed takes seconds. One that takes this long is in a loop that never calls the kernel.
 const REAL_TIME_MAX: Duration = Duration::from_secs(900);
@@ -21,10 +23,14 @@ const REAL_TIME_MAX: Duration = Duration::from_secs(900);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 const DIR_PREFIX: &str = "balsa-simulator-";
 
+/// A seed, and the written scenario that takes the place of its own.
+type Job<'a> = (u64, Option<&'a str>);
+
 #[derive(Default)]
 struct Totals {
     seeds: usize,
-    failed: Vec<u64>,
+    /// The commands that replay them.
+    failed: Vec<String>,
     simulated: f64,
     /// Summed over the processes.
     real: f64,
@@ -42,7 +48,13 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     // Logs of two seeds would be mixed.
     let jobs = if arguments.log.is_some() { 1 } else { arguments.jobs.unwrap_or(cores).max(1) };
-    let seeds = Mutex::new(arguments.seeds.iter().cloned().flatten());
+    let names = written::all().map(|(name, _)| name);
+    let names: Vec<_> = match &arguments.scenario {
+        Some(part) => names.filter(|name| name.contains(part)).map(Some).collect(),
+        None => vec![None],
+    };
+    let with_names = |seed| names.iter().map(move |name| (seed, name.as_deref()));
+    let seeds = Mutex::new(arguments.seeds.iter().cloned().flatten().flat_map(with_names));
     let (totals, shown) = (Mutex::new(Totals::default()), Mutex::new(begun));
     let goes_on = || {
         arguments.minutes.is_none_or(|minutes| begun.elapsed().as_secs() < minutes * 60)
@@ -53,17 +65,18 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
             let started = Instant::now();
             let report = run_seed(seed, arguments);
             let mut totals = totals.lock();
-            totals.add(seed, &report, started.elapsed());
+            totals.failed.extend(report.failure.as_ref().map(|_| replay(seed, arguments)));
+            totals.add(&report, started.elapsed());
             show(seed, &report, &totals, arguments, &mut shown.lock());
         }
     };
     thread::scope(|scope| (0..jobs).for_each(|_| _ = scope.spawn(work)));
     let totals = totals.into_inner();
     eprintln!();
-    totals.print();
+    totals.print(arguments.scenario.is_none());
     if !totals.failed.is_empty() {
         println!("To replay what has failed:");
-        totals.failed.iter().for_each(|seed| println!("    {}", replay(*seed, arguments)));
+        totals.failed.iter().for_each(|command| println!("    {command}"));
     }
     if totals.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -84,13 +97,14 @@ fn remove_leftovers() {
     }
 }
 
-fn run_seed(seed: u64, arguments: &Arguments) -> Report {
+fn run_seed((seed, name): Job<'_>, arguments: &Arguments) -> Report {
     let failed = |why| Report { failure: Some(why), ..Report::default() };
     let dir = tempfile::Builder::new().prefix(DIR_PREFIX).tempdir_in(scratch());
     let dir = dir.expect("a temporary directory can be created");
     // The same program, even if its file was rebuilt.
     let mut command = Command::new("/proc/self/exe");
     command.args(["--here", &seed.to_string()]).current_dir(&dir).stdout(Stdio::piped());
+    command.args(name.map(|name| format!("--scenario={name}")));
     command.args(arguments.bug.iter().map(|(name, _)| format!("--bug={name}")));
     command.args(arguments.log.iter().map(|targets| format!("--log={targets}")));
     command.args(arguments.etcd.iter().flat_map(|path| ["--etcd".as_ref(), path.as_os_str()]));
@@ -111,20 +125,27 @@ fn run_seed(seed: u64, arguments: &Arguments) -> Report {
 }
 
 /// The command that replays a seed.
-fn replay(seed: u64, arguments: &Arguments) -> String {
+fn replay((seed, name): Job<'_>, arguments: &Arguments) -> String {
     let bug = arguments.bug.map_or(String::new(), |(name, _)| format!(" BUG={name}"));
     let etcd = if arguments.etcd.is_some() { " ETCD=1" } else { "" };
     let effects = if arguments.effects { " EFFECTS=1" } else { "" };
-    format!("make simulate SEEDS={seed}{etcd}{effects}{bug} LOG=info")
+    let name = name.map_or(String::new(), |name| format!(" SCENARIO={name}"));
+    format!("make simulate SEEDS={seed}{name}{etcd}{effects}{bug} LOG=info")
 }
 
-fn show(seed: u64, report: &Report, totals: &Totals, arguments: &Arguments, shown: &mut Instant) {
-    let is_terminal = std::io::stderr().is_terminal();
+fn show(
+    job: Job<'_>,
+    report: &Report,
+    totals: &Totals,
+    arguments: &Arguments,
+    shown: &mut Instant,
+) {
+    let (seed, is_terminal) = (job.0, std::io::stderr().is_terminal());
     if is_terminal {
         eprint!("\r\x1b[K");
     }
     if let Some(why) = &report.failure {
-        println!("seed {seed} failed {why}\n    {}", replay(seed, arguments));
+        println!("seed {seed} failed {why}\n    {}", replay(job, arguments));
     }
     if arguments.traces {
         println!("seed {seed} has the trace {}", report.trace);
@@ -138,9 +159,8 @@ fn show(seed: u64, report: &Report, totals: &Totals, arguments: &Arguments, show
 }
 
 impl Totals {
-    fn add(&mut self, seed: u64, report: &Report, took: Duration) {
+    fn add(&mut self, report: &Report, took: Duration) {
         self.seeds += 1;
-        self.failed.extend(report.failure.as_ref().map(|_| seed));
         self.simulated += report.seconds;
         self.real += took.as_secs_f64();
         self.recovery = self.recovery.max(report.recovery_seconds);
@@ -161,11 +181,13 @@ impl Totals {
         )
     }
 
-    fn print(&self) {
+    fn print(&self, lists_missed: bool) {
         let mut counts = self.counts.clone();
         let faults = Kind::ALL.iter().map(|kind| ("faults", kind.name()));
-        // Also those that were never reached.
-        for (group, name) in faults.chain(PATHS.iter().map(|(name, _)| ("paths", *name))) {
+        let paths = Mark::ALL.iter().map(|mark| ("paths", mark.name()));
+        let harms = [Part::Log, Part::State].map(|part| Harm::ALL.map(|harm| harm.name(part)));
+        let harms = harms.iter().flatten().map(|name| ("damage", name.as_str()));
+        for (group, name) in faults.chain(paths).chain(harms).filter(|_| lists_missed) {
             counts.entry(group.into()).or_default().entry(name.into()).or_default();
         }
         for (group, counts) in counts {

@@ -1,7 +1,6 @@
 //! One run: a storm of faults, sieges in which a majority must serve, and the final checks.
 
 use std::cell::{Cell, RefCell};
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,22 +8,23 @@ use balsa_client::{Client, Endpoint, Options, Read, hash_states};
 use futures::future::join_all;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
-use tokio::task::{LocalSet, spawn_local};
+use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{CLIENT_PORT, Cluster};
-use crate::faults::{self, Faults, Kind};
+use crate::faults::{self, Fault, Faults, Kind, OnNode};
 use crate::history::History;
 use crate::kernel::{self, EPOCH, NODES_MAX};
 use crate::module::{BOOKS, ECHOES, Line, READ, SINGLE, TIMED, request};
 use crate::queues::Gauges;
 use crate::report::{self, count, fail};
 use crate::scenario::{Dice, Scenario, pick};
-use crate::{clients, effects, etcd, lines, runtime};
+use crate::{clients, effects, etcd, observer};
 
-/// A healed majority serves within this time. The manual promises 10 s; before these begin, its
-/// nodes must start, and TCP must notice that links are back.
-const RECOVERY: Duration = Duration::from_secs(20);
+/// The manual promises that a healthy majority serves within this time.
+pub(crate) const RECOVERY: Duration = Duration::from_secs(10);
+/// The same if all disks are slow.
+const SLOW_RECOVERY: Duration = Duration::from_secs(60);
 /// Without faults, anything that is under way ends within this time.
 const SETTLING: Duration = Duration::from_secs(90);
 /// Seeds that differ by a multiple of this have the same scenario and faults, with other timing.
@@ -48,50 +48,52 @@ pub(crate) fn true_time_ms() -> u64 {
 }
 
 /// Runs a seed in the working directory. Returns if all checks have passed.
-pub(crate) fn run(seed: u64, etcd: Option<PathBuf>, has_effects: bool) {
+pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     let mut dice = Dice::seed_from_u64(seed % SCENARIOS);
-    let scenario = Scenario::new(&mut dice, etcd.is_some(), has_effects);
-    if let Some(module) = etcd {
-        std::fs::copy(module, "etcd.wasm").expect("the module can be copied");
+    let world = World::new(Scenario::new(&mut dice, has_etcd, has_effects));
+    let (clients, watching) = (clients::start(&world), spawn_local(world.clone().watch_queues()));
+    let etcd = world.scenario.has_etcd.then(|| etcd::Clients::start(&world));
+    let effects = has_effects.then(|| effects::Clients::start(&world));
+    // Each part has its own dice, so that it draws the same whatever happens in the others.
+    world.storm(&mut Dice::from_rng(&mut dice)).await;
+    for _ in 0..SIEGES {
+        world.siege(&mut Dice::from_rng(&mut dice)).await;
     }
-    kernel::start(seed, scenario.conditions());
-    tracing::info!("{scenario:?}");
-    let world = Rc::new(World {
-        cluster: RefCell::new(Cluster::new(&scenario)),
-        faults: RefCell::new(Faults::new(scenario.conditions())),
-        history: RefCell::default(),
-        watchers: RefCell::default(),
-        scenario,
-    });
-    LocalSet::new().block_on(&runtime(), async {
-        spawn_local(world.clone().supervise());
-        let (clients, watching) =
-            (clients::start(&world), spawn_local(world.clone().watch_queues()));
-        let etcd = world.scenario.has_etcd.then(|| etcd::Clients::start(&world));
-        let effects = has_effects.then(|| effects::Clients::start(&world));
-        // Each part has its own dice, so that it draws the same whatever happens in the others.
-        world.storm(&mut Dice::from_rng(&mut dice)).await;
-        for _ in 0..SIEGES {
-            world.siege(&mut Dice::from_rng(&mut dice)).await;
-        }
-        world.settle().await;
-        world.check_watchers().await;
-        if let Some(etcd) = etcd {
-            etcd.check().await;
-        }
-        drop(clients);
-        watching.abort();
-        if let Some(effects) = effects {
-            effects.check().await;
-        }
-        world.check_end().await;
-        if world.replicas() > 1 && seed.is_multiple_of(4) {
-            world.check_leader_stays().await;
-        }
-    });
+    world.settle().await;
+    if world.scenario.has(Kind::SlowCluster) && dice.random() {
+        world.slow_siege(&mut dice).await;
+    }
+    world.check_watchers().await;
+    if let Some(etcd) = etcd {
+        etcd.check().await;
+    }
+    drop(clients);
+    watching.abort();
+    if let Some(effects) = effects {
+        effects.check().await;
+    }
+    world.check_end().await;
+    if world.replicas() > 1 && seed.is_multiple_of(4) {
+        world.check_leader_stays().await;
+    }
 }
 
 impl World {
+    /// Creates the machines, and starts their nodes soon.
+    pub(crate) fn new(scenario: Scenario) -> Rc<Self> {
+        tracing::info!("{scenario:?}");
+        kernel::set(scenario.conditions());
+        let world = Rc::new(Self {
+            cluster: RefCell::new(Cluster::new(&scenario)),
+            faults: RefCell::new(Faults::new(scenario.conditions())),
+            history: RefCell::default(),
+            watchers: RefCell::default(),
+            scenario,
+        });
+        spawn_local(world.clone().supervise());
+        world
+    }
+
     /// A client of a port of `nodes`.
     pub(crate) fn client_of(
         nodes: impl IntoIterator<Item = usize>,
@@ -103,7 +105,7 @@ impl World {
         Client::new(Options { stream_timeout: Some(timeout * 8), ..options })
     }
 
-    fn replicas(&self) -> usize {
+    pub(crate) fn replicas(&self) -> usize {
         self.cluster.borrow().desired.replicas
     }
 
@@ -153,15 +155,31 @@ impl World {
         let ids = views.iter().map(|view| Some(view.as_ref()?.iter().map(|it| it.id).collect()));
         let ids: Option<Vec<Vec<u64>>> = ids.collect();
         ids.is_some_and(|ids| ids.iter().all(|view| *view == ids[0]))
-            && !(0..self.replicas()).any(lines::lacks_entries)
+            && !(0..self.replicas()).any(observer::lacks_entries)
     }
 
     async fn supervise(self: Rc<Self>) {
         loop {
             self.faults.borrow_mut().expire();
             self.cluster.borrow_mut().supervise(|node| self.faults.borrow().is_down(node));
+            for node in 0..NODES_MAX {
+                let mut cluster = self.cluster.borrow_mut();
+                if cluster.is_frozen(node) && observer::take_ambushed(node) {
+                    tracing::info!("the ambush cuts the power of node {node}");
+                    cluster.cut_power(node);
+                }
+                let unhealed = cluster.nodes[node].unhealed_since.take();
+                if unhealed.is_some_and(|begun| self.faults.borrow().are_over_since(begun)) {
+                    fail(format!("node {node} has not healed, although the others are healthy"));
+                }
+            }
             sleep(STEP).await;
         }
+    }
+
+    fn end_ambush(&self) {
+        observer::set_ambush(None);
+        (0..NODES_MAX).for_each(|node| kernel::set_trap(node, None));
     }
 
     async fn watch_queues(self: Rc<Self>) {
@@ -197,7 +215,7 @@ impl World {
         let mut core: Vec<_> = (0..self.replicas()).collect();
         core.shuffle(dice);
         if dice.random_bool(0.7) {
-            core.sort_by_key(|node| *node == lines::leader());
+            core.sort_by_key(|node| *node == observer::leader());
         }
         core.truncate(self.replicas() / 2 + 1);
         // A cluster is bootstrapped by all its nodes.
@@ -206,10 +224,11 @@ impl World {
         }
         if core.len() < self.replicas() && dice.random_bool(0.4) {
             faults::scatter(self, &core, dice);
-        } else if !core.contains(&lines::leader()) && dice.random() {
+        } else if !core.contains(&observer::leader()) && dice.random() {
             faults::strand_leader(self, &core);
         }
         tracing::info!("siege: {core:?} must serve");
+        self.end_ambush();
         self.faults.borrow_mut().heal(&core);
         // Without a leader, a node waits ten seconds for its calls before it stops.
         let none_stops = async || !core.iter().any(|it| self.cluster.borrow().is_stopping(*it));
@@ -221,6 +240,22 @@ impl World {
         }
         count("checks", "majority serves");
         self.heal();
+    }
+
+    /// With slow disks on all nodes, the cluster replaces its leader.
+    async fn slow_siege(&self, dice: &mut Dice) {
+        self.faults.borrow_mut().add(&faults::slow_cluster(dice), Duration::MAX);
+        if self.replicas() > 1 {
+            let paused = Fault::Node(observer::leader(), OnNode::Paused);
+            self.faults.borrow_mut().add(&[paused], faults::span(dice, 3000..30_000));
+        }
+        let client = Self::client_of(0..self.replicas(), CLIENT_PORT, SLOW_RECOVERY);
+        let appends = async || clients::append(self, &client, SINGLE[1]).await;
+        if !self.waits_for(SLOW_RECOVERY, appends).await {
+            fail(format!("all disks are slow, and no node has served for {SLOW_RECOVERY:?}"));
+        }
+        count("checks", "slow cluster serves");
+        self.settle().await;
     }
 
     /// Some node serves, and each one of the `core` either serves or says that it is not ready: the
@@ -255,12 +290,14 @@ impl World {
         report::recovered(took.as_secs_f64());
     }
 
-    fn heal(&self) {
+    /// Ends all faults.
+    pub(crate) fn heal(&self) {
+        self.end_ambush();
         self.faults.borrow_mut().heal(&Vec::from_iter(0..NODES_MAX));
     }
 
     /// Ends all faults, and waits for changes of the members.
-    async fn settle(&self) {
+    pub(crate) async fn settle(&self) {
         self.heal();
         // A start finds the damage that is still hidden.
         for node in 0..NODES_MAX {
@@ -283,7 +320,7 @@ impl World {
         }
     }
 
-    async fn check_end(&self) {
+    pub(crate) async fn check_end(&self) {
         let (nodes, version) = (self.each_node(), self.cluster.borrow().desired.version);
         let last = async |book| clients::last(self, &nodes[0], book, Read::Linearizable).await;
         let is_new = async || {
@@ -313,13 +350,14 @@ impl World {
     /// A leader that closes and refuses the connections of a minority keeps its term.
     async fn check_leader_stays(&self) {
         let terms = async || {
-            let status = self.each_node()[lines::leader()].status().await;
+            let status = self.each_node()[observer::leader()].status().await;
             let nodes = status.unwrap_or_else(|error| fail(error)).nodes;
             nodes.iter().map(|node| node.term).max()
         };
         // Earlier faults can still make a leader hand over.
         sleep(Duration::from_secs(5)).await;
-        let (before, leader, mut refused) = (terms().await, lines::leader(), self.nodes_shuffled());
+        let (before, leader, mut refused) =
+            (terms().await, observer::leader(), self.nodes_shuffled());
         refused.retain(|node| *node != leader);
         refused.truncate(self.replicas() / 2);
         let span = Duration::from_secs(3);

@@ -15,6 +15,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use balsa_engine::marks::Mark;
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer::peer_client::PeerClient;
 use balsa_protocol::peer::{CheckLeaderRequest, CheckLeaderResponse};
@@ -87,6 +88,7 @@ impl Cluster {
                 && self.stands()
                 && let Some(Some(request)) = self.unless_replaced(self.succession()).await
             {
+                Mark::FastElection.note();
                 tracing::info!(leader = member.name, "a majority misses the leader; standing now");
                 // Raft ignores this if its vote has changed meanwhile.
                 let _ = self.raft.handle_transfer_leader(request).await;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use balsa_engine::marks::{Event, Mark};
 use balsa_engine::state_machine::Received;
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer as pb;
@@ -14,6 +15,7 @@ use tonic::{Status, Streaming};
 
 use crate::cluster::Cluster;
 use crate::raft::codec::{ToPb, ToRaft};
+use crate::raft::invariants::ballot;
 use crate::raft::plausible::{check, check_append};
 use crate::raft::snapshot::SnapshotData;
 use crate::raft::types::TypeConfig;
@@ -61,7 +63,11 @@ impl Cluster {
                 request
             }
         });
-        let answers = self.raft.stream_append(requests);
+        let answers = self.raft.stream_append(requests).inspect(|answer| {
+            if let Ok(Ok(Some(last))) = answer {
+                Event::Acknowledged(last.pb()).note();
+            }
+        });
         Ok(answers.map(|answer| Ok(answer.map_err(unavailable)?.pb())).boxed())
     }
 
@@ -75,7 +81,12 @@ impl Cluster {
         if self.lacks_lost_entries(&request) {
             return self.refuse_vote().await;
         }
-        Ok(self.raft.vote(request).await.map_err(unavailable)?.pb())
+        let ballot = ballot(&request);
+        let response = self.raft.vote(request).await.map_err(unavailable)?;
+        if response.vote_granted {
+            Event::Voted(ballot).note();
+        }
+        Ok(response.pb())
     }
 
     /// Answers a node that asks whether it could win.
@@ -97,6 +108,7 @@ impl Cluster {
     }
 
     async fn refuse_vote(&self) -> Result<pb::VoteResponse, Status> {
+        Mark::VoteWithheld.note();
         let refusal = self.raft.with_raft_state(|it| {
             VoteResponse::<TypeConfig>::new(it.vote_ref(), it.log_ids.last().copied(), false)
         });
@@ -134,6 +146,7 @@ impl Cluster {
             last_membership: header.membership.unwrap_or_default().raft().map_err(malformed)?,
         };
         check(self.open_term()?, from, &vote, meta.last_log_id).map_err(malformed)?;
+        Mark::SnapshotReceived.note();
         tracing::info!(%from, snapshot = %meta, "receiving a snapshot");
         let snapshot = SnapshotData::Incoming(Box::new(receive(inbound).await?));
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use balsa_engine::marks::Mark;
 use balsa_engine::state_machine::{Options, Receiver};
 use balsa_engine::storage::{self, Fence, Files};
 use balsa_engine::wasm::{Engine, HostFault};
@@ -153,7 +154,8 @@ pub async fn heal(
     let report = |step: &str| drop(doing.send_replace(format!("it is healing: {damage}; {step}")));
     let left = copy::load(&dir)?.into_values().collect();
     let sources = Sources { config, peers, receiver, left, index_min: first.saturating_sub(1) };
-    let received = sources.pull(&report).await.map_err(unhealed)?;
+    let received = sources.pull(&report).await.inspect_err(|_| Mark::NoSnapshotSource.note());
+    let received = received.map_err(unhealed)?;
     let last = received.last_applied().expect("pull has checked it").raft();
     let prepared = log::prepare(&mut log, meta.node_id, last).await;
     prepared.map_err(|error| Error::Fault(error.to_string()))?;
@@ -161,6 +163,7 @@ pub async fn heal(
         received.replace_state()?;
         meta::replace(&dir, HEALED, &format!("{damage}\n"))?;
         drop((log, meta));
+        Mark::StateHealed.note();
         tracing::info!(index = last.index, "healed: the state is that of the snapshot");
         Ok(())
     })

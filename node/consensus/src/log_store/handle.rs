@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use balsa_engine::marks::Mark;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::SetOnce;
 
@@ -106,6 +107,7 @@ impl LogHandle {
     /// Fails the log. Only the first fault is kept.
     pub(super) fn poison(&self, fault: Arc<Error>) {
         if self.0.fault.set(fault.clone()).is_ok() {
+            Mark::LogFailed.note();
             tracing::error!(%fault, "the log failed");
         }
         self.update(|_| ());

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use balsa_engine::fail_point::FailPoint;
+
 use super::index::Index;
 use super::receipt::{Place, Receipt};
 use super::record::Record;
@@ -49,7 +51,7 @@ pub(super) struct Loss {
 impl Loss {
     /// Of a log that ends at `end`, with `state` and `index`.
     pub(super) fn find(receipt: &Receipt, end: Place, state: &State, index: &Index) -> Self {
-        let is_short = end < receipt.place();
+        let is_short = end < receipt.place() && !FailPoint::UnnoticedLoss.is_on();
         let [purged, last] =
             [receipt.purged, receipt.last].map(|id| id.filter(|_| is_short).map(ToRaft::raft));
         let mut records = Vec::new();

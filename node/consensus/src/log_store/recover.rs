@@ -32,6 +32,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use balsa_engine::marks::Mark;
+
 use super::dir::Dir;
 use super::error::{Damage, Error};
 use super::index::Index;
@@ -86,6 +88,7 @@ pub(super) fn open(dir: &Dir, segment_bytes: u64) -> Result<Recovered, Error> {
         let file = receipt.insert(ReceiptFile::open(dir, salt, found)?);
         if place < found.place() {
             let (path, synced) = (dir.path.join(segment_name(found.segment)), found.offset);
+            Mark::LogEndLost.note();
             tracing::error!(file = %path.display(), synced, "the log has lost synced records");
             file.write(Receipt { lost: loss.last.as_ref().map(ToPb::pb), ..found })?;
             file.sync()?;
@@ -297,6 +300,7 @@ impl End {
         segment.zero(found_bytes, segment.file_bytes, drop)?;
         if torn_end > end {
             let number = segment.number;
+            Mark::TornWrite.note();
             tracing::warn!(segment = number, end, torn_end, "truncated a torn write of the log");
             let mut torn = vec![0; (torn_end - end) as usize];
             segment.read(&mut torn, end)?;

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
+use balsa_engine::marks::Mark;
 use balsa_engine::measure::Stopwatch;
 use openraft::storage::IOFlushed;
 
@@ -201,6 +202,7 @@ impl Writer {
         let (regained, lost) = (view.lost.take_if(|id| Some(*id) <= self.state.last), view.lost);
         drop(view);
         if let Some(id) = regained {
+            Mark::LogRegained.note();
             tracing::info!(index = id.index, "the log is complete again");
         }
         self.receipt.write(Receipt::new(self.tail.durable(), &self.state, lost))

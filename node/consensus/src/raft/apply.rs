@@ -16,6 +16,7 @@ use std::time::Instant;
 
 use balsa_engine::command::{Reply, Timing};
 use balsa_engine::fail_point::FailPoint;
+use balsa_engine::marks::Event;
 use balsa_engine::measure::Stopwatch;
 use balsa_engine::state_machine::StateMachine;
 use balsa_engine::wasm::{self, HostFault};
@@ -315,6 +316,7 @@ impl ApplyThread {
             self.assert_memberships(&batch);
         }
         let entries: Vec<_> = batch.iter().map(|(entry, _)| entry.pb()).collect();
+        entries.iter().for_each(|entry| Event::Applies(entry).note());
         let mut next = 0;
         while next < entries.len() {
             next += self.apply_batch(&entries[next..], &mut batch[next..])?;

@@ -3,7 +3,17 @@
 //! A breach is a bug in Balsa or in openraft. The panic stops this node, instead of letting it
 //! serve a wrong state.
 
-use super::types::{LogId, Membership, Vote};
+use balsa_engine::marks::Ballot;
+use openraft::raft::VoteRequest;
+
+use super::codec::ToPb;
+use super::types::{LogId, Membership, TypeConfig, Vote};
+
+/// A request for a vote, for the simulator, which checks what holds across nodes and restarts.
+pub(crate) fn ballot(request: &VoteRequest<TypeConfig>) -> Ballot {
+    let (leader, last) = (request.vote.leader_id, request.last_log_id.as_ref().map(ToPb::pb));
+    Ballot { term: leader.term, candidate: leader.voted_for, last }
+}
 
 /// Terms never decrease along the log.
 pub(crate) fn assert_follows(entry: LogId, last: Option<LogId>) {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use balsa_engine::marks::{Event, Mark};
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
@@ -37,6 +38,7 @@ use tonic::{Code, Request, Response, Status};
 use self::heartbeats::Heartbeats;
 use super::acks::{Acks, Sent};
 use super::codec::{Malformed, ToPb, ToRaft};
+use super::invariants::ballot;
 use super::peers::{Client, Peers, Purpose};
 use super::plausible::check_term;
 use super::snapshot::SnapshotData;
@@ -297,6 +299,7 @@ impl NetVote<TypeConfig> for Link {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        Event::Voted(ballot(&request)).note();
         let response = self
             .call(Purpose::Heartbeat, option.hard_ttl(), request.pb(), PeerClient::vote)
             .await?;
@@ -364,6 +367,7 @@ impl NetSnapshot<TypeConfig> for Link {
         // Logged when the first chunk is sent, and not at each attempt to connect.
         let outbound = outbound.enumerate().map(move |(at, chunk)| {
             if at == 0 {
+                Mark::SnapshotSent.note();
                 tracing::info!(%target, last, "sending a snapshot");
             }
             chunk

@@ -60,6 +60,7 @@ use super::Progress;
 use super::rows::{corrupt, decode};
 use crate::command::{PACKS_APPLY_VERSION, Refusal};
 use crate::fail_point::FailPoint;
+use crate::marks::Mark;
 use crate::policy::Caller;
 use crate::storage::keys::{self, Key};
 use crate::storage::{ReadView, Txn};
@@ -252,6 +253,7 @@ impl Sessions {
         packs: Vec<Row>,
     ) -> Result<(), HostFault> {
         for (key, pack) in packs {
+            Mark::KeysEvicted.note();
             progress.session_rows -= self.packs.delete(txn, key, &pack)?;
             progress.session_bytes -= pack.len() as u64;
             progress.small_bytes -= pack.len() as u64;

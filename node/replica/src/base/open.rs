@@ -10,9 +10,10 @@ use balsa_consensus::heal;
 use balsa_consensus::log_store::{LogHandle, LogStore};
 use balsa_consensus::meta::Meta;
 use balsa_consensus::raft::apply::Applier;
-use balsa_consensus::raft::codec::ToRaft;
+use balsa_consensus::raft::codec::{ToPb, ToRaft};
 use balsa_consensus::start::{Error, blocking, open_log};
 use balsa_engine::guest_log::GuestLog;
+use balsa_engine::marks::{Event, Stored};
 use balsa_engine::state_machine;
 use balsa_engine::state_machine::{Listener, StateMachine, View};
 use balsa_engine::storage::SCRUB_BYTES_PER_SECOND;
@@ -139,6 +140,14 @@ impl Opened {
         let (log, reader, receiver) = (log_store.handle(), machine.reader(), machine.receiver());
         let last = log.flushed().map_or(0, |id| id.index);
         tracing::info!(applied = machine.progress().index(), last, "opened the log and the state");
+        let stored = Stored {
+            node: meta.node_id,
+            term: log.vote().map_or(0, |vote| vote.pb().term),
+            applied: machine.last_applied(),
+            last: log.flushed().map(|id| id.pb()),
+            lost: log.lost().map(|lost| lost.last.pb()),
+        };
+        Event::Opened(stored).note();
 
         let traces = match &config.otlp {
             Some(otlp) => Traces::start(&otlp.endpoint, otlp.sample_ratio, &config.name)

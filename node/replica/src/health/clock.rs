@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use balsa_engine::clock::{LogClock, Stamp, wall_clock_ms};
+use balsa_engine::marks::Mark;
 use parking_lot::Mutex;
 
 use crate::base::{Applied, Base};
@@ -80,10 +81,13 @@ impl Clock {
             clock.is_off()
         };
         match (off, self.is_off.swap(off, Ordering::Relaxed)) {
-            (true, false) => tracing::warn!(
-                "this machine's clock is more than 5 s off the majority's; this node leads only if \
-                 no other can"
-            ),
+            (true, false) => {
+                Mark::ClockWrong.note();
+                tracing::warn!(
+                    "this machine's clock is more than 5 s off the majority's; this node leads \
+                     only if no other can"
+                );
+            }
             (false, true) => {
                 tracing::info!("this machine's clock agrees with the majority's again");
             }

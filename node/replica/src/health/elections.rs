@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use balsa_consensus::cluster::Cluster;
+use balsa_engine::marks::Mark;
 use balsa_protocol::ids::NodeId;
 
 use crate::base::{Base, Lifecycle, Quorum, confirmed};
@@ -75,6 +76,7 @@ impl Elections {
             let Some(to) = self.best_successor(&except, since) else { break };
             except.insert(to);
             asked = true;
+            Mark::LeadershipTransferred.note();
             tracing::info!(%to, "transferring leadership");
             let _ = cluster.transfer_leadership(to).await;
         }
@@ -89,6 +91,7 @@ impl Elections {
         // Reports from before the election may be about a restart.
         let is_settled = self.cluster.leader_age() > 3 * confirmed::INTERVAL;
         if self.cluster.is_leader() && is_settled && excluding.count() > voters.len() / 2 {
+            Mark::UnreachableLeader.note();
             tracing::warn!("a majority of the voters cannot connect to this node");
             self.give_up_leadership().await;
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::exchange::{Digests, Verdict, compare, first_difference};
+use balsa_engine::marks::Event;
 use balsa_protocol::ids::{Digest, NodeId};
 use balsa_protocol::peer::peer_client::PeerClient;
 use balsa_protocol::{admin, peer};
@@ -75,6 +76,7 @@ impl Fencing {
             Verdict::Agrees | Verdict::Undecided(_) => Vec::new(),
         };
         if !differ.is_empty() && differ != *odd {
+            Event::Diverged.note();
             tracing::error!(ids = ?differ, "these nodes' states differ from the majority's");
         }
         *odd = differ;
@@ -90,6 +92,7 @@ impl Fencing {
              directory may have writes that the others have lost: keep a copy of it before you \
              replace the node (docs/operating/recovery.md, A lost node)"
         );
+        Event::Diverged.note();
         tracing::error!("this node fences itself: {why}");
         self.lifecycle.fence(why.clone());
         self.cluster.fence();

@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::{Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
+use balsa_engine::marks::Event;
 
 use self::fencing::Fencing;
 use self::stalls::Stalls;
@@ -85,7 +86,10 @@ async fn follow_leaders(cluster: Arc<Cluster>, clock: Arc<Clock>, fatal: Fatal) 
     let log_leader = |term| {
         clock.observe();
         match cluster.leader() {
-            Leader::This => tracing::info!(term, "this node leads"),
+            Leader::This => {
+                Event::Leads(term).note();
+                tracing::info!(term, "this node leads");
+            }
             Leader::Other(_, member) => tracing::info!(term, leader = member.name, "following"),
             Leader::Unknown => tracing::info!(term, "no leader is known"),
         }

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::Cluster;
 use balsa_engine::fail_point::FailPoint;
+use balsa_engine::marks::Mark;
 
 use crate::base::{Applied, Base, Lag, Lifecycle, Quorum, Volume, every, lag};
 use crate::health::{Elections, Health, PeerStatus};
@@ -94,7 +95,10 @@ impl Stalls {
             let is_outrun = lag.behind(own, now) >= OUTRUN_MAX;
             let stalled = disks.check_log().err();
             match (&stalled, std::mem::replace(&mut was_stalled, stalled.is_some())) {
-                (Some(why), false) => tracing::warn!("this node is not ready: {why}"),
+                (Some(why), false) => {
+                    Mark::DiskHangs.note();
+                    tracing::warn!("this node is not ready: {why}");
+                }
                 (None, true) => tracing::info!("this node's disk answers again"),
                 _ => {}
             }
@@ -147,6 +151,7 @@ impl Stalls {
                 // Its calls for the others' status are too late as well.
                 let matched = cluster.matched();
                 let Some(to) = others().max_by_key(|id| matched.get(id).copied()) else { continue };
+                Mark::LateLeader.note();
                 tracing::warn!(%to, "transferring leadership: a majority answers too late");
                 let _ = cluster.transfer_leadership(to).await;
                 cluster.resign(term);
@@ -196,6 +201,7 @@ impl Stalls {
     async fn hand_over(&self, index: u64, why: &str) {
         let term = self.cluster.term();
         if self.elections.transfer_to_one_at(index).await {
+            Mark::StuckLeader.note();
             tracing::warn!("this node has given up its leadership: {why}");
             self.cluster.resign(term);
         }

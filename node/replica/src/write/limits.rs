@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use balsa_engine::marks::Mark;
 use balsa_protocol::limits::PENDING_COMMANDS_MAX;
 
 use crate::base::every;
@@ -62,7 +63,10 @@ impl Writes {
         let max = if full { PENDING_COMMANDS_MAX } else { logged_max(room, write_bytes) };
         self.admission.limit_logged(max);
         match (full, self.disk_full.swap(full, Ordering::Relaxed)) {
-            (true, false) => tracing::warn!("a member's disk is full: the state must not grow"),
+            (true, false) => {
+                Mark::GrowthRefused.note();
+                tracing::warn!("a member's disk is full: the state must not grow");
+            }
             (false, true) => tracing::info!("the members' disks have room again"),
             _ => {}
         }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
-use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
+use std::os::unix::fs::{DirEntryExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
@@ -121,20 +121,15 @@ pub(crate) fn volume_bytes(host: usize) -> u64 {
     super::unsimulated(|| bytes_in(&volume_dir(host)))
 }
 
-/// Flips a bit of a file on a host's volume, in a byte that is not zero. Returns whether it has
-/// one.
-pub(crate) fn flip_bit(host: usize, path: &Path) -> bool {
+/// Takes a file away from a host's volume, durably.
+pub(crate) fn remove(host: usize, path: &Path) {
     with(|kernel| {
-        let file = fs::File::options().write(true).open(path).ok()?;
-        let inode = kernel.volumes[host].inodes.get(&file.metadata().ok()?.ino())?.upgrade()?;
-        let content = inode.model.content(CONTENT);
-        let used: Vec<_> = (0..content.len()).filter(|at| content[*at] != 0).collect();
-        let at = *used.get(kernel.chance.random_range(0..used.len().max(1)))?;
-        let flipped = content[at] ^ (1 << kernel.chance.random_range(0..8));
-        inode.model.tamper(CONTENT, |content| content[at] = flipped);
-        file.write_all_at(&[flipped], at as u64).ok()
-    })
-    .is_some()
+        fs::remove_file(path).expect("it exists");
+        let (dir, name) = path.parent().zip(path.file_name()).expect("it is in a volume");
+        for names in kernel.volumes[host].names.get_mut(dir).into_iter().flatten() {
+            names.remove(name);
+        }
+    });
 }
 
 /// Changes a file on a host's volume, durably. Returns whether it exists.
@@ -160,7 +155,7 @@ impl Disk {
 }
 
 impl Part {
-    fn has(self, path: &Path) -> bool {
+    pub(crate) fn has(self, path: &Path) -> bool {
         let is_log = path.iter().any(|name| name == "log");
         self == Self::All || is_log == (self == Self::Log)
     }
@@ -278,7 +273,7 @@ impl Kernel {
 
     fn disk_error(&mut self, errno: Errno) -> Result<(), Errno> {
         let pid = self.pid();
-        self.processes[pid.0].disk_errors += 1;
+        self.processes[pid.0].disk_errors.insert(errno);
         Err(errno)
     }
 

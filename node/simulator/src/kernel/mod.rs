@@ -16,7 +16,7 @@ mod poll;
 mod threads;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::c_int;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -25,8 +25,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 pub(crate) use self::calls::{exit, fix_addresses};
-pub(crate) use self::disk::{Disk, Hang, Part, Trap, flip_bit, tamper, volume_bytes, volume_dir};
-pub(crate) use self::net::{Link, address, reset_connections};
+pub(crate) use self::disk::{Disk, Hang, Part, Trap, remove, tamper, volume_bytes, volume_dir};
+pub(crate) use self::net::{Link, address, hurry, reset_connections};
 use self::threads::{Thread, ThreadId};
 
 /// Hosts of nodes, numbered from 0.
@@ -105,8 +105,8 @@ struct Process {
     is_dead: bool,
     /// By a [`Trap`].
     is_frozen: bool,
-    /// Its operations on the disk that were made to fail.
-    disk_errors: u64,
+    /// The errors that the disk has given it.
+    disk_errors: BTreeSet<Errno>,
 }
 
 struct Descriptor {
@@ -132,7 +132,6 @@ enum Object {
 pub(crate) struct Usage {
     pub(crate) threads: usize,
     pub(crate) descriptors: usize,
-    pub(crate) disk_errors: u64,
     pub(crate) is_frozen: bool,
 }
 
@@ -160,7 +159,7 @@ fn with<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
 }
 
 /// Makes the calling thread the first of the simulation, on the host [`WORLD`].
-pub(crate) fn start(seed: u64, conditions: Conditions) {
+pub(crate) fn start(seed: u64) {
     let mut chance = Xoshiro256PlusPlus::seed_from_u64(!seed);
     let kernel = Kernel {
         now: 0,
@@ -170,7 +169,7 @@ pub(crate) fn start(seed: u64, conditions: Conditions) {
         trace: 0,
         entropy: Xoshiro256PlusPlus::from_rng(&mut chance),
         chance,
-        conditions,
+        conditions: Conditions::default(),
         is_off: [false; HOSTS],
         processes: vec![Process { host: WORLD, ..Process::default() }],
         threads: vec![Thread::new(Pid(0))],
@@ -265,9 +264,13 @@ pub(crate) fn usage(pid: Pid) -> Usage {
     with(|kernel| Usage {
         threads: kernel.threads.iter().filter(|it| it.process == pid && !it.has_ended).count(),
         descriptors: kernel.descriptors.values().filter(|it| it.owner == pid).count(),
-        disk_errors: kernel.processes[pid.0].disk_errors,
         is_frozen: kernel.processes[pid.0].is_frozen,
     })
+}
+
+/// The errors that the disk has given the process.
+pub(crate) fn disk_errors(pid: Pid) -> BTreeSet<Errno> {
+    with(|kernel| kernel.processes[pid.0].disk_errors.clone())
 }
 
 impl Kernel {

@@ -96,6 +96,28 @@ pub(crate) fn reset_connections(host: usize) {
     });
 }
 
+/// Ends TCP's backoff among `hosts`, and the delay of what was sent under earlier conditions.
+pub(crate) fn hurry(hosts: &[usize]) {
+    with(|kernel| {
+        let sockets = &mut kernel.network.sockets;
+        let mut hurried = Vec::new();
+        kernel.events.retain(|(at, _), event| {
+            let Event::Arrive(id) = *event else { return true };
+            let other = sockets[id].other.expect("only connections send");
+            let (from, to) = (sockets[id].host, sockets[other].host);
+            if !hosts.contains(&from) || !hosts.contains(&to) {
+                return true;
+            }
+            let latest = kernel.now + kernel.conditions.links[from][to].delay;
+            sockets[id].outbox.iter_mut().for_each(|(at, _)| *at = latest.min(*at));
+            sockets[id].retransmissions = 0;
+            hurried.push((latest.min(*at), id));
+            false
+        });
+        hurried.into_iter().for_each(|(at, id)| _ = kernel.schedule(at, Event::Arrive(id)));
+    });
+}
+
 impl Network {
     fn add(&mut self, socket: Socket) -> SocketId {
         self.sockets.push(socket);

@@ -1,18 +1,20 @@
 ;; The module of books.proto. Every node compiles it at each start, so it must be tiny.
 ;;
 ;; Keys: a book's byte has its last line, and that byte with a number has each line.
-;; Memory: 0 a key; 16 a range; 24 a stream's position; 64 the context; 128 a line; 1024 the request.
+;; Memory: 0 a key; 16 a range; 24 a stream's position; 64 the context; 128 a line; 1024 the request
+;; and then a scrap.
 (module
   (import "balsa_v1" "input_read" (func $input_read (param i32 i32 i32)))
   (import "balsa_v1" "output" (func $output (param i32 i32)))
   (import "balsa_v1" "get" (func $get (param i32 i32 i32 i32) (result i64)))
   (import "balsa_v1" "put" (func $put (param i32 i32 i32 i32)))
+  (import "balsa_v1" "delete" (func $delete (param i32 i32) (result i32)))
   (import "balsa_v1" "context" (func $context (param i32 i32) (result i32)))
   (import "balsa_v1" "alarm" (func $alarm (param i64)))
   (import "balsa_v1" "wait_range" (func $wait_range (param i32 i32 i32 i32)))
   (import "balsa_v1" "keep" (func $keep (param i32 i32)))
   (import "balsa_v1" "kept" (func $kept (param i32 i32) (result i32)))
-  (memory (export "memory") 1)
+  (memory (export "memory") 2)
   (func (export "balsa_abi_1"))
 
   ;; The tags of a line. Its fields are at 129, 138, 147, 156, 165 and 174.
@@ -82,6 +84,25 @@
         (if (i64.eq (local.get $book) (i64.const {CLOSED})) (then (return (i32.const 9))))
         (call $output (i32.const 128) (i32.const 54))
         (if (i64.eq (local.get $book) (i64.const {TIMED})) (then (call $set_alarm)))
+        (return (i32.const 0))))
+
+    ;; Replace. A row's key is the first ten bytes of the request.
+    (if (i32.eq (local.get $method) (i32.const 5))
+      (then
+        (i32.store8 (i32.const 0) (call $delete (i32.const 1024) (i32.const 10)))
+        (if (i32.gt_u (local.get $length) (i32.const 20))
+          (then (call $put (i32.const 1024) (i32.const 10) (i32.const 1024) (local.get $length))))
+        (drop (call $context (i32.const 64) (i32.const 16)))
+        (i64.store (i32.const 1025) (i64.load (i32.const 64)))
+        (i64.store (i32.const 1034) (i64.load (i32.const 72)))
+        (i32.store (i32.const 1042) (i32.const 0x220018))
+        (i32.store8 (i32.const 1043) (i32.load8_u (i32.const 0)))
+        ;; The padding's length, as a varint of three bytes.
+        (i64.store8 (i32.const 1045) (i64.or (local.get $token) (i64.const 128)))
+        (i64.store8 (i32.const 1046)
+          (i64.or (i64.shr_u (local.get $token) (i64.const 7)) (i64.const 128)))
+        (i64.store8 (i32.const 1047) (i64.shr_u (local.get $token) (i64.const 14)))
+        (call $output (i32.const 1024) (i32.add (i32.wrap_i64 (local.get $token)) (i32.const 24)))
         (return (i32.const 0))))
 
     ;; Last

@@ -13,6 +13,7 @@ pub(crate) const APPEND_MANY: &str = "/books.v1.Books/AppendMany";
 pub(crate) const LAST: &str = "/books.v1.Books/Last";
 pub(crate) const READ: &str = "/books.v1.Books/Read";
 pub(crate) const FOLLOW: &str = "/books.v1.Books/Follow";
+pub(crate) const SCRAP: &str = "/books.v1.Books/Replace";
 
 /// A timer repeats each line of this book in [`ECHOES`], [`ECHO_MS`] later.
 pub(crate) const TIMED: u64 = 0;
@@ -58,6 +59,19 @@ pub(crate) struct Line {
     pub(crate) version: u64,
 }
 
+/// The reply to a change of a row outside the books.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Scrap {
+    #[prost(fixed64, required, tag = "1")]
+    pub(crate) index: u64,
+    #[prost(fixed64, required, tag = "2")]
+    pub(crate) time_ms: u64,
+    #[prost(bool, required, tag = "3")]
+    pub(crate) had_row: bool,
+    #[prost(bytes = "bytes", required, tag = "4")]
+    padding: Bytes,
+}
+
 impl Line {
     pub(crate) fn of(message: &[u8]) -> Self {
         Self::decode(message).expect("the module sends only lines")
@@ -79,8 +93,14 @@ pub(crate) fn wasm(version: u64) -> Vec<u8> {
         ("{VERSIONS}", VERSIONS),
         ("{CLOSED}", CLOSED),
     ];
-    let methods =
-        [(APPEND, COMMAND), (APPEND_MANY, COMMAND), (LAST, QUERY), (READ, QUERY), (FOLLOW, QUERY)];
+    let methods = [
+        (APPEND, COMMAND),
+        (APPEND_MANY, COMMAND),
+        (LAST, QUERY),
+        (READ, QUERY),
+        (FOLLOW, QUERY),
+        (SCRAP, COMMAND),
+    ];
     let (wat, proto) = (include_str!("books.wat"), include_str!("books.proto"));
     Source { name: "books", wat, proto }.build(version, &constants, &methods)
 }

@@ -23,6 +23,7 @@ use super::super::pages::Pages;
 use super::super::usage::{Usage, row_bytes};
 use super::super::view::open_table;
 use super::{Database, Error, Frozen, Incoming, Layout, OpenFile, STATE, begin_durable, put};
+use crate::marks::Mark;
 
 /// The cache of an unfinished copy, which is written in key order.
 const CACHE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -147,6 +148,7 @@ impl Database {
         let (old, from_bytes) = (self.file.redb.clone(), self.file.pages.committed().file_bytes);
         self.install(copy)?;
         let to_bytes = self.file.pages.committed().file_bytes;
+        Mark::StateCompacted.note();
         tracing::info!(from_bytes, to_bytes, "compacted the state file");
         // Freeing a large file and its cache takes long, and any thread may have the last view.
         let _ = thread::Builder::new().name("close-state".into()).spawn(move || {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{Outcome, Reply};
+use balsa_engine::marks::Mark;
 use balsa_engine::state_machine::{EffectEvent, Fate, effect_problem};
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::command::{self as pb, EffectState};
@@ -104,7 +105,10 @@ impl Entries {
     fn report(&self, EffectEvent { effect, fate, detail, .. }: EffectEvent) {
         let pb::Effect { target: to, module, key, .. } = &effect;
         let what = match fate {
-            Fate::Held => "an answer is held",
+            Fate::Held => {
+                Mark::AnswerHeld.note();
+                "an answer is held"
+            }
             Fate::Failed => "an effect has failed",
             _ => return,
         };

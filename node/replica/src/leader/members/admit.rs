@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use balsa_consensus::cluster::MemberChange;
 use balsa_consensus::raft::bootstrap::identify_at;
 use balsa_consensus::raft::types::{Member, StoredMembership};
+use balsa_engine::marks::Mark;
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer as pb;
 
@@ -81,6 +82,7 @@ impl Members {
             pinned,
         };
         cluster.change_members(MemberChange::Admit(id, member, stale), &membership).await?;
+        Mark::LearnerAdmitted.note();
         tracing::info!(name, %id, addr, "admitted as a learner");
         self.candidates.lock().remove(&id);
         // From now on it is known to be live.

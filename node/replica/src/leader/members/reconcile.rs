@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::MemberChange;
 use balsa_consensus::raft::types::{Member, StoredMembership};
+use balsa_engine::marks::Mark;
 use balsa_protocol::ids::NodeId;
 
 use super::decide::{ClusterView, MemberView, Step};
@@ -50,6 +51,7 @@ impl Members {
         }
         if membership.membership().get_joint_config().len() > 1 {
             // A leader failed between the two halves of a change.
+            Mark::JointCompleted.note();
             tracing::info!(%membership, "completing an interrupted membership change");
             let finished = self.cluster.change_members(MemberChange::Finish, &membership).await;
             return finished.err().map(reason).into_iter().collect();
@@ -153,11 +155,13 @@ impl Members {
                 let voters = MemberChange::SetVoters(voters.chain([id]).collect());
                 tracing::info!(name = name(&id), %id, "promoting to voter");
                 self.cluster.change_members(voters, membership).await?;
+                Mark::LearnerPromoted.note();
                 tracing::info!(name = name(&id), %id, ?instead_of, "promoted to voter");
             }
             Step::RemoveVoter(id) => {
                 let remove = MemberChange::RemoveVoter(id);
                 self.cluster.change_members(remove, membership).await?;
+                Mark::VoterRemoved.note();
                 tracing::info!(name = name(&id), %id, "removed; it was a voter");
             }
             Step::RemoveLearner(id) => {

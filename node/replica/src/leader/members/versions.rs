@@ -17,6 +17,7 @@ mod tests;
 use std::time::Instant;
 
 use balsa_engine::command::{APPLY_VERSION, BASE_APPLY_VERSION};
+use balsa_engine::marks::Event;
 use balsa_protocol::admin::NodeStatus;
 use balsa_protocol::command::UseVersion;
 use balsa_protocol::command::command::Kind;
@@ -67,7 +68,10 @@ impl Members {
             self.applied.wait_published(index, deadline).await.map(|()| index)
         };
         match logged.await {
-            Ok(index) => tracing::info!(index, apply_version, "all members know a new version"),
+            Ok(index) => {
+                Event::UsesVersion(apply_version).note();
+                tracing::info!(index, apply_version, "all members know a new version");
+            }
             Err(error) => tracing::debug!(%error, "the new apply version was not logged"),
         }
     }

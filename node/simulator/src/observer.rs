@@ -1,0 +1,153 @@
+//! Follows the [marks](balsa_engine::marks) of all nodes, and checks what only a node can tell.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use balsa_engine::marks::{Event, Mark, Stored};
+use balsa_protocol::ids::NodeId;
+use parking_lot::Mutex;
+
+use crate::history::{Checked, ensure};
+use crate::kernel::{self, NODES_MAX, Trap, WORLD};
+use crate::promises::Promises;
+use crate::report::{count, fail};
+
+/// Paths that a cluster without faults takes all the time.
+const COMMON: [Mark; 2] = [Mark::LogTrimmed, Mark::KeysEvicted];
+
+#[derive(Default)]
+struct Known {
+    /// The newest term that was won, and by which node.
+    leader: (u64, usize),
+    apply_version: u32,
+    promises: Promises,
+    nodes: [Node; NODES_MAX],
+    /// For the next node that takes a rare path.
+    ambush: Option<Trap>,
+}
+
+#[derive(Default)]
+struct Node {
+    /// Its id at its last start, and the time of that.
+    opened: Option<(NodeId, Duration)>,
+    /// When it last took each path.
+    reached: BTreeMap<Mark, Duration>,
+    /// It may have installed a snapshot since it last started with a complete log.
+    may_be_ahead: bool,
+    was_damaged: bool,
+    lacks_entries: bool,
+    is_ambushed: bool,
+}
+
+static KNOWN: Mutex<Option<Known>> = Mutex::new(None);
+
+fn with<T>(work: impl FnOnce(&mut Known) -> T) -> T {
+    kernel::unsimulated(|| work(KNOWN.lock().get_or_insert_default()))
+}
+
+/// Takes an event of the node whose thread runs.
+pub(crate) fn observe(event: Event<'_>) {
+    let (_, host, _) = kernel::position();
+    if host != WORLD {
+        with(|known| known.take(host, event)).unwrap_or_else(|why| fail(why));
+    }
+}
+
+/// The node that has won the newest term.
+pub(crate) fn leader() -> usize {
+    with(|known| known.leader.1)
+}
+
+/// The newest term that a node has won.
+pub(crate) fn term() -> u64 {
+    with(|known| known.leader.0)
+}
+
+/// The newest apply version that a leader is known to have logged; 0: none.
+pub(crate) fn apply_version() -> u32 {
+    with(|known| known.apply_version)
+}
+
+/// Whether a node waits for entries that its disk has lost.
+pub(crate) fn lacks_entries(node: usize) -> bool {
+    with(|known| known.nodes[node].lacks_entries)
+}
+
+/// A node's id when it last opened its data directory, and the time of that.
+pub(crate) fn opened(node: usize) -> Option<(NodeId, Duration)> {
+    with(|known| known.nodes[node].opened)
+}
+
+/// When a node last took a path.
+pub(crate) fn reached(node: usize, mark: Mark) -> Option<Duration> {
+    with(|known| known.nodes[node].reached.get(&mark).copied())
+}
+
+/// From now on, the state of a node may be ahead of its log.
+pub(crate) fn expect_damage(node: usize) {
+    with(|known| known.nodes[node].was_damaged = true);
+}
+
+/// Sets a trap for the next node that takes a rare path; `None`: for none.
+pub(crate) fn set_ambush(trap: Option<Trap>) {
+    with(|known| known.ambush = trap);
+}
+
+/// Whether that trap was set for this node since the last call.
+pub(crate) fn take_ambushed(node: usize) -> bool {
+    with(|known| std::mem::take(&mut known.nodes[node].is_ambushed))
+}
+
+impl Known {
+    fn take(&mut self, host: usize, event: Event<'_>) -> Checked {
+        let node = &mut self.nodes[host];
+        let id = || node.opened.expect("it runs Raft").0;
+        match event {
+            Event::Reached(mark) => {
+                count("paths", mark.name());
+                node.reached.insert(mark, kernel::now());
+                node.may_be_ahead |= mark == Mark::SnapshotReceived;
+                node.lacks_entries &= mark != Mark::LogRegained;
+                if let Some(trap) = self.ambush.take_if(|_| !COMMON.contains(&mark)) {
+                    node.is_ambushed = true;
+                    kernel::set_trap(host, Some(trap));
+                }
+            }
+            Event::Opened(stored) => {
+                node.open(stored)?;
+                self.promises.open(stored)?;
+                count("checks", "start with all that was acknowledged");
+            }
+            Event::Voted(ballot) => {
+                self.promises.vote(id(), ballot)?;
+                count("checks", "one vote in a term");
+            }
+            Event::Leads(term) => {
+                self.promises.lead(id(), term)?;
+                self.leader = self.leader.max((term, host));
+                count("checks", "one leader in a term");
+            }
+            Event::Acknowledged(last) => self.promises.acknowledge(id(), last),
+            Event::Applies(entry) => self.promises.apply(entry)?,
+            Event::UsesVersion(version) => self.apply_version = self.apply_version.max(version),
+            Event::Diverged => return Err("the states of nodes differ".into()),
+        }
+        Ok(())
+    }
+}
+
+impl Node {
+    fn open(&mut self, Stored { node, applied, last, lost, .. }: Stored) -> Checked {
+        let order = |id: balsa_protocol::raft::LogId| (id.term, id.index);
+        self.lacks_entries = lost.map(order) > applied.map(order);
+        ensure!(lost.is_none() || self.was_damaged, "an undamaged log has lost {lost:?}");
+        let [applied, last] = [applied, last].map(|id| id.map_or(0, |id| id.index));
+        ensure!(
+            applied <= last || self.may_be_ahead || self.was_damaged,
+            "the state has entry {applied}, but the log was synced up to {last}"
+        );
+        self.may_be_ahead = applied > last;
+        self.opened = Some((node, kernel::now()));
+        Ok(())
+    }
+}

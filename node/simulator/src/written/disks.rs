@@ -1,0 +1,3 @@
+//! Disks hang or are slow.
+
+super::scenarios! {}

@@ -1,0 +1,3 @@
+//! Idempotency keys expire while a call is under way.
+
+super::scenarios! {}

@@ -1,0 +1,3 @@
+//! Links are slow, or some are missing.
+
+super::scenarios! {}

@@ -1,0 +1,3 @@
+//! Members join, move and are upgraded.
+
+super::scenarios! {}

@@ -1,0 +1,3 @@
+//! A disk fills up.
+
+super::scenarios! {}

@@ -1,0 +1,3 @@
+//! Nodes start, after a power cut or an error.
+
+super::scenarios! {}

@@ -1,0 +1,3 @@
+//! Log time is right after outages, and with a wrong clock.
+
+super::scenarios! {}

@@ -1,0 +1,93 @@
+//! What a written scenario can do. Faults last until [`World::heal`].
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use balsa_client::Read;
+use balsa_engine::marks::Mark;
+use futures::future::join_all;
+
+use crate::cluster::CLIENT_PORT;
+use crate::faults::{Fault, OnLink, OnNode, between};
+use crate::module::SINGLE;
+use crate::report::fail;
+use crate::scenario::Scenario;
+use crate::world::{RECOVERY, World};
+use crate::{clients, observer};
+
+impl World {
+    /// A cluster whose nodes all serve.
+    pub(super) async fn serving(scenario: Scenario) -> Rc<Self> {
+        let world = Self::new(scenario);
+        world.within(RECOVERY, "a version is in use", async || observer::apply_version() > 0).await;
+        join_all((0..world.replicas()).map(|node| world.serves(node))).await;
+        world
+    }
+
+    /// The leader, and then the followers.
+    pub(super) fn roles<const NODES: usize>(&self) -> [usize; NODES] {
+        assert_eq!(NODES, self.replicas());
+        std::array::from_fn(|at| (observer::leader() + at) % NODES)
+    }
+
+    pub(super) fn suffer(&self, faults: &[Fault]) {
+        self.faults.borrow_mut().add(faults, Duration::MAX);
+    }
+
+    /// Pauses a node, or changes its disk or its clock.
+    pub(super) fn trouble(&self, node: usize, fault: OnNode) {
+        self.suffer(&[Fault::Node(node, fault)]);
+    }
+
+    /// Cuts the links between two groups of nodes, in both directions.
+    pub(super) fn cut(&self, ones: &[usize], others: &[usize]) {
+        self.suffer(&between(ones, others, OnLink::Cut));
+    }
+
+    /// Kills a node, and keeps it down.
+    pub(super) fn crash(&self, node: usize) {
+        self.cluster.borrow_mut().kill(node);
+        self.trouble(node, OnNode::Down);
+    }
+
+    /// The same, with the loss of what was not synced.
+    pub(super) fn cut_power(&self, node: usize) {
+        self.cluster.borrow_mut().cut_power(node);
+        self.trouble(node, OnNode::Down);
+    }
+
+    /// Ends the faults of these nodes and of the links among them. Those that are down start.
+    pub(super) fn revive(&self, nodes: &[usize]) {
+        self.faults.borrow_mut().heal(nodes);
+    }
+
+    /// Whether a node answers a command in time.
+    pub(super) async fn put(&self, node: usize, limit: Duration) -> bool {
+        clients::append(self, &Self::client_of([node], CLIENT_PORT, limit), SINGLE[1]).await
+    }
+
+    /// Whether a node answers a linearizable query in time.
+    pub(super) async fn get(&self, node: usize, limit: Duration) -> bool {
+        let client = Self::client_of([node], CLIENT_PORT, limit);
+        clients::last(self, &client, SINGLE[1], Read::Linearizable).await.is_some()
+    }
+
+    /// Demands that a node answers both within the promised time.
+    pub(super) async fn serves(&self, node: usize) {
+        let serves = async || self.put(node, RECOVERY).await && self.get(node, RECOVERY).await;
+        self.within(RECOVERY, &format!("node {node} serves"), serves).await;
+    }
+
+    /// Runs until something holds, and fails after `limit`.
+    pub(super) async fn within(&self, limit: Duration, what: &str, holds: impl AsyncFn() -> bool) {
+        if !self.waits_for(limit, holds).await {
+            fail(format!("after {limit:?}, still waiting until {what}"));
+        }
+    }
+
+    /// Demands that a node has taken a path, or does so soon.
+    pub(super) async fn reaches(&self, node: usize, mark: Mark) {
+        let what = format!("node {node} takes the path {:?}", mark.name());
+        self.within(3 * RECOVERY, &what, async || observer::reached(node, mark).is_some()).await;
+    }
+}
