@@ -36,6 +36,11 @@ marks! {
 
     // Time
     ClockWrong "clock found wrong",
+    TimeAwaited "new leader waits for the time",
+
+    // Starts
+    CatchUpRestarted "start catches up with another leader",
+    JoinedAgain "forgotten learner joins again",
 
     // The log
     LogTrimmed "log trimmed",

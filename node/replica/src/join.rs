@@ -11,6 +11,7 @@ use balsa_consensus::cluster::{Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::meta::MemberState;
 use balsa_consensus::raft::bootstrap::{Found, NotYet, meet};
+use balsa_engine::marks::Mark;
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
 
@@ -156,9 +157,11 @@ impl Join {
         if cluster.membership().get_node(&cluster.own_id()).is_some()
             && let Ok(found) = cluster.identity().find_cluster(peers).await
             && Some(found.cluster) == peers.cluster()
-            && let Err(why) = self.ask_to_join(found).await
         {
-            tracing::debug!("not admitted again: {why}");
+            match self.ask_to_join(found).await {
+                Ok(()) => Mark::JoinedAgain.note(),
+                Err(why) => tracing::debug!("not admitted again: {why}"),
+            }
         }
     }
 

@@ -187,6 +187,10 @@ reserve_bytes = {RESERVE_BYTES}
         self.nodes[node].process.as_ref().is_some_and(|it| it.is_stopped)
     }
 
+    pub(crate) fn has_met_a_disk_error(&self, node: usize) -> bool {
+        self.nodes[node].process.as_ref().is_some_and(|it| !kernel::disk_errors(it.pid).is_empty())
+    }
+
     /// Sends SIGTERM.
     pub(crate) fn stop(&mut self, node: usize) {
         if let Some(process) = &mut self.nodes[node].process {
@@ -211,6 +215,7 @@ reserve_bytes = {RESERVE_BYTES}
     pub(crate) fn lose_volume(&mut self, node: usize) {
         self.kill(node);
         kernel::replace_volume(node);
+        observer::forget(node);
         self.nodes[node] = Node { since: kernel::now(), ..Node::default() };
     }
 

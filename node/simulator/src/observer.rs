@@ -88,6 +88,11 @@ pub(crate) fn expect_damage(node: usize) {
     with(|known| known.nodes[node].was_damaged = true);
 }
 
+/// A node has a new volume.
+pub(crate) fn forget(node: usize) {
+    with(|known| known.nodes[node] = Node::default());
+}
+
 /// Sets a trap for the next node that takes a rare path; `None`: for none.
 pub(crate) fn set_ambush(trap: Option<Trap>) {
     with(|known| known.ambush = trap);
@@ -138,6 +143,7 @@ impl Known {
 
 impl Node {
     fn open(&mut self, Stored { node, applied, last, lost, .. }: Stored) -> Checked {
+        ensure!(self.opened.is_none_or(|(id, _)| id == node), "it starts with a new id");
         let order = |id: balsa_protocol::raft::LogId| (id.term, id.index);
         self.lacks_entries = lost.map(order) > applied.map(order);
         ensure!(lost.is_none() || self.was_damaged, "an undamaged log has lost {lost:?}");

@@ -7,6 +7,7 @@ use balsa_consensus::cluster::{CONFIRM_TIMEOUT, Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::peers::Purpose;
 use balsa_consensus::raft::read_index::ReadIndexBatcher;
+use balsa_engine::marks::Mark;
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer::ReadIndexRequest;
 use balsa_protocol::peer::peer_client::PeerClient;
@@ -155,10 +156,12 @@ impl Quorum {
             let leader = self.cluster.leader();
             // The index can be a leader's first entry, which its successor lacks. If that is this
             // node, the log would never get there, since it logs nothing until it has recovered.
-            match self.cluster.unless_replaced(catch_up()).await.flatten() {
-                Some(()) => break,
-                None => self.cluster.leader_change(&leader, RECOVER_INTERVAL).await,
+            match self.cluster.unless_replaced(catch_up()).await {
+                Some(Some(())) => break,
+                Some(None) => {}
+                None => Mark::CatchUpRestarted.note(),
             }
+            self.cluster.leader_change(&leader, RECOVER_INTERVAL).await;
         }
         self.lifecycle.set_recovered();
         tracing::info!(index = self.applied.published(), "caught up with the log; serving");

@@ -19,6 +19,7 @@ use balsa_engine::command::{
     BASE_APPLY_VERSION, CLAIMS_APPLY_VERSION, Executed, METADATA_APPLY_VERSION, Outcome, Refusal,
     Reply, apply_version,
 };
+use balsa_engine::marks::Mark;
 use balsa_engine::measure::Stopwatch;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::NodeId;
@@ -325,6 +326,7 @@ impl Writes {
             learning.get_or_insert((term, Instant::now())).1.elapsed() < LEARN_TIME_MAX
         };
         while !self.knows_the_time() && self.cluster.is_leader() && is_patient() {
+            Mark::TimeAwaited.note();
             if Instant::now() >= deadline {
                 return Err(ServiceError::NoLeader);
             }

@@ -1,3 +1,94 @@
-//! Log time is right after outages, and with a wrong clock.
+//! Log time is right after outages, and with a wrong clock. The history checks each line's time.
 
-super::scenarios! {}
+use std::rc::Rc;
+use std::time::Duration;
+
+use balsa_engine::marks::Mark;
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use crate::faults::OnNode;
+use crate::scenario::Scenario;
+use crate::world::World;
+use crate::{kernel, observer};
+
+super::scenarios! {
+    a_new_leader_learns_the_time_after_an_outage,
+    a_leader_that_is_cut_off_goes_on_waiting_for_the_time,
+    a_sole_node_knows_the_time_after_an_outage,
+    a_clock_that_is_behind_does_not_count_while_another_node_is_cut_off,
+}
+
+/// Far more than log time may be wrong.
+const OUTAGE: Duration = Duration::from_secs(20);
+const MOMENT: Duration = Duration::from_millis(5);
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Cuts the power of three nodes, and starts two, until one of them leads before it knows the
+/// time. Returns it, while a command waits there.
+async fn leader_without_the_time(world: &Rc<World>) -> usize {
+    for _ in 0..10 {
+        let ([old, one, other], term) = (world.roles(), observer::term());
+        [old, one, other].into_iter().for_each(|node| world.cut_power(node));
+        sleep(OUTAGE).await;
+        let begun = kernel::now();
+        world.revive(&[one, other]);
+        while observer::term() == term {
+            assert!(kernel::now() < begun + PATIENCE, "no leader is elected");
+            sleep(MOMENT).await;
+        }
+        let leader = observer::leader();
+        for _ in 0..10 {
+            let world = world.clone();
+            tokio::task::spawn_local(async move { world.put(leader, PATIENCE).await });
+            sleep(MOMENT).await;
+            if observer::reached(leader, Mark::TimeAwaited) > Some(begun) {
+                return leader;
+            }
+        }
+    }
+    panic!("no new leader has waited for the time");
+}
+
+async fn a_new_leader_learns_the_time_after_an_outage() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    world.serves(leader_without_the_time(&world).await).await;
+    world
+}
+
+async fn a_leader_that_is_cut_off_goes_on_waiting_for_the_time() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let leader = leader_without_the_time(&world).await;
+    world.cut(&[leader], &[0, 1, 2]);
+    assert!(!world.put(leader, Duration::from_secs(6)).await);
+    world.heal();
+    join_all([0, 1, 2].map(|node| world.serves(node))).await;
+    world
+}
+
+async fn a_sole_node_knows_the_time_after_an_outage() -> Rc<World> {
+    let world = World::serving(Scenario::plain(1)).await;
+    world.crash(0);
+    sleep(OUTAGE).await;
+    world.heal();
+    let begun = kernel::now();
+    while !world.put(0, 4 * MOMENT).await {
+        // From then on, its periodic comparison of clocks would tell it the time.
+        assert!(kernel::now() < begun + Duration::from_secs(1), "it does not serve at once");
+        sleep(MOMENT).await;
+    }
+    world
+}
+
+async fn a_clock_that_is_behind_does_not_count_while_another_node_is_cut_off() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let ([leader, behind, away], term) = (world.roles(), observer::term());
+    world.trouble(behind, OnNode::Clock(-3_600_000));
+    world.reaches(behind, Mark::ClockWrong).await;
+    world.cut(&[away], &[leader, behind]);
+    // If that clock counted, log time would run at half speed.
+    sleep(Duration::from_secs(16)).await;
+    world.serves(leader).await;
+    assert_eq!(observer::term(), term);
+    world
+}
