@@ -275,10 +275,10 @@ reserve_bytes = {RESERVE_BYTES}
                 "removed"
             }
             _ if kernel::disk_errors(pid).iter().any(is_named) => "disk error",
+            // `balsa serve` starts over by itself.
+            run::Error::Node(Damaged(_)) if self.nodes[node].is_damaged() => "damage found",
             // A node that was told to stop leaves the healing to its next start.
-            run::Error::Node(Fault(_) | Damaged(_))
-                if self.nodes[node].is_damaged() && is_stopped =>
-            {
+            run::Error::Node(Fault(_)) if self.nodes[node].is_damaged() && is_stopped => {
                 "stopped with damage"
             }
             run::Error::Node(Unhealed(_))

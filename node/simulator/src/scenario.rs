@@ -63,6 +63,12 @@ impl Scenario {
         let share = pick(dice, &[0.2, 0.4, 0.8]);
         let possible = Kind::ALL.iter().copied().filter(|kind| nodes > 1 || kind.suits_one_node());
         let mut faults: Vec<_> = possible.filter(|_| dice.random_bool(share)).collect();
+        // Damage has many forms, so some runs have little else.
+        if nodes > 1 && dice.random_bool(0.15) {
+            faults.retain(|kind| !kind.changes_members());
+            let damage = [Kind::DamagedLog, Kind::DamagedLog, Kind::DamagedState];
+            faults.extend(damage.repeat(faults.len() / 3 + 1));
+        }
         if faults.is_empty() {
             faults.push(Kind::PowerCut);
         }
