@@ -170,6 +170,7 @@ pub(crate) fn entry_at(index: u64, time_ms: u64, kind: Kind) -> Entry {
         random: vec![0; 32].into(),
         kind: Some(kind),
         clock_ms: 0,
+        budget_bytes: 0,
     };
     Entry { term: 1, index, payload: Some(Payload::Command(command.encode_to_vec().into())) }
 }

@@ -12,6 +12,7 @@
 //! - **Damage is an error** that names the file. Acknowledged data is never truncated silently.
 //! - **A node's identity is its random id**, not its name. It lives exactly as long as its log.
 
+pub mod ballast;
 pub mod cluster;
 pub mod config;
 pub mod deliver;

@@ -15,7 +15,7 @@ use crate::state_machine::EffectEvent;
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Raised with any
 /// change of that meaning. A cluster uses it once all of its members know it.
-pub const APPLY_VERSION: u32 = 6;
+pub const APPLY_VERSION: u32 = 7;
 
 /// The version that every member knows without saying so, and that needs no agreement.
 pub const BASE_APPLY_VERSION: u32 = 3;
@@ -50,11 +50,20 @@ pub const CONFIG_APPLY_VERSION: u32 = 5;
 /// The version from which modules can call each other, and ask for effects.
 pub const EFFECTS_APPLY_VERSION: u32 = 6;
 
+/// The version from which entries have a budget while a disk is full.
+pub const BUDGET_APPLY_VERSION: u32 = 7;
+
+/// The version from which a call with an opaque key can be [overdue](Refusal::Overdue).
+pub const OVERDUE_APPLY_VERSION: u32 = 7;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
 pub fn apply_version(kind: &Kind) -> u32 {
     match kind {
+        Kind::Call(call) | Kind::BoundedCall(call) if call.received_ms != 0 => {
+            OVERDUE_APPLY_VERSION
+        }
         Kind::Answers(_) | Kind::ChangeEffects(_) | Kind::PauseEffects(_) => EFFECTS_APPLY_VERSION,
         Kind::SetPolicy(pb::SetPolicy { policy: Some(policy) }) if !policy.targets.is_empty() => {
             EFFECTS_APPLY_VERSION
@@ -272,6 +281,12 @@ pub enum Refusal {
     /// Too many effects wait for a target.
     #[error("too many effects wait for their target; retry later")]
     OutboxFull = 26,
+    /// A node received the call before the window, so another attempt of it may be forgotten.
+    #[error(
+        "the call was under way for longer than its idempotency key is kept, and may have been \
+         applied; read the state, since a retry would run again"
+    )]
+    Overdue = 27,
 }
 
 impl Refusal {
@@ -443,7 +458,7 @@ mod tests {
 
     #[test]
     fn trap_classes_and_refusals_are_read_back_from_their_numbers() {
-        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 26));
+        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 27));
         assert!(TrapClass::all().all(|class| TrapClass::from_number(class as u32) == Some(class)));
         assert_eq!((TrapClass::from_number(0), Refusal::from_number(0)), (None, None));
     }
@@ -469,6 +484,7 @@ mod tests {
             (Kind::Call(pb::Call { canonical_hash: "a".into(), ..pb::Call::default() }), 4),
             (Kind::SetPolicy(pb::SetPolicy { policy }), 4),
             (Kind::Call(pb::Call { traceparent: "a".into(), ..pb::Call::default() }), 6),
+            (Kind::Call(pb::Call { received_ms: 1, ..pb::Call::default() }), 7),
             (skip(Kind::Answers(pb::Answers::default())), 6),
             (Kind::Tick(pb::Tick {}), 1),
             (activate(0), 1),

@@ -56,9 +56,12 @@ marks! {
     NoSnapshotSource "no member gives a snapshot",
     StateHealed "state healed",
     StateCompacted "state compacted",
+    BallastFreed "ballast freed",
 
     // Commands
     GrowthRefused "growth refused",
+    BudgetSpent "budget of a full disk spent",
+    CallOverdue "overdue call refused",
     KeysEvicted "expired keys deleted",
     AnswerHeld "answer of an effect held",
 

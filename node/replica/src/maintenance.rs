@@ -1,9 +1,11 @@
-//! Checkpoints by time, compaction, the length of the log, and the file with the members' addresses.
+//! Checkpoints by time, compaction, the length of the log, the ballast, and the file with the
+//! members' addresses.
 
 use std::mem::replace;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use balsa_consensus::ballast;
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::heal;
@@ -33,6 +35,7 @@ impl Maintenance {
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
         start!(fatal, keep, self => maintain_storage, note_members);
+        start!(fatal, spawn, self => create_ballast);
     }
 
     /// Makes checkpoints by time, compacts the state file, and trims the log. Runs until the node
@@ -98,6 +101,18 @@ impl Maintenance {
         let members = self.cluster.matched().into_iter();
         let members = members.filter_map(|(id, end)| Some((end?.index(), *ages.get(&id)?)));
         needed_from(log.range().start, log.pinned(), members)
+    }
+
+    /// Creates the ballast as soon as there is room for it.
+    async fn create_ballast(&self) {
+        let mut seconds = every(Duration::from_secs(1));
+        while !self.volume.space().has_reserve() {
+            seconds.tick().await;
+        }
+        let volume = self.volume.clone();
+        if let Err(error) = blocking(move || ballast::create(volume.config())).await {
+            tracing::warn!(%error, "no space is set aside for a start on a full disk");
+        }
     }
 
     /// Keeps the file with the other members' addresses current.

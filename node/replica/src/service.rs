@@ -38,6 +38,8 @@ pub struct Execute {
     pub metadata: String,
     /// As in a [`Call`](balsa_protocol::command::Call); empty: none.
     pub canonical_hash: Bytes,
+    /// As in a `Call` too. The replica sets it.
+    pub received_ms: u64,
     /// When the client stops waiting. A command that was proposed is not cancelled by it.
     pub deadline: Option<Instant>,
     /// The parent span, if the call is traced.

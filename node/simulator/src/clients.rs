@@ -54,7 +54,7 @@ pub(crate) async fn pause(usual: Duration) {
 /// Whether an error of a command promises that it was not applied.
 pub(crate) fn was_not_applied(world: &World, error: &Error) -> bool {
     let is_explained = |reason: Option<&str>| match reason {
-        Some("DISK_FULL") => world.scenario.has(faults::Kind::FullDisk),
+        Some("DISK_FULL" | "REPLY_TOO_LARGE") => world.scenario.has(faults::Kind::FullDisk),
         Some("KEY_INVALID") => world.history.borrow().may_lag,
         _ => reason == Some("NO_MODULE"),
     };

@@ -23,6 +23,7 @@ mod report;
 mod scenario;
 mod scraps;
 mod seeds;
+mod squeeze;
 mod world;
 mod written;
 

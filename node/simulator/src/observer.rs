@@ -133,7 +133,10 @@ impl Known {
                 count("checks", "one leader in a term");
             }
             Event::Acknowledged(last) => self.promises.acknowledge(id(), last),
-            Event::Applies(entry) => self.promises.apply(entry)?,
+            Event::Applies(entry) => {
+                crate::squeeze::note(entry);
+                self.promises.apply(entry)?;
+            }
             Event::UsesVersion(version) => self.apply_version = self.apply_version.max(version),
             Event::Diverged => return Err("the states of nodes differ".into()),
         }

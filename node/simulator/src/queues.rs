@@ -61,6 +61,11 @@ impl Gauges {
         count("checks", "queues bounded");
     }
 
+    /// The size of the stored keys and replies.
+    pub(crate) fn session_bytes(&self) -> u64 {
+        self.0["balsa_sessions_size_bytes"] as u64
+    }
+
     pub(crate) fn is_ready(&self) -> bool {
         self.0["balsa_ready"] > 0.0
     }

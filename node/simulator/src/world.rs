@@ -72,6 +72,10 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     if let Some(effects) = effects {
         effects.check().await;
     }
+    if world.scenario.has(Kind::FullDisk) {
+        world.squeeze(world.any_node()).await;
+        world.settle().await;
+    }
     world.check_end().await;
     if world.replicas() > 1 && seed.is_multiple_of(4) {
         world.check_leader_stays().await;

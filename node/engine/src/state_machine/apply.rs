@@ -18,6 +18,7 @@
 use std::sync::Arc;
 
 use balsa_protocol::command as pb;
+use balsa_protocol::limits::SMALL_REPLY_BYTES;
 use balsa_protocol::raft::{Entry, entry::Payload};
 use bytes::Bytes;
 use prost::Message;
@@ -27,7 +28,9 @@ use super::execute::Job;
 use super::sessions::{self, Attempt, Slot, Verdict};
 use super::{StateMachine, View, alarms, effects, settings};
 use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, TASKS_APPLY_VERSION, TrapClass};
+use crate::fail_point::FailPoint;
 use crate::guest_log;
+use crate::marks::Mark;
 use crate::policy::Caller;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, CallResult, Context, HostFault, MethodKind, Module};
@@ -81,6 +84,7 @@ impl StateMachine {
         }
         let mut fold = Fold::begin(self.view.progress.digest(), entry);
         let time_ms = self.view.progress.time_ms;
+        self.budget = None;
         let mut reply = match &entry.payload {
             None => Reply::default(),
             Some(Payload::Membership(membership)) => {
@@ -95,7 +99,7 @@ impl StateMachine {
         if reply.index == 0 {
             reply.index = entry.index;
         }
-        self.merge(&mut fold);
+        self.merge(&mut fold)?;
         reply.effects = std::mem::take(&mut self.effects);
         let progress = &mut self.view.progress;
         assert!(reply.index <= entry.index, "entry {got} has the outcome of a later one");
@@ -131,6 +135,7 @@ impl StateMachine {
             ))
         })?;
         self.view.progress.use_version(command.apply_version);
+        self.begin_budget(command.budget_bytes);
         self.advance_time(command.time_ms, command.clock_ms, &kind, fold)?;
         let context = <[u8; 32]>::try_from(&command.random[..])
             .map(|random| self.view.context(index, random))
@@ -190,8 +195,7 @@ impl StateMachine {
         };
         self.sessions.evict(&mut self.txn, progress, limits, rows_max)?;
         self.expire_uploads();
-        self.merge(fold);
-        Ok(())
+        self.merge(fold)
     }
 
     /// Without `context` the call is skipped: it is remembered as trapped, and the module does not
@@ -217,13 +221,19 @@ impl StateMachine {
         }
         let (slot, ran_at) = match self.check_key(name, call)? {
             None => (None, None),
-            Some(Verdict::New(slot)) => (Some(slot), None),
+            Some(Verdict::New(_))
+                if (1..self.view.progress.forgotten_before_ms).contains(&call.received_ms) =>
+            {
+                Mark::CallOverdue.note();
+                return Ok(Reply::refused(Refusal::Overdue, None));
+            }
+            Some(Verdict::New(slot)) => (Some(slot.received_at(call.received_ms)), None),
             Some(Verdict::Again(first)) => (None, Some(first)),
             Some(Verdict::Replay(row)) => return Ok(replay(row)),
             Some(Verdict::Refused(refusal)) => return Ok(Reply::refused(refusal, None)),
         };
         // An expired session that is replaced was deleted. That stays, also if the call fails.
-        self.merge(fold);
+        self.merge(fold)?;
         let Some(context) = context else {
             let skipped = &Outcome::Trap(TrapClass::Skipped);
             return self.remember(slot, index, skipped.into(), None);
@@ -314,13 +324,17 @@ impl StateMachine {
         let reply =
             Reply { outcome: outcome.encode_to_vec().into(), trap_detail, ..Reply::default() };
         let Some(slot) = slot else { return Ok(reply) };
+        let slot =
+            if FailPoint::UncountedReplies.is_on() { slot } else { slot.within(self.room()?) };
         let View { progress, limits, .. } = &mut self.view;
         let (sessions, txn) = (&mut self.sessions, &mut self.txn);
         if sessions.remember(txn, progress, limits, slot, index, outcome)? {
             return Ok(reply);
         }
         txn.roll_back();
-        Ok(Reply::refused(Refusal::ReplyTooLarge, None))
+        let is_small = reply.outcome.len() <= SMALL_REPLY_BYTES;
+        let refusal = if is_small { Refusal::KeysFull } else { Refusal::ReplyTooLarge };
+        Ok(Reply::refused(refusal, self.budget.map(|_| "a member's disk is full".into())))
     }
 
     fn apply_limits(&mut self, set: pb::SetLimits) -> Reply {
@@ -338,7 +352,8 @@ impl StateMachine {
     }
 
     /// Merges the command's writes into the state and the digest.
-    pub(super) fn merge(&mut self, fold: &mut Fold) {
+    pub(super) fn merge(&mut self, fold: &mut Fold) -> Result<(), HostFault> {
+        self.spend()?;
         let (alarms, feed) = (&mut self.view.alarms, &mut self.feed);
         self.txn.merge(|key, value| {
             fold.write(key, value);
@@ -349,6 +364,7 @@ impl StateMachine {
             alarms::note(alarms, key, value);
             effects::note(&mut self.view.outboxes, &mut self.effects, key, value);
         });
+        Ok(())
     }
 
     /// Adds the progress of the batch to the state, and publishes it.

@@ -17,6 +17,7 @@ use balsa_protocol::raft::{LogId, Membership, StoredMembership};
 use parking_lot::Mutex;
 use prost::Message;
 
+use super::budget::Budget;
 use super::changes::{ChangeFeed, Changes};
 use super::checkpoint::Checkpoints;
 use super::digest::Recent;
@@ -69,6 +70,8 @@ pub struct StateMachine {
     pub(super) txn: Txn,
     pub(super) sessions: Sessions,
     pub(super) uploads: Uploads,
+    /// That of the entry that is being applied.
+    pub(super) budget: Option<Budget>,
     /// Digests of the batch that is being applied.
     pub(super) digests: Vec<(u64, Digest)>,
     /// What the entry that is being applied has done with effects.
@@ -124,6 +127,7 @@ impl StateMachine {
             txn,
             sessions: Sessions::default(),
             uploads,
+            budget: None,
             digests: Vec::new(),
             effects: Vec::new(),
             shared: Arc::new(shared),

@@ -50,6 +50,7 @@
 
 mod alarms;
 mod apply;
+mod budget;
 mod calls;
 mod changes;
 mod checkpoint;

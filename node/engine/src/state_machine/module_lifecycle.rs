@@ -117,6 +117,11 @@ impl StateMachine {
         if let Some(previous) = &mut previous {
             previous.converted |= configured.is_some_and(|it| it.writes > 0);
         }
+        if !self.room()?.fits(0) {
+            // It is not recorded, so the leader tries again.
+            self.txn.roll_back();
+            return Ok(Reply::refused(Refusal::DiskFull, None));
+        }
         let limits = change.activate.limits.unwrap_or_default();
         if limits.max_bytes.is_none() {
             self.forget_usage(name)?;

@@ -58,6 +58,9 @@ pub struct Progress {
     /// Absent until a module that imports `elected` is activated, like `outages_ms`.
     #[prost(message, optional, tag = "12")]
     pub(super) election: Option<Election>,
+    /// What is used of the [budget](super::budget) of a full disk.
+    #[prost(uint64, tag = "13")]
+    pub(super) spent_bytes: u64,
 }
 
 /// The last leader that has logged an entry with a time.

@@ -24,7 +24,7 @@ impl StateMachine {
         self.begin_change()?;
         let mut fold = Fold::begin(self.view.progress.digest(), &Entry::default());
         let reply = self.apply_command(self.view.index(), command, &mut fold)?;
-        self.merge(&mut fold);
+        self.merge(&mut fold)?;
         self.view.progress.digest = fold.finish(0, false, &reply.outcome).0.to_vec();
         // A checkpoint at this index no longer has everything.
         self.checkpoints.durable = None;

@@ -15,7 +15,9 @@
 //!
 //! **Opaque keys**, any other text, contain no time. Their rows live for the window, counted from
 //! when the command ran; a later retry runs again. Clients that use them must give up within the
-//! window.
+//! window. Nodes retry too, and an attempt can lie in a queue for any time. So all attempts of a
+//! call say when a node received it. None runs once that time is forgotten, and the row is not
+//! forgotten before.
 //!
 //! **Clocks.** `forgotten_before` is log time minus the window. Two rules keep wrong clocks from
 //! refusing new keys:
@@ -34,7 +36,7 @@
 //! inside the window is deleted. Outcomes up to [`SMALL_REPLY_BYTES`] are always kept. Larger ones
 //! share a number of bytes. If that is used up, a command that wrote something is undone and
 //! refused. One that wrote nothing is kept without its outcome: a retry runs again, and is undone
-//! if it writes.
+//! if it writes. While a disk is full, all rows must also fit its [budget](super::budget).
 //!
 //! **Streams.** Each command of a stream has a key of its own. One that was proposed before the
 //! outcome of the one before was known names that one's key, and runs only if that has succeeded.
@@ -57,6 +59,7 @@ use self::packs::{Packs, Place, period_of};
 pub use self::uuid7::key_in_stream;
 use self::uuid7::{minted_ms, uuid_v7};
 use super::Progress;
+use super::budget::Room;
 use super::rows::{corrupt, decode};
 use crate::command::{PACKS_APPLY_VERSION, Refusal};
 use crate::fail_point::FailPoint;
@@ -140,6 +143,9 @@ pub(super) struct Slot {
     earlier_hash: [u8; 32],
     canonical_hash: Option<[u8; 32]>,
     has_turn: bool,
+    /// As in a [`pb::Call`].
+    received_ms: u64,
+    room: Room,
 }
 
 /// When the oldest row in `view` that is not forgotten was made, by its key's time or by log time.
@@ -341,7 +347,8 @@ impl Sessions {
         }
         let is_small = outcome.encoded_len() <= SMALL_REPLY_BYTES;
         let is_ok = matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_)));
-        let time_ms = self.now_ms.max(progress.forgotten_before_ms);
+        let received_ms = slot.received_ms.min(self.now_ms.saturating_add(KEY_AHEAD_MAX_MS));
+        let time_ms = self.now_ms.max(progress.forgotten_before_ms).max(received_ms);
         let request_hash = slot.request_hash.to_vec().into();
         let time_key =
             slot.at.minted_ms.is_none().then(|| Key::OpaqueTime { time_ms, index }.encode());
@@ -352,7 +359,11 @@ impl Sessions {
         let cost =
             |row: &pb::Session| row_bytes(&slot.at.key, row.encoded_len(), time_key.as_deref());
         let large_bytes = progress.session_bytes - progress.small_bytes;
-        if !is_small && large_bytes.saturating_add(cost(&row)) > self.room(txn, limits, &slot) {
+        let fits = |bytes| {
+            large_bytes.saturating_add(bytes) <= self.room(txn, limits, &slot)
+                && slot.room.fits(bytes)
+        };
+        if !is_small && !fits(cost(&row)) {
             if txn.has_written() {
                 return Ok(false);
             }
@@ -363,6 +374,9 @@ impl Sessions {
             row.outcome = None;
         }
         let is_small = is_small || row.outcome.is_none();
+        if is_small && !slot.room.fits(cost(&row)) {
+            return Ok(false);
+        }
         if let Some(place) = slot.at.packed.filter(|_| is_small) {
             // Its key has the time.
             let session = pb::Session { time_ms: 0, ..row }.encode_to_vec();
@@ -417,7 +431,23 @@ impl Slot {
             (!canonical_hash.is_empty()).then(|| of_issuer(of_caller(canonical_hash)));
         let at = Address::of(attempt, key, progress);
         let has_turn = after.is_some();
-        Self { at, request_hash, earlier_hash, canonical_hash, has_turn }
+        Self {
+            at,
+            request_hash,
+            earlier_hash,
+            canonical_hash,
+            has_turn,
+            received_ms: 0,
+            room: Room::UNLIMITED,
+        }
+    }
+
+    pub(super) fn received_at(self, received_ms: u64) -> Self {
+        Self { received_ms, ..self }
+    }
+
+    pub(super) fn within(self, room: Room) -> Self {
+        Self { room, ..self }
     }
 }
 

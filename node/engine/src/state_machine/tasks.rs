@@ -52,7 +52,7 @@ impl StateMachine {
                 fuel += told.fuel_used;
                 is_last |= told.ends_entry;
             }
-            self.merge(fold);
+            self.merge(fold)?;
             let may_go_on = !is_last && fuel < limits.command_fuel / FUEL_DIVISOR;
             match self.due_alarm(&ringing.row.module) {
                 Some(row) if may_go_on => ringing.row = row,

@@ -64,6 +64,9 @@ impl StateMachine {
         if part.offset < known.received {
             return Ok(Reply::ok());
         }
+        if !self.room()?.fits(known.size - known.received) {
+            return Ok(Reply::refused(Refusal::DiskFull, None));
+        }
         let received = known.received + part.data.len() as u64;
         self.txn.put(Key::Wasm { hash, part: number(part.offset) }.encode(), &part.data[..]);
         let row = pb::Uploaded { received, time_ms: self.view.progress.time_ms, ..known };

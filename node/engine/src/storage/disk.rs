@@ -90,6 +90,14 @@ pub struct Capacity {
 }
 
 impl Files {
+    /// Creates a file that takes `bytes` of the disk, without writing them.
+    pub fn allocate(self, path: &Path, bytes: u64) -> io::Result<()> {
+        let file = fs::File::create(path)?;
+        file.set_len(bytes)?;
+        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes)?;
+        file.sync_all()
+    }
+
     /// The capacity of the file system of `dir`, if it says.
     pub fn capacity(self, dir: &Path) -> Option<Capacity> {
         // Through libc, where the simulator can answer; `rustix` calls the kernel directly.

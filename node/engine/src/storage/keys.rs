@@ -313,6 +313,11 @@ pub fn state_prefix(module: &str) -> Vec<u8> {
     Key::State { module, key: b"" }.encode()
 }
 
+/// Where all rows of idempotency keys lie: start and end (not included).
+pub fn sessions() -> (Vec<u8>, Vec<u8>) {
+    (vec![space::TIMED_SESSION], vec![space::SESSION_PACK + 1])
+}
+
 /// Where sessions under a UUIDv7 older than `time_ms` lie: start and end (not included).
 pub fn timed_sessions_before(time_ms: u64) -> (Vec<u8>, Vec<u8>) {
     // A UUIDv7 has 48 bits of time: nothing it can say is later than that.

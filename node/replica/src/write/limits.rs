@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use balsa_engine::marks::Mark;
-use balsa_protocol::limits::PENDING_COMMANDS_MAX;
+use balsa_protocol::limits::{COMMAND_RESPONSE_BYTES_MAX, PENDING_COMMANDS_MAX};
 
 use crate::base::every;
 use crate::write::Writes;
@@ -50,19 +50,25 @@ impl Writes {
     fn check_disks(&self) {
         let own = self.volume.space();
         let others = self.peers.fresh(&self.cluster.others());
-        let (mut full, mut room) = (own.is_full(), own.room());
+        let (mut budget, mut room) = (own.is_full().then(|| own.budget()), own.room());
         for (_, view) in others {
-            full |= !view.status.disk_full.is_empty();
+            if !view.status.disk_full.is_empty() {
+                // An earlier release reports none, and then no entry has one.
+                budget = Some(view.status.disk_budget.max(1).min(budget.unwrap_or(u64::MAX)));
+            }
             room = room.min(view.status.disk_room.unwrap_or(u64::MAX));
         }
         let view = self.applied.view();
         let of_modules =
             view.registry().modules().map(|it| view.limits_for(it).command_write_bytes);
         let write_bytes = of_modules.fold(view.limits().command_write_bytes, u64::max);
-        // Commands that make nothing larger need no limit.
-        let max = if full { PENDING_COMMANDS_MAX } else { logged_max(room, write_bytes) };
-        self.admission.limit_logged(max);
-        match (full, self.disk_full.swap(full, Ordering::Relaxed)) {
+        self.admission.limit_logged(match budget {
+            // The budget limits what they store.
+            Some(_) => PENDING_COMMANDS_MAX,
+            None => logged_with_replies_max(room, write_bytes, view.limits().idempotency_bytes),
+        });
+        match (budget.is_some(), self.budget_bytes.swap(budget.unwrap_or(0), Ordering::Relaxed) > 0)
+        {
             (true, false) => {
                 Mark::GrowthRefused.note();
                 tracing::warn!("a member's disk is full: the state must not grow");
@@ -89,6 +95,13 @@ fn logged_max(room: u64, write_bytes: u64) -> usize {
     max.clamp(PENDING_COMMANDS_MIN, PENDING_COMMANDS_MAX)
 }
 
+/// The same if each may also store a reply, and all large replies have at most `replies_bytes`.
+fn logged_with_replies_max(room: u64, write_bytes: u64, replies_bytes: u64) -> usize {
+    let beside_all = room.saturating_sub(replies_bytes.saturating_mul(COPIES));
+    let with_each = write_bytes + COMMAND_RESPONSE_BYTES_MAX as u64;
+    logged_max(beside_all, write_bytes).max(logged_max(room, with_each))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -101,6 +114,8 @@ mod tests {
         assert_eq!(logged_max(3200 * MIB, 16 * MIB), 100);
         assert_eq!(logged_max(0, 16 * MIB), 8, "the reserve is for these");
         assert_eq!(logged_max(u64::MAX, 16 * MIB), PENDING_COMMANDS_MAX);
+        let with_replies = |room| logged_with_replies_max(room * MIB, MIB, 512 * MIB);
+        assert_eq!([640, 3024].map(with_replies), [20, 1000]);
     }
 
     #[test]

@@ -49,17 +49,39 @@ impl From<Execute> for pb::Call {
     fn from(command: Execute) -> Self {
         let Execute { method, request, key, caller, claims, metadata, canonical_hash, .. } =
             command;
-        let key = key.unwrap_or_default();
-        Self { method, request, key, caller, claims, metadata, canonical_hash, ..Self::default() }
+        let (key, received_ms) = (key.unwrap_or_default(), command.received_ms);
+        Self {
+            method,
+            request,
+            key,
+            caller,
+            claims,
+            metadata,
+            canonical_hash,
+            received_ms,
+            ..Self::default()
+        }
     }
 }
 
 impl From<Execute> for peer::ExecuteRequest {
     fn from(command: Execute) -> Self {
         let parent = command.trace.as_ref().map(Parent::header).unwrap_or_default();
+        let received_ms = command.received_ms;
         let pb::Call { method, request, key, caller, claims, metadata, canonical_hash, .. } =
             command.into();
-        Self { method, request, key, caller, claims, metadata, canonical_hash, number: 0, parent }
+        Self {
+            method,
+            request,
+            key,
+            caller,
+            claims,
+            metadata,
+            canonical_hash,
+            received_ms,
+            number: 0,
+            parent,
+        }
     }
 }
 
@@ -69,8 +91,19 @@ impl From<peer::ExecuteRequest> for Execute {
         let (metadata, canonical_hash) = (command.metadata, command.canonical_hash);
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
         let trace = given(parent).and_then(|parent| Parent::parse(&parent));
-        let (key, deadline) = (given(key), None);
-        Self { method, request, key, caller, claims, metadata, canonical_hash, deadline, trace }
+        let (key, received_ms, deadline) = (given(key), command.received_ms, None);
+        Self {
+            method,
+            request,
+            key,
+            caller,
+            claims,
+            metadata,
+            canonical_hash,
+            received_ms,
+            deadline,
+            trace,
+        }
     }
 }
 

@@ -9,15 +9,15 @@ mod pipeline;
 pub(crate) use self::messages::{decode, unanswered};
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::{Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::types::Command;
 use balsa_engine::command::{
-    BASE_APPLY_VERSION, CLAIMS_APPLY_VERSION, Executed, METADATA_APPLY_VERSION, Outcome, Refusal,
-    Reply, apply_version,
+    BASE_APPLY_VERSION, BUDGET_APPLY_VERSION, CLAIMS_APPLY_VERSION, Executed,
+    METADATA_APPLY_VERSION, OVERDUE_APPLY_VERSION, Outcome, Refusal, Reply, apply_version,
 };
 use balsa_engine::marks::Mark;
 use balsa_engine::measure::Stopwatch;
@@ -59,8 +59,8 @@ pub(crate) struct Writes {
     rules: Arc<Rules>,
     admission: Admission,
     forwarding: Forwarding,
-    /// The disk of some member is full, so that the state must not grow.
-    disk_full: AtomicBool,
+    /// The smallest budget of the members whose disks are full; 0: none is.
+    budget_bytes: AtomicU64,
     /// The last term in which an entry has waited for the time, and since when.
     learning_time: Mutex<Option<(u64, Instant)>>,
 }
@@ -80,7 +80,7 @@ impl Writes {
             admission: Admission::new(base.volume.log().backlog().clone()),
             forwarding: Forwarding::default(),
             learning_time: Mutex::default(),
-            disk_full: AtomicBool::new(false),
+            budget_bytes: AtomicU64::new(0),
         })
     }
 
@@ -109,12 +109,17 @@ impl Writes {
             call.metadata.clear();
             call.canonical_hash.clear();
         }
-        let kind = if self.disk_full.load(Ordering::Relaxed) { bounded(kind) } else { kind };
+        if let (Kind::Call(call), ..OVERDUE_APPLY_VERSION) = (&mut kind, in_use) {
+            call.received_ms = 0;
+        }
+        let budget_bytes = self.budget_bytes.load(Ordering::Relaxed);
+        let kind = if budget_bytes > 0 { bounded(kind) } else { kind };
         let stamp = self.clock.stamp();
         Command::new(&pb::Command {
             apply_version: entry_version(&kind, in_use),
             time_ms: stamp.time_ms,
             clock_ms: stamp.clock_ms,
+            budget_bytes: if in_use >= BUDGET_APPLY_VERSION { budget_bytes } else { 0 },
             random: Bytes::copy_from_slice(&rand::random::<[u8; 32]>()),
             kind: Some(kind),
         })
@@ -127,15 +132,32 @@ impl Writes {
         uuid::Builder::from_unix_timestamp_millis(time_ms, &rand::random()).into_uuid().to_string()
     }
 
+    /// Notes the time of a call with an opaque key. Any time keeps it from running twice, but one
+    /// that is too early would keep it from running at all.
+    fn receive(&self, mut command: Execute) -> Execute {
+        if command.key.is_some() && time_of(command.key.as_deref()).is_none() {
+            let view = self.applied.view();
+            let (progress, window_ms) = (view.progress(), view.limits().idempotency_window_ms);
+            // Keys expire by this time, which is ahead of clocks that were set back.
+            let keys_ms =
+                progress.time_ms.min(progress.forgotten_before_ms.saturating_add(window_ms));
+            command.received_ms = self.clock.clients_latest_ms().max(keys_ms);
+        }
+        command
+    }
+
+    /// Whether another attempt could outlast the opaque key of a call that began at `begun`, in a
+    /// cluster whose apply version would not refuse it.
+    fn may_outlast_key(&self, command: &Execute, begun: Instant) -> bool {
+        let window = Duration::from_millis(self.applied.view().limits().idempotency_window_ms);
+        command.received_ms != 0
+            && self.applied.apply_version() < OVERDUE_APPLY_VERSION
+            && begun.elapsed() > window / 2
+    }
+
     /// Refuses a key from far in the future: it would be kept until its own time has come.
     fn check_key(&self, key: Option<&str>) -> Result<()> {
-        // The state machine treats other forms, such as 32 digits, as opaque keys.
-        let key = key.filter(|key| key.len() == uuid::fmt::Hyphenated::LENGTH);
-        let uuid = key.and_then(|key| uuid::Uuid::parse_str(key).ok());
-        let uuid = uuid.filter(|uuid| {
-            uuid.get_version_num() == 7 && uuid.get_variant() == uuid::Variant::RFC4122
-        });
-        let Some(stamp) = uuid.and_then(|uuid| uuid.get_timestamp()) else { return Ok(()) };
+        let Some(stamp) = time_of(key) else { return Ok(()) };
         let latest_ms = self.clock.clients_latest_ms();
         if stamp.to_unix().0.saturating_mul(1000) <= latest_ms.saturating_add(KEY_AHEAD_MAX_MS) {
             return Ok(());
@@ -160,14 +182,18 @@ impl Writes {
     ///
     /// A command that was surely not logged is tried again. One that may have been is tried again
     /// only under an idempotency key.
-    pub(crate) async fn run_command(&self, mut command: Execute) -> Result<Executed> {
+    pub(crate) async fn run_command(&self, command: Execute) -> Result<Executed> {
         self.accepts(command.key.as_deref())?;
-        let deadline = command.deadline.unwrap_or_else(|| Instant::now() + COMMAND_TIMEOUT);
+        let (mut command, begun) = (self.receive(command), Instant::now());
+        let deadline = command.deadline.unwrap_or(begun + COMMAND_TIMEOUT);
         let mut last = ServiceError::NoLeader;
         let mut own_key = OwnKey::Unused;
         loop {
             if let Err(error) = self.lifecycle.serving() {
                 return Err(less_certain(last, error));
+            }
+            if last == ServiceError::OutcomeUnknown && self.may_outlast_key(&command, begun) {
+                return Err(last);
             }
             let leader = self.cluster.leader();
             let attempt = match &leader {
@@ -194,8 +220,8 @@ impl Writes {
                 Err(error) => error,
                 // A refusal is about this attempt. An earlier one may have been applied, for
                 // example before the module changed, or may still be.
-                Ok(Executed { outcome: Outcome::Refused(_), .. })
-                    if last == ServiceError::OutcomeUnknown =>
+                Ok(Executed { outcome: Outcome::Refused(why), .. })
+                    if last == ServiceError::OutcomeUnknown && why != Refusal::Overdue =>
                 {
                     return Err(last);
                 }
@@ -365,6 +391,16 @@ impl Writes {
         }
         answer
     }
+}
+
+/// The time in a key, unless it is opaque.
+fn time_of(key: Option<&str>) -> Option<uuid::Timestamp> {
+    // The state machine treats other forms, such as 32 digits, as opaque keys.
+    let key = key.filter(|key| key.len() == uuid::fmt::Hyphenated::LENGTH);
+    let uuid = key.and_then(|key| uuid::Uuid::parse_str(key).ok());
+    let uuid = uuid
+        .filter(|uuid| uuid.get_version_num() == 7 && uuid.get_variant() == uuid::Variant::RFC4122);
+    uuid?.get_timestamp()
 }
 
 /// The same entry, but it is refused if it would make the state larger.

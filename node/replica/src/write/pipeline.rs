@@ -84,7 +84,8 @@ impl Writes {
     }
 
     async fn begin_commands(self: &Arc<Self>, commands: Commands) -> Result<Outcomes> {
-        let mut commands = commands.peekable();
+        let writes = self.clone();
+        let mut commands = commands.map(move |command| writes.receive(command)).peekable();
         // The leader can change before the first command arrives.
         let Some(first) = Pin::new(&mut commands).peek().await else {
             return Ok(stream::empty().boxed());

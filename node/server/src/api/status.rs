@@ -150,6 +150,7 @@ fn of_trap(class: TrapClass, detail: Option<&str>) -> Status {
 fn of_refusal(refusal: Refusal, detail: Option<String>) -> Status {
     let message = match (refusal, detail) {
         (Refusal::QuotaExceeded, Some(detail)) => detail,
+        (Refusal::KeysFull | Refusal::ReplyTooLarge, Some(cause)) => format!("{cause}: {refusal}"),
         // The module's own words.
         (Refusal::Backfilling, Some(detail)) => format!("{}; retry later", clip(&detail)),
         (
@@ -188,6 +189,7 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         Refusal::CalleeNotAllowed => Reason::CalleeNotAllowed,
         Refusal::TargetNotAllowed => Reason::TargetNotAllowed,
         Refusal::OutboxFull => Reason::OutboxFull,
+        Refusal::Overdue => Reason::OutcomeUnknown,
         _ => return None,
     })
 }
@@ -289,6 +291,7 @@ mod tests {
             (Refusal::CalleeNotAllowed, Code::FailedPrecondition, Reason::CalleeNotAllowed),
             (Refusal::TargetNotAllowed, Code::FailedPrecondition, Reason::TargetNotAllowed),
             (Refusal::OutboxFull, Code::ResourceExhausted, Reason::OutboxFull),
+            (Refusal::Overdue, Code::Unknown, Reason::OutcomeUnknown),
         ];
         for refusal in Refusal::all() {
             let of_call = of_calls.iter().find(|(of_call, ..)| *of_call == refusal);

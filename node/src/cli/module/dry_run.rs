@@ -350,6 +350,7 @@ impl Rehearsal {
             random: progress.digest().0.to_vec().into(),
             kind: Some(kind),
             clock_ms: 0,
+            budget_bytes: 0,
         };
         let command = command.encode_to_vec().into();
         let (mut reply, begun) = (Reply::default(), Instant::now());

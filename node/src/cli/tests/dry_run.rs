@@ -44,6 +44,7 @@ pub(super) fn entry(index: u64, kind: Kind) -> Entry {
         random,
         kind: Some(kind),
         clock_ms: 0,
+        budget_bytes: 0,
     };
     Entry { term: 1, index, payload: Some(Payload::Command(command.encode_to_vec().into())) }
 }

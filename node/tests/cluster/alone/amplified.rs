@@ -16,13 +16,15 @@ const LIMITS: &str = "command_write_bytes = \"1 MiB\"\n";
 const COMMANDS: u32 = 2_000;
 /// How much space there is above the reserve, for all nodes together.
 const ROOM: u64 = 300 * MIB;
+/// That of the two other nodes, which a node does not count as free.
+const BALLAST: u64 = 2 * 128 * MIB;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_commands_that_write_much_do_not_use_up_the_reserve() {
     let setup = Setup { hostile: true, limits: LIMITS, ..Setup::default() };
     let mut cluster = Cluster::stopped_in(turn_alone().await, setup);
     let disk = rustix::fs::statvfs(cluster.dir()).unwrap();
-    let reserve = (disk.f_bavail * disk.f_frsize).saturating_sub(ROOM);
+    let reserve = (disk.f_bavail * disk.f_frsize).saturating_sub(ROOM + BALLAST);
     for node in &mut cluster.nodes {
         node.environment.push(("BALSA_STORAGE__RESERVE_BYTES", format!("{reserve} B")));
     }

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use balsa_client::Read;
+use balsa_engine::command::APPLY_VERSION;
 use balsa_protocol::kvstore::{KeyValue, ListRequest, ListResponse};
 use futures::future::join_all;
 use prost::Message;
@@ -13,7 +14,7 @@ use super::Release;
 use super::traffic::{Change, PUT, Round, put};
 use crate::access::listeners::LIST;
 use crate::backups::restores::restore;
-use crate::harness::{Cluster, Setup};
+use crate::harness::{Cluster, Setup, until};
 
 fn setup() -> Setup<'static> {
     Setup { replicas: 1, limits: "idempotency_window_ms = 3600000", ..Setup::default() }
@@ -98,17 +99,23 @@ async fn a_data_directory_opens_after_a_clean_stop_and_a_downgrade_does_no_harm(
     let mut cluster = release.cluster(setup()).await;
     start(&mut cluster, Some(&release.binary)).await;
     let stored = Stored::write(&cluster, "old").await;
+    let known = cluster.nodes[0].tells_own_status().await.known_apply_version;
     stop(&mut cluster).await;
 
     start(&mut cluster, None).await;
     stored.assert_whole(&cluster).await;
     let stored = Stored::write(&cluster, "new").await;
+    until("the newest apply version is in use", async || {
+        (cluster.status().await.apply_version == APPLY_VERSION).then_some(())
+    })
+    .await;
     stop(&mut cluster).await;
 
     let node = &mut cluster.nodes[0];
     let meta: toml::Table =
         fs::read_to_string(node.data_dir.join("node.meta")).unwrap().parse().unwrap();
-    if meta["version"].as_integer() == Some(release.data_format) {
+    let has_same_format = meta["version"].as_integer() == Some(release.data_format);
+    if has_same_format && known == APPLY_VERSION {
         start(&mut cluster, Some(&release.binary)).await;
         stored.assert_whole(&cluster).await;
         stop(&mut cluster).await;
@@ -118,9 +125,16 @@ async fn a_data_directory_opens_after_a_clean_stop_and_a_downgrade_does_no_harm(
         node.start();
         assert_eq!(node.exited().await.code(), Some(1));
         let said = node.log().split_off(said);
-        assert!(said.contains("was written by a version of balsa with other formats"), "{said}");
         assert!(!said.contains("panicked"), "{said}");
-        assert_eq!(files(&node.data_dir), before, "the release has changed files");
+        if has_same_format {
+            assert!(said.contains(&format!("needs apply version {APPLY_VERSION}")), "{said}");
+        } else {
+            assert!(
+                said.contains("was written by a version of balsa with other formats"),
+                "{said}"
+            );
+            assert_eq!(files(&node.data_dir), before, "the release has changed files");
+        }
     }
     start(&mut cluster, None).await;
     stored.assert_whole(&cluster).await;

@@ -31,6 +31,7 @@ async fn poison(cluster: &Cluster) -> u64 {
         random: vec![0; 32].into(),
         kind,
         clock_ms: 0,
+        budget_bytes: 0,
     });
     let entry = Entry::new(
         log_id(last.committed_leader_id().term, last.index + 1),

@@ -67,6 +67,7 @@ impl StateMachine {
             let stored = self.effect(&answer.target, EffectState::Waiting, answer.number)?;
             let Some(stored) = stored.filter(|row| row.key == answer.key) else { continue };
             row_bytes += stored.encoded_len();
+            let events = self.effects.len();
             let (response, reason) = (answer.response, shortened(answer.reason));
             let mut row = pb::Effect { response, reason, ..stored.clone() };
             if self.view.is_dropped(&row.module) {
@@ -79,8 +80,14 @@ impl StateMachine {
                 self.move_effect(&stored, &mut row, EffectState::Failed)?;
                 self.effects.push(EffectEvent::new(row, Fate::Failed));
             }
+            if !self.room()?.fits(0) {
+                // The effect still waits, and the leader logs its answer again.
+                self.txn.roll_back();
+                self.effects.truncate(events);
+                return Ok(step.reply(Some(position as u64)));
+            }
             step.count += 1;
-            self.merge(fold);
+            self.merge(fold)?;
         }
         Ok(step.reply(None))
     }

@@ -44,7 +44,7 @@ impl StateMachine {
             if change.module.is_empty() || change.module == row.module {
                 self.change_effect(&row, change.drop, &mut step)?;
                 step.count += 1;
-                self.merge(fold);
+                self.merge(fold)?;
             }
         }
         let next = page(self.txn.view(), &outbox, state, after, 1)?.pop();

@@ -41,6 +41,7 @@ pub(super) fn command(index: u64, time_ms: u64, kind: Kind) -> Entry {
         random,
         kind: Some(kind),
         clock_ms: 0,
+        budget_bytes: 0,
     };
     entry(index, Some(Payload::Command(command.encode_to_vec().into())))
 }

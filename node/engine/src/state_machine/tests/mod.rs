@@ -3,6 +3,7 @@
 mod alarms;
 mod answers;
 mod backfills;
+mod budget;
 mod calls;
 mod collections;
 mod crash;
@@ -13,6 +14,7 @@ mod harness;
 mod keys;
 mod languages;
 mod outbox;
+mod overdue;
 mod own_limits;
 mod packs;
 mod policy;

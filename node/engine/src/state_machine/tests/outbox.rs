@@ -96,7 +96,10 @@ impl Shop {
     }
 
     pub(super) fn enter(&mut self, kind: Kind) -> Outcome {
-        let entry = command(self.view().index() + 1, self.now_ms, kind);
+        self.append(command(self.view().index() + 1, self.now_ms, kind))
+    }
+
+    pub(super) fn append(&mut self, entry: balsa_protocol::raft::Entry) -> Outcome {
         let reply = apply(&mut self.machine, std::slice::from_ref(&entry)).unwrap().remove(0);
         self.log.push((entry, reply));
         outcome(self.reply())

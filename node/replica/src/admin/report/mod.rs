@@ -232,6 +232,7 @@ impl Report {
                 || self.volume.disks().check_log().is_err(),
             disk_full: self.volume.disk_full(),
             disk_room: Some(self.volume.room()),
+            disk_budget: self.volume.space().budget(),
             not_ready: self.fitness.readiness().failures(),
             methods: self.method_status(),
             known_apply_version: APPLY_VERSION,

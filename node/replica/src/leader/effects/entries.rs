@@ -24,6 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Delay while a checkpoint is slower than new changes.
 const DISK_DELAY: Duration = Duration::from_millis(10);
+/// Delay while a full disk has no room for the first answer.
+const FULL_DELAY: Duration = Duration::from_secs(1);
 /// The longest back-off of a few held answers.
 const HELD_DELAY_MAX: Duration = Duration::from_secs(5);
 /// What many of them add to that at most.
@@ -85,6 +87,7 @@ impl Entries {
         });
         match step {
             None => sleep(INTERVAL).await,
+            Some(pb::EffectsStep { next: Some(0), .. }) => sleep(FULL_DELAY).await,
             // Clients' commands get half of the time, even if handlers use all their fuel.
             Some(step) if step.next.is_some() => sleep(begun.elapsed().min(PAUSE_MAX)).await,
             Some(_) => {}

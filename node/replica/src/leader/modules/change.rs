@@ -36,7 +36,7 @@ use crate::write::decode;
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a waiting change checks whether it is still requested.
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
-/// Until other uploads may have been activated or have expired.
+/// Until other uploads may have been activated or have expired, or a disk has room.
 const UPLOADS_FULL_DELAY: Duration = Duration::from_secs(5);
 
 /// A module that is to become active, for as long as the leader works on it.
@@ -119,6 +119,10 @@ impl Change {
                 )) => {}
                 Err(Undecided::Refused(Refusal::UploadsFull, _)) => {
                     self.stage("waiting until other uploads are activated or have expired");
+                    tokio::time::sleep(UPLOADS_FULL_DELAY).await;
+                }
+                Err(Undecided::Refused(Refusal::DiskFull, _)) => {
+                    self.stage("waiting for room: a member's disk is full");
                     tokio::time::sleep(UPLOADS_FULL_DELAY).await;
                 }
                 decided => {
