@@ -32,6 +32,9 @@ marks! {
     StuckLeader "stuck leader hands over",
     LateLeader "leader with late answers hands over",
     UnreachableLeader "unreachable leader hands over",
+    LeaderYields "restarted leader lets others stand first",
+    ElectionPostponed "election postponed after a slow sync",
+    LateAnswers "late answers logged",
     DiskHangs "disk found to hang",
 
     // Time

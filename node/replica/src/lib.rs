@@ -183,7 +183,6 @@ impl Replica {
         // Clients may come to a node that is ready without a probe.
         health.fitness.check_readiness();
         base.lifecycle.stop();
-        health.elections.update_elections();
         health.elections.give_up_leadership().await;
         health.fitness.was_ready()
     }
@@ -228,7 +227,6 @@ impl Replica {
         let Base { cluster, lifecycle, .. } = &self.0.base;
         lifecycle.stop();
         lifecycle.drain();
-        cluster.elect(false);
         let _ = timeout(HAND_OVER_TIMEOUT, self.0.health.elections.give_up_leadership()).await;
         // It may have stopped by itself.
         let _ = timeout(HAND_OVER_TIMEOUT, cluster.stop()).await;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use balsa_engine::measure::{Histogram, Span};
 use parking_lot::Mutex;
@@ -35,6 +36,7 @@ pub struct LogMeter {
     /// Those from the disk.
     pub disk_reads: Counter,
     flushes: Arc<Mutex<VecDeque<Flush>>>,
+    last_sync: Arc<Mutex<Option<(Instant, Duration)>>>,
 }
 
 /// Batches that are remembered for traces, which need them when their entries are applied.
@@ -56,6 +58,7 @@ impl Default for LogMeter {
             memory_reads,
             disk_reads,
             flushes: Arc::default(),
+            last_sync: Arc::default(),
         }
     }
 }
@@ -70,6 +73,7 @@ impl LogMeter {
     ) {
         self.bytes.inc_by(bytes);
         self.syncs.took(took.elapsed());
+        *self.last_sync.lock() = Some((Instant::now(), took.elapsed()));
         let Some(first) = indexes.next() else { return };
         let last = indexes.next_back().unwrap_or(first);
         self.entries.inc_by((last + 1).saturating_sub(first));
@@ -78,6 +82,11 @@ impl LogMeter {
             flushes.pop_front();
         }
         flushes.push_back((first..=last, took));
+    }
+
+    /// When the last batch became durable, and how long that took.
+    pub fn last_sync(&self) -> Option<(Instant, Duration)> {
+        *self.last_sync.lock()
     }
 
     /// When the entry at `index` was written and synced, and the number of entries in its batch, if

@@ -36,6 +36,7 @@ use crate::raft::acks::Sent;
 use crate::raft::apply::Applier;
 use crate::raft::bootstrap::{Identity, NotYet, identify_at};
 use crate::raft::network::Network;
+use crate::raft::patience::Patience;
 use crate::raft::peers::Peers;
 use crate::raft::types::{LogId, Member, StoredMembership, TypeConfig};
 use crate::start::Error;
@@ -135,7 +136,8 @@ impl Cluster {
         fatal: &Fatal,
     ) -> Result<Self, Error> {
         let peers = Peers::new(meta.node_id, meta.cluster_id, config.tls.clone());
-        let network = Network::new(peers, &config.raft, fatal.clone());
+        let patience = Patience(log_store.handle().metrics().clone());
+        let network = Network::new(peers, &config.raft, patience, fatal.clone());
         let (raft_config, log) = (Arc::new(raft_config(config)?), log_store.handle());
         let raft = Raft::new(meta.node_id, raft_config, network.clone(), log_store, applier).await;
         let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
@@ -217,6 +219,11 @@ impl Cluster {
     /// The longest election timeout.
     pub fn election_timeout(&self) -> Duration {
         self.election_timeout.1
+    }
+
+    /// How far slow syncs stretch the timeouts.
+    pub fn patience(&self) -> &Patience {
+        &self.network.patience
     }
 
     /// Logs that a peer's answers take too long, if they do.
@@ -400,8 +407,8 @@ impl Cluster {
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<()> {
         let stopped = self.raft.trigger().transfer_leader(to).await;
         stopped.map_err(|_| ServiceError::ShuttingDown)?;
-        // The voter has that long to complete its log.
-        let timeout = self.election_timeout.0.min(TRANSFER_TIMEOUT);
+        // The voter has that long to complete its log and stand. A second one would split the votes.
+        let timeout = (self.election_timeout.0 + self.patience().election()).min(TRANSFER_TIMEOUT);
         self.leader_change(&Leader::This, timeout).await;
         match self.is_leader() {
             true => Err(ServiceError::NotReady(format!("{to} has not become the leader"))),
@@ -482,8 +489,13 @@ impl Cluster {
 
     /// On the leader: whether a majority has answered a heartbeat that is younger than the lease.
     pub fn hears_majority(&self) -> bool {
+        self.hears_majority_with(Duration::ZERO)
+    }
+
+    /// The same with a lease that is longer by `slack`.
+    pub fn hears_majority_with(&self, slack: Duration) -> bool {
         let (voters, ages) = (self.voters(), self.heartbeat_ages());
-        let is_heard = |id| ages.get(id).is_some_and(|age| *age <= self.election_timeout());
+        let is_heard = |id| ages.get(id).is_some_and(|age| *age <= self.election_timeout() + slack);
         let silent = voters.iter().filter(|(id, _)| *id != self.own_id() && !is_heard(id));
         silent.count() * 2 < voters.len()
     }

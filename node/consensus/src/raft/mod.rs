@@ -12,6 +12,7 @@ pub mod codec;
 pub mod exchange;
 pub(crate) mod invariants;
 pub mod network;
+pub mod patience;
 pub mod peers;
 pub mod plausible;
 pub mod read_index;

@@ -39,6 +39,7 @@ use self::heartbeats::Heartbeats;
 use super::acks::{Acks, Sent};
 use super::codec::{Malformed, ToPb, ToRaft};
 use super::invariants::ballot;
+use super::patience::{Patience, SLACK_MAX};
 use super::peers::{Client, Peers, Purpose};
 use super::plausible::check_term;
 use super::snapshot::SnapshotData;
@@ -72,7 +73,9 @@ pub struct Network {
     pub peers: Peers,
     /// What the answers prove.
     pub acks: Acks,
-    /// Requests for votes fail after this time, so a longer round trip allows no election.
+    /// How far slow syncs stretch the timeouts.
+    pub patience: Patience,
+    /// Requests for pre-votes fail after this time, so a longer round trip allows no election.
     late: Duration,
     /// How long a leader goes on without answers from a majority.
     lease: Duration,
@@ -82,10 +85,18 @@ pub struct Network {
 
 impl Network {
     /// A network with the timeouts of `config`.
-    pub fn new(peers: Peers, config: &config::Raft, fatal: Fatal) -> Self {
+    pub fn new(peers: Peers, config: &config::Raft, patience: Patience, fatal: Fatal) -> Self {
         let late = Duration::from_millis(config.election_timeout_min_ms);
         let lease = Duration::from_millis(config.election_timeout_max_ms);
-        Self { peers, acks: Acks::default(), late, lease, warned_at: Arc::default(), fatal }
+        Self {
+            peers,
+            acks: Acks::default(),
+            patience,
+            late,
+            lease,
+            warned_at: Arc::default(),
+            fatal,
+        }
     }
 
     /// Logs, at most once a minute, that `peer` answers `what` too late for Raft's timeouts.
@@ -93,6 +104,7 @@ impl Network {
         let is_due = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL);
         if round_trip > self.late && is_due(*self.warned_at.lock()) {
             *self.warned_at.lock() = Some(Instant::now());
+            Mark::LateAnswers.note();
             let (ms, max) = (round_trip.as_millis(), self.late.as_millis());
             tracing::warn!(
                 peer,
@@ -301,7 +313,7 @@ impl NetVote<TypeConfig> for Link {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         Event::Voted(ballot(&request)).note();
         let response = self
-            .call(Purpose::Heartbeat, option.hard_ttl(), request.pb(), PeerClient::vote)
+            .call(Purpose::Heartbeat, option.hard_ttl() + SLACK_MAX, request.pb(), PeerClient::vote)
             .await?;
         vote_response(response, &request.vote)
     }
@@ -311,6 +323,11 @@ impl NetVote<TypeConfig> for Link {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        // Each election after a timeout begins here. Raft tries again after the next one.
+        if self.network.patience.postpones_election() {
+            Mark::ElectionPostponed.note();
+            return Err(Unreachable::from_string("the last sync was slow").into());
+        }
         let response = self
             .call(Purpose::Heartbeat, option.hard_ttl(), request.pb(), PeerClient::pre_vote)
             .await?;

@@ -1,129 +1,170 @@
-//! Whether this node may lead, and who leads in its place.
+//! Acts on the [decision](super::leadership) whether this node stands, and whether it hands over.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_consensus::cluster::Cluster;
 use balsa_engine::marks::Mark;
 use balsa_protocol::ids::NodeId;
+use parking_lot::Mutex;
 
-use crate::base::{Base, Lifecycle, Quorum, confirmed};
+use super::leadership::{Reason, Seen, Stall, Voter, decide, successor};
+use super::stalls::Stalls;
+use crate::base::{Base, confirmed, every, lag};
 use crate::health::{Clock, PeerStatus};
+use crate::service::Result;
 
-/// Decides whether this node stands, and hands over.
+/// Switches elections on and off, and hands over.
 pub(crate) struct Elections {
-    cluster: Arc<Cluster>,
-    lifecycle: Arc<Lifecycle>,
-    quorum: Arc<Quorum>,
+    base: Base,
     peers: Arc<PeerStatus>,
     clock: Arc<Clock>,
-    /// A leader that has restarted lets the others stand first. It would always be ahead of them,
-    /// since they wait for its lease, and so a leader that keeps crashing would keep winning.
+    /// See [`Seen::yields`].
     yields_until: Option<Instant>,
+    /// The term of the last hand-over that was counted.
+    counted: Mutex<Option<u64>>,
+    handing_over: tokio::sync::Mutex<()>,
 }
 
 impl Elections {
     pub(crate) fn new(base: &Base, peers: &Arc<PeerStatus>, clock: &Arc<Clock>) -> Arc<Self> {
+        // A series must exist before its first increase can be seen.
+        for (_, label, _) in Reason::ALL {
+            drop(base.meters.handovers.get_or_create(&[("reason", label)]));
+        }
         let failover = 2 * base.cluster.election_timeout();
+        let yields_until = base.cluster.has_led_last().then(|| Instant::now() + failover);
         Arc::new(Self {
-            cluster: base.cluster.clone(),
-            lifecycle: base.lifecycle.clone(),
-            quorum: base.quorum.clone(),
+            base: base.clone(),
             peers: peers.clone(),
             clock: clock.clone(),
-            yields_until: base.cluster.has_led_last().then(|| Instant::now() + failover),
+            yields_until: yields_until.inspect(|_| Mark::LeaderYields.note()),
+            counted: Mutex::default(),
+            handing_over: tokio::sync::Mutex::default(),
         })
     }
 
     /// Whether this node may lead: its clock is right, its log has lost nothing, and it is neither
     /// fenced nor removed.
     pub(crate) fn may_lead(&self) -> bool {
-        self.may_vote() && !self.clock.is_off() && self.cluster.lost().is_none()
+        decide(&self.own_health()).stands
     }
 
-    fn may_vote(&self) -> bool {
-        !self.lifecycle.is_fenced() && !self.lifecycle.is_retired()
+    /// Runs until the node stops.
+    pub(super) async fn watch_leadership(&self) {
+        let (mut ticks, mut stalls) = (every(lag::INTERVAL), Stalls::default());
+        loop {
+            ticks.tick().await;
+            let stall = stalls.measure(&self.base, &self.peers);
+            if self.step(stall, None, &[]).is_some() {
+                self.hand_over(stall).await;
+            }
+        }
     }
 
-    /// Switches elections on or off. A node that is stopping stands only if it is the sole voter.
-    /// One with a wrong clock stands only if there has been no leader for long: it may be the only
-    /// one with all committed entries.
-    pub(crate) fn update_elections(&self) {
-        let yields = self.yields_until.is_some_and(|until| Instant::now() < until);
-        let leaves = (yields || self.lifecycle.is_stopping()) && self.cluster.voters().len() > 1;
-        let is_needed = self.quorum.misses_leader();
-        let elect = (self.may_lead() || self.may_vote() && is_needed) && !leaves;
-        self.cluster.elect(elect);
-    }
-
-    /// Transfers leadership, if this node leads: to the best voter, and if that does not take over,
-    /// to the next best.
+    /// Acts at once on a stop or a fence, and waits for the hand-over.
     pub(crate) async fn give_up_leadership(&self) {
-        self.transfer_to_one_at(0).await;
+        self.step(Stall::default(), None, &[]);
+        self.hand_over(Stall::default()).await;
     }
 
-    /// The same, but only to voters that have applied `index`. Returns whether one was asked.
-    pub(super) async fn transfer_to_one_at(&self, index: u64) -> bool {
-        let cluster = &self.cluster;
-        let (mut except, mut asked) = (BTreeSet::new(), false);
-        while cluster.is_leader() {
-            let since = Instant::now();
-            self.peers.exchange_status().await;
-            let others = self.peers.fresh(&cluster.others());
-            except
-                .extend(others.filter(|(_, it)| it.status.applied_index < index).map(|(id, _)| id));
-            let Some(to) = self.best_successor(&except, since) else { break };
-            except.insert(to);
-            asked = true;
-            Mark::LeadershipTransferred.note();
-            tracing::info!(%to, "transferring leadership");
-            let _ = cluster.transfer_leadership(to).await;
+    /// Asks the best voter, and if that does not take over, the next best. The first request ends
+    /// this node's heartbeats, so there is an election in any case.
+    async fn hand_over(&self, stall: Stall) {
+        let (cluster, _alone) = (&self.base.cluster, self.handing_over.lock().await);
+        let (term, mut asked) = (cluster.term(), Vec::new());
+        while cluster.leading_term() == Some(term) {
+            let since = (!stall.is_late).then(Instant::now);
+            if since.is_some() {
+                self.peers.exchange_status().await;
+            }
+            let Some((to, why)) = self.step(stall, since, &asked) else { break };
+            asked.push(to);
+            let _ = self.transfer(to, why).await;
         }
-        asked
-    }
-
-    /// Gives up leadership if a majority cannot connect to this node. They still get its
-    /// heartbeats, so they would elect no other, and yet none of them could serve.
-    pub(super) async fn leave_if_excluded(&self) {
-        let voters = self.cluster.voters();
-        let excluding = self.peers.fresh(&voters).filter(|(_, view)| view.excludes);
-        // Reports from before the election may be about a restart.
-        let is_settled = self.cluster.leader_age() > 3 * confirmed::INTERVAL;
-        if self.cluster.is_leader() && is_settled && excluding.count() > voters.len() / 2 {
-            Mark::UnreachableLeader.note();
-            tracing::warn!("a majority of the voters cannot connect to this node");
-            self.give_up_leadership().await;
+        if !asked.is_empty() {
+            cluster.resign(term);
         }
     }
 
-    /// The best voter to lead instead of this node: of those that can lead and were heard from
-    /// since `since`, the one with the longest log.
-    pub(crate) fn best_successor(
+    /// Asks one voter to lead, and counts the first reason of each term.
+    pub(crate) async fn transfer(&self, to: NodeId, why: Reason) -> Result<()> {
+        let ((_, reason, text), term) = (Reason::ALL[why as usize], self.base.cluster.term());
+        if self.counted.lock().replace(term) != Some(term) {
+            self.base.meters.handovers.get_or_create(&[("reason", reason)]).inc();
+        }
+        Mark::LeadershipTransferred.note();
+        let trouble = match why {
+            Reason::DiskHangs | Reason::Behind | Reason::DiskSlow | Reason::EntriesLost => {
+                Some(Mark::StuckLeader)
+            }
+            Reason::LateAnswers => Some(Mark::LateLeader),
+            Reason::Unreachable => Some(Mark::UnreachableLeader),
+            _ => None,
+        };
+        match trouble.inspect(|mark| mark.note()) {
+            Some(_) => {
+                tracing::warn!(%to, reason, "transferring leadership from this node: {text}")
+            }
+            None => tracing::info!(%to, reason, "transferring leadership from this node: {text}"),
+        }
+        self.base.cluster.transfer_leadership(to).await
+    }
+
+    /// The best voter to lead instead of this node, of those that were heard from since `since`.
+    pub(crate) fn best_successor(&self, since: Instant) -> Option<NodeId> {
+        successor(&self.others(Some(since), &[]), Reason::Operator, |_| true)
+    }
+
+    /// Decides, and switches elections on or off. Returns the hand-over that is due.
+    fn step(
         &self,
-        except: &BTreeSet<NodeId>,
-        since: Instant,
-    ) -> Option<NodeId> {
-        let (cluster, now) = (&self.cluster, Instant::now());
-        let (voters, matched) = (cluster.voters(), cluster.matched());
-        let able = self.peers.fresh(&voters).filter(|(id, view)| {
-            view.at >= since
-                && !except.contains(id)
-                && !view.status.cannot_lead
-                && self.clock.agrees_with(view.clock_at(now), now)
+        stall: Stall,
+        since: Option<Instant>,
+        asked: &[NodeId],
+    ) -> Option<(NodeId, Reason)> {
+        let Base { cluster, lifecycle, quorum, .. } = &self.base;
+        let decision = decide(&Seen {
+            leads: cluster.is_leader(),
+            is_settled: cluster.leader_age() > 3 * confirmed::INTERVAL,
+            is_stopping: lifecycle.is_stopping(),
+            yields: self.yields_until.is_some_and(|until| Instant::now() < until),
+            misses_leader: quorum.misses_leader(),
+            stall,
+            voters: cluster.voters().len(),
+            others: self.others(since, asked),
+            ..self.own_health()
         });
-        able.map(|(id, _)| id).max_by_key(|id| matched.get(id).copied().flatten())
+        cluster.elect(decision.stands);
+        decision.hands_over
     }
 
-    /// Compares clocks. A node whose own is off does not campaign, and if it leads, another should.
-    pub(super) async fn check_clock(&self) {
-        let (voters, now) = (self.cluster.voters(), Instant::now());
-        let others: Vec<_> =
-            self.peers.fresh(&voters).map(|(_, view)| view.clock_at(now)).collect();
-        let is_off = self.clock.compare(&others, voters.len(), now);
-        self.update_elections();
-        if is_off {
-            self.give_up_leadership().await;
+    fn own_health(&self) -> Seen {
+        Seen {
+            is_fenced: self.base.lifecycle.is_fenced(),
+            is_retired: self.base.lifecycle.is_retired(),
+            has_lost_entries: self.base.cluster.lost().is_some(),
+            has_wrong_clock: self.clock.is_off(),
+            ..Seen::default()
         }
+    }
+
+    fn others(&self, since: Option<Instant>, asked: &[NodeId]) -> Vec<Voter> {
+        let (cluster, now) = (&self.base.cluster, Instant::now());
+        let (matched, first) = (cluster.matched(), self.base.volume.log().range().start);
+        let voter = |id| {
+            let matched = matched.get(&id).copied().flatten().map(|last| last.index);
+            let silent = Voter { id, matched, was_asked: asked.contains(&id), ..Voter::default() };
+            self.peers.of(id).filter(|view| view.is_fresh()).map_or(silent, |view| Voter {
+                is_current: Some(view.at) >= since,
+                cannot_lead: view.status.cannot_lead
+                    || !self.clock.agrees_with(view.clock_at(now), now),
+                takes_entries: !view.status.cannot_lead && view.status.last_index + 1 >= first,
+                excludes: view.excludes,
+                applied: view.status.applied_index,
+                sync: view.sync,
+                ..silent
+            })
+        };
+        cluster.membership().voter_ids().filter(|id| *id != cluster.own_id()).map(voter).collect()
     }
 }

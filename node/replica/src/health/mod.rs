@@ -5,6 +5,7 @@ mod clock;
 mod elections;
 mod fencing;
 mod fitness;
+mod leadership;
 mod peers;
 mod rivals;
 mod rules;
@@ -16,6 +17,7 @@ pub(crate) use self::agreement::Agreement;
 pub(crate) use self::clock::Clock;
 pub(crate) use self::elections::Elections;
 pub(crate) use self::fitness::Fitness;
+pub(crate) use self::leadership::Reason;
 pub(crate) use self::peers::PeerStatus;
 pub(crate) use self::rivals::Rivals;
 pub(crate) use self::rules::Rules;
@@ -30,7 +32,6 @@ use balsa_consensus::fatal::Fatal;
 use balsa_engine::marks::Event;
 
 use self::fencing::Fencing;
-use self::stalls::Stalls;
 use crate::base::{Base, every, start};
 
 /// How often nodes compare digests and clocks.
@@ -62,7 +63,7 @@ impl Health {
     }
 
     pub(crate) fn start(&self, base: &Base) {
-        let (fatal, stalls) = (&base.fatal, Stalls::new(base, self));
+        let fatal = &base.fatal;
         fatal.spawn(
             "follow_leaders",
             follow_leaders(base.cluster.clone(), self.clock.clone(), fatal.clone()),
@@ -70,11 +71,12 @@ impl Health {
         let compare = compare_with_peers(
             self.peers.clone(),
             Fencing::new(base, self),
-            self.elections.clone(),
+            base.cluster.clone(),
+            self.clock.clone(),
         );
         fatal.keep("compare_with_peers", compare);
         start!(fatal, keep, base.cluster => replace_dead_leaders);
-        start!(fatal, keep, stalls => watch_stalls, watch_late_answers);
+        start!(fatal, keep, self.elections => watch_leadership);
         start!(fatal, keep, self.rivals => watch_for_rivals);
         start!(fatal, keep, self.tasks => watch_tasks);
         start!(fatal, spawn, self.shrunk => note_redundancy);
@@ -104,18 +106,19 @@ async fn follow_leaders(cluster: Arc<Cluster>, clock: Arc<Clock>, fatal: Fatal) 
 async fn compare_with_peers(
     peers: Arc<PeerStatus>,
     fencing: Arc<Fencing>,
-    elections: Arc<Elections>,
+    cluster: Arc<Cluster>,
+    clock: Arc<Clock>,
 ) {
     let mut ticks = every(INTERVAL);
     let (started, mut odd) = (Instant::now(), Vec::new());
-    elections.update_elections();
     loop {
         ticks.tick().await;
         peers.exchange_status().await;
         peers.note_silence(started);
         fencing.check_digests(&mut odd).await;
-        elections.check_clock().await;
-        elections.leave_if_excluded().await;
+        let (voters, now) = (cluster.voters(), Instant::now());
+        let clocks: Vec<_> = peers.fresh(&voters).map(|(_, view)| view.clock_at(now)).collect();
+        clock.compare(&clocks, voters.len(), now);
     }
 }
 

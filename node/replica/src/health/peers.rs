@@ -41,6 +41,8 @@ pub(crate) struct PeerView {
     pub(crate) at: Instant,
     /// Whether it [excludes](PeerStatus::excludes) this node.
     pub(crate) excludes: bool,
+    /// How long a sync of its log has taken lately.
+    pub(super) sync: Duration,
     /// Its wall clock then.
     clock_ms: u64,
 }
@@ -196,7 +198,8 @@ impl PeerStatus {
         // It answered about half of the round trip ago.
         let at = sent + sent.elapsed() / 2;
         let (status, clock_ms) = (response.status.unwrap_or_default(), response.clock_ms);
-        Ok(PeerView { status, at, excludes: response.excludes, clock_ms })
+        let sync = Duration::from_millis(response.sync_ms.into());
+        Ok(PeerView { status, at, excludes: response.excludes, sync, clock_ms })
     }
 
     fn note_answer(&self, id: NodeId, member: &Member, addr: &str, view: PeerView) {
@@ -283,7 +286,10 @@ mod tests {
         for (second, known) in [(1, 1), (3, 3), (2, 3)] {
             let status = admin::NodeStatus { term: second, ..admin::NodeStatus::default() };
             let at = now + Duration::from_secs(second);
-            peers.note(id, PeerView { status, at, excludes: false, clock_ms: 0 });
+            peers.note(
+                id,
+                PeerView { status, at, excludes: false, sync: Duration::ZERO, clock_ms: 0 },
+            );
             assert_eq!(peers.0.lock()[&id].status.term, known);
         }
     }

@@ -1,33 +1,18 @@
-//! What a node does when its disk, its apply thread or its replication is stuck.
+//! Measures whether this node's disk, its apply thread or its replication is stuck.
 //!
-//! Raft notices none of them while heartbeats are answered, which need no disk and are small.
-//!
-//! | | |
-//! |---|---|
-//! | a follower has been further on for [`OUTRUN_MAX`] | the leader hands over to it |
-//! | commits keep waiting for the leader's sync alone ([`Drag`]) | it hands over |
-//! | the log's disk has not answered for 3 s | the node is not ready |
-//! | the same, and another member has synced more | it hands over, and refuses calls |
-//! | nothing was committed for [`COMMIT_STALL_MAX`], and the others are a majority | it hands over |
-//! | a majority has answered later than the lease for [`LATE_MAX`] | it hands over |
-//! | a disk has not answered for a minute | it fails its liveness probe |
+//! Raft notices none of them while heartbeats are answered, which are small and need no sync here.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use balsa_consensus::cluster::Cluster;
 use balsa_engine::fail_point::FailPoint;
 use balsa_engine::marks::Mark;
 
-use crate::base::{Applied, Base, Lag, Lifecycle, Quorum, Volume, every, lag};
-use crate::health::{Elections, Health, PeerStatus};
+use super::leadership::{BEHIND_MAX, Stall};
+use crate::base::{Base, Lag, lag};
+use crate::health::PeerStatus;
 
-/// With a second each for the next entry and the next status, the cluster serves again after about
-/// five seconds. A slow entry, such as a migration, takes about as long on every node.
-const OUTRUN_MAX: Duration = Duration::from_secs(3);
-/// With a second for the next entry and two for an election, that stays below ten seconds.
-const COMMIT_STALL_MAX: Duration = Duration::from_secs(5);
+const DRAG_MAX: Duration = Duration::from_secs(3);
 /// A message with entries gets extra time, as on a link of 4 Mbit/s. It has at most 4 MiB.
 const SLOW_BYTES_PER_MS: u64 = 512;
 const MESSAGE_BYTES: u64 = 4 * 1024 * 1024;
@@ -54,157 +39,91 @@ impl Drag {
             false if synced > follower => 0,
             false => self.late.saturating_sub(1),
         };
-        is_late && lag::INTERVAL * self.late >= OUTRUN_MAX
+        is_late && lag::INTERVAL * self.late >= DRAG_MAX
     }
 }
 
-/// Hands over when this node holds the cluster back.
-pub(crate) struct Stalls {
-    cluster: Arc<Cluster>,
-    applied: Arc<Applied>,
-    lifecycle: Arc<Lifecycle>,
-    quorum: Arc<Quorum>,
-    volume: Arc<Volume>,
-    peers: Arc<PeerStatus>,
-    elections: Arc<Elections>,
+/// What is kept from one tick to the next.
+#[derive(Default)]
+pub(super) struct Stalls {
+    lag: Lag,
+    was_stalled: bool,
+    drag: Drag,
+    /// While this leader has entries to commit: its term, a number that grows when one is committed
+    /// or a member catches up, and since when both are the same.
+    still: Option<((u64, u64), Instant)>,
+    /// Since when no majority has answered in time, and the commit index after [`LATE_MAX`] of that.
+    late: Option<(Instant, u64)>,
 }
 
 impl Stalls {
-    pub(crate) fn new(base: &Base, health: &Health) -> Arc<Self> {
-        Arc::new(Self {
-            cluster: base.cluster.clone(),
-            applied: base.applied.clone(),
-            lifecycle: base.lifecycle.clone(),
-            quorum: base.quorum.clone(),
-            volume: base.volume.clone(),
-            peers: health.peers.clone(),
-            elections: health.elections.clone(),
-        })
-    }
-
-    /// Compares this node's progress with that of the other voters. Runs until the node stops.
-    pub(super) async fn watch_stalls(&self) {
-        let (cluster, disks) = (&self.cluster, self.volume.disks());
-        let (mut ticks, mut lag, mut was_stalled) = (every(lag::INTERVAL), Lag::default(), false);
-        let (mut moved, mut drag) = ((None, Instant::now()), Drag::default());
-        loop {
-            ticks.tick().await;
-            let (own, now) = (self.progress(), Instant::now());
-            let others = self.peers.fresh(&cluster.voters());
-            lag.update(others.map(|(_, view)| view.status.applied_index).max(), own, now);
-            let is_outrun = lag.behind(own, now) >= OUTRUN_MAX;
-            let stalled = disks.check_log().err();
-            match (&stalled, std::mem::replace(&mut was_stalled, stalled.is_some())) {
-                (Some(why), false) => {
-                    Mark::DiskHangs.note();
-                    tracing::warn!("this node is not ready: {why}");
-                }
-                (None, true) => tracing::info!("this node's disk answers again"),
-                _ => {}
-            }
-            // Without this node's sync, an entry may never be committed, and so never applied.
-            let synced = self.volume.log().flushed();
-            let is_overtaken = cluster.matched().into_values().any(|matched| matched > synced);
-            let stuck = stalled.filter(|_| is_outrun || is_overtaken);
-            self.lifecycle.set_stuck(stuck.clone());
-            let replication = self.replication();
-            if replication != moved.0 || replication.is_none() {
-                moved = (replication, now);
-            }
-            if !cluster.is_leader() || FailPoint::HungLeader.is_on() {
-                drag = Drag::default();
-                continue;
-            }
-            let committed = self.quorum.committed().unwrap_or(0);
-            let drags =
-                drag.update(self.best_matched(), synced.map_or(0, |id| id.index), committed);
-            if is_outrun {
-                self.hand_over(own + 1, "it syncs or applies the log later than a follower").await;
-            } else if let Some(why) = stuck {
-                self.hand_over(0, &why).await;
-            } else if drags {
-                self.hand_over(0, "commits keep waiting for its slow disk").await;
-            } else if self.is_replication_stuck(now - moved.1) {
-                self.hand_over(0, "its heartbeats reach a majority, but its entries do not").await;
-            }
-        }
-    }
-
-    /// Hands over if a majority answers, but always later than the lease. Raft would lead on: it
-    /// credits late answers to newer requests, and its entries keep the followers from an election.
-    /// Runs until the node stops.
-    pub(super) async fn watch_late_answers(&self) {
-        let cluster = &self.cluster;
-        let (mut ticks, mut in_time) = (every(lag::INTERVAL), (Instant::now(), None));
-        loop {
-            ticks.tick().await;
-            let (voters, term) = (cluster.voters(), cluster.term());
-            let others = || voters.iter().map(|(id, _)| *id).filter(|id| *id != cluster.own_id());
-            if !cluster.is_leader() || cluster.hears_majority() {
-                in_time = (Instant::now(), self.quorum.committed());
-                continue;
-            }
-            // A leader without any answers commits nothing, and pauses its heartbeats by itself.
-            if in_time.0.elapsed() < LATE_MAX {
-                in_time.1 = self.quorum.committed();
-            } else if self.quorum.committed() > in_time.1 {
-                // Its calls for the others' status are too late as well.
-                let matched = cluster.matched();
-                let Some(to) = others().max_by_key(|id| matched.get(id).copied()) else { continue };
-                Mark::LateLeader.note();
-                tracing::warn!(%to, "transferring leadership: a majority answers too late");
-                let _ = cluster.transfer_leadership(to).await;
-                cluster.resign(term);
-            }
-        }
-    }
-
-    /// While this leader has entries to commit: its term, and a number that grows when one is
-    /// committed or a member catches up.
-    fn replication(&self) -> Option<(u64, u64)> {
-        let (cluster, committed) = (&self.cluster, self.quorum.committed()?);
-        let matched = cluster.matched().into_values().flatten();
-        let sum = matched.map(|id| id.index.min(committed)).fold(committed, u64::wrapping_add);
-        (cluster.is_leader() && cluster.last_index() > committed).then(|| (cluster.term(), sum))
-    }
-
-    /// Whether [`Self::replication`] has stood `still` for too long, and another leader could do
-    /// better: the others are a majority, without those that wait for a snapshot.
-    fn is_replication_stuck(&self, still: Duration) -> bool {
-        let (log, voters) = (self.volume.log(), self.cluster.voters());
-        let bytes = log.bytes_from(self.quorum.committed().unwrap_or(0) + 1).min(MESSAGE_BYTES);
-        let able = self.peers.fresh(&voters).filter(|(_, view)| {
-            !view.status.cannot_lead && view.status.last_index + 1 >= log.range().start
-        });
-        still >= COMMIT_STALL_MAX + Duration::from_millis(bytes / SLOW_BYTES_PER_MS)
-            && able.count() > voters.len() / 2
-    }
-
-    /// The last index that another voter has synced.
-    fn best_matched(&self) -> u64 {
-        let (voters, matched) = (self.cluster.voters(), self.cluster.matched());
-        let others = voters.iter().filter(|(id, _)| *id != self.cluster.own_id());
-        others.filter_map(|(id, _)| Some(matched.get(id)?.as_ref()?.index)).max().unwrap_or(0)
-    }
-
-    /// The last index that is both synced and applied here.
-    fn progress(&self) -> u64 {
-        let storage = &self.volume;
+    /// Compares this node's progress with that of the other voters, every [`lag::INTERVAL`]. A node
+    /// whose disk hangs while another one answers refuses calls.
+    pub(super) fn measure(&mut self, base: &Base, peers: &PeerStatus) -> Stall {
+        let Base { cluster, volume, .. } = base;
+        let (voters, matched, now) = (cluster.voters(), cluster.matched(), Instant::now());
+        let synced = volume.log().flushed().map_or(0, |id| id.index);
         // A batch of slow entries is published long after the first ones were applied.
-        let applied = storage.applier().meter().applied.load(Ordering::Relaxed);
-        let synced = storage.log().flushed().map_or(0, |id| id.index);
-        applied.max(self.applied.published()).min(synced)
+        let applied = volume.applier().meter().applied.load(Ordering::Relaxed);
+        let progress = applied.max(base.applied.published()).min(synced);
+        let furthest = peers.fresh(&voters).map(|(_, view)| view.status.applied_index).max();
+        self.lag.update(furthest, progress, now);
+        let behind = self.lag.behind(progress, now);
+
+        let stalled = volume.disks().check_log().err();
+        match (&stalled, std::mem::replace(&mut self.was_stalled, stalled.is_some())) {
+            (Some(why), false) => {
+                Mark::DiskHangs.note();
+                tracing::warn!("this node is not ready: {why}");
+            }
+            (None, true) => tracing::info!("this node's disk answers again"),
+            _ => {}
+        }
+        // Without this node's sync, an entry may never be committed, and so never applied.
+        let indexes = || matched.values().flatten().map(|id| id.index);
+        let stuck = stalled.filter(|_| behind >= BEHIND_MAX || indexes().any(|it| it > synced));
+        let hangs = stuck.is_some();
+        base.lifecycle.set_stuck(stuck);
+        if !cluster.is_leader() || FailPoint::HungLeader.is_on() {
+            (self.drag, self.still, self.late) = Default::default();
+            return Stall::default();
+        }
+
+        let committed = base.quorum.committed().unwrap_or(0);
+        let others = voters.iter().filter(|(id, _)| *id != cluster.own_id());
+        let best = others.filter_map(|(id, _)| Some(matched.get(id)?.as_ref()?.index)).max();
+        let drags = self.drag.update(best.unwrap_or(0), synced, committed);
+        let drags = drags.then(|| cluster.patience().recent_sync().max(lag::INTERVAL));
+
+        let sum = indexes().map(|it| it.min(committed)).fold(committed, u64::wrapping_add);
+        let place = (cluster.term(), sum);
+        let since = self.still.filter(|(then, _)| *then == place).map_or(now, |(_, since)| since);
+        self.still = (cluster.last_index() > committed).then_some((place, since));
+        let bytes = volume.log().bytes_from(committed + 1).min(MESSAGE_BYTES);
+        let sending = Duration::from_millis(bytes / SLOW_BYTES_PER_MS);
+        let uncommitted = (now - since).saturating_sub(sending);
+
+        // A status needs no sync. If a majority's arrive, heartbeats wait for disks, not for links.
+        let near = peers.fresh(&voters).filter(|(_, view)| view.at.elapsed() < LATE_MAX).count();
+        let slack =
+            if near >= voters.len() / 2 { cluster.patience().slack() } else { Duration::ZERO };
+        let is_late = self.is_late(cluster.hears_majority_with(slack), committed, now);
+        Stall { progress, behind, hangs, drags, uncommitted, is_late }
     }
 
-    /// Transfers leadership to a voter that has applied `index`. That ends this node's heartbeats,
-    /// so there is an election even if that voter lacks some entries.
-    async fn hand_over(&self, index: u64, why: &str) {
-        let term = self.cluster.term();
-        if self.elections.transfer_to_one_at(index).await {
-            Mark::StuckLeader.note();
-            tracing::warn!("this node has given up its leadership: {why}");
-            self.cluster.resign(term);
+    /// Raft would lead on with late answers: it credits them to newer requests, and its entries keep
+    /// the followers from an election. A leader without any answers commits nothing, and pauses its
+    /// heartbeats by itself.
+    fn is_late(&mut self, hears_majority: bool, committed: u64, now: Instant) -> bool {
+        if hears_majority {
+            self.late = None;
+            return false;
         }
+        let (since, then) = self.late.get_or_insert((now, committed));
+        if now - *since < LATE_MAX {
+            *then = committed;
+        }
+        committed > *then
     }
 }
 

@@ -226,11 +226,13 @@ impl Peer for PeerService {
         if !stranger {
             self.peers.note_addr(from, message.peer_addr);
         }
+        let sync = self.cluster.patience().recent_sync();
         Ok(Response::new(pb::ExchangeResponse {
             status: Some(self.report.own_status()),
             clock_ms: wall_clock_ms(),
             stranger,
             excludes: self.peers.excludes(from),
+            sync_ms: sync.as_millis().try_into().unwrap_or(u32::MAX),
         }))
     }
 

@@ -56,6 +56,8 @@ pub struct Meters {
     pub proposals: Histogram,
     /// Alarms that this leader has logged, by `module` and `outcome`.
     pub alarms: Counters<OwnedLabels<2>>,
+    /// Terms in which this leader has handed over, by `reason`.
+    pub handovers: Counters,
     /// Effects that this leader has sent.
     pub effects: EffectMeter,
     /// Clients' calls.
@@ -71,6 +73,7 @@ impl Default for Meters {
             scrubbed: Scrubbed::default(),
             proposals: Histogram::new(LATENCY_NS),
             alarms: Counters::default(),
+            handovers: Counters::default(),
             effects: EffectMeter::default(),
             calls: Arc::default(),
         }
@@ -138,6 +141,7 @@ metrics! {
     raft_role: Gauges, "1 for the current role, 0 for the others";
     raft_leader_known: Gauge, "1 if the node knows a leader that a majority confirmed recently";
     raft_leader_changes: Counter, "Changes of the known leader, including its loss";
+    raft_handovers: Counters, "Times that this node has handed over its leadership, by reason";
     raft_voters: Gauge, "Members with a vote";
     raft_learners: Gauge, "Members without a vote";
     cluster_shrunk: Gauge, "1 if the cluster had three voters or more, and has fewer now";
@@ -232,6 +236,7 @@ impl Metrics {
         let Meters { replication, apply, log, proposals, alarms, effects, calls, .. } = meters;
         let mut metrics = Self {
             alarms: alarms.clone(),
+            raft_handovers: meters.handovers.clone(),
             effect_attempts: effects.attempts.clone(),
             effects_given_up: effects.given_up.clone(),
             panics: crate::panics::PANICS.clone(),

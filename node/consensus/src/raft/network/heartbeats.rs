@@ -56,7 +56,7 @@ impl Link {
         &mut self,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<Answer, Status> {
-        let lease = self.network.lease;
+        let lease = self.network.lease + self.network.patience.slack();
         self.heartbeats.take_if(|open| open.outdated.is_cancelled());
         if let Some(open) = &mut self.heartbeats
             && let Ok(answer) = open.exchange(request, lease).await

@@ -78,7 +78,11 @@ fn link(addr: std::net::SocketAddr, purpose: Purpose) -> Link {
         snapshot_log_bytes: 0,
         keep_log_bytes: 0,
     };
-    Network::new(peers, &config, Fatal::default()).link(NodeId(2), &member, purpose)
+    Network::new(peers, &config, Patience::default(), Fatal::default()).link(
+        NodeId(2),
+        &member,
+        purpose,
+    )
 }
 
 const OPTION: fn() -> RPCOption = || RPCOption::new(Duration::from_secs(5));

@@ -1,7 +1,6 @@
 //! Operators' changes: a node added, promoted or removed, or another leader. The leader carries
 //! them out.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use balsa_consensus::raft::types::StoredMembership;
@@ -12,6 +11,7 @@ use balsa_protocol::ids::NodeId;
 use super::admit::BUSY;
 use super::decide::{ClusterView, MemberView, Step};
 use super::{Members, names};
+use crate::health::Reason;
 use crate::service::Result;
 use crate::service::ServiceError::{Member as Refused, NotReady as Busy};
 
@@ -134,7 +134,7 @@ impl Members {
                 // An earlier attempt, whose answer was lost, has made this node the leader.
                 return Ok(format!("{} leads now", cluster.own_name()));
             }
-            let best = self.elections.best_successor(&BTreeSet::new(), asked);
+            let best = self.elections.best_successor(asked);
             let best = view.members.iter().find(|member| Some(member.id) == best);
             best.filter(|member| member.answers && member.caught_up)
                 .ok_or_else(|| Refused("no other voter answers and has caught up".into()))?
@@ -147,7 +147,7 @@ impl Members {
             MemberView { answers: false, .. } => "does not answer",
             MemberView { caught_up: false, .. } => "has not caught up with the log",
             _ => {
-                cluster.transfer_leadership(to.id).await?;
+                self.elections.transfer(to.id, Reason::Operator).await?;
                 return Ok(format!("{} leads now", to.name));
             }
         };

@@ -11,6 +11,7 @@ use balsa_protocol::ids::NodeId;
 
 use super::decide::{ClusterView, MemberView, Step};
 use super::{Members, reason};
+use crate::health::Reason;
 use crate::service::Result;
 use crate::service::ServiceError::NotReady as Busy;
 
@@ -170,7 +171,7 @@ impl Members {
                 tracing::info!(name = name(&id), %id, "removed; it was a learner");
             }
             Step::TransferLeadership { to } => {
-                self.cluster.transfer_leadership(to).await?;
+                self.elections.transfer(to, Reason::Removed).await?;
                 tracing::info!(
                     to = name(&to),
                     "transferred leadership, since this node is to be removed"
