@@ -22,7 +22,7 @@ pub enum Error {
     /// The state in it, or the engine.
     #[error("the state cannot be opened: {0}")]
     State(#[from] HostFault),
-    /// The state is damaged, and marked so: the next start heals it.
+    /// The log is damaged, or the state is marked so: the next start heals it.
     #[error("{0}")]
     Damaged(String),
     /// The state is damaged, and healing has failed.

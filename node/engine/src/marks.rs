@@ -51,6 +51,10 @@ marks! {
     LogEndLost "end of a log found lost",
     VoteWithheld "vote withheld for lost entries",
     LogRegained "lost entries regained",
+    LogFoundDamaged "running node finds its log damaged",
+    LogSetAside "damaged log set aside",
+    EntriesTakenBack "entries of a damaged log taken back",
+    EntriesFetched "lost entries fetched without a leader",
     LogFailed "log failed",
 
     // The state

@@ -222,7 +222,20 @@ impl Replica {
         Ok(())
     }
 
-    /// Ends serving at once, and then Raft, because the state is damaged.
+    /// Why the log needs a new start, which repairs it.
+    pub fn log_damage(&self) -> Option<String> {
+        self.0.base.volume.log().damage()
+    }
+
+    /// Makes the state durable after [`Self::abandon`], however long that takes: it may have the
+    /// last copy of a damaged entry.
+    pub async fn save_state(&self) {
+        if let Err(error) = self.0.base.volume.applier().stop().await {
+            tracing::warn!(%error, "no checkpoint was made before the repair of the log");
+        }
+    }
+
+    /// Ends serving at once, and then Raft, because the state or the log is damaged.
     pub async fn abandon(&self) {
         let Base { cluster, lifecycle, .. } = &self.0.base;
         lifecycle.stop();

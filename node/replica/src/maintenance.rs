@@ -34,8 +34,16 @@ impl Maintenance {
     }
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
-        start!(fatal, keep, self => maintain_storage, note_members);
-        start!(fatal, spawn, self => create_ballast);
+        start!(fatal, keep, self => maintain_storage, note_members, scrub_log);
+        start!(fatal, spawn, self => create_ballast, regain_entries);
+    }
+
+    async fn scrub_log(&self) {
+        self.volume.log().scrub().await;
+    }
+
+    async fn regain_entries(&self) {
+        heal::entries::regain(self.volume.config(), self.cluster.peers(), self.volume.log()).await;
     }
 
     /// Makes checkpoints by time, compacts the state file, and trims the log. Runs until the node

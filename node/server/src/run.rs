@@ -96,6 +96,7 @@ pub async fn serve(
             heal::heal(&consensus, damage, &doing).await?;
             metrics.state_damaged.set(0);
         }
+        heal::entries::copy_wanted_state(&consensus).await?;
         let converts = needs_conversion(&Files, data_dir).unwrap_or(false);
         doing.send_replace(if converts { CONVERTING } else { OPENING }.into());
         let peer_port = peer_port.listen()?;
@@ -161,10 +162,13 @@ pub async fn serve(
             Ok(node.close().await?)
         }
         why = fatal.raised() => {
-            if let Some(damage) = heal::damage(data_dir) {
+            if let Some(damage) = heal::damage(data_dir).or_else(|| node.log_damage()) {
                 node.abandon().await;
                 let stopped = async { tokio::join!(clients.stop(), others.stop()) };
                 let _ = timeout(ABANDON_TIMEOUT, stopped).await;
+                if heal::damage(data_dir).is_none() {
+                    node.save_state().await;
+                }
                 return Err(start::Error::Damaged(damage).into());
             }
             tokio::join!(clients.stop(), others.stop());

@@ -165,7 +165,8 @@ async fn check(
     let digests = compare_digests(client, nodes.len(), since, deadline).await;
     report.digest = report.add(digests, terminal)?;
     if args.deep {
-        report.state_hash = report.add(compare_states(&nodes, since, deadline).await?, terminal)?;
+        let states = compare_states(&nodes, since, deadline, &mut report).await?;
+        report.state_hash = report.add(states, terminal)?;
     }
     Ok(report)
 }
@@ -265,11 +266,20 @@ async fn compare_digests(client: &Client, count: usize, since: u64, deadline: In
     Err(format!("the nodes reported no digests at a common index from {since} on"))
 }
 
-/// Compares hashes of all that is stored, taken by all nodes after the same entry.
-async fn compare_states(nodes: &[Node], since: u64, deadline: Instant) -> Result<Compared, Error> {
+/// Compares hashes of all that is stored, taken by all nodes after the same entry. Adds damaged
+/// logs to the report.
+async fn compare_states(
+    nodes: &[Node],
+    since: u64,
+    deadline: Instant,
+    report: &mut Report,
+) -> Result<Compared, Error> {
     let clients: Vec<_> = nodes.iter().map(|node| node.client.clone()).collect();
     let _progress = Progress::waiting("hashing the state of each node");
     let hashes = hash_states(&clients, since, deadline).await?;
+    for (node, found) in nodes.iter().zip(&hashes).filter(|(_, it)| !it.log_damage.is_empty()) {
+        report.differences.push(format!("the log of {}: {}", node.name, found.log_damage));
+    }
     if hashes.iter().any(|state| state.hash.is_empty()) {
         let indexes: Vec<_> = hashes.iter().map(|state| state.index).collect();
         return Ok(Err(format!("states were never hashed at one index (last {indexes:?})")));

@@ -5,10 +5,11 @@
 //! damage while it runs starts over. The snapshot comes from any member ([`source`]): no leader is
 //! needed, so a minority can heal a majority.
 //!
-//! The node keeps its id, its vote and its log, which must be undamaged. The snapshot is verified
+//! The node keeps its id, its vote and its log, which is repaired apart. The snapshot is verified
 //! and durable before the log is prepared for it ([`log`]), and the mark is removed last. After a
 //! crash at any step, the node is either healed or heals again.
 
+pub mod entries;
 pub mod log;
 pub mod members;
 mod source;
@@ -24,10 +25,9 @@ use balsa_engine::storage::{self, Fence, Files};
 use balsa_engine::wasm::{Engine, HostFault};
 use tokio::sync::watch;
 
-use self::source::Sources;
-use crate::cluster::copy;
+use self::source::{Members, Sources};
 use crate::config::Config;
-use crate::log_store::LogStore;
+use crate::log_store::{LogStore, REPAIRED};
 use crate::meta::{self, Meta};
 use crate::raft::codec::ToRaft;
 use crate::raft::peers::Peers;
@@ -111,9 +111,9 @@ pub fn state_file(data_dir: &Path) -> PathBuf {
     data_dir.join("state/state.redb")
 }
 
-/// When the node in `data_dir` last healed.
+/// When the node in `data_dir` last healed its state or repaired its log.
 pub fn healed_at(data_dir: &Path) -> Option<SystemTime> {
-    modified(&data_dir.join(HEALED))
+    modified(&data_dir.join(HEALED)).max(modified(&data_dir.join("log").join(REPAIRED)))
 }
 
 fn modified(path: &Path) -> Option<SystemTime> {
@@ -124,7 +124,8 @@ fn modified(path: &Path) -> Option<SystemTime> {
 /// start comes to the same result.
 fn has_returned(data_dir: &Path) -> bool {
     let found = modified(&data_dir.join("state/damaged"));
-    healed_at(data_dir).zip(found).is_some_and(|(healed, found)| found < healed + RETURN_WINDOW)
+    let healed = modified(&data_dir.join(HEALED));
+    healed.zip(found).is_some_and(|(healed, found)| found < healed + RETURN_WINDOW)
 }
 
 /// Replaces the state that has this [`damage`]. `doing` is told what the node does meanwhile.
@@ -152,8 +153,8 @@ pub async fn heal(
     }
     let peers = Peers::new(meta.node_id, meta.cluster_id, config.tls.clone());
     let report = |step: &str| drop(doing.send_replace(format!("it is healing: {damage}; {step}")));
-    let left = copy::load(&dir)?.into_values().collect();
-    let sources = Sources { config, peers, receiver, left, index_min: first.saturating_sub(1) };
+    let (members, index_min) = (Members::new(config, peers)?, first.saturating_sub(1));
+    let sources = Sources { members, receiver, index_min, has_state: false };
     let received = sources.pull(&report).await.inspect_err(|_| Mark::NoSnapshotSource.note());
     let received = received.map_err(unhealed)?;
     let last = received.last_applied().expect("pull has checked it").raft();

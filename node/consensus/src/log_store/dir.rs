@@ -21,6 +21,16 @@ impl Dir {
         Ok(Self { disk, path: path.to_owned() })
     }
 
+    /// The numbers of the files with this extension, in order.
+    pub(super) fn numbers(&self, extension: &str) -> Result<Vec<u64>, Error> {
+        let files = self.disk.list(&self.path).map_err(Error::io("list", &self.path))?;
+        let files = files.iter().filter(|file| file.extension().is_some_and(|it| it == extension));
+        let mut numbers: Vec<u64> =
+            files.filter_map(|file| file.file_stem()?.to_str()?.parse().ok()).collect();
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
     /// Renames durably, and replaces a file named `to`.
     pub(super) fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
         let path = self.path.join(from);

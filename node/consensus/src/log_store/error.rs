@@ -4,19 +4,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use balsa_engine::platform;
+
 use crate::raft::codec::Malformed;
 
 /// A failed operation. After `Damaged` and `Io` the log is not used any more. Nothing is retried:
 /// after a failed `fdatasync`, a second one can succeed without writing the data.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Synced bytes differ from what was written. They are never repaired silently, since they may
-    /// have been acknowledged.
-    #[error(
-        "{} is damaged at byte {offset}: {damage}. Acknowledged entries may be lost, so this node \
-         does not start. Keep its data directory, which may have the last copy of other entries \
-         (docs/operating/recovery.md, A damaged log)", file.display()
-    )]
+    /// Synced bytes differ from what was written.
+    #[error("{} is damaged at byte {offset}: {damage}", file.display())]
     Damaged {
         /// The segment.
         file: PathBuf,
@@ -25,6 +22,13 @@ pub enum Error {
         /// What is wrong with it.
         damage: Damage,
     },
+    /// Damage after which it is not known what the node has promised.
+    #[error(
+        "{0}. Nothing shows which votes and entries this node has acknowledged, so it does not \
+         start. Keep its data directory, which may have the last copy of other entries \
+         (docs/operating/recovery.md, A damaged log)"
+    )]
+    Unrepaired(Box<Error>),
     /// An error of the operating system.
     #[error("cannot {action} {}: {source}", file.display())]
     Io {
@@ -63,6 +67,11 @@ impl Error {
     }
 }
 
+/// Whether a read has failed because the bytes are gone: a bad sector, or a file that is cut short.
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::UnexpectedEof || platform::current().is_data_loss(error)
+}
+
 /// What is wrong at an offset of a segment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
@@ -72,6 +81,9 @@ pub enum Damage {
     /// The checksum of the payload is wrong.
     #[error("the record's payload does not match its checksum")]
     Payload,
+    /// With the system's error.
+    #[error("the file cannot be read: {0}")]
+    Unreadable(String),
     /// Probably written by a newer version.
     #[error("records of kind {0} are not known to this version")]
     UnknownKind(u8),
@@ -100,6 +112,9 @@ pub enum Damage {
         /// Up to where the segment was synced.
         synced: u64,
     },
+    /// Only the receipt shows that this is not a torn write.
+    #[error("a synced record is not valid, and whole ones follow it")]
+    Hole,
     /// The header does not match the end of the segment before.
     #[error("this segment does not continue segment {0}")]
     Discontinued(u64),

@@ -9,8 +9,10 @@ use tokio::sync::SetOnce;
 
 use super::Backlog;
 use super::Options;
-use super::error::Error;
+use super::dir::Dir;
+use super::error::{Damage, Error};
 use super::index::Size;
+use super::kept::Kept;
 use super::loss::Lost;
 use super::view::View;
 use crate::raft::types::{LogId, Vote};
@@ -23,7 +25,10 @@ pub struct LogHandle(pub(super) Arc<Shared>);
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) options: Options,
+    pub(super) dir: Dir,
     pub(super) salt: u32,
+    /// Locked before the view.
+    pub(super) kept: Mutex<Kept>,
     pub(super) view: Mutex<View>,
     pub(super) metrics: LogMeter,
     pub(super) backlog: Backlog,
@@ -31,21 +36,25 @@ pub(super) struct Shared {
     changed: Condvar,
     /// Set when the log fails. Then the node has to stop.
     fault: SetOnce<Arc<Error>>,
+    damage: SetOnce<String>,
 }
 
 /// Keeps the entries from this index on, while it exists.
 pub type Pin = Arc<u64>;
 
 impl LogHandle {
-    pub(super) fn new(options: Options, salt: u32, view: View) -> Self {
+    pub(super) fn new(dir: Dir, options: Options, salt: u32, view: View) -> Self {
         Self(Arc::new(Shared {
             options,
+            dir,
             salt,
+            kept: Mutex::default(),
             view: Mutex::new(view),
             metrics: LogMeter::default(),
             backlog: Backlog::default(),
             changed: Condvar::new(),
             fault: SetOnce::new(),
+            damage: SetOnce::new(),
         }))
     }
 
@@ -57,7 +66,8 @@ impl LogHandle {
     /// The entries that this node may have acknowledged, and does not have. It must help to elect
     /// no node whose log ends before them. Once this is `None`, it stays so.
     pub fn lost(&self) -> Option<Lost> {
-        self.0.view.lock().lost.map(|last| Lost { last })
+        let view = self.0.view.lock();
+        view.lost.map(|last| Lost { first: view.range().end.min(last.index), last })
     }
 
     /// The durable vote.
@@ -97,6 +107,31 @@ impl LogHandle {
     /// Waits until the log fails.
     pub async fn failed(&self) -> Arc<Error> {
         self.0.fault.wait().await.clone()
+    }
+
+    /// Why the log needs a repair, which only a start can make. It can still be written.
+    pub fn damage(&self) -> Option<String> {
+        self.0.damage.get().cloned()
+    }
+
+    /// Waits for such damage.
+    pub async fn damaged(&self) -> String {
+        self.0.damage.wait().await.clone()
+    }
+
+    pub(crate) fn ask_for_repair(&self, why: String) {
+        let _ = self.0.damage.set(why);
+    }
+
+    /// Asks for a repair if `error` is damage. What has the right checksums would only come back.
+    pub(super) fn noted(&self, error: Error) -> Error {
+        if let Error::Damaged { damage, .. } = &error
+            && !matches!(damage, Damage::Malformed(_))
+        {
+            Mark::LogFoundDamaged.note();
+            self.ask_for_repair(error.to_string());
+        }
+        error
     }
 
     /// An error if the log has failed.

@@ -156,6 +156,18 @@ impl Index {
         })
     }
 
+    /// For each segment: its number, the end of its records, and the size of its file.
+    pub(super) fn extents(&self) -> Vec<(u64, u64, u64)> {
+        let ends = self.segments.iter().skip(1).map(|(_, begin)| *begin).chain([self.end]);
+        let all = self.segments.iter().zip(ends);
+        all.map(|((segment, begin), end)| (segment.number, end - begin, segment.file_bytes))
+            .collect()
+    }
+
+    pub(super) fn has_segment(&self, number: u64) -> bool {
+        self.segments.iter().any(|(segment, _)| segment.number == number)
+    }
+
     pub(super) fn size(&self) -> Size {
         let begin = self.segments.front().map_or(self.end, |(_, begin)| *begin);
         Size { segments: self.segments.len() as u64, bytes: self.end - begin }

@@ -14,6 +14,8 @@ use crate::raft::types::LogId;
 /// Entries at the end of the log that the disk had synced, and has lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lost {
+    /// The index of the first one that is not back in the log.
+    pub first: u64,
     /// The last of them.
     pub last: LogId,
 }
@@ -21,7 +23,12 @@ pub struct Lost {
 impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (index, term) = (self.last.index, self.last.committed_leader_id().term);
-        write!(f, "{}, up to entry {index} of term {term}", Self::WORDS)
+        write!(
+            f,
+            "{}, up to entry {index} of term {term}, from entry {} on",
+            Self::WORDS,
+            self.first
+        )
     }
 }
 

@@ -18,7 +18,7 @@
 //! fails, and [`LogHandle::failed`] tells the node to stop.
 //!
 //! Recovery reads records until none is valid. Each record has a watermark, `synced`, which
-//! distinguishes a torn write (truncated) from damage (an error that names file and offset). A
+//! distinguishes a torn write (truncated) from damage (repaired by `repair.rs` and `kept.rs`). A
 //! separate file, the receipt, shows whether records at the end are missing.
 //!
 //! # Assumptions
@@ -38,11 +38,15 @@ mod dir;
 mod error;
 mod handle;
 mod index;
+mod kept;
 mod loss;
 mod reader;
 mod receipt;
 mod record;
 mod recover;
+mod repair;
+mod scan;
+mod scrub;
 mod segment;
 mod skipped;
 mod state;
@@ -67,6 +71,7 @@ use openraft::type_config::TypeConfigExt;
 use self::allocator::SegmentAllocator;
 pub use self::backlog::Backlog;
 use self::dir::Dir;
+pub(crate) use self::error::is_unreadable;
 pub use self::error::{Damage, Error};
 pub use self::handle::{LogHandle, Pin};
 pub use self::index::Size;
@@ -74,6 +79,7 @@ pub use self::loss::Lost;
 pub(crate) use self::receipt::RECEIPT;
 use self::record::Record;
 use self::recover::Recovered;
+pub(crate) use self::repair::REPAIRED;
 pub use self::skipped::Skipped;
 use self::view::View;
 use self::writer::{Batch, Writer};
@@ -100,6 +106,8 @@ pub struct Options {
     pub seal_after: Duration,
     /// Entries to read as a `Skip`.
     pub skipped: Vec<Skipped>,
+    /// No node will run on this log, so it is repaired even if that forgets a vote.
+    pub is_copy: bool,
     /// The file system.
     pub disk: Arc<dyn Disk>,
 }
@@ -115,6 +123,7 @@ impl Default for Options {
             read_entries_max: 4096,
             seal_after: Duration::from_millis(10),
             skipped: Vec::new(),
+            is_copy: false,
             disk: Arc::new(Files),
         }
     }
@@ -130,10 +139,11 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Opens the log in `dir`, or creates one. Blocks while it reads and checks all of it.
+    /// Opens the log in `dir`, or creates one. Blocks while it reads and checks all of it. A
+    /// damaged log has no entries until [`Self::take_back`].
     pub fn open(dir: &Path, options: Options) -> Result<Self, Error> {
         let (mut store, mut writer) =
-            Self::assemble(Dir::open(options.disk.clone(), dir)?, options)?;
+            Self::repaired(Dir::open(options.disk.clone(), dir)?, options)?;
         writer.receipt.sync_in_background(store.handle())?;
         let thread = std::thread::Builder::new().name("log".to_owned());
         let started = thread.spawn(move || writer.run());
@@ -141,12 +151,27 @@ impl LogStore {
         Ok(store)
     }
 
+    /// Like [`Self::assemble`], after a repair if one is needed.
+    fn repaired(dir: Dir, options: Options) -> Result<(Self, Writer), Error> {
+        match Self::assemble(dir.clone(), options.clone()) {
+            Err(damage @ Error::Damaged { .. }) if !FailPoint::NoLogRepair.is_on() => {
+                repair::set_aside(&dir, &options, damage).map_err(|error| match error {
+                    Error::Damaged { .. } => Error::Unrepaired(Box::new(error)),
+                    error => error,
+                })?;
+                Self::assemble(dir, options)
+            }
+            assembled => assembled,
+        }
+    }
+
     /// The store, and the writer for its thread.
     fn assemble(dir: Dir, options: Options) -> Result<(Self, Writer), Error> {
         let segment_bytes = options.segment_bytes;
         let Recovered { salt, state, index, tail, receipt, loss } =
             recover::open(&dir, segment_bytes)?;
-        let log = LogHandle::new(options, salt, View::new(state.clone(), index, loss.last));
+        let log =
+            LogHandle::new(dir.clone(), options, salt, View::new(state.clone(), index, loss.last));
         // Not crossbeam's, whose receiver spins and yields before it sleeps.
         let (queue, batches) = mpsc::channel();
         let allocator = SegmentAllocator::new(dir, segment_bytes);

@@ -42,7 +42,13 @@ impl LogHandle {
             let stretch = view.index.locate(&range, options.read_bytes_max as u64);
             stretch.ok_or_else(|| view.missing(range.start))?
         };
-        let mut entries = stretch.read(self.0.salt, options.read_bytes_max)?;
+        self.read_stretch(&stretch)
+    }
+
+    pub(super) fn read_stretch(&self, stretch: &Stretch) -> Result<Vec<Entry>, Error> {
+        let options = &self.0.options;
+        let read = stretch.read(self.0.salt, options.read_bytes_max);
+        let mut entries = read.map_err(|error| self.noted(error))?;
         self.metrics().disk_reads.inc_by(entries.len() as u64);
         options.skipped.iter().for_each(|skipped| skipped.replace_in(&mut entries));
         Ok(entries)

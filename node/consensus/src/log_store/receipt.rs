@@ -49,8 +49,9 @@ use balsa_protocol::raft as pb;
 use prost::Message;
 
 use super::dir::Dir;
-use super::error::Error;
+use super::error::{Error, is_unreadable};
 use super::handle::LogHandle;
+use super::recover::read_salt;
 use super::segment::UNFINISHED;
 use super::state::State;
 use crate::raft::codec::ToPb;
@@ -97,8 +98,12 @@ impl Receipt {
     /// The receipt in `dir`, unless it is missing or damaged.
     pub(super) fn read(dir: &Dir, salt: u32) -> Result<Option<Self>, Error> {
         let path = dir.path.join(RECEIPT);
-        let Some(bytes) = dir.disk.read(&path).map_err(Error::io("read", &path))? else {
-            return Ok(None);
+        let bytes = match dir.disk.read(&path).or_else(|_| dir.disk.read(&path)) {
+            Ok(None) => return Ok(None),
+            Ok(Some(bytes)) => bytes,
+            // Unless the whole disk fails, and may come back with the receipt.
+            Err(error) if is_unreadable(&error) && read_salt(dir).is_ok() => Vec::new(),
+            Err(error) => return Err(Error::io("read", &path)(error)),
         };
         let checked = bytes.split_first_chunk().filter(|(sum, rest)| **sum == checksum(salt, rest));
         let receipt = checked.and_then(|(_, rest)| Self::decode_length_delimited(rest).ok());

@@ -34,13 +34,13 @@ const HEADER: u8 = 1;
 /// A log entry: `raft.Entry`.
 pub(super) const ENTRY: u8 = 2;
 /// The current vote: `raft.Vote`.
-const VOTE: u8 = 3;
+pub(super) const VOTE: u8 = 3;
 /// Deletes the entries after a log id: a [`Mark`].
 const TRUNCATE: u8 = 4;
 /// Entries up to a log id are not needed any more: a [`Mark`].
 const PURGE: u8 = 5;
 /// A lower bound of the commit index: a [`Mark`].
-const COMMITTED: u8 = 6;
+pub(super) const COMMITTED: u8 = 6;
 /// Empty; written for its `synced`.
 const SEAL: u8 = 7;
 

@@ -7,7 +7,7 @@
 //!
 //! **Damage.** Each record has a watermark, `synced`: the offset up to which the segment was
 //! durable when the record was written. If any later record has a watermark beyond the bad record,
-//! that was synced, so it is damaged, and the node does not start. After each batch the writer
+//! that was synced, so it is damaged, and needs a [`repair`]. After each batch the writer
 //! appends a seal with such a watermark.
 //!
 //! **A lost end.** Damage can take the later records too. Then the log ends before its
@@ -37,10 +37,13 @@ use balsa_engine::marks::Mark;
 use super::dir::Dir;
 use super::error::{Damage, Error};
 use super::index::Index;
+use super::kept::KEPT;
 use super::loss::Loss;
-use super::receipt::{RECEIPT, Receipt, ReceiptFile};
+use super::receipt::{Place, RECEIPT, Receipt, ReceiptFile};
 use super::record::{ALIGN, FORMAT, FRAME_BYTES, Frame, HEADER_BYTES_MAX, Header, Key, Record};
-use super::segment::{META, Segment, UNFINISHED, segment_name, segment_number};
+use super::repair;
+use super::scan::{Piece, Scan};
+use super::segment::{META, SEGMENT, Segment, UNFINISHED, segment_name};
 use super::state::{State, next};
 use super::writer::Tail;
 use crate::raft::codec::{ToPb, ToRaft};
@@ -66,8 +69,7 @@ pub(super) fn open(dir: &Dir, segment_bytes: u64) -> Result<Recovered, Error> {
     if names.contains(&UNFINISHED) {
         dir.remove(UNFINISHED)?;
     }
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
-    numbers.sort_unstable();
+    let numbers = dir.numbers(SEGMENT)?;
     let was_begun = names.contains(&RECEIPT);
     let is_new = numbers.is_empty() && !names.contains(&META) && !was_begun;
     let salt = if is_new { new_salt(dir)? } else { read_salt(dir)? };
@@ -88,7 +90,9 @@ pub(super) fn open(dir: &Dir, segment_bytes: u64) -> Result<Recovered, Error> {
         let file = receipt.insert(ReceiptFile::open(dir, salt, found)?);
         if place < found.place() {
             let (path, synced) = (dir.path.join(segment_name(found.segment)), found.offset);
+            check_nothing_follows(dir, salt, &numbers, place)?;
             Mark::LogEndLost.note();
+            repair::note(dir, &format!("{} has lost synced records", path.display()));
             tracing::error!(file = %path.display(), synced, "the log has lost synced records");
             file.write(Receipt { lost: loss.last.as_ref().map(ToPb::pb), ..found })?;
             file.sync()?;
@@ -100,7 +104,10 @@ pub(super) fn open(dir: &Dir, segment_bytes: u64) -> Result<Recovered, Error> {
     }
     let tail = match end {
         Some(end) => end.truncate()?,
-        None => begin(Segment::create(dir, 1, segment_bytes, drop)?, salt, &mut index)?,
+        None => {
+            let number = dir.numbers(KEPT)?.pop().unwrap_or(0) + 1;
+            begin(Segment::create(dir, number, segment_bytes, drop)?, salt, &state, &mut index)?
+        }
     };
     let receipt = match receipt {
         Some(file) => file,
@@ -109,10 +116,29 @@ pub(super) fn open(dir: &Dir, segment_bytes: u64) -> Result<Recovered, Error> {
     Ok(Recovered { salt, state, index, tail, receipt, loss })
 }
 
+/// A whole entry after the `end` of a log that has lost records must not be truncated.
+fn check_nothing_follows(dir: &Dir, salt: u32, numbers: &[u64], end: Place) -> Result<(), Error> {
+    for &number in numbers.iter().filter(|number| **number >= end.0) {
+        let (segment, from) = (Segment::open(dir, number)?, end.max((number, 0)).1);
+        let follows = |(at, piece): &(u64, Piece)| {
+            *at > from && matches!(piece, Piece::Record(Record::Entry(_), _))
+        };
+        if Scan::of(&segment, salt)?.pieces.iter().any(follows) {
+            return Err(segment.damaged(from, Damage::Hole));
+        }
+    }
+    Ok(())
+}
+
 /// Begins the first segment of a log.
-fn begin(segment: Segment, salt: u32, index: &mut Index) -> Result<Tail, Error> {
+pub(super) fn begin(
+    segment: Segment,
+    salt: u32,
+    state: &State,
+    index: &mut Index,
+) -> Result<Tail, Error> {
     let mut header = Vec::new();
-    State::default().header(segment.file_bytes, 0).push(&mut header);
+    state.header(segment.file_bytes, 0).push(&mut header);
     super::record::stamp(&mut header, Key { salt, segment: segment.number }, 0);
     segment.write(&header, 0)?;
     segment.sync()?;
@@ -134,7 +160,7 @@ fn new_salt(dir: &Dir) -> Result<u32, Error> {
     Ok(salt)
 }
 
-fn read_salt(dir: &Dir) -> Result<u32, Error> {
+pub(super) fn read_salt(dir: &Dir) -> Result<u32, Error> {
     let path = dir.path.join(META);
     let bytes = dir.disk.read(&path).map_err(Error::io("read", &path))?.unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);

@@ -1,12 +1,13 @@
 //! A segment: one file of the log.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use balsa_engine::storage::File;
 
 use super::dir::Dir;
-use super::error::{Damage, Error};
+use super::error::{Damage, Error, is_unreadable};
 
 /// An open segment. Each reader holds an `Arc`, so that the file is not reused meanwhile.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub(super) struct Segment {
 
 /// The file with the log's salt.
 pub(super) const META: &str = "log.meta";
+/// The extension of a segment.
+pub(super) const SEGMENT: &str = "log";
 /// A file that is being created.
 pub(super) const UNFINISHED: &str = "new.tmp";
 
@@ -30,18 +33,22 @@ const ZERO_WRITE_BYTES: usize = 64 * 1024;
 
 /// The name of segment `number`.
 pub(super) fn segment_name(number: u64) -> String {
-    format!("{number:010}.log")
+    file_name(number, SEGMENT)
 }
 
-/// The number of the segment with this name.
-pub(super) fn segment_number(name: &str) -> Option<u64> {
-    name.strip_suffix(".log")?.parse().ok()
+pub(super) fn file_name(number: u64, extension: &str) -> String {
+    format!("{number:010}.{extension}")
 }
 
 impl Segment {
     /// Opens the file of segment `number`.
     pub(super) fn open(dir: &Dir, number: u64) -> Result<Self, Error> {
-        let path = dir.path.join(segment_name(number));
+        Self::open_as(dir, number, SEGMENT)
+    }
+
+    /// The same for a file with another extension.
+    pub(super) fn open_as(dir: &Dir, number: u64, extension: &str) -> Result<Self, Error> {
+        let path = dir.path.join(file_name(number, extension));
         let file = dir.disk.open(&path).map_err(Error::io("open", &path))?;
         // Read-ahead creates large folios, which slow down later appends: see `ZERO_WRITE_BYTES`.
         file.disable_read_ahead();
@@ -70,9 +77,22 @@ impl Segment {
         Error::Damaged { file: self.path.clone(), offset, damage }
     }
 
-    /// Fills `buffer` from `offset`.
+    /// Fills `buffer` from `offset`. Bytes that cannot be read twice in a row are damaged.
     pub(super) fn read(&self, buffer: &mut [u8], offset: u64) -> Result<(), Error> {
-        self.file.read_at(buffer, offset).map_err(Error::io("read", &self.path))
+        let read = self.file.read_at(buffer, offset).or_else(|_| self.file.read_at(buffer, offset));
+        read.map_err(|error| match is_unreadable(&error) {
+            true => self.damaged(offset, Damage::Unreadable(error.to_string())),
+            false => Error::io("read", &self.path)(error),
+        })
+    }
+
+    /// Reads past the page cache.
+    pub(super) fn read_from_disk(&self, offsets: Range<u64>) -> Result<Vec<u8>, Error> {
+        let mut bytes = vec![0; (offsets.end - offsets.start) as usize];
+        // The system drops only whole pages.
+        let start = offsets.start - offsets.start % ZERO_WRITE_BYTES as u64;
+        self.file.uncache(start, offsets.end.next_multiple_of(ZERO_WRITE_BYTES as u64) - start);
+        self.read(&mut bytes, offsets.start).map(|()| bytes)
     }
 
     /// Writes without syncing.

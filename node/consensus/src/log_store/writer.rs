@@ -7,6 +7,7 @@
 //! A batch that does not fit into the segment is split. The old segment is synced before the new
 //! one begins, so only the last segment can hold unsynced records.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
@@ -307,7 +308,13 @@ impl Writer {
         let dead = self.log.0.view.lock().index.take_dead_segment();
         self.retiring = dead.is_some();
         let newest = self.tail.segment.number;
-        dead.map_or(Ok(()), |segment| self.allocator.retire(segment, newest))
+        match dead.map_or(Ok(()), |segment| self.allocator.retire(segment, newest)) {
+            Err(Error::Io { file, source, .. }) if source.kind() == ErrorKind::NotFound => {
+                tracing::warn!("{} is missing, and not needed any more", file.display());
+                Ok(())
+            }
+            retired => retired,
+        }
     }
 }
 

@@ -5,16 +5,19 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use balsa_engine::state_machine::{Options, StateMachine};
 use balsa_engine::wasm::Engine;
 use balsa_protocol::ids::ClusterId;
+use openraft::EntryPayload;
 
 use super::{CACHE_BYTES, Error, Stopped};
-use crate::log_store::Lost;
+use crate::log_store::{self, Lost, is_unreadable};
 use crate::meta::{self, io_error};
 use crate::raft::codec::ToPb;
+use crate::raft::types::Membership;
 
 /// What a stopped node knows to be committed.
 #[derive(Debug)]
@@ -44,10 +47,11 @@ impl Committed {
             copy_all(&dir.join(name), &copy.join(name))?;
         }
         drop(lock);
-        let node = Stopped::open(copy, "copy")?;
+        let options = log_store::Options { is_copy: true, ..Default::default() };
+        let node = Stopped::open_with(copy, "copy", options)?;
         let options = Options { cache_bytes: CACHE_BYTES, ..Options::new(copy) };
         let (mut machine, log) = (StateMachine::open(engine, options)?, node.log.handle());
-        let end = log.committed().map_or(0, |id| id.index + 1);
+        let end = committed_end(&node)?;
         loop {
             let next = machine.last_applied().map_or(0, |id| id.index + 1);
             if next >= end {
@@ -68,6 +72,29 @@ impl Committed {
     }
 }
 
+/// The index after the last committed entry. A sole voter is its own majority, so an entry is
+/// committed, with all before it, once it is in that voter's log.
+fn committed_end(node: &Stopped) -> Result<u64, Error> {
+    let log = node.log.handle();
+    let is_alone = |membership: &Membership| membership.voter_ids().eq([node.node_id()]);
+    let [mut end, mut next] =
+        [log.committed(), node.applied].map(|id| id.map_or(0, |id| id.index + 1));
+    let mut decides = is_alone(node.membership.membership());
+    while next < log.range().end {
+        let entries = log.read(next..u64::MAX)?;
+        next = entries.last().ok_or(Error::Missing(next))?.log_id.index + 1;
+        for entry in entries {
+            if let EntryPayload::Membership(membership) = &entry.payload {
+                decides = is_alone(membership);
+            }
+            if decides {
+                end = end.max(entry.log_id.index + 1);
+            }
+        }
+    }
+    Ok(end)
+}
+
 /// Copies a file or a directory, if it exists. The copy can be written even if it cannot.
 fn copy_all(from: &Path, to: &Path) -> Result<(), meta::Error> {
     if from.is_dir() {
@@ -80,7 +107,26 @@ fn copy_all(from: &Path, to: &Path) -> Result<(), meta::Error> {
     match File::open(from) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         file => file
-            .and_then(|mut file| io::copy(&mut file, &mut File::create(to)?).map(drop))
+            .and_then(|file| copy_readable(&file, &File::create(to)?))
             .map_err(io_error("copy", from)),
     }
+}
+
+/// Leaves zeros for pages that cannot be read. Checksums then show whether they are needed.
+fn copy_readable(mut from: &File, mut to: &File) -> io::Result<()> {
+    match io::copy(&mut from, &mut to) {
+        Err(error) if is_unreadable(&error) => {}
+        copied => return copied.map(drop),
+    }
+    let (size, mut buffer) = (from.metadata()?.len(), [0; 4096]);
+    for offset in (0..size).step_by(buffer.len()) {
+        let length = buffer.len().min((size - offset) as usize);
+        let page = &mut buffer[..length];
+        match from.read_exact_at(page, offset) {
+            Err(error) if is_unreadable(&error) => page.fill(0),
+            read => read?,
+        }
+        to.write_all_at(page, offset)?;
+    }
+    Ok(())
 }

@@ -160,8 +160,12 @@ pub struct Stopped {
 
 impl Stopped {
     /// Opens the data directory `dir` of the node called `name`. This converts an older format,
-    /// verifies the whole state, and changes no data.
+    /// verifies the whole state, and repairs the log as a start would.
     pub fn open(dir: &Path, name: &str) -> Result<Self, Error> {
+        Self::open_with(dir, name, log_store::Options::default())
+    }
+
+    fn open_with(dir: &Path, name: &str, options: log_store::Options) -> Result<Self, Error> {
         if !meta::has_cluster(dir) {
             return Err(Error::NoCluster(dir.into()));
         }
@@ -170,8 +174,7 @@ impl Stopped {
         if let Some(why) = Fence::new(Arc::new(Files), dir).reason()? {
             return Err(Error::Fenced(why));
         }
-        let options =
-            log_store::Options { skipped: meta.skipped.clone(), ..log_store::Options::default() };
+        let options = log_store::Options { skipped: meta.skipped.clone(), ..options };
         let mut log = LogStore::open(&dir.join("log"), options)?;
         meta.raise_version()?;
         let state = crate::heal::state_file(dir);
@@ -188,6 +191,9 @@ impl Stopped {
         );
         if let Some(applied) = applied.filter(|id| id.index + 1 >= log.handle().range().start) {
             block_on(crate::heal::log::prepare(&mut log, meta.node_id, applied))?;
+        }
+        if applied.map_or(0, |id| id.index + 1) >= log.handle().range().start {
+            block_on(log.take_back(applied))?;
         }
         Ok(Self { dir: dir.into(), meta, log, cluster_id, applied, membership })
     }

@@ -126,17 +126,18 @@ impl Admin {
         };
         let permit = acquire(&self.deep_checks, "another deep check of this node is under way")?;
         let hash = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            Ok((view.state_hash()?, view.progress().clone()))
+            Ok((view.state_hash()?, view.progress().clone(), permit))
         });
         let hash = hash.await.unwrap_or_else(|panic| Err(HostFault(panic.to_string())));
-        let (hash, progress) = hash.inspect_err(|fault| self.fatal.raise(fault))?;
+        let (hash, progress, _permit) = hash.inspect_err(|fault| self.fatal.raise(fault))?;
+        let verified = self.volume.log().verify().await;
         Ok(admin::DeepCheckResponse {
             index: progress.index(),
             hash: hash.hash.to_vec().into(),
             digest: progress.digest().0.to_vec().into(),
             keys: hash.keys,
             bytes: hash.bytes,
+            log_damage: verified.err().map(|error| error.to_string()).unwrap_or_default(),
         })
     }
 

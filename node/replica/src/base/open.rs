@@ -84,6 +84,10 @@ fn open_state(
         heal::mark(&config.data_dir, &damage).map_err(|error| HostFault(error.to_string()))?;
         return Err(HostFault(damage));
     }
+    if log.lost().is_some() && next > end {
+        // The state is about to replace entries, so all of it has to be readable.
+        machine.reader().view().state_hash()?;
+    }
     publish.send_replace(machine.progress().index());
     Ok((machine, Announced { published, next_alarm, effects }))
 }
@@ -130,6 +134,10 @@ impl Opened {
             let prepared = heal::log::prepare(&mut log_store, meta.node_id, applied).await;
             prepared.map_err(|error| Error::Fault(error.to_string()))?;
         }
+        let log = log_store.handle();
+        let or_damage = |error| log.damage().map_or(error, Error::Damaged);
+        let taken = log_store.take_back(applied).await;
+        taken.map_err(|error| or_damage(Error::Fault(error.to_string())))?;
         if let Some(lost) = log_store.handle().lost().filter(|lost| Some(lost.last) > applied) {
             tracing::error!("{}", lost.advice());
         }
@@ -137,7 +145,7 @@ impl Opened {
             log_store.shorten(applied, bytes)?;
         }
         let fenced = machine.fence().reason().map_err(HostFault::from)?;
-        let (log, reader, receiver) = (log_store.handle(), machine.reader(), machine.receiver());
+        let (reader, receiver) = (machine.reader(), machine.receiver());
         let last = log.flushed().map_or(0, |id| id.index);
         tracing::info!(applied = machine.progress().index(), last, "opened the log and the state");
         let stored = Stored {
@@ -158,11 +166,16 @@ impl Opened {
         let applier = Applier::start(machine, log.clone(), traces.clone(), fatal.clone());
         fatal.spawn("watch_log", {
             let (log, fatal) = (log.clone(), fatal.clone());
-            async move { fatal.raise(format!("the log: {}", log.failed().await)) }
+            async move {
+                tokio::select! {
+                    fault = log.failed() => fatal.raise(format!("the log: {fault}")),
+                    damage = log.damaged() => fatal.raise(damage),
+                }
+            }
         });
         let cluster =
             Cluster::start(&config, meta, log_store, applier.clone(), fenced.is_some(), &fatal);
-        let cluster = Arc::new(cluster.await?);
+        let cluster = Arc::new(cluster.await.map_err(or_damage)?);
         let meters = Meters {
             replication: cluster.peers().meter().clone(),
             apply: applier.meter().clone(),

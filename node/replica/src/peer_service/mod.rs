@@ -167,6 +167,14 @@ impl Peer for PeerService {
         Ok(Response::new(chunks))
     }
 
+    async fn pull_entries(
+        &self,
+        request: Request<pb::PullEntriesRequest>,
+    ) -> Answer<pb::PullEntriesResponse> {
+        let (_, message) = self.admit(request)?;
+        self.pulls.offer_entries(message.last).await.map(Response::new)
+    }
+
     async fn read_index(
         &self,
         request: Request<pb::ReadIndexRequest>,

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use balsa_consensus::cluster::Cluster;
+use balsa_consensus::heal;
+use balsa_consensus::raft::codec::ToPb;
 use balsa_consensus::raft::snapshot;
-use balsa_protocol::peer::SnapshotChunk;
+use balsa_consensus::start::blocking;
+use balsa_protocol::peer::{PullEntriesResponse, SnapshotChunk};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::sync::Semaphore;
@@ -60,6 +63,20 @@ impl Pulls {
             pulls.vouch().map(|()| chunk)
         });
         Ok(chunks.boxed())
+    }
+
+    /// Entries up to the index `last`, for a member whose log has a hole.
+    pub(super) async fn offer_entries(&self, last: u64) -> Result<PullEntriesResponse, Status> {
+        self.vouch()?;
+        let log = self.volume.log().clone();
+        let is_voter = self.cluster.voters().iter().any(|(id, _)| *id == self.cluster.own_id());
+        let stands_with = log.flushed().filter(|_| is_voter && log.lost().is_none());
+        let entries = blocking(move || heal::entries::offer(&log, last)).await;
+        Ok(PullEntriesResponse {
+            entries: entries.map_err(|error| Status::unavailable(error.to_string()))?,
+            stands_with: stands_with.as_ref().map(ToPb::pb),
+            applied_index: self.applied.published(),
+        })
     }
 
     /// Whether this node's state is the cluster's, as far as it knows.

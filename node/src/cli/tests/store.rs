@@ -309,6 +309,7 @@ impl Cluster {
             digest,
             keys: self.data.len() as u64,
             bytes: 9,
+            log_damage: String::new(),
         }
     }
 }

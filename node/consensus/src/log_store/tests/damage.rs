@@ -99,7 +99,9 @@ fn a_torn_batch_is_truncated_for_good() {
     let (disk, mut rig) = log();
     rig.append(3, 3, 100);
     rig.append(3, 3, 100);
+    let receipt = disk.content(RECEIPT);
     rig.step();
+    disk.tamper(RECEIPT, |content| *content = receipt);
     let (last, end) = end(&rig);
     let group = end - 6 * 136;
     // The second of six records is torn. The later ones are whole.
