@@ -16,6 +16,7 @@ use balsa_engine::platform;
 use balsa_server::config::{self, Config, LogFormat, Source};
 use balsa_server::run::{self, Stop};
 use balsa_server::transport::descriptors;
+use balsa_telemetry::diagnostics::{self, EXIT_TIMEOUT, Queued};
 use balsa_telemetry::effects;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -76,6 +77,7 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
     super::up::die_with_parent();
     super::keep_private();
     let config = load_to_run(&args.source(), |config| vec![config.node.data_dir.clone()])?;
+    let writer = diagnostics::start(io::stderr(), |dropped| tracing::error!("{dropped}"))?;
     let level = start_log(&config.log);
     for warning in config.warnings() {
         tracing::warn!("{warning}");
@@ -93,6 +95,7 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
         Ok(()) => 0,
         Err(run::Error::Node(start::Error::Damaged(damage))) if stops.is_empty() => {
             tracing::error!("{damage}; this node starts over, to heal itself");
+            diagnostics::flush(EXIT_TIMEOUT);
             tracing::error!("cannot start over: {}; start this node again", start_over());
             1
         }
@@ -105,6 +108,7 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
             }
         }
     };
+    drop(writer);
     // Threads that still apply or write are not waited for: as after a crash, nothing is lost.
     std::process::exit(code)
 }
@@ -127,7 +131,7 @@ fn start_log(log: &config::Log) -> reload::Handle<Targets, Registry> {
     let (filter, level) = reload::Layer::new(targets(log.level));
     let http2 = Targets::new().with_target("h2::server", LevelFilter::DEBUG);
     tracing_subscriber::registry()
-        .with(lines(log.format, io::stderr).with_filter(filter))
+        .with(lines(log.format, || Queued).with_filter(filter))
         .with(RefusedAuthority::default().with_filter(http2))
         .init();
     level

@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use balsa_server::config;
+use balsa_telemetry::diagnostics::{self, EXIT_TIMEOUT, Queued};
 pub(super) use child::die_with_parent;
 use futures::future::select_all;
 pub(super) use log::Log;
@@ -94,7 +95,9 @@ pub(super) async fn run(
     let plan = Plan::new(args, dir)?;
     die_with_parent();
     let name = if project.is_some() { "dev" } else { "up" };
-    let log = Log::new(anstream::AutoStream::auto(std::io::stderr()), name);
+    let log = Log::new(Queued, name);
+    let (sink, own) = (anstream::AutoStream::auto(std::io::stderr()), log.clone());
+    let _writer = diagnostics::start(sink, move |dropped| own.say(dropped))?;
     log.say(&format!("starting with {}", plan.config.display()));
     let mut signals = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()]
         .map(|kind| signal(kind).expect("these signals can be caught"));
@@ -157,6 +160,8 @@ async fn serve(
         }
     }
     let link = console::link(None, session).await.ok();
+    // Earlier lines must not come after it.
+    let _ = tokio::task::spawn_blocking(|| diagnostics::flush(EXIT_TIMEOUT)).await;
     session.terminal.line(plan.welcome(link.as_deref()))?;
     session.terminal.flush()?;
     match project {

@@ -2,6 +2,7 @@
 //!
 //! Parts of the node count in [`measure`] and [`log`]. [`metrics`] names and shows all of that.
 
+pub mod diagnostics;
 pub mod effects;
 pub mod log;
 pub mod measure;

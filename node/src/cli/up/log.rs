@@ -36,8 +36,9 @@ impl Log {
 
     /// Writes one line.
     pub(crate) fn say(&self, line: &str) {
-        // The terminal may be closed.
-        let _ = writeln!(self.sink.lock(), "{} {}", self.tag, printable(line));
+        // In one write, so that it is dropped as a whole or not at all.
+        let line = format!("{} {}\n", self.tag, printable(line));
+        let _ = self.sink.lock().write_all(line.as_bytes());
     }
 
     /// Writes all lines read, until the other side closes.

@@ -130,6 +130,7 @@ metrics! {
     live_streams: Gauge, "Open streams, including those that wait for changes";
 
     panics: Counter, "Panics: bugs in Balsa, each of which has ended a call or a connection";
+    stderr_dropped_lines: Counter, "Lines of diagnostics that standard error did not take in time";
 
     ready: Gauge, "1 if the node is ready for clients";
     ready_check: Gauges, "1 for each readiness check that passes";
@@ -240,6 +241,7 @@ impl Metrics {
             effect_attempts: effects.attempts.clone(),
             effects_given_up: effects.given_up.clone(),
             panics: crate::panics::PANICS.clone(),
+            stderr_dropped_lines: crate::diagnostics::DROPPED.clone(),
             calls: Arc::clone(calls),
             log_entries: log.entries.clone(),
             log_written_bytes: log.bytes.clone(),

@@ -75,8 +75,13 @@ impl Node {
 
     /// Starts the process, which appends to its log.
     pub(crate) fn start(&mut self) {
-        assert!(self.process.is_none(), "{} runs already", self.name);
         let log = fs::File::options().create(true).append(true).open(&self.log).unwrap();
+        self.start_logging_to(log.into());
+    }
+
+    /// The same, with this as its standard error.
+    pub(crate) fn start_logging_to(&mut self, log: Stdio) {
+        assert!(self.process.is_none(), "{} runs already", self.name);
         let mut command = match &self.program {
             Some(other) => program_at(other),
             None => program(),

@@ -1,5 +1,6 @@
-//! What operators see: the console, metrics and traces.
+//! What operators see: the console, logs, metrics and traces.
 
 mod console;
+mod logs;
 mod metrics;
 mod traces;
