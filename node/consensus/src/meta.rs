@@ -292,7 +292,7 @@ impl Meta {
 }
 
 /// `text` after a line with its checksum.
-fn seal(text: &str) -> String {
+pub(crate) fn seal(text: &str) -> String {
     format!("{CHECKSUM}{:08x}\n{text}", crc32c::crc32c(text.as_bytes()))
 }
 

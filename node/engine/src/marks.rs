@@ -73,6 +73,8 @@ marks! {
     AnswerHeld "answer of an effect held",
 
     // Members
+    MoveStored "move of a member stored",
+    OldDirectoryRetired "old directory retired",
     LearnerAdmitted "learner admitted",
     LearnerPromoted "learner promoted",
     VoterRemoved "voter removed",

@@ -4,6 +4,7 @@
 //! before it asks to join ([`MemberState::Joining`]), so that a crash in between changes nothing.
 //! It learns from its own log that it was admitted.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use balsa_consensus::cluster::{Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::meta::MemberState;
 use balsa_consensus::raft::bootstrap::{Found, NotYet, meet};
+use balsa_consensus::start::blocking;
 use balsa_engine::marks::Mark;
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
@@ -32,6 +34,7 @@ pub(crate) struct Join {
     cluster: Arc<Cluster>,
     lifecycle: Arc<Lifecycle>,
     fatal: Fatal,
+    data_dir: PathBuf,
     peers: Arc<PeerStatus>,
 }
 
@@ -41,12 +44,13 @@ impl Join {
             cluster: base.cluster.clone(),
             lifecycle: base.lifecycle.clone(),
             fatal: base.fatal.clone(),
+            data_dir: base.volume.config().data_dir.clone(),
             peers: health.peers.clone(),
         })
     }
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
-        start!(fatal, spawn, self => join_cluster);
+        start!(fatal, spawn, self => join_cluster, follow_moves);
         start!(fatal, keep, self => check_membership, follow_addresses);
     }
 
@@ -63,6 +67,27 @@ impl Join {
         loop {
             tokio::time::sleep(ADDRESS_INTERVAL).await;
             self.cluster.peers().set_addrs(self.cluster.membership().nodes());
+        }
+    }
+
+    /// Stores the moves of members, and retires if this member has moved away from this directory.
+    async fn follow_moves(&self) {
+        let (moves, mut has_failed) = (self.cluster.peers().moves(), false);
+        loop {
+            match has_failed {
+                true => tokio::time::sleep(RETRY_DELAY_MAX).await,
+                false => moves.changed().await,
+            }
+            if let Some(why) = moves.superseded() {
+                Mark::OldDirectoryRetired.note();
+                return self.retire(why.to_owned());
+            }
+            let (peers, dir) = (self.cluster.peers().clone(), self.data_dir.clone());
+            let stored = blocking(move || peers.moves().store(&dir)).await;
+            if let (Err(error), false) = (&stored, has_failed) {
+                tracing::warn!("{error}; trying again");
+            }
+            has_failed = stored.is_err();
         }
     }
 
@@ -205,7 +230,10 @@ impl Join {
     }
 
     fn note_member_state(&self, state: MemberState) {
-        if let Err(error) = self.cluster.identity().meta.lock().set_member_state(state) {
+        let mut meta = self.cluster.identity().meta.lock();
+        if meta.member_state.retired().is_none()
+            && let Err(error) = meta.set_member_state(state)
+        {
             self.fatal.raise(error);
         }
     }

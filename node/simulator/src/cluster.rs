@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use balsa_consensus::start;
 use balsa_engine::marks::Mark;
-use balsa_server::config::Source;
+use balsa_server::config::{Config, Source};
 use balsa_server::run::{self, Stop};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use crate::faults::Kind;
 use crate::kernel::{self, NODES_MAX, Pid};
 use crate::report::{count, fail};
 use crate::scenario::Scenario;
-use crate::{module, observer};
+use crate::{module, moves, observer};
 
 pub(crate) const CLIENT_PORT: u16 = 6000;
 pub(crate) const PEER_PORT: u16 = 6001;
@@ -117,10 +117,11 @@ impl Cluster {
         let shop =
             if self.scenario.has_effects { write_shop(node, version) } else { String::new() };
         let window_ms = self.scenario.key_window.as_millis();
+        let peer_addrs: Vec<_> = (0..NODES_MAX).map(|it| moves::address(it, PEER_PORT)).collect();
         let toml = format!(
             r#"[node]
 client_addr = "127.0.0.1{{ordinal}}:{CLIENT_PORT}"
-peer_addr = "127.0.0.1{{ordinal}}:{PEER_PORT}"
+peer_addr = {peer_addrs:?}
 http_addr = "127.0.0.1{{ordinal}}:{HTTP_PORT}"
 socket = "balsa.sock"
 query_threads = 1
@@ -146,7 +147,8 @@ reserve_bytes = {RESERVE_BYTES}
         written.expect("files can be written");
     }
 
-    fn start(&mut self, node: usize) {
+    /// What a node would start with now.
+    pub(crate) fn config(&self, node: usize) -> Config {
         let source = Source {
             path: Some(files_dir(node).join("balsa.toml")),
             name: Some(format!("balsa-{node}")),
@@ -160,6 +162,11 @@ reserve_bytes = {RESERVE_BYTES}
         config.storage.checkpoint_bytes = self.scenario.checkpoint_bytes;
         config.raft.snapshot_log_bytes = self.scenario.snapshot_log_bytes;
         config.raft.keep_log_bytes = self.scenario.keep_log_bytes;
+        config
+    }
+
+    fn start(&mut self, node: usize) {
+        let config = self.config(node);
         let ((stop, mut stops), exit) = (mpsc::channel(1), Arc::new(Mutex::new(None)));
         let result = Arc::clone(&exit);
         let pid = kernel::spawn(node, move || {

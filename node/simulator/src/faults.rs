@@ -13,7 +13,7 @@ use crate::kernel::{self, Conditions, Hang, Micros, NODES_MAX, Part, Trap};
 use crate::report::count;
 use crate::scenario::{Dice, pick};
 use crate::world::World;
-use crate::{damage, observer};
+use crate::{damage, moves, observer};
 
 macro_rules! kinds {
     ($($kind:ident $name:literal,)*) => {
@@ -57,6 +57,7 @@ kinds! {
     WrongClock "wrong clock",
     NewModule "module changed",
     NewLeader "leadership moved",
+    Move "member moved",
     Resize "cluster resized",
 }
 
@@ -70,9 +71,12 @@ impl Kind {
             )
     }
 
-    /// Whether it can change who the voters are, or leave one without its data.
+    /// Whether it can change who or where the voters are, or leave one without its data.
     pub(crate) fn changes_members(self) -> bool {
-        matches!(self, Self::DamagedState | Self::DamagedLog | Self::LostVolume | Self::Resize)
+        matches!(
+            self,
+            Self::DamagedState | Self::DamagedLog | Self::LostVolume | Self::Move | Self::Resize
+        )
     }
 }
 
@@ -305,6 +309,12 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
         }
         Kind::DamagedState | Kind::DamagedLog | Kind::LostVolume => {
             if !damage::cause(world, kind, node, dice).await {
+                return;
+            }
+            Vec::new()
+        }
+        Kind::Move => {
+            if !moves::cause(world, node, dice).await {
                 return;
             }
             Vec::new()

@@ -16,6 +16,7 @@ mod history;
 mod kernel;
 mod lines;
 mod module;
+mod moves;
 mod observer;
 mod promises;
 mod queues;

@@ -37,6 +37,8 @@ struct Node {
     was_damaged: bool,
     lacks_entries: bool,
     is_ambushed: bool,
+    /// Its process has the directory from before a move.
+    is_old: bool,
 }
 
 static KNOWN: Mutex<Option<Known>> = Mutex::new(None);
@@ -93,6 +95,11 @@ pub(crate) fn forget(node: usize) {
     with(|known| known.nodes[node] = Node::default());
 }
 
+/// Sets whether a node's process has a directory that all other members know to be old.
+pub(crate) fn set_old(node: usize, is_old: bool) {
+    with(|known| known.nodes[node].is_old = is_old);
+}
+
 /// Sets a trap for the next node that takes a rare path; `None`: for none.
 pub(crate) fn set_ambush(trap: Option<Trap>) {
     with(|known| known.ambush = trap);
@@ -108,6 +115,11 @@ impl Known {
         let node = &mut self.nodes[host];
         let id = || node.opened.expect("it runs Raft").0;
         match event {
+            Event::Voted(_) | Event::Acknowledged(_) if node.is_old => {
+                return Err(format!("the old directory of a member takes part: {event:?}"));
+            }
+            Event::Reached(mark) if node.is_old => count("paths", mark.name()),
+            _ if node.is_old => {}
             Event::Reached(mark) => {
                 count("paths", mark.name());
                 node.reached.insert(mark, kernel::now());

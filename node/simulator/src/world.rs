@@ -19,7 +19,7 @@ use crate::module::{BOOKS, ECHOES, Line, READ, SINGLE, TIMED, request};
 use crate::queues::Gauges;
 use crate::report::{self, count, fail};
 use crate::scenario::{Dice, Scenario, pick};
-use crate::{clients, effects, etcd, observer};
+use crate::{clients, effects, etcd, moves, observer};
 
 /// The manual promises that a healthy majority serves within this time.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(10);
@@ -104,7 +104,7 @@ impl World {
         port: u16,
         timeout: Duration,
     ) -> Client {
-        let endpoint = |node| Endpoint::Port(kernel::address(node, port).to_string());
+        let endpoint = |node| Endpoint::Port(moves::address(node, port));
         let options = Options::new(nodes.into_iter().map(endpoint).collect(), timeout);
         Client::new(Options { stream_timeout: Some(timeout * 8), ..options })
     }

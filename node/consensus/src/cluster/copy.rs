@@ -56,6 +56,9 @@ impl Cluster {
                 left.extend(new.keys().map(|id| (*id, others[id].peer_addr.clone())));
             }
         }
+        let logged = membership.nodes().map(|(id, it)| (*id, it.peer_addr.as_str())).collect();
+        self.peers.moves().open(data_dir, &self.identity.own.peer_addr, &logged)?;
+        self.peers.set_addrs(membership.nodes());
         if left != stored {
             let lines: Vec<_> = left.iter().map(|(id, old)| format!("{id} {old}\n")).collect();
             meta::replace(data_dir, FILE, &lines.concat())?;

@@ -11,6 +11,7 @@ pub mod bootstrap;
 pub mod codec;
 pub mod exchange;
 pub(crate) mod invariants;
+pub mod moves;
 pub mod network;
 pub mod patience;
 pub mod peers;

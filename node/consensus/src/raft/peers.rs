@@ -22,6 +22,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
+use super::moves::Moves;
 use super::types::Member;
 use balsa_telemetry::measure::ReplicationMeter;
 
@@ -66,6 +67,7 @@ struct Inner {
     reached: Mutex<HashMap<NodeId, Reached>>,
     /// By member and old address, the address to call instead.
     left: Mutex<HashMap<(NodeId, String), String>>,
+    moves: Moves,
     meter: ReplicationMeter,
 }
 
@@ -100,6 +102,7 @@ impl Peers {
             addrs: Mutex::default(),
             reached: Mutex::default(),
             left: Mutex::default(),
+            moves: Moves::new(own),
             meter: ReplicationMeter::default(),
         };
         Self(Arc::new(inner))
@@ -113,6 +116,11 @@ impl Peers {
     /// Metrics of replication, in both directions.
     pub fn meter(&self) -> &ReplicationMeter {
         &self.0.meter
+    }
+
+    /// The moves of members.
+    pub fn moves(&self) -> &Moves {
+        &self.0.moves
     }
 
     /// TLS on the connections.
@@ -220,7 +228,8 @@ impl Peers {
         let is_rejected = |status: &Status| {
             matches!(status.code(), Code::FailedPrecondition | Code::Unauthenticated)
         };
-        if answer.as_ref().is_err_and(is_rejected) {
+        if let Some(status) = answer.as_ref().err().filter(|status| is_rejected(status)) {
+            self.0.moves.learn(status.metadata());
             self.forget(addr);
         }
         answer.map(Response::into_inner)
@@ -242,10 +251,13 @@ impl Peers {
         if let Some(cluster) = self.cluster() {
             metadata.insert(CLUSTER_KEY, ascii(cluster));
         }
+        let members = self.0.addrs.lock();
+        self.0.moves.tell(metadata, |id| id == to || members.contains_key(&id));
         request
     }
 
-    /// Returns the sender of a request, if it is from this cluster and for this node.
+    /// Returns the sender of a request, if it is from this cluster and for this node, and neither
+    /// of the two has an [old directory](super::moves).
     pub fn admit(&self, metadata: &MetadataMap) -> Result<NodeId, Box<Status>> {
         let Some(cluster) = self.cluster() else {
             return Err(refuse("this node belongs to no cluster yet".into()));
@@ -257,7 +269,12 @@ impl Peers {
             )));
         }
         self.admit_receiver(metadata)?;
-        sender(metadata)
+        let from = sender(metadata)?;
+        self.0.moves.admit(from, metadata).map(|()| from).map_err(|why| {
+            let mut refusal = refuse(why);
+            self.0.moves.tell(refusal.metadata_mut(), |id| id == from);
+            refusal
+        })
     }
 
     /// Returns the sender of a request during bootstrap, when a node has no cluster yet.

@@ -1,3 +1,56 @@
 //! Members join, move and are upgraded.
 
-super::scenarios! {}
+use std::rc::Rc;
+
+use crate::cluster::PEER_PORT;
+use crate::faults::{Fault, OnLink};
+use crate::moves::{self, LeftBehind};
+use crate::scenario::Scenario;
+use crate::world::{RECOVERY, World};
+
+super::scenarios! {
+    an_old_directory_elects_no_member_that_lacks_a_write,
+    members_move_at_once_and_back_and_a_leader_retires_an_old_directory,
+}
+
+async fn is_known(world: &World, left: &LeftBehind) {
+    world.within(RECOVERY, "all know of the move", async || world.all_know_of(left)).await;
+}
+
+async fn retires(world: &World, node: usize, left: LeftBehind) {
+    let error = world.start_old(left).await.expect("the old directory ends");
+    let addr = moves::address(node, PEER_PORT);
+    assert!(error.contains(&format!("a member that has moved to {addr}")), "{error}");
+}
+
+async fn an_old_directory_elects_no_member_that_lacks_a_write() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [leader, moved, behind] = world.roles();
+    let left = world.move_node(moved, 1);
+    is_known(&world, &left).await;
+    world.serves(moved).await;
+    world.cut_power(behind);
+    world.serves(leader).await;
+    world.crash(leader);
+    world.crash(moved);
+    world.revive(&[behind]);
+    retires(&world, moved, left).await;
+    world
+}
+
+async fn members_move_at_once_and_back_and_a_leader_retires_an_old_directory() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    for by in [1, 2] {
+        for left in [0, 1, 2].map(|node| world.move_node(node, by)) {
+            is_known(&world, &left).await;
+        }
+        world.serves(0).await;
+    }
+    // The others still have its old address in their files, and only they can call.
+    let [leader, moved, other] = world.roles();
+    let left = world.move_node(moved, 1);
+    is_known(&world, &left).await;
+    world.suffer(&[leader, other].map(|to| Fault::Link(moved, to, OnLink::Barred)));
+    retires(&world, moved, left).await;
+    world
+}
