@@ -7,6 +7,9 @@ use balsa_tls::Identity;
 
 use crate::raft::types::Member;
 
+/// The variable that holds an upgrade back. Earlier releases ignore it, but would refuse a key.
+pub const HOLD: &str = "BALSA_HOLD_APPLY_VERSION";
+
 /// A node's place in its cluster, and how it works.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -20,6 +23,8 @@ pub struct Config {
     pub query_threads: usize,
     /// Memory for messages of queries that are larger than usual.
     pub large_message_bytes: usize,
+    /// From [`HOLD`]: the newest apply version that it lets the cluster switch to.
+    pub held_apply_version: Option<u32>,
     /// The cluster's nodes.
     pub cluster: Cluster,
     /// Elections and the log's length.

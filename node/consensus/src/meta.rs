@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use balsa_protocol::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::config::HOLD;
 use crate::log_store::{RECEIPT, Skipped};
 
 /// The name of the file.
@@ -115,6 +116,14 @@ pub enum Error {
         .0.display()
     )]
     OtherFormats(PathBuf),
+    /// It needs a conversion, and the upgrade is held.
+    #[error(
+        "{HOLD} is set, but the data directory {} has data format 2, which this release cannot \
+         keep. Nothing was converted. Start the earlier release again, or take a backup and remove \
+         the variable (docs/operating/upgrades.md, Keep a way back)",
+        .0.display()
+    )]
+    CannotHold(PathBuf),
     /// There is an identity, but no log.
     #[error(
         "the data directory {} belongs to a cluster, and its log (log/) is missing. Restore the \
@@ -231,6 +240,11 @@ impl Meta {
         // Left by a restore that was killed at its end.
         let _ = fs::remove_dir_all(dir.join(RESTORING));
         Ok(Self { dir: dir.into(), ..meta })
+    }
+
+    /// Refuses a directory that opening would convert.
+    pub fn expect_no_conversion(&self) -> Result<(), Error> {
+        if self.version == VERSION { Ok(()) } else { Err(Error::CannotHold(self.dir.clone())) }
     }
 
     /// Durably marks the directory as one of this version, which older ones refuse. This must

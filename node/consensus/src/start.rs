@@ -53,6 +53,9 @@ pub fn open_log(config: &Config, disk: Arc<dyn Disk>) -> Result<(Meta, LogStore)
     if let Some(why) = meta.member_state.retired() {
         return Err(Error::Retired(why.to_owned()));
     }
+    if config.held_apply_version.is_some() {
+        meta.expect_no_conversion()?;
+    }
     tracing::info!(
         name = config.name,
         id = %meta.node_id,

@@ -54,6 +54,7 @@ pub(crate) fn config(data_dir: PathBuf) -> Config {
         data_dir,
         query_threads: 1,
         large_message_bytes: 0,
+        held_apply_version: None,
         cluster: Cluster {
             name: "test".into(),
             members: vec![own.clone()],

@@ -18,7 +18,7 @@ use crate::faults::Kind;
 use crate::kernel::{self, NODES_MAX, Pid};
 use crate::report::{count, fail};
 use crate::scenario::Scenario;
-use crate::{module, moves, observer};
+use crate::{module, moves, observer, versions};
 
 pub(crate) const CLIENT_PORT: u16 = 6000;
 pub(crate) const PEER_PORT: u16 = 6001;
@@ -156,6 +156,7 @@ reserve_bytes = {RESERVE_BYTES}
             ..Source::default()
         };
         let mut config = source.load().unwrap_or_else(|error| fail(error));
+        config.held_apply_version = versions::held(node);
         config.storage.always_compile = true;
         // Below what a file may say, so that each run reaches these limits many times.
         config.storage.log = self.scenario.log;

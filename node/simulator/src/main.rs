@@ -25,6 +25,7 @@ mod scenario;
 mod scraps;
 mod seeds;
 mod squeeze;
+mod versions;
 mod world;
 mod written;
 

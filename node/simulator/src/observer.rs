@@ -11,6 +11,7 @@ use crate::history::{Checked, ensure};
 use crate::kernel::{self, NODES_MAX, Trap, WORLD};
 use crate::promises::Promises;
 use crate::report::{count, fail};
+use crate::versions;
 
 /// Paths that a cluster without faults takes all the time.
 const COMMON: [Mark; 2] = [Mark::LogTrimmed, Mark::KeysEvicted];
@@ -148,6 +149,7 @@ impl Known {
             Event::Applies(entry) => {
                 crate::squeeze::note(entry);
                 self.promises.apply(entry)?;
+                versions::check(entry)?;
             }
             Event::UsesVersion(version) => self.apply_version = self.apply_version.max(version),
             Event::Diverged => return Err("the states of nodes differ".into()),

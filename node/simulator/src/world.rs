@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use balsa_client::{Client, Endpoint, Options, Read, hash_states};
+use balsa_engine::command::APPLY_VERSION;
 use futures::future::join_all;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -19,7 +20,7 @@ use crate::module::{BOOKS, ECHOES, Line, READ, SINGLE, TIMED, request};
 use crate::queues::Gauges;
 use crate::report::{self, count, fail};
 use crate::scenario::{Dice, Scenario, pick};
-use crate::{clients, effects, etcd, moves, observer};
+use crate::{clients, effects, etcd, moves, observer, versions};
 
 /// The manual promises that a healthy majority serves within this time.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(10);
@@ -55,7 +56,8 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     let etcd = world.scenario.has_etcd.then(|| etcd::Clients::start(&world));
     let effects = has_effects.then(|| effects::Clients::start(&world));
     // Each part has its own dice, so that it draws the same whatever happens in the others.
-    world.storm(&mut Dice::from_rng(&mut dice)).await;
+    let releases = world.hold_some(&mut Dice::seed_from_u64(!(seed % SCENARIOS)));
+    futures::future::join(world.storm(&mut Dice::from_rng(&mut dice)), releases).await;
     for _ in 0..SIEGES {
         world.siege(&mut Dice::from_rng(&mut dice)).await;
     }
@@ -63,6 +65,7 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     if world.scenario.has(Kind::SlowCluster) && dice.random() {
         world.slow_siege(&mut dice).await;
     }
+    world.demand("the newest version is used", async || versions::applied() == APPLY_VERSION).await;
     world.check_watchers().await;
     if let Some(etcd) = etcd {
         etcd.check().await;

@@ -117,7 +117,7 @@ impl Applied {
         }
         Err(format!(
             "this needs apply version {needed}, and the cluster uses {in_use} until all members \
-             know a newer one; upgrade or remove the others (`balsa status`)"
+             allow a newer one; finish the upgrade, or remove the others (`balsa status`)"
         ))
     }
 }

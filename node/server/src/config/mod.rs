@@ -76,6 +76,8 @@ pub struct Config {
     pub issuers: Vec<Issuer>,
     /// `[[target]]`
     pub targets: Vec<Target>,
+    /// From [`consensus::HOLD`].
+    pub held_apply_version: Option<u32>,
     /// The merged keys, to be shown and compared.
     pub settings: Settings,
 }
@@ -319,6 +321,7 @@ impl Config {
             data_dir: self.node.data_dir.clone(),
             query_threads: self.node.query_threads,
             large_message_bytes: self.node.client_memory_bytes,
+            held_apply_version: self.held_apply_version,
             cluster: consensus::Cluster {
                 name: self.cluster.name.clone(),
                 members: self.cluster.nodes.iter().map(|node| node.member.clone()).collect(),

@@ -143,6 +143,7 @@ impl File {
             policy: policy(self.tokens, self.rules, targets)?,
             targets: self.targets,
             issuers: self.issuers,
+            held_apply_version: source.held_apply_version()?,
             settings,
         })
     }

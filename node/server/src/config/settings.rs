@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+use balsa_consensus::config::HOLD;
+use balsa_engine::command::{APPLY_VERSION, BASE_APPLY_VERSION};
 use balsa_protocol::limits::STATE_CACHE_BYTES;
 use balsa_protocol::text;
 use serde::Deserialize;
@@ -147,6 +149,21 @@ impl Source {
         let (source, origins) = (self.clone(), layers.origins);
         let settings = Settings { source, values, origins, text: text.to_owned() };
         file.build(settings).map_err(|why| Error::Invalid(without_tokens(&why)))
+    }
+
+    /// The value of [`HOLD`]. An empty one is refused: it may be a script's mistake, and the switch
+    /// cannot be undone.
+    pub(super) fn held_apply_version(&self) -> Result<Option<u32>, String> {
+        let Some((_, value)) = self.env.iter().find(|(name, _)| name == HOLD) else {
+            return Ok(None);
+        };
+        match value.parse() {
+            Ok(version @ BASE_APPLY_VERSION..=APPLY_VERSION) => Ok(Some(version)),
+            _ => Err(format!(
+                "{HOLD} is {value:?}; leave it out, or set it to the `apply_version` that `balsa \
+                 status -o json` shows, from {BASE_APPLY_VERSION} to {APPLY_VERSION}"
+            )),
+        }
     }
 
     /// Relative paths in the file start from its directory.

@@ -2,15 +2,19 @@
 
 use std::rc::Rc;
 
+use balsa_engine::command::APPLY_VERSION;
+
 use crate::cluster::PEER_PORT;
 use crate::faults::{Fault, OnLink};
 use crate::moves::{self, LeftBehind};
 use crate::scenario::Scenario;
 use crate::world::{RECOVERY, World};
+use crate::{clients, versions};
 
 super::scenarios! {
     an_old_directory_elects_no_member_that_lacks_a_write,
     members_move_at_once_and_back_and_a_leader_retires_an_old_directory,
+    each_version_waits_for_the_last_member_that_holds_it_back,
 }
 
 async fn is_known(world: &World, left: &LeftBehind) {
@@ -52,5 +56,19 @@ async fn members_move_at_once_and_back_and_a_leader_retires_an_old_directory() -
     is_known(&world, &left).await;
     world.suffer(&[leader, other].map(|to| Fault::Link(moved, to, OnLink::Barred)));
     retires(&world, moved, left).await;
+    world
+}
+
+async fn each_version_waits_for_the_last_member_that_holds_it_back() -> Rc<World> {
+    versions::hold(0, 4);
+    versions::hold(2, 5);
+    let world = World::serving(Scenario::plain(3)).await;
+    let _clients = clients::start(&world);
+    assert_eq!(versions::applied(), 4);
+    for (node, next) in [(0, 5), (2, APPLY_VERSION)] {
+        world.release(node);
+        world.within(RECOVERY, "the version rises", async || versions::applied() == next).await;
+        world.serves(node).await;
+    }
     world
 }

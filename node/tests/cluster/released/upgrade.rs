@@ -1,8 +1,9 @@
-//! A cluster of the release is upgraded node by node, under load.
+//! A cluster of the release is upgraded node by node, under load, and taken back.
 
 use std::fs;
 
 use balsa_client::{Error, Read};
+use balsa_engine::command::APPLY_VERSION;
 use balsa_protocol::kvstore::put_request::Condition;
 use balsa_protocol::kvstore::{GetRequest, PutRequest};
 use balsa_protocol::limits::REQUEST_BYTES_MAX;
@@ -17,6 +18,7 @@ const RAFT: &str = "snapshot_log_bytes = \"1 MiB\"\nkeep_log_bytes = 0\n\
     heartbeat_interval_ms = 200\nelection_timeout_min_ms = 1500\nelection_timeout_max_ms = 2500\n";
 /// No idempotency key expires during the test.
 const LIMITS: &str = "idempotency_window_ms = 3600000";
+const HOLD: &str = "BALSA_HOLD_APPLY_VERSION";
 
 fn setup(security: &str) -> Setup<'_> {
     Setup { raft: Some(RAFT), limits: LIMITS, security, ..Setup::default() }
@@ -85,6 +87,44 @@ struct Upgrade {
 }
 
 impl Upgrade {
+    /// A cluster of the release, under load.
+    async fn begin(release: &Release) -> Self {
+        let mut cluster = release.cluster(setup("")).await;
+        let rules = Rules::give(release, &mut cluster).await;
+        cluster.start_all();
+        cluster.ready().await;
+        let traffic = Traffic::start(&cluster).await;
+        Self { cluster, rules, traffic, sent: Vec::new() }
+    }
+
+    /// Restarts each node with `release`, or else with this version. The leader is killed, and the
+    /// last node stays away until the others have trimmed their logs.
+    async fn replace_all(&mut self, release: Option<&Release>) {
+        let leader = self.cluster.leader().await;
+        for turn in 0..3 {
+            let at = (leader + turn) % 3;
+            let node = &mut self.cluster.nodes[at];
+            match turn {
+                0 => node.kill().await,
+                _ => assert!(node.terminate().await.success()),
+            }
+            node.program = release.map(|it| it.binary.clone());
+            match turn {
+                2 => self.start_behind(at).await,
+                _ => node.start(),
+            }
+            self.cluster.ready().await;
+        }
+    }
+
+    /// Waits until `balsa status` prints `text`.
+    async fn status_says(&self, text: &str) {
+        until(&format!("the status says {text:?}"), async || {
+            self.cluster.balsa(&["status"]).await.out.contains(text).then_some(())
+        })
+        .await;
+    }
+
     /// Lets the node at `leader` lead, and checks all that clients can do.
     async fn stage(&mut self, what: &str, leader: usize) {
         eprintln!("--- {what}");
@@ -154,12 +194,7 @@ async fn assert_agreed(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_from_the_release_fails_no_call_and_fences_no_node() {
     let Some(release) = Release::newest() else { return };
-    let mut cluster = release.cluster(setup("")).await;
-    let rules = Rules::give(&release, &mut cluster).await;
-    cluster.start_all();
-    cluster.ready().await;
-    let traffic = Traffic::start(&cluster).await;
-    let mut upgrade = Upgrade { cluster, rules, traffic, sent: Vec::new() };
+    let mut upgrade = Upgrade::begin(&release).await;
     upgrade.stage("all nodes are old", 1).await;
 
     eprintln!("--- node 0 is upgraded, and gets a snapshot of an old node");
@@ -199,4 +234,70 @@ async fn an_upgrade_from_the_release_fails_no_call_and_fences_no_node() {
 
     upgrade.traffic.stop().await;
     assert_agreed(&upgrade.cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_release_returns_while_an_upgrade_is_held() {
+    // An older format cannot be held.
+    let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
+    let mut upgrade = Upgrade::begin(&release).await;
+    let held = upgrade.cluster.nodes[0].tells_own_status().await.known_apply_version;
+    for node in &mut upgrade.cluster.nodes {
+        node.environment.push((HOLD, held.to_string()));
+    }
+    upgrade.replace_all(None).await;
+    upgrade.status_says(&format!("apply version {held} by balsa-0, balsa-1, balsa-2")).await;
+    upgrade.stage("all nodes are new, and hold the upgrade", 0).await;
+    assert_eq!(upgrade.cluster.status().await.apply_version, held);
+
+    upgrade.replace_all(Some(&release)).await;
+    upgrade.stage("all nodes are old again", 1).await;
+
+    // One node is enough to hold it.
+    upgrade.cluster.nodes[1..].iter_mut().for_each(|node| node.environment.clear());
+    upgrade.replace_all(None).await;
+    upgrade.stage("all nodes are new again", 2).await;
+    assert_eq!(upgrade.cluster.status().await.apply_version, held);
+
+    let last = &mut upgrade.cluster.nodes[0];
+    assert!(last.terminate().await.success());
+    last.environment.clear();
+    last.start();
+    until("the upgrade is finished", async || {
+        (last.status().await?.apply_version == APPLY_VERSION).then_some(())
+    })
+    .await;
+    assert!(last.terminate().await.success());
+    last.environment.push((HOLD, (APPLY_VERSION - 1).to_string()));
+    last.start();
+    upgrade.status_says("is already in use").await;
+    upgrade.stage("the upgrade is finished, and a hold comes too late", 0).await;
+    upgrade.traffic.stop().await;
+    assert_agreed(&upgrade.cluster).await;
+    for node in &upgrade.cluster.nodes {
+        let log = node.log();
+        assert!(!log.contains("has lost") && !log.contains("is damaged"), "{}", node.name);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hold_that_cannot_be_kept_is_refused_before_anything_is_converted() {
+    let mut cluster = Cluster::stopped(Setup::default()).await;
+    let node = &mut cluster.nodes[0];
+    let meta = "version = 2\nname = \"balsa-0\"\nnode_id = \"c7419cd70bfa362e\"\n";
+    fs::create_dir_all(&node.data_dir).unwrap();
+    fs::write(node.data_dir.join("node.meta"), meta).unwrap();
+    for (value, code, why) in [
+        ("true", 2, "is \"true\"; leave it out"),
+        ("", 2, "is \"\"; leave it out"),
+        ("99", 2, "is \"99\"; leave it out"),
+        ("3", 1, "has data format 2"),
+    ] {
+        node.environment = vec![(HOLD, value.into())];
+        node.start();
+        assert_eq!(node.exited().await.code(), Some(code));
+        assert!(node.log().contains(why), "{why}");
+    }
+    assert_eq!(fs::read_to_string(node.data_dir.join("node.meta")).unwrap(), meta);
+    assert!(!node.data_dir.join("log").exists());
 }

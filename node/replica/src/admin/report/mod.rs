@@ -236,6 +236,7 @@ impl Report {
             not_ready: self.fitness.readiness().failures(),
             methods: self.method_status(),
             known_apply_version: APPLY_VERSION,
+            held_apply_version: self.volume.config().held_apply_version.unwrap_or(0),
             tls_clients: files.clients.to_string(),
             tls_peers: self.volume.config().tls.mode().to_string(),
             open: files.is_reachable

@@ -47,6 +47,7 @@ impl Report {
         warnings.extend(self.losses(nodes));
         warnings.extend(self.rules.rules_warning());
         warnings.extend(open_in_words(nodes));
+        warnings.extend(versions::held(nodes, self.applied.apply_version()));
         warnings.extend(versions::outdated(nodes, self.applied.apply_version()));
         warnings
     }

@@ -74,6 +74,7 @@ pub(crate) struct Members {
     term: Arc<Term>,
     /// The names that nodes may have, by ordinal.
     names: Vec<String>,
+    held_apply_version: Option<u32>,
     turn: Turn,
     /// Nodes that were not admitted, and when they asked.
     candidates: Mutex<BTreeMap<NodeId, (admin::Candidate, Instant)>>,
@@ -100,6 +101,7 @@ impl Members {
             writes: writes.clone(),
             term: term.clone(),
             names: base.volume.config().cluster.names.clone(),
+            held_apply_version: base.volume.config().held_apply_version,
             turn,
             candidates: Mutex::default(),
             waiting: Mutex::default(),

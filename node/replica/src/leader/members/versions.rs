@@ -5,6 +5,9 @@
 //! so neither a new leader nor a member that is down switches it off. Every later entry has that
 //! version, so a member that was downgraded stops at the next one. Older nodes are not admitted.
 //!
+//! A member can [hold](HOLD) the switch back, so that the earlier release can take its place again.
+//! So whatever that release cannot read, in the log or in a file, must wait for a new version.
+//!
 //! To change what entries do, raise [`APPLY_VERSION`], and then either
 //!
 //! - in the engine, act on the `apply_version` of the entry, or
@@ -14,8 +17,10 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
+use balsa_consensus::config::HOLD;
 use balsa_engine::command::{APPLY_VERSION, BASE_APPLY_VERSION};
 use balsa_engine::marks::Event;
 use balsa_protocol::admin::NodeStatus;
@@ -42,6 +47,36 @@ pub(crate) fn outdated(nodes: &[NodeStatus], in_use: u32) -> Option<String> {
         let older = older.join(", ");
         format!("apply version {in_use} is in use, and some nodes know {newest}; upgrade {older}")
     })
+}
+
+/// The newest version that a node lets the cluster switch to.
+fn allowed(node: &NodeStatus) -> u32 {
+    match node.held_apply_version {
+        0 => known(node.known_apply_version),
+        held => held,
+    }
+}
+
+/// A warning for each version that members hold.
+pub(crate) fn held(nodes: &[NodeStatus], in_use: u32) -> Vec<String> {
+    let mut holders: BTreeMap<u32, Vec<&str>> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| node.held_apply_version > 0) {
+        holders.entry(node.held_apply_version).or_default().push(&node.name);
+    }
+    let warning = |(held, names): (u32, Vec<&str>)| {
+        let names = names.join(", ");
+        match held < in_use {
+            true => format!(
+                "{HOLD} is {held} on {names}, but apply version {in_use} is already in use, so a \
+                 release that lacks it cannot return; remove the variable"
+            ),
+            false => format!(
+                "the upgrade is held at apply version {held} by {names}; to finish it for good, \
+                 restart each without {HOLD}, one at a time"
+            ),
+        }
+    };
+    holders.into_iter().map(warning).collect()
 }
 
 impl Members {
@@ -76,14 +111,15 @@ impl Members {
         }
     }
 
-    /// The newest version that all members are known to know, by recent answers from `since` on.
+    /// The newest version that all members are known to allow, by recent answers from `since` on.
     fn common_version(&self, since: Option<Instant>) -> u32 {
         let of = |(id, _)| {
             let said = self.peers.of(id);
             let said = said.filter(|said| said.is_fresh() && Some(said.at) >= since);
-            known(said.map_or(0, |said| said.status.known_apply_version))
+            said.map_or(BASE_APPLY_VERSION, |said| allowed(&said.status))
         };
-        self.cluster.others().into_iter().map(of).fold(APPLY_VERSION, u32::min)
+        let own = self.held_apply_version.unwrap_or(APPLY_VERSION);
+        self.cluster.others().into_iter().map(of).fold(own, u32::min)
     }
 
     /// Refuses to admit a node that could not apply the log. The caller holds the members' `turn`.
