@@ -94,6 +94,7 @@ pub(crate) enum OnLink {
     Cut,
     Barred,
     LosesAnswers,
+    LosesLarge,
     Rejects,
 }
 
@@ -195,6 +196,7 @@ impl Faults {
                         OnLink::Cut => link.is_cut = true,
                         OnLink::Barred => link.is_barred = true,
                         OnLink::LosesAnswers => link.loses_answers = true,
+                        OnLink::LosesLarge => link.loses_large = true,
                         OnLink::Rejects => link.rejects = true,
                     }
                 }

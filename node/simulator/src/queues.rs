@@ -19,19 +19,25 @@ const LIVE_STREAMS_MAX: f64 = 64.0;
 /// What one entry writes at most, besides its padding and its reply.
 const ENTRY_BYTES: u64 = 48 << 10;
 
+/// A node's whole HTTP response; `None` if it does not answer.
+pub(crate) async fn page(node: usize, path: &str) -> Option<String> {
+    let mut page = String::new();
+    let get = async {
+        let mut stream = TcpStream::connect(kernel::address(node, HTTP_PORT)).await?;
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+        stream.read_to_string(&mut page).await
+    };
+    timeout(Duration::from_secs(1), get).await.ok()?.ok()?;
+    Some(page)
+}
+
 /// A node's metrics, each summed over its labels.
 pub(crate) struct Gauges(BTreeMap<String, f64>);
 
 impl Gauges {
     /// `None` if the node does not answer.
     pub(crate) async fn of(node: usize) -> Option<Self> {
-        let mut page = String::new();
-        let get = async {
-            let mut stream = TcpStream::connect(kernel::address(node, HTTP_PORT)).await?;
-            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
-            stream.read_to_string(&mut page).await
-        };
-        timeout(Duration::from_secs(1), get).await.ok()?.ok()?;
+        let page = page(node, "/metrics").await?;
         let mut sums = BTreeMap::new();
         for line in page.lines().filter(|line| line.starts_with("balsa_")) {
             let (name, value) = (line.split(['{', ' ']).next()?, line.rsplit(' ').next()?);

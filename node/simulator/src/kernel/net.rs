@@ -19,6 +19,8 @@ const FIRST_HOST: u8 = 10;
 const RETRANSMIT: Micros = 200_000;
 /// Retransmissions until a closed socket is forgotten.
 const ORPHAN_TRIES: u32 = 8;
+/// More than a heartbeat or a status.
+const LARGE_BYTES: usize = 8000;
 
 pub(super) type SocketId = usize;
 
@@ -32,6 +34,8 @@ pub(crate) struct Link {
     pub(crate) is_barred: bool,
     /// Only the answers on connections that are opened in this direction are cut.
     pub(crate) loses_answers: bool,
+    /// Segments above [`LARGE_BYTES`] do not get through, as with a wrong MTU.
+    pub(crate) loses_large: bool,
     /// A segment resets its connection, as at a firewall that rejects. New ones are refused.
     pub(crate) rejects: bool,
 }
@@ -285,7 +289,8 @@ impl Kernel {
         let (there, back) = (links[socket.host][to], links[to][socket.host]);
         let is_barred =
             if socket.is_caller { there.is_barred } else { back.is_barred || back.loses_answers };
-        if there.is_cut || is_barred || self.is_off[to] {
+        let is_large = matches!(&socket.outbox[0].1, Segment::Data(it) if it.len() > LARGE_BYTES);
+        if there.is_cut || there.loses_large && is_large || is_barred || self.is_off[to] {
             let backoff = RETRANSMIT << socket.retransmissions.min(4);
             socket.retransmissions += 1;
             if socket.is_closed && socket.retransmissions > ORPHAN_TRIES {

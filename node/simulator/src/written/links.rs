@@ -1,3 +1,189 @@
 //! Links are slow, or some are missing.
 
-super::scenarios! {}
+use std::rc::Rc;
+use std::time::Duration;
+
+use balsa_client::{Error, Kind, Read};
+use balsa_engine::marks::Mark;
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::CLIENT_PORT;
+use crate::faults::{Fault, OnLink, OnNode, between};
+use crate::module::{APPEND, FOLLOW, SINGLE, request};
+use crate::scenario::Scenario;
+use crate::world::{RECOVERY, World, true_time_ms};
+use crate::{clients, kernel, observer};
+
+super::scenarios! {
+    old_answers_confirm_no_query_at_a_deposed_leader,
+    a_majority_replaces_a_leader_that_reaches_only_one_of_them,
+    a_cluster_with_round_trips_of_300_ms_works,
+    a_distant_leader_stays_and_warns_only_of_late_answers,
+    a_distant_follower_gets_ready_while_clients_write,
+    a_follower_that_accepts_no_connections_is_not_ready_and_ends_its_watches,
+    calls_that_wait_for_a_silent_leader_go_to_the_new_one_at_once,
+    a_leader_that_accepts_no_connections_hands_over,
+    a_leader_whose_large_packets_are_lost_hands_over,
+    a_leader_whose_round_trips_exceed_its_lease_hands_over,
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// All nodes serve without an election, for longer than a lease.
+async fn assert_steady(world: &World) {
+    let (term, begun) = (observer::term(), Instant::now());
+    // Without commands, only heartbeats confirm the leader.
+    while begun.elapsed() < 3 * SECOND {
+        assert_eq!(join_all((0..3).map(|node| world.get(node, 2 * SECOND))).await, [true; 3]);
+    }
+    assert_eq!(join_all((0..3).map(|node| world.put(node, 3 * SECOND))).await, [true; 3]);
+    assert_eq!(observer::term(), term);
+}
+
+async fn old_answers_confirm_no_query_at_a_deposed_leader() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [old, followers @ ..] = world.roles::<3>();
+    // They arrive just after the pause of its heartbeats, and before keepalive gives up.
+    world.suffer(&followers.map(|it| Fault::Link(it, old, OnLink::Delay(4_000_000))));
+    assert!(!world.get(old, SECOND / 3).await);
+    world.suffer(&followers.map(|it| Fault::Link(old, it, OnLink::Cut)));
+    world.serves(world.replaces(old).await).await;
+    let overwritten = kernel::now();
+    // The history fails the run if one of them misses the new leader's command.
+    join_all((0..20).map(async |at| {
+        sleep(at * SECOND / 6).await;
+        world.get(old, SECOND).await
+    }))
+    .await;
+    assert!(observer::reached(old, Mark::LateAnswers) > Some(overwritten), "no old answer came");
+    world
+}
+
+async fn a_majority_replaces_a_leader_that_reaches_only_one_of_them() -> Rc<World> {
+    let world = World::serving(Scenario::plain(5)).await;
+    let [old, near, left, right, down] = world.roles();
+    world.crash(down);
+    world.cut(&[old], &[left, right]);
+    world.serves(near).await;
+    assert_ne!(observer::leader(), old);
+    world
+}
+
+/// It bootstraps, serves, replaces its leader, and takes a new member.
+async fn a_cluster_with_round_trips_of_300_ms_works() -> Rc<World> {
+    let world = World::new(Scenario::plain(3));
+    let all = [0, 1, 2];
+    world.suffer(&between(&all, &all, OnLink::Delay(145_000)));
+    world.demand("it has begun", async || observer::apply_version() > 0).await;
+    join_all((0..3).map(|node| world.serves(node))).await;
+    assert_steady(&world).await;
+    let [old, follower, _] = world.roles();
+    world.crash(old);
+    world.serves(follower).await;
+    world.cluster.borrow_mut().lose_volume(old);
+    world.revive(&[old]);
+    world.reaches(observer::leader(), Mark::LearnerPromoted).await;
+    world
+}
+
+async fn a_distant_leader_stays_and_warns_only_of_late_answers() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [leader, followers @ ..] = world.roles::<3>();
+    world.suffer(&between(&[leader], &followers, OnLink::Delay(75_000)));
+    assert_steady(&world).await;
+    assert_eq!(observer::reached(leader, Mark::LateAnswers), None);
+    world.suffer(&between(&[leader], &followers, OnLink::Delay(400_000)));
+    world.reaches(leader, Mark::LateAnswers).await;
+    world
+}
+
+async fn a_distant_follower_gets_ready_while_clients_write() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let all @ [leader, follower, _] = world.roles();
+    world.crash(follower);
+    world.suffer(&between(&all, &all, OnLink::Delay(100_000)));
+    // Commands overlap, so each request to a follower has entries that are not committed yet.
+    let _writers = world.keep_writing(leader, 8);
+    world.revive(&[follower]);
+    world.has_metric(follower, "balsa_ready", 1).await;
+    world
+}
+
+async fn a_follower_that_accepts_no_connections_is_not_ready_and_ends_its_watches() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [leader, deaf, other] = world.roles();
+    world.has_metric(deaf, "balsa_ready", 1).await;
+    let client = World::client_of([deaf], CLIENT_PORT, RECOVERY);
+    let watch = client.query_stream(FOLLOW, request(SINGLE[1], 0, 0), Read::Linearizable);
+    let mut watch = watch.await.expect("it serves");
+    // Its own connections work, so the leader still confirms its read indexes.
+    world.suffer(&[leader, other].map(|it| Fault::Link(it, deaf, OnLink::Barred)));
+    world.serves(leader).await;
+    let ended = timeout(RECOVERY, async {
+        while watch.next().await?.is_some() {}
+        Ok(())
+    });
+    let ended = ended.await.expect("a watch that misses changes ends");
+    assert!(matches!(ended, Err(Error::Interrupted(_))), "{ended:?}");
+    world.has_metric(deaf, "balsa_ready", 0).await;
+    world
+}
+
+async fn calls_that_wait_for_a_silent_leader_go_to_the_new_one_at_once() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [old, followers @ ..] = world.roles::<3>();
+    world.trouble(old, OnNode::Paused);
+    let calls = join_all(followers.map(async |node| {
+        let answered =
+            tokio::join!(put_once(&world, node, 0, RECOVERY), world.get(node, 6 * RECOVERY));
+        assert_eq!(answered, (true, true));
+    }));
+    let (_, elected) = tokio::join!(calls, async { (world.replaces(old).await, Instant::now()).1 });
+    // Keepalive takes about four seconds longer than an election.
+    assert!(elected.elapsed() < 3 * SECOND / 2, "{:?}", elected.elapsed());
+    world
+}
+
+/// One attempt at a command without a key.
+async fn put_once(world: &World, node: usize, padding: usize, limit: Duration) -> bool {
+    let token = world.history.borrow_mut().send(SINGLE[1], true_time_ms());
+    let client = World::client_of([node], CLIENT_PORT, RECOVERY);
+    let (kind, tokens) = (Kind::Command { key: String::new() }, token..token + 1);
+    let put = clients::attempt(world, &client, APPEND, kind, SINGLE[1], tokens, padding);
+    timeout(limit, put).await == Ok(true)
+}
+
+async fn a_leader_that_accepts_no_connections_hands_over() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [deaf, followers @ ..] = world.roles::<3>();
+    // Its own connections work, so the followers get heartbeats and entries.
+    world.suffer(&followers.map(|it| Fault::Link(it, deaf, OnLink::Barred)));
+    world.serves(followers[0]).await;
+    world.hands_over(deaf, "unreachable").await;
+    world
+}
+
+async fn a_leader_whose_large_packets_are_lost_hands_over() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [old, followers @ ..] = world.roles::<3>();
+    world.suffer(&followers.map(|it| Fault::Link(old, it, OnLink::LosesLarge)));
+    assert!(!put_once(&world, old, 30_000, SECOND).await);
+    world.serves(followers[0]).await;
+    world.hands_over(old, "entries_lost").await;
+    world
+}
+
+async fn a_leader_whose_round_trips_exceed_its_lease_hands_over() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [old, followers @ ..] = world.roles::<3>();
+    // Their entries keep the followers from an election.
+    let _writers = world.keep_writing(old, 8);
+    for delay in [200_000, 400_000, 520_000] {
+        world.serves(old).await;
+        world.suffer(&between(&[old], &followers, OnLink::Delay(delay)));
+    }
+    world.replaces(old).await;
+    world.hands_over(old, "late_answers").await;
+    world
+}

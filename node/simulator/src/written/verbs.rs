@@ -6,6 +6,7 @@ use std::time::Duration;
 use balsa_client::Read;
 use balsa_engine::marks::Mark;
 use futures::future::join_all;
+use tokio::task::JoinSet;
 
 use crate::cluster::CLIENT_PORT;
 use crate::faults::{Fault, OnLink, OnNode, between};
@@ -76,6 +77,40 @@ impl World {
     pub(super) async fn serves(&self, node: usize) {
         let serves = async || self.put(node, RECOVERY).await && self.get(node, RECOVERY).await;
         self.within(RECOVERY, &format!("node {node} serves"), serves).await;
+    }
+
+    /// Sends overlapping commands to a node, until the set is dropped.
+    pub(super) fn keep_writing(self: &Rc<Self>, node: usize, writers: usize) -> JoinSet<()> {
+        let mut set = JoinSet::new();
+        for world in std::iter::repeat_n(self.clone(), writers) {
+            set.spawn_local(async move {
+                loop {
+                    clients::pause(Duration::from_millis(200)).await;
+                    world.put(node, RECOVERY).await;
+                }
+            });
+        }
+        set
+    }
+
+    /// Demands that another node leads within the promised time, and returns it.
+    pub(super) async fn replaces(&self, old: usize) -> usize {
+        self.within(RECOVERY, "another node leads", async || observer::leader() != old).await;
+        observer::leader()
+    }
+
+    /// Demands that a node has handed over once for this reason, or does so in that time.
+    pub(super) async fn hands_over(&self, node: usize, reason: &str) {
+        let series = format!("balsa_raft_handovers_total{{reason=\"{reason}\"}}");
+        self.has_metric(node, &series, 1).await;
+    }
+
+    /// Demands that a series of a node has this value within that time.
+    pub(super) async fn has_metric(&self, node: usize, series: &str, value: u64) {
+        let line = format!("{series} {value}");
+        let has = |page: String| page.lines().any(|it| it == line);
+        let shows = async || crate::queues::page(node, "/metrics").await.is_some_and(has);
+        self.within(RECOVERY, &format!("node {node} shows {line}"), shows).await;
     }
 
     /// Runs until something holds, and fails after `limit`.
