@@ -1,4 +1,4 @@
-//! Relays between the nodes, which delay, hold and cut each direction of each link.
+//! Relays between the nodes, which delay, limit and hold each direction of each link.
 //!
 //! Each node advertises its relay as its peer address, and connects from a loopback address of its
 //! own ([`source`]). Like a network under TCP, a relay never changes or reorders bytes. Clients do
@@ -36,11 +36,6 @@ impl Way {
     pub(crate) fn touches(self, node: usize) -> bool {
         self.from == node || self.to == node
     }
-
-    /// The node that has accepted the connection.
-    pub(crate) fn server(self) -> usize {
-        if self.is_answer { self.from } else { self.to }
-    }
 }
 
 /// The faults of a way.
@@ -49,8 +44,6 @@ struct Faults {
     delay: Duration,
     bytes_per_second: Option<u32>,
     is_held: bool,
-    is_cut: bool,
-    swallows_large: bool,
 }
 
 struct Wire {
@@ -114,24 +107,9 @@ impl Network {
         self.change(ways, |faults| faults.is_held = true);
     }
 
-    /// Holds each connection from its first large chunk on, like a link with a wrong MTU.
-    pub(crate) fn swallow_large(&self, ways: impl Fn(Way) -> bool) {
-        self.change(ways, |faults| faults.swallows_large = true);
-    }
-
     /// What was held arrives.
     pub(crate) fn release(&self, ways: impl Fn(Way) -> bool) {
         self.change(ways, |faults| faults.is_held = false);
-    }
-
-    /// Closes the connections that have one of these ways, also new ones. Bytes in flight are lost.
-    pub(crate) fn cut(&self, ways: impl Fn(Way) -> bool) {
-        self.change(ways, |faults| faults.is_cut = true);
-    }
-
-    /// Ends all faults.
-    pub(crate) fn heal(&self) {
-        self.change(|_| true, |faults| *faults = Faults::default());
     }
 
     fn change(&self, ways: impl Fn(Way) -> bool, change: impl Fn(&mut Faults)) {
@@ -151,12 +129,7 @@ async fn relay(listener: TcpListener, server: usize, address: SocketAddr, wires:
         connections.spawn(async move {
             let requests = &wires[&Way { from: client, to: server, is_answer: false }];
             let answers = &wires[&Way { from: server, to: client, is_answer: true }];
-            tokio::select! {
-                biased;
-                () = requests.until(|faults| faults.is_cut) => {}
-                () = answers.until(|faults| faults.is_cut) => {}
-                () = connect(near, address, requests, answers) => {}
-            }
+            connect(near, address, requests, answers).await;
         });
         while connections.try_join_next().is_some() {}
     }
@@ -192,7 +165,6 @@ impl Wire {
         let write = async {
             while let Some((due, bytes, _room)) = in_flight.recv().await {
                 self.arrival(due).await;
-                self.until(|faults| !faults.swallows_large || bytes.len() < CHUNK_BYTES).await;
                 to.write_all(&bytes).await?;
             }
             self.arrival(self.due()).await;
@@ -217,11 +189,7 @@ impl Wire {
         if due > Instant::now() {
             sleep_until(due).await;
         }
-        self.until(|faults| !faults.is_held).await;
-    }
-
-    async fn until(&self, condition: impl Fn(&Faults) -> bool) {
-        self.faults.subscribe().wait_for(condition).await.expect("the sender exists");
+        self.faults.subscribe().wait_for(|faults| !faults.is_held).await.unwrap();
     }
 }
 
@@ -282,21 +250,9 @@ mod tests {
         for _ in 0..3 {
             assert_passes(&mut client, &mut server).await;
         }
-        network.heal();
+        network.delay(Duration::ZERO, |_| true);
         server.write_u8(2).await.unwrap();
         assert_eq!(client.read_u16().await.unwrap(), 0x0102);
         assert!(begun.elapsed() >= delay);
-    }
-
-    #[tokio::test]
-    async fn a_cut_closes_connections_until_it_is_healed() {
-        let (network, port) = network().await;
-        let (mut client, mut server) = ends(&network, &port, 1).await;
-        network.cut(|way| way.server() == 0 && way.touches(1));
-        assert!(client.read_u8().await.is_err() && server.read_u8().await.is_err());
-        assert!(dial(&network, 1).await.read_u8().await.is_err());
-        network.heal();
-        let (mut client, mut server) = ends(&network, &port, 1).await;
-        assert_passes(&mut client, &mut server).await;
     }
 }

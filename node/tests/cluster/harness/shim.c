@@ -19,13 +19,9 @@ static long setting(const char *variable) {
     return count > 0 ? atol(text) : 0;
 }
 
-// SHIM_DISK has the milliseconds for each sync, or -1 while the disk hangs. It is read again at
-// each step, so a change also affects the syncs that are waiting.
+// SHIM_DISK has 1 while the disk hangs.
 static void wait_for_disk(void) {
-    const long step_ms = 10;
-    for (long waited = 0, ms; (ms = setting("SHIM_DISK")) < 0 || waited < ms; waited += step_ms) {
-        usleep(1000 * step_ms);
-    }
+    while (setting("SHIM_DISK")) usleep(10000);
 }
 
 int fsync(int file) {

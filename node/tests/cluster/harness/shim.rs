@@ -6,7 +6,6 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use tokio::process::Command;
 
@@ -16,8 +15,6 @@ use super::programs::{program_at, run};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Disk {
     Healthy,
-    /// Each takes this much longer.
-    Slow(Duration),
     /// None returns until the disk changes.
     Hung,
 }
@@ -43,13 +40,8 @@ impl Shim {
     }
 
     pub(super) fn set_disk(&self, disk: Disk) {
-        let sync_ms = match disk {
-            Disk::Healthy => "0".to_owned(),
-            Disk::Slow(time) => time.as_millis().to_string(),
-            Disk::Hung => "-1".to_owned(),
-        };
         let draft = self.disk.with_extension("new");
-        fs::write(&draft, sync_ms).unwrap();
+        fs::write(&draft, if disk == Disk::Hung { "1" } else { "0" }).unwrap();
         fs::rename(draft, &self.disk).unwrap();
     }
 }
