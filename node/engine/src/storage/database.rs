@@ -178,10 +178,13 @@ impl Database {
     fn fill_cache(&mut self) -> Result<(), Error> {
         let (redb, pages) = (self.file.redb.clone(), self.file.pages.clone());
         let cache_bytes = self.layout.cache_bytes;
-        self.spawn("fill-cache", move || read_rows(&redb, &pages, cache_bytes))
+        self.spawn("fill-cache", move || {
+            crate::platform::current().lower_thread_priority();
+            read_rows(&redb, &pages, cache_bytes)
+        })
     }
 
-    /// Starts a thread of the lowest priority that reads the file, and reports if it fails.
+    /// Starts a thread that reads the file, and reports if it fails.
     fn spawn(
         &mut self,
         name: &'static str,
@@ -189,7 +192,6 @@ impl Database {
     ) -> Result<(), Error> {
         let (pages, on_fault) = (self.file.pages.clone(), self.watch.on_fault.clone());
         let run = move || {
-            crate::platform::current().lower_thread_priority();
             match catch_unwind(AssertUnwindSafe(read)) {
                 Err(_) => on_fault(&format!("the thread {name} panicked")),
                 // Damage is reported already, and a sealed file is not the state any more.

@@ -46,6 +46,8 @@ pub(super) struct Pages {
     /// Locked for steps 2 and 3.
     sums_file: Mutex<SumsFile>,
     committed: Mutex<Commit>,
+    /// No commit is made while this is locked. It is locked before the seal.
+    pub(super) committing: Mutex<()>,
     /// The header and the size of the file, as redb has last set them.
     pending: Mutex<Commit>,
     pub(super) seal: Seal,
@@ -96,6 +98,7 @@ impl Pages {
             sums: RwLock::new(sums),
             sums_file: Mutex::new(sums_file),
             committed: Mutex::new(at.clone()),
+            committing: Mutex::default(),
             pending: Mutex::new(at),
             seal: Seal::default(),
             pace: Pace::default(),
@@ -240,6 +243,7 @@ impl Pages {
         drop(self.seal.check().map_err(self.failed())?);
         self.write_back().and_then(|()| self.file.sync()).map_err(self.failed())?;
 
+        let _committing = self.committing.lock();
         let _open = self.seal.check().map_err(self.failed())?;
         let mut sums_file = self.sums_file.lock();
         let next = Commit { sequence: self.committed().sequence + 1, ..next };

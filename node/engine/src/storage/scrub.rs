@@ -3,7 +3,8 @@
 //! It finds damage in pages that nothing else reads, or that are read only from a cache. It walks
 //! through the rows of the last commit with a redb of its own ([`image`]). So it never meets a free
 //! page, leaves the state's cache alone, and keeps no page from being reused. After each further
-//! commit, it continues in that one at the same key.
+//! commit, it continues in that one at the same key. If commits keep it from getting any further,
+//! the next one waits for a step. Its thread has the normal priority, since its rate is limited.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::pages::Pages;
 use super::sums::Commit;
@@ -26,6 +27,9 @@ const STEP_BYTES: u64 = 64 * 1024;
 /// A pass takes at least as long as these bytes would, so that a small state is not read all the
 /// time.
 const PASS_BYTES_MIN: u64 = 16 * 1024 * 1024;
+
+/// Commits in a row that may interrupt the scrub at the same key.
+const SETBACKS_MAX: u32 = 3;
 
 /// What the scrub has done since the state was opened. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -89,20 +93,30 @@ impl Scrub {
     }
 
     fn pass(&self) -> Result<(), Error> {
-        let mut done = Bound::Unbounded;
+        let (mut done, mut setbacks) = (Bound::Unbounded, 0);
         while !self.pages.seal.is_set() {
-            let commit = self.pages.committed();
-            match self.walk(&commit, &mut done) {
+            let hold = (setbacks >= SETBACKS_MAX).then(|| self.pages.committing.lock());
+            let (commit, before) = (self.pages.committed(), done.clone());
+            match self.walk(&commit, &mut done, hold) {
                 // Its pages may have been reused, so the error means nothing.
-                Err(_) if self.pages.committed() != commit => self.pause(STEP_BYTES),
+                Err(_) if self.pages.committed() != commit => {
+                    setbacks = if done == before { setbacks + 1 } else { 0 };
+                    self.pause(STEP_BYTES);
+                }
                 walked => return walked.and_then(|()| self.pages.verify_files(&*self.disk)),
             }
         }
         Ok(())
     }
 
-    /// Reads the rows of `commit` after the key in `done`, and moves that key along.
-    fn walk(&self, commit: &Commit, done: &mut Bound<Vec<u8>>) -> Result<(), Error> {
+    /// Reads the rows of `commit` after the key in `done`, and moves that key along. Releases
+    /// `hold` before the first pause.
+    fn walk(
+        &self,
+        commit: &Commit,
+        done: &mut Bound<Vec<u8>>,
+        mut hold: Option<MutexGuard<'_, ()>>,
+    ) -> Result<(), Error> {
         let redb = image::open(commit.clone(), self.reader(commit.clone()))?;
         usage::stored(&redb)?;
         let (table, mut paused_at) = (open_table(&redb)?, self.scrubbed.bytes());
@@ -111,6 +125,7 @@ impl Scrub {
             *done = Bound::Excluded(row?.0.value().to_vec());
             let bytes = self.scrubbed.bytes() - paused_at;
             if bytes >= STEP_BYTES {
+                drop(hold.take());
                 self.pause(bytes);
                 paused_at += bytes;
             }

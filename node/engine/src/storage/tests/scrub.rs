@@ -86,3 +86,15 @@ fn the_scrub_keeps_to_its_rate_and_a_checkpoint_does_not_set_it_back() {
     }
     assert!(watch.stop().elapsed() > Duration::from_millis(300), "1 MB at 2 MiB a second");
 }
+
+#[test]
+fn the_scrub_gets_past_rows_that_take_longer_than_a_checkpoint() {
+    let rows: Rows = (0..3).map(|key| (vec![key], vec![1; 4_000_000])).collect();
+    let (disk, _) = written(&[Rows::new(), rows]);
+    let (watch, mut store) = (Stopwatch::start(), Store::open_with(&disk, 1 << 26, FAST).unwrap());
+    while store.database.scrubbed().passes() < 3 {
+        assert!(watch.stop().elapsed() < PATIENCE, "the scrub makes no progress");
+        store.write(&Rows::new(), &Rows::new()).unwrap();
+    }
+    store.scrub(3).unwrap();
+}
