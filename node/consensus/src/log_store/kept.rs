@@ -68,7 +68,9 @@ impl Kept {
                     let prev = last.replace(id).filter(|prev| prev.index + 1 == id.index);
                     if id.index >= next(self.applied) {
                         let prev = prev.or_else(|| self.get(id)?.prev);
-                        let (segment, offsets) = (segment.clone(), at..at + size as u64);
+                        // The file may be cut short in the padding.
+                        let end = segment.file_bytes.min(at + size as u64);
+                        let (segment, offsets) = (segment.clone(), at..end);
                         self.entries
                             .insert((id.index, term(id)), Stored { prev, segment, offsets });
                     }

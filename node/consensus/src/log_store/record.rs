@@ -219,6 +219,15 @@ pub(super) fn stamp(bytes: &mut [u8], key: Key, synced: u64) {
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
 }
 
+/// The salt with which `frame` has a valid checksum: its CRC, computed backwards.
+pub(super) fn salt_of(frame: &[u8; FRAME_BYTES]) -> u32 {
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    let undo_bit =
+        |crc: u32, _| if crc >> 31 == 1 { (crc ^ POLYNOMIAL) << 1 | 1 } else { crc << 1 };
+    let undo_byte = |crc, byte: &u8| (0..8).fold(crc, undo_bit) ^ u32::from(*byte);
+    !frame[4..].iter().rfold(!u32_at(frame, 0), undo_byte)
+}
+
 #[cfg(test)]
 mod tests {
     use balsa_protocol::ids::NodeId;

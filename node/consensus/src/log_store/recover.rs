@@ -35,7 +35,7 @@ use std::sync::Arc;
 use balsa_engine::marks::Mark;
 
 use super::dir::Dir;
-use super::error::{Damage, Error};
+use super::error::{Damage, Error, is_unreadable};
 use super::index::Index;
 use super::kept::KEPT;
 use super::loss::Loss;
@@ -72,7 +72,7 @@ pub(super) fn open(dir: &Dir, segment_bytes: u64) -> Result<Recovered, Error> {
     let numbers = dir.numbers(SEGMENT)?;
     let was_begun = names.contains(&RECEIPT);
     let is_new = numbers.is_empty() && !names.contains(&META) && !was_begun;
-    let salt = if is_new { new_salt(dir)? } else { read_salt(dir)? };
+    let salt = if is_new { write_salt(dir, rand::random())? } else { read_salt(dir)? };
     let found = Receipt::read(dir, salt)?;
     let (segments, prepared) = open_segments(dir, &numbers, salt)?;
     check_files(&segments, &prepared, found.map(|receipt| receipt.segment))?;
@@ -153,8 +153,8 @@ fn meta(salt: u32) -> String {
     format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
-fn new_salt(dir: &Dir) -> Result<u32, Error> {
-    let (salt, path) = (rand::random(), dir.path.join(UNFINISHED));
+pub(super) fn write_salt(dir: &Dir, salt: u32) -> Result<u32, Error> {
+    let path = dir.path.join(UNFINISHED);
     dir.disk.write(&path, meta(salt).as_bytes()).map_err(Error::io("write", &path))?;
     dir.rename(UNFINISHED, META)?;
     Ok(salt)
@@ -162,7 +162,13 @@ fn new_salt(dir: &Dir) -> Result<u32, Error> {
 
 pub(super) fn read_salt(dir: &Dir) -> Result<u32, Error> {
     let path = dir.path.join(META);
-    let bytes = dir.disk.read(&path).map_err(Error::io("read", &path))?.unwrap_or_default();
+    let bytes = match dir.disk.read(&path).or_else(|_| dir.disk.read(&path)) {
+        Err(error) if is_unreadable(&error) => {
+            let damage = Damage::Unreadable(error.to_string());
+            return Err(Error::Damaged { file: path, offset: 0, damage });
+        }
+        read => read.map_err(Error::io("read", &path))?.unwrap_or_default(),
+    };
     let text = String::from_utf8_lossy(&bytes);
     let salt = text.split(' ').nth(3).and_then(|salt| u32::from_str_radix(salt, 16).ok());
     salt.filter(|salt| text.starts_with(&meta(*salt))).ok_or(Error::Damaged {

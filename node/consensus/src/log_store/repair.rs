@@ -17,7 +17,7 @@ use super::error::Error;
 use super::index::Index;
 use super::kept::KEPT;
 use super::receipt::{Receipt, ReceiptFile};
-use super::record::{HEADER_BYTES_MAX, Record};
+use super::record::{FRAME_BYTES, HEADER_BYTES_MAX, Record, salt_of};
 use super::scan::{Piece, Scan};
 use super::segment::{SEGMENT, Segment, file_name, segment_name};
 use super::state::{State, next};
@@ -52,6 +52,21 @@ pub(super) fn set_aside(dir: &Dir, options: &Options, damage: Error) -> Result<(
     recover::begin(segment, salt, &state, &mut Index::default())?;
     let mut old = numbers.into_iter().filter(|number| !survey.spare.contains(number));
     old.try_for_each(|number| dir.rename(&segment_name(number), &file_name(number, KEPT)))
+}
+
+/// Writes `log.meta` again if it is damaged. One frame gives its salt, and others confirm that.
+pub(super) fn restore_salt(dir: &Dir) -> Result<(), Error> {
+    let Err(damage @ Error::Damaged { .. }) = recover::read_salt(dir) else { return Ok(()) };
+    for number in dir.numbers(SEGMENT)? {
+        let (segment, mut frame) = (Segment::open(dir, number)?, [0; FRAME_BYTES]);
+        let Ok(salt) = segment.read(&mut frame, 0).map(|()| salt_of(&frame)) else { continue };
+        if Scan::of(&segment, salt)?.pieces.len() > 1 {
+            tracing::error!("{damage}; writing it again");
+            note(dir, &damage.to_string());
+            return recover::write_salt(dir, salt).map(drop);
+        }
+    }
+    Ok(())
 }
 
 /// Leaves a trace of `damage` for the operator. A repair does not depend on it.

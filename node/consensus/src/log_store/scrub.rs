@@ -12,6 +12,7 @@ use super::LogHandle;
 use super::error::{Damage, Error};
 use super::receipt::{Place, RECEIPT};
 use super::record::{FRAME_BYTES, Frame, Key};
+use super::recover::read_salt;
 use super::segment::Segment;
 use crate::start::blocking;
 
@@ -33,7 +34,7 @@ impl LogHandle {
         }
     }
 
-    /// Verifies all that is durable now. Damage also makes the log [ask for a repair](Self::damage).
+    /// Verifies all that is durable now. Damage makes the log [ask for a repair](Self::damage).
     pub async fn verify(&self) -> Result<(), Error> {
         self.verify_pausing(Duration::ZERO).await
     }
@@ -56,9 +57,12 @@ impl LogHandle {
                 }
             }
         }
-        // Each batch overwrites the receipt, so only its name can stay damaged.
-        let (disk, path) = (self.0.dir.disk.clone(), self.0.dir.path.join(RECEIPT));
-        let opened = blocking(move || disk.open(&path).map(drop).map_err(Error::io("open", &path)));
+        let (dir, receipt) = (self.0.dir.clone(), self.0.dir.path.join(RECEIPT));
+        let opened = blocking(move || {
+            read_salt(&dir)?;
+            // Each batch overwrites the receipt, so only its name can stay damaged.
+            dir.disk.open(&receipt).map(drop).map_err(Error::io("open", &receipt))
+        });
         opened.await.map_err(|error| self.noted(missing(error)))
     }
 

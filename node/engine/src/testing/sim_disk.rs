@@ -50,6 +50,8 @@ struct State {
     fault: Option<(Fault, u64)>,
     /// Reads from this offset on fail, so many times.
     bad_reads: (u64, u64),
+    /// An inode, and an offset in it that cannot be read.
+    bad_sector: Option<(usize, usize)>,
 }
 
 type Names = BTreeMap<PathBuf, usize>;
@@ -113,6 +115,12 @@ impl SimDisk {
     /// Lets the next `count` reads fail that begin at `offset` or later, in any file.
     pub fn fail_reads(&self, offset: u64, count: u64) {
         self.0.lock().bad_reads = (offset, count);
+    }
+
+    /// Fails all reads of a file that include the byte at `offset`.
+    pub fn spoil_sector(&self, path: impl AsRef<Path>, offset: usize) {
+        let mut state = self.0.lock();
+        state.bad_sector = Some((state.names[path.as_ref()], offset));
     }
 
     /// What is left if the power is cut now, on a disk that works.
@@ -318,6 +326,9 @@ impl File for SimFile {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
         let range = offset as usize..offset as usize + buffer.len();
+        if state.bad_sector.is_some_and(|(inode, at)| inode == self.inode && range.contains(&at)) {
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
         let bytes = state.inodes[self.inode].now.get(range);
         buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())

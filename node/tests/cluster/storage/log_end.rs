@@ -1,4 +1,4 @@
-//! A disk loses the end of a node's log, and the cluster loses no acknowledged write.
+//! A disk loses a part of a node's log, and the cluster loses no acknowledged write.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -32,6 +32,58 @@ fn zero_from(segment: &Path, value: &str) {
     let at = bytes.windows(value.len()).position(|found| found == value.as_bytes()).unwrap();
     let file = fs::File::options().write(true).open(segment).unwrap();
     file.write_all_at(&vec![0; 1 << 20], at as u64).unwrap();
+}
+
+fn flip(segment: &Path, value: &str) {
+    let bytes = fs::read(segment).unwrap();
+    let at = bytes.windows(value.len()).position(|found| found == value.as_bytes()).unwrap();
+    let file = fs::File::options().write(true).open(segment).unwrap();
+    file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
+}
+
+/// Replaces the data of a sole node with a backup, and starts it.
+async fn restore(cluster: &mut Cluster, backup: &str) {
+    let node = &cluster.nodes[0];
+    node.lose_volume();
+    let config = node.config().to_str().unwrap();
+    let args = ["restore", backup, "--config", config, "--name", &node.name];
+    balsa(cluster.dir(), &args).await.ends(0);
+    cluster.start_all();
+    cluster.ready().await;
+}
+
+#[tokio::test]
+async fn a_backup_ends_at_a_hole_and_a_deep_check_has_one_repaired() {
+    let mut cluster = start(1).await;
+    for value in ["before-the-hole", "in-the-hole", "last-write"] {
+        cluster.balsa(&["put", "x", value]).await.ends(0);
+    }
+    cluster.nodes[0].kill().await;
+    let dir = cluster.nodes[0].data_dir.to_str().unwrap();
+    balsa(cluster.dir(), &["backup", "--data-dir", dir, "whole"]).await.ends(0);
+    flip(&segment(&cluster.nodes[0]), "in-the-hole");
+    let ran = balsa(cluster.dir(), &["backup", "--data-dir", dir, "part"]).await;
+    assert!(ran.code == 0 && ran.err.contains(LOST), "{ran:?}");
+    for (backup, value) in [("part", "before-the-hole"), ("whole", "last-write")] {
+        restore(&mut cluster, backup).await;
+        assert_eq!(cluster.balsa(&["get", "x"]).await.ends(0), value);
+        cluster.nodes[0].kill().await;
+    }
+
+    cluster.start_all();
+    cluster.ready().await;
+    cluster.balsa(&["put", "x", "only-in-memory"]).await.ends(0);
+    let node = &cluster.nodes[0];
+    flip(&segment(node), "only-in-memory");
+    let ran = cluster.balsa(&["check", "--deep"]).await;
+    // On a slow machine, the scrub may have had it repaired before.
+    let is_repaired = ran.code == 0 && node.log().contains("repairing the log");
+    assert!(is_repaired || ran.code == 1 && ran.out.contains("is damaged at byte"), "{ran:?}");
+    node.says(0, "the log is complete again").await;
+    cluster.ready().await;
+    assert_eq!(cluster.balsa(&["get", "x"]).await.ends(0), "only-in-memory");
+    assert!(cluster.nodes[0].metric("balsa_state_healed_seconds").await > Some(0));
+    cluster.balsa(&["check", "--deep"]).await.ends(0);
 }
 
 #[tokio::test]

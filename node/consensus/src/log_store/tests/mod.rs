@@ -6,6 +6,7 @@ mod crash;
 mod damage;
 mod loss;
 mod reading;
+mod repair;
 mod rig;
 mod thread;
 
