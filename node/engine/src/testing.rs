@@ -191,7 +191,7 @@ pub struct Tape<'a> {
     pub version: &'a str,
     /// What its `balsa_init` and `balsa_migrate` do: "" (it has none), `ok` (puts the old version
     /// under `m`, or `i` under `i`), and after the same write `refuse`, `trap`, `spin`, or `flood`
-    /// (writes without end).
+    /// (writes without end). Or instructions in parentheses, which have a table.
     pub migrate: &'a str,
     /// The import whose result `Now` returns: `context`, `caller`, `claims` or `metadata`.
     pub now: &'a str,
@@ -234,6 +234,10 @@ impl Tape<'_> {
         let text = TAPE.trim_end().strip_suffix(')').expect("the text below is a module");
         let migrate = match (self.backfill, self.migrate) {
             (0, "") => String::new(),
+            (0, code) if code.starts_with('(') => format!(
+                "{} (table 1 10 funcref) (func $code (result i32) {code} (i32.const 0))",
+                TAPE_MIGRATE.replace("HOW", "code")
+            ),
             (0, how) => TAPE_MIGRATE.replace("HOW", how),
             (steps, how) => {
                 let how = if how.is_empty() { "begin" } else { how };

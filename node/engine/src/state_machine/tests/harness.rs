@@ -34,9 +34,14 @@ pub(super) fn options(disk: &SimDisk) -> Options {
 }
 
 pub(super) fn command(index: u64, time_ms: u64, kind: Kind) -> Entry {
+    command_of_version(1, index, time_ms, kind)
+}
+
+/// The same from a leader that uses at least this apply version.
+pub(super) fn command_of_version(version: u32, index: u64, time_ms: u64, kind: Kind) -> Entry {
     let random = [index as u8; 32].to_vec().into();
     let command = pb::Command {
-        apply_version: apply_version(&kind),
+        apply_version: apply_version(&kind).max(version),
         time_ms,
         random,
         kind: Some(kind),

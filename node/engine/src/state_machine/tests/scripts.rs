@@ -4,6 +4,7 @@
 
 use std::error::Error;
 use std::fmt::Write;
+use std::fs;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -19,7 +20,7 @@ use prost_reflect::{DynamicMessage, MessageDescriptor};
 
 use super::super::{QueryError, StateMachine};
 use super::harness;
-use crate::command::{Outcome, Reply};
+use crate::command::{APPLY_VERSION, Outcome, Reply};
 use crate::storage::keys::Key;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, Text};
@@ -31,11 +32,32 @@ macro_rules! scripts {
     ($($name:ident)*) => {$(
         #[test]
         fn $name() {
-            let golden = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/state_machine/golden");
-            let path = golden.join(stringify!($name));
-            testing::on_a_wasm_thread(|| goldenscript::run(&mut Runner::new(), path).unwrap());
+            testing::on_a_wasm_thread(|| check(stringify!($name)));
         }
     )*};
+}
+
+/// Scripts also run with all entries of this apply version, and of each later one.
+const FIRST_VERSION: u32 = 6;
+
+fn check(name: &str) {
+    let golden = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/state_machine/golden");
+    goldenscript::run(&mut Runner::new(1), golden.join(name)).unwrap();
+    let mut before = fs::read_to_string(golden.join(name)).unwrap();
+    for version in FIRST_VERSION..=APPLY_VERSION {
+        let script = goldenscript::generate(&mut Runner::new(version), &before).unwrap();
+        let blocks = script.split_inclusive("\n\n").zip(before.split_inclusive("\n\n"));
+        let changed: String = blocks.filter(|(is, was)| is != was).map(|(is, _)| is).collect();
+        let (changed, path) = (changed.trim_end(), golden.join(format!("{name}.{version}")));
+        #[allow(clippy::disallowed_methods, reason = "only a test looks at the environment")]
+        let updates = std::env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1");
+        if updates && !changed.is_empty() {
+            fs::write(&path, format!("{changed}\n")).unwrap();
+        }
+        let recorded = fs::read_to_string(&path).unwrap_or_default();
+        assert!(changed == recorded.trim_end(), "{} differs from:\n{changed}", path.display());
+        before = script;
+    }
 }
 
 scripts! {
@@ -71,6 +93,7 @@ scripts! {
     an_opaque_key_is_forgotten_after_the_window
     an_unknown_method_is_refused
     digests_depend_on_everything
+    fuel_enters_the_digest
     key_value_store
     keys_from_the_future_are_kept
     limits_are_clamped
@@ -89,6 +112,8 @@ struct Runner {
     /// Entries of the batch that is being gathered.
     gathered: Option<Vec<Entry>>,
     time_ms: u64,
+    /// The least apply version of its entries.
+    version: u32,
 }
 
 impl goldenscript::Runner for Runner {
@@ -261,6 +286,7 @@ impl Runner {
             "query" => self.query(line.word(), line.word()),
             "dump" => self.dump(line.word()),
             "history" => self.history(),
+            "fuel" => self.fuel(),
             "decisions" => self.decisions(),
             "digest" => Ok(format!("{}\n", self.machine().progress().digest().short())),
             "version" => Ok(format!("{}\n", self.machine().progress().apply_version())),
@@ -272,10 +298,10 @@ impl Runner {
 }
 
 impl Runner {
-    fn new() -> Self {
+    fn new(version: u32) -> Self {
         let disk = SimDisk::default();
         let machine = Some(harness::open(&disk));
-        Self { disk, machine, log: Vec::new(), gathered: None, time_ms: 1_000_000 }
+        Self { disk, machine, log: Vec::new(), gathered: None, time_ms: 1_000_000, version }
     }
 
     fn machine(&self) -> &StateMachine {
@@ -287,7 +313,7 @@ impl Runner {
     }
 
     fn enter(&mut self, kind: Kind) -> Result<String> {
-        self.append(harness::command(self.next(), self.time_ms, kind))
+        self.append(harness::command_of_version(self.version, self.next(), self.time_ms, kind))
     }
 
     fn append(&mut self, entry: Entry) -> Result<String> {
@@ -413,6 +439,18 @@ impl Runner {
             writeln!(text, "{} {} @{}: {}", row.name, row.version, row.index, shown_event(&row))?;
         }
         Ok(text)
+    }
+
+    /// What the history has of the last activation.
+    fn fuel(&self) -> Result<String> {
+        let rows = self.machine().reader().view().history(None)?;
+        let last = rows.iter().max_by_key(|row| row.index).ok_or("the history is empty")?;
+        let fuel = match &last.outcome {
+            Some(pb::activation::Outcome::Activated(done)) => done.fuel,
+            Some(pb::activation::Outcome::Refused(refused)) => refused.fuel,
+            _ => return Err("no module ran".into()),
+        };
+        Ok(format!("{fuel} fuel: {}\n", shown_event(last)))
     }
 
     fn checkpoint(&mut self) -> Result<String> {
@@ -654,6 +692,9 @@ fn shown_row(key: &Key<'_>, value: &[u8], what: &str) -> Option<String> {
                 row.index,
                 outcome(&row)
             )
+        }
+        Key::SessionPack { period_ms, number } if shown("sessions") => {
+            format!("pack {number} of sessions from {period_ms}: {} bytes", value.len())
         }
         Key::OpaqueSession { module, method, key } if shown("sessions") => {
             let row = session(value);
