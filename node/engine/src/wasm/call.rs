@@ -11,10 +11,11 @@ use balsa_protocol::limits::{MEMORY_BYTES_MAX, RESULT_BYTES_MAX, Replicated};
 use balsa_sdk::abi::Answer;
 use bytes::Bytes;
 use prost::Message;
-use wasmtime::Store;
+use wasmtime::{Store, Trap};
 
 use super::check::{CANNOT_START, Rejection, refuse};
 use super::engine::Slots;
+use super::fuel::{self, Counter};
 use super::module::{Method, MethodKind, Module};
 use super::nested::{Callees, Nesting};
 use super::outcome::{self, HostError, HostFault, Interrupted};
@@ -212,8 +213,8 @@ pub struct CallResult {
     pub outcome: Outcome,
     /// Why a query did not end by itself. Always absent from a command.
     pub interrupted: Option<Interrupted>,
-    /// Fuel it used. After a trap in the guest's own code, what it used up to the call, return or
-    /// loop before that.
+    /// Fuel it used. After a trap in the guest's own code, what it used up to the call or return
+    /// before that.
     pub fuel_used: u64,
     /// When it ran on this node. No result may depend on it.
     pub took: Span,
@@ -397,6 +398,7 @@ impl Module {
     /// without fuel.
     pub fn call(&self, mut call: Call, state: Box<dyn State>) -> Result<CallResult, HostFault> {
         call.response_bytes = self.response_bytes().max(RESULT_BYTES_MAX);
+        call.fuel = call.fuel.min(Counter::MAX);
         match call.export {
             Export::Init if !self.has_init() => Ok(CallResult::new(state)),
             Export::Migrate if !self.has_migrate() => Ok(CallResult::new(state)),
@@ -439,12 +441,12 @@ impl Module {
             }
             None => (self.store(call, state)?, None),
         };
-        store.set_fuel(fuel).expect("the engine counts fuel");
         let returned = self.enter(&mut store, &mut entry);
         let took = watch.stop();
         let memory = store.data().instance.map(|(_, memory)| memory.data_size(&store));
         let refuelled = store.data().refuelled;
-        let fuel_used = fuel + refuelled - store.get_fuel().expect("the engine counts fuel");
+        let left = store.data().guest.map_or(fuel, |(counter, _)| counter.left(&mut store));
+        let fuel_used = fuel + refuelled - left;
         if let Export::Call(method) = export {
             let meter = &self.compiled.meters[method as usize];
             meter.fuel.observe(fuel_used);
@@ -533,7 +535,6 @@ impl Module {
     pub(super) fn start_up(&self) -> Result<(), Rejection> {
         let _slot = self.engine.shared.start_ups.take(&self.compiled, None);
         let mut store = self.store(Call::none(), Box::new(()))?;
-        store.set_fuel(START_UP_FUEL).expect("the engine counts fuel");
         let Err(error) = self.start(&mut store, &mut None) else { return Ok(()) };
         let why = match self.stopped(&mut store, &error) {
             HostError::Fault(fault) => return Err(fault.into()),
@@ -557,7 +558,24 @@ impl Module {
         Ok(store)
     }
 
-    /// Everything before the call itself. A start section, if any, runs inside `instantiate`.
+    /// Makes an instance, pays for it, and runs its start function.
+    fn instantiate(&self, store: &mut Store<Run>) -> wasmtime::Result<Entry> {
+        let instance = self.compiled.instance.instantiate(&mut *store)?;
+        let entry = Entry::new(store, instance, &self.compiled)?;
+        store.data_mut().guest = Some((entry.fuel, entry.memory));
+        let left = store.data().call.fuel.saturating_sub(self.compiled.instance_fuel);
+        entry.fuel.set(&mut *store, left);
+        if left == 0 && self.compiled.instance_fuel > 0 {
+            return Err(Trap::OutOfFuel.into());
+        }
+        if let Some(start) = instance.get_func(&mut *store, fuel::START) {
+            start.call(&mut *store, &[], &mut [])?;
+        }
+        store.data_mut().instance = Some((instance, entry.memory));
+        Ok(entry)
+    }
+
+    /// Everything before the call itself.
     fn start<'a>(
         &self,
         store: &mut Store<Run>,
@@ -565,12 +583,7 @@ impl Module {
     ) -> wasmtime::Result<&'a Entry> {
         let entry = match entry {
             Some(entry) => entry,
-            None => {
-                let instance = self.compiled.instance.instantiate(&mut *store)?;
-                let new = Entry::new(store, instance, &self.compiled)?;
-                store.data_mut().instance = Some((instance, new.memory));
-                entry.insert(new)
-            }
+            None => entry.insert(self.instantiate(store)?),
         };
         if let Some(initialize) = &entry.initialize {
             initialize.call(&mut *store, ())?;
@@ -599,7 +612,10 @@ impl Module {
     }
 
     fn stopped(&self, store: &mut Store<Run>, error: &wasmtime::Error) -> HostError {
-        // A start section has no instance yet; what overflows there is `Unreachable`, everywhere.
+        if store.data().guest.is_some_and(|(counter, _)| counter.is_spent(&mut *store)) {
+            return HostError::trap(TrapClass::OutOfFuel, store.data().call.fuel_limit());
+        }
+        // What overflows in a start function is `Unreachable`, everywhere.
         let stack_spent = store.data().instance.is_some_and(|(instance, _)| {
             let left = instance.get_global(&mut *store, stack::EXPORT).expect("added by `stack`");
             left.get(&mut *store).i32() == Some(stack::SPENT)

@@ -14,6 +14,7 @@ use balsa_protocol::limits::{MEMORY_BYTES_MAX, MODULE_BYTES_MAX};
 
 use super::compile_memory::{CompileCost, Estimate, function_names};
 use super::engine::{FEATURES, TABLE_ELEMENTS_MAX};
+use super::fuel::InstanceCost;
 use super::metadata::{Metadata, SECTION};
 use super::module::Method;
 use super::outcome::HostFault;
@@ -103,6 +104,7 @@ pub struct Inspection {
     pub(super) frames: Vec<Option<i32>>,
     pub(super) compile_cost: CompileCost,
     pub(super) initial_memory: InitialMemory,
+    pub(super) instance_fuel: u64,
 }
 
 impl Inspection {
@@ -138,6 +140,7 @@ impl Inspection {
             }
             reader.section(payload)?;
         }
+        let instance_fuel = reader.instance_cost.fuel();
         let Reader { sections, imports, exports, frames, compile_cost, initial_memory, .. } =
             reader;
         let (metadata, methods, descriptors) = read(&sections)?;
@@ -150,6 +153,7 @@ impl Inspection {
             frames,
             compile_cost,
             initial_memory,
+            instance_fuel,
         })
     }
 }
@@ -185,12 +189,14 @@ struct Reader<'a> {
     frames: Vec<Option<i32>>,
     compile_cost: CompileCost,
     initial_memory: InitialMemory,
+    instance_cost: InstanceCost,
 }
 
 impl<'a> Reader<'a> {
     fn section(&mut self, payload: Payload<'a>) -> Result<(), Rejection> {
         let pointers = "use fewer function pointers";
         self.initial_memory.section(&payload)?;
+        self.instance_cost.section(&payload)?;
         match payload {
             Payload::ImportSection(imports) => {
                 for import in imports.into_imports() {

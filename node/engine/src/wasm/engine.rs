@@ -18,7 +18,7 @@ use balsa_protocol::limits::{LIVE_CALLS_MAX, MEMORY_BYTES_MAX, STREAMS_MAX};
 use parking_lot::{Condvar, Mutex};
 use wasmparser::WasmFeatures;
 use wasmtime::{
-    Config, Enabled, Inlining, InstanceAllocationStrategy, Linker, OperatorCost, OptLevel,
+    Config, Enabled, Inlining, InstanceAllocationStrategy, Linker, OptLevel,
     PoolingAllocationConfig, Store, Strategy,
 };
 
@@ -163,7 +163,7 @@ impl fmt::Debug for Engine {
 
 /// Every knob of wasmtime that decides what a call computes, what it costs, or how fast it is.
 ///
-/// A change in the first two groups changes the result of applying an entry: it needs a new
+/// A change in the first group changes the result of applying an entry: it needs a new
 /// `APPLY_VERSION`.
 fn config(slots: u32) -> Config {
     let mut config = Config::new();
@@ -174,13 +174,17 @@ fn config(slots: u32) -> Config {
     config.cranelift_nan_canonicalization(true);
     config.relaxed_simd_deterministic(true);
 
-    // What it costs. Fuel and not epochs: the clock has no say in it. Nothing is inlined, so the
-    // calls that are charged are the calls that were written.
-    config.consume_fuel(true);
-    config.operator_cost(operator_cost());
+    // What it costs. Modules count their own fuel (`fuel/`), and the clock has no say in it.
+    config.consume_fuel(false);
     config.epoch_interruption(false);
     config.compiler_inlining(Inlining::No);
-    // Copying a module's data into a new instance would cost fuel; see `image.rs`.
+    // Code that is moved out of a loop would run even where no fuel is paid for it.
+    // SAFETY: this only switches an optimization off, as wasmtime does for its own fuel.
+    #[allow(unsafe_code, reason = "wasmtime has no safe way to set a flag of the compiler")]
+    unsafe {
+        config.cranelift_flag_set("enable_licm", "false");
+    }
+    // No fuel pays for copying a module's data into a new instance; see `image.rs`.
     config.memory_init_cow(true);
 
     // The native stack; see `stack.rs`. The second is not used, but the first may not be larger.
@@ -194,37 +198,6 @@ fn config(slots: u32) -> Config {
     config.cranelift_opt_level(if quick { OptLevel::None } else { OptLevel::Speed });
     config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool(slots)));
     config
-}
-
-/// The cost of each instruction, spelled out so that wasmtime's defaults may change without us.
-///
-/// One unit is about a nanosecond, like most instructions. The exceptions are those that take
-/// several.
-fn operator_cost() -> OperatorCost {
-    let mut cost = OperatorCost::new();
-    for slow in [&mut cost.I32DivS, &mut cost.I32DivU, &mut cost.I32RemS, &mut cost.I32RemU] {
-        *slow = 4;
-    }
-    for slower in [&mut cost.I64DivS, &mut cost.I64DivU, &mut cost.I64RemS, &mut cost.I64RemU] {
-        *slower = 8;
-    }
-    for root in [&mut cost.F32Div, &mut cost.F64Div, &mut cost.F32Sqrt, &mut cost.F64Sqrt] {
-        *root = 4;
-    }
-    cost.CallIndirect = 2;
-    // A page is zeroed when it is touched and given back when the call ends; the system call alone
-    // takes a microsecond.
-    cost.MemoryGrow = 255;
-    cost.TableGrow = 255;
-    cost.variable.memory_copy_per_byte = 1;
-    cost.variable.memory_fill_per_byte = 1;
-    cost.variable.memory_init_per_byte = 1;
-    cost.variable.memory_grow_per_page = 255;
-    cost.variable.table_copy_per_element = 1;
-    cost.variable.table_fill_per_element = 1;
-    cost.variable.table_init_per_element = 1;
-    cost.variable.table_grow_per_element = 1;
-    cost
 }
 
 fn pool(slots: u32) -> PoolingAllocationConfig {

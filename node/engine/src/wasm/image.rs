@@ -1,7 +1,7 @@
 //! The image of a module's data, which is mapped into each new instance.
 //!
 //! wasmtime keeps it in a file from `memfd_create`. On a kernel without that call, it silently
-//! copies the data instead, and charges fuel for each byte. But if the compiled code comes from a
+//! copies the data instead, in time that no fuel pays for. But if the compiled code comes from a
 //! file, it maps the image from there. So on such a host, the code takes a detour through a file.
 //!
 //! The size of the kernel's pages does not matter. wasmtime pads the image to the largest page of

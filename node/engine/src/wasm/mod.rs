@@ -5,7 +5,7 @@
 //! ends in a [`CallResult`].
 //!
 //! ```text
-//! bytes ─▶ check ─▶ stack (instrument) ─▶ engine (compile) ─▶ start-up run ─▶ Module
+//! bytes ─▶ check ─▶ stack ─▶ fuel ──────▶ engine (compile) ─▶ start-up run ─▶ Module
 //!                                                                               │ call
 //!                                            State ◀─ host ◀─ instance ─▶ CallResult
 //! ```
@@ -23,7 +23,7 @@
 //!   input, the context, the limits and the state it read. Not on the CPU, the load of the machine,
 //!   earlier calls, or restarts. `engine.rs` holds every setting of wasmtime that matters to this,
 //!   `stack.rs` bounds recursion where wasmtime's own bound depends on the machine, and `host/`
-//!   charges fuel for host functions before they act. `image.rs` keeps the kernel out of fuel, and
+//!   charges fuel for host functions before they act. `fuel/` charges for instructions, and
 //!   `self_test.rs` checks each new engine.
 //! - Nothing survives a call. `reuse.rs` resets an instance before it is used again.
 //! - A guest can't make the host panic, allocate without bound, or hold a thread for longer than
@@ -46,6 +46,7 @@ mod compile_memory;
 mod declaration;
 pub mod embedded;
 mod engine;
+mod fuel;
 mod host;
 mod image;
 mod metadata;

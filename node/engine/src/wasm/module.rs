@@ -13,6 +13,7 @@ use wasmtime::{ExternType, FuncType, InstancePre, ValType};
 use super::call::Export;
 use super::check::{self, Inspection, Rejection, refuse};
 use super::engine::Engine;
+use super::fuel;
 use super::host::ABI;
 use super::host::headers;
 use super::image;
@@ -123,6 +124,8 @@ pub(super) struct Compiled {
     pub(super) descriptors: DescriptorPool,
     pub(super) instance: InstancePre<Run>,
     pub(super) initial_memory: InitialMemory,
+    /// What a new instance costs, without the code of its start function.
+    pub(super) instance_fuel: u64,
     imports: Imports,
     /// For each method, whether it has the option `wait`.
     waits: Vec<bool>,
@@ -374,6 +377,7 @@ impl Compiled {
             frames,
             compile_cost,
             initial_memory,
+            instance_fuel,
             ..
         } = inspection;
         let does_import = |name: &str| imports.contains(&format!("{ABI}.{name}"));
@@ -399,10 +403,12 @@ impl Compiled {
         if is_new {
             compile_cost.check(wasm)?;
         }
-        let instrumented = stack::instrument(wasm, &frames).map_err(|error| {
-            Rejection::Module(format!("the module cannot be instrumented: {error}"))
-        })?;
-        let anew = || compile(&engine.shared.wasmtime, &instrumented);
+        let failed =
+            |error| Rejection::Module(format!("the module cannot be instrumented: {error}"));
+        let instrumented = stack::instrument(wasm, &frames).map_err(failed)?;
+        // The key of the cache covers this binary, and so the rules of fuel.
+        let anew =
+            || compile(&engine.shared.wasmtime, &fuel::instrument(&instrumented).map_err(failed)?);
         let module = image::ensure(match engine.shared.cache.get() {
             Some(cache) => cache.get_or(&engine.shared.wasmtime, &instrumented, anew)?,
             None => anew()?,
@@ -429,6 +435,7 @@ impl Compiled {
             descriptors,
             instance,
             initial_memory,
+            instance_fuel,
             imports: Imports {
                 alarm,
                 running,

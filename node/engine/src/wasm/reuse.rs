@@ -24,6 +24,7 @@ use wasmtime::{Global, Instance, Memory, Store, TypedFunc, Val};
 
 use super::call::{Call, State};
 use super::check::PAGE_BYTES;
+use super::fuel::Counter;
 use super::module::Compiled;
 use super::run::Run;
 use super::stack;
@@ -123,6 +124,7 @@ impl InitialMemory {
 pub(super) struct Entry {
     pub(super) instance: Instance,
     pub(super) memory: Memory,
+    pub(super) fuel: Counter,
     pub(super) initialize: Option<TypedFunc<(), ()>>,
     pub(super) call: TypedFunc<(u32, u32), u32>,
     /// Globals that can change, with their initial values. Empty: the instance is not reused.
@@ -140,8 +142,7 @@ impl Entry {
     ) -> wasmtime::Result<Self> {
         let memory = instance.get_memory(&mut *store, "memory").expect("checked: it is exported");
         let mut globals = Vec::new();
-        let was_free = store.get_fuel()? == store.data().call.fuel;
-        if was_free && module.initial_memory.0.is_some() {
+        if module.instance_fuel == 0 && module.initial_memory.0.is_some() {
             for name in stack::globals() {
                 let Some(global) = instance.get_global(&mut *store, &name) else { break };
                 globals.push((global, global.get(&mut *store)));
@@ -152,7 +153,8 @@ impl Entry {
             None => None,
         };
         let call = instance.get_typed_func(&mut *store, "balsa_call")?;
-        Ok(Self { instance, memory, initialize, call, globals, written: Vec::new() })
+        let fuel = Counter::of(store, instance);
+        Ok(Self { instance, memory, fuel, initialize, call, globals, written: Vec::new() })
     }
 }
 
@@ -197,8 +199,10 @@ impl Idle {
 
     /// Begins the next call.
     pub(super) fn begin(mut self, call: Call, state: Box<dyn State>) -> (Store<Run>, Entry) {
+        self.entry.fuel.set(&mut self.store, call.fuel);
         let run = self.store.data_mut();
         *run = Run::new(call, state);
+        run.guest = Some((self.entry.fuel, self.entry.memory));
         run.instance = Some((self.entry.instance, self.entry.memory));
         (self.store, self.entry)
     }

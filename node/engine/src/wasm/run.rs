@@ -9,6 +9,7 @@ use wasmtime::{Instance, Memory, ResourceLimiter};
 
 use super::call::{Access, Call, Export, State, Waits, Written};
 use super::engine::TABLE_ELEMENTS_MAX;
+use super::fuel::Counter;
 use super::host::log::Logs;
 use super::outcome::{self, HostError, HostFault, Interrupted, bad_result};
 use super::parts::Parts;
@@ -18,6 +19,8 @@ use crate::command::{Outcome, TrapClass};
 pub(super) struct Run {
     pub(super) call: Call,
     pub(super) state: Box<dyn State>,
+    /// What host functions need of the instance, also in its start function.
+    pub(super) guest: Option<(Counter, Memory)>,
     /// Known once its start section has run.
     pub(super) instance: Option<(Instance, Memory)>,
     /// The export has been entered. In constructors there is no input, no state and no output.
@@ -56,6 +59,7 @@ impl Run {
         Self {
             call,
             state,
+            guest: None,
             instance: None,
             begun: false,
             output: None,

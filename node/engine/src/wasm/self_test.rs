@@ -1,6 +1,6 @@
 //! Checks that this host runs modules as all others do, before it applies an entry.
 //!
-//! Fuel and the reset of an instance rest on the kernel: on mapped files, `madvise`, the count of
+//! The reset of an instance rests on the kernel: on mapped files, `madvise`, the count of
 //! page faults and `/proc/self/pagemap`. A sandbox may only pretend to have those. So a small
 //! module runs several times, and changes its instance. Each run must find one that is like new,
 //! and use the same fuel as everywhere.
@@ -60,10 +60,7 @@ fn check(module: &Module, pages: usize, fuel: u64) -> Result<(), HostFault> {
     let used = result.fuel_used;
     Err(HostFault(match result.outcome {
         Outcome::Ok(_) if used == fuel => return Ok(()),
-        Outcome::Ok(_) => format!(
-            "a test module used {used} fuel instead of {fuel}; the likely cause is a kernel or \
-             sandbox that cannot map a module's data (memfd_create, mmap)"
-        ),
+        Outcome::Ok(_) => format!("a test module used {used} fuel instead of {fuel}"),
         Outcome::Trap(class) => format!("in a test, {class}"),
         _ => {
             "a test module found what an earlier call had written; the likely cause is a kernel or \

@@ -79,7 +79,7 @@ fn inherited(run: &Run, path: &str, request: &[u8], fuel: u64) -> Result<Call, H
 }
 
 /// The callee's code, with its message or status. Any other end is the caller's too: it could not
-/// go on after a trap, since the fuel that is left then differs between processors.
+/// go on after a trap, since some of the work before a trap is not paid for.
 fn returned(run: &mut Run, path: &str, result: CallResult) -> Result<(u32, Bytes), HostError> {
     if let Some(why) = result.interrupted {
         return Err(why.into());

@@ -19,7 +19,7 @@ mod wasi;
 
 use std::time::Instant;
 
-use wasmtime::{AsContextMut, Caller, Extern, Linker};
+use wasmtime::{AsContextMut, Caller, Linker};
 
 use super::call::{Access, Export};
 use super::outcome::{HostError, Interrupted};
@@ -195,7 +195,7 @@ impl Guest<'_> {
     }
 }
 
-/// Runs a host function: takes the fuel out of the store, and puts back what is left.
+/// Runs a host function: takes the fuel out of the instance, and puts back what is left.
 #[allow(clippy::disallowed_methods, reason = "the clock ends queries, never a command")]
 pub(super) fn host<R>(
     caller: &mut Caller<'_, Run>,
@@ -206,20 +206,13 @@ pub(super) fn host<R>(
     {
         return Err(wasmtime::Error::new(HostError::from(Interrupted::Deadline)));
     }
-    let memory = match caller.data().instance {
-        Some((_, memory)) => memory,
-        // In a start section.
-        None => {
-            let memory = caller.get_export("memory").and_then(Extern::into_memory);
-            memory.expect("checked: it is exported")
-        }
-    };
-    let meter = Meter(caller.get_fuel()?);
+    let (counter, memory) = caller.data().guest.expect("set before any code runs");
+    let meter = Meter(counter.left(&mut *caller));
     let (memory, run) = memory.data_and_store_mut(caller.as_context_mut());
     let mut guest = Guest { memory, run, meter };
     let result = act(&mut guest);
     let left = guest.meter.0;
-    caller.set_fuel(left)?;
+    counter.set(caller, left);
     result.map_err(wasmtime::Error::new)
 }
 

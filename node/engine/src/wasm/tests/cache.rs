@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use libc::{ENOSPC, ENOSYS, SYS_memfd_create, SYS_write};
 use tempfile::TempDir;
-use wasmtime::{Config, OperatorCost};
+use wasmtime::Config;
 
 use super::hosts::{fuel, where_calls_fail, with_data};
 use crate::wasm::cache::{WASM_BYTES_MIN, key};
@@ -81,7 +81,7 @@ fn damage_does_not_reach_code_that_is_loaded() {
 }
 
 #[test]
-fn the_key_depends_on_binary_module_costs_and_processor() {
+fn the_key_depends_on_binary_module_settings_and_processor() {
     let key = |program: &[u8], wasm: &[u8], change: fn(&mut Config)| {
         key(&blake3::hash(program), &Engine::configured(1, change).unwrap().shared.wasmtime, wasm)
     };
@@ -89,7 +89,7 @@ fn the_key_depends_on_binary_module_costs_and_processor() {
     assert_eq!(usual, key(b"1", b"a", |_| ()));
     assert_ne!(usual, key(b"2", b"a", |_| ()));
     assert_ne!(usual, key(b"1", b"b", |_| ()));
-    assert_ne!(usual, key(b"1", b"a", |config| _ = config.operator_cost(OperatorCost::new())));
+    assert_ne!(usual, key(b"1", b"a", |config| _ = config.cranelift_nan_canonicalization(false)));
     assert_ne!(usual, key(b"1", b"a", |config| _ = config.memory_init_cow(false)));
     // A target by name has none of the optional instructions.
     #[cfg(all(target_arch = "x86_64", target_env = "gnu"))]

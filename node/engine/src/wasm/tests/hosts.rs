@@ -8,7 +8,7 @@ use libc::{
     SYS_process_madvise, sock_filter, sock_fprog,
 };
 
-use super::fixture::{Try, function, with_items};
+use super::fixture::{Try, function, load, with_items};
 use crate::wasm::{Engine, Module, self_test};
 
 /// Runs `work` on a thread where these system calls do nothing, and return this error. Threads that
@@ -85,10 +85,11 @@ fn without_descriptors_a_loaded_module_costs_the_same_and_a_new_one_is_a_host_fa
 }
 
 #[test]
-fn an_engine_that_charges_other_fuel_fails_its_test() {
+fn fuel_is_the_same_where_data_is_copied() {
     let copying = Engine::configured(1, |config| _ = config.memory_init_cow(false)).unwrap();
-    let why = self_test::run(&copying).unwrap_err().to_string();
-    assert!(why.contains("fuel instead of") && why.contains("memfd_create"), "{why}");
+    self_test::run(&copying).unwrap();
+    let wasm = with_data("");
+    assert_eq!(fuel(&Module::load(&copying, &wasm).unwrap()), fuel(&load(&wasm)));
 }
 
 #[test]
