@@ -208,8 +208,10 @@ async fn a_kept_archive_is_replayed_to_the_same_digests() {
         let (audit, expected) = audit_of(name).await;
         assert_eq!(audit, expected, "{name}");
     }
-    let (audit, end) = audit_of("archive-2").await;
-    assert_eq!(audit[audit.len() - end.len()..], end);
+    for name in ["archive-2", "archive-4"] {
+        let (audit, end) = audit_of(name).await;
+        assert_eq!(audit[audit.len() - end.len()..], end, "{name}");
+    }
 }
 
 /// The audit of a kept archive, and the one that is kept with it.

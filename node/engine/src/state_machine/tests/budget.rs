@@ -63,7 +63,7 @@ fn large_replies_get_half_of_the_budget_and_keys_the_rest_until_they_expire() {
             shop.enter_within(BUDGET_BYTES, Kind::Tick(pb::Tick {}));
         }
         assert_eq!(shop.put_until_refused(&large), Some((2, Refusal::ReplyTooLarge)));
-        let deleted = shop.enter_within(BUDGET_BYTES, tape_call("Delete", "a", "key"));
+        let deleted = shop.enter_within(BUDGET_BYTES, tape_call("Delete", &large, "key"));
         assert!(matches!(deleted, Outcome::Ok(value) if value.len() > 5000));
     });
 }
