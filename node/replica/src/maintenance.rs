@@ -114,12 +114,17 @@ impl Maintenance {
     /// Creates the ballast as soon as there is room for it.
     async fn create_ballast(&self) {
         let mut seconds = every(Duration::from_secs(1));
-        while !self.volume.space().has_reserve() {
+        loop {
             seconds.tick().await;
-        }
-        let volume = self.volume.clone();
-        if let Err(error) = blocking(move || ballast::create(volume.config())).await {
-            tracing::warn!(%error, "no space is set aside for a start on a full disk");
+            let volume = self.volume.clone();
+            match blocking(move || ballast::grow(volume.config())).await {
+                Ok(false) => {}
+                Ok(true) => return,
+                Err(error) => {
+                    tracing::warn!(%error, "no space is set aside for a start on a full disk");
+                    return;
+                }
+            }
         }
     }
 

@@ -44,7 +44,7 @@ impl World {
     /// holds. No other client may delete rows meanwhile. `None` if the disk has not stayed full, as
     /// after a compaction.
     pub(crate) async fn squeeze(&self, node: usize) -> Option<()> {
-        let full = OnNode::Full(kernel::volume_bytes(node) + RESERVE_BYTES / 2);
+        let full = OnNode::Full(kernel::volume_bytes(node) + RESERVE_BYTES * 3 / 4);
         self.faults.borrow_mut().add(&[Fault::Node(node, full)], Duration::MAX);
         let client = Self::client_of([node], CLIENT_PORT, RECOVERY);
         let delete = async |reply_bytes| {

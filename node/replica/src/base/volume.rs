@@ -11,7 +11,7 @@
 //! refuses it if it makes the state larger. Queries, deletes and writes that replace something
 //! larger go on, so that clients can make room. The reserve is for what those need: the log, copies
 //! of pages, checkpoints. An eighth of it is the budget for all else that entries store, such as
-//! replies. Up to a quarter is the [ballast], which counts as free.
+//! replies.
 //!
 //! A command of a few bytes can make the state larger by `command_write_bytes`, and once it is
 //! logged, it will be applied. So the leader has only as many unapplied commands in the log as the
@@ -26,7 +26,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use balsa_consensus::ballast;
 use balsa_consensus::config::Config;
 use balsa_consensus::log_store::LogHandle;
 use balsa_consensus::raft::apply::Applier;
@@ -58,7 +57,7 @@ impl Space {
     /// Of the file system of `dir`. One that cannot be asked has plenty.
     pub(crate) fn of(dir: &Path, reserve: u64, reusable: u64) -> Self {
         let available = Files.capacity(dir).map_or(u64::MAX, |disk| disk.available);
-        Self { available: available.saturating_add(ballast::bytes(dir)), reusable, reserve }
+        Self { available, reusable, reserve }
     }
 
     /// Whether the log has to be short.
@@ -80,11 +79,6 @@ impl Space {
     /// What entries may store while the disk is full. It can take twice as much in the file.
     pub(crate) fn budget(self) -> u64 {
         self.reserve.div_ceil(8)
-    }
-
-    /// Whether the whole reserve is free outside the state's file.
-    pub(crate) fn has_reserve(self) -> bool {
-        self.available >= self.reserve
     }
 
     /// Bytes for a compaction. It gets a part of the reserve, because it helps a full disk most.
@@ -109,8 +103,8 @@ impl Space {
     /// By how much the log grows before it is trimmed, and how much of it is kept then.
     pub(crate) fn log_bytes(self, config: &Config) -> (u64, u64) {
         let raft = &config.raft;
-        // A log that grows into the reserve must leave room for the budget and the ballast.
-        let kept_share = if self.has_reserve() { 2 } else { 16 };
+        // A log that grows into the reserve must leave room for the budget.
+        let kept_share = if self.available >= self.reserve { 2 } else { 16 };
         match self.is_scarce() {
             true => (
                 raft.snapshot_log_bytes.min(self.reserve / 8),

@@ -16,8 +16,8 @@ const LIMITS: &str = "command_write_bytes = \"1 MiB\"\n";
 const COMMANDS: u32 = 2_000;
 /// How much space there is above the reserve, for all nodes together.
 const ROOM: u64 = 300 * MIB;
-/// That of the two other nodes, which a node does not count as free.
-const BALLAST: u64 = 2 * 128 * MIB;
+/// What the nodes set aside for their starts.
+const BALLAST: u64 = 3 * 128 * MIB;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_commands_that_write_much_do_not_use_up_the_reserve() {
