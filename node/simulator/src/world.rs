@@ -62,9 +62,6 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
         world.siege(&mut Dice::from_rng(&mut dice)).await;
     }
     world.settle().await;
-    if world.scenario.has(Kind::SlowCluster) && dice.random() {
-        world.slow_siege(&mut dice).await;
-    }
     world.demand("the newest version is used", async || versions::applied() == APPLY_VERSION).await;
     world.check_watchers().await;
     if let Some(etcd) = etcd {
@@ -78,6 +75,10 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     if world.scenario.has(Kind::FullDisk) {
         world.squeeze(world.any_node()).await;
         world.settle().await;
+    }
+    // Without the clients: with tiny segments, their load would be more than such disks can take.
+    if world.scenario.has(Kind::SlowCluster) && dice.random() {
+        world.slow_siege(&mut dice).await;
     }
     world.check_end().await;
     if world.replicas() > 1 && seed.is_multiple_of(4) {

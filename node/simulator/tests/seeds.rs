@@ -1,18 +1,33 @@
-//! Fixed seeds. When nodes change, a seed keeps its scenario and its faults, but not its timing.
+//! Written scenarios, and fixed seeds. When nodes change, a seed keeps its scenario and its
+//! faults, but not its timing.
 
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;
 
 /// Each bug, and words of the failures that it can cause.
-const BUGS: [(&str, &[&str]); 7] = [
+const BUGS: [(&str, &[&str]); 11] = [
     ("stale-read", &["a stale read"]),
     ("no-step-down", &["no node has served"]),
     ("hung-leader", &["no node has served"]),
-    ("reply-before-sync", &["a stale read", "was sent after", "has changed", "is lost"]),
+    (
+        "reply-before-sync",
+        &[
+            "has acknowledged",
+            "two entries",
+            "a stale read",
+            "was sent after",
+            "has changed",
+            "is lost",
+        ],
+    ),
     ("early-checkpoint", &["the log was synced up to"]),
     ("forgotten-key", &["applied twice"]),
     ("missed-wake-up", &["does not send line"]),
+    ("unnoticed-loss", &["has acknowledged", "has forgotten term"]),
+    ("no-log-repair", &["has ended without a cause"]),
+    ("uncounted-replies", &["to the full disk"]),
+    ("fixed-timeouts", &["all disks are slow"]),
 ];
 
 /// The bugs that need `--effects`, each with words of its failure.
@@ -25,19 +40,11 @@ const BUGS_OF_EFFECTS: [(&str, &[&str]); 5] = [
     ("callee-not-undone", &["writes of a failed callee"]),
 ];
 
-/// Seeds that have found a fault in Balsa.
-const FOUND: &[u64] = &[
-    1,     // A power cut takes a new data directory away.
-    16,    // A new leader stamps the log time from before an outage.
-    48,    // One clock is behind while a node is cut off.
-    82,    // A single node stamps the log time from before its restart.
-    745,   // A learner is removed before it knows that its admission is committed.
-    802,   // The cluster id cannot be stored, and the second attempt finds it in memory.
-    954,   // A leader with a full disk crashes, restarts and wins, again and again.
-    1152,  // A leader stops waiting for the time while it is cut off.
-    1451,  // A leader with a slow disk reaches only a bare majority.
-    10010, // A restarted node waits for a read index that no later log reaches.
-];
+/// Paths that take many hundred random seeds. Written scenarios reach them.
+const RARE: &[&str] = &["forgotten learner joins again"];
+
+/// A path that needs `--effects`.
+const ANSWER_HELD: &str = "answer of an effect held";
 
 /// What the simulator prints, and whether all seeds have passed.
 fn simulate(arguments: &[&str]) -> (String, bool) {
@@ -46,10 +53,6 @@ fn simulate(arguments: &[&str]) -> (String, bool) {
     let program = program.as_deref().unwrap_or(env!("CARGO_BIN_EXE_balsa-simulator"));
     let output = Command::new(program).args(arguments).output().unwrap();
     (String::from_utf8(output.stdout).unwrap(), output.status.success())
-}
-
-fn list(seeds: impl Iterator<Item = u64>) -> String {
-    seeds.map(|seed| seed.to_string()).collect::<Vec<_>>().join(",")
 }
 
 fn passes(arguments: &[&str]) -> String {
@@ -92,11 +95,19 @@ mod fixed {
         assert_ne!(quiet[0], quiet[1]);
     }
 
-    #[test]
-    fn seeds_that_have_found_a_fault_pass() {
-        let printed = passes(&[&list(FOUND.iter().copied())]);
-        let names = ["election without a timeout", "leader that refuses a minority stays"];
-        assert_reached(&printed, &names);
+    macro_rules! scenarios {
+        ($($subject:ident),*) => {
+            $(#[test]
+            fn $subject() {
+                passes(&["1", "--jobs=1", "--scenario", concat!(stringify!($subject), "::")]);
+            })*
+        };
+    }
+
+    mod written {
+        use super::*;
+
+        scenarios!(disks, keys, links, log, members, space, starts, time);
     }
 
     #[test]
@@ -141,6 +152,7 @@ mod long {
     #[ignore = "long"]
     fn many_seeds_with_effects_pass_and_reach_each_outcome() {
         let outcomes = [
+            ANSWER_HELD,
             "answer applied",
             "answered twice and differently",
             "command failed",
@@ -166,9 +178,15 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn many_seeds_pass_and_reach_the_faults_and_paths() {
-        let printed = passes(&["1-100"]);
-        let mut missed = printed.lines().filter_map(|line| line.trim_start().strip_prefix("0  "));
-        // That one takes several hundred seeds.
-        assert!(missed.all(|path| path == "joint membership completed"), "{printed}");
+        let printed = passes(&["1-300"]);
+        let missed = printed.lines().filter_map(|line| line.trim_start().strip_prefix("0  "));
+        let missed: Vec<_> = missed.filter(|it| !RARE.contains(it) && *it != ANSWER_HELD).collect();
+        assert!(missed.is_empty(), "{missed:?}: {printed}");
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn written_scenarios_pass_with_any_timing() {
+        assert_reached(&passes(&["1-5", "--scenario=all"]), RARE);
     }
 }
