@@ -73,6 +73,11 @@ pub(crate) fn receipt(node: usize) -> PathBuf {
     data_dir(node).join("log/log.receipt")
 }
 
+fn is_repairing(node: usize) -> bool {
+    let mut files = fs::read_dir(data_dir(node).join("log")).into_iter().flatten().flatten();
+    observer::lacks_entries(node) || files.any(|it| it.path().extension() == Some("kept".as_ref()))
+}
+
 fn state_files(node: usize) -> [PathBuf; 2] {
     let file = state_file(&data_dir(node));
     [file.clone(), file.with_extension("sums")]
@@ -101,7 +106,7 @@ pub(crate) async fn cause(world: &World, kind: Kind, node: usize, dice: &mut Dic
             // A node does not heal twice in a day.
             Kind::DamagedState => !found.has_damaged_state,
             // The log and its receipt vouch for each other, so only one may be damaged at a time.
-            _ => opened > found.log_damaged_at && !observer::lacks_entries(node),
+            _ => opened > found.log_damaged_at && !is_repairing(node),
         }
     };
     if !is_allowed {

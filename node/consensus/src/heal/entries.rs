@@ -12,7 +12,7 @@ use balsa_engine::marks::Mark;
 use balsa_protocol::peer::peer_client::PeerClient;
 use balsa_protocol::peer::{LinkedEntry, PullEntriesRequest, PullEntriesResponse};
 use prost::Message;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::source::{Members, Source, Sources};
 use crate::config::Config;
@@ -27,6 +27,8 @@ use crate::start::{Error, blocking};
 const WANTED: &str = "wants-snapshot";
 /// Between two rounds of asking all members.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// After a start that could not copy a state. Meanwhile, members and operators can reach the node.
+const COPY_RETRY_DELAY: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Limits of an answer, unless a single entry is larger.
 const ANSWER_INDEXES_MAX: usize = 256;
@@ -50,9 +52,12 @@ pub fn offer(log: &LogHandle, last: u64) -> Result<Vec<LinkedEntry>, log_store::
 
 /// Runs until the log lacks nothing, or asks for a new start.
 pub async fn regain(config: &Config, peers: &Peers, log: &LogHandle) {
+    let wanted = config.data_dir.join(WANTED);
+    let has_failed = blocking(move || fs::remove_file(wanted).is_ok()).await;
+    let earliest = Instant::now() + if has_failed { COPY_RETRY_DELAY } else { Duration::ZERO };
     while let Some(lost) = log.lost() {
         match ask_members(config, peers, log, lost.last).await {
-            Ok(true) if log.lost().is_some() => {
+            Ok(true) if log.lost().is_some() && Instant::now() >= earliest => {
                 let why = format!("{lost}, and other members have what is missing");
                 return log.ask_for_repair(why);
             }
@@ -122,14 +127,16 @@ pub async fn copy_wanted_state(config: &Config) -> Result<(), Error> {
     let path = dir.join(WANTED);
     let Ok(wanted) = fs::read_to_string(&path) else { return Ok(()) };
     let (meta, mut log, receiver) = blocking(move || super::open(&opening)).await?;
-    fs::remove_file(&path).map_err(meta::io_error("remove", &path))?;
     let is_needed =
         |index: &u64| log.handle().lost().is_some() && *index >= log.handle().range().end;
     let Some(index_min) = wanted.trim().parse().ok().filter(is_needed) else { return Ok(()) };
     let peers = Peers::new(meta.node_id, meta.cluster_id, config.tls.clone());
     let members = Members::new(config, peers)?;
     let sources = Sources { members, receiver, index_min, has_state: true };
-    let Ok(received) = sources.pull(&|_| ()).await else { return Ok(()) };
+    let pulled = sources.pull(&|_| ()).await;
+    let pulled = pulled.inspect_err(|why| tracing::warn!("the log is not repaired yet: {why}"));
+    let Ok(received) = pulled else { return Ok(()) };
+    fs::remove_file(&path).map_err(meta::io_error("remove", &path))?;
     let last = received.last_applied().expect("pull has checked it").raft();
     let prepared = super::log::prepare(&mut log, meta.node_id, last).await;
     prepared.map_err(|error| Error::Fault(error.to_string()))?;

@@ -154,6 +154,9 @@ impl LogStore {
     /// Like [`Self::assemble`], after a repair if one is needed.
     fn repaired(dir: Dir, options: Options) -> Result<(Self, Writer), Error> {
         repair::restore_salt(&dir)?;
+        if !options.is_copy {
+            repair::expect_receipt(&dir)?;
+        }
         match Self::assemble(dir.clone(), options.clone()) {
             Err(damage @ Error::Damaged { .. }) if !FailPoint::NoLogRepair.is_on() => {
                 repair::set_aside(&dir, &options, damage).map_err(|error| match error {

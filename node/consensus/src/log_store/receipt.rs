@@ -86,13 +86,16 @@ pub(super) struct Receipt {
     /// The last entry before an earlier loss, which the log has not reached again.
     #[prost(message, optional, tag = "7")]
     pub(super) lost: Option<pb::LogId>,
+    /// The batch after that place begins the next segment.
+    #[prost(bool, tag = "8")]
+    pub(super) rolls: bool,
 }
 
 impl Receipt {
     pub(super) fn new((segment, offset): Place, state: &State, lost: Option<LogId>) -> Self {
         let [purged, last, lost] = [state.purged, state.last, lost].map(|id| Some(id?.pb()));
         let vote = state.vote.as_ref().map(ToPb::pb);
-        Self { segment, offset, vote, purged, last, next_vote: None, lost }
+        Self { segment, offset, vote, purged, last, next_vote: None, lost, rolls: false }
     }
 
     /// The receipt in `dir`, unless it is missing or damaged.

@@ -13,10 +13,10 @@
 use balsa_engine::marks::Mark;
 
 use super::dir::Dir;
-use super::error::Error;
+use super::error::{Damage, Error};
 use super::index::Index;
 use super::kept::KEPT;
-use super::receipt::{Receipt, ReceiptFile};
+use super::receipt::{RECEIPT, Receipt, ReceiptFile};
 use super::record::{FRAME_BYTES, HEADER_BYTES_MAX, Record, salt_of};
 use super::scan::{Piece, Scan};
 use super::segment::{SEGMENT, Segment, file_name, segment_name};
@@ -69,6 +69,17 @@ pub(super) fn restore_salt(dir: &Dir) -> Result<(), Error> {
     Ok(())
 }
 
+/// During a repair, only the receipt shows what the log lacks. Without it, the node would vote with
+/// a short log, and delete the old segments.
+pub(super) fn expect_receipt(dir: &Dir) -> Result<(), Error> {
+    if dir.numbers(KEPT)?.is_empty() || Receipt::read(dir, recover::read_salt(dir)?)?.is_some() {
+        return Ok(());
+    }
+    let damage = Damage::Unreadable("it was lost during a repair".into());
+    let damage = Error::Damaged { file: dir.path.join(RECEIPT), offset: 0, damage };
+    Err(Error::Unrepaired(Box::new(damage)))
+}
+
 /// Leaves a trace of `damage` for the operator. A repair does not depend on it.
 pub(super) fn note(dir: &Dir, damage: &str) {
     if let Err(error) = dir.disk.write(&dir.path.join(REPAIRED), format!("{damage}\n").as_bytes()) {
@@ -104,7 +115,8 @@ impl Survey {
             survey.hides_end |= !numbers.contains(&number.saturating_sub(1));
             survey.spare.extend((!scan.is_partial).then_some(number));
         }
-        let receipt = receipt.filter(|it| it.segment >= newest);
+        // Otherwise a version without receipts has written to the log since.
+        let receipt = receipt.filter(|it| it.segment + u64::from(it.rolls) >= newest);
         survey.hides_end = receipt.is_none() && (survey.hides_end || newest == 0);
         let voted = receipt.map(|it| it.next_vote.or(it.vote).map(ToRaft::raft));
         if let Some(Receipt { purged, last, .. }) = receipt {

@@ -116,7 +116,7 @@ impl Writer {
         self.log.update(|view| {
             *view = View::new(self.state.clone(), std::mem::take(&mut view.index), view.lost);
         });
-        self.write_receipt()?;
+        self.write_receipt(false)?;
         self.receipt.sync()
     }
 
@@ -170,7 +170,7 @@ impl Writer {
             return Ok(());
         }
         self.write_records(batch)?;
-        self.write_receipt()?;
+        self.write_receipt(false)?;
         self.retire()?;
         if self.tail.end > self.tail.segment.file_bytes / 2 {
             self.allocator.prepare(self.tail.segment.number + 1);
@@ -187,6 +187,7 @@ impl Writer {
         for (n, (_, size)) in records.iter().enumerate() {
             if !self.fits(at - from + size) {
                 self.commit(&bytes[from..at], &records[first..n])?;
+                self.write_receipt(true)?;
                 self.roll(*size)?;
                 (from, first) = (at, n);
             }
@@ -198,7 +199,7 @@ impl Writer {
     }
 
     /// Notes how far the log is durable, and whether it has made up for a loss.
-    fn write_receipt(&mut self) -> Result<(), Error> {
+    fn write_receipt(&mut self, rolls: bool) -> Result<(), Error> {
         let mut view = self.log.0.view.lock();
         let (regained, lost) = (view.lost.take_if(|id| Some(*id) <= self.state.last), view.lost);
         drop(view);
@@ -206,7 +207,8 @@ impl Writer {
             Mark::LogRegained.note();
             tracing::info!(index = id.index, "the log is complete again");
         }
-        self.receipt.write(Receipt::new(self.tail.durable(), &self.state, lost))
+        let receipt = Receipt::new(self.tail.durable(), &self.state, lost);
+        self.receipt.write(Receipt { rolls, ..receipt })
     }
 
     fn key(&self) -> Key {

@@ -175,3 +175,34 @@ async fn the_scrub_finds_what_a_start_would() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_segment_that_an_interrupted_batch_has_begun_can_be_cut_short() {
+    let mut cases = 0;
+    for at in 0..60 {
+        let (disk, mut rig) = log();
+        let (vote, last) = (rig.model().vote, rig.model().last);
+        disk.inject(at, Fault::PowerCut);
+        rig.append(4, 30, 100);
+        rig.step();
+        let disk = disk.after_kill();
+        let has_begun = |name: &String| {
+            disk.read(name.as_ref()).unwrap().is_some_and(|it| it.iter().any(|byte| *byte != 0))
+        };
+        let Some(newest) = (4..8).map(segment_name).rfind(has_begun) else { continue };
+        disk.tamper(&newest, |bytes| bytes.truncate(512));
+        let log = start(&disk, rig.model().purged).await.unwrap().handle();
+        assert!(log.vote() == vote && log.flushed() >= last, "operation {at}");
+        cases += 1;
+    }
+    assert!(cases > 0);
+}
+
+#[tokio::test]
+async fn a_receipt_that_is_lost_during_a_repair_stops_it() {
+    let (disk, rig) = log();
+    disk.remove(segment_name(2).as_ref()).unwrap();
+    assert!(start(&disk, rig.model().purged).await.unwrap().handle().lost().is_some());
+    disk.remove(RECEIPT.as_ref()).unwrap();
+    assert!(matches!(LogStore::open("".as_ref(), options(&disk)), Err(Error::Unrepaired(_))));
+}
