@@ -14,7 +14,7 @@ use balsa_protocol::ids::ClusterId;
 use openraft::EntryPayload;
 
 use super::{CACHE_BYTES, Error, Stopped};
-use crate::log_store::{self, Lost, is_unreadable};
+use crate::log_store::{self, LogStore, Lost, is_unreadable};
 use crate::meta::{self, io_error};
 use crate::raft::codec::ToPb;
 use crate::raft::types::Membership;
@@ -30,6 +30,8 @@ pub struct Committed {
     pub left_out: u64,
     /// Entries that its disk has lost.
     pub lost: Option<Lost>,
+    /// Damage that may hide further entries.
+    pub doubts: Vec<String>,
 }
 
 impl Committed {
@@ -43,12 +45,12 @@ impl Committed {
         if !meta::has_cluster(dir) {
             return Err(Error::NoCluster(dir.into()));
         }
+        let mut doubts = Vec::new();
         for name in [meta::FILE, "fenced", "log", "state"] {
-            copy_all(&dir.join(name), &copy.join(name))?;
+            copy_all(&dir.join(name), &copy.join(name), &mut doubts)?;
         }
         drop(lock);
-        let options = log_store::Options { is_copy: true, ..Default::default() };
-        let node = Stopped::open_with(copy, "copy", options)?;
+        let node = open(copy, &mut doubts)?;
         let options = Options { cache_bytes: CACHE_BYTES, ..Options::new(copy) };
         let (mut machine, log) = (StateMachine::open(engine, options)?, node.log.handle());
         let end = committed_end(&node)?;
@@ -61,6 +63,7 @@ impl Committed {
                     machine,
                     left_out,
                     lost: node.lost(),
+                    doubts,
                 });
             }
             let entries: Vec<_> = log.read(next..end)?.iter().map(ToPb::pb).collect();
@@ -70,6 +73,21 @@ impl Committed {
             machine.checkpoint_if_due()?;
         }
     }
+}
+
+/// Opens a copy, also if its node would refuse to start without the rest of its log.
+fn open(copy: &Path, doubts: &mut Vec<String>) -> Result<Stopped, Error> {
+    let dir = copy.join("log");
+    match Stopped::open(copy, "copy") {
+        Err(Error::Log(log_store::Error::Unrepaired(why))) => doubts.push(why.to_string()),
+        Err(Error::Meta(meta::Error::LostLog(_))) => {
+            doubts.push(format!("{} has no segment", dir.display()));
+            let _ = fs::remove_dir_all(&dir);
+            LogStore::open(&dir, log_store::Options::default())?;
+        }
+        opened => return opened,
+    }
+    Stopped::open_with(copy, "copy", log_store::Options { is_copy: true, ..Default::default() })
 }
 
 /// The index after the last committed entry. A sole voter is its own majority, so an entry is
@@ -96,27 +114,32 @@ fn committed_end(node: &Stopped) -> Result<u64, Error> {
 }
 
 /// Copies a file or a directory, if it exists. The copy can be written even if it cannot.
-fn copy_all(from: &Path, to: &Path) -> Result<(), meta::Error> {
+fn copy_all(from: &Path, to: &Path, doubts: &mut Vec<String>) -> Result<(), meta::Error> {
     if from.is_dir() {
         fs::create_dir(to).map_err(io_error("create", to))?;
         return fs::read_dir(from).map_err(io_error("list", from))?.try_for_each(|entry| {
             let name = entry.map_err(io_error("list", from))?.file_name();
-            copy_all(&from.join(&name), &to.join(&name))
+            copy_all(&from.join(&name), &to.join(&name), doubts)
         });
     }
     match File::open(from) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         file => file
             .and_then(|file| copy_readable(&file, &File::create(to)?))
+            .map(|is_whole| {
+                doubts
+                    .extend((!is_whole).then(|| format!("{} has unreadable pages", from.display())))
+            })
             .map_err(io_error("copy", from)),
     }
 }
 
-/// Leaves zeros for pages that cannot be read. Checksums then show whether they are needed.
-fn copy_readable(mut from: &File, mut to: &File) -> io::Result<()> {
+/// Leaves zeros for pages that cannot be read. Checksums then show whether they are needed. Returns
+/// whether all were read.
+fn copy_readable(mut from: &File, mut to: &File) -> io::Result<bool> {
     match io::copy(&mut from, &mut to) {
         Err(error) if is_unreadable(&error) => {}
-        copied => return copied.map(drop),
+        copied => return copied.map(|_| true),
     }
     let (size, mut buffer) = (from.metadata()?.len(), [0; 4096]);
     for offset in (0..size).step_by(buffer.len()) {
@@ -128,5 +151,5 @@ fn copy_readable(mut from: &File, mut to: &File) -> io::Result<()> {
         }
         to.write_all_at(page, offset)?;
     }
-    Ok(())
+    Ok(false)
 }

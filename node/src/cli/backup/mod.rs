@@ -164,17 +164,22 @@ fn of_stopped(
 ) -> Result<Writer<File>, Error> {
     let copy = target.scratch()?;
     let refused = |why: String| Error::Unusable { path: dir.into(), why };
+    // What is wrong with the copy is wrong with the original.
+    let of_original =
+        |why: String| why.replace(&*copy.path().to_string_lossy(), &dir.to_string_lossy());
     let waiting = Progress::waiting("copying the directory and applying its log");
     let read = Committed::read(dir, copy.path(), engine()?).map_err(|error| match error {
         offline::Error::Meta(meta::Error::InUse(_)) => {
             "its node runs; stop it, or use --stale instead of --data-dir".into()
         }
         offline::Error::NoCluster(_) => "it is not the data directory of a member".into(),
-        // What is wrong with the copy is wrong with the original.
-        error => error.to_string().replace(&*copy.path().to_string_lossy(), &dir.to_string_lossy()),
+        error => of_original(error.to_string()),
     });
     drop(waiting);
-    let Committed { cluster_id, machine, left_out, lost } = read.map_err(refused)?;
+    let Committed { cluster_id, machine, left_out, lost, doubts } = read.map_err(refused)?;
+    for doubt in doubts.into_iter().map(of_original) {
+        terminal.note(&format!("the last commands may be missing: {doubt}"));
+    }
     if let Some(lost) = lost {
         terminal.note(&format!("left out: {lost}; another member may have those entries"));
     }

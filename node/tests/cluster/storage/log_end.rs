@@ -87,6 +87,24 @@ async fn a_backup_ends_at_a_hole_and_a_deep_check_has_one_repaired() {
 }
 
 #[tokio::test]
+async fn a_backup_says_so_if_nothing_shows_where_the_log_ended() {
+    let mut cluster = start(1).await;
+    cluster.balsa(&["put", "x", "in-the-state"]).await.ends(0);
+    cluster.nodes[0].terminate().await;
+    let (dir, segment) = (cluster.nodes[0].data_dir.clone(), segment(&cluster.nodes[0]));
+    fs::remove_file(dir.join("log/log.receipt")).unwrap();
+    fs::File::options().write(true).open(&segment).unwrap().set_len(4096).unwrap();
+    for name in ["short-log", "no-log"] {
+        let ran =
+            balsa(cluster.dir(), &["backup", "--data-dir", dir.to_str().unwrap(), name]).await;
+        assert!(ran.code == 0 && ran.err.contains("the last commands may be missing"), "{ran:?}");
+        let _ = fs::remove_file(&segment);
+    }
+    restore(&mut cluster, "no-log").await;
+    assert_eq!(cluster.balsa(&["get", "x"]).await.ends(0), "in-the-state");
+}
+
+#[tokio::test]
 async fn a_node_that_has_lost_a_write_elects_none_that_lacks_it() {
     let mut cluster = start(3).await;
     for harm in ["zeroed-end", "empty-file", "missing-file"] {
