@@ -42,7 +42,9 @@ impl Client {
     /// Has one node hash its state right after entry `index`, or the present one if that is 0. See
     /// [`hash_states`](super::hash_states) for several nodes.
     pub async fn deep_check(&self, index: u64) -> Result<admin::DeepCheckResponse, Error> {
-        self.ask("Admin/DeepCheck", &admin::DeepCheckRequest { index }, all).await
+        let left = self.deadline().saturating_duration_since(tokio::time::Instant::now());
+        let log_ms = u64::try_from(left.as_millis() / 2).unwrap_or(u64::MAX);
+        self.ask("Admin/DeepCheck", &admin::DeepCheckRequest { index, log_ms }, all).await
     }
 
     /// The nodes' ports for peers, as the first node that answers knows them.

@@ -59,7 +59,11 @@ async fn hash_missing(
     let ask = async |node: usize| (node, nodes[node].deep_check(at).await);
     let mut asked: FuturesUnordered<_> = missing.map(ask).collect();
     while let Some((node, state)) = asked.next().await {
-        states[node] = state.map_err(|error| (node, error))?;
+        let before = std::mem::replace(&mut states[node], state.map_err(|error| (node, error))?);
+        // The node may have repaired it meanwhile.
+        if !before.log_damage.is_empty() {
+            states[node].log_damage = before.log_damage;
+        }
         if states[node].index > at {
             break;
         }

@@ -93,8 +93,8 @@ impl AdminBackend for Replica {
         self.0.admin.members().await
     }
 
-    async fn deep_check(&self, index: u64) -> Result<admin::DeepCheckResponse> {
-        self.0.admin.deep_check(index).await
+    async fn deep_check(&self, index: u64, log_ms: u64) -> Result<admin::DeepCheckResponse> {
+        self.0.admin.deep_check(index, log_ms).await
     }
 
     fn cluster_id(&self) -> String {

@@ -221,10 +221,12 @@ pub trait AdminBackend: Clone + Send + Sync + 'static {
     /// The members of the cluster.
     fn members(&self) -> impl Future<Output = admin::MembersResponse> + Send;
     /// Hashes this node's state after entry `index`, or the present one if that is 0. Without a
-    /// hash, the state after that entry is not available, and will not be soon.
+    /// hash, the state after that entry is not available, and will not be soon. Then verifies the log,
+    /// until `log_ms` have passed.
     fn deep_check(
         &self,
         index: u64,
+        log_ms: u64,
     ) -> impl Future<Output = Result<admin::DeepCheckResponse>> + Send;
     /// The id of this node's cluster, in hex.
     fn cluster_id(&self) -> String;

@@ -165,7 +165,7 @@ async fn check(
     let digests = compare_digests(client, nodes.len(), since, deadline).await;
     report.digest = report.add(digests, terminal)?;
     if args.deep {
-        let states = compare_states(&nodes, since, deadline, &mut report).await?;
+        let states = compare_states(&nodes, since, deadline, &mut report, terminal).await?;
         report.state_hash = report.add(states, terminal)?;
     }
     Ok(report)
@@ -273,12 +273,18 @@ async fn compare_states(
     since: u64,
     deadline: Instant,
     report: &mut Report,
+    terminal: &mut Terminal,
 ) -> Result<Compared, Error> {
     let clients: Vec<_> = nodes.iter().map(|node| node.client.clone()).collect();
-    let _progress = Progress::waiting("hashing the state of each node");
+    let progress = Progress::waiting("hashing the state of each node");
     let hashes = hash_states(&clients, since, deadline).await?;
+    drop(progress);
+    for (Node { name, .. }, _) in nodes.iter().zip(&hashes).filter(|(_, it)| it.log_unfinished) {
+        terminal.note(&format!("{name} has verified only a part of its log; raise --timeout"));
+    }
     for (node, found) in nodes.iter().zip(&hashes).filter(|(_, it)| !it.log_damage.is_empty()) {
-        report.differences.push(format!("the log of {}: {}", node.name, found.log_damage));
+        let (name, damage) = (&node.name, &found.log_damage);
+        report.differences.push(format!("the log of {name}, which it now repairs: {damage}"));
     }
     if hashes.iter().any(|state| state.hash.is_empty()) {
         let indexes: Vec<_> = hashes.iter().map(|state| state.index).collect();

@@ -116,7 +116,12 @@ impl Admin {
         self.report.member_list()
     }
 
-    pub(crate) async fn deep_check(&self, index: u64) -> Result<admin::DeepCheckResponse> {
+    pub(crate) async fn deep_check(
+        &self,
+        index: u64,
+        log_ms: u64,
+    ) -> Result<admin::DeepCheckResponse> {
+        let time_for_log = tokio::time::sleep(Duration::from_millis(log_ms));
         let view = match index {
             0 => self.applied.view(),
             _ => match self.state_after(index).await {
@@ -130,14 +135,22 @@ impl Admin {
         });
         let hash = hash.await.unwrap_or_else(|panic| Err(HostFault(panic.to_string())));
         let (hash, progress, _permit) = hash.inspect_err(|fault| self.fatal.raise(fault))?;
-        let verified = self.volume.log().verify().await;
+        let verified = tokio::select! {
+            biased;
+            () = time_for_log => None,
+            verified = self.volume.log().verify() => Some(verified),
+        };
         Ok(admin::DeepCheckResponse {
             index: progress.index(),
             hash: hash.hash.to_vec().into(),
             digest: progress.digest().0.to_vec().into(),
             keys: hash.keys,
             bytes: hash.bytes,
-            log_damage: verified.err().map(|error| error.to_string()).unwrap_or_default(),
+            log_unfinished: verified.is_none(),
+            log_damage: verified
+                .and_then(Result::err)
+                .map(|error| error.to_string())
+                .unwrap_or_default(),
         })
     }
 

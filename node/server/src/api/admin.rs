@@ -239,7 +239,8 @@ impl<B: Backend + AdminBackend> Admin for AdminService<B> {
         &self,
         request: Request<pb::DeepCheckRequest>,
     ) -> Result<Response<pb::DeepCheckResponse>, Status> {
-        let checked = self.backend.deep_check(request.into_inner().index).await;
+        let pb::DeepCheckRequest { index, log_ms } = request.into_inner();
+        let checked = self.backend.deep_check(index, log_ms).await;
         checked.map(Response::new).map_err(of_error)
     }
 

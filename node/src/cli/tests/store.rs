@@ -310,6 +310,7 @@ impl Cluster {
             keys: self.data.len() as u64,
             bytes: 9,
             log_damage: String::new(),
+            log_unfinished: false,
         }
     }
 }

@@ -307,7 +307,11 @@ impl AdminBackend for Fake {
         admin::StatusResponse { answered_by, tasks, ..Default::default() }
     }
 
-    async fn deep_check(&self, index: u64) -> Result<admin::DeepCheckResponse, ServiceError> {
+    async fn deep_check(
+        &self,
+        index: u64,
+        _: u64,
+    ) -> Result<admin::DeepCheckResponse, ServiceError> {
         if index > 100 {
             return Err(ServiceError::NotReady("index 100 is the last".into()));
         }
