@@ -242,6 +242,11 @@ impl Meta {
         Ok(Self { dir: dir.into(), ..meta })
     }
 
+    /// What is wrong with the file in `dir`, if its content is damaged.
+    pub fn damage(dir: &Path) -> Option<Error> {
+        Self::parse(dir, &fs::read(dir.join(FILE)).ok()?).err()
+    }
+
     /// Refuses a directory that opening would convert.
     pub fn expect_no_conversion(&self) -> Result<(), Error> {
         if self.version == VERSION { Ok(()) } else { Err(Error::CannotHold(self.dir.clone())) }

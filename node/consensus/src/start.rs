@@ -48,7 +48,10 @@ pub const EXIT_RETIRED: u8 = 6;
 /// Locks the data directory, and opens its identity and its log.
 pub fn open_log(config: &Config, disk: Arc<dyn Disk>) -> Result<(Meta, LogStore), Error> {
     let data_dir = &config.data_dir;
-    crate::ballast::free_if_needed(config);
+    // The ballast of a node that runs there must stay.
+    if !matches!(meta::lock(data_dir), Err(meta::Error::InUse(_))) {
+        crate::ballast::free_if_needed(config);
+    }
     let meta = Meta::open(data_dir, &config.name)?;
     if let Some(why) = meta.member_state.retired() {
         return Err(Error::Retired(why.to_owned()));

@@ -9,6 +9,7 @@ use balsa_consensus::ballast;
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::heal;
+use balsa_consensus::meta::Meta;
 use balsa_consensus::start::blocking;
 use balsa_engine::marks::Mark;
 
@@ -34,12 +35,27 @@ impl Maintenance {
     }
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
-        start!(fatal, keep, self => maintain_storage, note_members, scrub_log);
+        start!(fatal, keep, self => maintain_storage, note_members, scrub_log, scrub_identity);
         start!(fatal, spawn, self => create_ballast, regain_entries);
     }
 
     async fn scrub_log(&self) {
         self.volume.log().scrub().await;
+    }
+
+    /// Writes the node's identity again if its file is damaged. A start could not.
+    async fn scrub_identity(&self) {
+        let mut ticks = every(Duration::from_secs(5));
+        loop {
+            ticks.tick().await;
+            let (cluster, dir) = (self.cluster.clone(), self.volume.config().data_dir.clone());
+            let repair = move || Meta::damage(&dir).map(|_| cluster.identity().meta.lock().store());
+            match blocking(repair).await {
+                Some(Ok(())) => tracing::error!("node.meta was damaged, and is written again"),
+                Some(Err(error)) => tracing::error!(%error, "node.meta is damaged"),
+                None => {}
+            }
+        }
     }
 
     async fn regain_entries(&self) {

@@ -11,6 +11,7 @@ use balsa_engine::storage::{Files, needs_conversion};
 use balsa_replica::Replica;
 use balsa_telemetry::metrics::Metrics;
 use balsa_tls::Identity;
+use futures::FutureExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -101,6 +102,11 @@ pub async fn serve(
         doing.send_replace(if converts { CONVERTING } else { OPENING }.into());
         let peer_port = peer_port.listen()?;
         let node = Replica::open(consensus, files, &fatal).await;
+        // A thread that has failed meanwhile knows the cause better than Raft.
+        let node = node.map_err(|error| match (error, fatal.raised().now_or_never()) {
+            (start::Error::Raft(_), Some(why)) => start::Error::Fault(why),
+            (error, _) => error,
+        });
         let damaged = |error| heal::damage(data_dir).map_or(error, start::Error::Damaged);
         Ok::<_, Error>((node.map_err(damaged)?, peer_port))
     };

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
+use crate::log_store::is_unreadable;
 use crate::meta;
 
 /// After a checksum, it has a line for each member: id, number of moves, and address.
@@ -101,7 +102,12 @@ impl Moves {
         let mut places = self.places.lock();
         let Some(own) = places.get(&self.own).cloned() else { return };
         for (id, place) in told(metadata) {
-            if place.moves <= places.get(&id).map_or(0, |known| known.moves) {
+            // Two copies have moved. If this one went on, its next move would outcount the other.
+            let is_rival = id == self.own
+                && own.moves > 0
+                && place.moves == own.moves
+                && place.addr != own.addr;
+            if !is_rival && place.moves <= places.get(&id).map_or(0, |known| known.moves) {
                 continue;
             }
             // At the right address, this node has only lost its file.
@@ -164,6 +170,7 @@ fn load(dir: &Path) -> Result<Places, meta::Error> {
     let path = dir.join(FILE);
     let bytes = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Places::new()),
+        Err(error) if is_unreadable(&error) => Vec::new(),
         read => read.map_err(meta::io_error("read", &path))?,
     };
     let text = String::from_utf8_lossy(&bytes);
@@ -201,6 +208,7 @@ mod tests {
         for addr in ["a", "c"] {
             let old = start(1, &old, addr);
             assert!(!admits(&peer, &old) && !admits(&old, &peer), "at {addr}");
+            assert!(old.superseded().is_some(), "at {addr}");
         }
         assert!(peer.admit(NodeId(1), &MetadataMap::new()).is_ok(), "an earlier release");
     }

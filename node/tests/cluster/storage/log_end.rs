@@ -74,6 +74,8 @@ async fn a_backup_ends_at_a_hole_and_a_deep_check_has_one_repaired() {
     cluster.ready().await;
     cluster.balsa(&["put", "x", "only-in-memory"]).await.ends(0);
     let node = &cluster.nodes[0];
+    flip(&node.data_dir.join("node.meta"), "balsa-0");
+    node.says(0, "node.meta was damaged").await;
     flip(&segment(node), "only-in-memory");
     let ran = cluster.balsa(&["check", "--deep"]).await;
     // On a slow machine, the scrub may have had it repaired before.
