@@ -189,7 +189,7 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         Refusal::CalleeNotAllowed => Reason::CalleeNotAllowed,
         Refusal::TargetNotAllowed => Reason::TargetNotAllowed,
         Refusal::OutboxFull => Reason::OutboxFull,
-        Refusal::Overdue => Reason::OutcomeUnknown,
+        Refusal::Overdue => Reason::KeyForgotten,
         _ => return None,
     })
 }
@@ -291,7 +291,7 @@ mod tests {
             (Refusal::CalleeNotAllowed, Code::FailedPrecondition, Reason::CalleeNotAllowed),
             (Refusal::TargetNotAllowed, Code::FailedPrecondition, Reason::TargetNotAllowed),
             (Refusal::OutboxFull, Code::ResourceExhausted, Reason::OutboxFull),
-            (Refusal::Overdue, Code::Unknown, Reason::OutcomeUnknown),
+            (Refusal::Overdue, Code::FailedPrecondition, Reason::KeyForgotten),
         ];
         for refusal in Refusal::all() {
             let of_call = of_calls.iter().find(|(of_call, ..)| *of_call == refusal);
