@@ -49,12 +49,10 @@ pub(crate) fn outdated(nodes: &[NodeStatus], in_use: u32) -> Option<String> {
     })
 }
 
-/// The newest version that a node lets the cluster switch to.
-fn allowed(node: &NodeStatus) -> u32 {
-    match node.held_apply_version {
-        0 => known(node.known_apply_version),
-        held => held,
-    }
+/// The newest version that a node lets the cluster switch to; `held` is 0 without a hold. Holding
+/// its own newest one by mistake must not close the way back.
+fn allowed(known: u32, held: u32) -> u32 {
+    if held == 0 { known } else { held.min(known - 1) }
 }
 
 /// A warning for each version that members hold.
@@ -68,10 +66,10 @@ pub(crate) fn held(nodes: &[NodeStatus], in_use: u32) -> Vec<String> {
         match held < in_use {
             true => format!(
                 "{HOLD} is {held} on {names}, but apply version {in_use} is already in use, so a \
-                 release that lacks it cannot return; remove the variable"
+                 release that lacks it cannot return; set it to {in_use}"
             ),
             false => format!(
-                "the upgrade is held at apply version {held} by {names}; to finish it for good, \
+                "the upgrade is held at apply version {in_use} by {names}; to finish it for good, \
                  restart each without {HOLD}, one at a time"
             ),
         }
@@ -116,9 +114,11 @@ impl Members {
         let of = |(id, _)| {
             let said = self.peers.of(id);
             let said = said.filter(|said| said.is_fresh() && Some(said.at) >= since);
-            said.map_or(BASE_APPLY_VERSION, |said| allowed(&said.status))
+            said.map_or(BASE_APPLY_VERSION, |said| {
+                allowed(known(said.status.known_apply_version), said.status.held_apply_version)
+            })
         };
-        let own = self.held_apply_version.unwrap_or(APPLY_VERSION);
+        let own = allowed(APPLY_VERSION, self.held_apply_version.unwrap_or(0));
         self.cluster.others().into_iter().map(of).fold(own, u32::min)
     }
 

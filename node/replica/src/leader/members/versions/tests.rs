@@ -65,3 +65,8 @@ async fn an_older_node_and_a_newer_module_are_refused() {
     let why = leading.modules().log_change(Kind::Activate(newer)).await.unwrap_err().to_string();
     assert!(why.contains(&format!("needs apply version {}", APPLY_VERSION + 1)), "{why}");
 }
+
+#[test]
+fn no_hold_allows_the_newest_version() {
+    assert_eq!([0, 5, 6, 7].map(|held| allowed(7, held)), [7, 5, 6, 6]);
+}
