@@ -185,6 +185,11 @@ reserve_bytes = {RESERVE_BYTES}
         self.nodes[node].process.is_some()
     }
 
+    /// Whether its present process has read its data directory.
+    pub(crate) fn has_started(&self, node: usize) -> bool {
+        observer::opened(node).is_some_and(|(_, time)| time > self.nodes[node].since)
+    }
+
     /// Whether a [trap](kernel::set_trap) has frozen the node.
     pub(crate) fn is_frozen(&self, node: usize) -> bool {
         self.nodes[node].process.as_ref().is_some_and(|it| kernel::usage(it.pid).is_frozen)
@@ -278,7 +283,7 @@ reserve_bytes = {RESERVE_BYTES}
             error.to_string().contains(&io::Error::from_raw_os_error(*errno).to_string())
         };
         let name = match &error {
-            run::Error::Node(Retired(_)) if self.was_resized => {
+            run::Error::Node(Retired(_)) if self.was_resized && !observer::is_member(node) => {
                 self.lose_volume(node);
                 "removed"
             }

@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom;
 use tokio::time::sleep;
 
 use crate::cluster::data_dir;
-use crate::faults::{Fault, Kind, OnLink, between, span};
+use crate::faults::{Fault, Kind, OnLink, OnNode, between, span};
 use crate::kernel::{self, NODES_MAX, Part};
 use crate::observer;
 use crate::report::count;
@@ -113,7 +113,22 @@ pub(crate) async fn cause(world: &World, kind: Kind, node: usize, dice: &mut Dic
         world.cluster.borrow_mut().reveal_damage(node);
         return false;
     }
-    damage_a_file(world, kind, node, dice).await
+    // Damage does most harm while logs differ, and when an election follows.
+    if dice.random() {
+        let apart =
+            pick(dice, &[node, (node + 1) % world.replicas(), (node + 2) % world.replicas()]);
+        let (links, lasts) =
+            (between(&[apart], &Vec::from_iter(0..NODES_MAX), OnLink::Cut), span(dice, 300..3000));
+        world.faults.borrow_mut().add(&links, lasts);
+        sleep(lasts).await;
+    }
+    let is_done = damage_a_file(world, kind, node, dice).await;
+    if is_done && dice.random_bool(0.4) {
+        world.cluster.borrow_mut().kill(observer::leader());
+        let down = Fault::Node(observer::leader(), OnNode::Down);
+        world.faults.borrow_mut().add(&[down], span(dice, 1000..6000));
+    }
+    is_done
 }
 
 async fn damage_a_file(world: &World, kind: Kind, node: usize, dice: &mut Dice) -> bool {

@@ -264,8 +264,11 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
         }
         Kind::PowerCut | Kind::TimedPowerCut => {
             if kind == Kind::TimedPowerCut {
-                let trap =
-                    Trap { after: dice.random_range(0..8), awaits_name: dice.random(), part };
+                let trap = Trap {
+                    after: dice.random_range(0..8),
+                    names: pick(dice, &[0, 0, 1, 1, 2, 4]),
+                    part,
+                };
                 kernel::set_trap(node, Some(trap));
                 let is_frozen = async || world.cluster.borrow().is_frozen(node);
                 world.waits_for(Duration::from_secs(5), is_frozen).await;
@@ -279,8 +282,16 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
             vec![down(node)]
         }
         Kind::Ambush => {
-            let after = pick(dice, &[0, 1, 2, 4, 8, 16, 32]);
-            observer::set_ambush(Some(Trap { after, awaits_name: false, part }));
+            // Steps that must be atomic together often end with a few renames.
+            let trap = match dice.random() {
+                true => Trap { after: pick(dice, &[0, 1, 2, 4, 8, 16, 32]), names: 0, part },
+                false => Trap {
+                    after: dice.random_range(0..2),
+                    names: dice.random_range(1..8),
+                    part: Part::State,
+                },
+            };
+            observer::set_ambush(Some(trap));
             Vec::new()
         }
         Kind::Blackout => {

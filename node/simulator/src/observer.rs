@@ -81,6 +81,11 @@ pub(crate) fn opened(node: usize) -> Option<(NodeId, Duration)> {
     with(|known| known.nodes[node].opened)
 }
 
+/// Whether the newest membership that any node has applied has this node.
+pub(crate) fn is_member(node: usize) -> bool {
+    with(|known| known.nodes[node].opened.is_some_and(|(id, _)| known.promises.is_member(id)))
+}
+
 /// When a node last took a path.
 pub(crate) fn reached(node: usize, mark: Mark) -> Option<Duration> {
     with(|known| known.nodes[node].reached.get(&mark).copied())
@@ -164,6 +169,10 @@ impl Node {
         let order = |id: balsa_protocol::raft::LogId| (id.term, id.index);
         self.lacks_entries = lost.map(order) > applied.map(order);
         ensure!(lost.is_none() || self.was_damaged, "an undamaged log has lost {lost:?}");
+        let is_contradicted = applied
+            .zip(last)
+            .is_some_and(|(applied, last)| last.index >= applied.index && last.term < applied.term);
+        ensure!(!is_contradicted, "the log ends with {last:?}, and the state with {applied:?}");
         let [applied, last] = [applied, last].map(|id| id.map_or(0, |id| id.index));
         ensure!(
             applied <= last || self.may_be_ahead || self.was_damaged,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use balsa_engine::marks::{Ballot, Stored};
 use balsa_protocol::ids::NodeId;
-use balsa_protocol::raft::{Entry, LogId};
+use balsa_protocol::raft::{Entry, LogId, entry::Payload};
 use prost::Message;
 
 use crate::history::{Checked, ensure};
@@ -23,6 +23,8 @@ pub(crate) struct Promises {
     /// The term and the hash of each entry that a node has applied, by index.
     committed: BTreeMap<u64, (u64, blake3::Hash)>,
     members: BTreeMap<NodeId, Member>,
+    /// The index and the nodes of the newest applied membership.
+    membership: (u64, Vec<NodeId>),
 }
 
 /// What one node has promised, by term.
@@ -61,6 +63,11 @@ impl Promises {
     /// One entry at an index.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Checked {
         let (index, own) = (entry.index, (entry.term, blake3::hash(&entry.encode_to_vec())));
+        if let Some(Payload::Membership(new)) = &entry.payload
+            && index >= self.membership.0
+        {
+            self.membership = (index, new.nodes.iter().map(|node| NodeId(node.id)).collect());
+        }
         let first = *self.committed.entry(index).or_insert(own);
         ensure!(
             first == own,
@@ -69,6 +76,10 @@ impl Promises {
             own.0
         );
         Ok(())
+    }
+
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+        self.membership.1.contains(&node)
     }
 
     /// A node starts with its term and with what it has acknowledged, or knows what it has lost.

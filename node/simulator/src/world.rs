@@ -241,6 +241,10 @@ impl World {
         // Without a leader, a node waits ten seconds for its calls before it stops.
         let none_stops = async || !core.iter().any(|it| self.cluster.borrow().is_stopping(*it));
         self.demand("nodes have stopped on their signal", none_stops).await;
+        let have_started = async || core.iter().all(|it| self.cluster.borrow().has_started(*it));
+        if !self.waits_for(RECOVERY, have_started).await {
+            fail(format!("{core:?} are healthy, but have not started within {RECOVERY:?}"));
+        }
         // Twice, since some faults take a while to have an effect.
         for _ in 0..2 {
             self.demand_service(&core).await;
@@ -272,28 +276,31 @@ impl World {
         let (begun, served, book) = (Instant::now(), Cell::new(None), SINGLE[1]);
         let check = async |node: usize| {
             let client = Self::client_of([node], CLIENT_PORT, RECOVERY);
+            // The leader may be a slow node outside the core.
+            let patient = Self::client_of([node], CLIENT_PORT, 2 * RECOVERY);
             let serves = async || {
-                clients::append(self, &client, book).await
-                    && clients::last(self, &client, book, Read::Linearizable).await.is_some()
+                let client = if served.get().is_some() { &patient } else { &client };
+                clients::append(self, client, book).await
+                    && clients::last(self, client, book, Read::Linearizable).await.is_some()
             };
             let is_excused = async || {
                 let is_unready = async || Gauges::of(node).await.is_none_or(|it| !it.is_ready());
                 served.get().is_some() && (!core.contains(&node) || is_unready().await)
             };
             tokio::select! {
-                true = self.waits_for(RECOVERY, serves) => {
+                true = self.waits_for(2 * RECOVERY, serves) => {
                     served.set(served.get().or(Some(begun.elapsed())));
                     true
                 }
-                is_excused = self.waits_for(RECOVERY, is_excused) => is_excused,
+                is_excused = self.waits_for(2 * RECOVERY, is_excused) => is_excused,
             }
         };
         let done = join_all((0..self.replicas()).map(check)).await;
-        let Some(took) = served.get() else {
+        let Some(took) = served.get().filter(|took| *took <= RECOVERY) else {
             fail(format!("{core:?} are healthy, but no node has served for {RECOVERY:?}"));
         };
         if let Some(node) = core.iter().find(|node| !done[**node]) {
-            fail(format!("node {node} is ready, but has not served for {RECOVERY:?}"));
+            fail(format!("node {node} is ready, but has not served for {:?}", 2 * RECOVERY));
         }
         report::recovered(took.as_secs_f64());
     }

@@ -64,8 +64,8 @@ pub(crate) enum Hang {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Trap {
     pub(crate) after: u32,
-    /// Counting begins at the next change of a name.
-    pub(crate) awaits_name: bool,
+    /// Counting begins at the last of so many changes of names.
+    pub(crate) names: u32,
     pub(crate) part: Part,
 }
 
@@ -283,8 +283,8 @@ impl Kernel {
         if operation == Operation::Read || !trap.part.has(path) {
             return;
         }
-        trap.awaits_name &= operation != Operation::Name;
-        if !trap.awaits_name {
+        trap.names = trap.names.saturating_sub(u32::from(operation == Operation::Name));
+        if trap.names == 0 {
             let is_due = trap.after == 0;
             trap.after = trap.after.saturating_sub(1);
             self.processes[pid.0].is_frozen = is_due;
