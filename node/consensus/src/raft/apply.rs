@@ -86,7 +86,7 @@ impl Applier {
             state_machine.last_applied().map(ToRaft::raft),
             membership(state_machine.membership()),
         ));
-        let (jobs, queue) = mpsc::channel(QUEUE);
+        let (jobs, mut queue) = mpsc::channel(QUEUE);
         let meter = ApplyMeter::default();
         let (checkpoints, writes) = blocking::channel::<Write>();
         let guard = fatal.guard("checkpoint");
@@ -107,15 +107,18 @@ impl Applier {
         };
         let run = move || {
             let _guard = fatal.guard("apply");
-            match thread.run(queue) {
+            match thread.run(&mut queue) {
                 Ok(done) => {
-                    drop(thread);
+                    drop((queue, thread));
                     if let Some(done) = done {
                         let _ = done.send(());
                     }
                 }
                 // Before the thread's state is dropped, which may wait for the disk.
-                Err(fault) => fatal.raise(fault),
+                Err(fault) => {
+                    fatal.raise(fault);
+                    drop(queue);
+                }
             }
         };
         wasm::spawn("apply", run).expect("a thread can be started");
@@ -137,7 +140,12 @@ impl Applier {
             Ok(())
         };
         self.send(Job::Run(Box::new(work))).await?;
-        done.await.map_err(|_| stopped())
+        let Ok(result) = done.await else {
+            // The thread reports its fault first. Otherwise the node would name this error.
+            self.jobs.closed().await;
+            return Err(stopped());
+        };
+        Ok(result)
     }
 
     /// Metrics of the apply thread.
@@ -283,7 +291,7 @@ impl ApplyThread {
     /// Returns the channel of [`Job::Stop`].
     fn run(
         &mut self,
-        mut queue: mpsc::Receiver<Job>,
+        queue: &mut mpsc::Receiver<Job>,
     ) -> Result<Option<oneshot::Sender<()>>, HostFault> {
         let mut jobs = Vec::new();
         while queue.blocking_recv_many(&mut jobs, QUEUE) > 0 {
