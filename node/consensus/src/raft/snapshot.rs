@@ -23,6 +23,9 @@ const CHUNKS_QUEUED: usize = 4;
 /// state may be smaller.
 const REJECT_TIME: Duration = Duration::from_secs(3600);
 
+/// A state file is at most about so many times as large as its snapshot.
+const FILE_FACTOR: u64 = 4;
+
 /// The content of a snapshot.
 #[derive(Debug)]
 pub enum SnapshotData {
@@ -124,6 +127,8 @@ pub async fn receive(
         meter.snapshot_piece(&RECEIVED, bytes.len());
         whole += bytes.len() as u64;
         if room() == 0 {
+            // Another program may have taken most of the room, and may give it back.
+            let had = had.min(FILE_FACTOR * whole);
             // With a margin, since other files change the free space.
             *too_little.lock() = Some((had + had / 8, Instant::now()));
             tracing::warn!(
@@ -188,5 +193,12 @@ mod tests {
         let (room, at) = (2 * whole, Instant::now().checked_sub(REJECT_TIME).unwrap());
         *too_little.lock() = Some((room, at));
         assert_eq!(attempt(room).await, (Ok(()), whole));
+
+        // Another program fills the disk for a moment.
+        let (plenty, part) = (1 << 40, Some(pb::snapshot_chunk::Part::Data(bytes.clone())));
+        let (left, chunks) = (std::cell::Cell::new(plenty), [Ok(pb::SnapshotChunk { part })]);
+        let (meter, left) = (ReplicationMeter::default(), || left.take());
+        assert!(receive(&receiver, stream::iter(chunks), &meter, left, &too_little).await.is_err());
+        assert_eq!(attempt(plenty).await, (Ok(()), whole));
     }
 }
