@@ -1,8 +1,8 @@
 //! Errors, and what they mean for the next attempt: may the call be retried, and may the command
 //! have run?
 //!
-//! The evidence, strongest first: a `google.rpc.ErrorInfo` with the domain `balsa`; a log index in
-//! the trailers, which only outcomes have; an error of the transport; the gRPC code. Without
+//! The evidence, strongest first: a `google.rpc.ErrorInfo` with the domain `balsa`; an error of
+//! the transport; a log index in the trailers, which only outcomes have; the gRPC code. Without
 //! evidence the command may have run.
 
 use std::io;
@@ -177,10 +177,11 @@ fn judge(status: &Status) -> Result<Retry, Error> {
                 Error::Refused(rejection)
             });
         }
+        // It has the headers of a reply whose body is lost, with their index.
+        (None, _) if is_transport(status) => !has_cause::<tonic::ConnectError>(status),
         (None, _) if raw::index(status.metadata()).is_some() => {
             return Err(Error::Rejected(rejection(status, None)));
         }
-        (None, _) if is_transport(status) => !has_cause::<tonic::ConnectError>(status),
         // From a library or a proxy, which knows the outcome only if it passed nothing on.
         (None, _) => match status.code() {
             Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied => {
@@ -311,6 +312,13 @@ mod tests {
     fn a_method_that_an_older_node_does_not_have_is_refused_with_the_reason() {
         let error = judge(&Status::unimplemented("")).unwrap_err().to_string();
         assert!(error.contains("its version may be older"), "{error}");
+    }
+
+    #[test]
+    fn a_connection_that_breaks_after_the_headers_is_no_rejection() {
+        let mut status = Status::from_error(io::Error::from(io::ErrorKind::ConnectionReset).into());
+        status.metadata_mut().insert("balsa-index", 7.into());
+        assert!(judge(&status).unwrap().may_have_run);
     }
 
     #[test]
