@@ -354,6 +354,12 @@ pub(crate) async fn cause(world: &World, kind: Kind, dice: &mut Dice) {
     if !lasting.is_empty() {
         world.faults.borrow_mut().add(&lasting, lasts);
     }
+    // A leader that misses a change of the members still meets the new ones.
+    if matches!(kind, Kind::Resize | Kind::LostVolume) && dice.random_bool(0.4) {
+        let members: Vec<_> = (0..nodes).filter(|it| observer::is_member(*it)).collect();
+        let links = between(&[observer::leader()], &members, OnLink::Cut);
+        world.faults.borrow_mut().add(&links, span(dice, 4000..15_000));
+    }
     // The longer a sync takes, the more a power cut loses.
     let is_slow = matches!(kind, Kind::SlowDisk | Kind::HungDisk);
     if is_slow && world.scenario.has(Kind::PowerCut) && dice.random() {

@@ -148,9 +148,8 @@ impl Scenario {
 
     /// The machines without faults.
     pub(crate) fn conditions(&self) -> Conditions {
-        // A window that is small for a long link would be a fault that never ends.
-        let window = self.window.max(self.delay as usize * 8);
-        let mut conditions = Conditions { window, jitter: self.jitter, ..Conditions::default() };
+        let mut conditions =
+            Conditions { window: self.window, jitter: self.jitter, ..Conditions::default() };
         conditions.disks.fill(Disk { sync: self.sync, ..Disk::default() });
         for (from, links) in conditions.links.iter_mut().enumerate() {
             for (to, link) in links.iter_mut().enumerate() {

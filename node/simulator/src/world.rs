@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use balsa_client::{Client, Endpoint, Options, Read, hash_states};
 use balsa_engine::command::APPLY_VERSION;
+use balsa_protocol::admin::DeepCheckResponse;
 use futures::future::join_all;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -392,8 +393,8 @@ impl World {
             clients::append(self, &nodes[0], TIMED).await;
             let index = self.history.borrow().acknowledged();
             let states = hash_states(nodes, index, Instant::now() + RECOVERY).await;
-            let Some(states) = states.ok().filter(|all| all.iter().all(|it| !it.hash.is_empty()))
-            else {
+            let is_whole = |it: &DeepCheckResponse| !it.hash.is_empty() && !it.log_unfinished;
+            let Some(states) = states.ok().filter(|all| all.iter().all(is_whole)) else {
                 return false;
             };
             if states.iter().any(|state| *state != states[0]) {

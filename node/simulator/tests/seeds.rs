@@ -41,7 +41,11 @@ const BUGS_OF_EFFECTS: [(&str, &[&str]); 5] = [
 ];
 
 /// Paths that take many hundred random seeds. Written scenarios reach them.
-const RARE: &[&str] = &["forgotten learner joins again"];
+const RARE: &[&str] = &[
+    "forgotten learner joins again",
+    "lost entries fetched without a leader",
+    "no member gives a snapshot",
+];
 
 /// A path that needs `--effects`.
 const ANSWER_HELD: &str = "answer of an effect held";

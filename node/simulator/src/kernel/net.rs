@@ -183,12 +183,16 @@ impl Kernel {
     }
 
     pub(super) fn send(&mut self, id: SocketId, parts: &[&[u8]]) -> Result<usize, Errno> {
+        let Socket { host, other, .. } = self.network.sockets[id];
+        let to = other.map_or(host, |other| self.network.sockets[other].host);
+        // As with TCP, the window grows with the delay.
+        let window = self.conditions.window.max(self.conditions.links[host][to].delay as usize * 8);
         let socket = &mut self.network.sockets[id];
         if socket.error.is_some() {
             return Err(EPIPE);
         }
         let mut bytes = parts.concat();
-        let room = self.conditions.window.saturating_sub(socket.unread);
+        let room = window.saturating_sub(socket.unread);
         socket.is_blocked = bytes.len() > room;
         if room == 0 {
             return Err(EAGAIN);

@@ -23,6 +23,7 @@ super::scenarios! {
     the_scrub_saves_a_sole_node_whose_only_copy_is_in_memory,
     a_leader_that_reads_damage_for_a_follower_repairs_it,
     a_log_and_a_state_are_repaired_together,
+    a_node_that_finds_no_member_to_heal_from_stops_and_heals_later,
     two_nodes_fill_each_others_holes,
     three_nodes_fill_each_others_holes,
     a_hole_that_only_a_members_state_covers_is_filled_without_a_leader,
@@ -195,5 +196,17 @@ async fn a_hole_that_only_a_members_state_covers_is_filled_without_a_leader() ->
     world.revive(&[longest, shorter]);
     comes_back(&world, longest).await;
     assert_eq!(observer::reached(longest, Mark::SnapshotReceived), None, "no leader has sent one");
+    world
+}
+
+async fn a_node_that_finds_no_member_to_heal_from_stops_and_heals_later() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    (0..3).for_each(|node| world.crash(node));
+    world.damage(0, &state_file(&data_dir(0)), Harm::ZeroedEnd, 0, &[]);
+    world.revive(&[0]);
+    let has_given_up = async || observer::reached(0, Mark::NoSnapshotSource).is_some();
+    world.within(Duration::from_secs(330), "it gives up", has_given_up).await;
+    world.heal();
+    world.reaches(0, Mark::StateHealed).await;
     world
 }
