@@ -67,7 +67,7 @@ struct Arguments {
     #[arg(required = true, value_delimiter = ',', value_parser = seeds)]
     seeds: Vec<RangeInclusive<u64>>,
     /// Plays the written scenarios with this in their name, or `all`, with the timing of each seed
-    #[arg(long, value_name = "NAME", value_parser = scenario, conflicts_with_all = ["etcd", "effects"])]
+    #[arg(long, value_name = "NAME", value_parser = name_part, conflicts_with_all = ["etcd", "effects"])]
     scenario: Option<String>,
     /// Begins no seed after this time
     #[arg(long)]
@@ -106,7 +106,7 @@ fn seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
     if seeds.is_empty() { Err("the range is empty".into()) } else { Ok(seeds) }
 }
 
-fn scenario(part: &str) -> Result<String, String> {
+fn name_part(part: &str) -> Result<String, String> {
     let part = if part == "all" { "" } else { part };
     let names: Vec<_> = written::all().map(|(name, _)| name).collect();
     match names.iter().any(|name| name.contains(part)) {
