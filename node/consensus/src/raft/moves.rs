@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::{fs, io};
 
 use balsa_engine::marks::Mark;
@@ -41,13 +42,21 @@ pub struct Moves {
     own: NodeId,
     /// Empty until it is opened.
     places: Mutex<Places>,
+    /// Its log or a member has this node at its present place.
+    is_accepted: AtomicBool,
     superseded: OnceLock<String>,
     changed: Notify,
 }
 
 impl Moves {
     pub(super) fn new(own: NodeId) -> Self {
-        Self { own, places: Mutex::default(), superseded: OnceLock::new(), changed: Notify::new() }
+        Self {
+            own,
+            places: Mutex::default(),
+            is_accepted: AtomicBool::new(false),
+            superseded: OnceLock::new(),
+            changed: Notify::new(),
+        }
     }
 
     /// Reads the file, and durably counts a move if `addr` is new. `logged` has the members'
@@ -65,6 +74,7 @@ impl Moves {
             self.changed.notify_one();
             Place { moves: 0, addr: logged.get(&self.own).copied().unwrap_or(addr).into() }
         });
+        self.is_accepted.store(logged.get(&self.own) == Some(&addr), Relaxed);
         let has_moved = own.addr != addr;
         *own = Place { moves: own.moves.saturating_add(has_moved.into()), addr: addr.into() };
         *self.places.lock() = places;
@@ -102,11 +112,10 @@ impl Moves {
         let mut places = self.places.lock();
         let Some(own) = places.get(&self.own).cloned() else { return };
         for (id, place) in told(metadata) {
-            // Two copies have moved. If this one went on, its next move would outcount the other.
-            let is_rival = id == self.own
-                && own.moves > 0
-                && place.moves == own.moves
-                && place.addr != own.addr;
+            let is_tie = id == self.own && own.moves > 0 && place.moves == own.moves;
+            self.is_accepted.fetch_or(is_tie && place.addr == own.addr, Relaxed);
+            // Another copy has moved first. This one's next move would outcount it.
+            let is_rival = is_tie && !self.is_accepted.load(Relaxed);
             if !is_rival && place.moves <= places.get(&id).map_or(0, |known| known.moves) {
                 continue;
             }
@@ -211,6 +220,16 @@ mod tests {
             assert!(old.superseded().is_some(), "at {addr}");
         }
         assert!(peer.admit(NodeId(1), &MetadataMap::new()).is_ok(), "an earlier release");
+    }
+
+    #[test]
+    fn a_member_does_not_retire_because_one_peer_has_met_its_copy_first() {
+        let [moved, old, one, other] = [(); 4].map(|()| tempdir().unwrap());
+        let (member, peer, misled) =
+            (start(1, &moved, "b"), start(2, &one, "x"), start(3, &other, "y"));
+        assert!(admits(&peer, &member) && admits(&member, &peer));
+        assert!(admits(&misled, &start(1, &old, "c")));
+        assert!(!admits(&member, &misled) && member.superseded().is_none());
     }
 
     #[test]
