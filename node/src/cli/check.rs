@@ -72,6 +72,8 @@ struct Report {
     digest: Option<Bytes>,
     state_hash: Option<Bytes>,
     differences: Vec<String>,
+    /// Nodes that have not read all of their logs in time.
+    unverified_logs: Vec<String>,
 }
 
 /// The hash that all nodes have, with a line about it; or a line about their difference.
@@ -90,7 +92,7 @@ impl Report {
     }
 
     fn to_json(&self) -> Value {
-        let Self { values, nodes, index, digest, state_hash, differences } = self;
+        let Self { values, nodes, index, digest, state_hash, differences, unverified_logs } = self;
         let mut json = json!({
             "ok": differences.is_empty(), "differences": differences, "values": values,
             "nodes": nodes, "index": index,
@@ -99,6 +101,9 @@ impl Report {
             if let Some(hash) = hash {
                 json[name] = hex(hash).into();
             }
+        }
+        if !unverified_logs.is_empty() {
+            json["unverified_logs"] = json!(unverified_logs);
         }
         json
     }
@@ -280,7 +285,8 @@ async fn compare_states(
     let hashes = hash_states(&clients, since, deadline).await?;
     drop(progress);
     for (Node { name, .. }, _) in nodes.iter().zip(&hashes).filter(|(_, it)| it.log_unfinished) {
-        terminal.note(&format!("{name} has verified only a part of its log; raise --timeout"));
+        report.unverified_logs.push(name.clone());
+        terminal.note(&format!("{name} has not verified all of its log; raise --timeout"));
     }
     for (node, found) in nodes.iter().zip(&hashes).filter(|(_, it)| !it.log_damage.is_empty()) {
         let (name, damage) = (&node.name, &found.log_damage);
