@@ -112,7 +112,8 @@ impl Writer {
     pub(super) fn restore(&mut self, records: Vec<Record>) -> Result<(), Error> {
         let mut batch = Batch::default();
         records.into_iter().for_each(|record| batch.push(record));
-        self.write_records(&mut batch)?;
+        // Until they are durable, the old receipt has the only copy of these records.
+        self.write_records(&mut batch, |_| Ok(()))?;
         self.log.update(|view| {
             *view = View::new(self.state.clone(), std::mem::take(&mut view.index), view.lost);
         });
@@ -169,7 +170,7 @@ impl Writer {
         if batch.records.is_empty() {
             return Ok(());
         }
-        self.write_records(batch)?;
+        self.write_records(batch, |writer| writer.write_receipt(true))?;
         self.write_receipt(false)?;
         self.retire()?;
         if self.tail.end > self.tail.segment.file_bytes / 2 {
@@ -182,12 +183,16 @@ impl Writer {
     }
 
     /// Makes the records of a batch durable, in as many segments as they need.
-    fn write_records(&mut self, Batch { bytes, records, .. }: &mut Batch) -> Result<(), Error> {
+    fn write_records(
+        &mut self,
+        Batch { bytes, records, .. }: &mut Batch,
+        before_roll: fn(&mut Self) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let (mut from, mut at, mut first) = (0, 0, 0);
         for (n, (_, size)) in records.iter().enumerate() {
             if !self.fits(at - from + size) {
                 self.commit(&bytes[from..at], &records[first..n])?;
-                self.write_receipt(true)?;
+                before_roll(self)?;
                 self.roll(*size)?;
                 (from, first) = (at, n);
             }
