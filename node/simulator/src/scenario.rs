@@ -72,7 +72,7 @@ impl Scenario {
         if faults.is_empty() {
             faults.push(Kind::PowerCut);
         }
-        Self {
+        let mut drawn = Self {
             nodes,
             has_etcd,
             has_effects,
@@ -97,7 +97,12 @@ impl Scenario {
             has_scraps: dice.random_bool(0.4),
             reply_max: pick(dice, &[2000, 120_000]),
             key_window: pick(dice, &[KEY_WINDOW, Duration::from_secs(4)]),
+        };
+        // A new segment takes several syncs. One for every few commands would overload such a disk.
+        if drawn.sync >= 20_000 && drawn.padding_max >= 8000 {
+            drawn.log.segment_bytes = 256 * KIB;
         }
+        drawn
     }
 
     /// Ordinary machines without faults, for [written scenarios](crate::written).

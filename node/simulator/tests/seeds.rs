@@ -7,7 +7,8 @@ use std::process::Command;
 
 /// Each bug, and words of the failures that it can cause.
 const BUGS: [(&str, &[&str]); 11] = [
-    ("stale-read", &["a stale read"]),
+    // With it, a leader also does not notice that its answers are late.
+    ("stale-read", &["a stale read", "no node has served"]),
     ("no-step-down", &["no node has served"]),
     ("hung-leader", &["no node has served"]),
     (
@@ -133,6 +134,7 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn each_bug_is_found_within_200_seeds() {
+        finds("stale-read", &["1-5", "--scenario=deposed"], &["a stale read"]);
         BUGS.iter().for_each(|(bug, words)| finds(bug, &["1-200"], words));
     }
 
