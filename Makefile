@@ -34,7 +34,7 @@ help: ## List the targets
 setup: ## Install missing dependencies (compiler, Rust)
 	@.ci/setup build
 
-SETUPS := $(addprefix setup-,wasm modules profile quick test long etcd etcd-long package manifests check)
+SETUPS := $(addprefix setup-,wasm modules profile sbom quick test long etcd etcd-long package manifests check)
 .PHONY: $(SETUPS)
 $(SETUPS): setup-%:
 	@.ci/setup build $*
@@ -117,10 +117,11 @@ PROFILE := target/profile/balsa.profdata
 # Without warnings about code that has changed since.
 USE_PROFILE = \037-C\037profile-use=$(CURDIR)/$(PROFILE)\037-C\037llvm-args=-no-pgo-warn-mismatch
 BUILD_RELEASE = $(call BUILD_WITH,$(if $(PGO),$(USE_PROFILE)))
-release: setup installed-modules $(if $(PGO),$(PROFILE)) ## Build a static release binary
+release: setup-sbom installed-modules $(if $(PGO),$(PROFILE)) ## Build a static release binary
 	$(call say,building the release binary (many minutes the first time))
 	@$(BUILD_RELEASE) -p balsa -p balsa-etcd-import
 	@install -p -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/$(RELEASE_TARGET)/release/"
+	@.ci/sbom "$(TARGET_DIR)/$(RELEASE_TARGET)/release" etcd $(PARTS)
 	@ls -l "$(RELEASE)"
 
 # A new profile causes a complete build. An old one still fits all code that has not changed.
@@ -154,13 +155,14 @@ images-from-binary: release # Build both images with the binary of `make release
 # The flag applies only to the last step, and the features are those of `cargo test`, so that the
 # node's crates are compiled once for both.
 .PHONY: static
-static: setup installed-modules # Link the debug binary statically, for images
+static: setup-sbom installed-modules # Link the debug binary statically, for images
 	$(call say,building a static balsa (several minutes the first time))
 	@$(CARGO) rustc $(LOCKED) -p balsa --bin balsa --features testing -- -C target-feature=+crt-static
 	@mkdir -p "$(TARGET_DIR)/static"
 	@cp "$(TARGET_DIR)/debug/balsa" "$(TARGET_DIR)/static/balsa.new"
 	@mv "$(TARGET_DIR)/static/balsa.new" "$(TARGET_DIR)/static/balsa"
 	@install -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/static/"
+	@.ci/sbom "$(TARGET_DIR)/static" etcd $(PARTS)
 
 .PHONY: static-etcd
 static-etcd: static # Put etcd's tool beside that binary
@@ -243,12 +245,12 @@ test-seeds:
 test-cargo: test-tools
 	@$(MORE_THREADS) $(CARGO) test $(LOCKED) --workspace $(TEST_ARGS)
 
-# Without the tests that need nginx, and those that repeat a run with many inputs or faults.
+# Without the tests that need nginx or S3, and those that repeat a run with many inputs or faults.
 # TEST_ARGS are those of the test programs, such as a part of a test's path.
 test-quick: setup-quick modules ## Run the unit tests, without clusters or a browser
 	$(call say,running the unit tests)
 	@.ci/report $(CARGO_TEST) --lib --bins -- \
-		$(patsubst %,--skip %::,proxied fuzz garbage crash) $(TEST_ARGS)
+		$(patsubst %,--skip %::,proxied buckets fuzz garbage crash) $(TEST_ARGS)
 
 # With TEST_ARGS, which are those of the test programs, only the first part runs.
 LONG := rust-long format-2 kubernetes-long etcd-long package platforms bare
@@ -386,6 +388,10 @@ checks: setup-check
 	$(call say,documentation)
 	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" \
 		$(CARGO) doc $(LOCKED) --workspace --no-deps --document-private-items
+
+.PHONY: audit
+audit: ## Check the dependencies for known vulnerabilities; needs a network
+	@.ci/audit
 
 BENCH = PATH="$(dir $(RELEASE)):$$PATH" .ci/bench
 # One command for both, so that dependencies have the same features and are compiled once.

@@ -4,9 +4,9 @@
 #   docker build -f docker/Dockerfile --target client -t balsa-client:0.2.0 .
 #
 # The context of the targets server-from-binary and client-from-binary is a directory with `balsa`,
-# its tools, `check-then-stay`, a directory `modules` and an empty one `data`; docker/build.sh
-# --binary creates it. These stages come first, because the classic builder runs all stages before
-# the target, and pulls their images.
+# its tools, `check-then-stay`, directories `modules` and `doc`, and an empty `data`;
+# docker/build.sh --binary creates it. These stages come first, because the classic builder runs all
+# stages before the target, and pulls their images.
 
 # The client's base: any image with /bin/sh and sleep.
 ARG BASE=alpine:3.22
@@ -39,6 +39,7 @@ FROM server-base AS server-from-binary
 COPY --chown=65532:65532 data/ /var/lib/balsa/
 COPY balsa /usr/local/bin/balsa
 COPY modules/ /usr/local/share/balsa/modules/
+COPY doc/ /usr/local/share/doc/balsa/
 
 FROM ${BASE} AS client-base
 ARG VERSION=0.2.0
@@ -58,6 +59,7 @@ CMD ["/usr/local/bin/check-then-stay"]
 FROM client-base AS client-from-binary
 COPY balsa* check-then-stay /usr/local/bin/
 COPY modules/ /usr/local/share/balsa/modules/
+COPY doc/ /usr/local/share/doc/balsa/
 
 # --- From source ----------------------------------------------------------------------------------
 
@@ -77,14 +79,17 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     && install -D "$built/balsa-etcd-import" /image/balsa-etcd-import \
     && install -d /image/modules \
     && cp "$built"/*.wasm /image/modules/ \
+    && install -D -m 644 -t /image/doc LICENSE "$built/NOTICES" "$built/balsa.cdx.json" \
     && install -d /image/data
 
 FROM server-base AS server
 COPY --from=build --chown=65532:65532 /image/data/ /var/lib/balsa/
 COPY --from=build /image/balsa /usr/local/bin/balsa
 COPY --from=build /image/modules/ /usr/local/share/balsa/modules/
+COPY --from=build /image/doc/ /usr/local/share/doc/balsa/
 
 FROM client-base AS client
 COPY --from=build /image/balsa /image/balsa-etcd-import /usr/local/bin/
 COPY --from=build /image/modules/ /usr/local/share/balsa/modules/
+COPY --from=build /image/doc/ /usr/local/share/doc/balsa/
 COPY docker/check-then-stay /usr/local/bin/check-then-stay

@@ -4,7 +4,7 @@
 #
 #   --tag TAG             [default: the version in Cargo.toml]
 #   --binary FILE         use this binary of `make release`, instead of compiling in Docker, with
-#                         the modules and balsa-etcd-import from its directory
+#                         the modules, SBOM, notices and balsa-etcd-import from its directory
 #   --base IMAGE          base of the client: any image with /bin/sh and sleep [default: Alpine]
 #
 # DOCKER names another command than docker.
@@ -70,7 +70,7 @@ else
     trap 'rm -rf "$context"' EXIT
     trap 'exit 130' INT TERM HUP
     mkdir "$context/data"
-    mkdir -m 755 "$context/modules"
+    mkdir -m 755 "$context/modules" "$context/doc"
     # -p keeps modification times, so that equal files give equal images.
     install -p -m 755 "$binary" "$context/balsa"
     install -p -m 755 "$root/docker/check-then-stay" "$context/check-then-stay"
@@ -83,6 +83,8 @@ else
         fi
     }
     for name in etcd ledger lock queue; do add 644 $name.wasm modules/; done
+    install -p -m 644 "$root/LICENSE" "$context/doc/"
+    for name in NOTICES balsa.cdx.json; do add 644 $name doc/; done
     add 755 balsa-etcd-import ./
     build server-from-binary balsa "$context"
     build client-from-binary balsa-client "$context"

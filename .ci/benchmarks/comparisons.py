@@ -3,13 +3,15 @@
 import argparse
 from collections.abc import Iterator
 
-from . import etcd_api, failover, keys, large, reach, transfers
+from . import archive, etcd_api, failover, keys, large, reach, transfers
 from .report import Figures
 
 # By their names in target/bench.json: the loads of each, and what measures and prints them.
 COMPARISONS = {
     "transfers": (list(transfers.LOADS), transfers.measure),
     "keys": (["keys"], keys.measure),
+    "archive": ([archive.RATE], archive.rate),
+    "archive-memory": ([archive.MEMORY], archive.memory),
     "calls": (["calls"], reach.calls),
     "effects": (["effects"], reach.effects),
     "failover": (["failover"], failover.measure),
@@ -30,6 +32,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     others = ["etcd", "postgres"]
     text = "what to compare with; without a name, Balsa runs alone; default: both"
     add("--against", nargs="*", choices=others, default=others, help=text)
+    add("--archive", metavar="URL", help="a bucket for archives, which stay; default: a directory")
     for option, name in [("--ledger", "ledger"), ("--etcd-module", "etcd"), ("--relay", "relay")]:
         built = f"target/wasm/wasm32-wasip1/wasm/{name}.wasm"
         add(option, default=built, metavar="FILE", help="default: that of `make bench`")

@@ -384,6 +384,37 @@ groups:
           description: "Time left: {{ $value | humanizeDuration }}. Then other nodes and clients refuse to connect."
           runbook: docs/operating/alerts.md#balsacertificateexpires
 
+      # All nodes with [archive] report this time, so it also ages if none of them archives. The
+      # range covers nodes that are gone, or have lost the setting.
+      - alert: BalsaArchiveStale
+        expr: time() - max by (job) (max_over_time(balsa_archive_restorable_timestamp_seconds[1h])) > 120
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: The archive of Balsa in job {{ $labels.job }} lacks the last minutes
+          description: A restore would lose the recent commands. balsa status shows since when, and why.
+          runbook: docs/operating/alerts.md#balsaarchivestale
+
+      - alert: BalsaArchiveFailing
+        expr: max by (job) (max_over_time(balsa_archive_failing[2m])) == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Archiving of Balsa in job {{ $labels.job }} keeps failing
+          description: Log files or backups are not written, or old ones are not deleted. balsa status shows the error.
+          runbook: docs/operating/alerts.md#balsaarchivefailing
+
+      - alert: BalsaArchiveGap
+        expr: time() - max by (job) (max_over_time(balsa_archive_gap_timestamp_seconds[1h]) > 0) < 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of Balsa in job {{ $labels.job }} has a gap
+          description: Some past times cannot be restored. balsa status shows the cause.
+          runbook: docs/operating/alerts.md#balsaarchivegap
+
       - alert: BalsaPanics
         expr: increase(balsa_panics_total[1h]) > 0
         labels:

@@ -14,6 +14,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
 resources:
+  - networkpolicy.yaml
   - persistentvolumeclaim.yaml
   - pod.yaml
 

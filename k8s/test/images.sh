@@ -62,13 +62,22 @@ check_images() {
 	-rw-r--r-- 0/0 usr/local/share/balsa/modules/ledger.wasm
 	-rw-r--r-- 0/0 usr/local/share/balsa/modules/lock.wasm
 	-rw-r--r-- 0/0 usr/local/share/balsa/modules/queue.wasm
+	drwxr-xr-x 0/0 usr/local/share/doc/
+	drwxr-xr-x 0/0 usr/local/share/doc/balsa/
+	-rw-r--r-- 0/0 usr/local/share/doc/balsa/LICENSE
+	-rw-r--r-- 0/0 usr/local/share/doc/balsa/NOTICES
+	-rw-r--r-- 0/0 usr/local/share/doc/balsa/balsa.cdx.json
 	drwxr-xr-x 65532/65532 var/lib/balsa/
 	FILES
     [ "$(docker run --rm --network none balsa:test -V)" = "balsa $VERSION" ] ||
         fail "the image balsa does not run"
     [ "$(docker run --rm --network none balsa-client:test balsa -V)" = "balsa $VERSION" ] ||
         fail "the image balsa-client does not run"
-    step "balsa has only the binary, the modules and a directory for data, and both images run"
+    for name in NOTICES balsa.cdx.json; do
+        docker run --rm --network none balsa-client:test \
+            grep -q wasmtime /usr/local/share/doc/balsa/$name || fail "balsa-client lacks $name"
+    done
+    step "balsa has only the binary, modules, notices and a directory for data, and both images run"
 }
 
 # copy_context CHECKOUT DIRECTORY: what the engine gets for `COPY . .`.
@@ -91,7 +100,7 @@ case_context() {
         # Dependencies are those that `make check` has compiled: --examples selects their features.
         # The name of a wrapper keeps Balsa's own crates apart from those of the checkout.
         export CARGO_BUILD_BUILD_DIR="$TARGET" RUSTC_WORKSPACE_WRAPPER=env
-        make setup-wasm && make --dry-run release PGO= &&
+        make setup-wasm && make --dry-run release PGO= && .ci/sbom "$scratch" &&
             cargo check --locked --workspace --lib --bins --examples
     ) >"$scratch/log" 2>&1 || fail_with "$scratch/log" "the context does not compile"
     step "cargo check passes on Docker's copy, after $(grep -cE '^ +(Checking|Compiling)' \

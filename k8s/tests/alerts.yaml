@@ -189,3 +189,23 @@ tests:
       BalsaBackupOld: [{namespace: a}, {namespace: b}]
       BalsaPanics: [{namespace: a, pod: balsa-0}]
       BalsaRestarts: [{namespace: a, pod: balsa-0, job: balsa-headless}]
+
+  - name: an archive that is current, stuck, empty, or no longer configured
+    interval: 1m
+    input_series:
+      - {series: 'balsa_archive_restorable_timestamp_seconds{namespace="a",pod="balsa-0"}', values: 0+60x120}
+      - {series: 'balsa_archive_restorable_timestamp_seconds{namespace="a",pod="balsa-1"}', values: 0+0x120}
+      - {series: 'balsa_archive_gap_timestamp_seconds{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_archive_failing{namespace="a",pod="balsa-0"}', values: 0+0x110 1x10}
+      - {series: 'balsa_archive_restorable_timestamp_seconds{namespace="b",pod="balsa-0"}', values: 0+60x80 4800x40}
+      # The leader changes.
+      - {series: 'balsa_archive_failing{namespace="b",pod="balsa-0"}', values: 1x100 0+0x20}
+      - {series: 'balsa_archive_failing{namespace="b",pod="balsa-1"}', values: 0+0x101 1x19}
+      - {series: 'balsa_archive_gap_timestamp_seconds{namespace="b",pod="balsa-0"}', values: 5000x100 stale}
+      - {series: 'balsa_archive_gap_timestamp_seconds{namespace="b",pod="balsa-1"}', values: 0+0x120}
+      - {series: 'balsa_archive_restorable_timestamp_seconds{namespace="c",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_archive_restorable_timestamp_seconds{namespace="d",pod="balsa-0"}', values: 0+60x100 stale}
+    alert_rule_test:
+      BalsaArchiveStale: [{namespace: b}, {namespace: c}, {namespace: d}]
+      BalsaArchiveFailing: [{namespace: b}]
+      BalsaArchiveGap: [{namespace: b}]

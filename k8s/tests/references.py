@@ -8,6 +8,7 @@ DOCKERFILE = Path(__file__).parents[2] / "docker/Dockerfile"
 SERVER = {"app.kubernetes.io/name": "balsa", "app.kubernetes.io/component": "server"}
 CLIENT = {"app.kubernetes.io/name": "balsa", "app.kubernetes.io/component": "client"}
 BACKUP = {"app.kubernetes.io/name": "balsa", "app.kubernetes.io/component": "backup"}
+RESTORE = {"app.kubernetes.io/name": "balsa", "app.kubernetes.io/component": "restore"}
 # The key in balsa.toml for each port of a server.
 ADDRESSES = {"client": "client_addr", "peer": "peer_addr", "http": "http_addr"}
 NODES_MAX = 9
@@ -180,11 +181,11 @@ def check_network(o, server):
             o.expect(port["port"] in ports, f"NetworkPolicy: there is no port {port['port']}")
             allowed.setdefault(port["port"], []).extend(rule.get("from", []))
     o.expect(all(allowed.values()), "NetworkPolicy: a port is closed")
-    peers = [SERVER] + [BACKUP for _ in o.of("CronJob")]
+    peers = [SERVER] + [BACKUP for _ in o.of("CronJob")] + [RESTORE for _ in o.of("Pod")]
     expected = [{"podSelector": {"matchLabels": labels}} for labels in peers]
     o.expect(
         sorted(allowed.get("peer", []), key=str) == sorted(expected, key=str),
-        "NetworkPolicy: the peer port is not limited to servers and backups",
+        "NetworkPolicy: the peer port is not limited to servers, backups and restores",
     )
 
 

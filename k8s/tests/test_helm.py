@@ -292,7 +292,7 @@ def test_with_ipv6_all_ports_listen_on_it(render):
 
 
 def test_values_that_an_older_chart_has_stored_lack_the_newer_keys(render):
-    newer = ["rollout", "serviceAccount", "commonLabels", "ipv6", "openshift"]
+    newer = ["rollout", "serviceAccount", "commonLabels", "ipv6", "openshift", "archive", "restore"]
     assert render(**dict.fromkeys(newer)) == render()
 
 
@@ -303,6 +303,9 @@ def test_the_client_and_the_policy_are_optional(render):
 
 
 MISTAKES = {
+    "needs archive.url or restore.url": {"restore": {"enabled": True}},
+    "archive.url is missing": {"archive": {"encryptTo": ["age1a"]}},
+    "has a private key": {"archive": {"url": "s3://a", "encryptTo": ["AGE-SECRET-KEY-1A"]}},
     "leave partition at 9": {"rollout": {"enabled": True}, "partition": 0},
     "the chart sets app.kubernetes.io/name": {"commonLabels": {"app.kubernetes.io/name": "a"}},
     "replicaCount": {"replicaCount": 3},

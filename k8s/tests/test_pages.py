@@ -9,7 +9,9 @@ from conftest import ROOT
 PAGE = ROOT / "k8s/test/page"
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/start/kind.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", "docs/start/kind.md", "docs/operating/kubernetes-archives.md"]
+)
 def test_a_case_runs_each_section_that_has_commands(page):
     cases = "".join(path.read_text() for path in [PAGE.parent / "cases", *PAGE.parent.glob("*.sh")])
     sections = runpy.run_path(PAGE)["commands"](ROOT / page)

@@ -35,7 +35,8 @@ def workloads(objects):
     return [each for each in objects if each["kind"] in IMAGES]
 
 
-@pytest.mark.parametrize("overlay", OVERLAYS)
+# test_archive.py checks the one that has no running servers.
+@pytest.mark.parametrize("overlay", [it for it in OVERLAYS if it != "overlays/restore-archive"])
 def test_the_objects_fit_together(overlay):
     assert problems(complete(overlay)) == []
 

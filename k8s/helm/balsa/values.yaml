@@ -71,6 +71,26 @@ extraVolumeMounts: []
 # (docs/operating/security.md#pods).
 automountServiceAccountToken: false
 
+# --- Archive: docs/operating/kubernetes-archives.md -----------------------------------------------
+
+archive:
+  # Such as s3://bucket/balsa. This and encryptTo override `[archive]` in `config`.
+  url: ""
+  # Public keys of age. Without any, the archive is not encrypted.
+  encryptTo: []
+  # A Secret with variables such as AWS_ACCESS_KEY_ID, used if it exists. Default: NAME-archive.
+  secretName: ""
+
+restore:
+  # Stops all servers, and runs a Job that restores the empty volume of the first.
+  enabled: false
+  # A time or a log index, as a string. Default: the end of the archive.
+  until: ""
+  # Default: archive.url.
+  url: ""
+  # A Secret with the private key, archive.key. Default: NAME-restore, if the servers encrypt.
+  secretName: ""
+
 # --- Network --------------------------------------------------------------------------------------
 
 # NAME, with which the names of all objects begin. Default: RELEASE-balsa, or RELEASE if that

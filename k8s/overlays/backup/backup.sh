@@ -9,7 +9,7 @@ directory=$1
 keep=$2
 name=balsa-$(date -u +%Y%m%dT%H%M%SZ).backup
 
-# In Kubernetes, uses the servers' certificate if there is one, since the peer port may require it.
+# In Kubernetes, uses a certificate if there is one, since the peer port may require it.
 tls=/etc/balsa-tls
 set --
 [ ! -e $tls/tls.crt ] || set -- --ca $tls/ca.crt --cert $tls/tls.crt --key $tls/tls.key
@@ -18,6 +18,10 @@ set --
 rm -f "$directory"/balsa-*.partial-*
 balsa backup "$directory/$name" "$@"
 ln -sfn "$name" "$directory/latest"
+if [ -e $tls/tls.crt ] && [ ! -e $tls/own.crt ]; then
+    echo "warning: this job has the servers' private key; create the Secret balsa-backup-tls" \
+        "(docs/operating/backups.md)" >&2
+fi
 
 # The shell sorts the names, and so the times.
 set -- "$directory"/balsa-*.backup

@@ -79,9 +79,18 @@ spec:
             - name: scripts
               configMap:
                 name: balsa-backup
-            # As in the StatefulSet.
+            # The later source wins: with a certificate of its own, the pod gets only the servers'
+            # CA, and not their key.
             - name: tls
-              secret:
-                secretName: balsa-tls
-                optional: true
+              projected:
                 defaultMode: 0440
+                sources:
+                  - secret: {name: balsa-tls, optional: true}
+                  - secret:
+                      name: balsa-backup-tls
+                      optional: true
+                      items:
+                        - {key: tls.crt, path: tls.crt}
+                        - {key: tls.key, path: tls.key}
+                        # Tells backup.sh whose certificate it has.
+                        - {key: tls.crt, path: own.crt}

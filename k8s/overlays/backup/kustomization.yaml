@@ -2,6 +2,7 @@
 # same namespace: kubectl apply -k k8s/overlays/backup
 #
 # If the Secret `balsa-tls` exists, backups use TLS, so neither `clients` nor `peers` may be "off".
+# Give them a certificate of their own, in `balsa-backup-tls` (docs/operating/backups.md).
 #
 # The backups should not be on the servers' machines. An overlay can choose another StorageClass:
 #

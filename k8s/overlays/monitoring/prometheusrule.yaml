@@ -393,6 +393,37 @@ spec:
             description: "Time left: {{ $value | humanizeDuration }}. Then other nodes and clients refuse to connect."
             runbook: docs/operating/alerts.md#balsacertificateexpires
 
+        # All nodes with [archive] report this time, so it also ages if none of them archives. The
+        # range covers nodes that are gone, or have lost the setting.
+        - alert: BalsaArchiveStale
+          expr: time() - max by (namespace) (max_over_time(balsa_archive_restorable_timestamp_seconds[1h])) > 120
+          for: 3m
+          labels:
+            severity: critical
+          annotations:
+            summary: The archive of Balsa in {{ $labels.namespace }} lacks the last minutes
+            description: A restore would lose the recent commands. balsa status shows since when, and why.
+            runbook: docs/operating/alerts.md#balsaarchivestale
+
+        - alert: BalsaArchiveFailing
+          expr: max by (namespace) (max_over_time(balsa_archive_failing[2m])) == 1
+          for: 30m
+          labels:
+            severity: warning
+          annotations:
+            summary: Archiving of Balsa in {{ $labels.namespace }} keeps failing
+            description: Log files or backups are not written, or old ones are not deleted. balsa status shows the error.
+            runbook: docs/operating/alerts.md#balsaarchivefailing
+
+        - alert: BalsaArchiveGap
+          expr: time() - max by (namespace) (max_over_time(balsa_archive_gap_timestamp_seconds[1h]) > 0) < 86400
+          labels:
+            severity: warning
+          annotations:
+            summary: The archive of Balsa in {{ $labels.namespace }} has a gap
+            description: Some past times cannot be restored. balsa status shows the cause.
+            runbook: docs/operating/alerts.md#balsaarchivegap
+
         # The metrics are those of kube-state-metrics. Without any successful backup, the age of the
         # CronJob counts.
         - alert: BalsaBackupOld

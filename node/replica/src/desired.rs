@@ -7,7 +7,10 @@ pub mod urls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use balsa_archive::seal::Recipient;
+use balsa_archive::store::Place;
 use balsa_engine::command::{
     CLAIMS_APPLY_VERSION, EFFECTS_APPLY_VERSION, ONCE_APPLY_VERSION, SCOPES_APPLY_VERSION,
 };
@@ -55,6 +58,21 @@ pub struct FileState {
     pub modules: Vec<Held>,
     /// Those that are at a URL instead.
     pub downloads: Vec<Download>,
+    /// Where this node archives while it leads.
+    pub archive: Option<Archive>,
+}
+
+/// `[archive]`
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Archive {
+    /// A bucket or a directory.
+    pub place: Place,
+    /// Without any, files are not encrypted.
+    pub encrypt_to: Vec<Recipient>,
+    /// Between two backups.
+    pub every: Duration,
+    /// How far back it can be restored.
+    pub keep: Duration,
 }
 
 /// How fresh the keys of an issuer are.
@@ -104,6 +122,7 @@ impl FileState {
             level,
             modules: Vec::new(),
             downloads: Vec::new(),
+            archive: None,
         }
     }
 

@@ -12,7 +12,7 @@
 //! | `health`, `maintenance` | peers, clocks, digests, stalls, readiness; checkpoints, trimming |
 //! | `write`, `read`, `checks`, `join` | commands; queries; whether a module fits; own membership |
 //! | `leader` | exists for one term: members, modules, alarms, effects, ticks |
-//! | `admin` | operators' calls, status, gauges |
+//! | `admin` | operators' calls, status, gauges, archiving |
 //! | `peer_service` | calls of other nodes |
 //!
 //! Background tasks have names, and [`Fatal`] supervises them.
@@ -37,7 +37,7 @@ mod tests;
 mod write;
 
 pub use self::leader::queues as effect_queues;
-pub use crate::admin::audit_entry;
+pub use crate::admin::{OpenStore, audit_entry};
 pub use crate::peer_service::PeerService;
 
 use std::sync::Arc;
@@ -53,7 +53,7 @@ use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::admin::{Admin, Report};
+use crate::admin::{Admin, Archiving, Report};
 use crate::base::{Base, Opened};
 use crate::checks::Checks;
 use crate::desired::FileState;
@@ -78,6 +78,7 @@ struct Parts {
     seat: Arc<Seat>,
     report: Arc<Report>,
     admin: Arc<Admin>,
+    archiving: Arc<Archiving>,
     peer_service: PeerService,
 }
 
@@ -89,8 +90,8 @@ impl std::fmt::Debug for Replica {
 
 /// Timeout for closing, after the node has stopped serving. In total, a stop takes less than 30 s
 /// (docs/operating/operations.md): 7 s for load balancers, 5 s for calls, 5 s for commands
-/// forwarded by other nodes, 2 s for the last spans, and a few for leadership. Closing only makes
-/// the next start faster.
+/// forwarded by other nodes, 2 s for the last spans, and a few for leadership. Closing only
+/// completes the archive, and makes the next start faster.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a damaged leader tries to hand over. An election takes about as long.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -121,7 +122,10 @@ impl Replica {
             admin: &admin,
         };
         let peer_service = PeerService::new(&base, &health, services);
-        Ok(Self(Arc::new(Parts { base, health, writes, reads, seat, report, admin, peer_service })))
+        let archiving = Archiving::new(&base, &admin);
+        let parts =
+            Parts { base, health, writes, reads, seat, report, admin, archiving, peer_service };
+        Ok(Self(Arc::new(parts)))
     }
 
     /// Starts everything that runs until the node stops.
@@ -134,6 +138,11 @@ impl Replica {
         writes.start(&base.fatal);
         reads.start(&base.fatal);
         seat.start(&base.fatal);
+    }
+
+    /// Archives whenever this node leads and its file has `[archive]`, until it closes.
+    pub fn start_archiving(&self, open: OpenStore) {
+        self.0.archiving.start(open);
     }
 
     /// What the node measures while it works.
@@ -208,6 +217,7 @@ impl Replica {
         let Base { cluster, applied, volume, fatal, traces, .. } = &self.0.base;
         fatal.close();
         let close = async {
+            self.0.archiving.finish().await;
             cluster.stop().await?;
             volume.applier().stop().await.map_err(|error| Error::Fault(error.to_string()))
         };

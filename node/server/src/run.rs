@@ -157,6 +157,7 @@ pub async fn serve(
         metrics,
     });
     node.start_background();
+    node.start_archiving(config.open_store);
 
     tokio::select! {
         stop = stops.recv() => {

@@ -122,6 +122,7 @@ impl Cluster {
         } else {
             String::new()
         };
+        let archive = if self.scenario.has_archive { "url = \"/memory\"" } else { "" };
         let window_ms = self.scenario.key_window.as_millis();
         let peer_addrs: Vec<_> = (0..NODES_MAX).map(|it| moves::address(it, PEER_PORT)).collect();
         let toml = format!(
@@ -140,6 +141,8 @@ name = "books"
 path = "books-{version}.wasm"
 {etcd}{shop}[limits]
 idempotency_window_ms = {window_ms}
+[archive]
+{archive}
 [storage]
 cache_bytes = "1 MiB"
 checkpoint_interval_ms = {checkpoint_interval_ms}
@@ -163,6 +166,7 @@ reserve_bytes = {RESERVE_BYTES}
         };
         let mut config = source.load().unwrap_or_else(|error| fail(error));
         config.held_apply_version = versions::held(node);
+        config.open_store = crate::archive::open;
         config.storage.always_compile = true;
         // Below what a file may say, so that each run reaches these limits many times.
         config.storage.log = self.scenario.log;

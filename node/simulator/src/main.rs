@@ -6,6 +6,7 @@
 //! [`history`]; the [`world`] demands progress. The [`observer`] checks Raft's [`promises`].
 //! [`written`] scenarios take the place of the random faults.
 
+mod archive;
 mod clients;
 mod cluster;
 mod damage;

@@ -1,11 +1,15 @@
 //! Follows the [marks](balsa_engine::marks) of all nodes, and checks what only a node can tell.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use balsa_engine::marks::{Event, Mark, Stored};
+use balsa_protocol::command::{Command, command::Kind};
 use balsa_protocol::ids::NodeId;
+use balsa_protocol::raft::entry::Payload;
 use parking_lot::Mutex;
+use prost::Message;
 
 use crate::history::{Checked, ensure};
 use crate::kernel::{self, NODES_MAX, Trap, WORLD};
@@ -22,6 +26,8 @@ struct Known {
     leader: (u64, usize),
     apply_version: u32,
     promises: Promises,
+    /// The indexes of the entries that only move log time.
+    ticks: BTreeSet<u64>,
     nodes: [Node; NODES_MAX],
     /// For the next node that takes a rare path.
     ambush: Option<Trap>,
@@ -69,6 +75,10 @@ pub(crate) fn term() -> u64 {
 /// The newest apply version that a leader is known to have logged; 0: none.
 pub(crate) fn apply_version() -> u32 {
     with(|known| known.apply_version)
+}
+
+pub(crate) fn are_ticks(mut indexes: RangeInclusive<u64>) -> bool {
+    with(|known| indexes.all(|index| known.ticks.contains(&index)))
 }
 
 /// Whether a node waits for entries that its disk has lost.
@@ -152,6 +162,12 @@ impl Known {
             }
             Event::Acknowledged(last) => self.promises.acknowledge(id(), last),
             Event::Applies(entry) => {
+                if let Some(Payload::Command(bytes)) = &entry.payload
+                    && let Ok(Some(Kind::Tick(_))) =
+                        Command::decode(bytes.clone()).map(|it| it.kind)
+                {
+                    self.ticks.insert(entry.index);
+                }
                 crate::squeeze::note(entry);
                 crate::effects::observe(entry);
                 self.promises.apply(entry)?;

@@ -25,6 +25,8 @@ pub(crate) struct Scenario {
     pub(crate) has_etcd: bool,
     /// Whether the [shop](crate::effects) does.
     pub(crate) has_effects: bool,
+    /// Whether the cluster keeps an [archive](crate::archive).
+    pub(crate) has_archive: bool,
     pub(crate) target_keys: Keys,
     /// Few kinds in a run find more than all at once, since some faults hide others.
     pub(crate) faults: Vec<Kind>,
@@ -80,6 +82,7 @@ impl Scenario {
             nodes,
             has_etcd,
             has_effects,
+            has_archive: false,
             target_keys: Keys::Kept,
             faults,
             storm: Duration::from_secs(dice.random_range(15..=45)),
@@ -122,6 +125,7 @@ impl Scenario {
             nodes,
             has_etcd: false,
             has_effects: false,
+            has_archive: false,
             target_keys: Keys::Kept,
             faults: Vec::new(),
             storm: Duration::ZERO,

@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::archive::Auditor;
 use crate::cluster::{CLIENT_PORT, Cluster};
 use crate::faults::{self, Fault, Faults, Kind, OnNode};
 use crate::history::History;
@@ -52,7 +53,10 @@ pub(crate) fn true_time_ms() -> u64 {
 /// Runs a seed in the working directory. Returns if all checks have passed.
 pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     let mut dice = Dice::seed_from_u64(seed % SCENARIOS);
-    let world = World::new(Scenario::new(&mut dice, has_etcd, has_effects));
+    let has_archive = (seed % SCENARIOS).is_multiple_of(3);
+    let scenario = Scenario { has_archive, ..Scenario::new(&mut dice, has_etcd, has_effects) };
+    let world = World::new(scenario);
+    let mut auditor = has_archive.then(|| Auditor::start(&world));
     let (clients, watching) = (clients::start(&world), spawn_local(world.clone().watch_queues()));
     let etcd = world.scenario.has_etcd.then(|| etcd::Clients::start(&world));
     let effects = has_effects.then(|| effects::Clients::start(&world));
@@ -62,6 +66,7 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     for _ in 0..SIEGES {
         world.siege(&mut Dice::from_rng(&mut dice)).await;
     }
+    auditor.iter_mut().for_each(Auditor::heal);
     world.settle().await;
     world.demand("the newest version is used", async || versions::applied() == APPLY_VERSION).await;
     world.check_watchers().await;
@@ -82,6 +87,9 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
         world.slow_siege(&mut dice).await;
     }
     world.check_end().await;
+    if let Some(auditor) = auditor {
+        auditor.check(&world).await;
+    }
     if world.replicas() > 1 && seed.is_multiple_of(4) {
         world.check_leader_stays().await;
     }

@@ -113,7 +113,7 @@ mod fixed {
     mod written {
         use super::*;
 
-        scenarios!(disks, keys, links, log, members, space, starts, time);
+        scenarios!(archives, disks, keys, links, log, members, space, starts, time);
     }
 
     #[test]
@@ -195,6 +195,7 @@ mod long {
     #[ignore = "long"]
     fn many_seeds_pass_and_reach_the_faults_and_paths() {
         let printed = passes(&["1-300"]);
+        assert_reached(&printed, &["fault of the store", "restored state equal", "with a gap"]);
         let missed = printed.lines().filter_map(|line| line.trim_start().strip_prefix("0  "));
         let missed: Vec<_> = missed.filter(|it| !RARE.contains(it) && *it != ANSWER_HELD).collect();
         assert!(missed.is_empty(), "{missed:?}: {printed}");

@@ -2,15 +2,18 @@
 //! also gives their outcomes and rows.
 
 use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
 
+use balsa_archive::store::Place;
+use balsa_archive::{Archive, Point, Replay, Scratch};
 use balsa_engine::state_machine::View;
 use balsa_protocol::admin::AuditEntry;
 use serde_json::{Value, json};
 
-use super::archive::{Archive, Point, Replay, Scratch, Step, row_changes};
+use super::archive::{Step, row_changes};
+use super::backup::place;
 use super::module::{engine, on_a_deep_stack};
 use super::output::{printable, time, to_json};
+use super::progress::Reading;
 use super::{Error, Exit, SLOW_TIMEOUT, Session, Terminal};
 
 #[derive(Debug, clap::Args)]
@@ -29,22 +32,24 @@ pub(super) struct Args {
     #[arg(long, visible_alias = "until", value_name = "TIME|INDEX")]
     to: Option<Point>,
     /// Replay this archive instead, and also show requests, outcomes, rows, timers and effects
-    #[arg(long, value_name = "DIR", value_parser = super::backup::place::archive())]
-    archive: Option<PathBuf>,
+    #[arg(long, value_name = "DIR|URL", value_parser = place::archive())]
+    archive: Option<Place>,
     /// With --archive: only the entries in which this module took part
     #[arg(long, value_name = "NAME", requires = "archive")]
     module: Option<String>,
     /// With --archive: only changes of rows whose name has this text, such as 'accounts "ann"'
     #[arg(long, value_name = "TEXT", requires = "archive")]
     row: Option<String>,
+    #[command(flatten)]
+    decrypt: place::Decrypt,
 }
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let (from, to) =
         (args.from.unwrap_or(Point::Index(0)), args.to.filter(|to| *to != Point::Index(0)));
-    if let Some(dir) = &args.archive {
-        let dir = session.terminal.directory.join(dir);
-        return on_a_deep_stack(|| of_archive(&dir, (from, to), args, session.terminal));
+    if let Some(place) = &args.archive {
+        let archive = args.decrypt.archive(place, session.terminal)?;
+        return on_a_deep_stack(|| of_archive(&archive, (from, to), args, session.terminal));
     }
     let client = session.operator(SLOW_TIMEOUT).await?;
     let (terminal, mut result) = (&mut *session.terminal, Ok(()));
@@ -64,33 +69,28 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
 }
 
 fn of_archive(
-    dir: &Path,
+    archive: &Archive,
     (from, to): (Point, Option<Point>),
     args: &Args,
     terminal: &mut Terminal,
 ) -> Result<Exit, Error> {
-    let (archive, engine, mut shown) = (Archive::open(dir)?, engine()?, false);
+    let (engine, is_json, mut shown) = (engine()?, terminal.is_json(), false);
     let histories: Vec<_> =
         archive.histories.iter().filter(|it| it.overlaps(Some(from), to)).collect();
     if histories.is_empty() {
-        return Err(archive.refuse("it has nothing in that range"));
+        return Err(archive.refuse("it has nothing in that range").into());
     }
     for history in histories {
         terminal.flush()?;
         terminal.note(&format!("history {history}"));
         let mut scratch = Scratch::new(engine.clone())?;
-        let machine = &mut scratch.machine;
-        let mut replay = Replay::begin(history, Some(from.before()), to, machine, terminal)?;
-        while let Some(step) = replay.step(machine, terminal)? {
-            let Some(text) = explain(&step, args, terminal.is_json())? else { continue };
+        let (machine, reading) = (&mut scratch.machine, &mut Reading::on(terminal));
+        let mut replay =
+            Replay::begin(archive, history, Some(from.before()), to, machine, reading)?;
+        while let Some(step) = replay.step(machine, reading, Step::apply)? {
+            let Some(text) = explain(&step, args, is_json)? else { continue };
             shown = true;
-            if terminal.out_is_terminal {
-                replay.progress.above(|| terminal.line(text).and_then(|()| terminal.flush()))?;
-            } else {
-                // The reader of a pipe may write to the same terminal.
-                replay.progress.end();
-                terminal.line(text)?;
-            }
+            reading.line(text)?;
         }
     }
     if !shown {

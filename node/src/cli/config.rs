@@ -197,6 +197,10 @@ mod tests {
         # Each key with what set it and when a change takes effect
         # (docs/reference/configuration.md).
 
+        [archive]
+        every_ms = 86400000                               # default; reload
+        keep_ms = 604800000                               # default; reload
+
         [cluster]
         name = "balsa"                                    # default; bootstrap
         node_name = "{cluster}-{ordinal}"                 # default; bootstrap

@@ -11,7 +11,6 @@ use std::process::ExitCode;
 use balsa_client::endpoint::{FileError, Source, started_by};
 use balsa_client::{Endpoints, Rejection};
 use balsa_consensus::offline;
-use balsa_engine::state_machine::SnapshotError;
 use balsa_engine::wasm::{self, HostFault};
 use balsa_protocol::code_name;
 use balsa_protocol::ids::ClusterId;
@@ -142,10 +141,12 @@ pub(super) enum Error {
     // --- Nodes on this machine ---
     #[error("{}", .0.to_string().trim_end())]
     Config(#[from] config::Error),
-    #[error("{} is not a backup of this version, or its header is damaged", .0.display())]
-    NotABackup(PathBuf),
-    #[error("{}: {error}", .path.display())]
-    Backup { path: PathBuf, error: Box<SnapshotError> },
+    #[error(transparent)]
+    Archive(#[from] balsa_archive::Error),
+    #[error(transparent)]
+    Store(#[from] balsa_archive::store::Error),
+    #[error("--decrypt-with: {0}")]
+    Keys(balsa_archive::seal::Error),
     /// A file or a directory, of an archive or of a node.
     #[error("{}: {why}", .path.display())]
     Unusable { path: PathBuf, why: String },

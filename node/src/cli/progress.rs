@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use balsa_archive::{Observer, Work};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::Terminal;
+use super::{Error, Terminal};
 
 /// Between two lines.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -84,5 +85,58 @@ impl Drop for Progress {
     // The thread that draws may hold the bar for another moment.
     fn drop(&mut self) {
         self.end();
+    }
+}
+
+/// Shows how far the reading of a backup or an archive has come.
+pub(super) struct Reading<'a> {
+    terminal: &'a mut Terminal,
+    progress: Option<Progress>,
+}
+
+impl<'a> Reading<'a> {
+    pub(super) fn on(terminal: &'a mut Terminal) -> Self {
+        Self { terminal, progress: None }
+    }
+
+    /// Lets `print` write lines above the bar.
+    pub(super) fn above<T>(&mut self, print: impl FnOnce(&mut Terminal) -> T) -> T {
+        match &self.progress {
+            Some(progress) => progress.above(|| print(self.terminal)),
+            None => print(self.terminal),
+        }
+    }
+
+    /// Writes a line of the result.
+    pub(super) fn line(&mut self, text: String) -> Result<(), Error> {
+        if self.terminal.out_is_terminal {
+            return self.above(|terminal| terminal.line(text).and_then(|()| terminal.flush()));
+        }
+        // The reader of a pipe may write to the same terminal.
+        self.progress = None;
+        self.terminal.line(text)
+    }
+}
+
+impl Observer for Reading<'_> {
+    fn begin(&mut self, work: Work) {
+        // The old bar goes before the new one is drawn.
+        self.progress = None;
+        self.progress = Some(match work {
+            Work::ReadBackup(bytes) => Progress::new("read", Unit::Bytes, bytes),
+            Work::Install => Progress::waiting("checking the state and compiling its modules"),
+            Work::ReadLog(entries) => Progress::new("read", Unit::Entries, Some(entries)),
+            Work::Replay(entries) => Progress::new("replayed", Unit::Entries, Some(entries)),
+        });
+    }
+
+    fn advance(&mut self, count: usize) {
+        if let Some(progress) = &mut self.progress {
+            progress.add(count, self.terminal);
+        }
+    }
+
+    fn note(&mut self, text: &str) {
+        self.above(|terminal| terminal.note(text));
     }
 }

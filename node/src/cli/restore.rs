@@ -4,8 +4,8 @@
 //! The node's own code reads the backup, as a snapshot from a leader: it verifies all checksums and
 //! compiles the modules before anything takes its place.
 
-use std::path::PathBuf;
-
+use balsa_archive::store::Place;
+use balsa_archive::{Archive, Backup, History, MAY_BE_OLD, Point, Replay};
 use balsa_consensus::offline::restore::{Draft, Restored};
 use balsa_consensus::raft::bootstrap::meet;
 use balsa_consensus::raft::peers::Peers;
@@ -16,20 +16,22 @@ use balsa_server::config::Config;
 use balsa_server::files::tls_to_peers;
 use serde_json::json;
 
-use super::archive::{Archive, History, Point, Replay};
-use super::backup::{Backup, MAY_BE_OLD, place};
+use super::backup::place;
 use super::module::{engine, on_a_deep_stack};
 use super::output::time;
+use super::progress::Reading;
 use super::{Error, Exit, Terminal, effects, keep_private, serve, up};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// A file that `balsa backup` wrote, - for standard input, or the directory of an archive
+    /// The path or URL of a backup or an archive, or - for standard input
     #[arg(value_name = "FILE", value_parser = place::input())]
-    file: PathBuf,
+    file: Place,
     /// Of an archive: the last log index or time, such as 2026-12-27T08:30:00Z [default: its end]
     #[arg(long, value_name = "TIME|INDEX")]
     until: Option<Point>,
+    #[command(flatten)]
+    decrypt: place::Decrypt,
     #[command(flatten)]
     node: serve::Args,
     /// Even if nodes of a cluster answer at the configured addresses
@@ -44,19 +46,15 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     if let Some(why) = config.no_tls_mode() {
         return Err(balsa_server::config::Error::Invalid(why).into());
     }
-    let path = terminal.directory.join(&args.file);
-    let is_archive = path.is_dir() || args.until.is_some();
-    let archive = is_archive.then(|| Archive::open(&path)).transpose()?;
+    let is_archive = args.until.is_some() || Archive::is_at(&place::resolve(&args.file, terminal))?;
+    let archive = is_archive.then(|| args.decrypt.archive(&args.file, terminal)).transpose()?;
     let origin = match &archive {
-        Some(archive) => Origin::Archive(archive.history_at(args.until)?, args.until),
-        None => Origin::Backup(Backup::open(&path)?),
+        Some(archive) => {
+            let history = archive.history_to_restore(args.until)?;
+            Origin::Archive(archive, history, args.until)
+        }
+        None => Origin::Backup(args.decrypt.backup(&args.file, terminal)?.into()),
     };
-    // The newest may be an empty cluster that has begun after all disks were lost.
-    if let (Some(archive), Origin::Archive(newest, None)) = (&archive, &origin)
-        && archive.histories.iter().any(|it| it.folder.cluster_id != newest.folder.cluster_id)
-    {
-        return Err(archive.refuse("it has several clusters; pass --until, or the folder of one"));
-    }
     if !args.force {
         refuse_beside_others(&config).await?;
     }
@@ -99,24 +97,28 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
 
 /// Where the state comes from.
 enum Origin<'a> {
-    Backup(Backup),
-    Archive(&'a History, Option<Point>),
+    Backup(Box<Backup>),
+    Archive(&'a Archive, &'a History, Option<Point>),
 }
 
 impl Origin<'_> {
     /// Gives `machine` the state. Returns the id of its cluster.
     fn install(self, machine: &mut StateMachine, terminal: &mut Terminal) -> Result<String, Error> {
-        let (history, until) = match self {
-            Self::Archive(history, until) => (history, until),
+        let (archive, history, until) = match self {
+            Self::Archive(archive, history, until) => (archive, history, until),
             Self::Backup(backup) => {
                 let header = backup.header.clone();
                 if header.is_stale {
                     terminal.note(&format!("warning: {MAY_BE_OLD}"));
                 }
-                return backup.install(machine, terminal).map(|()| header.cluster_id);
+                backup.install(machine, &mut Reading::on(terminal))?;
+                return Ok(header.cluster_id);
             }
         };
-        let verified = Replay::begin(history, until, until, machine, terminal)?.verified;
+        terminal.note(&format!("history {history}"));
+        let verified =
+            Replay::begin(archive, history, until, until, machine, &mut Reading::on(terminal))?
+                .verified;
         let (index, time) = (machine.progress().index(), time(machine.progress().time_ms));
         terminal.note(&format!(
             "replayed up to index {index} ({time}); digests verified up to index {verified}"

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use balsa_protocol::admin::{Change, ModuleStatus, NodeStatus, StatusResponse, TargetStatus, Task};
+use balsa_protocol::admin::{
+    ArchiveStatus, Change, ModuleStatus, NodeStatus, StatusResponse, TargetStatus, Task,
+};
 use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::limits::UNKNOWN_EFFECTS_MAX;
 
-use super::output::{BAD, GOOD, PLAIN, printable, to_json};
+use super::output::{BAD, GOOD, PLAIN, printable, time, to_json};
 use super::{Error, Exit, Session};
 
 const HEADER: [&str; 11] = [
@@ -37,7 +39,8 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
         Some(node) if node.role == "leader" => GOOD,
         _ => PLAIN,
     })?;
-    let (modes, warnings) = (tls_modes(&status.nodes), warnings(&status));
+    let (mut modes, warnings) = (tls_modes(&status.nodes), warnings(&status));
+    modes.extend(status.archive.as_ref().map(describe_archive));
     let is_idle = status.changes.is_empty() && status.tasks.is_empty() && status.targets.is_empty();
     if !(modes.is_empty() && is_idle && status.notes.is_empty() && warnings.is_empty()) {
         terminal.line("")?;
@@ -76,6 +79,18 @@ fn tls_modes(nodes: &[NodeStatus]) -> Vec<String> {
         format!("TLS{on}: clients {clients}, peers {peers}")
     };
     groups.into_iter().map(line).collect()
+}
+
+fn describe_archive(archive: &ArchiveStatus) -> String {
+    let ArchiveStatus { url, archived_by, restorable_index, .. } = archive;
+    let end = match archive.restorable_ms {
+        0 => "nothing to restore yet".to_owned(),
+        ms => format!("restores to {} (index {restorable_index})", time(ms)),
+    };
+    let not = if archive.encrypted { "" } else { "not " };
+    let by = if archived_by.is_empty() { "nobody" } else { archived_by };
+    let to = if url.is_empty() { "" } else { " to " };
+    format!("archive: {end}; {not}encrypted, written by {by}{to}{}", printable(url))
 }
 
 /// The cluster's warnings, and those of single nodes that they do not repeat.

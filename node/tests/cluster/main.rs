@@ -18,6 +18,8 @@
 
 mod fixtures;
 mod harness;
+#[path = "../../archive/tests/s3/mod.rs"]
+mod s3;
 
 mod access;
 mod alone;

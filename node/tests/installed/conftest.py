@@ -35,7 +35,8 @@ def make_package(binary, target, *variables, **options):
 def binary(tmp_path_factory):
     stripped = tmp_path_factory.mktemp("binary") / "the binary"
     run("strip", "-o", stripped, BINARY)
-    for name in ["etcd.wasm", "ledger.wasm", "lock.wasm", "queue.wasm", "balsa-etcd-import"]:
+    modules = ["etcd.wasm", "ledger.wasm", "lock.wasm", "queue.wasm"]
+    for name in [*modules, "balsa-etcd-import", "NOTICES", "balsa.cdx.json"]:
         shutil.copy(BINARY.with_name(name), stripped.parent)
     return stripped
 

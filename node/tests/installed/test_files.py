@@ -1,5 +1,8 @@
 """The files that `make package` writes."""
 
+import json
+import re
+
 import pytest
 from conftest import make_package
 from shell import run
@@ -20,6 +23,19 @@ def test_the_tarball_has_modules_and_the_tool_for_etcd(packages, tmp_path):
         part = module.with_stem(name)
         assert f"{name}.v1." in run(tmp_path / "bin/balsa", "module", "inspect", part)
     assert "--from" in run(tmp_path / "bin/balsa-etcd-import", "--help")
+
+
+def test_both_packages_name_each_crate_that_the_binary_mentions(binary, packages, tmp_path):
+    run("tar", "-xf", *packages.glob("*.tar.gz"), "--strip-components=1", cwd=tmp_path)
+    run("dpkg-deb", "--extract", *packages.glob("*.deb"), tmp_path)
+    # From the locations of panics.
+    paths = re.findall(rb"/registry/src/[^/]+/([\w.+-]+)/src/", binary.read_bytes())
+    mentioned = {path.decode() for path in paths}
+    assert len(mentioned) > 100
+    for doc in [tmp_path / "share/doc/balsa", tmp_path / "usr/share/doc/balsa"]:
+        components = json.loads((doc / "balsa.cdx.json").read_text())["components"]
+        assert mentioned - {f"{it['name']}-{it.get('version')}" for it in components} == set()
+        assert "GNU LESSER GENERAL PUBLIC LICENSE" in (doc / "NOTICES").read_text()
 
 
 def test_the_same_binary_gives_the_same_bytes(binary, packages, tmp_path):

@@ -59,6 +59,13 @@ impl TargetTls {
         Ok(Self { config: config.into(), roots, pinned, chain })
     }
 
+    /// For a client of HTTP/1.1 that connects by itself.
+    pub fn for_http1(&self) -> ClientConfig {
+        let mut config = ClientConfig::clone(&self.config);
+        config.alpn_protocols = vec![b"http/1.1".into()];
+        config
+    }
+
     /// Runs the handshake on the caller's thread. Also returns whether `host` has chosen HTTP/2.
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<(Stream, bool)> {
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());

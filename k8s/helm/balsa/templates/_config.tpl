@@ -19,6 +19,17 @@
   {{- end }}
   {{- include "balsa.checkConfig" (dict "config" $config "toml" $toml) }}
   {{- $toml = mergeOverwrite $toml (omit $config "module") }}
+  {{- range $key, $value := dict "url" (.Values.archive).url "encrypt_to" (.Values.archive).encryptTo }}
+    {{- if $value }}
+      {{- $toml = mergeOverwrite $toml (dict "archive" (dict $key $value)) }}
+    {{- end }}
+  {{- end }}
+  {{- if and $toml.archive (not ($toml.archive).url) }}
+    {{- fail "archive.url is missing" }}
+  {{- end }}
+  {{- if toJson $toml.archive | upper | contains "AGE-SECRET-KEY-" }}
+    {{- fail "archive.encryptTo has a private key; `age-keygen -y FILE` prints the public one" }}
+  {{- end }}
   {{- if eq $name "balsa" }}
     {{- $_ = unset $toml.cluster "name" }}
   {{- end }}
@@ -56,7 +67,7 @@
 
 {{/* Refuses settings that would not fit the pods. */}}
 {{- define "balsa.checkConfig" }}
-  {{- range $key, $value := pick .config "node" "cluster" "tls" "storage" "log" }}
+  {{- range $key, $value := pick .config "node" "cluster" "tls" "storage" "log" "archive" }}
     {{- if not (kindIs "map" $value) }}
       {{- fail (printf "config: %s must be a section, [%[1]s]" $key) }}
     {{- end }}

@@ -1,5 +1,5 @@
 {{- /* k8s/base/client.yaml explains these settings. */}}
-{{- if .Values.client.enabled }}
+{{- if and .Values.client.enabled (not (.Values.restore).enabled) }}
 {{- $name := include "balsa.name" . }}
 {{- $tls := (include "balsa.toml" . | fromToml).tls }}
 apiVersion: apps/v1

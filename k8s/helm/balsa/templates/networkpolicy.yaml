@@ -22,6 +22,12 @@ spec:
             matchLabels:
               app.kubernetes.io/name: {{ $name }}
               app.kubernetes.io/component: server
+        {{- if (.Values.restore).enabled }}
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: {{ $name }}
+              app.kubernetes.io/component: restore
+        {{- end }}
       ports:
         - port: peer
           protocol: TCP

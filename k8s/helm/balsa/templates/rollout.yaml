@@ -1,5 +1,5 @@
 {{- /* k8s/overlays/rollout explains these settings. */}}
-{{- if (.Values.rollout).enabled }}
+{{- if and (.Values.rollout).enabled (not (.Values.restore).enabled) }}
 {{- if ne (int .Values.partition) 9 }}
   {{- fail "with rollout.enabled, the Job restarts the servers; leave partition at 9" }}
 {{- end }}

@@ -1,6 +1,7 @@
 {{- /* k8s/base/statefulset.yaml explains these settings. */}}
 {{- $name := include "balsa.name" . }}
-{{- $tls := (include "balsa.toml" . | fromToml).tls }}
+{{- $toml := include "balsa.toml" . | fromToml }}
+{{- $tls := $toml.tls }}
 {{- include "balsa.checkScaleDown" . }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -12,7 +13,7 @@ metadata:
     app.kubernetes.io/name: {{ $name }}
     app.kubernetes.io/component: server
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if (.Values.restore).enabled }}0{{ else }}{{ .Values.replicas }}{{ end }}
   serviceName: {{ $name }}-headless
   podManagementPolicy: Parallel
   updateStrategy:
@@ -83,6 +84,12 @@ spec:
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+          {{- if or $toml.archive (.Values.restore).enabled }}
+          envFrom:
+            - secretRef:
+                name: {{ (.Values.archive).secretName | default (print $name "-archive") | quote }}
+                optional: true
+          {{- end }}
           ports:
             - name: client
               containerPort: 6000

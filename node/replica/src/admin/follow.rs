@@ -3,7 +3,7 @@
 //! The stream pins nothing. A reader that is too slow is told of a gap.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use balsa_consensus::raft::codec::ToPb;
 use balsa_engine::state_machine::Progress;
@@ -16,15 +16,26 @@ use tokio::task::spawn_blocking;
 
 use super::Admin;
 use super::audit::unreadable;
-use crate::service::{LogStream, Result};
+use crate::service::{LogStream, Result, ServiceError};
 
 /// Short enough that the digests of the new entries are still known.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// How long a node that stops waits for the entries that it knows to be committed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const DIGEST_BYTES: usize = 8;
+
+/// Who reads a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reader {
+    Operator,
+    /// It goes on while the node stops, when the other nodes may be gone already.
+    OwnArchive,
+}
 
 /// One stream.
 struct Following {
     admin: Arc<Admin>,
+    reader: Reader,
     /// The last index that was sent.
     sent: u64,
     /// The state up to which entries are being sent.
@@ -36,7 +47,15 @@ impl Admin {
         self: &Arc<Self>,
         after: Option<LogPosition>,
     ) -> Result<LogStream> {
-        let goal = self.current().await?;
+        self.follow_log_for(Reader::Operator, after).await
+    }
+
+    pub(super) async fn follow_log_for(
+        self: &Arc<Self>,
+        reader: Reader,
+        after: Option<LogPosition>,
+    ) -> Result<LogStream> {
+        let goal = self.current(reader).await?;
         let now = LogPosition {
             cluster_id: self.cluster_id(),
             term: goal.last_applied.unwrap_or_default().term,
@@ -45,7 +64,7 @@ impl Admin {
             digest: shortened(goal.digest()),
         };
         let sent = after.as_ref().unwrap_or(&now).index;
-        let mut following = Following { admin: self.clone(), sent, goal };
+        let mut following = Following { admin: self.clone(), reader, sent, goal };
         let first = match after.map(|after| self.other_history(&after, &now)) {
             None => FollowLogResponse { start: Some(now), is_current: true, ..Default::default() },
             Some(Some(gap)) => FollowLogResponse { gap, ..Default::default() },
@@ -61,10 +80,22 @@ impl Admin {
     }
 
     /// A state with all that is acknowledged. A node that is cut off must not seem idle.
-    async fn current(&self) -> Result<Progress> {
-        self.lifecycle.accepting()?;
-        self.quorum.read_index().await?;
+    async fn current(&self, reader: Reader) -> Result<Progress> {
+        self.serves(reader)?;
+        if self.lifecycle.is_draining() {
+            let last = self.quorum.committed().unwrap_or(0).max(self.applied.answered().0);
+            self.applied.wait_published(last, Instant::now() + APPLY_TIMEOUT).await?;
+        } else {
+            self.quorum.read_index().await?;
+        }
         Ok(self.applied.view().progress().clone())
+    }
+
+    fn serves(&self, reader: Reader) -> Result<()> {
+        match (self.lifecycle.accepting(), reader) {
+            (Err(ServiceError::ShuttingDown), Reader::OwnArchive) => Ok(()),
+            (accepting, _) => accepting,
+        }
     }
 
     /// Why `after` is not a place in this node's history, which ends at `now`.
@@ -86,9 +117,9 @@ impl Following {
     async fn next(&mut self) -> Result<FollowLogResponse> {
         if self.sent == self.goal.index() {
             tokio::time::sleep(INTERVAL).await;
-            self.goal = self.admin.current().await?;
+            self.goal = self.admin.current(self.reader).await?;
         }
-        self.admin.lifecycle.accepting()?;
+        self.admin.serves(self.reader)?;
         self.read().await
     }
 

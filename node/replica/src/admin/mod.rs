@@ -1,11 +1,14 @@
 //! Operators' calls. The leader changes members and modules, and any other node forwards such a
 //! call to it.
 
+mod archiving;
 mod audit;
 mod follow;
 mod logs;
 mod report;
 
+pub(crate) use self::archiving::Archiving;
+pub use self::archiving::OpenStore;
 pub use self::audit::of_command as audit_entry;
 pub(crate) use self::report::{Audience, Report};
 
@@ -158,12 +161,20 @@ impl Admin {
     /// Streams what a follower would get as a snapshot. Reading it pins the pages of that state, so
     /// that the file grows meanwhile: therefore one at a time.
     pub(crate) async fn backup(&self, consistency: Consistency) -> Result<BackupStream> {
+        self.backup_with(&self.backups, consistency).await
+    }
+
+    async fn backup_with(
+        &self,
+        permits: &Arc<Semaphore>,
+        consistency: Consistency,
+    ) -> Result<BackupStream> {
         match (consistency, self.lifecycle.fenced()) {
             // Without a majority, a node that has restarted never serves.
             (Consistency::Stale { .. }, None) => {}
             _ => self.lifecycle.serving()?,
         }
-        let permit = acquire(&self.backups, "another backup of this node is under way")?;
+        let permit = acquire(permits, "another backup of this node is under way")?;
         // Unlike a stale query, a stale backup also works on a node that applies nothing.
         if consistency != (Consistency::Stale { min_index: 0 }) {
             self.reads.wait_consistent(consistency, Instant::now() + BACKUP_TIMEOUT).await?;

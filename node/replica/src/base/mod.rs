@@ -52,6 +52,11 @@ impl Files {
     pub(crate) fn get(&self) -> Arc<FileState> {
         self.0.borrow().clone()
     }
+
+    /// Waits until they have an archive. Returns false if they never will.
+    pub(crate) async fn await_archive(&self) -> bool {
+        self.0.clone().wait_for(|files| files.archive.is_some()).await.is_ok()
+    }
 }
 
 /// Starts methods of a part as named tasks, with [`Fatal::spawn`] or [`Fatal::keep`].

@@ -8,6 +8,7 @@
 //! Loading does not read the modules' files: a node that belongs to a cluster starts without them.
 //! [`Config::check_modules`] does.
 
+mod archive;
 mod issuer;
 mod mistakes;
 mod nodes;
@@ -39,6 +40,8 @@ use balsa_engine::policy::Policy;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::command::ModuleLimits;
 use balsa_protocol::limits::Replicated;
+use balsa_replica::OpenStore;
+use balsa_replica::desired::Archive;
 use balsa_tls::{Identity, Mode};
 
 use self::value::{GIB, KIB, MIB, TIB, bytes, number, parsed};
@@ -81,6 +84,10 @@ pub struct Config {
     pub targets: Vec<Target>,
     /// `[[webhook]]`
     pub(crate) webhooks: Vec<Webhook>,
+    /// `[archive]`, if it has a URL.
+    pub archive: Option<Archive>,
+    /// Opens its store.
+    pub open_store: OpenStore,
     /// From [`consensus::HOLD`].
     pub held_apply_version: Option<u32>,
     /// The merged keys, to be shown and compared.
@@ -376,7 +383,7 @@ impl Config {
             )
         });
         let general = even.into_iter().chain(replaced).chain(self.no_tls_mode());
-        general.chain(self.access_warnings()).collect()
+        general.chain(self.access_warnings()).chain(self.archive_warning()).collect()
     }
 
     /// A message if others can reach this node, and `[tls]` sets no mode. A new node does not start

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use balsa_archive::store::Store;
 use balsa_consensus::config as consensus;
 use balsa_consensus::raft::types::Member;
 use balsa_protocol::limits::Replicated;
@@ -22,7 +23,7 @@ use super::template::Variables;
 use super::value::{GIB, MIB, bytes, number};
 use super::{
     Cluster, Config, Issuer, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft, Settings,
-    Storage, Target, Tls, Web, Webhook, beside, target, webhook,
+    Storage, Target, Tls, Web, Webhook, archive, beside, target, webhook,
 };
 
 /// Ordinals that names are known for: nodes beyond [`REPLICAS_MAX`] may be added by operators.
@@ -42,6 +43,7 @@ pub(super) struct File {
     raft: consensus::Raft,
     #[serde(with = "Storage")]
     storage: consensus::Storage,
+    archive: archive::Section,
     log: Log,
     otlp: Otlp,
     tls: Tls,
@@ -147,6 +149,8 @@ impl File {
             targets: self.targets,
             issuers: self.issuers,
             webhooks: self.webhooks,
+            archive: self.archive.resolve(&settings),
+            open_store: |place, _| Store::open(place),
             held_apply_version: source.held_apply_version()?,
             settings,
         })

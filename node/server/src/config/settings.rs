@@ -321,7 +321,7 @@ impl Effect {
             ("target", key) if target::REPLICATED.contains(&key) => Self::Replicated,
             ("log", "level")
             | ("module", "url")
-            | ("tls" | "web" | "issuer" | "webhook" | "target", _) => Self::Reload,
+            | ("tls" | "web" | "issuer" | "webhook" | "target" | "archive", _) => Self::Reload,
             ("cluster", "replicas") | ("limits" | "module" | "token" | "allow", _) => {
                 Self::Replicated
             }

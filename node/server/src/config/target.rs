@@ -209,13 +209,15 @@ pub(super) fn resolve(
     Ok(replicated.into_values().collect())
 }
 
-/// A line of `text` for an error. In a target or webhook, it lacks what could be a pasted secret.
+/// A line of `text` for an error. Where secrets are likely to be pasted, it lacks the value.
 pub(super) fn quote_line(text: &str, at: usize) -> String {
     let line = text.lines().nth(at).unwrap_or_default();
     let is_title = |line: &&str| line.trim_start().starts_with('[');
     let title = text.lines().take(at + 1).filter(is_title).last().unwrap_or(line);
     let section = title.trim_start_matches(['[', ' ', '\t', '"']);
-    if is_title(&line) || !["target", "webhook"].iter().any(|name| section.starts_with(name)) {
+    if is_title(&line)
+        || !["target", "webhook", "archive"].iter().any(|name| section.starts_with(name))
+    {
         // Credentials and the query of a URL.
         let url = line.split_once("://").filter(|(_, rest)| rest.contains(['@', '?']));
         return url.map_or_else(|| line.to_owned(), |(start, _)| format!("{start}://..."));

@@ -162,8 +162,8 @@ fn an_error_has_the_line_and_the_remedy() {
     ].map(refused).join("\n"), @"
     balsa.toml:1: [raft: unclosed table, expected `]`
     balsa.toml:1: [http]: unknown field `http`, expected one of `node`, `cluster`, `module`, \
-        `limits`, `raft`, `storage`, `log`, `otlp`, `tls`, `web`, `token`, `allow`, `issuer`, \
-        `target`, `webhook`
+        `limits`, `raft`, `storage`, `archive`, `log`, `otlp`, `tls`, `web`, `token`, `allow`, \
+        `issuer`, `target`, `webhook`
     balsa.toml:1: raft = 5: invalid type: integer `5`, expected struct Raft
     balsa.toml:2: levle = \"info\": unknown field `levle`, expected `format` or `level`
     balsa.toml:2: level = \"loud\": error parsing level: expected one of \"error\", \"warn\", \
@@ -349,7 +349,8 @@ fn the_reference_has_every_key_with_its_range() {
         &format!("```toml\n{}```\n", reference()),
     );
     let lists = ["module", "token", "allow", "issuer", "webhook", "target"];
-    let tables = ["node", "cluster", "limits", "raft", "storage", "log", "otlp", "tls", "web"];
+    let tables =
+        ["node", "cluster", "limits", "raft", "storage", "archive", "log", "otlp", "tls", "web"];
     for section in lists.into_iter().chain(tables) {
         let is_list = lists.contains(&section);
         let title = if is_list { format!("[[{section}]]") } else { format!("[{section}]") };

@@ -439,8 +439,8 @@ async function poll() {
   if (!document.hidden) {
     try {
       const signal = AbortSignal.timeout(4 * INTERVAL_MS);
-      // With access rules, only operators get the keys and errors of tasks.
-      const token = page.status?.tasks && page.session?.session;
+      // With access rules, only operators get the details of tasks and of the archive.
+      const token = (page.status?.tasks || page.status?.archive) && page.session?.session;
       page.status = { nodes: [], ...await call(`${ADMIN}Status`, {}, { signal, token }) };
       page.isSilent = false;
       measure(page.status, performance.now());
@@ -495,6 +495,7 @@ function cluster() {
       h("h2", {}, "Module changes in progress"),
       h("ul", {}, changes.map((it) => h("li", {},
         `${it.name || "A module"} ${digits(it.hash)}: ${it.stage} (${it.wantedBy})`)))),
+    archive(),
     backups(),
   ];
 }
@@ -517,6 +518,25 @@ function member(node, index, same) {
       facts.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)])),
     troubles.length > 0 && h("ul", {}, troubles.map((why) => h("li", {}, why))),
     canLead && button("Make it the leader", "lead", { "data-name": node.name }));
+}
+
+/** @returns {Element | undefined} How far the archive can be restored, if there is one. */
+function archive() {
+  const it = page.status.archive;
+  if (!it) return undefined;
+  const end = it.restorableMs && `${time(it.restorableMs)} UTC, index ${count(it.restorableIndex)}`;
+  const facts = [
+    ["Restores to", end || "nothing yet"],
+    ["Last backup", it.backupMs && `${time(it.backupMs)} UTC`],
+    ["Last gap", it.gapMs && `noticed at ${time(it.gapMs)} UTC`],
+    ["Place", it.url],
+    ["Encrypted", it.encrypted ? "yes" : "no"],
+    ["Written by", `${it.archivedBy ?? "nobody"}${it.error ? ", which fails" : ""}`],
+  ].filter(([, value]) => value);
+  return h("section", {},
+    h("h2", {}, "Archive"),
+    h("dl", { class: "facts" },
+      facts.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)])));
 }
 
 function backups() {

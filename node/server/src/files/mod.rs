@@ -192,6 +192,7 @@ impl Watcher {
         let mut state = FileState {
             restart_for: self.started.restart_for(&config.settings),
             level: config.log.level,
+            archive: config.archive.clone(),
             targets,
             ..self.state.clone()
         };

@@ -2,6 +2,7 @@
 //! take the path that it is about. All checks of a random run apply too. A seed chooses only the
 //! timing.
 
+mod archives;
 mod disks;
 mod keys;
 mod links;
@@ -33,6 +34,7 @@ use scenarios;
 /// Each scenario, as `subject::name`.
 pub(crate) fn all() -> impl Iterator<Item = (String, Play)> {
     let subjects = [
+        ("archives", archives::ALL),
         ("disks", disks::ALL),
         ("keys", keys::ALL),
         ("links", links::ALL),

@@ -1,17 +1,20 @@
 //! `balsa backup FILE`: the whole state of the cluster at one log index. One node reads it while it
 //! goes on serving.
 
-mod file;
 mod follow;
 pub(super) mod place;
+mod sink;
 mod source;
 mod target;
 mod verify;
 
-use std::fs::File;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use balsa_archive::seal::{Recipient, Seal};
+use balsa_archive::store::Place;
+use balsa_archive::{MAY_BE_OLD, Writer, Written};
 use balsa_client::Client;
 use balsa_consensus::meta;
 use balsa_consensus::offline::{self, committed::Committed};
@@ -19,17 +22,12 @@ use balsa_protocol::ids::hex;
 use futures::future::join_all;
 use serde_json::json;
 
-pub(super) use self::file::{Backup, BackupHeader, Writer, Written, damaged};
-use self::follow::blocking;
+use self::sink::Sink;
 use self::target::Target;
 use super::module::{engine, on_a_deep_stack};
 use super::output::time;
 use super::progress::{Progress, Unit};
 use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
-
-/// Said of a stale backup.
-pub(super) const MAY_BE_OLD: &str =
-    "this backup may be old: no majority has confirmed that it has all acknowledged commands";
 
 // `verify` is no subcommand, because scripts can have a file of that name, or `help`.
 #[derive(Debug, clap::Args)]
@@ -38,12 +36,12 @@ balsa backup [--stale | --data-dir DIR] <FILE>
        balsa backup --follow <DIR> [--every <DURATION>] [--keep <DURATION>]
        balsa backup verify [--deep] <PATH>")]
 pub(super) struct Args {
-    /// A file, a pipe, or - for standard output; a file is replaced once the new one is whole
+    /// A file, which is replaced once the new one is whole; a pipe, - for standard output, or a URL
     #[arg(value_name = "FILE", required_unless_present = "follow", value_parser = place::output())]
-    file: Option<PathBuf>,
-    /// After `verify`: a backup, - for standard input, or an archive; exit code 1 if it is damaged
+    file: Option<Place>,
+    /// After `verify`: the path or URL of a backup or an archive, or -; exit code 1 if it is damaged
     #[arg(value_name = "PATH", group = "mode", value_parser = place::input())]
-    verified: Option<PathBuf>,
+    verified: Option<Place>,
     /// With `verify`: also replay the archive, and compare its digests and backups
     #[arg(long, requires = "verified", conflicts_with_all = ["stale", "data_dir", "follow"])]
     deep: bool,
@@ -53,10 +51,10 @@ pub(super) struct Args {
     /// From the data directory of a stopped node, which is not changed; it may be old
     #[arg(long, value_name = "DIR", group = "mode")]
     data_dir: Option<PathBuf>,
-    /// Keep an archive in this directory, until stopped: backups, and the log between them
+    /// Keep an archive in this directory or at this URL, until stopped: backups and the log
     #[arg(long, value_name = "DIR", group = "mode", conflicts_with = "file")]
     #[arg(value_parser = place::archive())]
-    follow: Option<PathBuf>,
+    follow: Option<Place>,
     /// With --follow: the time between two backups
     #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = period)]
     #[arg(conflicts_with = "file")]
@@ -65,6 +63,16 @@ pub(super) struct Args {
     #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = period)]
     #[arg(conflicts_with = "file")]
     keep: Duration,
+    /// Compress, and encrypt to this public key of `age-keygen` (age1...); can be repeated
+    #[arg(long, value_name = "RECIPIENT", conflicts_with = "verified")]
+    #[arg(value_parser = place::Discreet(recipient))]
+    encrypt_to: Vec<Recipient>,
+    #[command(flatten)]
+    decrypt: place::Decrypt,
+}
+
+fn recipient(text: &OsStr) -> Result<Recipient, String> {
+    text.to_string_lossy().parse::<Recipient>().map_err(|error| error.to_string())
 }
 
 fn period(text: &str) -> Result<Duration, String> {
@@ -75,25 +83,29 @@ fn period(text: &str) -> Result<Duration, String> {
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     keep_private();
     let here = session.terminal.directory.clone();
-    if let Some(dir) = &args.follow {
-        return follow::run(&here.join(dir), args, session).await;
+    if let Some(archive) = &args.follow {
+        return follow::run(&place::resolve(archive, session.terminal), args, session).await;
     }
-    let name = args.file.as_deref().expect("clap requires it");
-    match (&args.verified, name == "verify") {
-        (Some(path), true) => return verify::run(&here.join(path), args.deep, session.terminal),
+    let name = args.file.as_ref().expect("clap requires it");
+    match (&args.verified, name.path() == Some(Path::new("verify"))) {
+        (Some(place), true) => return verify::run(place, args, session.terminal),
         (Some(_), false) => return Err(Error::Usage("a backup is written to one file")),
         (None, true) => session
             .terminal
             .note("writing a backup to the file `verify`; `balsa backup verify PATH` checks one"),
         (None, false) => {}
     }
-    let target = &mut Target::open(&here, name, args.data_dir.as_deref())?;
+    let seal = match &args.encrypt_to[..] {
+        [] => Seal::Plain,
+        recipients => Seal::to(recipients.into()),
+    };
+    let target = &mut Target::open(&here, name, seal, args.data_dir.as_deref())?;
     let writer = match &args.data_dir {
         Some(dir) => on_a_deep_stack(|| of_stopped(&here.join(dir), target, session.terminal))?,
         None => of_running(args.stale, target, session).await?,
     };
-    let Written { contents, bytes, blake3, .. } = writer.finish()?;
-    target.finish()?;
+    let Written { file, contents, bytes } = writer.finish()?;
+    let blake3 = target.finish(file)?;
 
     let (index, rows) = (contents.progress.index(), contents.state.keys);
     let (state, blake3) = (hex(&contents.state.hash), blake3.to_hex());
@@ -102,13 +114,12 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         session.terminal.note(&format!("warning: {MAY_BE_OLD}. It ends at {}", time(time_ms)));
     }
     let json = json!({
-        "file": name.to_string_lossy(), "index": index, "rows": rows, "bytes": bytes,
+        "file": name.to_string(), "index": index, "rows": rows, "bytes": bytes,
         "state_hash": state, "blake3": blake3.as_str(), "time_ms": time_ms, "stale": is_stale,
     });
     let text = format!(
-        "{}: the state after index {index}, {rows} rows, {bytes} bytes\n\
-             state hash  {state}\nBLAKE3      {blake3}",
-        name.display()
+        "{name}: the state after index {index}, {rows} rows, {bytes} bytes\n\
+             state hash  {state}\nBLAKE3      {blake3}"
     );
     match (target.is_stdout, session.terminal.is_json()) {
         (true, true) => session.terminal.note(&json.to_string()),
@@ -122,7 +133,7 @@ async fn of_running(
     is_stale: bool,
     target: &mut Target,
     session: &mut Session<'_>,
-) -> Result<Writer<File>, Error> {
+) -> Result<Writer<Sink>, Error> {
     let mut client = session.operator(TIMEOUT).await?;
     let status = client.status().await?;
     if is_stale && let Some(node) = furthest(&client, session.global.timeout).await {
@@ -145,6 +156,10 @@ async fn of_running(
     Ok(writer)
 }
 
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("it does not panic")
+}
+
 /// The node that has applied the most, of those that answer soon and are not fenced.
 async fn furthest(client: &Client, timeout: Option<Duration>) -> Option<Client> {
     let deadline = tokio::time::Instant::now() + timeout.unwrap_or(TIMEOUT) / 4;
@@ -161,7 +176,7 @@ fn of_stopped(
     dir: &Path,
     target: &mut Target,
     terminal: &mut Terminal,
-) -> Result<Writer<File>, Error> {
+) -> Result<Writer<Sink>, Error> {
     let copy = target.scratch()?;
     let refused = |why: String| Error::Unusable { path: dir.into(), why };
     // What is wrong with the copy is wrong with the original.

@@ -1,55 +1,108 @@
-//! Arguments that say where a backup or an archive is.
+//! Arguments that say where a backup or an archive is, and how it is opened.
 
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use clap::builder::{PathBufValueParser, TypedValueParser};
+use balsa_archive::seal::Keys;
+use balsa_archive::store::Place;
+use balsa_archive::{Archive, Backup, Input};
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+
+use crate::cli::{Error, Terminal};
 
 /// What `-` stands for, where a backup is read.
-pub(super) const STDIN: &str = "/dev/stdin";
-/// Other programs take these without slashes too, as in `s3:bucket`.
-const STORES: [&str; 8] = ["s3", "gs", "gcs", "az", "azure", "b2", "sftp", "file"];
+const STDIN: &str = "/dev/stdin";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Decrypt {
+    /// A file with private keys, as `age-keygen` writes it, for encrypted backups and archives
+    #[arg(long, env = "BALSA_DECRYPT_WITH", hide_env_values = true, value_name = "FILE")]
+    decrypt_with: Option<PathBuf>,
+}
+
+impl Decrypt {
+    pub(super) fn keys(&self, terminal: &Terminal) -> Result<Keys, Error> {
+        let Some(path) = &self.decrypt_with else { return Ok(Keys::default()) };
+        if path.to_string_lossy().contains("AGE-SECRET-KEY-") {
+            return Err(Error::Usage(
+                "--decrypt-with takes the name of a file, not the key itself",
+            ));
+        }
+        Keys::read(&terminal.directory.join(path)).map_err(Error::Keys)
+    }
+
+    pub(crate) fn backup(&self, place: &Place, terminal: &Terminal) -> Result<Backup, Error> {
+        Ok(Backup::open(open(&resolve(place, terminal), &self.keys(terminal)?)?)?)
+    }
+
+    pub(crate) fn archive(&self, place: &Place, terminal: &Terminal) -> Result<Archive, Error> {
+        Ok(Archive::open(&resolve(place, terminal), self.keys(terminal)?)?)
+    }
+}
+
+/// Parses a value, and unlike clap does not repeat a wrong one: it may have a secret.
+#[derive(Clone)]
+pub(super) struct Discreet<T>(pub(super) fn(&OsStr) -> Result<T, String>);
+
+impl<T: Clone + Send + Sync + 'static> TypedValueParser for Discreet<T> {
+    type Value = T;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        text: &OsStr,
+    ) -> Result<T, clap::Error> {
+        self.0(text).map_err(|why| {
+            let arg = arg.map(ToString::to_string).unwrap_or_default();
+            let message = format!("invalid value for '{arg}': {why}\n");
+            clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+        })
+    }
+}
 
 /// A backup to write.
-pub(super) fn output() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new()
-        .try_map(|path| local(path, "name a file, or pipe `balsa backup -` into an upload"))
+pub(super) fn output() -> impl TypedValueParser<Value = Place> {
+    Discreet(|text| if text == "-" { Ok(Place::Directory(text.into())) } else { parse(text) })
 }
 
 /// A backup to read, or an archive where a command takes both.
-pub(crate) fn input() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| match path.as_os_str() == "-" {
-        true => Ok(STDIN.into()),
-        false => local(path, "download it first, or name `-` and pipe a backup into this command"),
+pub(crate) fn input() -> impl TypedValueParser<Value = Place> {
+    Discreet(|text| parse(if text == "-" { OsStr::new(STDIN) } else { text }))
+}
+
+pub(crate) fn archive() -> impl TypedValueParser<Value = Place> {
+    Discreet(|text| match text == "-" {
+        true => Err("an archive is a directory or a URL, and cannot go through a pipe".into()),
+        false => parse(text),
     })
 }
 
-/// The directory of an archive.
-pub(crate) fn archive() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| match path.as_os_str() == "-" {
-        true => Err("an archive is a directory, and cannot go through a pipe".into()),
-        false => local(path, "name a directory, and copy its files with a tool such as rclone"),
-    })
+fn parse(text: &OsStr) -> Result<Place, String> {
+    Place::parse(text).map_err(|error| error.to_string())
 }
 
-/// Whether it begins with a missing folder that is named as in `r2:bucket/` or `ann@host:/`. A time
-/// such as `12:30/` is no such name.
-fn is_remote(path: &str) -> bool {
-    let Some((folder, _)) = path.split_once('/') else { return false };
-    let Some((_, rest)) = folder.split_once(':') else { return false };
-    !rest.starts_with(|first: char| first.is_ascii_digit()) && !Path::new(folder).exists()
+/// A relative path begins in the command's directory.
+pub(crate) fn resolve(place: &Place, terminal: &Terminal) -> Place {
+    place.path().map_or_else(|| place.clone(), |it| Place::Directory(terminal.directory.join(it)))
 }
 
-/// Refuses a URL, which would be taken for a relative path.
-fn local(path: PathBuf, remedy: &str) -> Result<PathBuf, String> {
-    let is_url = path.to_string_lossy().split_once(':').is_some_and(|(scheme, rest)| {
-        !scheme.contains('/') && rest.starts_with("//")
-            || STORES.iter().any(|store| store.eq_ignore_ascii_case(scheme))
-    });
-    match is_url || is_remote(&path.to_string_lossy()) {
-        true => Err(format!(
-            "backups and archives cannot be at a URL; {remedy}. If this is a local path, begin it \
-             with ./"
-        )),
-        false => Ok(path),
+pub(super) fn open(place: &Place, keys: &Keys) -> Result<Input, balsa_archive::Error> {
+    use balsa_archive::Error;
+    let Some(path) = place.path() else { return Input::open(place, keys) };
+    // A socket, or the pipe of another user, cannot be opened by that name.
+    let file = match path == Path::new(STDIN) {
+        true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+        false => File::open(path),
+    };
+    let file = file.map_err(|error| Error::File { action: "open", path: path.into(), error })?;
+    if file.is_terminal() {
+        let why = "a backup cannot come from a terminal; use a file or a pipe".into();
+        return Err(Error::Unusable { place: place.to_string(), why });
     }
+    Input::of_file(path, file, keys)
 }

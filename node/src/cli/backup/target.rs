@@ -1,5 +1,5 @@
-//! Where `balsa backup` writes: a plain file, which is replaced once the new one is whole, or a
-//! stream.
+//! Where `balsa backup` writes: a plain file, which is replaced once the new one is whole, a
+//! stream, or a new object in a bucket.
 
 use std::fs::{File, Metadata};
 use std::io::{self, IsTerminal};
@@ -7,16 +7,21 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use balsa_archive::seal::Seal;
+use balsa_archive::store::{Place, Store};
+use balsa_archive::{Archive, BackupHeader, Writer};
+use balsa_engine::clock::wall_clock_ms;
 use tempfile::{NamedTempFile, TempDir, TempPath};
 
-use super::Writer;
-use crate::cli::archive::sync_folder;
+use super::sink::{Output, Sink};
 use crate::cli::{Error, file_error};
 
 pub(super) struct Target {
+    /// Of others than plain files, only for messages.
     path: PathBuf,
+    seal: Seal,
     /// `None`: it is a plain file.
-    stream: Option<File>,
+    stream: Option<Output>,
     /// The plain file until it is whole.
     draft: Option<TempPath>,
     /// Then nothing else may be printed there.
@@ -24,8 +29,14 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Waits for a reader, if `name` is a named pipe. `data_dir` must not change.
-    pub(super) fn open(here: &Path, name: &Path, data_dir: Option<&Path>) -> Result<Self, Error> {
+    /// Waits for a reader, if `place` is a named pipe. `data_dir` must not change.
+    pub(super) fn open(
+        here: &Path,
+        place: &Place,
+        seal: Seal,
+        data_dir: Option<&Path>,
+    ) -> Result<Self, Error> {
+        let Some(name) = place.path() else { return Self::in_bucket(place, seal) };
         let refuse = |why: &str| Error::Unusable { path: name.into(), why: why.into() };
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let (path, id) = (here.join(name), |it: Metadata| (it.dev(), it.ino()));
@@ -55,7 +66,7 @@ impl Target {
         if stream.as_ref().is_some_and(File::is_terminal) {
             return Err(refuse("it is a terminal; redirect the backup to a file or a pipe"));
         }
-        let target = Self { path, stream, draft: None, is_stdout };
+        let target = Self { path, seal, stream: stream.map(Output::File), draft: None, is_stdout };
         let data_dir = data_dir.and_then(|dir| here.join(dir).canonicalize().ok());
         let real = target.folder().canonicalize().ok().zip(data_dir);
         if real.is_some_and(|(folder, data_dir)| folder.starts_with(data_dir)) {
@@ -63,6 +74,19 @@ impl Target {
             return Err(Error::Unusable { path: target.folder(), why });
         }
         Ok(target)
+    }
+
+    fn in_bucket(place: &Place, seal: Seal) -> Result<Self, Error> {
+        let path = PathBuf::from(place.to_string());
+        let refuse = |why: &str| Error::Unusable { path: path.clone(), why: why.into() };
+        let (Some((parent, name)), false) = (place.split(), Archive::is_at(place)?) else {
+            return Err(refuse(
+                "it is a folder; name a file in it, or use --follow for an archive",
+            ));
+        };
+        let store = Store::open(&parent)?.blocking();
+        let stream = Some(Output::Upload(store.create(&name)?.into()));
+        Ok(Self { path, seal, stream, draft: None, is_stdout: false })
     }
 
     /// For temporary files.
@@ -83,24 +107,30 @@ impl Target {
         dir.map_err(file_error("create a directory in", self.folder()))
     }
 
-    pub(super) fn begin(&mut self, cluster: String, is_stale: bool) -> Result<Writer<File>, Error> {
-        let file = match &self.stream {
-            Some(stream) => stream.try_clone().map_err(file_error("open", &self.path))?,
+    pub(super) fn begin(&mut self, cluster: String, is_stale: bool) -> Result<Writer<Sink>, Error> {
+        let output = match self.stream.take() {
+            Some(stream) => stream,
             None => {
                 let draft = NamedTempFile::with_prefix_in(self.prefix(), self.folder());
                 let (file, draft) =
                     draft.map_err(file_error("create a file in", self.folder()))?.into_parts();
                 self.draft = Some(draft);
-                file
+                Output::File(file)
             }
         };
-        Writer::begin(file, &self.path, cluster, is_stale)
+        let sink = Sink::new(output, &self.seal).map_err(file_error("write", &self.path))?;
+        let header = BackupHeader::new(cluster, wall_clock_ms(), is_stale);
+        Ok(Writer::begin(sink, &self.path.to_string_lossy(), header)?)
     }
 
-    /// Gives a whole and durable file its name.
-    pub(super) fn finish(&mut self) -> Result<(), Error> {
-        let Some(draft) = self.draft.take() else { return Ok(()) };
+    /// Makes a whole backup durable, gives it its name, and returns its hash.
+    pub(super) fn finish(&mut self, sink: Sink) -> Result<blake3::Hash, Error> {
+        let hash = sink.finish().map_err(|error| {
+            error.downcast().map_or_else(file_error("write", &self.path), Error::Store)
+        })?;
+        let Some(draft) = self.draft.take() else { return Ok(hash) };
         draft.persist(&self.path).map_err(|error| file_error("rename", &self.path)(error.error))?;
-        sync_folder(&self.folder())
+        let synced = File::open(self.folder()).and_then(|folder| folder.sync_all());
+        synced.map(|()| hash).map_err(file_error("sync", self.folder()))
     }
 }

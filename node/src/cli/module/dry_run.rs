@@ -8,9 +8,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use balsa_archive::store::Place;
+use balsa_archive::{Backup, BackupHeader, History, Point, Replay, Scratch, damaged};
 use balsa_client::Code;
 use balsa_engine::command::{Outcome, Reply, apply_version};
 use balsa_engine::guest_log::TARGET;
@@ -42,9 +44,9 @@ use tracing_subscriber::layer::SubscriberExt;
 use super::replay::{Differences, is_due};
 use super::verdict::{Compared, Overrides};
 use super::{check, engine, load, on_a_deep_stack, read, rows};
-use crate::cli::archive::{Archive, History, Point, Replay, Scratch};
-use crate::cli::backup::{Backup, BackupHeader, damaged, place};
+use crate::cli::backup::place;
 use crate::cli::output::{BAD, escape, time};
+use crate::cli::progress::Reading;
 use crate::cli::serve::lines;
 use crate::cli::{Error, Exit, Terminal};
 
@@ -62,13 +64,13 @@ pub(crate) struct Args {
     /// A .wasm file, or a .wasm.zst
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// A file that `balsa backup` wrote, or - for standard input
+    /// The path or URL of a backup, or - for standard input
     #[arg(long, value_name = "FILE", required_unless_present = "replay")]
     #[arg(conflicts_with_all = ["replay", "from", "until", "limit"], value_parser = place::input())]
-    backup: Option<PathBuf>,
+    backup: Option<Place>,
     /// An archive, whose commands it also runs; exit code 1 if answers or rows differ
-    #[arg(long, value_name = "DIR", value_parser = place::archive())]
-    replay: Option<PathBuf>,
+    #[arg(long, value_name = "DIR|URL", value_parser = place::archive())]
+    replay: Option<Place>,
     /// With --replay: the first log index or time, such as '1d ago' [default: the first]
     #[arg(long, value_name = "TIME|INDEX")]
     from: Option<Point>,
@@ -78,6 +80,8 @@ pub(crate) struct Args {
     /// With --replay: how many differences of each method are listed
     #[arg(long, value_name = "N", default_value_t = 10)]
     limit: usize,
+    #[command(flatten)]
+    decrypt: place::Decrypt,
     #[command(flatten)]
     overrides: Overrides,
 }
@@ -125,11 +129,10 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (engine, name) = (engine()?, args.file.display().to_string());
     let wasm = read(&args.file, terminal)?;
     let module = load(&engine, &name, &wasm)?;
-    let path = args.backup.as_ref().or(args.replay.as_ref()).expect("clap requires one");
-    let path = terminal.directory.join(path);
+    let place = args.backup.as_ref().or(args.replay.as_ref()).expect("clap requires one");
     let change = |rehearsal: &mut Rehearsal| {
         let view = rehearsal.machine().reader().view();
-        let compared = compare(&view, &module, &args.overrides, &engine, &path)?;
+        let compared = compare(&view, &module, &args.overrides, &engine, place)?;
         let ran = match &compared.refusal {
             Some(why) => Ran { failure: Some(refused(why)), ..Ran::default() },
             None => logged(|| rehearsal.activate(&module, wasm.into(), None))?,
@@ -140,21 +143,31 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     };
     on_a_deep_stack(|| {
         if args.replay.is_none() {
-            let mut rehearsal = Rehearsal::open(Backup::open(&path)?, engine.clone(), terminal)?;
+            let backup = args.decrypt.backup(place, terminal)?;
+            let mut rehearsal = Rehearsal::open(backup, engine.clone(), terminal)?;
             return report(&module, change(&mut rehearsal)?, None, terminal);
         }
+        let archive = args.decrypt.archive(place, terminal)?;
         // Two engines, so that the versions do not take each other's instance.
-        let (archive, mut real) = (Archive::open(&path)?, Scratch::new(super::engine()?)?);
+        let mut real = Scratch::new(super::engine()?)?;
         let history = archive.histories.iter().rfind(|it| it.overlaps(args.from, args.until));
         let history = history.ok_or_else(|| archive.refuse("it has nothing in that range"))?;
         let (start, real) = (args.from.unwrap_or(Point::Index(0)).before(), &mut real.machine);
         terminal.note(&format!("history {history}"));
-        let replay = Replay::begin(history, Some(start), args.until, real, terminal)?;
+        let mut reading = Reading::on(terminal);
+        let replay = Replay::begin(&archive, history, Some(start), args.until, real, &mut reading)?;
         let mut rehearsal = Rehearsal::beside(real, history, engine.clone())?;
-        let changed = replay.progress.above(|| change(&mut rehearsal))?;
+        let changed = reading.above(|_| change(&mut rehearsal))?;
         let differences = changed.1.failure.is_none().then(|| {
-            Differences::find(module.name(), args.limit, (replay, real), &mut rehearsal, terminal)
+            Differences::find(
+                module.name(),
+                args.limit,
+                (replay, real),
+                &mut rehearsal,
+                &mut reading,
+            )
         });
+        drop(reading);
         report(&module, changed, differences.transpose()?, terminal)
     })
 }
@@ -231,7 +244,7 @@ impl Rehearsal {
         let BackupHeader { cluster_id, made_ms, .. } = &backup.header;
         let origin = format!("backup of cluster {cluster_id}, made {}", time(*made_ms));
         let mut scratch = Scratch::new(engine)?;
-        backup.install(&mut scratch.machine, terminal)?;
+        backup.install(&mut scratch.machine, &mut Reading::on(terminal))?;
         Ok(Self { scratch, origin, keeps_index: false, effects: BTreeMap::new() })
     }
 
@@ -251,7 +264,7 @@ impl Rehearsal {
             }
             writer.finish()
         };
-        let received = copy().map_err(damaged(std::env::temp_dir()))?;
+        let received = copy().map_err(damaged(std::env::temp_dir().display()))?;
         scratch.machine.install(received)?;
         let (cluster, time) = (&history.folder.cluster_id, time(real.progress().time_ms));
         let origin = format!("archive of cluster {cluster}, at {time}");
@@ -388,13 +401,14 @@ pub(super) fn compare(
     new: &Module,
     overrides: &Overrides,
     engine: &Engine,
-    backup: &Path,
+    backup: &Place,
 ) -> Result<Compared, Error> {
     let (name, allowed) = (new.name(), &overrides.allowed());
     let load = |row: &pb::ActiveModule| {
         let hash = ModuleHash::try_from(&row.hash[..]).ok();
         let wasm = hash.map(|hash| view.wasm(hash)).transpose()?.flatten();
-        check::older(engine, &wasm.ok_or_else(|| Error::NotABackup(backup.into()))?)
+        let wasm = wasm.ok_or_else(|| balsa_archive::Error::NotABackup(backup.to_string()))?;
+        check::older(engine, &wasm)
     };
     let old = view.registry().row(name).filter(|_| !allowed.all).map(load).transpose()?;
     let (old, view) = (old.as_ref(), Some(view));

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use balsa_archive::{Observer, Point, Replay};
 use balsa_engine::state_machine::{EffectEvent, Fate, StateMachine, View};
 use balsa_engine::storage::keys::{self, Key};
 use balsa_engine::wasm::HostFault;
@@ -18,7 +19,7 @@ use prost::Message;
 use serde_json::{Value, json};
 
 use super::dry_run::{Rehearsal, failure};
-use crate::cli::archive::{Point, Replay, Rows, Step, effect_changes, row_change, row_changes};
+use crate::cli::archive::{Rows, Step, effect_changes, row_change, row_changes};
 use crate::cli::audit::{describe, describe_row};
 use crate::cli::output::to_json;
 use crate::cli::{Error, Terminal};
@@ -50,11 +51,11 @@ impl Differences {
         limit: usize,
         (mut replay, real): (Replay<'_>, &mut StateMachine),
         rehearsal: &mut Rehearsal,
-        terminal: &mut Terminal,
+        observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
         let mut found = Self { limit, ..Self::default() };
         let mut numbers = BTreeMap::new();
-        while let Some(old) = replay.step(real, terminal)? {
+        while let Some(old) = replay.step(real, observer, Step::apply)? {
             rehearsal.machine().checkpoint_if_due()?;
             let entry = adapted(&old, module, &numbers, &rehearsal.machine().reader().view());
             let new = Step::apply(entry, rehearsal.machine())?;

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 
+use balsa_archive::store::Place;
 use balsa_engine::command::Outcome;
 use balsa_engine::state_machine::View;
 use balsa_engine::storage::{Txn, keys};
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 use super::dry_run::{self, ROWS_SHOWN, Rehearsal, Rows, failure, ms, refused};
 use super::verdict::Overrides;
 use super::{check, engine, load, on_a_deep_stack, read};
-use crate::cli::backup::{Backup, place};
+use crate::cli::backup::place;
 use crate::cli::output::{BAD, escape};
 use crate::cli::{Error, Exit, Terminal};
 
@@ -26,9 +27,11 @@ pub(crate) struct Args {
     /// A .wasm file, or a .wasm.zst
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// A file that `balsa backup` wrote, or - for standard input
+    /// The path or URL of a backup, or - for standard input
     #[arg(long, value_name = "BACKUP", value_parser = place::input())]
-    on: PathBuf,
+    on: Place,
+    #[command(flatten)]
+    decrypt: place::Decrypt,
     #[command(flatten)]
     overrides: Overrides,
 }
@@ -48,13 +51,12 @@ struct Transition {
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (engine, wasm) = (engine()?, read(&args.file, terminal)?);
     let module = load(&engine, &args.file.display().to_string(), &wasm)?;
-    let backup = terminal.directory.join(&args.on);
-    let file = Backup::open(&backup)?;
+    let file = args.decrypt.backup(&args.on, terminal)?;
     let header = file.header.clone();
     let mut rehearsal = Rehearsal::open(file, engine.clone(), terminal)?;
     let view = rehearsal.machine().reader().view();
     let (before, limits) = (view.registry().row(module.name()), view.limits());
-    let compared = dry_run::compare(&view, &module, &args.overrides, &engine, &backup)?;
+    let compared = dry_run::compare(&view, &module, &args.overrides, &engine, &args.on)?;
     let objection = compared.refusal.clone();
     let ran = match objection {
         Some(_) => None,

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use balsa_archive::seal::{self, Keys, Seal};
+use balsa_archive::{BackupHeader, Folder, LogFile, Name, Point, Scratch, Writer};
 use balsa_engine::testing::{Tape, courier, engine, install, relay};
 use balsa_protocol::admin::{CommittedEntry, LogPosition};
 use balsa_protocol::command::{self as pb, command::Kind};
@@ -11,12 +13,10 @@ use serde_json::{Value, json};
 
 use super::dry_run::entry;
 use super::*;
-use crate::cli::archive::{Archive, Folder, Locked, LogFile, Name, Point, Scratch, prune};
-use crate::cli::backup::Writer;
 
 /// Writes a history. Entry `i` has the log time `1000 + i`.
 struct Recorder {
-    folder: Folder,
+    folder: PathBuf,
     state: Scratch,
     pending: LogFile,
     is_wrong: bool,
@@ -37,11 +37,19 @@ fn call(method: &str, text: impl AsRef<[u8]>) -> Kind {
     })
 }
 
+/// The folder of a new history.
+fn folder(dir: &Path, cluster_id: &str) -> PathBuf {
+    let begun_ms = 1000 + fs::read_dir(dir).unwrap().count() as u64;
+    let path = dir.join(Folder::new(begun_ms, cluster_id.parse().unwrap()).to_string());
+    fs::create_dir(&path).unwrap();
+    path
+}
+
 impl Recorder {
     /// Its first backup is after index 2.
     fn begin(dir: &Path, cluster: &str) -> Self {
         let cluster_id = cluster.repeat(32);
-        let folder = Locked::open(dir).unwrap().begin_history(&cluster_id).unwrap();
+        let folder = folder(dir, &cluster_id);
         let pending = LogFile::new(LogPosition { cluster_id, ..Default::default() });
         let mut recorder =
             Self { folder, state: Scratch::new(engine()).unwrap(), pending, is_wrong: false };
@@ -61,22 +69,22 @@ impl Recorder {
 
     fn file(&mut self, kinds: impl IntoIterator<Item = Kind>) -> PathBuf {
         kinds.into_iter().for_each(|kind| self.log(kind));
-        self.folder.add_log(&self.pending).unwrap();
-        let path = self.folder.path_of(&self.pending.name());
+        let path = self.folder.join(self.pending.name().to_string());
+        fs::write(&path, self.pending.encode()).unwrap();
         self.pending = LogFile::new(self.pending.end().clone());
         path
     }
 
     fn back_up(&self) -> PathBuf {
-        let (folder, id) = (&self.folder, self.folder.cluster_id.clone());
-        let mut writer = Writer::begin(folder.draft().unwrap(), &folder.path, id, false).unwrap();
+        let header = BackupHeader::new(self.pending.end().cluster_id.clone(), 0, false);
+        let mut writer = Writer::begin(Vec::new(), "", header).unwrap();
         let mut chunks = self.state.machine.reader().snapshot().unwrap().reader();
         while let Some(chunk) = chunks.next_chunk().unwrap() {
             writer.write(&chunk).unwrap();
         }
-        let name = Name::of_backup(self.state.machine.progress());
-        folder.add(writer.finish().unwrap().file, &name).unwrap();
-        folder.path_of(&name)
+        let path = self.folder.join(Name::of_backup(self.state.machine.progress()).to_string());
+        fs::write(&path, writer.finish().unwrap().file).unwrap();
+        path
     }
 
     /// Files that end at 4, 6 and 8, and the backup after 7.
@@ -132,9 +140,9 @@ fn every_point_is_restored_with_the_digest_that_it_had() {
     }
     let second = Recorder::begin(dir, "b");
     refused(restore(dir, "--until 2"), "several histories have index 2");
-    assert_eq!(restore(&second.folder.path, "--until 2").json()["backup_of"], "b".repeat(32));
+    assert_eq!(restore(&second.folder, "--until 2").json()["backup_of"], "b".repeat(32));
     refused(restore(dir, ""), "it has several clusters");
-    Locked::open(dir).unwrap().begin_history(&"c".repeat(32)).unwrap();
+    folder(dir, &"c".repeat(32));
     refused(restore(dir, ""), "its newest history has no backup yet");
 }
 
@@ -185,6 +193,82 @@ fn a_damaged_foreign_or_missing_file_is_named_with_the_cause() {
 }
 
 #[test]
+fn the_files_of_two_writers_may_overlap() {
+    let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (dir, files) = (dir.path(), Recorder::begin(dir.path(), "a").puts("a"));
+    let digests =
+        || [3, 5, 8].map(|at| restore(dir, &format!("--until {at}")).json()["digest"].take());
+    let (before, mut second) = (digests(), Recorder::begin(other.path(), "a"));
+    for indexes in [3..=3, 4..=7] {
+        let file = second.file(indexes.map(|index| call("Put", format!("a={index}"))));
+        fs::copy(&file, files[0].with_file_name(file.file_name().unwrap())).unwrap();
+    }
+    for unneeded in [3, 0, 1] {
+        fs::remove_file(&files[unneeded]).unwrap();
+        on(dir, "backup verify --deep @").run().exits(Exit::Ok);
+    }
+    assert_eq!(digests(), before);
+}
+
+#[test]
+fn an_encrypted_archive_needs_its_key_for_all_but_its_names() {
+    let [dir, keys] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (dir, mut recorder) = (dir.path(), Recorder::begin(dir.path(), "a"));
+    let files = recorder.puts("a").map(|path| format!("{}.zst.age", path.display()));
+    let [(right, recipient), (wrong, _)] = ["right", "wrong"].map(|name| {
+        let ((key, recipient), path) = (Keys::generate(), keys.path().join(name));
+        fs::write(&path, key).unwrap();
+        (format!("--decrypt-with {}", path.display()), recipient)
+    });
+    let seal = Seal::to(vec![recipient]);
+    for entry in fs::read_dir(&recorder.folder).unwrap().collect::<Vec<_>>() {
+        let path = entry.unwrap().path();
+        let sealed = seal.whole(&fs::read(&path).unwrap()).unwrap();
+        fs::write(format!("{}.zst.age", path.display()), sealed).unwrap();
+        fs::remove_file(path).unwrap();
+    }
+    let verify = |more: &str, exit| {
+        on(dir, &format!("backup verify {more}")).run().exits(exit).text().to_owned()
+    };
+    assert!(verify("@", Exit::Ok).contains("content was not checked: 5"));
+    assert_eq!(verify("@ --deep", Exit::No).matches("it is encrypted").count(), 1);
+    assert!(verify(&format!("@ --deep {right}"), Exit::Ok).ends_with("\nOK\n"));
+    assert_eq!(restore(dir, &right).exits(Exit::Ok).json()["index"], 8);
+    refused(restore(dir, ""), &format!("{}: it is encrypted; pass", files[3]));
+    refused(restore(dir, &wrong), &format!("{}: {}", files[3], seal::Error::WrongKey));
+
+    for path in &files[2..] {
+        verify(&format!("{path} {right}"), Exit::Ok);
+        let whole = fs::read(path).unwrap();
+        let mut flipped = whole.clone();
+        *flipped.last_mut().unwrap() ^= 1;
+        for bytes in [&flipped, &whole[..whole.len() - 1], &whole[..40], &[]] {
+            fs::write(path, bytes).unwrap();
+            let verified = verify(&format!("@ {right}"), Exit::No);
+            for said in [verified, restore(dir, &right).exits(Exit::Usage).err] {
+                assert!(said.contains(path) && said.contains("damaged"), "{said}");
+            }
+        }
+        assert!(verify("@", Exit::No).contains(path));
+        fs::write(path, whole).unwrap();
+    }
+    fs::remove_file(&files[1]).unwrap();
+    assert!(verify("@", Exit::No).contains("the entries 5 to 6 are missing"));
+}
+
+#[test]
+fn a_secret_in_the_wrong_place_is_not_printed() {
+    for line in [
+        "backup b --socket none --encrypt-to AGE-SECRET-KEY-1HUSH",
+        "backup verify @ --decrypt-with AGE-SECRET-KEY-1HUSH",
+        "backup verify ftp://ann:HUSH@127.0.0.1/a",
+    ] {
+        let said = on(Path::new("."), line).run().exits(Exit::Usage).err;
+        assert!(!said.is_empty() && !said.contains("HUSH"), "{said}");
+    }
+}
+
+#[test]
 fn a_later_digest_leads_past_those_of_a_node_that_was_wrong() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, mut recorder) = (dir.path(), Recorder::begin(dir.path(), "a"));
@@ -197,46 +281,6 @@ fn a_later_digest_leads_past_those_of_a_node_that_was_wrong() {
     assert!(restore(dir, "").exits(Exit::Ok).err.contains("agree again at index 5"));
     on(dir, "audit --archive @ --from 4").run().exits(Exit::Ok);
     refused(restore(dir, "--until 4"), "they agree up to index 2");
-}
-
-#[test]
-fn pruning_keeps_what_the_last_days_need() {
-    let dir = tempfile::tempdir().unwrap();
-    let dir = dir.path();
-    let notes = Recorder::begin(dir, "a").file([call("Put", "a=1")]).with_file_name("notes.txt");
-    fs::write(&notes, "").unwrap();
-    Recorder::begin(dir, "b").puts("a");
-    let left = |keep_ms, now_ms| {
-        prune(&Archive::list(dir).unwrap(), Duration::from_millis(keep_ms), now_ms).unwrap();
-        on(dir, "backup verify @").run().exits(Exit::Ok);
-        let histories = Archive::list(dir).unwrap().histories.into_iter();
-        histories
-            .flat_map(|it| [it.backups, it.logs].concat())
-            .map(|it| it.last)
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(left(5, u64::MAX), [2, 3, 2, 7, 4, 6, 8], "this clock is ahead");
-    assert_eq!(left(1, 500), [2, 3, 2, 7, 4, 6, 8], "the cluster's is");
-    for read in [dir, notes.parent().unwrap()] {
-        let _reader = Archive::open(read).unwrap();
-        assert_eq!(left(0, 1008), [2, 3, 2, 7, 4, 6, 8]);
-    }
-    assert_eq!(left(2, 1008), [2, 7, 4, 6, 8]);
-    assert_eq!(left(1, 1008), [7, 8]);
-    assert_eq!(left(0, 1008), [7, 8]);
-    assert!(notes.exists());
-}
-
-#[test]
-fn a_young_backup_replaces_neither_the_log_nor_the_history_before_it() {
-    let dir = tempfile::tempdir().unwrap();
-    Recorder::begin(dir.path(), "a");
-    let mut second = Recorder::begin(dir.path(), "b");
-    let name = Name::of_backup(second.state.machine.progress());
-    fs::remove_file(second.folder.path_of(&name)).unwrap();
-    second.puts("a");
-    let archive = Archive::list(dir.path()).unwrap();
-    assert_eq!(prune(&archive, Duration::from_millis(4), 1008).unwrap(), Some(0));
 }
 
 /// A history with an error, a timer and a second version.
@@ -313,11 +357,10 @@ fn a_replay_follows_the_limits_and_runs_a_version_with_more_metadata() {
 }
 
 #[test]
-fn only_one_follower_writes_and_it_removes_unfinished_files() {
+fn a_second_follower_of_a_directory_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, unfinished) = Recorder::begin(dir.path(), "a").folder.draft().unwrap().keep().unwrap();
-    let _first = Locked::open(dir.path()).unwrap();
-    assert!(!unfinished.exists());
+    let first = fs::File::create(dir.path().join(".balsa-lock")).unwrap();
+    first.lock().unwrap();
     refused(on(dir.path(), "backup --follow @ --socket none").run(), "another `balsa backup");
 }
 

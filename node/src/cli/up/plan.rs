@@ -133,6 +133,8 @@ impl Plan {
         let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "balsa".into()));
         command.args(["serve", "--name", &node.name]).arg("--config").arg(&self.config);
         command.arg("--data-dir").arg(self.dir.join(&node.name));
+        // It is meant for another cluster, in whose archive this one would be the newest history.
+        command.env_remove("BALSA_ARCHIVE__URL");
         command
     }
 

@@ -221,6 +221,14 @@ metrics! {
     issuer_failing: Gauges<OwnedLabels>, "1 if the last request for the issuer's keys has failed";
     issuer_keys_expire_seconds: Gauges<OwnedLabels>, "Until when its keys are used, since 1970";
 
+    archive_backup_timestamp_seconds: Gauges<Labels<0>>,
+        "Time of the last archived backup, since 1970";
+    archive_failing: Gauges<Labels<0>>, "1 if it is this node's turn to archive, and that fails";
+    archive_gap_timestamp_seconds: Gauges<Labels<0>>,
+        "When the archive's last gap was noticed, since 1970; 0: there is none";
+    archive_restorable_timestamp_seconds: Gauges<Labels<0>>,
+        "Newest time that the archive restores, since 1970; 0: none is known";
+
     build_info: Gauges<Labels<2>>, "1, with the version and architecture of the binary";
 }
 

@@ -25,6 +25,10 @@ fn full() -> Metrics {
     metrics.peer_reachable.get_or_create(&[("peer", "balsa-1".into())]).set(1);
     metrics.peer_lag_entries.get_or_create(&[("peer", "balsa-1".into())]).set(1);
     metrics.storage_bytes.get_or_create(&[("store", "log")]).set(9);
+    metrics.archive_backup_timestamp_seconds.get_or_create(&[]).set(1);
+    metrics.archive_failing.get_or_create(&[]).set(1);
+    metrics.archive_gap_timestamp_seconds.get_or_create(&[]).set(1);
+    metrics.archive_restorable_timestamp_seconds.get_or_create(&[]).set(1);
     metrics.certificate_expires_seconds.get_or_create(&[]).set(1);
     metrics.tls_mode.get_or_create(&[("port", "peers".into()), ("mode", "off".into())]).set(1);
     metrics.issuer_failing.get_or_create(&[("issuer", "a".into())]).set(1);

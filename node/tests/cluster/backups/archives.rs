@@ -115,12 +115,12 @@ async fn an_archive_survives_faults_and_leads_back_to_an_entry() {
     let [history] = &histories(cluster.dir()).await[..] else { panic!("there was no gap") };
     assert!(history["index"].as_u64() >= bad.index, "a stop archives the rest: {history}");
     let after = files(&archive);
-    assert!(before.iter().all(|(path, hash)| after[path] == *hash));
+    assert!(before.iter().all(|(path, hash)| path.ends_with(".head") || after[path] == *hash));
     assert!(after.keys().all(|it| it.metadata().unwrap().permissions().mode() & 0o777 == 0o600));
 
     // It goes on through a restore.
     let follower = Follower::start(&cluster, &[]);
-    archived(&cluster, history["index"].as_u64().unwrap() + 1).await;
+    archived(&cluster, cluster.client().call(&add("late", 1)).await.unwrap().index.unwrap()).await;
     let until = good.index.unwrap().to_string();
     assert_eq!(restored(&mut cluster, &["archive", "--until", &until]).await, total_in(&good));
     assert!(cluster.nodes[0].client().call(&add("good", 7)).await.unwrap().replayed);

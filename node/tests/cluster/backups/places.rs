@@ -1,4 +1,4 @@
-//! A backup is where its command says: in a pipe, behind a link, and never at a URL.
+//! A backup is where its command says: in a pipe, behind a link, or in a bucket.
 
 use std::fs;
 use std::os::unix::net::UnixListener;
@@ -6,17 +6,21 @@ use std::path::Path;
 
 use crate::harness::{Cluster, Ran, Setup, balsa, program_at, run};
 
-/// Runs a line of bash in which `balsa` knows the cluster.
-async fn shell(cluster: &Cluster, line: &str) -> Ran {
+/// A line of bash in which `balsa` knows the cluster.
+pub(super) fn script(cluster: &Cluster, line: &str) -> tokio::process::Command {
     let mut command = program_at(Path::new("bash"));
     let script = format!("balsa() {{ \"$0\" \"$@\"; }}; {line}");
     command.args(["-eo", "pipefail", "-c", &script, env!("CARGO_BIN_EXE_balsa")]);
     command.env("BALSA_ENDPOINTS", cluster.endpoints()).current_dir(cluster.dir());
-    run(command).await
+    command
+}
+
+async fn shell(cluster: &Cluster, line: &str) -> Ran {
+    run(script(cluster, line)).await
 }
 
 #[tokio::test]
-async fn every_command_refuses_a_url() {
+async fn every_command_refuses_an_unknown_url() {
     let dir = tempfile::tempdir().unwrap();
     let ran = async |line: String| {
         let line = format!("--socket none {line}");
@@ -26,9 +30,9 @@ async fn every_command_refuses_a_url() {
     let others =
         ["backup", "backup verify", "restore", "module dry-run a --backup", "module try a --on"];
     for command in of_archives.iter().chain(&others) {
-        for url in ["s3://127.0.0.1/a", "S3:a", "new+store://127.0.0.1", "r2:a/b", "a@b:/c"] {
+        for url in ["S3:a", "new+store://127.0.0.1", "r2:a/b", "a@b:/c"] {
             let ran = ran(format!("{command} {url}")).await;
-            assert!(ran.code == 2 && ran.err.contains("cannot be at a URL; "), "{ran:?}");
+            assert!(ran.code == 2 && ran.err.contains("s3://"), "{ran:?}");
         }
     }
     for command in of_archives {

@@ -33,7 +33,8 @@ async fn lead(browser: &Browser, name: &str) {
 #[tokio::test]
 async fn an_operator_sees_and_changes_a_cluster_in_the_console() {
     let turn = turn().await;
-    let mut cluster = Cluster::start_in(turn.clone(), Setup::default()).await;
+    let setup = Setup { security: "[archive]\nurl = \"<b>archive\"\n", ..Setup::default() };
+    let mut cluster = Cluster::start_in(turn.clone(), setup).await;
     let Some(browser) = Browser::start(cluster.dir()).await else { return };
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (name, node) = (cluster.nodes[leader].name.clone(), &cluster.nodes[follower]);
@@ -41,6 +42,9 @@ async fn an_operator_sees_and_changes_a_cluster_in_the_console() {
     let link = balsa(cluster.dir(), &["--socket", &socket, "console"]).await.ends(0);
     browser.open(link.trim()).await;
     browser.shows(&format!("All is well: {name} leads 3 members, and all states agree.")).await;
+    browser.shows(" UTC, index ").await;
+    browser.shows("/<b>archive").await;
+    browser.saves_screenshot("archive").await;
     let address = browser.run("return location.href", &[]).await;
     assert_eq!(address, format!("http://{}/", node.address()), "the token is not in the history");
 

@@ -197,6 +197,10 @@ async fn documents_and_rules_name_what_is_there(leader: &Node) {
     let absent: Vec<_> = documented.keys().filter(|name| !families.contains_key(*name)).collect();
     let expected = [
         "balsa_alarms",
+        "balsa_archive_backup_timestamp_seconds",
+        "balsa_archive_failing",
+        "balsa_archive_gap_timestamp_seconds",
+        "balsa_archive_restorable_timestamp_seconds",
         "balsa_certificate_expires_seconds",
         "balsa_effect_attempt_seconds",
         "balsa_effect_attempts",

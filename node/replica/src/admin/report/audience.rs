@@ -24,6 +24,12 @@ pub(super) fn withhold_files(node: &mut NodeStatus) {
     if node.problems.len() < count {
         node.problems.push(format!("it has a problem with its files; {FOR_OPERATORS}"));
     }
+    if let Some(archive) = &mut node.archive {
+        archive.url.clear();
+        for text in [&mut archive.gap, &mut archive.error].into_iter().filter(|it| !it.is_empty()) {
+            *text = FOR_OPERATORS.into();
+        }
+    }
     for change in &mut node.restart_for {
         change.truncate(change.find(':').unwrap_or(0));
     }
@@ -53,5 +59,15 @@ mod tests {
         withhold_files(&mut node);
         assert_eq!(node.problems[..2], PUBLIC);
         assert!(node.problems[2].ends_with(FOR_OPERATORS), "{node:?}");
+    }
+
+    #[test]
+    fn anyone_learns_that_the_archive_fails_but_not_where_it_is() {
+        let mut node = NodeStatus::default();
+        let archive = node.archive.insert(Default::default());
+        (archive.url, archive.error) = ("s3://secret".into(), "cannot list s3://secret".into());
+        withhold_files(&mut node);
+        assert!(!format!("{node:?}").contains("secret"));
+        assert_eq!(node.archive.unwrap().error, FOR_OPERATORS);
     }
 }

@@ -26,6 +26,20 @@ fn seconds(ms: i64) -> f64 {
     ms as f64 / 1e3
 }
 
+fn set_archive_gauges(metrics: &Metrics, archive: Option<&admin::ArchiveStatus>) {
+    for (gauges, value) in [
+        (&metrics.archive_restorable_timestamp_seconds, archive.map(|it| it.restorable_ms / 1000)),
+        (&metrics.archive_backup_timestamp_seconds, archive.map(|it| it.backup_ms / 1000)),
+        (&metrics.archive_gap_timestamp_seconds, archive.map(|it| it.gap_ms / 1000)),
+        (&metrics.archive_failing, archive.map(|it| u64::from(!it.error.is_empty()))),
+    ] {
+        match value {
+            Some(value) => set(&gauges.get_or_create(&[]), value),
+            None => gauges.clear(),
+        }
+    }
+}
+
 impl Report {
     /// Sets every gauge to its present value.
     pub(crate) fn set_gauges(&self, metrics: &Metrics) {
@@ -42,6 +56,7 @@ impl Report {
         self.set_module_gauges(metrics, &status);
         self.set_task_gauges(metrics);
         self.set_effect_gauges(metrics);
+        set_archive_gauges(metrics, status.archive.as_ref());
     }
 
     fn set_raft_gauges(&self, metrics: &Metrics, status: &admin::NodeStatus) {

@@ -1,5 +1,6 @@
 //! The status of this node, and of the others as of their last answers.
 
+mod archive;
 mod audience;
 mod effects;
 mod gauges;
@@ -19,6 +20,7 @@ use balsa_protocol::admin;
 use balsa_protocol::ids::NodeId;
 use balsa_telemetry::metrics::Meters;
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 pub(crate) use self::audience::Audience;
 use self::warnings::expires_soon;
@@ -59,6 +61,7 @@ pub(crate) struct Report {
     writes: Arc<Writes>,
     reads: Arc<Reads>,
     seat: Arc<Seat>,
+    archive: Mutex<Option<admin::ArchiveStatus>>,
 }
 
 impl Report {
@@ -89,6 +92,7 @@ impl Report {
             writes: writes.clone(),
             reads: reads.clone(),
             seat: seat.clone(),
+            archive: Mutex::default(),
         })
     }
 
@@ -182,6 +186,7 @@ impl Report {
             notes: self.new_cluster(&nodes).into_iter().chain(names).collect(),
             changes: nodes.iter().flat_map(|node| node.changes.clone()).collect(),
             apply_version: self.applied.apply_version(),
+            archive: archive::best(nodes.iter()).cloned(),
             nodes,
             tasks,
             targets: target_status(&view),
@@ -199,6 +204,7 @@ impl Report {
         let certificates = self.volume.config().tls.certificates();
         let issuers = files.issuers.iter().filter_map(|issuer| issuer.problem.clone());
         let expiry = certificates.and_then(|own| expires_soon(&own, wall_clock_ms()));
+        let archive = self.archive.lock().clone();
         let lost = self.cluster.lost().map(|lost| lost.advice());
         admin::NodeStatus {
             name: member.name.clone(),
@@ -242,6 +248,7 @@ impl Report {
             methods: self.method_status(),
             known_apply_version: APPLY_VERSION,
             held_apply_version: self.volume.config().held_apply_version.unwrap_or(0),
+            archive,
             tls_clients: files.clients.to_string(),
             tls_peers: self.volume.config().tls.mode().to_string(),
             open: files.is_reachable

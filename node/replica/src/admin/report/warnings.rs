@@ -1,5 +1,6 @@
 //! What an operator should know, in words.
 
+use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::command::{Refusal, TrapClass};
 use balsa_engine::inspect::unmet_needs;
 use balsa_engine::wasm::embedded;
@@ -47,6 +48,7 @@ impl Report {
         }
         warnings.extend(self.shrunk.warning(self.agreement.desired_replicas()));
         warnings.extend(self.losses(nodes));
+        warnings.extend(super::archive::warnings(nodes, wall_clock_ms()));
         warnings.extend(self.rules.rules_warning());
         warnings.extend(open_in_words(nodes));
         warnings.extend(versions::held(nodes, self.applied.apply_version()));

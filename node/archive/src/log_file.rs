@@ -4,17 +4,12 @@
 //! file = "balsa entries 1\n" (16 bytes), protobuf Body, BLAKE3 of all before (32 bytes)
 //! ```
 
-use std::fs::File;
-use std::io::Read;
-use std::path::Path;
-
 use balsa_protocol::admin::{CommittedEntry, LogPosition};
 use balsa_protocol::raft::{Entry, entry::Payload};
 use bytes::Bytes;
 use prost::Message;
 
-use super::Name;
-use crate::cli::{Error, file_error};
+use crate::{Error, Input, Name};
 
 /// The number is that of the format.
 const MAGIC: &[u8; 16] = b"balsa entries 1\n";
@@ -23,7 +18,7 @@ const BYTES: usize = 8 * 1024 * 1024;
 /// More than that and the largest response of a node.
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-#[derive(Message)]
+#[derive(Clone, Message)]
 struct Body {
     #[prost(message, required, tag = "1")]
     after: LogPosition,
@@ -39,19 +34,21 @@ struct Stamp {
 }
 
 /// Entries without a gap.
-pub(crate) struct LogFile {
+#[derive(Debug, Clone)]
+pub struct LogFile {
     body: Body,
     end: LogPosition,
     bytes: usize,
 }
 
 /// One of them.
-pub(super) struct Logged {
-    pub(super) entry: Entry,
+#[derive(Debug)]
+pub(crate) struct Logged {
+    pub(crate) entry: Entry,
     /// The leader's stamp; 0 if it is no command.
-    pub(super) time_ms: u64,
+    pub(crate) time_ms: u64,
     /// How the cluster's digest after it begins; empty if that is not known.
-    pub(super) digest: Bytes,
+    pub(crate) digest: Bytes,
 }
 
 impl Logged {
@@ -66,18 +63,20 @@ impl Logged {
 }
 
 impl LogFile {
-    pub(crate) fn new(after: LogPosition) -> Self {
+    pub fn new(after: LogPosition) -> Self {
         Self { end: after.clone(), body: Body { after, entries: Vec::new() }, bytes: 0 }
     }
 
-    pub(crate) fn read(path: &Path) -> Result<Self, Error> {
-        let mut bytes = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
-        read.map_err(file_error("read", path))?;
-        Self::decode(&bytes.into()).map_err(|why| Error::Unusable { path: path.into(), why })
+    pub(crate) fn is_in(input: &mut Input) -> Result<bool, Error> {
+        input.begins_with(MAGIC)
     }
 
-    fn decode(bytes: &Bytes) -> Result<Self, String> {
+    pub fn read(mut input: Input) -> Result<Self, Error> {
+        let bytes = input.next(BYTES_MAX)?;
+        Self::decode(&bytes.into()).map_err(|why| Error::Unusable { place: input.place, why })
+    }
+
+    pub fn decode(bytes: &Bytes) -> Result<Self, String> {
         if !MAGIC.starts_with(&bytes[..bytes.len().min(MAGIC.len())]) {
             return Err("it is not a file of the log in a format of this version".into());
         }
@@ -91,7 +90,7 @@ impl LogFile {
         Ok(file)
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         self.body.encode(&mut bytes).expect("a Vec grows");
         let sum = blake3::hash(&bytes);
@@ -100,7 +99,7 @@ impl LogFile {
     }
 
     /// Adds the next entry, or says why it is not that.
-    pub(crate) fn push(&mut self, committed: CommittedEntry) -> Result<(), String> {
+    pub fn push(&mut self, committed: CommittedEntry) -> Result<(), String> {
         let (end, decoded) = (&mut self.end, Logged::decode(committed.clone()));
         let Logged { entry, time_ms, digest } = decoded.map_err(|error| error.to_string())?;
         if entry.index.checked_sub(1) != Some(end.index) || entry.term < end.term {
@@ -113,31 +112,31 @@ impl LogFile {
         Ok(())
     }
 
-    pub(super) fn into_entries(self) -> impl Iterator<Item = Logged> {
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = Logged> {
         self.body
             .entries
             .into_iter()
             .map(|entry| Logged::decode(entry).expect("`push` has done so"))
     }
 
-    pub(crate) fn after(&self) -> &LogPosition {
+    pub fn after(&self) -> &LogPosition {
         &self.body.after
     }
 
-    pub(crate) fn end(&self) -> &LogPosition {
+    pub fn end(&self) -> &LogPosition {
         &self.end
     }
 
-    pub(crate) fn name(&self) -> Name {
+    pub fn name(&self) -> Name {
         let first = Some(self.after().index.saturating_add(1));
-        Name { first, last: self.end.index, time_ms: self.end.time_ms }
+        Name { first, last: self.end.index, time_ms: self.end.time_ms, suffix: "" }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.body.entries.is_empty()
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.bytes >= BYTES
     }
 }

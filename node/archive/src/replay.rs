@@ -6,80 +6,82 @@ use balsa_engine::state_machine::StateMachine;
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::raft::Entry;
 
-use super::log_file::Logged;
-use super::{History, Name, Point, Step};
-use crate::cli::progress::{Progress, Unit};
-use crate::cli::{Error, Terminal};
+use crate::log_file::Logged;
+use crate::prefetch::Logs;
+use crate::{Archive, Error, History, Name, Observer, Point, Work};
 
 /// Entries that are applied at once. The state machine knows the digests of many more.
 const BATCH_ENTRIES: usize = 1024;
 
 /// The entries that are still to be applied. It needs a thread that can run modules.
-pub(crate) struct Replay<'a> {
+#[derive(Debug)]
+pub struct Replay<'a> {
     history: &'a History,
     until: Option<Point>,
-    unread: &'a [Name],
+    unread: Logs<'a>,
     /// The file that was read last, and the rest of its entries.
-    file: &'a Name,
+    file: Name,
     entries: VecDeque<Logged>,
     /// The last index whose digest is known to be the cluster's.
-    pub(crate) verified: u64,
+    pub verified: u64,
     /// A digest since then that differs. It may be that of a node which had gone wrong: each digest
     /// covers all entries before it, so a later one that agrees settles it.
     doubt: Option<Error>,
-    pub(crate) progress: Progress,
 }
 
 impl<'a> Replay<'a> {
     /// Brings `machine` to `start`, or to the first backup if that is later. No point is the end of
     /// the history, which must have a backup.
-    pub(crate) fn begin(
+    pub fn begin(
+        archive: &'a Archive,
         history: &'a History,
         start: Option<Point>,
         until: Option<Point>,
         machine: &mut StateMachine,
-        terminal: &mut Terminal,
+        observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
         let file = history.backup_before(start).expect("the caller has checked that");
         let unread = history.logs_after(file, until)?;
-        history.open_backup(file)?.install(machine, terminal)?;
+        archive.open_backup(history, file)?.install(machine, observer)?;
         history.expect_name(file, &Name::of_backup(machine.progress()))?;
         let total = unread.last().unwrap_or(file).last.saturating_sub(file.last);
-        let progress = Progress::new("replayed", Unit::Entries, Some(total));
+        observer.begin(Work::Replay(total));
+        let (unread, file) = (Logs::new(archive, history, unread), *file);
         let (entries, verified, doubt) = (VecDeque::new(), file.last, None);
-        let mut replay = Self { history, until, unread, file, entries, verified, doubt, progress };
-        replay.run(start, machine, terminal)?;
+        let mut replay = Self { history, until, unread, file, entries, verified, doubt };
+        replay.run(start, machine, observer)?;
         Ok(replay)
     }
 
     /// Applies all entries up to a point.
-    pub(crate) fn run(
+    pub fn run(
         &mut self,
         point: Option<Point>,
         machine: &mut StateMachine,
-        terminal: &mut Terminal,
+        observer: &mut dyn Observer,
     ) -> Result<(), Error> {
         loop {
             let batch = self.next(BATCH_ENTRIES, point, machine)?;
             match machine.apply(&batch, &mut |_, _| ()).map_err(|fault| self.failed(&fault))? {
                 0 if point == self.until => return self.end(),
                 0 => return Ok(()),
-                count => self.applied(count, machine, terminal),
+                count => self.applied(count, machine, observer),
             }
         }
     }
 
-    /// Applies one entry, and says what it did. `None` at the end.
-    pub(crate) fn step(
+    /// Lets `apply` apply one entry. `None` at the end.
+    pub fn step<T>(
         &mut self,
         machine: &mut StateMachine,
-        terminal: &mut Terminal,
-    ) -> Result<Option<Step>, Error> {
+        observer: &mut dyn Observer,
+        apply: impl FnOnce(Entry, &mut StateMachine) -> Result<T, HostFault>,
+    ) -> Result<Option<T>, Error> {
         let Some(entry) = self.next(1, None, machine)?.pop() else {
             return self.end().map(|()| None);
         };
-        let step = Step::apply(entry, machine).map_err(|fault| self.failed(&fault))?;
-        self.applied(1, machine, terminal);
+        let step = apply(entry, machine).map_err(|fault| self.failed(&fault))?;
+        self.applied(1, machine, observer);
         Ok(Some(step))
     }
 
@@ -93,10 +95,10 @@ impl<'a> Replay<'a> {
         machine.checkpoint_if_due().map_err(|fault| self.failed(&fault))?;
         let (index, time_ms) = (machine.progress().index(), machine.progress().time_ms);
         while self.entries.is_empty()
-            && let Some((file, unread)) = self.unread.split_first()
+            && let Some((file, log)) = self.unread.next()
         {
-            (self.file, self.unread) = (file, unread);
-            let entries = self.history.read_log(file)?.into_entries();
+            self.file = file;
+            let entries = log?.into_entries();
             self.entries.extend(entries.filter(|logged| logged.entry.index > index));
         }
         let is_wanted = |it: &&Logged| {
@@ -107,7 +109,7 @@ impl<'a> Replay<'a> {
         Ok(wanted.map(|logged| logged.entry.clone()).collect())
     }
 
-    fn applied(&mut self, count: usize, machine: &StateMachine, terminal: &mut Terminal) {
+    fn applied(&mut self, count: usize, machine: &StateMachine, observer: &mut dyn Observer) {
         let reader = machine.reader();
         for logged in self.entries.drain(..count).filter(|logged| !logged.digest.is_empty()) {
             let index = logged.entry.index;
@@ -122,14 +124,14 @@ impl<'a> Replay<'a> {
                      agree up to index {}",
                     self.verified
                 );
-                self.doubt = Some(self.history.refuse(self.file, why));
+                self.doubt = Some(self.history.refuse(&self.file, why));
                 format!("warning: the digests differ at index {index}; a later one must agree")
             } else {
                 continue;
             };
-            self.progress.above(|| terminal.note(&note));
+            observer.note(&note);
         }
-        self.progress.add(count, terminal);
+        observer.advance(count);
     }
 
     fn end(&mut self) -> Result<(), Error> {
@@ -137,6 +139,6 @@ impl<'a> Replay<'a> {
     }
 
     fn failed(&self, fault: &HostFault) -> Error {
-        self.history.refuse(self.file, format!("it cannot be replayed here: {fault}"))
+        self.history.refuse(&self.file, format!("it cannot be replayed here: {fault}"))
     }
 }

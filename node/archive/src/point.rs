@@ -11,14 +11,14 @@ const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 /// Right after the entry with this index, or after the last entry up to this log time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Point {
+pub enum Point {
     Index(u64),
     Time(u64),
 }
 
 impl Point {
     /// Whether an entry with this index and log time lies before it.
-    pub(crate) fn includes(self, index: u64, time_ms: u64) -> bool {
+    pub fn includes(self, index: u64, time_ms: u64) -> bool {
         match self {
             Self::Index(last) => index <= last,
             Self::Time(last_ms) => time_ms <= last_ms,
@@ -26,7 +26,7 @@ impl Point {
     }
 
     /// The point before the entries of this index or time.
-    pub(crate) fn before(self) -> Self {
+    pub fn before(self) -> Self {
         match self {
             Self::Index(index) => Self::Index(index.saturating_sub(1)),
             Self::Time(time_ms) => Self::Time(time_ms.saturating_sub(1)),
@@ -61,13 +61,13 @@ impl fmt::Display for Point {
 }
 
 /// RFC 3339, with milliseconds.
-pub(super) fn precise(time_ms: u64) -> String {
+pub fn precise(time_ms: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX));
     humantime::format_rfc3339_millis(time).to_string()
 }
 
 /// RFC 3339. A time without a zone is refused: a guess could be hours off.
-pub(super) fn parse_time(text: &str) -> Option<u64> {
+pub(crate) fn parse_time(text: &str) -> Option<u64> {
     let text = text.to_ascii_uppercase();
     let zone = text.get(19..)?.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
     if zone.trim().is_empty() || !text.is_ascii() {

@@ -1,6 +1,7 @@
 //! Copies of a state, for audits and dry runs.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,8 +10,8 @@ use balsa_engine::state_machine::{Options, StateMachine};
 use balsa_engine::wasm::Engine;
 use tempfile::TempDir;
 
-use super::{Lock, names};
-use crate::cli::{Error, file_error, keep_private};
+use crate::error::file_error;
+use crate::{Error, Lock};
 
 /// Memory for the database's pages.
 const CACHE_BYTES: usize = 64 * 1024 * 1024;
@@ -19,18 +20,19 @@ const PREFIX: &str = "balsa-state-";
 const MARK: &str = "temporary-copy";
 
 /// A state in a temporary directory.
-pub(crate) struct Scratch {
-    pub(crate) machine: StateMachine,
+#[derive(Debug)]
+pub struct Scratch {
+    pub machine: StateMachine,
     /// Deleted when this is dropped.
     _directory: TempDir,
     _lock: Option<Lock>,
 }
 
 impl Scratch {
-    pub(crate) fn new(engine: Engine) -> Result<Self, Error> {
-        keep_private();
+    pub fn new(engine: Engine) -> Result<Self, Error> {
         sweep(&std::env::temp_dir());
-        let directory = TempDir::with_prefix(PREFIX);
+        let private = Permissions::from_mode(0o700);
+        let directory = tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir();
         let directory = directory.map_err(file_error("create", std::env::temp_dir()))?;
         let lock = Lock::shared(directory.path());
         if lock.is_some() {
@@ -50,8 +52,9 @@ impl Scratch {
 
 /// Deletes the copies that interrupted commands have left.
 fn sweep(dir: &Path) {
-    for name in names(dir).unwrap_or_default().iter().filter(|name| name.starts_with(PREFIX)) {
-        let path = dir.join(name);
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    for entry in entries.filter(|it| it.file_name().to_string_lossy().starts_with(PREFIX)) {
+        let path = entry.path();
         if path.join(MARK).exists() && File::open(&path).is_ok_and(|it| Lock::exclusive(it).is_ok())
         {
             let _ = fs::remove_dir_all(path);

@@ -3,15 +3,16 @@
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
-pub(super) struct Lock(File);
+#[derive(Debug)]
+pub struct Lock(File);
 
 impl Lock {
     /// Waits for it. `None` if the file system has no locks.
-    pub(super) fn shared(path: &Path) -> Option<Self> {
+    pub(crate) fn shared(path: &Path) -> Option<Self> {
         File::open(path).and_then(|file| file.lock_shared().map(|()| Self(file))).ok()
     }
 
-    pub(super) fn exclusive(file: File) -> Result<Self, TryLockError> {
+    pub fn exclusive(file: File) -> Result<Self, TryLockError> {
         file.try_lock().map(|()| Self(file))
     }
 }

@@ -1,0 +1,92 @@
+"""The overlays and values for archives. k8s/test/archive.sh runs them on kind."""
+
+# ruff: noqa: F811 (fixtures)
+import json
+import shutil
+import subprocess
+
+import pytest
+import yaml
+from conftest import ROOT, pod_of, rendered
+from references import SERVER, claims_of, container_of, has_labels
+from test_helm import by_name, chart, helm, leaves, render, toml_of  # noqa: F401
+from test_schemas import problem
+
+ARCHIVE = {"url": "s3://backups/balsa", "encryptTo": ["age1a", "age1b"]}
+KEY = "--decrypt-with=/etc/balsa-restore/archive.key"
+
+
+@pytest.fixture(params=["kustomize", "production", "helm"])
+def stages(request, tmp_path):
+    """The objects while the servers run, and during a restore."""
+    if request.param == "helm":
+        values = {"archive": ARCHIVE, "storage": {"className": "a"}, "rollout": {"enabled": True}}
+        render = request.getfixturevalue("render")
+        return render(**values), render(**values, restore={"enabled": True})
+    names = ["overlays/archive", "overlays/restore-archive"]
+    if request.param == "kustomize":
+        return [by_name(rendered(name)) for name in names]
+    k8s = shutil.copytree(ROOT / "k8s", tmp_path / "k8s")
+    file = k8s / "overlays/archive/kustomization.yaml"
+    image = "images: [{name: balsa, newName: registry/balsa}]\n"
+    file.write_text(file.read_text().replace("../../base", "../production") + image)
+    texts = [subprocess.check_output(["kubectl", "kustomize", k8s / name]) for name in names]
+    return [by_name(yaml.load_all(text, yaml.CSafeLoader)) for text in texts]
+
+
+def test_only_the_job_restores_and_has_the_key_while_no_server_runs(stages):
+    running, restoring = stages
+    assert "restore" not in json.dumps([it for it in running.values() if it["kind"] != "ConfigMap"])
+    key = ("secretName", "balsa-restore")
+    assert [name for name, it in restoring.items() if key in leaves(it)] == ["Job/balsa-restore"]
+    assert "Job/balsa-rollout" not in restoring
+    stopped = running["StatefulSet/balsa"]["spec"] | {"replicas": 0}
+    assert restoring["StatefulSet/balsa"]["spec"] == stopped
+    assert "balsa-archive" not in json.dumps(running["Deployment/balsa-client"])
+
+
+def test_the_job_prepares_the_volume_of_the_first_server(stages):
+    _, objects = stages
+    servers, job = objects["StatefulSet/balsa"], objects["Job/balsa-restore"]
+    claim = objects["PersistentVolumeClaim/data-balsa-0"]
+    assert problem(job, "1.28") is problem(claim, "1.28") is None
+    assert claim["spec"] == servers["spec"]["volumeClaimTemplates"][0]["spec"]
+    assert has_labels(claim["metadata"]["labels"], SERVER)
+    pod, server = pod_of(job), pod_of(servers)
+    assert claims_of(pod) == {"/var/lib/balsa": "data-balsa-0"}
+    assert container_of(pod)["volumeMounts"][:-1] == container_of(server)["volumeMounts"]
+    assert pod["spec"]["volumes"][-1]["secret"]["defaultMode"] == 0o440
+    for key in ["serviceAccountName", "securityContext"]:
+        assert pod["spec"][key] == server["spec"][key]
+    for key in ["image", "env", "envFrom", "securityContext"]:
+        assert container_of(pod)[key] == container_of(server)[key]
+    assert ("name", "balsa-archive") in leaves(container_of(pod)["envFrom"])
+    assert container_of(pod)["args"][2:] == ["--name=balsa-0", KEY]
+    label = ("app.kubernetes.io/component", "restore")
+    assert label in pod["metadata"]["labels"].items()
+    assert label in leaves([it for it in objects.values() if it["kind"] == "NetworkPolicy"])
+
+
+def test_values_and_config_make_one_section(render):
+    objects = render(archive=ARCHIVE | {"secretName": "mine"}, config="archive.keep_ms = 604800000")
+    expected = {"url": ARCHIVE["url"], "encrypt_to": ARCHIVE["encryptTo"], "keep_ms": 604800000}
+    assert toml_of(objects)["archive"] == expected
+    assert ("name", "mine") in leaves(objects["StatefulSet/balsa"])
+
+
+def test_the_job_of_a_release_takes_a_point_a_source_and_the_servers_identity(render):
+    restore = {"enabled": True, "url": "gs://a/b", "until": "2h ago", "secretName": "key"}
+    objects = render(release="shop", restore=restore, podLabels={"use": "true"})
+    pod = pod_of(objects["Job/shop-balsa-restore"])
+    arguments = ["restore", "gs://a/b", "--name=shop-balsa-0", KEY, "--until=2h ago"]
+    assert container_of(pod)["args"] == arguments
+    expected = {("use", "true"), ("secretName", "key"), ("name", "shop-balsa-archive")}
+    assert expected <= set(leaves(pod))
+    claim = objects["PersistentVolumeClaim/data-shop-balsa-0"]
+    assert claim["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+
+
+def test_a_plain_archive_needs_no_key(render):
+    objects = render(config="archive.url = 's3://a'", restore={"enabled": True})
+    arguments = container_of(pod_of(objects["Job/balsa-restore"]))["args"]
+    assert arguments == ["restore", "s3://a", "--name=balsa-0"]

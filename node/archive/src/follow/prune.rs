@@ -1,0 +1,103 @@
+//! Deletes the files that no point of the last days needs.
+
+use std::fs::{File, TryLockError};
+
+use balsa_engine::clock::wall_clock_ms;
+use futures::future::try_join_all;
+
+use super::{Archiver, blocking, whole_ms};
+use crate::head::Head;
+use crate::{Error, History, Lock};
+
+/// Files that are deleted at once.
+const DELETES: usize = 8;
+/// In place of an index: no file of the history is needed.
+const ALL: u64 = u64::MAX;
+
+impl Archiver {
+    /// The histories are those of one cluster.
+    pub(super) async fn prune(&self, histories: &[History]) -> Result<(), Error> {
+        let firsts = first_needed(histories, whole_ms(self.options.keep), wall_clock_ms());
+        if firsts.iter().all(|first| *first == 0) {
+            return Ok(());
+        }
+        let dir = self.store.place().path().map(ToOwned::to_owned);
+        // Other errors mean that the file system cannot lock a directory.
+        let lock = blocking(|| File::open(dir?).ok().map(Lock::exclusive)).await;
+        if matches!(lock, Some(Err(TryLockError::WouldBlock))) {
+            self.report.say("old files stay while another command reads the archive");
+            return Ok(());
+        }
+        let mut count = 0;
+        for (History { folder, backups, logs, .. }, first) in histories.iter().zip(firsts) {
+            // Backups come first, so that an interruption leaves none without its log.
+            for names in [backups, logs] {
+                for names in names[..names.partition_point(|it| it.last < first)].chunks(DELETES) {
+                    let keys: Vec<_> = names.iter().map(|name| folder.key_of(name)).collect();
+                    count += try_join_all(keys.iter().map(|it| self.store.delete(it))).await?.len();
+                }
+            }
+            if first == ALL {
+                self.store.delete(&Head::key(folder)).await?;
+                // It stays if it has other files.
+                let _ = self.store.delete_folder(&folder.to_string()).await;
+            }
+        }
+        if count > 0 {
+            self.report.say(&format!("deleted {count} old files"));
+        }
+        Ok(())
+    }
+}
+
+/// For each history, the index of the first backup that is needed.
+fn first_needed(histories: &[History], keep_ms: u64, now_ms: u64) -> Vec<u64> {
+    let spans = || histories.iter().filter_map(|it| it.begins_ms().zip(it.end()));
+    // Neither a wrong clock, here or in the cluster, nor a long outage makes files old.
+    let now_ms = spans().map(|(_, end)| end.time_ms).max().unwrap_or(0).min(now_ms);
+    let oldest_ms = now_ms.saturating_sub(keep_ms);
+    let first = |history: &History| {
+        let end_ms = history.end().map_or(history.folder.begun_ms, |end| end.time_ms);
+        // A young successor does not replace it.
+        let is_replaced = spans().any(|(from_ms, to)| from_ms < oldest_ms && to.time_ms > end_ms);
+        if is_replaced && end_ms < oldest_ms {
+            return ALL;
+        }
+        history.backups.iter().rfind(|it| it.time_ms <= oldest_ms).map_or(0, |it| it.last)
+    };
+    histories.iter().map(first).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Folder, Name};
+
+    /// Entry `i` has the log time `1000 + i`.
+    fn history(backups: &[u64], end: u64) -> History {
+        let name = |first, last| Name { first, last, time_ms: 1000 + last, suffix: "" }.to_string();
+        let names = backups.iter().map(|last| name(None, *last)).chain([name(Some(1), end)]);
+        History::new(String::new(), Folder::new(0, "a".repeat(32).parse().unwrap()), names)
+    }
+
+    #[test]
+    fn pruning_keeps_what_the_last_days_need() {
+        let histories = [history(&[2], 3), history(&[2, 7], 8)];
+        assert_eq!(first_needed(&histories, 5, u64::MAX), [2, 2], "this clock is ahead");
+        assert_eq!(first_needed(&histories, 1, 500), [0, 0], "the cluster's is");
+        assert_eq!(first_needed(&histories, 2, 1008), [ALL, 2]);
+        assert_eq!(first_needed(&histories, 1, 1008), [ALL, 7]);
+        assert_eq!(first_needed(&histories, 0, 1008), [ALL, 7]);
+    }
+
+    #[test]
+    fn a_young_or_absent_backup_replaces_neither_the_log_nor_the_history_before_it() {
+        assert_eq!(first_needed(&[history(&[2], 2), history(&[7], 8)], 4, 1008), [2, 0]);
+        assert_eq!(first_needed(&[history(&[2], 3), history(&[], 8)], 0, 1008), [2, 0]);
+    }
+
+    #[test]
+    fn a_newer_history_that_was_abandoned_does_not_hold_up_pruning() {
+        assert_eq!(first_needed(&[history(&[2, 7], 8), history(&[2], 3)], 1, 1008), [7, ALL]);
+    }
+}

@@ -1,0 +1,179 @@
+//! Finds the history to continue, or begins one.
+
+use std::collections::BTreeSet;
+
+use balsa_engine::clock::wall_clock_ms;
+use balsa_protocol::admin::LogPosition;
+use futures::future::try_join_all;
+
+use super::state::{Job, Known, Restorable};
+use super::tail::Tail;
+use super::{Archiver, Gap, SourceError, Stopped, blocking};
+use crate::head::Head;
+use crate::seal::{Keys, Seal};
+use crate::{Backup, Error, Folder, History, Input, LogFile};
+
+/// Writers that begin at once begin a history each. So the newest need not be the one that went on.
+const CANDIDATES: usize = 4;
+
+/// The history of a cluster that reaches furthest.
+enum Found {
+    Nothing,
+    Open(Folder, Head),
+    Closed { why: String, gap: Option<Gap> },
+}
+
+impl Archiver {
+    /// `ended` is where the source could not go on, and why.
+    pub(super) async fn open(&self, ended: Option<(Head, String)>) -> Result<Tail<'_>, Stopped> {
+        let cluster_id = &self.now().await?.cluster_id;
+        let found = self.retry(Job::Log, || self.find(cluster_id)).await?;
+        // Another writer may have archived what this one has missed.
+        let goes_on = |head: &Head| {
+            let own = ended.as_ref().filter(|(last, _)| last.end.cluster_id == *cluster_id);
+            own.is_none_or(|(last, _)| head.end.index > last.end.index)
+        };
+        let (mut why, mut gap) = match found {
+            Found::Open(folder, head) if goes_on(&head) => {
+                return Ok(self.tail(folder, head, false));
+            }
+            Found::Closed { why, gap } => (Some(why), gap),
+            _ => (None, None),
+        };
+        let others = self.retry(Job::Log, || self.folders()).await?;
+        let start = self.now().await?;
+        if let Some((last, cause)) = ended {
+            let lost = Gap { from_ms: last.idle_ms, to_ms: start.time_ms, why: cause.clone() };
+            (why, gap) = (Some(cause), (last.end.cluster_id == start.cluster_id).then_some(lost));
+        }
+        if let Some(why) = why {
+            self.report.warn(&format!("{why}; the archive begins anew with a backup"));
+        }
+        let nameless = |_| SourceError::Refused("the node has no cluster id".into());
+        // It sorts after all others, even if the clock was set back.
+        let begun_ms = others.iter().map(|it| it.begun_ms + 1).fold(wall_clock_ms(), u64::max);
+        let folder = Folder::new(begun_ms, start.cluster_id.parse().map_err(nameless)?);
+        let mut tail = self.tail(folder, self.head(start, gap), true);
+        tail.finish().await?;
+        Ok(tail)
+    }
+
+    /// The same in one attempt, if there is a history to continue.
+    pub(super) async fn resume(&self) -> Option<Tail<'_>> {
+        match self.find(&self.now().await.ok()?.cluster_id).await.ok()? {
+            Found::Open(folder, head) => Some(self.tail(folder, head, false)),
+            _ => None,
+        }
+    }
+
+    async fn now(&self) -> Result<LogPosition, SourceError> {
+        Ok(self.receive(None, None).await?.0.start.unwrap_or_default())
+    }
+
+    fn head(&self, end: LogPosition, gap: Option<Gap>) -> Head {
+        let seal = fingerprint(&self.options.seal);
+        Head { idle_index: end.index, idle_ms: end.time_ms, end, seal, gap }
+    }
+
+    fn tail(&self, folder: Folder, head: Head, is_new: bool) -> Tail<'_> {
+        self.report.update(|known| {
+            *known = Known {
+                now_ms: head.idle_ms,
+                written: head.end.index,
+                reach: Restorable { index: head.idle_index, time_ms: head.idle_ms },
+                lacks_backup: is_new,
+                gap: head.gap.clone(),
+                ..Known::default()
+            };
+        });
+        Tail::new(self, folder, head)
+    }
+
+    async fn find(&self, cluster_id: &str) -> Result<Found, Error> {
+        // The disk may be full.
+        if self.options.gives_up || self.store.prepare().await.is_err() {
+            self.prune(&self.histories(cluster_id).await?).await?;
+            self.store.prepare().await?;
+        }
+        let mut folders = self.folders().await?;
+        folders.retain(|folder| folder.cluster_id == cluster_id);
+        let folders = folders.split_off(folders.len().saturating_sub(CANDIDATES));
+        let heads = try_join_all(folders.iter().map(|it| Head::read(&self.store, it))).await?;
+        let mut all: Vec<_> = folders.into_iter().zip(heads).collect();
+        // Earlier releases write no head.
+        let chosen = all.pop_if(|(_, head)| head.is_none()).or_else(|| {
+            all.into_iter().max_by_key(|(_, head)| head.as_ref().map(|head| head.idle_ms))
+        });
+        Ok(match chosen {
+            None => Found::Nothing,
+            Some((_, Some(head))) if head.seal != fingerprint(&self.options.seal) => {
+                let why = "the recipients or the compression have changed".into();
+                Found::Closed { why, gap: head.gap }
+            }
+            Some((folder, head)) if matches!(self.options.seal, Seal::Plain) => {
+                self.read_end(folder, head).await?
+            }
+            Some((folder, head)) => self.by_head(folder, head),
+        })
+    }
+
+    fn by_head(&self, folder: Folder, head: Option<Head>) -> Found {
+        let why = format!("{} is missing or damaged", self.store.show(&Head::key(&folder)));
+        head.map_or(Found::Closed { why, gap: None }, |head| Found::Open(folder, head))
+    }
+
+    /// A plain history is continued after its last file, whichever release has written that.
+    async fn read_end(&self, folder: Folder, head: Option<Head>) -> Result<Found, Error> {
+        let history = self.history(folder.clone()).await?;
+        let Some(name) = history.logs.last() else { return Ok(self.by_head(folder, head)) };
+        let (key, gap) = (folder.key_of(name), head.as_ref().and_then(|head| head.gap.clone()));
+        if let Some(backup) = history.backups.last() {
+            let (store, key) = (self.store.clone(), folder.key_of(backup));
+            let open =
+                move || Backup::open(Input::stored(&store, &key, &Keys::default())?).map(drop);
+            if let Err(error) = blocking(open).await {
+                return Ok(Found::Closed { why: error.to_string(), gap });
+            }
+        }
+        let file = self.store.get(&key).await?;
+        let why = match blocking(move || LogFile::decode(&file)).await {
+            Ok(log) if log.name() == *name && log.end().cluster_id == folder.cluster_id => {
+                let head = head.filter(|head| head.end == *log.end());
+                let head = head.unwrap_or_else(|| self.head(log.end().clone(), gap));
+                return Ok(Found::Open(folder, head));
+            }
+            Ok(_) => "it has the content of another file".into(),
+            Err(why) => why,
+        };
+        Ok(Found::Closed { why: format!("{}: {why}", self.store.show(&key)), gap })
+    }
+
+    /// Of all clusters, oldest first.
+    async fn folders(&self) -> Result<Vec<Folder>, Error> {
+        Ok(self.store.list("").await?.folders.iter().filter_map(|it| Folder::parse(it)).collect())
+    }
+
+    async fn history(&self, folder: Folder) -> Result<History, Error> {
+        let name = folder.to_string();
+        let (place, files) = (self.store.show(&name), self.store.list(&name).await?.files);
+        Ok(blocking(|| History::new(place, folder, files.into_iter().map(|it| it.name))).await)
+    }
+
+    pub(super) async fn histories(&self, cluster_id: &str) -> Result<Vec<History>, Error> {
+        let mut histories = Vec::new();
+        for folder in self.folders().await? {
+            if folder.cluster_id == cluster_id {
+                histories.push(self.history(folder).await?);
+            }
+        }
+        Ok(histories)
+    }
+}
+
+fn fingerprint(seal: &Seal) -> Vec<u8> {
+    let mut parts = BTreeSet::from([seal.suffix().to_owned()]);
+    if let Seal::Encrypted(recipients) = seal {
+        parts.extend(recipients.iter().map(ToString::to_string));
+    }
+    blake3::hash(Vec::from_iter(parts).join("\n").as_bytes()).as_bytes().to_vec()
+}

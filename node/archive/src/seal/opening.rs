@@ -1,0 +1,105 @@
+//! Opens a file by its content, and tells damage from a wrong key and from a failure to read.
+
+use std::fmt;
+use std::io::{self, BufReader, Cursor, ErrorKind, Read};
+
+use age::{DecryptError, Decryptor};
+
+use super::{Error, Keys};
+
+pub(super) const AGE: &str = "age-encryption.org/";
+const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+type Input<'a> = Box<dyn Read + Send + 'a>;
+
+/// The plain content of a file. Damage is [`ErrorKind::InvalidData`], and may show only at the
+/// end. Errors of the source pass unchanged.
+pub struct Opened<'a> {
+    plain: Input<'a>,
+    is_sealed: bool,
+}
+
+/// A file that is neither encrypted nor compressed is read as it is.
+pub fn open<'a>(from: impl Read + Send + 'a, keys: &Keys) -> Result<Opened<'a>, Error> {
+    let (is_encrypted, mut input) = begins_with(Box::new(Source(from)), AGE.as_bytes())?;
+    if is_encrypted {
+        input = decrypt(input, keys)?;
+    }
+    let (is_compressed, mut plain) = begins_with(input, &ZSTD)?;
+    if is_compressed {
+        plain = Box::new(zstd::Decoder::new(plain)?);
+    }
+    Ok(Opened { plain, is_sealed: is_encrypted || is_compressed })
+}
+
+fn begins_with<'a>(mut input: Input<'a>, magic: &[u8]) -> Result<(bool, Input<'a>), Error> {
+    let mut first = Vec::new();
+    input.by_ref().take(magic.len() as u64).read_to_end(&mut first).map_err(blame)?;
+    Ok((first == magic, Box::new(Cursor::new(first).chain(input))))
+}
+
+fn decrypt<'a>(input: Input<'a>, keys: &Keys) -> Result<Input<'a>, Error> {
+    let explain = |error| match error {
+        DecryptError::NoMatchingKeys if keys.is_empty() => Error::NoKey,
+        DecryptError::NoMatchingKeys => Error::WrongKey,
+        DecryptError::Io(error) => blame(error),
+        _ => Error::Damaged("the header of its encryption is not valid".into()),
+    };
+    let file = Decryptor::new_buffered(BufReader::new(input)).map_err(explain)?;
+    if file.is_scrypt() {
+        return Err(Error::Key("it is encrypted with a passphrase; open it with `age -d`".into()));
+    }
+    Ok(Box::new(file.decrypt(keys.identities()).map_err(explain)?))
+}
+
+impl Opened<'_> {
+    pub fn is_sealed(&self) -> bool {
+        self.is_sealed
+    }
+}
+
+impl Read for Opened<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if buffer.is_empty() {
+            return Ok(0);
+        }
+        self.plain.read(buffer).map_err(|error| match blame(error) {
+            Error::Io(error) => error,
+            damage => io::Error::new(ErrorKind::InvalidData, damage),
+        })
+    }
+}
+
+impl fmt::Debug for Opened<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Opened").field("is_sealed", &self.is_sealed).finish_non_exhaustive()
+    }
+}
+
+/// Marks its errors, so that they are known when they have passed through age and zstd.
+struct Source<R>(R);
+
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Unread(io::Error);
+
+impl<R: Read> Read for Source<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.0.read(buffer) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                read => return read.map_err(|error| io::Error::other(Unread(error))),
+            }
+        }
+    }
+}
+
+fn blame(error: io::Error) -> Error {
+    match error.downcast() {
+        Ok(Unread(error)) => Error::Io(error),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+            Error::Damaged("its end is missing".into())
+        }
+        Err(error) => Error::Damaged(error.to_string()),
+    }
+}
