@@ -21,11 +21,18 @@ CACHE = "64 MiB"
 KEYS = (200_000, 2_000_000)
 
 
-def archiving(stack: contextlib.ExitStack, args: argparse.Namespace) -> dict[str, str]:
-    """The variables for a new archive."""
+def begin_archive(stack: contextlib.ExitStack, cluster: Cluster, args: argparse.Namespace) -> None:
+    """Restarts a cluster with a new archive."""
     place = Path(scratch(stack)).resolve()
     url = f"{args.archive}/{place.name}" if args.archive else str(place)
-    return {"BALSA_ARCHIVE__URL": url, "BALSA_ARCHIVE__ENCRYPT_TO": RECIPIENT}
+    cluster.stop()
+    config = Path(cluster.directory, "balsa.toml")
+    rest = config.read_text().partition("\n[archive]")[0]
+    config.write_text(f'{rest}\n[archive]\nurl = {json.dumps(url)}\nencrypt_to = ["{RECIPIENT}"]\n')
+    # It must stop before its archive is deleted.
+    stack.callback(cluster.stop)
+    cluster.start()
+    wait_archived(cluster)
 
 
 def wait_archived(cluster: Cluster) -> None:
@@ -44,11 +51,10 @@ def wait_archived(cluster: Cluster) -> None:
 def rate(args: argparse.Namespace) -> Figures:
     with contextlib.ExitStack() as stack:
         plain, archived = Balsa(scratch(stack)), Balsa(scratch(stack), OTHER_PORT)
-        archived.env |= archiving(stack, args)
-        ledgers = [
-            Ledger(started(stack, cluster, "--module", args.ledger), args.accounts)
-            for cluster in (plain, archived)
-        ]
+        for cluster in (plain, archived):
+            started(stack, cluster, "--module", args.ledger)
+        begin_archive(stack, archived, args)
+        ledgers = [Ledger(cluster, args.accounts) for cluster in (plain, archived)]
         rounds: list[list[Figures]] = [[], []]
         for at in range(args.rounds):
             for which in (0, 1)[:: (-1) ** at]:
@@ -79,10 +85,7 @@ def memory(args: argparse.Namespace) -> Figures:
         started(stack, cluster)
         for keys in KEYS:
             cluster.fill(keys)
-            cluster.stop()
-            cluster.env |= archiving(stack, args)
-            cluster.start()
-            wait_archived(cluster)
+            begin_archive(stack, cluster, args)
             peaks = [peak_mib(cluster, node) for node in NODES]
             results[number(keys)] = [peaks.pop(cluster.leader()), max(peaks)]
     rows = [[keys, *map(number, peaks)] for keys, peaks in results.items()]
