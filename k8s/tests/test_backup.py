@@ -1,9 +1,11 @@
-"""k8s/overlays/backup/backup.sh, with a fake `balsa`."""
+"""The CronJob for backups, and its script with a fake `balsa`."""
 
 import os
+import re
 import subprocess
 
-from conftest import ROOT
+import pytest
+from conftest import ROOT, pod_of, rendered
 
 SCRIPT = ROOT / "k8s/overlays/backup/backup.sh"
 
@@ -30,3 +32,44 @@ def test_the_newest_backups_are_kept_and_a_failed_one_deletes_nothing(tmp_path):
     assert [name for name in sorted(os.listdir(backups)) if name.endswith(".backup")] == names
     assert run(6, "exit 3") == 3
     assert sorted(os.listdir(backups)) == [*names, "latest", "lost+found"]
+
+
+def documented_overlay():
+    section = (ROOT / "docs/operating/backups.md").read_text().split("### Every night")[1]
+    return re.search(r"kubectl apply -k k8s/(\S+)", section)[1]
+
+
+def mounted(overlay, secrets):
+    """Each file that the job gets if these Secrets exist, and the Secret that it comes from."""
+    [job] = [it for it in rendered(overlay) if it["kind"] == "CronJob"]
+    [volume] = [it for it in pod_of(job)["spec"]["volumes"] if {"secret", "projected"} & set(it)]
+    whole = [{"path": name} for name in ["ca.crt", "tls.crt", "tls.key"]]
+    sources = [it["secret"] for it in volume["projected"]["sources"]]
+    present = [it for it in sources if it["name"] in secrets]
+    assert all(it["optional"] for it in sources)
+    return {item["path"]: it["name"] for it in present for item in it.get("items", whole)}
+
+
+@pytest.mark.parametrize(
+    ("overlay", "secrets", "key", "says"),
+    [
+        (documented_overlay(), [], None, ""),
+        (documented_overlay(), ["balsa-tls"], None, "error"),
+        (documented_overlay(), ["balsa-tls", "balsa-backup-tls"], "balsa-backup-tls", ""),
+        ("overlays/backup", ["balsa-tls"], "balsa-tls", "warning"),
+        ("overlays/backup", ["balsa-tls", "balsa-backup-tls"], "balsa-backup-tls", ""),
+    ],
+)
+def test_only_existing_installations_get_the_servers_key(tmp_path, overlay, secrets, key, says):
+    files = mounted(overlay, secrets)
+    assert files.get("tls.key") == key
+    for name in files:
+        (tmp_path / name).touch()
+    (tmp_path / "balsa").write_text('#!/bin/sh\necho "$@"\n')
+    (tmp_path / "balsa").chmod(0o755)
+    script = SCRIPT.read_text().replace("/etc/balsa-tls", ".")
+    options = {"cwd": tmp_path, "env": {"PATH": f"{tmp_path}:{os.environ['PATH']}"}, "text": True}
+    ran = subprocess.run(["sh", "-c", script, "sh", ".", "3"], capture_output=True, **options)
+    assert ran.stderr.partition(":")[0] == says
+    assert (ran.returncode == 0) == ("backup" in ran.stdout) == (says != "error")
+    assert ("--key" in ran.stdout) == (key is not None)

@@ -13,6 +13,7 @@ BESIDE = {
     "overlays/backup": ["base"],
     "overlays/cert-manager": ["base"],
     "overlays/monitoring": ["base"],
+    "overlays/nightly-backup": ["base"],
     "overlays/restore": ["overlays/backup", "base"],
     "overlays/rollout": ["base"],
     "restore": ["base"],

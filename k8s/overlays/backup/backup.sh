@@ -12,7 +12,13 @@ name=balsa-$(date -u +%Y%m%dT%H%M%SZ).backup
 # In Kubernetes, uses a certificate if there is one, since the peer port may require it.
 tls=/etc/balsa-tls
 set --
-[ ! -e $tls/tls.crt ] || set -- --ca $tls/ca.crt --cert $tls/tls.crt --key $tls/tls.key
+if [ -e $tls/tls.crt ]; then
+    set -- --ca $tls/ca.crt --cert $tls/tls.crt --key $tls/tls.key
+elif [ -e $tls/ca.crt ]; then
+    echo "error: the servers have TLS, but this job has no certificate; create the Secret" \
+        "balsa-backup-tls (docs/operating/backups.md)" >&2
+    exit 1
+fi
 
 # From a run that was killed.
 rm -f "$directory"/balsa-*.partial-*
