@@ -10,7 +10,7 @@
 
 # The client's base: any image with /bin/sh and sleep.
 ARG BASE=alpine:3.22
-# Any Debian with rustup, a C compiler and make. This is the oldest Rust that Cargo.toml allows.
+# Any Debian with rustup, a C compiler, make and Python. This is the oldest Rust for Cargo.toml.
 ARG RUST=rust:1.95-bookworm
 
 # --- With an existing binary ----------------------------------------------------------------------

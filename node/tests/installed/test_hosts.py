@@ -128,6 +128,22 @@ def test_the_confined_service_runs_a_new_module_and_survives_a_kill(host, basket
     assert json.loads(host.sh(ADD)) == {"total": "4"}
 
 
+def test_the_confined_service_archives_to_a_mounted_directory(host):
+    archive = "/mnt/balsa-archive"
+    host.sh("sudo apt-get install --yes ./balsa_*.deb")
+    host.sh(f"sudo mkdir {archive}; sudo mount -t tmpfs -o mode=700 shared {archive}")
+    host.sh(f"sudo chown balsa: {archive}")
+    host.sh(f"""echo '[archive]\nurl = "{archive}"' | sudo tee -a /etc/balsa/balsa.toml""")
+    host.sh("sudo systemctl start balsa")
+    until(lambda: "archive: restores to" in host.sh("balsa status"))
+    host.sh("balsa put hello world; sudo systemctl stop balsa")
+    host.sh("sudo mv -T /var/lib/balsa/data /var/lib/balsa/data.old")
+    host.sh(f"sudo -u balsa balsa restore {archive} --config /etc/balsa/balsa.toml --name balsa-0")
+    host.sh("sudo systemctl start balsa")
+    host.becomes_ready()
+    assert host.sh("balsa get hello") == "world"
+
+
 def test_an_invalid_configuration_causes_no_restart(host):
     host.sh("sudo apt-get install --yes ./balsa_*.deb")
     host.sh("echo 'colour = 1' | sudo tee -a /etc/balsa/balsa.toml")
