@@ -43,7 +43,7 @@ def wait_archived(cluster: Cluster) -> None:
         archive = status.get("archive") or {}
         if archive.get("error") or archive.get("gap"):
             sys.exit(f"error: the archive does not keep up: {archive}")
-        if (archive.get("restorable_ms") or 0) >= now_ms:
+        if int(archive.get("restorable_ms") or 0) >= now_ms:
             return
         time.sleep(0.2)
 
