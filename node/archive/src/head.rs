@@ -35,6 +35,9 @@ pub(crate) struct Head {
     /// The last one in this history, or before it.
     #[prost(message, optional, tag = "5")]
     pub(crate) gap: Option<Gap>,
+    /// The name of the newest backup, if any, so that the next writer notices its loss.
+    #[prost(string, tag = "6")]
+    pub(crate) backup: String,
 }
 
 /// A stretch of log time that cannot be restored.

@@ -48,7 +48,8 @@ impl Archiver {
     fn check(&self, history: Option<&History>, before: &Known) -> Option<Name> {
         let (backups, logs) = history.map(|it| (&it.backups[..], &it.logs[..])).unwrap_or_default();
         let newest = backups.last();
-        if let Some(lost) = before.base.filter(|it| newest.is_none_or(|new| new.last < it.last)) {
+        let expected = before.base.or(before.inherited);
+        if let Some(lost) = expected.filter(|it| newest.is_none_or(|new| new.last < it.last)) {
             let why = format!("the backup {lost} is missing");
             match newest {
                 Some(_) => self.report.warn(&why),

@@ -11,7 +11,7 @@ use super::tail::Tail;
 use super::{Archiver, Gap, SourceError, Stopped, blocking};
 use crate::head::Head;
 use crate::seal::{Keys, Seal};
-use crate::{Backup, Error, Folder, History, Input, LogFile};
+use crate::{Backup, Error, Folder, History, Input, LogFile, Name};
 
 /// Writers that begin at once begin a history each. So the newest need not be the one that went on.
 const CANDIDATES: usize = 4;
@@ -20,7 +20,11 @@ const CANDIDATES: usize = 4;
 enum Found {
     Nothing,
     Open(Folder, Head),
-    Closed { why: String, gap: Option<Gap> },
+    /// `end_ms` is the last log time that it has, if any.
+    Closed {
+        why: String,
+        end_ms: Option<u64>,
+    },
 }
 
 impl Archiver {
@@ -33,19 +37,21 @@ impl Archiver {
             let own = ended.as_ref().filter(|(last, _)| last.end.cluster_id == *cluster_id);
             own.is_none_or(|(last, _)| head.end.index > last.end.index)
         };
-        let (mut why, mut gap) = match found {
+        let (mut why, mut end_ms) = match found {
             Found::Open(folder, head) if goes_on(&head) => {
                 return Ok(self.tail(folder, head, false));
             }
-            Found::Closed { why, gap } => (Some(why), gap),
+            Found::Closed { why, end_ms } => (Some(why), end_ms),
             _ => (None, None),
         };
         let others = self.retry(Job::Log, || self.folders()).await?;
         let start = self.now().await?;
         if let Some((last, cause)) = ended {
-            let lost = Gap { from_ms: last.idle_ms, to_ms: start.time_ms, why: cause.clone() };
-            (why, gap) = (Some(cause), (last.end.cluster_id == start.cluster_id).then_some(lost));
+            let is_own = last.end.cluster_id == start.cluster_id;
+            (why, end_ms) = (Some(cause), is_own.then_some(last.idle_ms));
         }
+        let to_ms = start.time_ms;
+        let gap = end_ms.zip(why.clone()).map(|(from_ms, why)| Gap { from_ms, to_ms, why });
         if let Some(why) = why {
             self.report.warn(&format!("{why}; the archive begins anew with a backup"));
         }
@@ -72,7 +78,7 @@ impl Archiver {
 
     fn head(&self, end: LogPosition, gap: Option<Gap>) -> Head {
         let seal = fingerprint(&self.options.seal);
-        Head { idle_index: end.index, idle_ms: end.time_ms, end, seal, gap }
+        Head { idle_index: end.index, idle_ms: end.time_ms, end, seal, gap, ..Head::default() }
     }
 
     fn tail(&self, folder: Folder, head: Head, is_new: bool) -> Tail<'_> {
@@ -81,6 +87,7 @@ impl Archiver {
                 now_ms: head.idle_ms,
                 written: head.end.index,
                 reach: Restorable { index: head.idle_index, time_ms: head.idle_ms },
+                inherited: Name::parse(&head.backup),
                 lacks_backup: is_new,
                 gap: head.gap.clone(),
                 ..Known::default()
@@ -108,31 +115,34 @@ impl Archiver {
             None => Found::Nothing,
             Some((_, Some(head))) if head.seal != fingerprint(&self.options.seal) => {
                 let why = "the recipients or the compression have changed".into();
-                Found::Closed { why, gap: head.gap }
+                Found::Closed { why, end_ms: Some(head.idle_ms) }
             }
             Some((folder, head)) if matches!(self.options.seal, Seal::Plain) => {
                 self.read_end(folder, head).await?
             }
-            Some((folder, head)) => self.by_head(folder, head),
+            Some((folder, head)) => self.by_head(folder, head).await?,
         })
     }
 
-    fn by_head(&self, folder: Folder, head: Option<Head>) -> Found {
+    async fn by_head(&self, folder: Folder, head: Option<Head>) -> Result<Found, Error> {
+        if let Some(head) = head {
+            return Ok(Found::Open(folder, head));
+        }
         let why = format!("{} is missing or damaged", self.store.show(&Head::key(&folder)));
-        head.map_or(Found::Closed { why, gap: None }, |head| Found::Open(folder, head))
+        Ok(Found::Closed { why, end_ms: self.history(folder).await?.end().map(|it| it.time_ms) })
     }
 
     /// A plain history is continued after its last file, whichever release has written that.
     async fn read_end(&self, folder: Folder, head: Option<Head>) -> Result<Found, Error> {
         let history = self.history(folder.clone()).await?;
-        let Some(name) = history.logs.last() else { return Ok(self.by_head(folder, head)) };
+        let Some(name) = history.logs.last() else { return self.by_head(folder, head).await };
         let (key, gap) = (folder.key_of(name), head.as_ref().and_then(|head| head.gap.clone()));
         if let Some(backup) = history.backups.last() {
             let (store, key) = (self.store.clone(), folder.key_of(backup));
             let open =
                 move || Backup::open(Input::stored(&store, &key, &Keys::default())?).map(drop);
             if let Err(error) = blocking(open).await {
-                return Ok(Found::Closed { why: error.to_string(), gap });
+                return Ok(Found::Closed { why: error.to_string(), end_ms: Some(backup.time_ms) });
             }
         }
         let file = self.store.get(&key).await?;
@@ -145,7 +155,9 @@ impl Archiver {
             Ok(_) => "it has the content of another file".into(),
             Err(why) => why,
         };
-        Ok(Found::Closed { why: format!("{}: {why}", self.store.show(&key)), gap })
+        let before = history.logs.iter().nth_back(1).or(history.backups.first());
+        let why = format!("{}: {why}", self.store.show(&key));
+        Ok(Found::Closed { why, end_ms: before.map(|it| it.time_ms) })
     }
 
     /// Of all clusters, oldest first.

@@ -19,6 +19,8 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 pub struct State {
     /// The newest point that can be restored, if one is known. It advances in an idle cluster too.
     pub restorable: Option<Restorable>,
+    /// Whether all backups were found lost, so that what earlier writers have said is void.
+    pub has_lost_backups: bool,
     /// The log time of the newest backup.
     pub backup_ms: Option<u64>,
     /// The last one within [`Options::keep`].
@@ -68,6 +70,8 @@ pub(super) struct Known {
     pub(super) base: Option<Name>,
     /// Whether it is certain that there is no such backup.
     pub(super) lacks_backup: bool,
+    /// The newest backup according to the last writer.
+    pub(super) inherited: Option<Name>,
     pub(super) is_uploading: bool,
     pub(super) gap: Option<Gap>,
 }
@@ -119,8 +123,10 @@ impl Report {
 
     /// Files are lost, and only this is left.
     pub(super) fn fall_back(&self, backup: Option<&Name>, end: Option<&Name>) {
-        self.update(|known| (known.base, known.lacks_backup) = (None, true));
+        let Known { base, inherited, .. } = self.known();
+        self.update(|it| (it.base, it.inherited, it.lacks_backup) = (None, None, true));
         self.publish(|state| {
+            state.has_lost_backups |= backup.is_none() && base.or(inherited).is_some();
             state.restorable = end.map(Restorable::from);
             state.backup_ms = backup.map(|backup| backup.time_ms);
         });

@@ -132,7 +132,9 @@ impl<'a> Tail<'a> {
         let (head, end) = (&mut self.head, self.pending.end());
         head.idle_index = head.idle_index.max(end.index);
         head.idle_ms = head.idle_ms.max(end.time_ms);
-        head.gap = report.known().gap;
+        let known = report.known();
+        head.backup = known.base.or(known.inherited).map(|it| it.to_string()).unwrap_or_default();
+        head.gap = known.gap;
         // After a stall and at the end, another writer may have taken over.
         let is_overtaken = self.noted.is_none_or(|at| at.elapsed() > options.interval * 2)
             && matches!(

@@ -163,7 +163,7 @@ impl Archiving {
         let mut run = pin!(archiver.run(self.end_of_turn(archive)));
         loop {
             let state = states.borrow_and_update().clone();
-            is_known |= state.restorable.is_some();
+            is_known |= state.restorable.is_some() || state.has_lost_backups;
             self.admin.report.note_archived(&state, is_known);
             tokio::select! {
                 ended = &mut run => return ended.map_err(|error| error.to_string()),

@@ -135,7 +135,7 @@ async fn a_successor_needs_no_key_and_no_listing_and_other_recipients_get_a_back
     {
         let running = start(memory.store(), &cluster, to(recipients));
         running.reaches(cluster.command()).await;
-        assert_eq!(running.state.borrow().gap, None);
+        assert_eq!(running.state.borrow().gap.is_some(), backups > 1);
         running.kill().await;
         assert_eq!(named(&memory, ".backup").len(), backups);
     }
@@ -146,6 +146,28 @@ async fn a_successor_needs_no_key_and_no_listing_and_other_recipients_get_a_back
     start(store, &cluster, to(vec![cay])).stop().await;
     let archive = Archive::of(memory.store(), Keys::parse(key.as_bytes()).unwrap()).unwrap();
     assert_eq!(restore(&archive, None).unwrap(), end.index);
+}
+
+#[tokio::test]
+async fn what_a_successor_cannot_continue_is_reported_as_a_gap() {
+    for (seal, deleted, why) in [
+        (Seal::to(vec![Keys::generate().1]), "nothing", "the recipients"),
+        (Seal::Compressed, ".head", "missing or damaged"),
+        (Seal::Compressed, ".backup", "the backup"),
+    ] {
+        let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+        let running = start(memory.store(), &cluster, options());
+        let last = running.reaches(cluster.command()).await;
+        running.stop().await;
+        named(&memory, deleted).iter().for_each(|name| memory.set(name, None));
+        let [lost, end] = [(); 2].map(|()| cluster.command());
+        let running = start(memory.store(), &cluster, Options { seal, ..options() });
+        let gap = running.backs_up(end).await.gap.expect(why);
+        assert!(gap.why.contains(why), "{gap:?}");
+        assert_eq!(running.state.borrow().has_lost_backups, deleted == ".backup");
+        assert_eq!((gap.from_ms, gap.to_ms), (last.time_ms, end.time_ms), "{why}");
+        assert!(archive(&memory).history_at(Some(Point::Index(lost.index))).is_err());
+    }
 }
 
 #[tokio::test]
@@ -345,4 +367,5 @@ async fn a_plain_directory_goes_on_without_a_head_and_is_not_pruned_while_it_is_
     says("its checksum is wrong; the archive begins anew").await;
     let end = running.reaches(cluster.command()).await;
     assert_eq!(restore(&open(), None).unwrap(), end.index);
+    assert!(running.state.borrow().gap.as_ref().unwrap().why.contains("its checksum is wrong"));
 }
