@@ -271,9 +271,9 @@ impl Error {
     /// The error as text: the message, and the module's details, a line each.
     pub(super) fn text(&self) -> String {
         if let Some(hint) = self.hint() {
-            return format!("{self}\n  hint: {hint}");
+            return format!("{}\n  hint: {hint}", self.message());
         }
-        let Some((rejection, pool)) = self.rejection() else { return self.to_string() };
+        let Some((rejection, pool)) = self.rejection() else { return self.message() };
         let details = rejection
             .details
             .iter()
@@ -314,8 +314,16 @@ impl Error {
             ),
         };
         json["exit"] = (self.exit() as u8).into();
-        json["message"] = self.to_string().into();
+        json["message"] = self.message().into();
         json
+    }
+
+    /// A wrong argument may be a secret in the wrong place. A module's words stay as they are.
+    fn message(&self) -> String {
+        match (self.exit(), self.rejection()) {
+            (Exit::Usage, None) => balsa_server::config::without_secrets(&self.to_string()),
+            _ => self.to_string(),
+        }
     }
 
     fn rejection(&self) -> Option<(&Rejection, &DescriptorPool)> {

@@ -13,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anstyle::{AnsiColor, Style};
 use balsa_protocol::{ADMIN_DESCRIPTORS, KVSTORE_DESCRIPTORS};
+use balsa_server::config::without_secrets;
 use comfy_table::{Table, presets};
 use prost::{Message, Name};
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
@@ -166,8 +167,10 @@ impl Terminal {
             false => (&mut self.out, self.out_has_colour),
         };
         let text = error.render();
+        let text = if colour { text.ansi().to_string() } else { text.to_string() };
+        let text = if error.use_stderr() { without_secrets(&text) } else { text };
         // Nothing is left to report to if this fails.
-        let _ = if colour { write!(stream, "{}", text.ansi()) } else { write!(stream, "{text}") };
+        let _ = write!(stream, "{text}");
         let _ = stream.flush();
         if error.exit_code() == 0 { Exit::Ok } else { Exit::Usage }
     }

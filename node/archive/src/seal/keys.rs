@@ -122,7 +122,7 @@ impl Keys {
     }
 }
 
-fn has_private_key(text: &str) -> bool {
+pub(crate) fn has_private_key(text: &str) -> bool {
     text.to_ascii_uppercase().contains(PRIVATE)
 }
 

@@ -13,6 +13,7 @@ use age::stream::StreamWriter;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+pub(crate) use keys::has_private_key;
 pub use keys::{Keys, Recipient};
 pub use opening::{Opened, open};
 

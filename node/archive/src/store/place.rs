@@ -8,6 +8,7 @@ use std::str::FromStr;
 use reqwest::Url;
 
 use super::{Error, Result};
+use crate::seal::has_private_key;
 
 /// Other programs take these without slashes too, as in `s3:bucket`.
 const STORES: [&str; 8] = ["s3", "gs", "gcs", "az", "azure", "b2", "sftp", "file"];
@@ -51,6 +52,9 @@ impl Place {
         let text = text.trim();
         if text.is_empty() {
             return Err(Error::unusable("the path or URL is empty"));
+        }
+        if has_private_key(text) {
+            return Err(Error::unusable("this is a private key, not a path or URL"));
         }
         let Some((scheme, rest)) = text.split_once(":/").filter(|(it, _)| is_name(it, "+-._"))
         else {

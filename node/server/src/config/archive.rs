@@ -9,12 +9,10 @@ use balsa_replica::desired::Archive;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
+use super::secrets::PRIVATE_KEY;
 use super::settings::DEFAULT;
 use super::value::number;
 use super::{Config, Settings, beside, one_or_more};
-
-/// How a private key of `age` begins.
-const PRIVATE_KEY: &str = "AGE-SECRET-KEY-";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -53,16 +51,6 @@ impl Config {
         let is_inside = archive.place.path()?.starts_with(absolute(&self.node.data_dir).ok()?);
         is_inside.then(|| "archive.url is in node.data_dir, and would be lost with it".into())
     }
-}
-
-/// A message about the file, without the private keys that were pasted into it.
-pub(super) fn without_private_keys(message: &str) -> String {
-    let (mut said, mut rest) = (String::new(), message);
-    while let Some(at) = rest.to_ascii_uppercase().find(PRIVATE_KEY) {
-        said = said + &rest[..at] + PRIVATE_KEY + "...";
-        rest = rest[at..].trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '-');
-    }
-    said + rest
 }
 
 fn refuse_private_key<E: Error>(text: &str) -> Result<(), E> {
@@ -150,6 +138,12 @@ mod tests {
         ] {
             let error = load(&text.replace("KEY", key), &[]).unwrap_err();
             assert!(error.contains(why) && !error.contains("HIDDEN"), "{text}: {error}");
+        }
+        for secret in [key, "s3://id:HIDDEN@bucket/a", "az://a/b?sig=HIDDEN"] {
+            let file = Source::default().parse(&format!("archive = '{secret}'")).unwrap_err();
+            for error in [file.to_string(), load("", &[("KEEP_MS", secret)]).unwrap_err()] {
+                assert!(!error.contains("HIDDEN"), "{error}");
+            }
         }
         let error = load("", &[("ENCRYPT_TO", key)]).unwrap_err();
         assert!(error.contains("a private key") && !error.contains("HIDDEN"), "{error}");

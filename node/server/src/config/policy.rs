@@ -123,7 +123,6 @@ pub(super) fn closed(policy: &Policy) -> Policy {
 /// A message about the file, without the tokens that were pasted into it: anyone can see the
 /// status.
 pub(super) fn without_tokens(message: &str) -> String {
-    let message = super::archive::without_private_keys(message);
     let mut parts = message.split(TOKEN_PREFIX);
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |said, part| {

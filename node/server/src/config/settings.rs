@@ -13,7 +13,8 @@ use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Table, Value};
 
 use super::nodes::File;
-use super::policy::{closed, without_tokens};
+use super::policy::closed;
+use super::secrets::without_secrets;
 use super::value::MIB;
 use super::{Config, beside, target};
 use crate::files::binary;
@@ -122,7 +123,10 @@ impl Source {
             let at = text.bytes().take(start).filter(|byte| *byte == b'\n').count();
             let line = target::quote_line(text, at);
             let place = format!("{path}:{}: {line}", at + 1);
-            Error::Value { place: without_tokens(&place), problem: without_tokens(error.message()) }
+            Error::Value {
+                place: without_secrets(&place),
+                problem: without_secrets(error.message()),
+            }
         };
         let mut layers = Layers::default();
         layers.add(DEFAULT, DeTable::parse(DEFAULTS)).map_err(wrong)?;
@@ -141,14 +145,14 @@ impl Source {
         for (name, line) in &overrides {
             let wrong = |error: toml::de::Error| Error::Value {
                 place: name.clone(),
-                problem: error.message().to_owned(),
+                problem: without_secrets(error.message()),
             };
             file = layers.add(name, DeTable::parse(line)).map_err(wrong)?;
         }
         let values = read(&layers.table).map_err(wrong)?;
         let (source, origins) = (self.clone(), layers.origins);
         let settings = Settings { source, values, origins, text: text.to_owned() };
-        file.build(settings).map_err(|why| Error::Invalid(without_tokens(&why)))
+        file.build(settings).map_err(|why| Error::Invalid(without_secrets(&why)))
     }
 
     /// The value of [`HOLD`]. An empty one is refused: it may be a script's mistake, and the switch

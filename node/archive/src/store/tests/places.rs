@@ -26,6 +26,7 @@ fn other_urls_are_refused_without_their_secrets() {
         ("https://host/bucket?sig=hunter2", "AWS_ENDPOINT_URL"),
         ("s3://id:hunter2/x@bucket/a", "environment variables"),
         ("az://container/a?sig=hunter2", "environment variables"),
+        ("AGE-SECRET-KEY-1hunter2", "a private key"),
         ("s3://", "s3://BUCKET/PATH"),
         ("s3:/bucket", "lacks a slash"),
         ("s3://bucket/a/../b", "`..`"),
