@@ -19,17 +19,14 @@ impl Life<'_> {
         &self.first.folder.cluster_id
     }
 
-    fn begins_after(&self, other: &Self) -> bool {
-        self.first.begins_ms() >= Some(other.last.ends_ms())
+    /// Their clocks may differ a little.
+    fn began_beside(&self, other: &Self) -> bool {
+        other.last.ends_ms().saturating_sub(self.first.folder.begun_ms) > UNARCHIVED_MS
     }
 
     /// A new cluster counts from 1 instead.
     fn counts_on_from(&self, other: &Self) -> bool {
         self.first.backups.first().map(|it| it.last) >= other.last.end().map(|it| it.last)
-    }
-
-    fn was_restored_after(&self, other: &Self) -> bool {
-        self.counts_on_from(other) && self.first.restored_ms() >= other.last.ends_ms()
     }
 }
 
@@ -56,24 +53,28 @@ impl Archive {
     pub fn history_to_restore(&self, point: Option<Point>) -> Result<&History, Error> {
         let (history, lives) = (self.history_at(point)?, self.lives());
         let id = &history.folder.cluster_id;
-        for (at, later) in lives.iter().enumerate() {
-            for earlier in lives[..at].iter().rev() {
-                let continues = match point {
-                    Some(_) => later.id() != id || later.counts_on_from(earlier),
-                    None => earlier.id() != id && later.was_restored_after(earlier),
-                };
-                let (new, old) = (later.id(), earlier.id());
-                let why = match (later.begins_after(earlier), continues) {
-                    (true, true) => continue,
-                    (true, false) => format!("{new} may be empty, or unrelated to {old}"),
-                    (false, _) => format!("{old} and {new} ran at the same time"),
-                };
-                return Err(
-                    self.refuse(&format!("it has several clusters: {why}{}", self.advice()))
-                );
+        let at = lives.iter().position(|it| it.id() == id).expect("the history has a backup");
+        let own = &lives[at];
+        // A point says which cluster is meant, unless that may be a copy of one that still ran.
+        let doubt = |(place, other): (usize, &Life<'_>)| {
+            let old = other.id();
+            if place < at && own.began_beside(other) || place > at && point.is_none() {
+                Some(format!("{old} and {id} ran at the same time"))
+            } else if place < at && point.is_none() && !own.counts_on_from(other) {
+                Some(format!("{id} may be empty, or unrelated to {old}"))
+            } else {
+                None
             }
-        }
-        Ok(history)
+        };
+        lives.iter().enumerate().rev().find_map(doubt).map_or(Ok(history), |why| {
+            Err(self.refuse(&format!("it has several clusters: {why}{}", self.advice())))
+        })
+    }
+
+    /// Whether the cluster of a history does not continue the log of those before it.
+    pub fn began_anew(&self, history: &History) -> bool {
+        let Some(own) = self.life(&history.folder.cluster_id) else { return false };
+        self.lives().iter().take_while(|it| it.id() != own.id()).any(|it| !own.counts_on_from(it))
     }
 
     fn newest(&self) -> Result<&History, Error> {
@@ -181,19 +182,37 @@ mod tests {
     fn a_new_cluster_is_not_taken_for_the_one_that_was_lost() {
         let memory = &stored(&[FIRST, (2, 300, [(2, 0), (90, 400)])]);
         refused(memory, None, "may be empty");
-        refused(memory, at(350), &format!("{}`", Folder::new(100, ClusterId([1; 16]))));
+        refused(memory, None, &format!("{}`", Folder::new(100, ClusterId([1; 16]))));
+        assert_eq!(chosen(memory, at(350)).unwrap(), 300);
+        assert_eq!(chosen(memory, Some(Point::Index(80))).unwrap(), 300);
         refused(memory, at(250), "is not in it");
         assert_eq!(chosen(memory, at(150)).unwrap(), 100);
     }
 
     #[test]
-    fn of_clusters_that_ran_at_once_none_is_chosen() {
-        let memory = &stored(&[FIRST, (3, 150, [(70, 150), (90, 250)]), RESTORED]);
-        for point in [None, at(220), Some(Point::Index(80))] {
-            refused(memory, point, "ran at the same time");
+    fn a_cluster_that_began_beside_another_is_not_chosen_but_hides_no_other() {
+        let first = (1, 100, [(5, 100), (50, 20_000)]);
+        let copy = (3, 150, [(70, 150), (90, 25_000)]);
+        for point in [None, at(22_000), Some(Point::Index(80))] {
+            refused(&stored(&[first, copy]), point, "ran at the same time");
         }
-        // This one had been running elsewhere.
-        refused(&stored(&[FIRST, (2, 300, [(150_000, 300), (150_050, 400)])]), None, "several");
+        let restored = (2, 31_000, [(30_000_001, 120), (30_000_050, 40_000)]);
+        let memory = &stored(&[first, copy, restored]);
+        refused(memory, at(200), "several histories have");
+        let folders = [at(120), at(35_000), None].map(|point| chosen(memory, point).unwrap());
+        assert_eq!(folders, [100, 31_000, 31_000]);
+    }
+
+    #[test]
+    fn a_cluster_that_continues_another_needs_no_folder() {
+        let skipped_an_entry = (2, 310, [(53, 305), (90, 400)]);
+        let slow_clock = (2, 310, [(190_001, 120), (190_050, 400)]);
+        let empty = (3, 210, [(2, 0), (9, 220)]);
+        for all in [&[FIRST, skipped_an_entry][..], &[FIRST, slow_clock], &[FIRST, empty, RESTORED]]
+        {
+            let folders = [at(150), at(350), None].map(|it| chosen(&stored(all), it).unwrap());
+            assert_eq!(folders, [100, 310, 310]);
+        }
     }
 
     #[test]

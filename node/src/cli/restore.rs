@@ -116,6 +116,9 @@ impl Origin<'_> {
             }
         };
         terminal.note(&format!("history {history}"));
+        if archive.began_anew(history) {
+            terminal.note("warning: this cluster may be empty, or unrelated to those before it");
+        }
         let verified =
             Replay::begin(archive, history, until, until, machine, &mut Reading::on(terminal))?
                 .verified;

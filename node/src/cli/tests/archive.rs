@@ -138,10 +138,13 @@ fn every_point_is_restored_with_the_digest_that_it_had() {
     for until in ["--until 1", "--until 9", &by_time(1).1, &by_time(9).1] {
         refused(restore(dir, until), ": index 2 to 8, 1970-01-01T00:00:01.002Z to ");
     }
-    let second = Recorder::begin(dir, "b");
+    let mut second = Recorder::begin(dir, "b");
     refused(restore(dir, "--until 2"), "several histories have index 2");
     assert_eq!(restore(&second.folder, "--until 2").json()["backup_of"], "b".repeat(32));
     refused(restore(dir, ""), "it has several clusters");
+    second.puts("b");
+    second.file([call("Put", "b=9")]);
+    assert!(restore(dir, "--until 9").exits(Exit::Ok).err.contains("may be empty"));
     folder(dir, &"c".repeat(32));
     refused(restore(dir, ""), "its newest history has no backup yet");
 }
@@ -262,6 +265,13 @@ fn a_secret_in_the_wrong_place_is_not_printed() {
         "backup b --socket none --encrypt-to AGE-SECRET-KEY-1HUSH",
         "backup verify @ --decrypt-with AGE-SECRET-KEY-1HUSH",
         "backup verify ftp://ann:HUSH@127.0.0.1/a",
+        "backup verify AGE-SECRET-KEY-1HUSH",
+        "backup verify a AGE-SECRET-KEY-1HUSH",
+        "backup verify a s3://ann:HUSH@bucket/a",
+        "backup verify a --decrypt-with age-secret-key-1HUSH",
+        "backup verify a --decrypt-with https://127.0.0.1/key?sig=HUSH",
+        "backup verify a --decrypt-with https://127.0.0.1/key?sig=HUSH -o json",
+        "restore a --until az://container/a?sig=HUSH",
     ] {
         let said = on(Path::new("."), line).run().exits(Exit::Usage).err;
         assert!(!said.is_empty() && !said.contains("HUSH"), "{said}");
