@@ -64,6 +64,30 @@ mod long {
 
     #[tokio::test]
     #[ignore = "long"]
+    async fn a_leader_that_alone_is_refused_by_the_bucket_says_so_and_the_next_catches_up() {
+        let Some(s3) = S3::start() else { return };
+        let security = &format!("[archive]\nurl = {:?}\n", s3.url("balsa"));
+        let mut cluster =
+            Cluster::stopped(Setup { hostile: true, security, ..Setup::default() }).await;
+        cluster.nodes.iter_mut().for_each(|node| node.environment.extend(s3.variables()));
+        cluster.nodes[1].environment.push(("AWS_SECRET_ACCESS_KEY", "wrong".into()));
+        cluster.start_all();
+        cluster.ready().await;
+        cluster.lead(0).await;
+        archived(&cluster, write(&cluster, "first").await).await;
+
+        cluster.lead(1).await;
+        let is_failing =
+            |it: &ArchiveStatus| it.archived_by == "balsa-1" && it.error.contains("403");
+        says(&cluster, "the leader and its error are named", is_failing).await;
+        assert_eq!(cluster.nodes[1].metric("balsa_archive_failing{}").await, Some(1));
+        let index = write(&cluster, "refused").await;
+        cluster.balsa(&["member", "transfer-leader"]).await.ends(0);
+        assert_eq!(archived(&cluster, index).await.gap, "");
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
     async fn an_encrypted_archive_in_a_bucket_outlasts_its_node_and_an_outage() {
         let Some(s3) = S3::start() else { return };
         let (url, (key, recipient)) = (s3.url("balsa"), Keys::generate());
