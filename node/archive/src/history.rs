@@ -141,6 +141,10 @@ impl History {
             "the files with the entries {first} to {last} are missing; `--until {}` stops there",
             first - 1
         );
+        let why = match self.backups.iter().find(|it| it.last >= last) {
+            Some(next) => format!("{why}, and points from index {} on do not need them", next.last),
+            None => why,
+        };
         Error::Unusable { place: self.place.clone(), why }
     }
 

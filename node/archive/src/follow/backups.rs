@@ -29,7 +29,9 @@ impl Archiver {
                 sleep(self.options.interval).await;
             }
             let pause = self.between_checks(histories.into_iter().map(|it| it.logs.len()).sum());
-            if timeout(pause, self.report.until(|it| it.now_ms >= due_ms)).await.is_ok() {
+            let has_work = |it: &Known| it.now_ms >= due_ms || it.lost_heads > before.lost_heads;
+            let _ = timeout(pause, self.report.until(has_work)).await;
+            if self.report.known().now_ms >= due_ms {
                 made = self.back_up(folder).await?.map(|name| (name, self.report.known().now_ms));
             } else {
                 // Another writer may have made the one that failed here.

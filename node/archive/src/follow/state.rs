@@ -72,6 +72,8 @@ pub(super) struct Known {
     pub(super) lacks_backup: bool,
     /// The newest backup according to the last writer.
     pub(super) inherited: Option<Name>,
+    /// How often the head has vanished. Other files may have gone with it.
+    pub(super) lost_heads: u64,
     pub(super) is_uploading: bool,
     pub(super) gap: Option<Gap>,
 }

@@ -20,8 +20,8 @@ pub(super) struct Tail<'a> {
     archiver: &'a Archiver,
     pub(super) folder: Folder,
     pub(super) head: Head,
-    /// When the head was last stored, while this goes on.
-    noted: Option<Instant>,
+    /// Whether this writer has stored the head.
+    is_noted: bool,
     stream: Option<Stream<FollowLogResponse>>,
     /// The entries that are in no file yet.
     pending: LogFile,
@@ -37,7 +37,17 @@ impl<'a> Tail<'a> {
     pub(super) fn new(archiver: &'a Archiver, folder: Folder, head: Head) -> Self {
         let (pending, now) = (LogFile::new(head.end.clone()), Instant::now());
         let (stream, is_idle, has_news) = (None, true, false);
-        Self { archiver, folder, head, noted: None, stream, pending, is_idle, has_news, due: now }
+        Self {
+            archiver,
+            folder,
+            head,
+            is_noted: false,
+            stream,
+            pending,
+            is_idle,
+            has_news,
+            due: now,
+        }
     }
 
     pub(super) fn end(&self) -> &LogPosition {
@@ -82,7 +92,6 @@ impl<'a> Tail<'a> {
     /// Writes all that it has.
     pub(super) async fn finish(&mut self) -> Result<(), Error> {
         self.write_log().await?;
-        self.noted = None;
         self.write_head().await
     }
 
@@ -128,25 +137,26 @@ impl<'a> Tail<'a> {
 
     /// Only ticks may be pending. It is tried once, since the log matters more.
     async fn write_head(&mut self) -> Result<(), Error> {
-        let Archiver { store, options, report, .. } = self.archiver;
+        let Archiver { store, report, .. } = self.archiver;
         let (head, end) = (&mut self.head, self.pending.end());
         head.idle_index = head.idle_index.max(end.index);
         head.idle_ms = head.idle_ms.max(end.time_ms);
         let known = report.known();
         head.backup = known.base.or(known.inherited).map(|it| it.to_string()).unwrap_or_default();
         head.gap = known.gap;
-        // After a stall and at the end, another writer may have taken over.
-        let is_overtaken = self.noted.is_none_or(|at| at.elapsed() > options.interval * 2)
-            && matches!(
-                Head::read(store, &self.folder).await,
-                Ok(Some(other)) if other.idle_index > head.idle_index
-            );
+        let found = Head::read(store, &self.folder).await;
+        if self.is_noted && matches!(found, Ok(None)) {
+            report.update(|known| known.lost_heads += 1);
+            self.is_noted = false;
+        }
+        // Another writer may have taken over.
+        let is_overtaken = matches!(found, Ok(Some(other)) if other.idle_index > head.idle_index);
         if !is_overtaken {
             let stored = store.replace(&Head::key(&self.folder), head.to_file()).await;
             if self.archiver.outcome(Job::Head, stored.map_err(Error::from))?.is_none() {
                 return Ok(());
             }
-            self.noted = Some(Instant::now());
+            self.is_noted = true;
         }
         self.has_news = false;
         report.update(|it| it.reach = Restorable { index: head.idle_index, time_ms: head.idle_ms });

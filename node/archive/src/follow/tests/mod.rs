@@ -301,7 +301,27 @@ async fn a_missing_file_is_reported_and_leads_to_a_backup() {
         let end = running.reaches(cluster.command()).await;
         assert_eq!(restore(&archive(&memory), None).unwrap(), end.index);
         assert_eq!(cluster.0.lock().backups, 2);
+        let problems = verify::archive(&archive(&memory), None, &mut Silent).problems.concat();
+        assert!(left.is_none() || problems.contains("index 5 on do not need them"), "{problems}");
     }
+}
+
+#[tokio::test]
+async fn an_archive_that_vanishes_is_noticed_with_the_next_write() {
+    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let (count, mut checks) = watch::channel(0);
+    let store = memory.store_with(move |step, name: &str| {
+        count.send_modify(|it| {
+            *it += u32::from(matches!(step, Operation::List) && !name.is_empty())
+        });
+        None
+    });
+    let running = start(store, &cluster, Options { interval: HOUR, ..options() });
+    // One before the first backup, and one after it. The next is hours away.
+    checks.wait_for(|it| *it >= 2).await.unwrap();
+    memory.files().keys().for_each(|name| memory.set(name, None));
+    cluster.command();
+    assert!(running.until(|it| it.restorable.is_none()).await.gap.is_some());
 }
 
 #[tokio::test]
