@@ -409,6 +409,13 @@ bench-swap: release setup-wasm # Measure how clients are affected when a module 
 		--features $(DEFAULT_MODULE)/rewrite
 	@$(BENCH) --swap "$(WASM_DIR)/rewrite/wasm32-wasip1/wasm" $(BENCH_ARGS)
 
+# SOAK_ARGS are those of `.ci/soak`.
+.PHONY: soak
+soak: release ## Look for leaks and losses in three nodes under load and kills (two hours)
+	@$(BUILD_BENCH)
+	@$(BUILD_WASM) -p relay
+	@PATH="$(dir $(RELEASE)):$$PATH" .ci/soak --modules "$(BALSA_MODULES_DIR)" $(SOAK_ARGS)
+
 clean: ## Delete everything that was built; the data of local clusters (.balsa) stays
 	@$(CARGO) clean
 	@rm -rf target
