@@ -11,10 +11,10 @@ use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
-use super::access::Access;
-use super::call::GrpcService;
-use super::message;
+use super::auth::access::Access;
+use super::grpc::GrpcService;
 use super::web::WebApi;
+use super::wire::message;
 use crate::transport::{Service, Usage};
 
 /// The API for clients. All their calls end in [`GrpcService::answer`].

@@ -1,56 +1,28 @@
 //! The APIs: one for clients, and one for operators and peers.
 //!
-//! Each request of a client arrives in [`entry`]. It is gRPC, or of a protocol that [`web`]
-//! translates to it. Such a [`call`] is one of three things:
+//! Each part uses only those in the rows below it:
 //!
-//! 1. a **method of an active module**, the hot path. [`routes`] finds it, [`message`] reads
-//!    metadata and message, and the [`Backend`](balsa_replica::service::Backend) gets the bytes;
-//! 2. one of the node's own [`services`] ([`health`], [`reflection`], [`admin`]);
-//! 3. **unknown**: the catalog is refreshed once before the answer is UNIMPLEMENTED, which clients
-//!    never retry.
-//!
-//! The [`admin`] API changes the cluster. A response is a message, a [`stream`] of them, or a
-//! [`status`]. [`commands`] are streams in both directions. [`requests`] reads what clients stream.
-//! Modules can have their own [`metadata`], and retries of a map have a [`canonical`] hash.
-//! Their [`options`] change how they are served, for example by [`waiting`] after a command.
-//!
-//! [`access`] decides who may call. A caller has a [`credential`], such as a token of one of the
-//! [`issuers`]. The console has [`sessions`] for operators, and [`examples`] of requests.
-//! The [`senders`] of webhooks sign their requests instead.
+//! | part | job |
+//! |---|---|
+//! | [`entry`] | where each request of a client arrives |
+//! | [`web`] | translates other protocols to gRPC |
+//! | [`grpc`] | admits, runs and answers a client's call |
+//! | [`admin`] | serves operators and peers |
+//! | [`auth`], [`schema`] | who may call; what can be called |
+//! | [`wire`] | messages, metadata and statuses |
 //!
 //! Three rules hold everywhere here. A command that was handed to the backend is never cancelled.
 //! Everything a client can make the node hold has a limit. Nothing a client sends causes a panic.
 
-mod access;
 mod admin;
-mod call;
-mod canonical;
-mod commands;
-mod credential;
+mod auth;
 mod entry;
-mod examples;
-mod fill;
-mod gzip;
-mod health;
-mod issuers;
-mod large;
-mod leaderless;
-mod message;
-mod metadata;
-mod options;
-mod reflection;
-mod requests;
-mod routes;
-mod rows;
-mod senders;
-mod services;
-mod sessions;
-mod status;
-mod stream;
+mod grpc;
+mod schema;
 #[cfg(test)]
 pub(crate) mod tests;
-mod waiting;
 mod web;
+mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,22 +35,20 @@ use balsa_protocol::limits::{
 use balsa_tls::Identity;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::access::Access;
 pub(crate) use self::admin::AdminApi;
+pub use self::admin::rows::RowDecoder;
+pub(crate) use self::auth::access::Access;
+pub(crate) use self::auth::issuers::{Issuers, KeySet};
+pub(crate) use self::auth::origins::Origins;
+pub(crate) use self::auth::senders::{Sender, Senders};
+pub(crate) use self::auth::sessions::Sessions;
 pub(crate) use self::entry::ClientApi;
-pub(crate) use self::issuers::{Issuers, KeySet};
-pub use self::options::problems_of_options;
-pub(crate) use self::options::webhook_of;
-pub use self::rows::RowDecoder;
-pub(crate) use self::senders::{Sender, Senders};
-pub(crate) use self::sessions::Sessions;
-pub(crate) use self::web::Origins;
-pub use self::web::rest::RestPaths;
+pub use self::schema::options::problems_of_options;
+pub(crate) use self::schema::options::webhook_of;
+pub use self::schema::rest::RestPaths;
+use self::wire::STREAM_WINDOW_BYTES;
 use crate::transport::descriptors::connections;
 use crate::transport::{Budgets, Port};
-
-/// HTTP/2 window of one request: a request of the largest size needs a few round trips.
-const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 
 /// Time for running calls at a shutdown.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 
 use super::fake::{Fake, GET, PUT, SHELF, TEST};
 use super::{Client, Server, framed, soon};
-use crate::api::routes::Table;
+use crate::api::schema::routes::Table;
 
 /// What a client sends.
 #[derive(Debug, Clone)]

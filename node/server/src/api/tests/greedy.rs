@@ -32,7 +32,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::fake::{Fake, GET, PUT, TEST, WAIT};
 use super::{NEIGHBOUR, Server, framed, reason_of, soon};
-use crate::api::message::RequestBody;
+use crate::api::wire::message::RequestBody;
 use crate::api::{Access, AdminApi, peer_port};
 use crate::transport::{self, Budgets, Port};
 

@@ -16,7 +16,7 @@ use ring::signature::{
 };
 use serde_json::{Value, json};
 
-use crate::api::issuers::{Invalid, Issuers, SavedKeys};
+use crate::api::auth::issuers::{Invalid, Issuers, SavedKeys};
 use crate::config::Issuer;
 
 const URL: &str = "https://issuer.test";

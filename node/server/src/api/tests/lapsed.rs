@@ -22,7 +22,7 @@ use super::access::{peers_port, rule};
 use super::fake::{Fake, LOAD, MANY, PUT, STREAM, TALK, TEST, WATCH};
 use super::issuers::{claims, issuers, jwt, now_s};
 use super::{Options, Server, soon};
-use crate::api::issuers::SavedKeys;
+use crate::api::auth::issuers::SavedKeys;
 
 /// All callers may do everything, and these are the tokens of `token:ci`.
 fn policy(tokens: &[&str]) -> Policy {

@@ -10,6 +10,7 @@ mod greedy;
 mod hostile;
 pub(crate) mod issuers;
 mod lapsed;
+mod layers;
 mod openapi;
 mod options;
 mod plain;
@@ -44,8 +45,8 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
 use self::fake::Fake;
-use super::status::reason_of;
 use super::{Access, AdminApi, ClientApi, client_port, operator_port};
+use crate::api::wire::status::reason_of;
 use crate::transport::{self, Port};
 
 /// Longer than anything here takes on a busy machine.

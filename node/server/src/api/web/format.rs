@@ -28,10 +28,10 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::query::Query;
-use super::{SMALL_BYTES, gateway, json, part, raw};
-use crate::api::large;
-use crate::api::message;
-use crate::api::status::of_error;
+use super::{SMALL_BYTES, gateway, part};
+use crate::api::schema::raw;
+use crate::api::wire::status::of_error;
+use crate::api::wire::{json, large, message};
 use crate::transport::{Share, Usage};
 
 /// After this long without a message, a stream sends its filler. Proxies usually close a response

@@ -6,14 +6,12 @@ use futures::stream::{self, StreamExt};
 use http::{HeaderMap, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, BodyStream, StreamBody};
-use prost_reflect::{Kind, MessageDescriptor};
 use serde::de::IgnoredAny;
-use serde_json::{Deserializer, Map, Value, json};
+use serde_json::{Deserializer, json};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::fields;
-use crate::api::status::failure;
+use crate::api::wire::status::failure;
 
 /// Requests in one body.
 const REQUESTS_MAX: usize = 1024;
@@ -22,31 +20,6 @@ const REQUESTS_MAX: usize = 1024;
 /// any host without asking.
 pub(super) fn takes_any_type(headers: &HeaderMap) -> bool {
     !["origin", "referer", "sec-fetch-site"].into_iter().any(|name| headers.contains_key(name))
-}
-
-/// Removes what is not a field, at all levels.
-pub(super) fn drop_unknown(object: &mut Map<String, Value>, message: &MessageDescriptor) {
-    if fields::is_well_known(message) && message.name() != "Empty" {
-        return;
-    }
-    object.retain(|name, value| {
-        let kind = match message.is_map_entry() {
-            true => Some(message.map_entry_value_field().kind()),
-            false => fields::find(message, name).ok().map(|field| field.kind()),
-        };
-        let kind = kind.or_else(|| Some(message.get_extension_by_json_name(name)?.kind()));
-        if let Some(Kind::Message(inner)) = &kind {
-            let values = match value {
-                Value::Array(list) => &mut list[..],
-                one => std::slice::from_mut(one),
-            };
-            values
-                .iter_mut()
-                .filter_map(Value::as_object_mut)
-                .for_each(|it| drop_unknown(it, inner));
-        }
-        kind.is_some()
-    });
 }
 
 /// The JSON values in the body of a stream of requests.

@@ -4,27 +4,16 @@
 //! A request becomes the gRPC request of the same call, which [`GrpcService`] answers. So all
 //! limits, access rules and metrics are the same. The [`request`] is read when the call reads it,
 //! or else left [`unread`]. A [`Format`] translates the response. Messages in JSON are converted by
-//! [`json`], within a [`cost`], and a URL's [`query`] can set their [`fields`].
+//! [`json`], and a URL's [`query`] can set their fields.
 //!
-//! Methods can also have [`rest`] paths, each with a [`template`]. Their bodies can be a [`part`]
-//! of a message, or [`raw`]. [`openapi`] describes all paths, with [`schemas`]. [`origins`] tells
-//! which web pages may call. A service can ask for the manners of a [`gateway`]. The request
-//! of a [`webhook`] is signed.
+//! Methods can also have [`rest`] paths. Their bodies can be a [`part`] of a message, or [`raw`].
+//! A service can ask for the manners of a [`gateway`]. The request of a [`webhook`] is signed.
 
-pub(super) mod cost;
-mod fields;
 mod format;
 mod gateway;
-pub(super) mod json;
-mod openapi;
-mod origins;
 mod part;
 mod query;
-mod raw;
 mod request;
-pub(super) mod rest;
-mod schemas;
-mod template;
 mod unread;
 mod webhook;
 
@@ -50,18 +39,17 @@ use tonic::Status;
 use tonic::body::Body;
 
 use self::format::{Format, GATEWAY, JSON, Output};
-pub(crate) use self::origins::Origins;
 use self::query::Query;
 use self::request::Source;
 use self::unread::Sent;
-use super::access::Access;
-use super::call::GrpcService;
-use super::message;
-use super::status::failure;
+use crate::api::auth::access::Access;
+use crate::api::grpc::GrpcService;
+use crate::api::schema::{OPENAPI, openapi, raw, rest};
+use crate::api::wire::status::failure;
+use crate::api::wire::{json, message};
 use crate::console;
 use crate::transport::{Share, Usage};
 
-const OPENAPI: &str = "/openapi.json";
 /// More is not copied or encoded on the network thread.
 const SMALL_BYTES: usize = 64 * 1024;
 

@@ -5,9 +5,9 @@ use prost_reflect::{FieldDescriptor, Kind};
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 
-use super::fields;
+use crate::api::schema::fields;
 
-/// The value of `field` in the text of [`json::write`](super::json::write).
+/// The value of `field` in the text of [`json::write`](crate::api::wire::json::write).
 pub(super) fn of(object: Bytes, field: &FieldDescriptor, has_proto_names: bool) -> Bytes {
     let name = if has_proto_names { field.name() } else { field.json_name() };
     member(object, name).unwrap_or_else(|| absent(field))

@@ -9,8 +9,8 @@ use percent_encoding::percent_decode;
 use prost_reflect::MessageDescriptor;
 use tonic::Status;
 
-use super::fields;
-use crate::api::status::failure;
+use crate::api::schema::fields;
+use crate::api::wire::status::failure;
 
 /// The parameters of a GET request of Connect.
 const CONNECT: [&str; 5] = ["message", "encoding", "base64", "compression", "connect"];

@@ -20,10 +20,11 @@ use tonic::metadata::MetadataValue;
 use super::format::{Format, Protocol};
 use super::query::Query;
 use super::unread::Sent;
-use super::{SMALL_BYTES, gateway, json, raw, rest};
-use crate::api::gzip;
-use crate::api::message::{self, ClientBody, PREFIX_BYTES, RECEIVE_TIMEOUT, late};
-use crate::api::status::failure;
+use super::{SMALL_BYTES, gateway};
+use crate::api::schema::{raw, rest};
+use crate::api::wire::message::{self, ClientBody, PREFIX_BYTES, RECEIVE_TIMEOUT, late};
+use crate::api::wire::status::failure;
+use crate::api::wire::{gzip, json};
 use crate::transport::{Charge, Share, Usage};
 
 /// Where the message of a request is.

@@ -9,10 +9,11 @@ use http::{HeaderMap, Request};
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::SMALL_BYTES;
 use super::unread::Sent;
-use super::{SMALL_BYTES, json};
-use crate::api::message::{self, RECEIVE_TIMEOUT, late};
-use crate::api::senders::{Senders, Signed};
+use crate::api::auth::senders::{Senders, Signed};
+use crate::api::wire::json;
+use crate::api::wire::message::{self, RECEIVE_TIMEOUT, late};
 use crate::transport::{Refusals, Share, Usage};
 
 /// The same request with the extension [`Signed`]. Its call counts and logs a refusal.

@@ -1,0 +1,368 @@
+//! Access control: TLS, the names of callers, and the rules of the policy.
+//!
+//! Refused calls and operators' calls are logged with the target `balsa::audit`.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use balsa_engine::policy::{OPERATOR, Policy};
+use balsa_engine::wasm::{Method, MethodKind};
+use balsa_protocol::admin::operator_server;
+use balsa_protocol::limits::METHOD_BYTES_MAX;
+use balsa_protocol::peer::peer_server;
+use balsa_protocol::{DOMAIN, Reason};
+use balsa_replica::service::ServiceError;
+use balsa_tls::{Identity, Mode, Presented};
+use http::HeaderMap;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
+use tonic_types::StatusExt;
+
+use super::credential::{Credential, Proof};
+use super::issuers::{Invalid, Issuers};
+use super::origins::Origins;
+use super::senders::Senders;
+use super::sessions::Sessions;
+use crate::api::wire::message::once;
+use crate::api::wire::status::{failure, of_error};
+use crate::api::wire::{STREAM_WINDOW_BYTES, split};
+use crate::config::RIGHTS;
+use crate::transport::{AUDIT, Refusals, Share, Usage};
+
+/// Reads the whole state.
+pub(crate) const DEEP_CHECK: &str = "/balsa.admin.v1.Admin/DeepCheck";
+
+/// The longest name of a caller. It is in the log with each of its commands.
+const NAME_BYTES_MAX: usize = 1024;
+
+/// What a port requires of its callers: by default, nothing.
+#[derive(Clone, Default)]
+pub(crate) struct Access {
+    /// The TLS of the port.
+    pub(crate) tls: Identity,
+    /// The issuers of JWTs.
+    pub(crate) issuers: Issuers,
+    /// The senders of webhooks.
+    pub(crate) senders: Senders,
+    /// Operators' sessions in the console.
+    pub(crate) sessions: Sessions,
+    /// Web pages that may call the port.
+    pub(crate) origins: Origins,
+}
+
+/// What a caller sees beyond what anyone does.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Shown {
+    /// Keys and errors of modules' tasks, which are data of clients.
+    pub(crate) data: bool,
+    /// Errors that quote files, in which there may be a pasted secret.
+    pub(crate) files: bool,
+}
+
+impl Access {
+    /// Refuses a call in plaintext, if the port requires TLS.
+    pub(crate) fn check_tls(&self, usage: &Usage) -> Result<(), Status> {
+        if usage.connection().encrypted || !self.requires_tls() {
+            return Ok(());
+        }
+        let message = "this port requires TLS: use https://HOST:PORT, and --ca FILE if its \
+                       certificate is from a private CA";
+        Err(failure(Reason::TlsRequired, message))
+    }
+
+    /// Returns the caller, if it may call this method of a module. The `sender` of a webhook is
+    /// the caller, whatever token or certificate it has.
+    pub(crate) fn admit(
+        &self,
+        sender: Option<&Credential>,
+        headers: &HeaderMap,
+        usage: &Usage,
+        policy: &Policy,
+        method: &Method,
+    ) -> Result<Credential, Status> {
+        let credential =
+            sender.cloned().map_or_else(|| self.identify(headers, usage, policy), Ok)?;
+        if policy.may_call(credential.caller(), &method.path, method.kind) {
+            return Ok(credential);
+        }
+        let method = method.path.trim_start_matches('/');
+        Err(not_allowed(&credential.name, method, &format!("call = [{method:?}]")))
+    }
+
+    /// Refuses a call to one of the node's own services, if the caller has no right to it. Returns
+    /// the caller, if the method needs a right.
+    pub(crate) async fn check(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        usage: &Usage,
+        policy: &Policy,
+    ) -> Result<Option<Credential>, Status> {
+        self.check_tls(usage)?;
+        let identify = async || {
+            self.look_for_key(headers).await;
+            self.identify(headers, usage, policy)
+        };
+        match split(path) {
+            Some((peer_server::SERVICE_NAME, _)) if self.requires_tls() => {
+                let node = self.by_certificate(usage)?;
+                if self.tls.is_node(&node.name) {
+                    return Ok(Some(node));
+                }
+                let message = "only nodes with a certificate of this cluster may call this";
+                Err(failure(Reason::NotAllowed, message))
+            }
+            Some((operator_server::SERVICE_NAME, method)) => {
+                let credential = identify().await?;
+                self.check_operator(&credential, method, policy)?;
+                let (operator, from) = (&credential.name, address(usage.connection().from));
+                tracing::info!(target: AUDIT, operator, method, from, "operator's call");
+                Ok(Some(credential))
+            }
+            _ if path == DEEP_CHECK && policy.has_rules() => {
+                let credential = identify().await?;
+                let caller = credential.caller();
+                let may = policy.names(caller)
+                    || policy.may_call(caller, path, MethodKind::Command)
+                    || self.may_operate(&credential, "backup", policy);
+                let refused = || not_allowed(caller.name, "DeepCheck", "its name");
+                if may { Ok(Some(credential)) } else { Err(refused()) }
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns the operator whose console session calls a method of `Operator`, or `None` without a
+    /// session. Refuses methods that the operator may not call.
+    pub(crate) fn check_session(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        policy: &Arc<Policy>,
+    ) -> Result<Option<Credential>, Status> {
+        let Some((operator_server::SERVICE_NAME, method)) = split(path) else { return Ok(None) };
+        // Otherwise, a session could renew itself for ever.
+        if method == "ConsoleToken" {
+            return Ok(None);
+        }
+        let authorization = once(headers, "authorization", Reason::Unauthenticated)?;
+        let session = authorization.and_then(|value| value.strip_prefix("Bearer "));
+        let operator = session.and_then(|it| self.sessions.operator(it, Instant::now()));
+        let Some(operator) = operator else { return Ok(None) };
+        self.check_again(&operator, || Arc::clone(policy)).map_err(|lapsed| {
+            let why = format!("this session has ended: {}", lapsed.message());
+            failure(Reason::Unauthenticated, &why)
+        })?;
+        self.check_operator(&operator, method, policy)?;
+        let name = format!("console:{}", operator.name);
+        tracing::info!(target: AUDIT, operator = name, method, "operator's call");
+        Ok(Some(operator))
+    }
+
+    /// Refuses an operator without a right to the method.
+    pub(crate) fn check_operator(
+        &self,
+        operator: &Credential,
+        method: &str,
+        policy: &Policy,
+    ) -> Result<(), Status> {
+        let rights = match method {
+            // They return clients' data.
+            "Backup" | "FollowLog" | "Audit" | "Rows" | "Logs" => &["backup"][..],
+            "ModulePush" | "ModuleCheck" | "ModuleRetry" | "ModuleDrop" => &["modules"],
+            "ChangeMember" => &["members"],
+            "Effects" | "ChangeEffects" => &["effects"],
+            // The session has no more rights than its operator.
+            "ConsoleToken" => &RIGHTS,
+            _ => &["*"],
+        };
+        if rights.iter().any(|right| self.may_operate(operator, right, policy)) {
+            return Ok(());
+        }
+        Err(not_allowed(&operator.name, method, &format!("operate = [{:?}]", rights[0])))
+    }
+
+    /// Without rules, anyone may operate through a port that does not require TLS. Nodes always
+    /// may, since they can do the same as peers.
+    pub(crate) fn may_operate(&self, operator: &Credential, right: &str, policy: &Policy) -> bool {
+        let is_open = !policy.has_rules() && !self.requires_tls();
+        is_open || self.is_node(operator) || policy.may_operate(operator.caller(), right)
+    }
+
+    pub(crate) fn is_node(&self, caller: &Credential) -> bool {
+        self.tls.is_node(&caller.name)
+    }
+
+    /// Whether a caller gets the text and the backtrace of a panic, which can show others' data.
+    pub(crate) fn shows_traps(&self, caller: &Credential, policy: &Policy) -> bool {
+        !policy.has_rules() || self.may_operate(caller, "modules", policy)
+    }
+
+    /// What the status and the history show to a caller, or to a console's session.
+    pub(crate) fn shows(&self, headers: &HeaderMap, usage: &Usage, policy: &Arc<Policy>) -> Shown {
+        if !policy.has_rules() {
+            return Shown { data: true, files: true };
+        }
+        let caller = {
+            let token = bearer(headers).ok().flatten();
+            match token.and_then(|it| self.sessions.operator(it, Instant::now())) {
+                Some(it) => self.check_again(&it, || Arc::clone(policy)).map(|()| it),
+                None => self.identify(headers, usage, policy),
+            }
+        };
+        let may = |right: &str| caller.as_ref().is_ok_and(|it| self.may_operate(it, right, policy));
+        Shown { data: may("backup"), files: RIGHTS.into_iter().any(may) }
+    }
+
+    /// Fails if a credential that was valid is not any more.
+    pub(crate) fn check_again(
+        &self,
+        credential: &Credential,
+        policy: impl FnOnce() -> Arc<Policy>,
+    ) -> Result<(), Status> {
+        match &credential.proof {
+            None => Ok(()),
+            Some(Proof::Token(hash)) => {
+                let is_same = policy().token(hash) == credential.name.strip_prefix("token:");
+                let why = "the bearer token was removed from balsa.toml, or replaced";
+                if is_same { Ok(()) } else { Err(failure(Reason::Unauthenticated, why)) }
+            }
+            Some(Proof::Jwt(token)) => self.issuers.accepts(token).map_err(invalid_token),
+            Some(Proof::Certificate(certificate)) => self.check_certificate(certificate),
+        }
+    }
+
+    /// Waits for the keys of an issuer, if the request's token has an unknown one.
+    pub(crate) async fn look_for_key(&self, headers: &HeaderMap) {
+        if let Ok(Some(token)) = bearer(headers) {
+            self.issuers.look_for_key(token).await;
+        }
+    }
+
+    /// Whether a request has a valid token. Fails for an invalid one, unless tokens are ignored.
+    pub(crate) async fn has_token(
+        &self,
+        headers: &HeaderMap,
+        usage: &Arc<Usage>,
+        policy: &Policy,
+    ) -> Result<bool, Status> {
+        // The request is not read meanwhile, and this much of it may come.
+        let _window = usage.take(Share::Bytes, STREAM_WINDOW_BYTES as usize)?;
+        self.look_for_key(headers).await;
+        let proof = self.identify(headers, usage, policy)?.proof;
+        Ok(matches!(proof, Some(Proof::Token(_) | Proof::Jwt(_))))
+    }
+
+    /// The caller: `token:NAME`, `jwt:SUBJECT`, the URI of a certificate, `cert:NAME`, or an
+    /// anonymous one. A token takes precedence over a certificate, and an invalid token is an
+    /// error.
+    fn identify(
+        &self,
+        headers: &HeaderMap,
+        usage: &Usage,
+        policy: &Policy,
+    ) -> Result<Credential, Status> {
+        if usage.connection().is_local {
+            return Ok(OPERATOR.into());
+        }
+        // The header is ignored until callers are configured, because proxies can pass on tokens
+        // that are for other services.
+        let has_callers =
+            policy.has_rules() || !policy.pb().tokens.is_empty() || !self.issuers.is_empty();
+        let credential = match has_callers.then(|| bearer(headers)).transpose()?.flatten() {
+            Some(token) => self.by_token(token, policy).map_err(invalid_token)?,
+            None => self.by_certificate(usage)?,
+        };
+        if credential.name.len() > NAME_BYTES_MAX || credential.name.contains(char::is_control) {
+            let message = format!(
+                "the caller's name has control characters or more than {NAME_BYTES_MAX} bytes"
+            );
+            return Err(failure(Reason::Unauthenticated, &message));
+        }
+        Ok(credential)
+    }
+
+    fn by_token(&self, token: &str, policy: &Policy) -> Result<Credential, Invalid> {
+        let hash = blake3::hash(token.as_bytes());
+        let (name, claims, proof) = match policy.token(&hash) {
+            Some(name) => (format!("token:{name}"), String::new(), Proof::Token(hash)),
+            None => {
+                let token = self.issuers.verify(token)?;
+                let claims = self.issuers.claims(&token, policy)?;
+                (format!("jwt:{}", token.subject), claims, Proof::Jwt(token))
+            }
+        };
+        Ok(Credential { name, claims, proof: Some(proof) })
+    }
+
+    /// Closes the connection if its certificate is not valid any more.
+    fn by_certificate(&self, usage: &Usage) -> Result<Credential, Status> {
+        let Some(certificate) = &usage.connection().certificate else {
+            return Ok(Credential::default());
+        };
+        self.check_certificate(certificate).inspect_err(|_| usage.closing.cancel())?;
+        if self.senders.has_caller(&certificate.name) {
+            let why = "the certificate's URI is the name of a [[webhook]]";
+            return Err(failure(Reason::Unauthenticated, why));
+        }
+        let proof = Some(Proof::Certificate(Arc::clone(certificate)));
+        Ok(Credential { proof, ..certificate.name.as_str().into() })
+    }
+
+    /// Clients retry this error: they may have a newer certificate for their next connection.
+    fn check_certificate(&self, certificate: &Presented) -> Result<(), Status> {
+        certificate.check(&self.tls).map_err(|why| {
+            let why = format!("the certificate of this connection is not valid any more: {why}");
+            of_error(ServiceError::StreamEnded(why))
+        })
+    }
+
+    fn requires_tls(&self) -> bool {
+        self.tls.mode() == Mode::Required
+    }
+}
+
+/// The token of a request, if it has `authorization`.
+fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Status> {
+    let value = once(headers, "authorization", Reason::Unauthenticated)?;
+    match value.map(|value| value.split_once(' ').unwrap_or_default()) {
+        None => Ok(None),
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(Some(token)),
+        Some(_) => Err(failure(Reason::Unauthenticated, "authorization is not `Bearer TOKEN`")),
+    }
+}
+
+fn invalid_token(why: Invalid) -> Status {
+    let message = format!("the bearer token is not valid: {why}");
+    let mut status = failure(Reason::Unauthenticated, &message);
+    // Tells an OAuth client to get a new one (RFC 6750).
+    let challenge = MetadataValue::from_static(r#"Bearer realm="balsa", error="invalid_token""#);
+    status.metadata_mut().insert("www-authenticate", challenge);
+    status
+}
+
+fn address(from: Option<IpAddr>) -> Option<tracing::field::DisplayValue<IpAddr>> {
+    from.map(tracing::field::display)
+}
+
+/// The error for a caller without a rule that grants `right`.
+fn not_allowed(caller: &str, method: &str, right: &str) -> Status {
+    let caller = if caller.is_empty() { "an anonymous caller" } else { caller };
+    let message =
+        format!("{caller} may not call {method}: it needs an [[allow]] in balsa.toml with {right}");
+    failure(Reason::NotAllowed, &message)
+}
+
+/// Logs a call that ended with `status`, if the node refused its caller. A module's own errors are
+/// not logged.
+pub(crate) fn log_refusal(path: &str, from: Option<IpAddr>, status: &Status) {
+    static CALLS: Refusals = Refusals::per_second(20);
+    if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
+        && status.get_details_error_info().is_some_and(|info| info.domain == DOMAIN)
+        && CALLS.may_log()
+    {
+        let (method, from) = (&path[..path.floor_char_boundary(METHOD_BYTES_MAX)], address(from));
+        tracing::warn!(target: AUDIT, method, from, why = status.message(), "call refused");
+    }
+}

@@ -1,0 +1,95 @@
+//! What a caller has shown to prove its name. That can lapse while its call goes on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use balsa_engine::policy::{Caller, Policy};
+use balsa_replica::service::Backend;
+use balsa_tls::Presented;
+use futures::future::{BoxFuture, FutureExt, pending};
+use tonic::Status;
+
+use super::access::Access;
+use super::issuers::Verified;
+use crate::transport::Usage;
+
+/// How soon a quiet stream ends after its credential has lapsed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A caller, and the proof of its name.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Credential {
+    /// As in a [`Caller`].
+    pub(crate) name: String,
+    pub(crate) claims: String,
+    /// `None` for anonymous callers, for webhooks, and on the socket.
+    pub(super) proof: Option<Proof>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Proof {
+    /// The hash of a `[[token]]`.
+    Token(blake3::Hash),
+    Jwt(Arc<Verified>),
+    Certificate(Arc<Presented>),
+}
+
+impl Credential {
+    pub(crate) fn caller(&self) -> Caller<'_> {
+        Caller { name: &self.name, claims: &self.claims, metadata: "" }
+    }
+}
+
+impl From<&str> for Credential {
+    fn from(name: &str) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+}
+
+/// The credential of a stream, which is checked for each message.
+pub(crate) struct Lease {
+    pub(crate) credential: Credential,
+    access: Access,
+    usage: Arc<Usage>,
+    policy: Box<dyn Fn() -> Arc<Policy> + Send + Sync>,
+}
+
+impl Lease {
+    pub(crate) fn new(
+        credential: Credential,
+        access: &Access,
+        usage: &Arc<Usage>,
+        backend: &impl Backend,
+    ) -> Arc<Self> {
+        let (access, usage, backend) = (access.clone(), Arc::clone(usage), backend.clone());
+        Arc::new(Self { credential, access, usage, policy: Box::new(move || backend.policy()) })
+    }
+
+    /// Fails once a new call with the same credential, on the same connection, would.
+    pub(crate) fn check(&self) -> Result<(), Status> {
+        self.access.check_tls(&self.usage)?;
+        self.access.check_again(&self.credential, &self.policy)
+    }
+
+    /// The same, and fails if the caller has no right to a method for operators.
+    pub(crate) fn check_operator(&self, method: &str) -> Result<(), Status> {
+        self.check()?;
+        self.access.check_operator(&self.credential, method, &(self.policy)())
+    }
+
+    /// Completes with the error of [`Lease::check`], also if the stream has no messages.
+    pub(crate) fn lapsed(self: &Arc<Self>) -> BoxFuture<'static, Status> {
+        if self.credential.proof.is_none() {
+            return pending().boxed();
+        }
+        let lease = Arc::clone(self);
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                if let Err(status) = lease.check() {
+                    return status;
+                }
+            }
+        })
+    }
+}

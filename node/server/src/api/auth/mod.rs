@@ -1,0 +1,12 @@
+//! Who calls, and whether it may.
+//!
+//! [`access`] decides. A caller has a [`credential`], such as a token of one of the [`issuers`].
+//! The console has [`sessions`] for operators, and the [`senders`] of webhooks sign their requests.
+//! [`origins`] tells which web pages may call.
+
+pub(super) mod access;
+pub(super) mod credential;
+pub(super) mod issuers;
+pub(super) mod origins;
+pub(super) mod senders;
+pub(super) mod sessions;

@@ -1,0 +1,174 @@
+//! The response stream of a query.
+//!
+//! Nothing is sent before the first message, the end, or until the stream waits for changes, so an
+//! early error looks like that of a unary call, and the headers always have `balsa-index`. HTTP/2's
+//! flow control pauses the query's thread. Small messages that are ready share a frame.
+//!
+//! The status is in the trailers, with the reasons and details of a unary call. If the client hangs
+//! up, the body is dropped, and with it the query.
+//!
+//! If the request is a stream, too, the headers are sent at once: clients can wait for them before
+//! they send the first message.
+
+use std::sync::Arc;
+
+use balsa_protocol::limits::RESULT_BYTES_MAX;
+use balsa_replica::service::ServiceError;
+use balsa_replica::stream::{Event, Messages};
+use bytes::{Bytes, BytesMut};
+use futures::future::{BoxFuture, FutureExt, select};
+use futures::stream::{self, BoxStream, StreamExt};
+use http_body::Frame;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use super::record::CallRecord;
+use crate::api::auth::credential::Lease;
+use crate::api::wire::large;
+use crate::api::wire::message::{self, PREFIX_BYTES};
+use crate::api::wire::requests::closing;
+use crate::api::wire::status::{of_error, outcome_for};
+use crate::transport::{Share, Usage};
+
+/// The size of a batch: two HTTP/2 frames of the usual size.
+const BATCH_BYTES: usize = 32 * 1024;
+/// A larger message has a batch of its own.
+const SMALL_BYTES: usize = 4 * 1024;
+
+/// The parts of a response's body.
+pub(super) type Frames = BoxStream<'static, Result<Frame<Bytes>, Status>>;
+
+/// A stream that has begun.
+pub(super) struct Stream {
+    messages: Messages,
+    /// An event that was received and not sent yet.
+    received: Option<Event>,
+    /// A [large] message whose prefix was sent.
+    begun: Option<Bytes>,
+    /// Cancelled when the node stops.
+    stopping: CancellationToken,
+    /// Completes with an error when the client's messages can no longer be read, or its credential
+    /// has lapsed.
+    failure: BoxFuture<'static, Status>,
+    client: Client,
+    _open: Arc<()>,
+}
+
+/// Who reads a stream.
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) lease: Arc<Lease>,
+    pub(super) shows_traps: bool,
+    pub(super) usage: Arc<Usage>,
+}
+
+impl Stream {
+    /// Waits until the headers can be sent; fails if the stream does.
+    pub(super) async fn begin(
+        messages: Messages,
+        stopping: CancellationToken,
+        failure: BoxFuture<'static, Status>,
+        client: Client,
+    ) -> Result<Self, Status> {
+        let failure = select(failure, client.lease.lapsed()).map(|it| it.factor_first().0).boxed();
+        let _open = client.usage.streaming();
+        let mut stream =
+            Self { messages, received: None, begun: None, stopping, failure, client, _open };
+        let first = stream.receive().await?;
+        if let Event::End(end) = &first {
+            outcome_for(end.clone().map_err(of_error)?, stream.client.shows_traps)?;
+        }
+        stream.received = Some(first);
+        Ok(stream)
+    }
+
+    /// The first message. The query ends with it.
+    pub(super) async fn first(mut self) -> Result<Bytes, Status> {
+        match self.next().await? {
+            Event::Message(message) => self.client.lease.check().map(|()| message),
+            Event::End(end) => {
+                outcome_for(end.map_err(of_error)?, self.client.shows_traps)?;
+                Err(Status::internal("the query that this call waits for has sent no message"))
+            }
+            Event::Idle => unreachable!("`next` skips it"),
+        }
+    }
+
+    /// The next message, or the end.
+    async fn next(&mut self) -> Result<Event, Status> {
+        loop {
+            match self.receive().await? {
+                Event::Idle => {}
+                event => return Ok(event),
+            }
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Event, Status> {
+        if let Some(event) = self.received.take() {
+            return Ok(event);
+        }
+        let next = tokio::select! {
+            next = self.messages.next() => next,
+            () = self.stopping.cancelled() => None,
+            () = self.client.usage.ending.cancelled() => return Err(closing()),
+            status = &mut self.failure => return Err(status),
+        };
+        Ok(next.unwrap_or(Event::End(Err(ServiceError::ShuttingDown))))
+    }
+
+    /// The frames of the response. They set the result in `record`.
+    pub(super) fn frames(self, record: CallRecord) -> Frames {
+        let frames = stream::unfold(Some((self, record)), async |open| {
+            let (mut stream, mut record) = open?;
+            if let Some(message) = stream.begun.take() {
+                return Some((Ok(Frame::data(message)), Some((stream, record))));
+            }
+            let ended = match stream.next().await {
+                Ok(Event::Message(message)) => match stream.batch(message) {
+                    Ok(batch) => return Some((Ok(Frame::data(batch)), Some((stream, record)))),
+                    Err(status) => Err(status),
+                },
+                Ok(Event::End(end)) => end
+                    .map_err(of_error)
+                    .and_then(|end| outcome_for(end, stream.client.shows_traps)),
+                Ok(Event::Idle) => unreachable!("`next` skips it"),
+                Err(status) => Err(status),
+            };
+            record.ends(ended.as_ref().err());
+            let end = match ended {
+                Ok((_, metadata)) => message::success(&metadata),
+                Err(status) => message::trailers(Some(record.route.options.reword(status))),
+            };
+            Some((Ok(end), None))
+        });
+        frames.boxed()
+    }
+
+    /// `message`, with the small ones behind it.
+    fn batch(&mut self, message: Bytes) -> Result<Bytes, Status> {
+        self.client.lease.check()?;
+        self.client.usage.use_now();
+        if let Some(prefix) = large::prefix(&message) {
+            let charge = self.client.usage.take(Share::Bytes, RESULT_BYTES_MAX)?;
+            self.begun = Some(message::charged(message, charge));
+            return Ok(prefix);
+        }
+        let mut batch = BytesMut::new();
+        message::frame(&message, &mut batch);
+        let mut next = (message.len() <= SMALL_BYTES).then(|| self.messages.try_next()).flatten();
+        while let Some(Event::Message(message)) = next.take_if(|event| fits(event, &batch)) {
+            message::frame(&message, &mut batch);
+            next = self.messages.try_next();
+        }
+        self.received = next;
+        let charge = self.client.usage.take(Share::Bytes, batch.len())?;
+        Ok(message::charged(batch.freeze(), charge))
+    }
+}
+
+/// Whether a message is small, and has room behind others.
+fn fits(event: &Event, batch: &BytesMut) -> bool {
+    let Event::Message(message) = event else { return false };
+    message.len() <= SMALL_BYTES && batch.len() + PREFIX_BYTES + SMALL_BYTES <= BATCH_BYTES
+}

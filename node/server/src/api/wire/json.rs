@@ -1,0 +1,341 @@
+//! Messages and errors in JSON.
+//!
+//! Messages have the form that protobuf defines, so 64-bit integers are strings, bytes are base64,
+//! and fields with their default value are left out. Unknown fields in a request are errors.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write};
+use std::sync::LazyLock;
+
+use balsa_protocol::limits::{JSON_BYTES_MAX, JSON_OBJECTS_MAX};
+use balsa_protocol::{Reason, code_name, text};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bytes::{BufMut, Bytes, BytesMut};
+use http::HeaderMap;
+use prost::Message;
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor};
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::ser::{Formatter, Serializer};
+use tokio::sync::Semaphore;
+use tonic::{Code, Status};
+use tonic_types::{StatusExt, pb};
+
+use super::cost::{self, Refused};
+use super::message;
+use super::status::failure;
+use crate::protojson::{self, Shown};
+
+/// Larger messages are never converted on the network thread.
+const SMALL_BYTES: usize = 64 * 1024;
+
+/// The types of the details that errors usually have.
+static DETAILS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(pb::FILE_DESCRIPTOR_SET).expect("a test decodes these descriptors")
+});
+
+/// Converts a request from JSON to protobuf. Without any text, it is an empty message.
+pub(crate) async fn read(text: Bytes, descriptor: MessageDescriptor) -> Result<Bytes, Status> {
+    parse(text, Some(Kind::Message(descriptor.clone())), move |text| {
+        let text = if text.is_empty() { &b"{}"[..] } else { text };
+        let mut json = serde_json::Deserializer::from_slice(text);
+        let message = protojson::read(&descriptor, &mut json)
+            .and_then(|message| json.end().map(|()| message));
+        message.map(Bytes::from).map_err(|error| {
+            let fields = descriptor.fields().map(|field| field.json_name().to_owned());
+            let (name, fields) = (descriptor.full_name(), fields.collect::<Vec<_>>().join(", "));
+            let why = format!("the request is not a {name} in JSON: {error}; its fields: {fields}");
+            failure(Reason::InvalidMessage, &why)
+        })
+    })
+    .await
+}
+
+/// Runs `work` on JSON of this kind, in UTF-8, unless that would cost too much.
+pub(crate) async fn parse(
+    text: Bytes,
+    kind: Option<Kind>,
+    work: impl FnOnce(&[u8]) -> Result<Bytes, Status> + Send + 'static,
+) -> Result<Bytes, Status> {
+    let is_cheap = text.len() <= SMALL_BYTES
+        && cost::json_fits(decode(&text)?.as_bytes(), kind.clone(), cost::CHEAP);
+    convert(is_cheap, move || {
+        let text = decode(&text)?;
+        if is_cheap || cost::json_fits(text.as_bytes(), kind, cost::MAX) {
+            return work(text.as_bytes());
+        }
+        let why = format!(
+            "the request has too many values for JSON, whose limit is that of {JSON_OBJECTS_MAX} \
+             objects; use protobuf"
+        );
+        Err(failure(Reason::RequestTooLarge, &why))
+    })
+    .await
+}
+
+fn decode(body: &[u8]) -> Result<Cow<'_, str>, Status> {
+    text::decode(body)
+        .map_err(|why| failure(Reason::InvalidMessage, &format!("the request is not JSON: {why}")))
+}
+
+/// Turns messages with prefixes into JSON with prefixes.
+pub(crate) async fn write(
+    mut data: Bytes,
+    descriptor: MessageDescriptor,
+    has_proto_names: bool,
+) -> Result<Bytes, Status> {
+    let is_small = data.len() <= SMALL_BYTES;
+    let messages: Vec<_> = std::iter::from_fn(|| message::next(&mut data)).collect();
+    let all = messages.iter().map(|message| &message[..]);
+    let is_cheap = is_small && cost::check_messages(all, &descriptor, cost::CHEAP).is_ok();
+    convert(is_cheap, move || {
+        let mut json = BytesMut::new();
+        for message in messages {
+            if !is_cheap {
+                let checked = cost::check_messages([&message[..]], &descriptor, cost::MAX);
+                checked.map_err(|refused| match refused {
+                    Refused::TooCostly => too_large(),
+                    Refused::Malformed => not_json(descriptor.full_name(), "it is malformed"),
+                })?;
+            }
+            message::frame(&named(message, descriptor.clone(), has_proto_names)?, &mut json);
+        }
+        Ok(json.freeze())
+    })
+    .await
+}
+
+/// How many more levels of objects are allowed. prost has the same limit for nested messages, but
+/// counts anew in each `Any`, whose conversion copies its contents.
+struct Depth(usize);
+
+impl Depth {
+    fn of(message: &[u8]) -> Self {
+        Self(if message.len() > 1024 * 1024 { 32 } else { 100 })
+    }
+}
+
+impl Formatter for Depth {
+    fn begin_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
+        self.0 = self.0.checked_sub(1).ok_or(ErrorKind::InvalidData)?;
+        writer.write_all(b"{")
+    }
+
+    fn end_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
+        self.0 += 1;
+        writer.write_all(b"}")
+    }
+}
+
+pub(crate) fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status> {
+    named(message, descriptor, false)
+}
+
+fn named(
+    message: Bytes,
+    descriptor: MessageDescriptor,
+    has_proto_names: bool,
+) -> Result<Vec<u8>, Status> {
+    let depth = Depth::of(&message);
+    let name = descriptor.full_name().to_owned();
+    let failed = |why: String, is_too_large: bool| {
+        // prost's error for too many levels has no type.
+        if is_too_large || why.ends_with("recursion limit reached") {
+            return too_large();
+        }
+        not_json(&name, &why)
+    };
+    let message = DynamicMessage::decode(descriptor, message);
+    let message = message.map_err(|error| failed(error.to_string(), false))?;
+    let mut json = Vec::<u8>::new().limit(JSON_BYTES_MAX).writer();
+    let shown = Shown { has_proto_names, ..Shown::of(&message) };
+    let written = shown.serialize(&mut Serializer::with_formatter(&mut json, depth));
+    written.map_err(|error| failed(error.to_string(), error.is_io()))?;
+    Ok(json.into_inner().into_inner())
+}
+
+fn not_json(name: &str, why: &str) -> Status {
+    Status::internal(format!("the call was successful, but its {name} cannot be JSON: {why}"))
+}
+
+fn too_large() -> Status {
+    let why = format!(
+        "the call was successful, but as JSON its result has more than {JSON_BYTES_MAX} bytes, \
+         more than {JSON_OBJECTS_MAX} objects, or too many levels; use protobuf"
+    );
+    failure(Reason::ResultTooLarge, &why)
+}
+
+/// Runs a conversion. Those that are not cheap run on a blocking thread, so that they do not delay
+/// heartbeats, and one at a time, because each needs many times its size in memory.
+pub(crate) async fn convert<T: Send + 'static>(
+    is_cheap: bool,
+    work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    static TURN: Semaphore = Semaphore::const_new(1);
+    if is_cheap {
+        return work();
+    }
+    let turn = TURN.acquire().await;
+    let converted = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    converted.await.unwrap_or_else(|error| Err(Status::internal(error.to_string())))
+}
+
+/// An error of the Connect protocol.
+#[derive(Serialize)]
+struct Error<'a> {
+    code: String,
+    message: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    details: Vec<Detail>,
+}
+
+#[derive(Serialize)]
+struct Detail {
+    r#type: String,
+    /// For programs, in base64.
+    value: String,
+    /// For people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    debug: Option<Value>,
+}
+
+impl<'a> Error<'a> {
+    fn of(status: &'a Status) -> Self {
+        let code = match status.code() {
+            Code::Cancelled => "canceled".to_owned(),
+            code => code_name(code).to_lowercase(),
+        };
+        let details = pb::Status::decode(status.details()).unwrap_or_default().details;
+        let details = details.iter().map(|detail| Detail::of(&detail.type_url, &detail.value));
+        Self { code, message: status.message(), details: details.collect() }
+    }
+}
+
+impl Detail {
+    fn of(url: &str, value: &[u8]) -> Self {
+        let name = url.rsplit('/').next().unwrap_or_default();
+        let descriptor = DETAILS.get_message_by_name(name);
+        let json = descriptor.and_then(|known| text(Bytes::copy_from_slice(value), known).ok());
+        let debug = json.and_then(|json| serde_json::from_slice(&json).ok());
+        Self { r#type: name.to_owned(), value: STANDARD_NO_PAD.encode(value), debug }
+    }
+}
+
+/// The body of a failed call.
+pub(crate) fn error(status: &Status) -> Vec<u8> {
+    serde_json::to_vec(&Error::of(status)).expect("it has only text")
+}
+
+/// The end of a stream.
+#[derive(Serialize)]
+struct End<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Error<'a>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    metadata: BTreeMap<String, Vec<String>>,
+}
+
+/// The end of a stream with these trailers.
+pub(crate) fn end(trailers: &HeaderMap) -> Vec<u8> {
+    let status = Status::from_header_map(trailers).unwrap_or_else(|| Status::ok(""));
+    let mut metadata = BTreeMap::<_, Vec<_>>::new();
+    for (name, value) in &status.metadata().clone().into_headers() {
+        let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
+        metadata.entry(name.as_str().to_owned()).or_default().push(value);
+    }
+    let error = Some(&status).filter(|status| status.code() != Code::Ok).map(Error::of);
+    serde_json::to_vec(&End { error, metadata }).expect("it has only text")
+}
+
+/// Whether an error of the node itself has this reason.
+pub(crate) fn has_reason(status: &Status, reason: Reason) -> bool {
+    status.get_details_error_info().is_some_and(|info| info.reason == reason.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn google(name: &str) -> MessageDescriptor {
+        DescriptorPool::global().get_message_by_name(&format!("google.protobuf.{name}")).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_request_is_read_as_windows_saves_it() {
+        let read = |json: Vec<u8>| read(json.into(), google("StringValue"));
+        for json in text::saved_forms("\"é\"\n") {
+            assert_eq!(read(json).await.unwrap(), "\n\x02é");
+        }
+        let refused = read(b"\"\xe9\"".into()).await.unwrap_err();
+        assert!(refused.message().contains("line 1 is not UTF-8"), "{refused:?}");
+    }
+
+    #[tokio::test]
+    async fn requests_have_a_limit_of_depth() {
+        const EMPTY: &str = r#"{"@type":"/google.protobuf.Empty","value":{}}"#;
+        for (name, [begin, inner, end]) in [
+            ("DescriptorProto", [r#"{"nestedType":["#, "{}", "]}"]),
+            ("Value", ["[", "7", "]"]),
+            ("Value", [r#"{"a":"#, "7", "}"]),
+            ("Any", [r#"{"@type":"/google.protobuf.Any","value":"#, EMPTY, "}"]),
+            ("Any", [r#"{"value":"#, EMPTY, r#","@type":"/google.protobuf.Any"}"#]),
+        ] {
+            let read = |levels| {
+                let json = begin.repeat(levels) + inner + &end.repeat(levels);
+                read(json.into(), google(name))
+            };
+            read(50).await.unwrap();
+            let refused = read(1000).await.unwrap_err();
+            assert!(has_reason(&refused, Reason::InvalidMessage));
+            assert!(refused.message().contains("recursion limit exceeded"), "{refused:?}");
+        }
+    }
+
+    #[test]
+    fn responses_have_a_limit_of_depth() {
+        // Each level has these fields, the innermost first.
+        for (name, fields) in
+            [("DescriptorProto", &[3][..]), ("Value", &[1, 6]), ("Value", &[2, 1, 5])]
+        {
+            let convert = |levels| {
+                let around = |inner: Vec<u8>, field: &u32| {
+                    let mut outer = Vec::new();
+                    prost::encoding::bytes::encode(*field, &inner, &mut outer);
+                    outer
+                };
+                let message = fields.repeat(levels).iter().fold(Vec::new(), around);
+                text(message.into(), google(name))
+            };
+            assert!(convert(33).is_ok(), "{name} {fields:?}");
+            for levels in [101, 1000] {
+                let refused = convert(levels).unwrap_err();
+                assert!(has_reason(&refused, Reason::ResultTooLarge), "{refused:?}");
+            }
+        }
+    }
+
+    /// An error whose details have another error, and so on, this many times.
+    fn nested_errors(levels: usize) -> Vec<u8> {
+        let around = |status: Vec<u8>, _| {
+            let any = prost_types::Any { type_url: "/google.rpc.Status".into(), value: status };
+            pb::Status { details: vec![any], ..pb::Status::default() }.encode_to_vec()
+        };
+        (0..levels).fold(Vec::new(), around)
+    }
+
+    #[test]
+    fn messages_in_an_any_have_a_limit_of_depth() {
+        let descriptor = DETAILS.get_message_by_name("google.rpc.Status").unwrap();
+        let convert = |levels| text(nested_errors(levels).into(), descriptor.clone());
+        assert!(convert(99).is_ok());
+        assert!(has_reason(&convert(1000).unwrap_err(), Reason::ResultTooLarge));
+        let shown = |levels| Detail::of("/google.rpc.Status", &nested_errors(levels)).debug;
+        assert!(shown(1).is_some() && shown(1000).is_none());
+    }
+}
