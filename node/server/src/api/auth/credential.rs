@@ -48,7 +48,7 @@ impl From<&str> for Credential {
 
 /// The credential of a stream, which is checked for each message.
 pub(crate) struct Lease {
-    pub(crate) credential: Credential,
+    credential: Credential,
     access: Access,
     usage: Arc<Usage>,
     policy: Box<dyn Fn() -> Arc<Policy> + Send + Sync>,

@@ -18,16 +18,13 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::{self, ReadyChunks, StreamExt};
 use http::HeaderMap;
-use http_body::Frame;
-use http_body_util::StreamBody;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::Call;
-use super::record::CallRecord;
+use super::admission::{Admitted, Client};
+use super::answer::{Answer, Part};
 use crate::api::auth::credential::Lease;
 use crate::api::schema::canonical;
 use crate::api::schema::routes::Route;
@@ -63,12 +60,12 @@ struct Reader {
 /// Sends the responses.
 struct Writer<B> {
     backend: B,
-    frames: mpsc::UnboundedSender<Frame<Bytes>>,
+    parts: mpsc::UnboundedSender<Part>,
     room: Arc<Semaphore>,
     /// Of commands without a response yet.
     arrivals: mpsc::UnboundedReceiver<Arrival>,
     usage: Arc<Usage>,
-    record: CallRecord,
+    route: Arc<Route>,
     shows_traps: bool,
     /// The highest log index of a response.
     index: Option<u64>,
@@ -78,39 +75,23 @@ struct Writer<B> {
     trailers: Vec<Metadatum>,
 }
 
-/// Runs the commands of `call`, whose caller was admitted. Returns the body of the response, and
-/// the headers from its module. Those of a module that can set any wait for the first outcome.
-pub(super) async fn run(
-    call: Call,
-    lease: Arc<Lease>,
-    usage: &Arc<Usage>,
-    backend: &impl Backend,
-) -> Result<(Body, HeaderMap), Status> {
-    let Call { headers, charge, body, deadline, shows_traps, metadata, mut record, .. } = call;
-    let requests = Requests::open(body, &headers, usage, usage.closing.clone());
-    let begun = message::key(&headers)
-        .and_then(|key| Ok((key, message::first_sent_ms(&headers)?, requests?)));
-    let (key, received_ms, requests) = begun.inspect_err(|error| record.ends(Some(error)))?;
-    record.counts = false;
-    // The first request can be far off.
-    drop((headers, charge));
+/// The response's headers are sent at once, since clients can wait for them before they send a
+/// request. Those of a module that can set any wait for the first outcome.
+pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
+    let (key, template) = (message::key(&call.headers)?, call.template()?);
+    let requests = call.requests(call.usage.closing.clone())?;
+    call.record.counts = false;
+    let (Client { lease, shows_traps, usage }, backend) = (call.client(), &call.core.backend);
     let room = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
     let (arrived, arrivals) = mpsc::unbounded_channel();
-    let (frames, responses) = mpsc::unbounded_channel();
-    let (method, route) = (record.route.method.path.clone(), Arc::clone(&record.route));
+    let (parts, responses) = mpsc::unbounded_channel();
+    let route = Arc::clone(&call.record.route);
     let (headers, first) = route.sets_metadata.then(oneshot::channel).unzip();
     let reader = Reader {
         requests,
-        route,
+        route: Arc::clone(&route),
         room: Arc::clone(&room),
-        template: Execute {
-            method,
-            caller: lease.credential.name.clone(),
-            claims: lease.credential.claims.clone(),
-            metadata,
-            received_ms,
-            ..Execute::default()
-        },
+        template,
         lapsed: call.leaderless.or(lease.lapsed(), backend),
         lease,
         key,
@@ -122,27 +103,26 @@ pub(super) async fn run(
         Some((command, reader))
     });
     let outcomes = backend.execute_many(commands.boxed());
-    let usage = Arc::clone(usage);
     let (index, trailers) = (None, Vec::new());
     let writer = Writer {
         backend: backend.clone(),
-        frames,
+        parts,
         room,
         arrivals,
         usage,
-        record,
+        route,
         shows_traps,
         index,
         headers,
         trailers,
     };
-    tokio::spawn(writer.run(outcomes.ready_chunks(BATCH_MAX), deadline));
-    let responses = UnboundedReceiverStream::new(responses).map(Ok::<_, Status>);
+    tokio::spawn(writer.run(outcomes.ready_chunks(BATCH_MAX), call.deadline));
+    let parts = UnboundedReceiverStream::new(responses).boxed();
     let headers = match first {
         Some(first) => first.await.unwrap_or_default(),
         None => HeaderMap::new(),
     };
-    Ok((Body::new(StreamBody::new(responses)), headers))
+    Ok(Answer { headers, ..Answer::streamed(None, parts) })
 }
 
 impl Reader {
@@ -182,19 +162,14 @@ impl<B: Backend> Writer<B> {
     async fn run(mut self, outcomes: ReadyChunks<Outcomes>, deadline: Option<Instant>) {
         let ended = within(deadline, self.respond(outcomes)).await.flatten();
         if let (Err(error), Ok(Ok(since))) = (&ended, self.arrivals.try_recv()) {
-            self.record.route.meter.answered(error.code(), since.elapsed());
+            self.route.meter.answered(error.code(), since.elapsed());
         }
-        self.record.ends(ended.as_ref().err());
-        let index = self.index.filter(|_| ended.is_ok());
-        let mut end = match ended {
-            Ok(()) => message::success(&self.trailers),
-            Err(status) => message::trailers(Some(self.record.route.options.reword(status))),
-        };
-        if let (Some(trailers), Some(index)) = (end.trailers_mut(), index) {
-            self.record.at(index, false);
-            trailers.insert("balsa-index", index.into());
+        if let (Ok(()), Some(index)) = (&ended, self.index) {
+            let (name, value) = ("balsa-index".into(), index.to_string());
+            self.trailers.push(Metadatum { name, value, is_trailer: true });
+            let _ = self.parts.send(Part::At(index));
         }
-        let _ = self.frames.send(end);
+        let _ = self.parts.send(Part::End(ended.map(|()| self.trailers)));
     }
 
     /// Sends a response for each command, until the stream ends.
@@ -221,7 +196,7 @@ impl<B: Backend> Writer<B> {
         let executed = result.map_err(of_error)?;
         let (index, replayed) = (executed.index, executed.replayed);
         let (response, mut set) = outcome_for(executed, self.shows_traps)?;
-        let response = self.record.route.options.fill.apply(response, || self.backend.responder());
+        let response = self.route.options.fill.apply(response, || self.backend.responder());
         message::frame(&response, responses);
         if let Some(first) = self.headers.take() {
             let mut headers = HeaderMap::new();
@@ -232,7 +207,7 @@ impl<B: Backend> Writer<B> {
         if !set.is_empty() {
             self.trailers = set;
         }
-        let meter = &self.record.route.meter;
+        let meter = &self.route.meter;
         if let Ok(Ok(since)) = self.arrivals.try_recv() {
             meter.answered(Code::Ok, since.elapsed());
         }
@@ -254,8 +229,8 @@ impl<B: Backend> Writer<B> {
         let room = responses.len().min(self.room.available_permits());
         let room = u32::try_from(room).expect("there is 1 MiB");
         let room = Arc::clone(&self.room).try_acquire_many_owned(room);
-        let frame = Frame::data(message::charged(responses, (charge, room)));
-        let sent = self.frames.send(frame);
+        let data = Part::Data(message::charged(responses, (charge, room)));
+        let sent = self.parts.send(data);
         sent.map_err(|_| Status::cancelled("the client has disconnected"))
     }
 }

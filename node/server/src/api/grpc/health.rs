@@ -15,7 +15,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use super::Core;
+use super::shared::Core;
 use crate::api::schema::reflection::OWN_SERVICES;
 
 /// How often the health of a watch is checked.

@@ -11,6 +11,7 @@ use tonic::Status;
 const CHECK_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 1000 });
 
 /// The error that a call has asked for, if any.
+#[derive(Clone)]
 pub(super) struct Leaderless(pub(super) Option<Arc<Status>>);
 
 impl Leaderless {

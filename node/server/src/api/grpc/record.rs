@@ -16,16 +16,25 @@ pub(super) struct CallRecord {
     pub(super) route: Arc<Route>,
     pub(super) started: Instant,
     /// The client's address.
-    pub(super) from: Option<IpAddr>,
+    from: Option<IpAddr>,
     /// If the call is traced.
     pub(super) span: Option<ActiveSpan>,
     /// The result; CANCELLED, if the client hung up or the deadline passed.
-    pub(super) code: Code,
+    code: Code,
     /// Whether it is counted. A stream of commands is not, because each command is.
     pub(super) counts: bool,
 }
 
 impl CallRecord {
+    pub(super) fn new(
+        route: Arc<Route>,
+        started: Instant,
+        from: Option<IpAddr>,
+        span: Option<ActiveSpan>,
+    ) -> Self {
+        Self { route, started, from, span, code: Code::Cancelled, counts: true }
+    }
+
     /// The call took effect, or reads, at this log index.
     pub(super) fn at(&mut self, index: u64, replayed: bool) {
         if let Some(span) = &mut self.span {
@@ -36,12 +45,13 @@ impl CallRecord {
         }
     }
 
-    /// Sets the result.
-    pub(super) fn ends(&mut self, error: Option<&Status>) {
-        self.code = error.map_or(Code::Ok, Status::code);
-        if let Some(error) = error {
-            log_refusal(&self.route.method.path, self.from, error);
-        }
+    /// Records the result, and returns it as the clients of its service get it.
+    pub(super) fn end<T>(mut self, result: Result<T, Status>) -> Result<T, Status> {
+        self.code = result.as_ref().err().map_or(Code::Ok, Status::code);
+        result.map_err(|error| {
+            log_refusal(&self.route.method.path, self.from, &error);
+            self.route.options.reword(error)
+        })
     }
 }
 

@@ -6,37 +6,44 @@
 //!
 //! The status is in the trailers, with the reasons and details of a unary call. If the client hangs
 //! up, the body is dropped, and with it the query.
-//!
-//! If the request is a stream, too, the headers are sent at once: clients can wait for them before
-//! they send the first message.
 
 use std::sync::Arc;
 
 use balsa_protocol::limits::RESULT_BYTES_MAX;
-use balsa_replica::service::ServiceError;
+use balsa_replica::service::{Backend, ServiceError, Streaming};
 use balsa_replica::stream::{Event, Messages};
 use bytes::{Bytes, BytesMut};
-use futures::future::{BoxFuture, FutureExt, select};
-use futures::stream::{self, BoxStream, StreamExt};
-use http_body::Frame;
+use futures::future::{BoxFuture, FutureExt, pending, select};
+use futures::stream::{self, StreamExt};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::record::CallRecord;
-use crate::api::auth::credential::Lease;
+use super::admission::{Admitted, Client};
+use super::answer::{Answer, Part, Parts};
 use crate::api::wire::large;
 use crate::api::wire::message::{self, PREFIX_BYTES};
 use crate::api::wire::requests::closing;
 use crate::api::wire::status::{of_error, outcome_for};
-use crate::transport::{Share, Usage};
+use crate::transport::Share;
 
 /// The size of a batch: two HTTP/2 frames of the usual size.
 const BATCH_BYTES: usize = 32 * 1024;
 /// A larger message has a batch of its own.
 const SMALL_BYTES: usize = 4 * 1024;
 
-/// The parts of a response's body.
-pub(super) type Frames = BoxStream<'static, Result<Frame<Bytes>, Status>>;
+/// A query with one request, which answers with a stream.
+pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
+    let (core, query) = (call.core, call.query().await?);
+    let _running = call.usage.running();
+    // Thousands of streams may wait for their turn, so they are charged as live ones.
+    call.release();
+    let begun = Box::pin(core.query_stream(query, None, call.usage));
+    let Streaming { index, messages } = call.leaderless.ends(begun, &core.backend).await?;
+    call.record.at(index, false);
+    let (failure, client) = (call.leaderless.or(pending().boxed(), &core.backend), call.client());
+    let stream = Stream::begin(messages, core.stopping.clone(), failure, client).await?;
+    Ok(Answer::streamed(Some(index), stream.parts()))
+}
 
 /// A stream that has begun.
 pub(super) struct Stream {
@@ -52,14 +59,6 @@ pub(super) struct Stream {
     failure: BoxFuture<'static, Status>,
     client: Client,
     _open: Arc<()>,
-}
-
-/// Who reads a stream.
-#[derive(Clone)]
-pub(super) struct Client {
-    pub(super) lease: Arc<Lease>,
-    pub(super) shows_traps: bool,
-    pub(super) usage: Arc<Usage>,
 }
 
 impl Stream {
@@ -117,32 +116,29 @@ impl Stream {
         Ok(next.unwrap_or(Event::End(Err(ServiceError::ShuttingDown))))
     }
 
-    /// The frames of the response. They set the result in `record`.
-    pub(super) fn frames(self, record: CallRecord) -> Frames {
-        let frames = stream::unfold(Some((self, record)), async |open| {
-            let (mut stream, mut record) = open?;
-            if let Some(message) = stream.begun.take() {
-                return Some((Ok(Frame::data(message)), Some((stream, record))));
-            }
-            let ended = match stream.next().await {
-                Ok(Event::Message(message)) => match stream.batch(message) {
-                    Ok(batch) => return Some((Ok(Frame::data(batch)), Some((stream, record)))),
-                    Err(status) => Err(status),
-                },
-                Ok(Event::End(end)) => end
-                    .map_err(of_error)
-                    .and_then(|end| outcome_for(end, stream.client.shows_traps)),
-                Ok(Event::Idle) => unreachable!("`next` skips it"),
-                Err(status) => Err(status),
-            };
-            record.ends(ended.as_ref().err());
-            let end = match ended {
-                Ok((_, metadata)) => message::success(&metadata),
-                Err(status) => message::trailers(Some(record.route.options.reword(status))),
-            };
-            Some((Ok(end), None))
+    /// The parts of the response.
+    pub(super) fn parts(self) -> Parts {
+        let parts = stream::unfold(Some(self), async |open| {
+            let mut stream = open?;
+            let part = stream.part().await.unwrap_or_else(|status| Part::End(Err(status)));
+            let open = matches!(part, Part::Data(_)).then_some(stream);
+            Some((part, open))
         });
-        frames.boxed()
+        parts.boxed()
+    }
+
+    async fn part(&mut self) -> Result<Part, Status> {
+        if let Some(message) = self.begun.take() {
+            return Ok(Part::Data(message));
+        }
+        match self.next().await? {
+            Event::Message(message) => self.batch(message).map(Part::Data),
+            Event::End(end) => {
+                let (_, trailers) = outcome_for(end.map_err(of_error)?, self.client.shows_traps)?;
+                Ok(Part::End(Ok(trailers)))
+            }
+            Event::Idle => unreachable!("`next` skips it"),
+        }
     }
 
     /// `message`, with the small ones behind it.

@@ -9,51 +9,41 @@ use std::time::Duration;
 
 use balsa_engine::command::{Executed, Outcome};
 use balsa_protocol::Reason;
-use balsa_protocol::limits::PUSHBACK_MS;
+use balsa_protocol::limits::{CALL_BYTES, PUSHBACK_MS};
 use balsa_replica::service::{Backend, Consistency, Execute, Query, ServiceError};
 use bytes::Bytes;
 use futures::future::{FutureExt, pending};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tonic::Status;
 
-use super::Core;
-use super::stream::{Client, Stream};
-use crate::api::schema::options::Wait;
+use super::admission::{Admitted, Client};
+use super::shared::Core;
+use super::stream::Stream;
 use crate::api::wire::services::within;
 use crate::api::wire::status::{failure, of_error, own_reason};
-use crate::transport::Charge;
+use crate::transport::Share;
 
 /// How long after its deadline the outcome of a command is awaited, in order to undo it.
 const OVERTIME: Duration = Duration::from_secs(10);
 /// Attempts to undo a command, on a node that takes none at the moment.
 const UNDO_ATTEMPTS: u32 = 20;
 
-/// Runs `command`, and returns its outcome with the answer in place of its response. `charge` is
-/// that of the request.
-pub(super) async fn run<B: Backend>(
-    core: &Arc<Core<B>>,
-    (mut command, charge): (Execute, Charge),
-    wait: &Wait,
-    client: Client,
-) -> Result<Executed, Status> {
-    let Execute { caller, claims, metadata, deadline, .. } = command.clone();
-    let query = Query {
-        method: wait.query.path.clone(),
-        request: Bytes::new(),
-        consistency: Consistency::Linearizable,
-        client: client.usage.caller(),
-        caller,
-        claims,
-        metadata,
-        deadline,
-    };
+/// Runs the command, and returns its outcome with the answer in place of its response. While it
+/// waits, the call is charged as a live stream.
+pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Executed, Status> {
+    let mut command = call.command().await?;
+    let (client, charge) = (call.client(), call.release());
+    let _task = call.usage.take(Share::Live, CALL_BYTES)?;
+    let wait = call.record.route.options.wait()?.expect("`unary` has found it");
+    let query = call.query_of(Bytes::new(), Consistency::Linearizable);
+    let query = Query { method: wait.query.path.clone(), ..query };
     // A retry with the same key gets the same response, and must find its writes.
     let undo = wait.undo.as_ref().filter(|_| command.key.is_none()).map(|it| it.path.clone());
     if undo.is_some() {
-        command.deadline = deadline.and_then(|deadline| deadline.checked_add(OVERTIME));
+        command.deadline = command.deadline.and_then(|deadline| deadline.checked_add(OVERTIME));
     }
-    let (core, deadline) = (Arc::clone(core), deadline.map(Instant::from_std));
+    let (core, deadline) = (Arc::clone(call.core), call.deadline);
     let (mut sender, result) = oneshot::channel();
     // In a task of its own, which goes on when the client is gone.
     let steps = async move {

@@ -1,0 +1,224 @@
+//! The way in for each call of a module's method: its headers, its caller, and then its request.
+
+use std::mem;
+use std::sync::Arc;
+use std::task::Poll;
+
+use balsa_protocol::limits::CALL_BYTES;
+use balsa_replica::service::{Backend, Consistency, Execute, Query};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Request};
+use http_body_util::Either;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use super::leaderless::Leaderless;
+use super::record::CallRecord;
+use super::shared::Core;
+use crate::api::auth::credential::{Credential, Lease};
+use crate::api::auth::senders;
+use crate::api::schema::canonical;
+use crate::api::schema::routes::Route;
+use crate::api::wire::message::{self, ClientBody, RECEIVE_TIMEOUT, late};
+use crate::api::wire::metadata;
+use crate::api::wire::requests::Requests;
+use crate::api::wire::services::within;
+use crate::api::wire::status::of_error;
+use crate::transport::{Charge, Share, Usage};
+
+/// A call whose caller may make it. Its request is not read yet.
+pub(super) struct Admitted<'a, B> {
+    pub(super) core: &'a Arc<Core<B>>,
+    pub(super) usage: &'a Arc<Usage>,
+    pub(super) record: &'a mut CallRecord,
+    pub(super) headers: HeaderMap,
+    body: ClientBody,
+    charge: Charge,
+    /// When the client stops waiting.
+    pub(super) deadline: Option<Instant>,
+    /// What the module gets of the headers.
+    metadata: String,
+    caller: Credential,
+    /// Whether it gets the text of a trap.
+    pub(super) shows_traps: bool,
+    pub(super) leaderless: Leaderless,
+}
+
+/// Who reads a stream.
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) lease: Arc<Lease>,
+    pub(super) shows_traps: bool,
+    pub(super) usage: Arc<Usage>,
+}
+
+/// Reads the headers, and finds the caller, who must be allowed to call the method.
+///
+/// This only refuses early. What counts is the policy at a command's own index, and for a query
+/// that of the state it reads.
+pub(super) async fn admit<'a, B: Backend>(
+    core: &'a Arc<Core<B>>,
+    request: Request<ClientBody>,
+    record: &'a mut CallRecord,
+    usage: &'a Arc<Usage>,
+) -> Result<Admitted<'a, B>, Status> {
+    let (http::request::Parts { headers, mut extensions, .. }, body) = request.into_parts();
+    let Route { method, options, request_metadata, .. } = &*record.route;
+    let held: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let charge = usage.take(Share::Bytes, CALL_BYTES + held)?;
+    let deadline = message::deadline(&headers, record.started)?;
+    let metadata = metadata::of_request(request_metadata, &headers)?;
+    let sender = senders::caller(options.webhook.as_deref(), extensions.remove())?;
+    let leaderless = Leaderless(options.without_leader(&headers));
+    leaderless.check(&core.backend)?;
+    core.backend.rules_hold().map_err(of_error)?;
+    let check = || {
+        let policy = core.backend.policy();
+        let caller = core.access.admit(sender.as_ref(), &headers, usage, &policy, method)?;
+        if let Some(wait) = options.wait()? {
+            for method in [&wait.query].into_iter().chain(&wait.undo) {
+                core.access.admit(sender.as_ref(), &headers, usage, &policy, method)?;
+            }
+        }
+        Ok::<_, Status>((core.access.shows_traps(&caller, &policy), caller))
+    };
+    let mut checked = check();
+    if checked.is_err() {
+        Box::pin(core.catch_up(&headers, deadline, usage)).await?;
+        checked = check();
+    }
+    let (shows_traps, caller) = checked?;
+    Ok(Admitted {
+        core,
+        usage,
+        record,
+        headers,
+        body,
+        charge,
+        deadline,
+        metadata,
+        caller,
+        shows_traps,
+        leaderless,
+    })
+}
+
+impl<B: Backend> Admitted<'_, B> {
+    /// The caller of a call that may last.
+    pub(super) fn client(&self) -> Client {
+        let Self { core, usage, shows_traps, .. } = *self;
+        let lease = Lease::new(self.caller.clone(), &core.access, usage, &core.backend);
+        Client { lease, shows_traps, usage: Arc::clone(usage) }
+    }
+
+    /// Gives up the headers, and returns the charge for them and the request.
+    pub(super) fn release(&mut self) -> Charge {
+        self.headers = HeaderMap::new();
+        mem::replace(&mut self.charge, self.usage.charge(Share::Bytes))
+    }
+
+    /// The command, with its request.
+    pub(super) async fn command(&mut self) -> Result<Execute, Status> {
+        let (key, request) = (message::key(&self.headers)?, self.request().await?);
+        Ok(Execute {
+            canonical_hash: match key {
+                Some(_) => canonical::hash(&self.record.route, &request).await,
+                None => Bytes::new(),
+            },
+            key,
+            request,
+            deadline: self.deadline.map(Instant::into_std),
+            trace: self.record.span.as_ref().map(|span| span.parent()),
+            ..self.template()?
+        })
+    }
+
+    /// What all commands of this call have in common.
+    pub(super) fn template(&self) -> Result<Execute, Status> {
+        Ok(Execute {
+            method: self.record.route.method.path.clone(),
+            caller: self.caller.name.clone(),
+            claims: self.caller.claims.clone(),
+            metadata: self.metadata.clone(),
+            received_ms: message::first_sent_ms(&self.headers)?,
+            ..Execute::default()
+        })
+    }
+
+    /// The query, with its request.
+    pub(super) async fn query(&mut self) -> Result<Query, Status> {
+        let (mut consistency, request) = (self.consistency()?, self.request().await?);
+        if self.record.route.options.is_stale(&request) {
+            self.prefer_stale();
+            consistency = message::consistency(&self.headers)?;
+        }
+        Ok(self.query_of(request, consistency))
+    }
+
+    pub(super) fn query_of(&self, request: Bytes, consistency: Consistency) -> Query {
+        Query {
+            consistency,
+            request,
+            method: self.record.route.method.path.clone(),
+            caller: self.caller.name.clone(),
+            claims: self.caller.claims.clone(),
+            metadata: self.metadata.clone(),
+            client: self.charge.caller(),
+            deadline: self.deadline.map(Instant::into_std),
+        }
+    }
+
+    /// That of a query, as far as it does not depend on the request.
+    pub(super) fn consistency(&mut self) -> Result<Consistency, Status> {
+        if self.record.route.options.is_stale_without_leader && self.core.backend.is_leaderless() {
+            self.prefer_stale();
+        }
+        message::consistency(&self.headers)
+    }
+
+    /// Makes this a stale read, unless its headers say otherwise.
+    fn prefer_stale(&mut self) {
+        self.headers.entry("balsa-consistency").or_insert(HeaderValue::from_static("stale"));
+    }
+
+    /// The stream of requests, until `closing`. The first can be far off, so this gives up the
+    /// headers.
+    pub(super) fn requests(&mut self, closing: CancellationToken) -> Result<Requests, Status> {
+        let body = mem::replace(&mut self.body, Either::Right(Default::default()));
+        let requests = Requests::open(body, &self.headers, self.usage, closing);
+        self.release();
+        requests
+    }
+
+    /// The request. While it arrives, the caller's credential may lapse.
+    async fn request(&mut self) -> Result<Bytes, Status> {
+        let message = match self.record.route.method.collects() {
+            true => Box::pin(self.messages()).await?,
+            false => self.message().await?,
+        };
+        self.core.access.check_again(&self.caller, || self.core.backend.policy())?;
+        Ok(message)
+    }
+
+    /// All messages of a stream of requests, as one. Its client may pause between them.
+    async fn messages(&mut self) -> Result<Bytes, Status> {
+        let requests = self.requests(self.usage.closing.clone())?;
+        let all = within(self.deadline, requests.collect()).await??;
+        self.charge.add(CALL_BYTES + all.len())?;
+        Ok(all)
+    }
+
+    /// The request message, unless it takes too long.
+    async fn message(&mut self) -> Result<Bytes, Status> {
+        let mut reading =
+            std::pin::pin!(message::read(&mut self.body, &self.headers, &mut self.charge));
+        // The message of most calls came with their headers: no need for a timer then.
+        if let Poll::Ready(message) = futures::poll!(reading.as_mut()) {
+            return message;
+        }
+        let timeout = self.record.started + RECEIVE_TIMEOUT;
+        let timeout = self.deadline.map_or(timeout, |deadline| deadline.min(timeout));
+        timeout_at(timeout, reading).await.unwrap_or_else(|_| Err(late()))
+    }
+}
