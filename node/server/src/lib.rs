@@ -5,6 +5,7 @@
 //! [`files`].
 
 pub mod api;
+mod boxed;
 pub mod config;
 pub mod console;
 pub mod files;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use balsa_replica::service::{AdminBackend, Backend};
 use balsa_telemetry::metrics::Metrics;
 use balsa_telemetry::traces::Traces;
+use futures::FutureExt;
 use http::{Method, Request, Response, Version};
 use http_body_util::Either;
 use hyper::body::Incoming;
@@ -15,6 +16,7 @@ use super::auth::access::Access;
 use super::grpc::GrpcService;
 use super::web::WebApi;
 use super::wire::message;
+use crate::boxed::boxed;
 use crate::transport::{Service, Usage};
 
 /// The API for clients. All their calls end in [`GrpcService::answer`].
@@ -39,14 +41,19 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
 }
 
 impl<B: Backend + AdminBackend> Service for ClientApi<B> {
-    async fn answer(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
+    /// Not `async`, whose future would have room for two more copies of the request.
+    fn answer(
+        &self,
+        request: Request<Incoming>,
+        usage: &Arc<Usage>,
+    ) -> impl Future<Output = Response<Body>> + Send {
         let is_grpc = message::is_grpc(request.headers())
             && request.method() == Method::POST
             && request.version() == Version::HTTP_2;
         match is_grpc {
-            true => self.grpc.answer(request.map(Either::Left), usage).await,
+            true => self.grpc.answer(request.map(Either::Left), usage).left_future(),
             // Boxed, so that the future of a gRPC call has no room for this one.
-            false => Box::pin(self.web.answer(request, usage)).await,
+            false => boxed(|| self.web.answer(request, usage)).right_future(),
         }
     }
 }

@@ -265,7 +265,9 @@ async fn serve_connection<L: Listener, S: Service>(
         let (service, usage) = (Arc::clone(&service), Arc::clone(&usage));
         usage.use_now();
         // Boxed, because hyper moves this future several times, and it is large.
-        Box::pin(async move { Ok::<_, Infallible>(service.answer(request, &usage).await) })
+        crate::boxed::boxed(
+            || async move { Ok::<_, Infallible>(service.answer(request, &usage).await) },
+        )
     });
     let (settings, stream) = (port.settings(), TokioIo::new(Coalesced::new(Closing::new(stream))));
     let mut connection = std::pin::pin!(settings.serve_connection(stream, service));

@@ -302,8 +302,10 @@ impl Drop for Charge {
     fn drop(&mut self) {
         let share = self.share as usize;
         let caller = &self.usage.caller;
-        for held in [&self.usage.held, &caller.held, &caller.budgets.held] {
-            held[share].fetch_sub(self.amount, Ordering::Relaxed);
+        if self.amount > 0 {
+            for held in [&self.usage.held, &caller.held, &caller.budgets.held] {
+                held[share].fetch_sub(self.amount, Ordering::Relaxed);
+            }
         }
         self.usage.progress.fetch_add(1, Ordering::Relaxed);
     }

@@ -117,7 +117,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         usage: &Arc<Usage>,
     ) -> Result<Option<Arc<Route>>, Status> {
         self.check_tls(path, usage)?;
-        let route = self.core.table().routes.get(path).cloned();
+        let route = self.core.routes.get(&self.core.backend.catalog(), path);
         if route.is_some() || is_own(path) {
             return Ok(route);
         }

@@ -2,7 +2,6 @@
 
 use balsa_engine::wasm::MethodKind;
 use balsa_replica::service::{Backend, ServiceError};
-use http::HeaderMap;
 use tonic::Status;
 
 use super::admission::Admitted;
@@ -11,6 +10,7 @@ use super::waiting;
 use crate::api::wire::services::within;
 use crate::api::wire::status::{of_error, outcome_for};
 use crate::api::wire::{large, message, metadata};
+use crate::boxed::boxed;
 
 pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
     let (core, kind) = (call.core, call.record.route.method.kind);
@@ -23,14 +23,14 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer
             let _running = call.usage.running();
             // In a task of its own: neither a deadline nor a client that hangs up cancels it.
             // Boxed, because it is large and moved several times.
-            let executed = Box::pin(async move { backend.execute(command).await });
+            let executed = boxed(|| async move { backend.execute(command).await });
             let executed = async { tokio::spawn(executed).await };
             within(call.deadline, executed).await?.unwrap_or(Err(ServiceError::OutcomeUnknown))
         }
         MethodKind::Query => {
             let query = call.query().await?;
             let _running = call.usage.running();
-            within(call.deadline, Box::pin(core.backend.query(query))).await?
+            within(call.deadline, boxed(|| core.backend.query(query))).await?
         }
     }
     .map_err(of_error)?;
@@ -41,13 +41,15 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer
     }
     let (message, set) = outcome_for(executed, call.shows_traps)?;
     let message = call.record.route.options.fill.apply(message, || core.backend.responder());
+    // The response's headers reuse the memory of the request's.
+    let mut headers = std::mem::take(&mut call.headers);
+    headers.clear();
     let mut charge = call.release();
     charge.cover(large::share(&message, kind)).map_err(|full| match kind {
         // It was applied, and a retry with its key gets the reply.
         MethodKind::Command => of_error(ServiceError::OutcomeUnknown),
         MethodKind::Query => full.into(),
     })?;
-    let mut headers = HeaderMap::new();
     metadata::append(&mut headers, set.iter().filter(|it| !it.is_trailer));
     let content = Content::Whole(message::reply(&message, &set, charge));
     Ok(Answer { headers, index: Some(index), replayed, content })

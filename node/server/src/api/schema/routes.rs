@@ -12,6 +12,7 @@ use balsa_engine::wasm::Method;
 use balsa_telemetry::measure::CallMeter;
 use balsa_telemetry::metrics::Metrics;
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::canonical::can_hold_map;
 use super::options::Options;
@@ -127,22 +128,37 @@ impl Table {
 pub(crate) struct Routes {
     metrics: Arc<Metrics>,
     table: ArcSwap<Table>,
+    /// All threads see a new catalog at the same time, and one builds its table.
+    building: Mutex<()>,
 }
 
 impl Routes {
     pub(crate) fn new(catalog: Arc<Registry>, metrics: Arc<Metrics>) -> Self {
         let table = ArcSwap::from_pointee(Table::new(catalog, &metrics));
-        Self { metrics, table }
+        Self { metrics, table, building: Mutex::new(()) }
+    }
+
+    /// The method with this path. Leaves the table's reference count alone, which all threads
+    /// would write.
+    pub(crate) fn get(&self, catalog: &Arc<Registry>, path: &str) -> Option<Arc<Route>> {
+        let table = self.table.load();
+        match Arc::ptr_eq(&table.catalog, catalog) {
+            true => table.routes.get(path).cloned(),
+            false => self.table(catalog).routes.get(path).cloned(),
+        }
     }
 
     /// The table of `catalog`, which is rebuilt if the catalog is new.
     pub(crate) fn table(&self, catalog: &Arc<Registry>) -> Arc<Table> {
-        let table = self.table.load_full();
-        if Arc::ptr_eq(&table.catalog, catalog) {
+        let built = || Some(self.table.load_full()).filter(|it| Arc::ptr_eq(&it.catalog, catalog));
+        if let Some(table) = built() {
             return table;
         }
-        let table = Arc::new(Table::new(Arc::clone(catalog), &self.metrics));
-        self.table.store(Arc::clone(&table));
-        table
+        let _building = self.building.lock();
+        built().unwrap_or_else(|| {
+            let table = Arc::new(Table::new(Arc::clone(catalog), &self.metrics));
+            self.table.store(Arc::clone(&table));
+            table
+        })
     }
 }

@@ -49,14 +49,16 @@ pub(crate) const ENCODING: &str = "grpc-encoding";
 /// The body of a gRPC request, as received or as translated by `web`.
 pub(crate) type ClientBody = Either<Incoming, UnsyncBoxBody<Bytes, Status>>;
 
-/// The value of a header that may be sent once. Other text than ASCII becomes an invalid value.
+/// The value of a header that may be sent once, by its name in lower case. Other text than ASCII
+/// becomes an invalid value.
 pub(crate) fn once<'a>(
     headers: &'a HeaderMap,
     name: &'static str,
     reason: Reason,
 ) -> Result<Option<&'a str>, Status> {
-    let mut values = headers.get_all(name).iter();
-    let value = values.next().map(|value| value.to_str().unwrap_or("\0"));
+    // A request has few headers, and `get_all` would parse and hash the name each time.
+    let mut values = headers.iter().filter(|(sent, _)| sent.as_str() == name);
+    let value = values.next().map(|(_, value)| value.to_str().unwrap_or("\0"));
     match values.next() {
         None => Ok(value),
         Some(_) => Err(failure(reason, &format!("{name} was sent more than once"))),

@@ -21,7 +21,7 @@ use balsa_replica::desired::IssuerState;
 use futures::future::join_all;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Header, Validation, dangerous, decode, decode_header};
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -42,7 +42,7 @@ pub(crate) type SavedKeys = BTreeMap<String, Saved>;
 #[derive(Clone, Default)]
 pub(crate) struct Issuers {
     all: Arc<ArcSwap<Vec<Issuer>>>,
-    verified: Arc<Mutex<Remembered>>,
+    verified: Arc<RwLock<Remembered>>,
 }
 
 #[derive(Default)]
@@ -167,12 +167,12 @@ impl Issuers {
     /// Accepts a valid token.
     pub(crate) fn verify(&self, token: &str) -> Result<Arc<Verified>, Invalid> {
         let hash = blake3::hash(token.as_bytes());
-        let known = self.verified.lock().tokens.get(&hash).cloned();
+        let known = self.verified.read().tokens.get(&hash).cloned();
         if let Some(known) = known.filter(|known| self.accepts(known).is_ok()) {
             return Ok(known);
         }
         let verified = Arc::new(self.check(token)?);
-        let mut remembered = self.verified.lock();
+        let mut remembered = self.verified.write();
         if remembered.bytes + token.len() > VERIFIED_BYTES_MAX {
             *remembered = Remembered::default();
         }
