@@ -393,14 +393,14 @@ checks: setup-check
 audit: ## Check the dependencies for known vulnerabilities; needs a network
 	@.ci/audit
 
-BENCH = PATH="$(dir $(RELEASE)):$$PATH" .ci/bench
+BENCH = PATH="$(dir $(RELEASE)):$$PATH" .ci/bench --build "release, $(if $(PGO),with,without) PGO"
 # One command for both, so that dependencies have the same features and are compiled once.
 BUILD_BENCH = $(BUILD_RELEASE) -p balsa -p balsa-etcd-import -p balsa-bench
-bench: release ## Compare Balsa with etcd and PostgreSQL on this machine (an hour)
+bench: release ## Compare Balsa with etcd and PostgreSQL on this machine (90 minutes)
 	@$(BUILD_BENCH)
-	@$(BUILD_WASM) -p relay
+	@$(BUILD_WASM) -p relay -p hostile
 	@$(BENCH) --ledger "$(LEDGER)" --etcd-module "$(ETCD_WASM)" \
-		--relay "$(BALSA_MODULES_DIR)/relay.wasm" $(BENCH_ARGS)
+		--relay "$(BALSA_MODULES_DIR)/relay.wasm" --hostile "$(BALSA_HOSTILE_WASM)" $(BENCH_ARGS)
 
 .PHONY: bench-swap
 bench-swap: release setup-wasm # Measure how clients are affected when a module changes

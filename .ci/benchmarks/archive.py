@@ -3,21 +3,17 @@
 import argparse
 import contextlib
 import json
-import re
-import statistics
 import sys
 import time
 from pathlib import Path
 
-from .clusters import NODES, OTHER_PORT, Balsa, Cluster, run, scratch, started
-from .report import Figures, markdown, number, spread, with_range
+from .clusters import OTHER_PORT, SMALL_CACHE, Balsa, Cluster, run, scratch, started, tries, turns
+from .report import Figures, Tables, markdown, number, with_ratios
 from .transfers import IN_FLIGHT, Ledger
 
 RATE, MEMORY = "archive", "archive-memory-2M"
 # Nobody has its private key.
 RECIPIENT = "age1vyw4epkgtc8egp50hs0lyw57tt8k0svvpjdzr2pyrh3vtcwwnyks8qafph"
-# That of k8s/base.
-CACHE = "64 MiB"
 KEYS = (200_000, 2_000_000)
 
 
@@ -38,7 +34,7 @@ def begin_archive(stack: contextlib.ExitStack, cluster: Cluster, args: argparse.
 def wait_archived(cluster: Cluster) -> None:
     """Waits until the archive can restore the present."""
     now_ms = time.time() * 1000
-    while True:
+    for _ in tries("the archive", 600):
         status = json.loads(run("balsa", "--endpoints", cluster.endpoints(), "status", "-o=json"))
         archive = status.get("archive") or {}
         if archive.get("error") or archive.get("gap"):
@@ -54,26 +50,14 @@ def rate(args: argparse.Namespace) -> Figures:
         for cluster in (plain, archived):
             started(stack, cluster, "--module", args.ledger)
         begin_archive(stack, archived, args)
-        ledgers = [Ledger(cluster, args.accounts) for cluster in (plain, archived)]
-        rounds: list[list[Figures]] = [[], []]
-        for at in range(args.rounds):
-            for which in (0, 1)[:: (-1) ** at]:
-                ledger = ledgers[which]
-                rounds[which].append(ledger.measure(RATE, 0, IN_FLIGHT, args.long_seconds))
-                ledger.cluster.settle(0)
+        plain.name = "without an archive"
+        ledgers = [Ledger(cluster, args.accounts) for cluster in (archived, plain)]
+        rounds: dict[str, list[Figures]] = {ledger.name: [] for ledger in ledgers}
+        for ledger in turns(ledgers, args.rounds):
+            rounds[ledger.name].append(ledger.measure(RATE, 0, IN_FLIGHT, args.long_seconds))
+            ledger.cluster.settle(0)
         wait_archived(archived)
-    results = {}
-    for figure, title in [("per_second", "transfers/s"), ("cpu_us", "µs of CPU for a transfer")]:
-        old, new = ([each[figure] for each in some] for some in rounds)
-        results[figure] = spread(one / other for one, other in zip(new, old, strict=True))
-        both = " / ".join(number(statistics.median(some)) for some in (new, old))
-        print(f"{title} with an archive / without: {both}, {with_range(results[figure], 2)}")
-    return results
-
-
-def peak_mib(cluster: Cluster, node: int) -> float:
-    status = (cluster.process(node) / "status").read_text()
-    return int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) / 1024
+    return with_ratios({RATE: rounds})
 
 
 def memory(args: argparse.Namespace) -> Figures:
@@ -81,13 +65,17 @@ def memory(args: argparse.Namespace) -> Figures:
     results = {}
     with contextlib.ExitStack() as stack:
         cluster = Balsa(scratch(stack))
-        cluster.env["BALSA_STORAGE__CACHE_BYTES"] = CACHE
+        cluster.env["BALSA_STORAGE__CACHE_BYTES"] = SMALL_CACHE
         started(stack, cluster)
         for keys in KEYS:
             cluster.fill(keys)
             begin_archive(stack, cluster, args)
-            peaks = [peak_mib(cluster, node) for node in NODES]
+            peaks = cluster.peak_memory()
             results[number(keys)] = [peaks.pop(cluster.leader()), max(peaks)]
-    rows = [[keys, *map(number, peaks)] for keys, peaks in results.items()]
-    print(markdown([["keys", "MiB of the node that archives", "of the others"], *rows]))
     return results
+
+
+def memory_tables(results: Figures) -> Tables:
+    rows = [[keys, *map(number, peaks)] for keys, peaks in results.items()]
+    head = ["keys", "MiB of the node that archives", "of the others"]
+    return {"archive-memory": markdown([head, *rows])}

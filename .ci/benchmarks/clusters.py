@@ -1,6 +1,7 @@
 """Local clusters of Balsa and etcd."""
 
 import contextlib
+import glob
 import http.client
 import json
 import os
@@ -8,27 +9,49 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import TypeVar
 
 from .report import Figures
 
 PORT = int(os.environ.get("BENCH_PORT", 7600))
-# Of a second cluster of Balsa.
-OTHER_PORT = PORT + 300
+# From one cluster of Balsa to the next.
+PORT_STEP = 300
+OTHER_PORT = PORT + PORT_STEP
 NODES = range(3)
 # Balsa begins a checkpoint within this many seconds of a change.
 CHECKPOINT_SECONDS = 10
+# That of k8s/base.
+SMALL_CACHE = "64 MiB"
+LOOPBACK = "127.0.0.1"
+
+T = TypeVar("T")
 
 
 def say(text: str) -> None:
-    print(f"==> {text}", file=sys.stderr)
+    print(f"==> {time.strftime('%T')} {text}", file=sys.stderr)
 
 
-def ask(port: int, path: str) -> str:
+def tries(what: str, seconds: int = 120) -> Iterator[None]:
+    """For a loop that waits for something. It fails after this time."""
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        yield
+        time.sleep(0.05)
+    sys.exit(f"error: waited {seconds} s for {what}")
+
+
+def turns(systems: Sequence[T], rounds: int) -> Iterator[T]:
+    """Every other round is in reverse order, so that a steady drift favours none."""
+    for at in range(rounds):
+        yield from systems[:: (-1) ** at]
+
+
+def ask(port: int, path: str, address: str = LOOPBACK) -> str:
     """A node's answer, empty unless the status is 200."""
     with contextlib.suppress(OSError, http.client.HTTPException):
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
+        connection = http.client.HTTPConnection(address, port, timeout=5)
         connection.request("GET", path)
         reply = connection.getresponse()
         return reply.read().decode() if reply.status == 200 else ""
@@ -47,17 +70,26 @@ def output(process: subprocess.Popen[str]) -> str:
     return text
 
 
-def stat(process: Path, *fields: int) -> int:
+def stat(text: str, *fields: int) -> int:
     """The sum of these fields of /proc/PID/stat."""
     # Names of processes, the second field, can contain spaces.
-    values = (process / "stat").read_text().rpartition(") ")[2].split()
+    values = text.rpartition(") ")[2].split()
     return sum(int(values[field - 3]) for field in fields)
+
+
+def field(text: str, name: str) -> int:
+    """A number in /proc/PID/io or /proc/PID/status."""
+    return int(text.partition(f"\n{name}:")[2].split()[0])
 
 
 class Cluster:
     """Three nodes on this machine."""
 
     name: str
+    binary: str
+    # Of the names of the nodes.
+    prefix: str
+    addresses = [LOOPBACK for _ in NODES]
     options: list[str]
     clients: list[int]
     probes: list[int]
@@ -66,6 +98,7 @@ class Cluster:
     def __init__(self, directory: str) -> None:
         self.directory, self.keys = directory, 0
         self.processes: list[subprocess.Popen[bytes]] = []
+        self.generators: list[subprocess.Popen[str]] = []
         self.flags: list[str] = []
         self.env = dict(os.environ)
 
@@ -73,10 +106,10 @@ class Cluster:
         raise NotImplementedError
 
     def endpoints(self, nodes: Iterable[int] = NODES) -> str:
-        return ",".join(f"127.0.0.1:{self.clients[node]}" for node in nodes)
+        return ",".join(f"{self.addresses[node]}:{self.clients[node]}" for node in nodes)
 
     def start(self) -> None:
-        with open(f"{self.directory}/{self.name}.log", "w") as log:
+        with open(f"{self.directory}/{self.prefix}.log", "w") as log:
             for command in self.commands():
                 command += self.flags
                 process = subprocess.Popen(command, stdout=log, stderr=log, env=self.env)
@@ -89,32 +122,56 @@ class Cluster:
         while self.processes:
             self.processes.pop().wait()
 
+    def close(self) -> None:
+        """Also ends loads that an error has left behind."""
+        for generator in self.generators:
+            generator.kill()
+            generator.wait()
+        self.stop()
+
+    def check_running(self) -> None:
+        if any(process.poll() is not None for process in self.processes):
+            log = Path(f"{self.directory}/{self.prefix}.log").read_text()
+            sys.exit(f"error: {self.name} has stopped:\n{log}")
+
+    def ask(self, node: int, path: str) -> str:
+        return ask(self.probes[node], path, self.addresses[node])
+
     def wait_ready(self) -> None:
-        for port in self.probes:
-            while not ask(port, "/readyz"):
-                if any(process.poll() is not None for process in self.processes):
-                    sys.exit(Path(f"{self.directory}/{self.name}.log").read_text())
-                time.sleep(0.05)
+        for _ in tries(f"{self.name} at {self.endpoints()} to be ready"):
+            self.check_running()
+            if all(self.ask(node, "/readyz") for node in NODES):
+                return
 
     def leader(self) -> int:
-        while True:
-            for node in NODES:
-                if self.leads in ask(self.probes[node], "/metrics"):
-                    return node
-            time.sleep(0.05)
+        nodes = (node for _ in tries(f"a leader of {self.name}") for node in NODES)
+        return next(node for node in nodes if self.leads in self.ask(node, "/metrics"))
+
+    def command(self, *words: str) -> str:
+        """Runs a command of `balsa`."""
+        return run(self.binary, "--endpoints", self.endpoints(), *words)
 
     def process(self, node: int) -> Path:
         """The node's directory in /proc."""
-        data = f"{self.directory}/{self.name.lower()}-{node}\0".encode()
+        data = f"{self.directory}/{self.prefix}-{node}\0".encode()
         for path in Path("/proc").glob("[0-9]*/cmdline"):
             with contextlib.suppress(OSError):
                 if data in path.read_bytes():
                     return path.parent
         sys.exit(f"error: node {node} of {self.name} does not run")
 
+    def read(self, node: int, pattern: str) -> dict[str, str]:
+        """The files that match in the node's directory in /proc, by their paths in it."""
+        process, files = self.process(node), {}
+        for path in glob.glob(pattern, root_dir=process):
+            # A thread can end meanwhile.
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                files[path] = (process / path).read_text()
+        return files
+
     def stat(self, *fields: int) -> list[int]:
         """The sum of these fields of /proc/PID/stat, for each node."""
-        return [stat(self.process(node), *fields) for node in NODES]
+        return [stat(self.read(node, "stat")["stat"], *fields) for node in NODES]
 
     def cpu_seconds(self) -> float:
         return sum(self.stat(14, 15)) / os.sysconf("SC_CLK_TCK")
@@ -123,9 +180,16 @@ class Cluster:
         """Resident MiB of each node."""
         return [pages * os.sysconf("SC_PAGE_SIZE") / 2**20 for pages in self.stat(24)]
 
+    def peak_memory(self) -> list[float]:
+        """The most resident MiB that each node has had."""
+        return [field(self.read(node, "status")["status"], "VmHWM") / 1024 for node in NODES]
+
+    def written_bytes(self) -> int:
+        return sum(field(self.read(node, "io")["io"], "write_bytes") for node in NODES)
+
     def disk(self) -> list[float]:
         """MiB that the files of each node take, with its log."""
-        paths = [f"{self.directory}/{self.name.lower()}-{node}" for node in NODES]
+        paths = [f"{self.directory}/{self.prefix}-{node}" for node in NODES]
         # It fails if a file is deleted meanwhile, but counts the others.
         sizes = subprocess.run(["du", "-sk", *paths], capture_output=True, text=True).stdout
         return [int(line.split()[0]) / 1024 for line in sizes.splitlines()]
@@ -133,10 +197,10 @@ class Cluster:
     def settle(self, seconds: int) -> None:
         """Waits this long, and then until the nodes are almost idle, but for at most a minute."""
         time.sleep(seconds)
-        for _ in range(60):
+        for _ in range(120):
             before = self.cpu_seconds()
-            time.sleep(1)
-            if self.cpu_seconds() - before < 0.2:
+            time.sleep(0.5)
+            if self.cpu_seconds() - before < 0.1:
                 return
         say(f"{self.name} is still busy, which slows down the next measurement")
 
@@ -152,6 +216,7 @@ class Cluster:
         nodes = sorted(NODES, key=lambda node: node != leader) if is_watch or on_all else [leader]
         arguments = [command, *options, "--endpoints", self.endpoints(nodes), *self.options]
         process = subprocess.Popen(["balsa-bench", *arguments], stdout=subprocess.PIPE, text=True)
+        self.generators.append(process)
         assert process.stdout
         process.stdout.readline()
         return process
@@ -159,7 +224,7 @@ class Cluster:
     def fill(self, keys: int) -> None:
         if self.keys < keys:
             say(f"{self.name}: writing {keys} keys")
-            output(self.bench("fill", f"--keys={keys}", "--in-flight=1000", "--connections=10"))
+            output(self.bench("fill", f"--keys={keys}", "--batches", "--in-flight=16"))
             self.keys = keys
 
     def measure(self, load: str, arguments: str, seconds: int) -> Figures:
@@ -174,29 +239,30 @@ class Cluster:
 
 
 class Balsa(Cluster):
-    name, options = "Balsa", []
+    name, prefix, options = "Balsa", "balsa", []
     leads = 'balsa_raft_role{role="leader"} 1'
     has_history = False
 
-    def __init__(self, directory: str, port: int = PORT) -> None:
+    def __init__(self, directory: str, port: int = PORT, binary: str = "balsa") -> None:
         super().__init__(directory)
+        self.binary = binary
         self.clients = [port + 100 * node for node in NODES]
         self.probes = [port + 80 for port in self.clients]
         # Not all loads of balsa-bench reconnect.
         self.env["BALSA_NODE__MAX_CONNECTION_AGE_MS"] = "0"
 
     def commands(self) -> Iterator[list[str]]:
-        yield ["balsa", "up", "--dir", self.directory, "--port", str(self.clients[0])]
+        yield [self.binary, "up", "--dir", self.directory, "--port", str(self.clients[0])]
 
     def keep_history(self, is_needed: bool) -> None:
         if is_needed != self.has_history:
             request = json.dumps({"changes": 10_000 if is_needed else 0})
-            run("balsa", "call", "KvStore/KeepHistory", request)
+            self.command("call", "KvStore/KeepHistory", request)
             self.has_history = is_needed
 
 
 class Etcd(Cluster):
-    name, options = "etcd", ["--etcd"]
+    name, prefix, options = "etcd", "etcd", ["--etcd"]
     clients = probes = [PORT + 100 * node + 10 for node in NODES]
     leads = "etcd_server_is_leader 1"
 
@@ -205,8 +271,9 @@ class Etcd(Cluster):
         self.binary = binary
 
     def commands(self) -> Iterator[list[str]]:
-        clients = [f"http://127.0.0.1:{port}" for port in self.clients]
-        peers = [f"http://127.0.0.1:{port + 1}" for port in self.clients]
+        nodes = list(zip(self.addresses, self.clients, strict=True))
+        clients = [f"http://{address}:{port}" for address, port in nodes]
+        peers = [f"http://{address}:{port + 1}" for address, port in nodes]
         members = ",".join(f"etcd-{node}={peers[node]}" for node in NODES)
         for node in NODES:
             yield [
@@ -218,6 +285,12 @@ class Etcd(Cluster):
                 *("--quota-backend-bytes", str(8 << 30)),
             ]
 
+    def stop(self) -> None:
+        # Its leader would try for seconds to hand over to a node that is gone.
+        for process in self.processes:
+            process.kill()
+        super().stop()
+
 
 def scratch(stack: contextlib.ExitStack) -> str:
     """A directory that is deleted when the stack closes."""
@@ -228,7 +301,7 @@ def started(stack: contextlib.ExitStack, cluster: Cluster, *flags: str) -> Clust
     """Runs a cluster until the stack closes."""
     say(f"starting {cluster.name}")
     cluster.flags = list(flags)
-    stack.callback(cluster.stop)
+    stack.callback(cluster.close)
     cluster.start()
     return cluster
 
@@ -237,9 +310,14 @@ def start_balsa(stack: contextlib.ExitStack, *flags: str, port: int = PORT) -> C
     return started(stack, Balsa(scratch(stack), port), *flags)
 
 
-def start_etcd(stack: contextlib.ExitStack, *flags: str) -> Cluster | None:
+def etcd_binary() -> str | None:
     tools = subprocess.run([".ci/docker-tools"], stdout=subprocess.PIPE, text=True)
     if tools.returncode:
         say("there is no etcd here: measuring without it")
         return None
-    return started(stack, Etcd(scratch(stack), f"{tools.stdout.strip()}/etcd"), *flags)
+    return f"{tools.stdout.strip()}/etcd"
+
+
+def start_etcd(stack: contextlib.ExitStack, *flags: str) -> Cluster | None:
+    binary = etcd_binary()
+    return started(stack, Etcd(scratch(stack), binary), *flags) if binary else None

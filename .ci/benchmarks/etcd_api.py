@@ -4,7 +4,6 @@ import argparse
 import contextlib
 
 from .clusters import (
-    CHECKPOINT_SECONDS,
     OTHER_PORT,
     Balsa,
     Cluster,
@@ -14,7 +13,8 @@ from .clusters import (
     start_etcd,
     started,
 )
-from .report import Figures, Rounds, spread, table, with_range, with_ratios
+from .rates import compare
+from .report import Figures, spread
 
 LOADS = {"etcd-put": "load", "etcd-txn": "updates", "etcd-range": "load --puts=0"}
 KUBERNETES = "etcd-kubernetes"
@@ -30,14 +30,9 @@ def start(stack: contextlib.ExitStack, args: argparse.Namespace) -> list[Cluster
     return [balsa, etcd] if etcd else [balsa]
 
 
-def rates(args: argparse.Namespace, results: Rounds) -> None:
+def rates(args: argparse.Namespace) -> Figures:
     with contextlib.ExitStack() as stack:
-        for cluster in start(stack, args) * args.rounds:
-            cluster.fill(10_000)
-            for load, systems in results.items():
-                figures = cluster.measure(load, LOADS[load], args.long_seconds)
-                systems.setdefault(cluster.name, []).append(figures)
-            cluster.settle(max(CHECKPOINT_SECONDS - args.long_seconds, 0))
+        return compare(start(stack, args), LOADS, args, args.rounds)
 
 
 def memory(args: argparse.Namespace) -> Figures:
@@ -54,14 +49,3 @@ def memory(args: argparse.Namespace) -> Figures:
             output(process)
         sizes = {cluster.name: spread(cluster.memory()) for cluster in clusters[1:]}
         return {f"Balsa with a cache of {CACHE}": spread(small.memory()), **sizes}
-
-
-def measure(args: argparse.Namespace) -> Figures:
-    results: Rounds = {load: {} for load in LOADS if load in args.loads}
-    if results:
-        rates(args, results)
-        print(table(with_ratios(results)))
-    sizes = memory(args) if KUBERNETES in args.loads else {}
-    for name, mib in sizes.items():
-        print(f"MiB of a node under Kubernetes' load, {name}: {with_range(mib)}")
-    return {"loads": with_ratios(results), "mib": sizes}

@@ -9,12 +9,12 @@ import time
 from subprocess import PIPE, Popen
 
 from .clusters import NODES, Cluster, output, start_balsa, start_etcd
-from .report import Figures, spread, with_range
+from .report import Figures, spread
 
 
 def seconds(cluster: Cluster) -> float:
     """Kills the leader, which stays dead."""
-    output(cluster.bench("load", "--in-flight=1", "--duration=2s"))
+    output(cluster.bench("load", "--in-flight=1", "--duration=1s"))
     leader = cluster.leader()
     pid = int(cluster.process(leader).name)
     survivors = cluster.endpoints(node for node in NODES if node != leader)
@@ -40,13 +40,5 @@ def measure(args: argparse.Namespace) -> Figures:
         with contextlib.ExitStack() as stack:
             if "etcd" in args.against and (etcd := start_etcd(stack)):
                 times["etcd"].append(seconds(etcd))
-                # Its leader would try for seconds to hand over to a node that is gone.
-                for process in etcd.processes:
-                    process.kill()
-    figures: Figures = {name: spread(each) for name, each in times.items() if each}
-    for name, each in figures.items():
-        print(f"s from kill -9 of the leader to a put, {name}: {with_range(each, 3)}")
-    if "etcd" in figures:
-        figures["ratio"] = figures["Balsa"]["median"] / figures["etcd"]["median"]
-        print(f"time of a failover, Balsa / etcd: {figures['ratio']:.2f}")
-    return figures
+    title = "s from `kill -9` of the leader until a put succeeds"
+    return {f"{title}, {name}": spread(each) for name, each in times.items() if each}

@@ -6,7 +6,7 @@ import itertools
 import json
 
 from .clusters import OTHER_PORT, output, say, start_balsa
-from .report import Figures, markdown, number, spread, with_range
+from .report import Figures, Tables, markdown, number
 
 WINDOW_SECONDS = 20
 KINDS = ("with", "without")
@@ -36,7 +36,6 @@ def measure(args: argparse.Namespace) -> Figures:
             *("keys", "--in-flight=256", "--connections=4", f"--duration={args.keys_seconds}s"),
             f"--baseline={plain.endpoints([plain.leader()])}",
         )
-        stack.callback(process.kill)
         before = {kind: cluster.cpu_seconds() for kind, cluster in clusters.items()}
         turns = json.loads(output(process))
         cpu = {
@@ -44,14 +43,15 @@ def measure(args: argparse.Namespace) -> Figures:
             for kind, cluster in clusters.items()
         }
         memory = {kind: max(cluster.memory()) for kind, cluster in clusters.items()}
-    rows = windows(turns)
+    return {"windows": windows(turns), "cpu_us": cpu, "memory_mib": memory}
+
+
+def tables(figures: Figures) -> Tables:
     cells = [["from second", "puts/s with keys", "without", "errors", "ratio"]]
-    for row in rows:
+    for row in figures["windows"]:
         cells.append([*(number(row[key]) for key in ("from", *KINDS, "errors"))])
         cells[-1].append(number(row["ratio"], 2))
-    ratio = spread(row["ratio"] for row in rows)
-    print(markdown(cells))
-    print(f"rate with keys / without: {with_range(ratio, 2)}")
+    costs = [["keys", "CPU, µs", "MiB of a node"]]
     for kind in KINDS:
-        print(f"{kind} keys: {cpu[kind]:.0f} µs of CPU for a put, {memory[kind]:.0f} MiB a node")
-    return {"windows": rows, "ratio": ratio, "cpu_us": cpu, "memory_mib": memory}
+        costs.append([kind, number(figures["cpu_us"][kind]), number(figures["memory_mib"][kind])])
+    return {"keys": f"{markdown(cells)}\n\n{markdown(costs)}"}

@@ -6,22 +6,15 @@ The clusters of Balsa take turns. etcd runs after them, so that it has the memor
 import argparse
 import contextlib
 import time
+from collections.abc import Iterator
 
-from .clusters import CHECKPOINT_SECONDS, OTHER_PORT, Cluster, output, say, start_balsa, start_etcd
-from .report import Figures, Rounds, spread, table, with_range, with_ratios
+from .clusters import CHECKPOINT_SECONDS, OTHER_PORT, Cluster, start_balsa, start_etcd
+from .report import Figures, Rounds, Tables, listing, spread, table, with_ratios
 
 # Percentages of puts.
 LOADS = {"get-256-10M": 0, "put-256-10M": 100}
 # etcd keeps this many entries in memory. With its default, those would be all batches of `fill`.
 ETCD_FLAG = "--snapshot-count=10000"
-
-
-def fill(cluster: Cluster, keys: int) -> None:
-    say(f"{cluster.name}: writing {keys} keys")
-    start = time.monotonic()
-    output(cluster.bench("fill", f"--keys={keys}", "--batches", "--in-flight=16"))
-    say(f"that took {time.monotonic() - start:.0f} s")
-    cluster.keys = keys
 
 
 def take_turns(clusters: dict[str, Cluster], args: argparse.Namespace, results: Rounds) -> Figures:
@@ -40,28 +33,27 @@ def take_turns(clusters: dict[str, Cluster], args: argparse.Namespace, results: 
                 if LOADS[load] and len(clusters) > 1:
                     cluster.settle(pause)
     return {
-        name: {"memory": spread(cluster.memory()), "disk": spread(cluster.disk())}
+        f"MiB of {what} of a node, {name}": spread(sizes)
         for name, cluster in clusters.items()
+        for what, sizes in [("memory", cluster.memory()), ("disk", cluster.disk())]
     }
 
 
-def measure(args: argparse.Namespace) -> Figures:
+def measure(args: argparse.Namespace) -> Iterator[Figures]:
     results: Rounds = {load: {} for load in LOADS if load in args.loads}
     with contextlib.ExitStack() as stack:
         large, small = start_balsa(stack), start_balsa(stack, port=OTHER_PORT)
-        fill(small, max(args.large_keys // 10, 1))
-        fill(large, args.large_keys)
+        small.fill(max(args.large_keys // 10, 1))
+        large.fill(args.large_keys)
         sizes = take_turns({"Balsa": large, "Balsa, a tenth": small}, args, results)
-    try:
-        with contextlib.ExitStack() as stack:
-            if "etcd" in args.against and (etcd := start_etcd(stack, ETCD_FLAG)):
-                fill(etcd, args.large_keys)
-                sizes |= take_turns({"etcd": etcd}, args, results)
-    finally:
-        # Also if the machine is too small for etcd.
-        loads = with_ratios(results)
-        print(table(loads))
-        for name, size in sizes.items():
-            for what, mib in size.items():
-                print(f"MiB of {what} of a node, {name}: {with_range(mib)}")
-    return {"keys": args.large_keys, "loads": loads, "mib": sizes}
+    # The machine may be too small for etcd.
+    yield {"loads": with_ratios(results), "mib": sizes}
+    with contextlib.ExitStack() as stack:
+        if "etcd" in args.against and (etcd := start_etcd(stack, ETCD_FLAG)):
+            etcd.fill(args.large_keys)
+            sizes |= take_turns({"etcd": etcd}, args, results)
+    yield {"loads": with_ratios(results), "mib": sizes}
+
+
+def tables(figures: Figures) -> Tables:
+    return {"large": f"{table(figures['loads'])}\n\n{listing(figures['mib'])}"}

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from .clusters import NODES, PORT, run, say, scratch, stat
+from .clusters import NODES, PORT, field, run, say, scratch, stat
 from .report import Figures
 
 PROGRAMS = Path("target/postgres/usr/lib/postgresql/15/bin").absolute()
@@ -22,7 +22,6 @@ USER = "nobody" if os.getuid() == 0 else None
 SETTINGS = {
     "listen_addresses": "127.0.0.1",
     "unix_socket_directories": "",
-    "shared_buffers": "1GB",
     "max_wal_size": "4GB",
     "jit": "off",
     "synchronous_standby_names": "ANY 1 (node1, node2)",
@@ -63,7 +62,8 @@ def figures_of(log: str, seconds: int) -> Figures:
 class Postgres:
     name = "PostgreSQL"
 
-    def __init__(self, directory: str, accounts: int) -> None:
+    def __init__(self, directory: str, accounts: int, buffers_mib: int) -> None:
+        self.settings = {**SETTINGS, "shared_buffers": f"{buffers_mib}MB"}
         self.directory, self.accounts = Path(directory).absolute(), accounts
         self.log = self.directory / "log"
         self.servers: list[subprocess.Popen[bytes]] = []
@@ -76,7 +76,7 @@ class Postgres:
     def start_node(self, node: int, creator: str, *options: str) -> None:
         if self.spawn(creator, node, *options).wait():
             sys.exit(self.log.read_text())
-        settings = {**SETTINGS, "port": PORTS[node], "cluster_name": f"node{node}"}
+        settings = {**self.settings, "port": PORTS[node], "cluster_name": f"node{node}"}
         flags = [f"--{name}={value}" for name, value in settings.items()]
         self.servers.append(self.spawn("postgres", node, *flags))
 
@@ -87,7 +87,7 @@ class Postgres:
         self.wait(lambda: "ready to accept connections" in self.log.read_text())
         for node in NODES[1:]:
             self.start_node(node, "pg_basebackup", "-d", PRIMARY, "-R", "--checkpoint=fast")
-        self.wait(self.has_standbys)
+        self.wait_for_standbys()
         schema = Path(__file__).with_name("ledger.sql")
         self.psql(f"--set=accounts={self.accounts}", f"--file={schema}")
 
@@ -106,20 +106,28 @@ class Postgres:
     def psql(self, *options: str) -> str:
         return run(f"{PROGRAMS}/psql", "-XAtq", "--set=ON_ERROR_STOP=1", *options, PRIMARY)
 
-    def has_standbys(self) -> bool:
-        """Whether both are part of the quorum, and have applied everything."""
-        query = """select count(*) from pg_stat_replication
-            where sync_state = 'quorum' and replay_lsn = pg_current_wal_flush_lsn()"""
-        return int(self.psql("-c", query)) == 2
+    def wait_for_standbys(self) -> None:
+        """Until both are part of the quorum, and have applied what is written now."""
+        now = self.psql("-c", "select pg_current_wal_flush_lsn()").strip()
+        query = f"""select count(*) from pg_stat_replication
+            where sync_state = 'quorum' and replay_lsn >= '{now}'"""
+        self.wait(lambda: int(self.psql("-c", query)) == 2)
 
-    def cpu_seconds(self) -> float:
-        """Of the servers and their children, including those that have ended."""
-        servers, ticks = {server.pid for server in self.servers}, 0
+    def read(self, file: str) -> list[str]:
+        """From /proc, of the servers and their children. A server's includes ended children."""
+        servers, texts = {server.pid for server in self.servers}, []
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
-                if servers & {int(process.name), stat(process, 4)}:
-                    ticks += stat(process, 14, 15, 16, 17)
+                if servers & {int(process.name), stat((process / "stat").read_text(), 4)}:
+                    texts.append((process / file).read_text())
+        return texts
+
+    def cpu_seconds(self) -> float:
+        ticks = sum(stat(text, 14, 15, 16, 17) for text in self.read("stat"))
         return ticks / os.sysconf("SC_CLK_TCK")
+
+    def written_bytes(self) -> int:
+        return sum(field(text, "write_bytes") for text in self.read("io"))
 
     def measure(self, load: str, zipf: float, in_flight: int, seconds: int) -> Figures:
         count, script = self.accounts, self.directory / "script"
@@ -135,7 +143,7 @@ class Postgres:
         [log] = self.directory.glob("transactions.*")
         figures = figures_of(log.read_text(), seconds)
         log.unlink()
-        self.wait(self.has_standbys)
+        self.wait_for_standbys()
         figures["cpu_us"] = (self.cpu_seconds() - cpu) / figures["acknowledged"] * 1e6
         say(f"{self.name}: {load}: {figures['per_second']:.0f} requests/s")
         return figures
@@ -147,7 +155,9 @@ class Postgres:
         return dict(json.loads(self.psql("-c", query)))
 
 
-def start_postgres(stack: contextlib.ExitStack, accounts: int) -> Postgres | None:
+def start_postgres(
+    stack: contextlib.ExitStack, accounts: int, buffers_mib: int = 1024
+) -> Postgres | None:
     """Installs it, and runs it until the stack closes."""
     if subprocess.run([".ci/setup", "postgres"]).returncode:
         say("there is no PostgreSQL here: measuring without it")
@@ -156,7 +166,7 @@ def start_postgres(stack: contextlib.ExitStack, accounts: int) -> Postgres | Non
         say(f"PostgreSQL runs as {USER}, who cannot read {PROGRAMS}: measuring without it")
         return None
     say("starting PostgreSQL")
-    postgres = Postgres(scratch(stack), accounts)
+    postgres = Postgres(scratch(stack), accounts, buffers_mib)
     stack.callback(postgres.stop)
     postgres.start()
     return postgres

@@ -4,11 +4,10 @@ import argparse
 import contextlib
 import json
 import sys
-from pathlib import Path
 
 from .clusters import CHECKPOINT_SECONDS, Cluster, run, say, start_balsa, start_etcd
 from .postgres import Postgres, start_postgres
-from .report import Figures, Rounds, number, picture, table, with_ratios
+from .report import Figures, Rounds, Tables, number, picture, table, with_ratios
 
 # Exponents of Zipf's distribution.
 LOADS = {"transfers": 0.0, "transfers-contended": 1.5}
@@ -21,7 +20,7 @@ class Ledger:
     def __init__(self, cluster: Cluster, accounts: int) -> None:
         self.cluster, self.name, self.accounts = cluster, cluster.name, f"--accounts={accounts}"
         say(f"{self.name}: opening {accounts} accounts")
-        self.ask("open", self.accounts)
+        self.ask("open", self.accounts, "--in-flight=256")
 
     def ask(self, *words: str) -> Figures:
         target = ["--endpoints", self.cluster.endpoints([self.cluster.leader()])]
@@ -35,6 +34,9 @@ class Ledger:
     def totals(self) -> Figures:
         return self.ask("totals")
 
+    def written_bytes(self) -> int:
+        return self.cluster.written_bytes()
+
 
 def adds_up(totals: Figures, accounts: int, rounds: list[Figures]) -> bool:
     """Whether no money is lost, and each transfer has two postings. A failed one may have none."""
@@ -44,11 +46,17 @@ def adds_up(totals: Figures, accounts: int, rounds: list[Figures]) -> bool:
     return is_balanced and totals["postings"] in range(2 * least, 2 * most + 1, 2)
 
 
+def check_books(system: Ledger | Postgres, accounts: int, sent: list[Figures]) -> None:
+    totals = system.totals()
+    if not adds_up(totals, accounts, sent):
+        sys.exit(f"error: the books of {system.name} do not add up: {totals} after {sent}")
+    say(f"{system.name}: the books add up: {totals}")
+
+
 def measure(args: argparse.Namespace) -> Figures:
     results: Rounds = {load: {} for load in LOADS if load in args.loads}
     with contextlib.ExitStack() as stack:
-        balsa = start_balsa(stack)
-        run("balsa", "--endpoints", balsa.endpoints(), "module", "push", args.ledger)
+        balsa = start_balsa(stack, "--module", args.ledger)
         systems: list[Ledger | Postgres] = [Ledger(balsa, args.accounts)]
         if "postgres" in args.against and (postgres := start_postgres(stack, args.accounts)):
             systems.append(postgres)
@@ -63,17 +71,15 @@ def measure(args: argparse.Namespace) -> Figures:
                 if system.name == "Balsa" and len(systems) > 1:
                     balsa.settle(min(args.long_seconds, CHECKPOINT_SECONDS))
         for system in systems:
-            totals = system.totals()
             sent = [each for rounds in results.values() for each in rounds[system.name]]
-            if not adds_up(totals, args.accounts, sent):
-                sys.exit(f"error: the books of {system.name} do not add up: {totals} after {sent}")
-            say(f"{system.name}: the books add up: {totals}")
-    loads = with_ratios(results)
-    print(table(loads))
-    groups = {}
-    for load, rows in loads.items():
+            check_books(system, args.accounts, sent)
+    return {"accounts": args.accounts, "loads": with_ratios(results)}
+
+
+def tables(figures: Figures) -> Tables:
+    accounts, groups = number(figures["accounts"]), {}
+    for load, rows in figures["loads"].items():
         choice = f"a few of them in most transfers (Zipf {LOADS[load]})"
-        groups[f"{number(args.accounts)} accounts, {choice if LOADS[load] else 'uniform'}"] = rows
+        groups[f"{accounts} accounts, {choice if LOADS[load] else 'uniform'}"] = rows
     drawn = picture("Transfers per second, exactly once", groups)
-    Path("target/bench-transfers.svg").write_text(drawn)
-    return loads
+    return {"transfers": table(figures["loads"]), "transfers.svg": drawn}

@@ -1,8 +1,8 @@
 //! Clients do not notice that nodes are stopped: one after the other under load.
 //!
 //! Calls that failed in spite of the client's retries are counted, and there are none. The longest
-//! calls are printed; `docs/reference/performance.md` has those of one machine. To show that no
-//! call waits for an election, elections are slower here than any pause of a busy machine.
+//! calls are printed. To show that no call waits for an election, elections are slower here than
+//! any pause of a busy machine.
 
 use std::time::{Duration, Instant};
 

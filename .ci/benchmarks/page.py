@@ -1,0 +1,38 @@
+"""The tables and pictures of a run, and their places in docs/reference/performance.md."""
+
+import re
+import textwrap
+from pathlib import Path
+
+from .clusters import say
+from .parts import PARTS
+from .report import Figures, Tables, signed
+
+PAGE = Path("docs/reference/performance.md")
+PLACE = re.compile(r"(<!-- bench: (\S+) -->\n).*?(<!-- end -->)", re.S)
+MISSING = "*Not measured in this run.*"
+
+
+def render(record: Figures) -> Tables:
+    """Each names its processor and build."""
+    origin, rendered = f"{record['machine']}; {record['build']}", {}
+    for part, saved in record["parts"].items():
+        tables = PARTS[part].tables(saved["figures"])
+        note = textwrap.fill(f"*{origin}; {saved['method']}; {record['date']}.*", 100)
+        for name, text in ({part: tables} if isinstance(tables, str) else tables).items():
+            rendered[name] = signed(text, origin) if name.endswith(".svg") else f"{text}\n\n{note}"
+    return rendered
+
+
+def write(page: Path, tables: Tables) -> None:
+    """Replaces all tables, so that none of another run stays."""
+
+    def filled(place: re.Match[str]) -> str:
+        if place[2] not in tables:
+            say(f"{page} lacks the table {place[2]}, which was not measured")
+        return f"{place[1]}\n{tables.get(place[2], MISSING)}\n\n{place[3]}"
+
+    page.write_text(PLACE.sub(filled, page.read_text()))
+    for name, text in tables.items():
+        if name.endswith(".svg"):
+            page.with_name(name).write_text(text)

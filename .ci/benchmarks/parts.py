@@ -1,0 +1,74 @@
+"""The parts of a run, in their order. Each starts clusters of its own, and can fail alone."""
+
+import argparse
+from collections.abc import Callable, Collection, Iterator
+from typing import NamedTuple
+
+from . import (
+    archive,
+    etcd_api,
+    failover,
+    grown,
+    keys,
+    large,
+    rates,
+    reach,
+    stalls,
+    threads,
+    transfers,
+)
+from .report import Figures, Tables, listing, table
+
+ROUNDS = "{rounds} rounds"
+SHORT = "{rounds} rounds of {seconds} s"
+LONG = "{rounds} rounds of {long_seconds} s"
+ACCOUNTS = ", {accounts} accounts"
+
+
+class Part(NamedTuple):
+    loads: Collection[str]
+    # A long one yields all its figures so far, which are kept if it fails later.
+    measure: Callable[[argparse.Namespace], Figures | Iterator[Figures]]
+    # A single table has the name of its part.
+    tables: Callable[[Figures], Tables | str]
+    # For the line below its tables, with the names of options in braces.
+    method: str = ROUNDS
+
+
+PARTS = {
+    "rates": Part(rates.MAIN, rates.main, rates.main_tables, "{fine_rounds} rounds of {seconds} s"),
+    "threads": Part(
+        ["threads"], threads.measure, threads.tables, SHORT + ", transfers {long_seconds} s"
+    ),
+    "transfers": Part(transfers.LOADS, transfers.measure, transfers.tables, LONG + ACCOUNTS),
+    "grown": Part(["grown"], grown.measure, grown.tables, "{minute_seconds} s a row" + ACCOUNTS),
+    "archive": Part([archive.RATE], archive.rate, table, LONG + ACCOUNTS),
+    "archive-memory": Part([archive.MEMORY], archive.memory, archive.memory_tables, "one round"),
+    "other-rates": Part(rates.OTHERS, rates.others, table, SHORT),
+    "failover": Part(["failover"], failover.measure, lambda times: listing(times, 3)),
+    "etcd-api": Part(etcd_api.LOADS, etcd_api.rates, table, SHORT),
+    "memory": Part(["memory"], rates.memory, listing, "range of the three nodes"),
+    "wasm": Part(["wasm"], reach.wasm, lambda times: listing(times, 1)),
+    "calls": Part(["calls"], reach.calls, lambda times: listing(times, 1)),
+    "effects": Part(["effects"], reach.effects, table, LONG + ", without effects {seconds} s"),
+    "stalls": Part([stalls.RESTART, stalls.STALLS], stalls.measure, listing),
+    "keys": Part(["keys"], keys.measure, keys.tables, "{keys_seconds} s"),
+    "etcd-memory": Part(
+        [etcd_api.KUBERNETES], etcd_api.memory, listing, "MiB of a node after {keys_seconds} s"
+    ),
+    "million": Part(rates.MILLION, rates.million, table, LONG),
+    "large": Part(large.LOADS, large.measure, large.tables, LONG + ", {large_keys} keys"),
+    "swap": Part(["swap"], stalls.swap, listing),
+}
+# --swap selects its load.
+LOADS = [load for part in PARTS.values() for load in part.loads if load != "swap"]
+# Those that can run on other hosts.
+REMOTE = [*rates.MAIN, "threads", *rates.OTHERS, *rates.MILLION]
+# Those in docs/reference/performance.md.
+PAGE = [
+    *rates.MAIN,
+    *transfers.LOADS,
+    *("threads", "grown", archive.RATE, archive.MEMORY),
+    *("get-1", "put-1", "stream-3", "put-watched", "failover"),
+    *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
+]

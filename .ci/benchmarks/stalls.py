@@ -1,0 +1,131 @@
+"""How long checkpoints, snapshots, module changes and restarts keep clients waiting."""
+
+import argparse
+import contextlib
+import json
+import os
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+from .clusters import NODES, Cluster, output, say, start_balsa
+from .report import Figures, spread
+
+KVSTORE = "k8s/base/kvstore.wasm"
+RESTART, STALLS = "restart-1M", "stalls-1M"
+
+Events = Mapping[str, Callable[[], None]]
+Spreads = Iterator[tuple[str, dict[str, float]]]
+
+
+def restart(balsa: Cluster, rounds: int) -> Iterator[float]:
+    """Milliseconds until all nodes are ready."""
+    for _ in range(rounds):
+        balsa.stop()
+        stopped = time.monotonic()
+        balsa.start()
+        yield (time.monotonic() - stopped) * 1000
+
+
+def stalls(balsa: Cluster, keys: int, rounds: int, events: Events) -> Spreads:
+    """How long events delay the puts of a hundred clients, each with one in flight."""
+    balsa.fill(keys)
+    load = f"load --in-flight=100 --connections=100 --keys={keys} --duration=1h".split()
+    for name, event in events.items():
+        figures = []
+        for _ in range(rounds):
+            say(f"puts {name}")
+            process = balsa.bench(*load)
+            event()
+            balsa.command("put", "key", "value")  # The delayed puts are applied before this one.
+            process.send_signal(signal.SIGINT)
+            figures.append(json.loads(output(process)))
+        yield f"ms without a put {name}", spread(each["stall_ms"] for each in figures)
+        yield f"ms of the slowest put {name}", spread(each["max_ms"] for each in figures)
+
+
+def swap_stalls(balsa: Cluster, modules: str, rounds: int) -> Spreads:
+    """Stalls with few keys, because migrations have limits."""
+    events = {
+        "while a module is replaced": lambda: replace_module(balsa),
+        "during a migration": lambda: replace_module(balsa, f"{modules}/kvstore_wasm.wasm"),
+    }
+    yield from stalls(balsa, 10_000, rounds, events)
+    other = f"{modules}/hostile.wasm"
+    fill_other(balsa, other)
+    events = {"while another module is migrated in steps": lambda: migrate_in_steps(balsa, other)}
+    yield from stalls(balsa, 10_000, rounds, events)
+
+
+def fill_other(balsa: Cluster, module: str) -> None:
+    """Activates another module, with a million rows. Its next versions rewrite them in steps."""
+    say("writing a million rows of another module")
+    replace_module(balsa, module)
+    for first in range(0, 1_000_000, 10_000):
+        rows = {"first": first, "count": 10_000, "valueBytes": 256}
+        balsa.command("call", "Hostile/PutMany", json.dumps(rows))
+    # The key "migrate" and the value "backfill", in base64.
+    balsa.command("call", "Hostile/Put", '{"key": "bWlncmF0ZQ==", "value": "YmFja2ZpbGw="}')
+
+
+def migrate_in_steps(balsa: Cluster, module: str) -> None:
+    """Replaces the other module, and waits for its last step: until then it answers no calls."""
+    replace_module(balsa, module)
+    balsa.command("call", "--timeout=1h", "Hostile/Total")
+
+
+def large_stalls(balsa: Cluster, rounds: int) -> Spreads:
+    """Stalls with a million keys."""
+    # From a complete log, a follower without data would get all entries instead of a snapshot.
+    balsa.env["BALSA_RAFT__KEEP_LOG_BYTES"] = "0 B"
+    balsa.stop()
+    balsa.start()
+    events = {
+        "during checkpoints": lambda: time.sleep(21),  # There is one every 10 s.
+        "while a follower gets a snapshot": lambda: lose_data(balsa),
+        "while a module is replaced": lambda: replace_module(balsa),
+    }
+    return stalls(balsa, 1_000_000, rounds, events)
+
+
+def lose_data(balsa: Cluster) -> None:
+    """Deletes the data of a follower, and waits until it has a snapshot."""
+    node = (balsa.leader() + 1) % len(NODES)
+    process, lost = balsa.process(node), f"{balsa.directory}/lost"
+    # Before the node dies, because `balsa up` restarts it.
+    os.rename(f"{balsa.directory}/balsa-{node}", lost)
+    os.kill(int(process.name), signal.SIGKILL)
+    shutil.rmtree(lost)
+    balsa.wait_ready()
+    if 'balsa_snapshots_total{direction="received"} 1' not in balsa.ask(node, "/metrics"):
+        sys.exit("error: the follower got the log instead of a snapshot")
+
+
+def replace_module(balsa: Cluster, module: str = KVSTORE) -> None:
+    """Activates a copy of a module with another hash."""
+    with tempfile.NamedTemporaryFile(suffix=".wasm") as copy:
+        # A custom section: its id, size, the size of its name, name, data.
+        copy.write(Path(module).read_bytes() + b"\0\x0d\4salt" + os.urandom(8))
+        copy.flush()
+        balsa.command("module", "push", copy.name)
+
+
+def measure(args: argparse.Namespace) -> Figures:
+    figures = {}
+    with contextlib.ExitStack() as stack:
+        balsa = start_balsa(stack)
+        balsa.fill(1_000_000)
+        if RESTART in args.loads:
+            figures["ms to restart all nodes"] = spread(restart(balsa, args.rounds))
+        if STALLS in args.loads:
+            figures.update(large_stalls(balsa, args.rounds))
+    return figures
+
+
+def swap(args: argparse.Namespace) -> Figures:
+    with contextlib.ExitStack() as stack:
+        return dict(swap_stalls(start_balsa(stack), args.swap, args.rounds))
