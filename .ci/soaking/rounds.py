@@ -79,7 +79,9 @@ class Rounds:
                 output, error = load.communicate(timeout=seconds + PATIENCE_SECONDS)
                 sample[name] = None if load.returncode else json.loads(output.splitlines()[-1])
                 if load.returncode:
-                    say(f"the load of {name} broke off: {' '.join(error.split())}")
+                    # It opens no stream again, so a swap of the store ends its watchers.
+                    why = error.partition("Stack backtrace")[0]
+                    say(f"the load of {name} broke off: {' '.join(why.split())}")
         return sample
 
     def run(self, number: int, share: float) -> Figures:
