@@ -78,7 +78,7 @@ def stat(text: str, *fields: int) -> int:
 
 
 def field(text: str, name: str) -> int:
-    """A number in /proc/PID/io or /proc/PID/status."""
+    """A number in /proc/PID/status."""
     return int(text.partition(f"\n{name}:")[2].split()[0])
 
 
@@ -183,9 +183,6 @@ class Cluster:
     def peak_memory(self) -> list[float]:
         """The most resident MiB that each node has had."""
         return [field(self.read(node, "status")["status"], "VmHWM") / 1024 for node in NODES]
-
-    def written_bytes(self) -> int:
-        return sum(field(self.read(node, "io")["io"], "write_bytes") for node in NODES)
 
     def disk(self) -> list[float]:
         """MiB that the files of each node take, with its log."""

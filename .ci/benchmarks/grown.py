@@ -3,7 +3,9 @@
 import argparse
 import contextlib
 import math
+import os
 from collections.abc import Iterator
+from pathlib import Path
 
 from .clusters import NODES, SMALL_CACHE, Balsa, scratch, started
 from .postgres import Postgres, start_postgres
@@ -14,11 +16,22 @@ from .transfers import IN_FLIGHT, Ledger, check_books
 SECONDS = 59
 
 
+def written_bytes() -> int:
+    """To the nodes' disk; 0 if their file system does not name one.
+
+    /proc/PID/io counts whole folios of the page cache: up to 2 MiB for a write of one page.
+    """
+    device = os.stat("target").st_dev
+    counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(counters.read_text().split()[6]) * 512 if counters.exists() else 0
+
+
 def minutes(system: Ledger | Postgres, args: argparse.Namespace) -> list[Figures]:
-    rows, written = [], system.written_bytes()
+    os.sync()
+    rows, written = [], written_bytes()
     for minute in range(args.minutes):
         row = system.measure(f"minute {minute + 1}", 0, IN_FLIGHT, args.minute_seconds)
-        before, written = written, system.written_bytes()
+        before, written = written, written_bytes()
         rows.append(row | {"kb": (written - before) / len(NODES) / row["acknowledged"] / 1000})
     check_books(system, args.accounts, rows)
     return rows
@@ -45,7 +58,8 @@ def tables(figures: Figures) -> Tables:
         rates = [row["per_second"] for row in rows]
         columns.append([f"{name}, /s", *map(number, rates), f"{rates[-1] / rates[0] * 100:.0f} %"])
         for title, figure in [("p99, ms", "p99_ms"), ("KB written", "kb")]:
-            columns.append([title, *(number(row[figure], 1) for row in rows), ""])
+            cells = [number(row[figure], 1) if row[figure] else "–" for row in rows]
+            columns.append([title, *cells, ""])
         if name != "Balsa":
             pairs = zip(systems["Balsa"], rates, strict=True)
             columns.append(["ratio", *(number(our["per_second"] / r, 2) for our, r in pairs), ""])

@@ -69,6 +69,6 @@ PAGE = [
     *rates.MAIN,
     *transfers.LOADS,
     *("threads", "grown", archive.RATE, archive.MEMORY),
-    *("get-1", "put-1", "stream-3", "put-watched", "failover"),
+    *("get-1", "put-1", "stream-3", "failover"),
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
 ]

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from .clusters import NODES, PORT, field, run, say, scratch, stat
+from .clusters import NODES, PORT, run, say, scratch, stat
 from .report import Figures
 
 PROGRAMS = Path("target/postgres/usr/lib/postgresql/15/bin").absolute()
@@ -113,21 +113,15 @@ class Postgres:
             where sync_state = 'quorum' and replay_lsn >= '{now}'"""
         self.wait(lambda: int(self.psql("-c", query)) == 2)
 
-    def read(self, file: str) -> list[str]:
-        """From /proc, of the servers and their children. A server's includes ended children."""
-        servers, texts = {server.pid for server in self.servers}, []
+    def cpu_seconds(self) -> float:
+        """Of the servers and their children, including those that have ended."""
+        servers, ticks = {server.pid for server in self.servers}, 0
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
-                if servers & {int(process.name), stat((process / "stat").read_text(), 4)}:
-                    texts.append((process / file).read_text())
-        return texts
-
-    def cpu_seconds(self) -> float:
-        ticks = sum(stat(text, 14, 15, 16, 17) for text in self.read("stat"))
+                text = (process / "stat").read_text()
+                if servers & {int(process.name), stat(text, 4)}:
+                    ticks += stat(text, 14, 15, 16, 17)
         return ticks / os.sysconf("SC_CLK_TCK")
-
-    def written_bytes(self) -> int:
-        return sum(field(text, "write_bytes") for text in self.read("io"))
 
     def measure(self, load: str, zipf: float, in_flight: int, seconds: int) -> Figures:
         count, script = self.accounts, self.directory / "script"

@@ -34,9 +34,6 @@ class Ledger:
     def totals(self) -> Figures:
         return self.ask("totals")
 
-    def written_bytes(self) -> int:
-        return self.cluster.written_bytes()
-
 
 def adds_up(totals: Figures, accounts: int, rounds: list[Figures]) -> bool:
     """Whether no money is lost, and each transfer has two postings. A failed one may have none."""
