@@ -8,6 +8,7 @@ from . import (
     archive,
     etcd_api,
     failover,
+    fairness,
     grown,
     keys,
     large,
@@ -42,6 +43,7 @@ PARTS = {
     ),
     "transfers": Part(transfers.LOADS, transfers.measure, transfers.tables, LONG + ACCOUNTS),
     "grown": Part(["grown"], grown.measure, grown.tables, "{minute_seconds} s a row" + ACCOUNTS),
+    "fairness": Part(["fairness"], fairness.measure, fairness.tables),
     "archive": Part([archive.RATE], archive.rate, table, LONG + ACCOUNTS),
     "archive-memory": Part([archive.MEMORY], archive.memory, archive.memory_tables, "one round"),
     "other-rates": Part(rates.OTHERS, rates.others, table, SHORT),
@@ -68,7 +70,7 @@ REMOTE = [*rates.MAIN, "threads", *rates.OTHERS, *rates.MILLION]
 PAGE = [
     *rates.MAIN,
     *transfers.LOADS,
-    *("threads", "grown", archive.RATE, archive.MEMORY),
+    *("threads", "grown", "fairness", archive.RATE, archive.MEMORY),
     *("get-1", "put-1", "stream-3", "failover"),
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
 ]

@@ -33,6 +33,14 @@ pub enum ServiceError {
     /// A queue is full.
     #[error("overloaded: {0}")]
     Overloaded(&'static str),
+    /// A `[[rate]]` has no room for the command.
+    #[error("{why}")]
+    RateExceeded {
+        /// Names the rate.
+        why: String,
+        /// When it has room again; at least 1.
+        retry_ms: u32,
+    },
     /// The command was proposed, and whether it was applied is not known: retry with the same
     /// idempotency key.
     #[error(

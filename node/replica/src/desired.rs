@@ -60,6 +60,21 @@ pub struct FileState {
     pub downloads: Vec<Download>,
     /// Where this node archives while it leads.
     pub archive: Option<Archive>,
+    /// The rates that hold while this node leads.
+    pub rates: Vec<Rate>,
+}
+
+/// `[[rate]]`
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rate {
+    /// For errors and metrics.
+    pub name: String,
+    /// Callers, or `*`, each of which has this rate. Empty: all callers share it.
+    pub who: Vec<String>,
+    /// The module whose commands count. `None`: all do.
+    pub module: Option<String>,
+    /// At least 1.
+    pub commands_per_second: u32,
 }
 
 /// `[archive]`
@@ -123,6 +138,7 @@ impl FileState {
             modules: Vec::new(),
             downloads: Vec::new(),
             archive: None,
+            rates: Vec::new(),
         }
     }
 

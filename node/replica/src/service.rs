@@ -3,12 +3,13 @@
 //! The traits have two implementations: the node, and a fake for the tests of the services.
 
 use std::any::Any;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Instant;
 
 pub use balsa_consensus::error::{Result, ServiceError};
 use balsa_engine::command::{Executed, Refusal, TrapClass};
-use balsa_engine::policy::Policy;
+use balsa_engine::policy::{Caller, Policy};
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::peer::operate_request::Call;
@@ -32,7 +33,7 @@ pub struct Execute {
     pub key: Option<String>,
     /// Name of the caller, as in a [`Policy`]; empty: none.
     pub caller: String,
-    /// The claims of its JWT, as in a [`Caller`](balsa_engine::policy::Caller).
+    /// The claims of its JWT, as in a [`Caller`].
     pub claims: String,
     /// The metadata that the module declares, in the same form.
     pub metadata: String,
@@ -44,6 +45,23 @@ pub struct Execute {
     pub deadline: Option<Instant>,
     /// The parent span, if the call is traced.
     pub trace: Option<Parent>,
+    /// A number for the client's address, which is the same on all nodes; 0: not known.
+    pub host: u64,
+    /// Whether it undoes a call that has stopped waiting. No rate refuses that.
+    pub is_undo: bool,
+}
+
+impl Execute {
+    /// Tells callers apart: by name and issuer, and anonymous ones by address.
+    pub(crate) fn identity(&self) -> impl Hash {
+        let caller = Caller { name: &self.caller, claims: &self.claims, metadata: "" };
+        (caller.name, caller.issuer(), caller.name.is_empty().then_some(self.host))
+    }
+
+    /// Its size, for the limits of queues.
+    pub(crate) fn bytes(&self) -> usize {
+        self.request.len() + self.claims.len()
+    }
 }
 
 /// How fresh a read must be.
@@ -69,7 +87,7 @@ pub struct Query {
     pub consistency: Consistency,
     /// Name of the caller, as in a [`Policy`]; empty: none.
     pub caller: String,
-    /// The claims of its JWT, as in a [`Caller`](balsa_engine::policy::Caller).
+    /// The claims of its JWT, as in a [`Caller`].
     pub claims: String,
     /// The metadata that the module declares, in the same form.
     pub metadata: String,

@@ -1,5 +1,6 @@
 //! The cluster as this node's Raft knows it: its leader, voters and members.
 
+mod commit_time;
 pub(crate) mod copy;
 mod failover;
 mod inbound;
@@ -70,6 +71,7 @@ pub struct Cluster {
     /// See [`Self::elect`].
     stands: AtomicBool,
     streams: Streams,
+    commit_time: commit_time::CommitTime,
 }
 
 impl std::fmt::Debug for Cluster {
@@ -153,6 +155,7 @@ impl Cluster {
             network,
             identity: identity(config, meta),
             leader_changes: AtomicU64::new(0),
+            commit_time: commit_time::CommitTime::default(),
             resigned: AtomicU64::new(u64::MAX),
             leader_since: Mutex::new(Instant::now()),
             election_timeout: (

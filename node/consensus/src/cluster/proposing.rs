@@ -71,9 +71,9 @@ impl Future for Proposal {
 impl Cluster {
     /// Has a command replicated and applied, if this node leads.
     pub async fn propose(&self, command: Command) -> Result<Proposal> {
-        let (responder, answered) = ProgressResponder::complete_only();
+        let (responder, answered) = self.responder();
         let written = self.raft.client_write_ff(command, Some(responder)).await;
-        written.map(|()| Proposal(answered)).map_err(|_| ServiceError::ShuttingDown)
+        written.map(|()| answered).map_err(|_| ServiceError::ShuttingDown)
     }
 
     /// The present term, for [`Self::propose_in`], if this node leads.
@@ -83,9 +83,26 @@ impl Cluster {
 
     /// Like [`Self::propose`], but the command is refused in any other term.
     pub async fn propose_in(&self, term: LeaderTerm, command: Command) -> Result<Proposal> {
-        let (responder, answered) = ProgressResponder::complete_only();
+        let (responder, answered) = self.responder();
         let written = self.raft.write(command).with_leader(term.0).responder(responder).await;
-        written.map(|()| Proposal(answered)).map_err(|_| ServiceError::ShuttingDown)
+        written.map(|()| answered).map_err(|_| ServiceError::ShuttingDown)
+    }
+
+    /// How long recent commands of this leader took from their proposal to their commit.
+    pub fn commit_time(&self) -> Duration {
+        self.commit_time.median()
+    }
+
+    fn responder(
+        &self,
+    ) -> (ProgressResponder<TypeConfig, ClientWriteResult<TypeConfig>>, Proposal) {
+        if !self.commit_time.is_due() {
+            let (responder, answered) = ProgressResponder::<TypeConfig, _>::complete_only();
+            return (responder, Proposal(answered));
+        }
+        let (responder, committed, answered) = ProgressResponder::<TypeConfig, _>::new();
+        self.commit_time.measure(async { committed.await.is_ok() });
+        (responder, Proposal(answered))
     }
 
     /// Changes the membership, if it is still the one that the decision was made for.

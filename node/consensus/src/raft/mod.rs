@@ -48,7 +48,7 @@ impl From<&ServiceError> for pb::Failure {
         use pb::failure::Kind;
         let kind = match error {
             ServiceError::NotLeader { .. } | ServiceError::NoLeader => Kind::NotLeader,
-            ServiceError::Overloaded(_) => Kind::Overloaded,
+            ServiceError::Overloaded(_) | ServiceError::RateExceeded { .. } => Kind::Overloaded,
             ServiceError::OutcomeUnknown | ServiceError::Deadline => Kind::OutcomeUnknown,
             ServiceError::OutOfOrder => Kind::OutOfOrder,
             ServiceError::Module(_) => Kind::Module,
@@ -60,7 +60,11 @@ impl From<&ServiceError> for pb::Failure {
             ServiceError::NotReady(why) => why.clone(),
             error => error.to_string(),
         };
-        Self { kind: kind as i32, text }
+        let retry_ms = match error {
+            ServiceError::RateExceeded { retry_ms, .. } => *retry_ms,
+            _ => 0,
+        };
+        Self { kind: kind as i32, text, retry_ms }
     }
 }
 
@@ -70,6 +74,9 @@ impl From<pb::Failure> for ServiceError {
         match failure.kind() {
             Kind::NotLeader => Self::NotLeader { leader: None },
             Kind::NotReady => Self::NotReady(failure.text),
+            Kind::Overloaded if failure.retry_ms > 0 => {
+                Self::RateExceeded { why: failure.text, retry_ms: failure.retry_ms }
+            }
             Kind::Overloaded => Self::Overloaded("the leader has too many calls under way"),
             Kind::OutOfOrder => Self::OutOfOrder,
             Kind::Module => Self::Module(failure.text),

@@ -1,5 +1,7 @@
 //! Limits how many commands are under way. Further ones wait, or are refused.
 //!
+//! **Fuel.** Only a little work is logged ahead, and callers take [turns](super::turns).
+//!
 //! **Disks.** What the commands in the log write must fit on the disks of all members. If they have
 //! little room, few commands are logged at once. None is logged while too much of this node's
 //! log waits for its disk.
@@ -21,8 +23,9 @@ use balsa_protocol::limits::{
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
+use super::turns::{Ticket, Turns};
 use crate::base::acquire;
-use crate::service::{Result, ServiceError};
+use crate::service::{Execute, Result, ServiceError};
 
 /// How long a command of a stream waits for its permits.
 const STREAMED_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
@@ -30,7 +33,10 @@ const STREAMED_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else 
 const NEVER_CLOSED: &str = "these semaphores are never closed";
 
 /// What a command holds until it is applied.
-pub(super) type Permits = [OwnedSemaphorePermit; 3];
+pub(super) struct Permits {
+    pub(super) ticket: Ticket,
+    _held: [OwnedSemaphorePermit; 3],
+}
 
 /// Permits for commands that are proposed and not applied yet, and for their bytes. Far fewer
 /// commands are permitted than fit in openraft's channels: if those were full, its core would wait,
@@ -50,6 +56,7 @@ pub(super) struct Admission {
     keys: Semaphore,
     /// Entries can be applied long before they are synced here.
     backlog: Backlog,
+    pub(super) turns: Turns,
 }
 
 impl Admission {
@@ -63,6 +70,7 @@ impl Admission {
             next: Mutex::default(),
             keys: Semaphore::new(PENDING_COMMANDS_MAX),
             backlog,
+            turns: Turns::default(),
         }
     }
 }
@@ -78,34 +86,29 @@ impl Admission {
         Ok([command, bytes])
     }
 
-    /// The same for a command that this node logs. Waits for an idempotency key and for the disks.
-    pub(super) async fn admit(
-        &self,
-        bytes: usize,
-        has_key: bool,
-        deadline: Instant,
-    ) -> Result<Permits> {
-        let [command, bytes] = self.accept(bytes)?;
-        self.admit_key(has_key, deadline).await?;
-        Ok([command, bytes, self.admit_writes(deadline).await?])
+    /// The same for a command that this node logs. Waits for a key, its turn and the disks.
+    pub(super) async fn admit(&self, command: &Execute, deadline: Instant) -> Result<Permits> {
+        let accepted = self.accept(command.bytes())?;
+        self.admit_key(command.key.is_some(), deadline).await?;
+        self.admit_to_log(command, accepted, deadline).await
     }
 
     /// The same for a command of a stream, which also waits while too many are pending.
-    pub(super) async fn admit_streamed(&self, bytes: usize, has_key: bool) -> Result<Permits> {
-        let bytes = bytes.clamp(STREAMED_COMMAND_BYTES, STREAMED_BYTES_MAX);
+    pub(super) async fn admit_streamed(&self, command: &Execute) -> Result<Permits> {
+        let bytes = command.bytes().clamp(STREAMED_COMMAND_BYTES, STREAMED_BYTES_MAX);
         let bytes = u32::try_from(bytes).expect("the limit is 2 MiB");
         let deadline = Instant::now() + STREAMED_TIMEOUT;
-        self.admit_key(has_key, deadline).await?;
+        self.admit_key(command.key.is_some(), deadline).await?;
         let accepted = async {
             let bytes = self.streamed.clone().acquire_many_owned(bytes).await;
             let command = self.commands.clone().acquire_owned().await;
             [command, bytes].map(|permit| permit.expect(NEVER_CLOSED))
         };
         let accepted = timeout_at(deadline.into(), accepted).await;
-        let [command, bytes] = accepted.map_err(|_| {
+        let accepted = accepted.map_err(|_| {
             ServiceError::Overloaded("too many commands of streams are waiting to be applied")
         })?;
-        Ok([command, bytes, self.admit_writes(deadline).await?])
+        self.admit_to_log(command, accepted, deadline).await
     }
 
     /// Waits until another idempotency key may be used, if the command has one.
@@ -119,14 +122,22 @@ impl Admission {
         Ok(())
     }
 
-    /// Waits until the disks have room for what another command may write.
-    async fn admit_writes(&self, deadline: Instant) -> Result<OwnedSemaphorePermit> {
+    /// Waits for the command's turn, and until the disks have room for what it may write.
+    async fn admit_to_log(
+        &self,
+        command: &Execute,
+        [place, bytes]: [OwnedSemaphorePermit; 2],
+        deadline: Instant,
+    ) -> Result<Permits> {
         let permits = async {
+            let mut ticket = self.turns.enter(command);
+            ticket.turn().await;
             // One after the other, so that a new limit also holds for those that wait.
             let _next = self.next.lock().await;
             self.backlog.has_room().await;
             let each = self.room_each.load(Ordering::Relaxed);
-            self.room.clone().acquire_many_owned(each).await.expect(NEVER_CLOSED)
+            let room = self.room.clone().acquire_many_owned(each).await.expect(NEVER_CLOSED);
+            Permits { ticket, _held: [place, bytes, room] }
         };
         // A leader without a majority applies nothing, and releases no permits.
         timeout_at(deadline.into(), permits)
@@ -166,7 +177,8 @@ mod tests {
     use super::*;
 
     async fn admit(admission: &Admission, has_key: bool) -> Result<Permits> {
-        admission.admit(1, has_key, Instant::now() + Duration::from_millis(100)).await
+        let command = Execute { key: has_key.then(String::new), ..Execute::default() };
+        admission.admit(&command, Instant::now() + Duration::from_millis(100)).await
     }
 
     #[test]
@@ -227,8 +239,9 @@ mod tests {
     #[tokio::test]
     async fn a_command_of_a_stream_is_refused_if_earlier_ones_are_not_applied() {
         let admission = Admission::new(Backlog::default());
-        let _permits = admission.admit_streamed(STREAMED_BYTES_MAX, false).await.unwrap();
-        let refused = admission.admit_streamed(1, false).await;
+        let large = Execute { request: vec![0; STREAMED_BYTES_MAX].into(), ..Execute::default() };
+        let _permits = admission.admit_streamed(&large).await.unwrap();
+        let refused = admission.admit_streamed(&Execute::default()).await;
         assert!(matches!(refused, Err(ServiceError::Overloaded(_))));
     }
 

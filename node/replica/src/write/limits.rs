@@ -22,12 +22,13 @@ const COPIES: u64 = 2;
 const PENDING_COMMANDS_MIN: usize = 8;
 
 impl Writes {
-    /// Adapts the limits to the members' disks and to the idempotency keys in use.
+    /// Adapts the limits to the members' disks, the time of a commit, and the keys in use.
     pub(super) async fn adapt_limits(&self) {
         let mut ticks = every(INTERVAL);
         loop {
             ticks.tick().await;
             self.check_disks();
+            self.admission.turns.adapt(self.cluster.commit_time());
             let (all, free) = self.idempotency_keys();
             self.admission.limit_keys(new_keys(all, free) as usize);
         }

@@ -1,6 +1,7 @@
 //! Commands and their results as the log and other nodes have them.
 
 use std::error::Error;
+use std::time::{Duration, Instant};
 
 use balsa_engine::command::{Executed, Outcome, Reply};
 use balsa_protocol::peer::execute_response::Result as Answer;
@@ -67,7 +68,9 @@ impl From<Execute> for pb::Call {
 impl From<Execute> for peer::ExecuteRequest {
     fn from(command: Execute) -> Self {
         let parent = command.trace.as_ref().map(Parent::header).unwrap_or_default();
-        let received_ms = command.received_ms;
+        let Execute { received_ms, host, is_undo, .. } = command;
+        let left = command.deadline.map(|at| at.saturating_duration_since(Instant::now()));
+        let timeout_ms = left.map_or(0, |left| left.as_millis().try_into().unwrap_or(u32::MAX));
         let pb::Call { method, request, key, caller, claims, metadata, canonical_hash, .. } =
             command.into();
         Self {
@@ -81,6 +84,9 @@ impl From<Execute> for peer::ExecuteRequest {
             received_ms,
             number: 0,
             parent,
+            host,
+            timeout_ms,
+            is_undo,
         }
     }
 }
@@ -91,7 +97,9 @@ impl From<peer::ExecuteRequest> for Execute {
         let (metadata, canonical_hash) = (command.metadata, command.canonical_hash);
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
         let trace = given(parent).and_then(|parent| Parent::parse(&parent));
-        let (key, received_ms, deadline) = (given(key), command.received_ms, None);
+        let (key, received_ms) = (given(key), command.received_ms);
+        let timeout = Duration::from_millis(command.timeout_ms.into());
+        let deadline = (!timeout.is_zero()).then(|| Instant::now() + timeout);
         Self {
             method,
             request,
@@ -103,6 +111,8 @@ impl From<peer::ExecuteRequest> for Execute {
             received_ms,
             deadline,
             trace,
+            host: command.host,
+            is_undo: command.is_undo,
         }
     }
 }

@@ -5,6 +5,8 @@ mod forwarding;
 mod limits;
 mod messages;
 mod pipeline;
+mod rates;
+mod turns;
 
 pub(crate) use self::messages::{decode, unanswered};
 
@@ -34,10 +36,11 @@ use opentelemetry::trace::SpanKind;
 use parking_lot::Mutex;
 use tokio::time::timeout_at;
 
-use self::admission::Admission;
+use self::admission::{Admission, Permits};
 use self::forwarding::Forwarding;
 use self::messages::{answered, executed};
-use crate::base::{Applied, Base, Lifecycle, Volume, start};
+use self::rates::Rates;
+use crate::base::{Applied, Base, Files, Lifecycle, Volume, start};
 use crate::health::{Clock, Health, PeerStatus, Rules};
 use crate::service::{Execute, Result, ServiceError};
 
@@ -59,6 +62,8 @@ pub(crate) struct Writes {
     peers: Arc<PeerStatus>,
     clock: Arc<Clock>,
     rules: Arc<Rules>,
+    files: Files,
+    rates: Rates,
     admission: Admission,
     forwarding: Forwarding,
     /// The smallest budget of the members whose disks are full; 0: none is.
@@ -79,6 +84,8 @@ impl Writes {
             peers: health.peers.clone(),
             clock: health.clock.clone(),
             rules: health.rules.clone(),
+            files: base.files.clone(),
+            rates: Rates::default(),
             admission: Admission::new(base.volume.log().backlog().clone()),
             forwarding: Forwarding::default(),
             learning_time: Mutex::default(),
@@ -296,9 +303,8 @@ impl Writes {
     /// Proposes a client's command on this node, if it leads.
     async fn propose_call(&self, command: &Execute, deadline: Instant) -> Result<Executed> {
         let span = self.traces.begin(command.trace.as_ref(), "propose", SpanKind::Internal);
-        let kind = Kind::Call(self.call_of(command.clone()));
         let trace = span.as_ref().map(ActiveSpan::parent);
-        let reply = self.propose(trace, kind, deadline).await;
+        let reply = self.propose_in_turn(trace, command, deadline).await;
         match (span, &reply) {
             (Some(span), Err(error)) => span.failed(error),
             (Some(mut span), Ok(reply)) => {
@@ -313,6 +319,30 @@ impl Writes {
         executed(reply?)
     }
 
+    async fn propose_in_turn(
+        &self,
+        trace: Option<Parent>,
+        command: &Execute,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        self.check_rates(command)?;
+        let begun = Instant::now();
+        // A forwarded command keeps its place in the queue for as long as its client waits.
+        let latest = command.deadline.map_or(deadline, |client| client.max(deadline));
+        let permits = tokio::select! {
+            biased;
+            permits = self.admission.admit(command, latest) => permits?,
+            // If its disk hangs, no permits are released.
+            () = self.until_deposed() => return Err(ServiceError::NotLeader { leader: None }),
+        };
+        if command.received_ms != 0 && self.may_outlast_key(command, begun) {
+            return Err(ServiceError::Overloaded("the command has waited too long for its turn"));
+        }
+        let deadline = (Instant::now() + COMMAND_TIMEOUT).clamp(deadline, latest);
+        let kind = Kind::Call(self.call_of(command.clone()));
+        self.propose_with(Some(permits), trace, kind, deadline).await
+    }
+
     /// Stamps an entry, has it replicated and applied. Past the deadline it may still be applied.
     /// What other nodes do for it is traced under `trace`.
     pub(crate) async fn propose(
@@ -321,18 +351,21 @@ impl Writes {
         kind: Kind,
         deadline: Instant,
     ) -> Result<Reply> {
-        let permits = match &kind {
-            Kind::Call(call) => {
-                let (bytes, has_key) =
-                    (call.request.len() + call.claims.len(), !call.key.is_empty());
-                tokio::select! {
-                    biased;
-                    permits = self.admission.admit(bytes, has_key, deadline) => Some(permits?),
-                    // If its disk hangs, no permits are released.
-                    () = self.until_deposed() => return Err(ServiceError::NotLeader { leader: None }),
-                }
+        self.propose_with(None, trace, kind, deadline).await
+    }
+
+    /// The same for an entry that holds `permits` until it is applied.
+    async fn propose_with(
+        &self,
+        permits: Option<Permits>,
+        trace: Option<Parent>,
+        kind: Kind,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        let release = move |reply: &Reply| {
+            if let Some(permits) = permits {
+                permits.ticket.applied(&reply.timing);
             }
-            _ => None,
         };
         if !self.knows_the_time() {
             Box::pin(self.learn_time(deadline)).await?;
@@ -344,12 +377,14 @@ impl Writes {
         let Ok(answer) = timeout_at(deadline.into(), &mut answered).await else {
             // The entry stays under way, and with it its permits.
             tokio::spawn(async move {
-                let _ = answered.await;
-                drop(permits);
+                if let Ok(reply) = answered.await {
+                    release(&reply);
+                }
             });
             return Err(ServiceError::OutcomeUnknown);
         };
         let reply = answer?;
+        release(&reply);
         self.meters.proposals.took(watch.stop().elapsed());
         Ok(reply)
     }
@@ -400,7 +435,7 @@ impl Writes {
         command: &Execute,
         deadline: Instant,
     ) -> Result<Executed> {
-        let permits = self.admission.accept(command.request.len() + command.claims.len())?;
+        let permits = self.admission.accept(command.bytes())?;
         let span = self.traces.begin(command.trace.as_ref(), "forward", SpanKind::Client);
         let trace = span.as_ref().map(ActiveSpan::parent);
         let request = peer::ExecuteRequest::from(Execute { trace, ..command.clone() });

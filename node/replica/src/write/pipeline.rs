@@ -67,7 +67,7 @@ struct Pipeline {
 struct Proposed {
     at: Instant,
     result: Proposal,
-    _permits: Permits,
+    permits: Permits,
 }
 
 /// Commands that are forwarded to the leader, and how many were sent.
@@ -176,9 +176,8 @@ impl Pipeline {
         let admitted = commands.then(move |command| {
             let writes = proposer.clone();
             async move {
-                let (admission, has_key) = (&writes.admission, command.key.is_some());
-                let bytes = command.request.len() + command.claims.len();
-                let permits = admission.admit_streamed(bytes, has_key).await;
+                writes.await_rates(&command).await?;
+                let permits = writes.admission.admit_streamed(&command).await;
                 permits.map(|permits| (command, permits))
             }
         });
@@ -213,7 +212,8 @@ impl Pipeline {
                 biased;
                 Some(reply) = oldest(&mut self.proposed) => {
                     let command = self.proposed.pop_front().expect("it has a result");
-                    if reply.is_ok() {
+                    if let Ok(reply) = &reply {
+                        command.permits.ticket.applied(&reply.timing);
                         self.writes.meters.proposals.took(command.at.elapsed());
                     }
                     return Some(reply.and_then(executed));
@@ -278,7 +278,7 @@ impl Pipeline {
         match unconstrained(writes.cluster.propose_in(self.term, entry)).await {
             Ok(result) => {
                 let at = Instant::now();
-                self.proposed.push_back(Proposed { at, result, _permits: permits });
+                self.proposed.push_back(Proposed { at, result, permits });
             }
             Err(error) => self.error = Some(error),
         }
@@ -292,7 +292,9 @@ impl Drop for Pipeline {
         if !proposed.is_empty() {
             tokio::spawn(async move {
                 for command in proposed {
-                    let _ = command.result.await;
+                    if let Ok(reply) = command.result.await {
+                        command.permits.ticket.applied(&reply.timing);
+                    }
                 }
             });
         }

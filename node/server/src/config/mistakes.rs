@@ -1,6 +1,6 @@
 //! Settings of access control that are valid, but are ignored or can never match.
 
-use balsa_engine::wasm::Method;
+use balsa_engine::wasm::{Method, embedded};
 use balsa_protocol::command::{People, Rule, Token};
 use balsa_tls::Mode;
 
@@ -11,8 +11,17 @@ impl Config {
     pub(super) fn access_warnings(&self) -> Vec<String> {
         let (policy, mut warnings) = (self.policy.pb(), Vec::new());
         for rule in &policy.rules {
-            warnings.extend(rule.who.iter().filter_map(|who| self.never_is(who)));
+            warnings.extend(rule.who.iter().filter_map(|who| self.never_is("allow", who)));
             warnings.extend(rule.people.iter().flat_map(|people| self.never_are(people)));
+        }
+        for rate in &self.rates {
+            warnings.extend(rate.who.iter().filter_map(|who| self.never_is("rate", who)));
+            if let Some(name) = &rate.module
+                && name != embedded::NAME
+                && self.modules.iter().all(|module| module.name != *name)
+            {
+                warnings.push(format!("[[rate]] names {name:?}, but there is no such [[module]]"));
+            }
         }
         if policy.rules.is_empty() && !(policy.tokens.is_empty() && self.issuers.is_empty()) {
             let text = "there is no [[allow]], so no caller needs a token in a new cluster, and \
@@ -81,7 +90,7 @@ impl Config {
     }
 
     /// Why no caller can have this name.
-    fn never_is(&self, who: &str) -> Option<String> {
+    fn never_is(&self, section: &str, who: &str) -> Option<String> {
         let has_token = |name| self.policy.pb().tokens.iter().any(|token| token.name == name);
         let why = match who.split_once(':')? {
             ("token", name) if !has_token(name) => "there is no such [[token]]".into(),
@@ -106,7 +115,7 @@ impl Config {
             }
             _ => return None,
         };
-        Some(format!("[[allow]] names {who}, but {why}"))
+        Some(format!("[[{section}]] names {who}, but {why}"))
     }
 
     /// Why some of these people cannot call.

@@ -14,6 +14,7 @@ mod mistakes;
 mod nodes;
 mod oauth2;
 mod policy;
+mod rate;
 mod secrets;
 mod settings;
 mod target;
@@ -43,7 +44,7 @@ use balsa_engine::wasm::embedded;
 use balsa_protocol::command::ModuleLimits;
 use balsa_protocol::limits::Replicated;
 use balsa_replica::OpenStore;
-use balsa_replica::desired::Archive;
+use balsa_replica::desired::{Archive, Rate};
 use balsa_tls::{Identity, Mode};
 
 use self::value::{GIB, KIB, MIB, TIB, bytes, number, parsed};
@@ -86,6 +87,8 @@ pub struct Config {
     pub targets: Vec<Target>,
     /// `[[webhook]]`
     pub(crate) webhooks: Vec<Webhook>,
+    /// `[[rate]]`
+    pub(crate) rates: Vec<Rate>,
     /// `[archive]`, if it has a URL.
     pub archive: Option<Archive>,
     /// Opens its store.

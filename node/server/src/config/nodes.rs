@@ -23,7 +23,7 @@ use super::template::Variables;
 use super::value::{GIB, MIB, bytes, number};
 use super::{
     Cluster, Config, Issuer, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft, Settings,
-    Storage, Target, Tls, Web, Webhook, archive, beside, target, webhook,
+    Storage, Target, Tls, Web, Webhook, archive, beside, rate, target, webhook,
 };
 
 /// Ordinals that names are known for: nodes beyond [`REPLICAS_MAX`] may be added by operators.
@@ -58,6 +58,8 @@ pub(super) struct File {
     targets: Vec<Target>,
     #[serde(default, rename = "webhook")]
     webhooks: Vec<Webhook>,
+    #[serde(default, rename = "rate")]
+    rates: Vec<rate::Section>,
 }
 
 /// `[node]`, for all nodes.
@@ -149,6 +151,7 @@ impl File {
             targets: self.targets,
             issuers: self.issuers,
             webhooks: self.webhooks,
+            rates: rate::rates(self.rates)?,
             archive: self.archive.resolve(&settings),
             open_store: |place, _| Store::open(place),
             held_apply_version: source.held_apply_version()?,

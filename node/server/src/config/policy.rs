@@ -162,7 +162,7 @@ fn hash<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     hash.map(Bytes::from).ok_or_else(|| D::Error::custom(expected))
 }
 
-fn callers<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+pub(super) fn callers<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     let is_caller = |who: &str| {
         let parts = who.split_once(':');
         who == "*" || parts.is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())

@@ -325,7 +325,9 @@ impl Effect {
             ("target", key) if target::REPLICATED.contains(&key) => Self::Replicated,
             ("log", "level")
             | ("module", "url")
-            | ("tls" | "web" | "issuer" | "webhook" | "target" | "archive", _) => Self::Reload,
+            | ("tls" | "web" | "issuer" | "webhook" | "target" | "archive" | "rate", _) => {
+                Self::Reload
+            }
             ("cluster", "replicas") | ("limits" | "module" | "token" | "allow", _) => {
                 Self::Replicated
             }

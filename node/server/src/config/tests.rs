@@ -163,7 +163,7 @@ fn an_error_has_the_line_and_the_remedy() {
     balsa.toml:1: [raft: unclosed table, expected `]`
     balsa.toml:1: [http]: unknown field `http`, expected one of `node`, `cluster`, `module`, \
         `limits`, `raft`, `storage`, `archive`, `log`, `otlp`, `tls`, `web`, `token`, `allow`, \
-        `issuer`, `target`, `webhook`
+        `issuer`, `target`, `webhook`, `rate`
     balsa.toml:1: raft = 5: invalid type: integer `5`, expected struct Raft
     balsa.toml:2: levle = \"info\": unknown field `levle`, expected `format` or `level`
     balsa.toml:2: level = \"loud\": error parsing level: expected one of \"error\", \"warn\", \
@@ -348,7 +348,7 @@ fn the_reference_has_every_key_with_its_range() {
         "node/server/src/config/defaults.toml",
         &format!("```toml\n{}```\n", reference()),
     );
-    let lists = ["module", "token", "allow", "issuer", "webhook", "target"];
+    let lists = ["module", "token", "allow", "issuer", "webhook", "target", "rate"];
     let tables =
         ["node", "cluster", "limits", "raft", "storage", "archive", "log", "otlp", "tls", "web"];
     for section in lists.into_iter().chain(tables) {
@@ -437,6 +437,22 @@ fn a_rule_for_people_and_an_issuer_say_what_they_lack() {
     ] {
         let refused = refused(&format!("{section}{lines}"));
         assert!(refused.contains(why), "{lines}: {refused}");
+    }
+}
+
+#[test]
+fn a_rate_that_cannot_hold_is_refused_or_has_a_warning() {
+    let rate = |line: &str| format!("[[rate]]\nname = 'a'\ncommands_per_second = 5\n{line}\n");
+    for (text, why) in [
+        (rate(""), "needs `who`, `module`, or both"),
+        (rate("who = ['module:shop']"), "use `module`"),
+        (rate("who = ['*']").repeat(2), "twice"),
+        (rate("who = ['*']").replace('5', "0"), "must be 1 to"),
+    ] {
+        assert!(refused(&text).contains(why), "{text}");
+    }
+    for line in ["who = ['token:job']", "module = 'shop'"] {
+        assert!(load(&rate(line)).warnings()[0].contains("there is no such"), "{line}");
     }
 }
 

@@ -193,6 +193,7 @@ impl Watcher {
             restart_for: self.started.restart_for(&config.settings),
             level: config.log.level,
             archive: config.archive.clone(),
+            rates: config.rates.clone(),
             targets,
             ..self.state.clone()
         };

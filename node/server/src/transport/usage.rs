@@ -194,6 +194,14 @@ impl Usage {
         Arc::as_ptr(&self.caller).addr()
     }
 
+    /// Its caller's address as a number.
+    pub(crate) fn host(&self) -> u64 {
+        match self.caller.address {
+            IpAddr::V4(address) => address.to_bits().into(),
+            IpAddr::V6(address) => (address.to_bits() >> 64) as u64,
+        }
+    }
+
     /// How the client is connected.
     pub(crate) fn connection(&self) -> &Connection {
         self.connection.get_or_init(Connection::default)

@@ -60,6 +60,8 @@ pub struct Meters {
     pub alarms: Counters<OwnedLabels<2>>,
     /// Terms in which this leader has handed over, by `reason`.
     pub handovers: Counters,
+    /// Commands that this leader has refused, by `rate`.
+    pub rate_refusals: Counters<OwnedLabels>,
     /// Effects that this leader has sent.
     pub effects: EffectMeter,
     /// Clients' calls.
@@ -76,6 +78,7 @@ impl Default for Meters {
             proposals: Histogram::new(LATENCY_NS),
             alarms: Counters::default(),
             handovers: Counters::default(),
+            rate_refusals: Counters::default(),
             effects: EffectMeter::default(),
             calls: Arc::default(),
         }
@@ -128,6 +131,7 @@ macro_rules! metrics {
 metrics! {
     unknown_methods: Counter, "Calls of methods that no active module has";
     alarms: Counters<OwnedLabels<2>>, "Alarms and backfill steps that this leader ran, by outcome";
+    rate_refusals: Counters<OwnedLabels>, "Commands that this leader refused, by exceeded rate";
     pending: Gauges, "Accepted calls without a reply";
     pending_bytes: Gauge, "Size of accepted commands without a reply";
     pending_limit: Gauges, "Limit of pending calls; further calls wait or are refused";
@@ -250,6 +254,7 @@ impl Metrics {
         let mut metrics = Self {
             alarms: alarms.clone(),
             raft_handovers: meters.handovers.clone(),
+            rate_refusals: meters.rate_refusals.clone(),
             effect_attempts: effects.attempts.clone(),
             effects_given_up: effects.given_up.clone(),
             panics: crate::panics::PANICS.clone(),

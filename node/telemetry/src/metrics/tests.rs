@@ -18,6 +18,7 @@ fn full() -> Metrics {
     meters.apply.batch.took(Duration::from_micros(700));
     metrics.set_role("follower");
     metrics.raft_handovers.get_or_create(&[("reason", "stopping")]).inc();
+    metrics.rate_refusals.get_or_create(&[("rate", "jobs".into())]).inc();
     metrics.alarms.get_or_create(&[("module", "lock".into()), ("outcome", "ok".into())]).inc();
     metrics.pending.get_or_create(&[("queue", "commands")]).set(1);
     metrics.pending_limit.get_or_create(&[("queue", "commands")]).set(1);

@@ -3,6 +3,9 @@
 mod command_line;
 mod command_streams;
 mod conformance;
+// Only Linux has several addresses on loopback.
+#[cfg(target_os = "linux")]
+mod fairness;
 mod grpc;
 pub(crate) mod languages;
 mod live_streams;

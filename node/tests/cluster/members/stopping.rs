@@ -74,5 +74,8 @@ async fn a_node_stops_without_applying_all_pending_commands() {
     let told = Instant::now();
     assert!(cluster.nodes[0].terminate().await.success());
     assert!(told.elapsed() < END, "it took {:?} to end", told.elapsed());
-    assert!(cluster.nodes[0].log().contains("are left to apply at the next start"));
+    cluster.nodes[0].start();
+    cluster.ready().await;
+    let logged = cluster.nodes[0].metric("balsa_raft_last_index").await.unwrap();
+    assert!(logged < SPINS / 2, "{logged}: commands that wait for their turn are not logged");
 }

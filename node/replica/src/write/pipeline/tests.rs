@@ -43,6 +43,8 @@ async fn commands_are_applied_in_order() {
 #[tokio::test]
 async fn commands_that_have_arrived_reach_raft_in_large_batches() {
     let (node, _dir) = with_module().await;
+    // Few are logged until their fuel is known.
+    node.0.writes.run_command(put("k=v")).await.unwrap();
     let mut pipeline = Pipeline::new(&node.0.writes, puts(COMMANDS)).unwrap();
     // For a new budget.
     tokio::task::yield_now().await;
@@ -83,9 +85,9 @@ async fn a_node_that_does_not_lead_refuses_a_forwarded_stream() {
 async fn nothing_is_proposed_after_a_refused_command() {
     let (node, _dir) = with_module().await;
     let mut pipeline = Pipeline::new(&node.0.writes, stream::empty().boxed()).unwrap();
-    let permits = async || node.0.writes.admission.admit_streamed(1, false).await.unwrap();
+    let permits = async || node.0.writes.admission.admit_streamed(&put("")).await.unwrap();
     let result = Proposal::refused();
-    let refused = Proposed { at: Instant::now(), result, _permits: permits().await };
+    let refused = Proposed { at: Instant::now(), result, permits: permits().await };
     pipeline.proposed.push_back(refused);
     pipeline.next = Some((put("k=v"), permits().await));
     let refusal = pipeline.next().await.unwrap();

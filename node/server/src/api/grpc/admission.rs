@@ -142,6 +142,7 @@ impl<B: Backend> Admitted<'_, B> {
             claims: self.caller.claims.clone(),
             metadata: self.metadata.clone(),
             received_ms: message::first_sent_ms(&self.headers)?,
+            host: self.usage.host(),
             ..Execute::default()
         })
     }

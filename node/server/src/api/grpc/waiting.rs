@@ -107,7 +107,8 @@ async fn run_undo(backend: &impl Backend, method: Option<String>, query: Query) 
     let (Some(method), Query { request, caller, claims, metadata, .. }) = (method, query) else {
         return;
     };
-    let command = Execute { method, request, caller, claims, metadata, ..Execute::default() };
+    let command =
+        Execute { method, request, caller, claims, metadata, is_undo: true, ..Execute::default() };
     let mut attempts = 1..UNDO_ATTEMPTS;
     let why = loop {
         match backend.execute(command.clone()).await {

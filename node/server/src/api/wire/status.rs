@@ -74,7 +74,7 @@ pub(crate) fn of_error(error: ServiceError) -> Status {
         ServiceError::NoLeader => Reason::NoLeader,
         ServiceError::NotReady(_) | ServiceError::StreamEnded(_) => Reason::NotReady,
         ServiceError::NoModule => Reason::NoModule,
-        ServiceError::Overloaded(_) => Reason::Overloaded,
+        ServiceError::Overloaded(_) | ServiceError::RateExceeded { .. } => Reason::Overloaded,
         ServiceError::OutcomeUnknown => Reason::OutcomeUnknown,
         ServiceError::OutOfOrder => Reason::OutOfOrder,
         ServiceError::UnknownMethod => Reason::UnknownMethod,
@@ -88,7 +88,12 @@ pub(crate) fn of_error(error: ServiceError) -> Status {
         ServiceError::Effect(_) => Reason::EffectRefused,
         ServiceError::NotAllowed(_) => Reason::NotAllowed,
     };
-    with_facts(reason, reason.code(), &error.to_string(), leader)
+    let mut status = with_facts(reason, reason.code(), &error.to_string(), leader);
+    if let ServiceError::RateExceeded { retry_ms, .. } = error {
+        status.metadata_mut().insert("grpc-retry-pushback-ms", retry_ms.into());
+        status.metadata_mut().insert("retry-after", retry_ms.div_ceil(1000).into());
+    }
+    status
 }
 
 impl From<Full> for Status {
