@@ -59,15 +59,14 @@ def measure(args: argparse.Namespace) -> Figures:
         clusters = {}
         for (name, binary), port in zip(binaries, (PORT, OTHER_PORT), strict=False):
             cluster = Balsa(scratch(stack), port, str(binary))
-            cluster.env["BALSA_LIMITS__COMMAND_FUEL"] = "200000000"
+            cluster.env["BALSA_LIMITS__COMMAND_FUEL"] = "100000000"
             clusters[name] = started(stack, cluster, "--module", str(args.hostile))
         rounds: dict[str, list[Figures]] = {name: [] for name in clusters}
         for _ in range(args.rounds):
             for name, each in clusters.items():
-                # Followers may still be applying the round before.
-                for other in clusters.values():
-                    other.settle(0)
                 rounds[name].append(one_round(each))
+                # Followers may still be applying it.
+                each.settle(0)
     return {name: spreads(figures) for name, figures in rounds.items()}
 
 
