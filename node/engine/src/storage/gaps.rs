@@ -34,9 +34,10 @@ impl Gaps {
     /// Shortens the gap around `key`, which has a row now.
     pub(super) fn fill(&mut self, key: &[u8]) {
         self.0.retain_mut(|(start, end)| {
-            if start[..] <= *key && *key < end[..] {
-                *end = key.to_vec();
+            if *key >= end[..] || *key < start[..] {
+                return true;
             }
+            key.clone_into(end);
             // An empty one would only take the place of another.
             start < end
         });

@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::RwLock;
 
 use super::Row;
+use super::filter::Filter;
 
 /// Keys up to this length are in the nodes of the map, so that a search reads no other memory.
 const SHORT_BYTES: usize = 46;
@@ -34,6 +35,8 @@ pub(crate) struct Layer {
 #[derive(Debug, Default)]
 struct Shared {
     rows: BTreeMap<Key, Version>,
+    /// Of all keys that `rows` has ever had.
+    filter: Filter,
     newest: u64,
     /// Earlier generations that may still be read, oldest first.
     pinned: Vec<(u64, Weak<u64>)>,
@@ -74,11 +77,14 @@ impl Layer {
             self.bytes -= shared.begin_generation(&self.generation);
             self.generation = Arc::new(shared.newest);
         }
-        let Shared { rows, newest, pinned, forgotten } = &mut *shared;
+        let Shared { rows, filter, newest, pinned, forgotten } = &mut *shared;
         let (new, key_bytes) = (Version { since: *newest, row, before: None }, key.memory());
         match rows.entry(key) {
             Entry::Vacant(_) if new.row.is_none() => {}
-            Entry::Vacant(entry) => self.bytes += key_bytes + entry.insert(new).memory(),
+            Entry::Vacant(entry) => {
+                filter.add(entry.key().borrow());
+                self.bytes += key_bytes + entry.insert(new).memory();
+            }
             Entry::Occupied(mut entry) => {
                 self.bytes -= entry.get().memory();
                 entry.get_mut().replace(new, pinned);
@@ -98,7 +104,11 @@ impl Layer {
         if self.bytes == 0 {
             return None;
         }
-        self.shared.read().rows.get(key)?.seen_by(*self.generation)
+        let shared = self.shared.read();
+        if !shared.filter.may_have(key) {
+            return None;
+        }
+        shared.rows.get(&Key::from(key))?.seen_by(*self.generation)
     }
 
     /// The rows from `start` up to `end` (not included; `None`: to the last), descending if
@@ -205,6 +215,7 @@ impl Iterator for Range<'_> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Key {
+    /// Its length, and its bytes followed by zeros.
     Short(u8, [u8; SHORT_BYTES]),
     Long(Box<[u8]>),
 }
@@ -244,7 +255,18 @@ impl PartialOrd for Key {
 }
 
 impl Ord for Key {
+    /// The order of the bytes. Most short keys are told apart by whole words, which is much faster
+    /// than a call of `memcmp`.
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
+        if let (Self::Short(_, left), Self::Short(_, right)) = (self, other) {
+            for (left, right) in left.as_chunks().0.iter().zip(right.as_chunks().0) {
+                let (left, right) = (u64::from_be_bytes(*left), u64::from_be_bytes(*right));
+                if left != right {
+                    return left.cmp(&right);
+                }
+            }
+        }
         <[u8]>::cmp(self.borrow(), other.borrow())
     }
 }
@@ -268,6 +290,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn keys_have_the_order_of_their_bytes(
+            start in vec(any::<u8>(), 0..48),
+            ends in [vec(0..2_u8, 0..4), vec(0..2_u8, 0..4)],
+        ) {
+            let [left, right] = ends.map(|end| [&start[..], &end].concat());
+            assert_eq!(Key::from(&left[..]).cmp(&Key::from(&right[..])), left.cmp(&right));
+        }
+
         #[test]
         fn each_clone_is_a_map_of_its_own(steps in vec((0..20, key(), any::<Index>()), 1..120)) {
             let mut clones = vec![(Layer::default(), Model::new())];

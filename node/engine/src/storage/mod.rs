@@ -20,6 +20,7 @@ mod database;
 mod directory;
 mod disk;
 mod fence;
+mod filter;
 mod gaps;
 mod image;
 pub mod keys;
