@@ -36,7 +36,7 @@ use super::pages::{Backend, Pages};
 use super::scrub::Scrub;
 use super::usage::Usage;
 use super::view::Base;
-use super::{Disk, Error, Overlay, ReadView, Report, Scrubbed, Txn, io_error};
+use super::{Disk, Error, Overlay, ReadView, Report, Row, Scrubbed, Txn, io_error};
 
 /// The one table. Its name carries the version of the layout in `keys`: a version that does not
 /// know it finds no table.
@@ -72,8 +72,8 @@ pub(crate) struct Frozen {
     redb: Arc<redb::Database>,
     pages: Arc<Pages>,
     changes: Layer,
-    /// The same, once they are being written.
-    rows: Overlay,
+    /// The same, in order of their keys, once they are being written.
+    rows: Vec<Row>,
     /// That of the file before these changes.
     usage: Usage,
     step: Option<Step>,
@@ -324,7 +324,8 @@ impl Frozen {
             begin_durable(&self.redb)?.commit()?;
         }
         let txn = begin_durable(&self.redb)?;
-        let usage = self.usage.grown(put(&txn, self.rows.iter(), &self.pages.pace)?);
+        let usage =
+            self.usage.grown(put(&txn, self.rows.iter().map(Row::change), &self.pages.pace)?);
         usage.store(&txn)?;
         txn.commit()?;
         Ok(usage)
@@ -404,7 +405,7 @@ impl OpenFile {
     }
 
     fn frozen(&self, changes: Layer, usage: Usage) -> Frozen {
-        let rows = Overlay::default();
+        let rows = Vec::new();
         Frozen {
             redb: self.redb.clone(),
             pages: self.pages.clone(),

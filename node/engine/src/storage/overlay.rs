@@ -53,6 +53,10 @@ impl Row {
         (self.header() & DELETED == 0).then(|| self.parts().1)
     }
 
+    pub(super) fn change(&self) -> (&[u8], Option<&[u8]>) {
+        (self.key(), self.value())
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -123,7 +127,7 @@ impl Overlay {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
-        self.rows(start, end).map(|row| (row.key(), row.value()))
+        self.rows(start, end).map(Row::change)
     }
 
     pub(super) fn rows(&self, start: &[u8], end: Option<&[u8]>) -> Range<'_, Row> {
@@ -144,11 +148,5 @@ impl Overlay {
     /// Whether nothing was changed.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
-    }
-}
-
-impl FromIterator<Row> for Overlay {
-    fn from_iter<I: IntoIterator<Item = Row>>(rows: I) -> Self {
-        Self { rows: rows.into_iter().collect() }
     }
 }

@@ -22,7 +22,7 @@ use super::super::damage::damaged;
 use super::super::pages::Pages;
 use super::super::usage::{Usage, row_bytes};
 use super::super::view::open_table;
-use super::{Database, Error, Frozen, Incoming, Layout, OpenFile, STATE, begin_durable, put};
+use super::{Database, Error, Frozen, Incoming, Layout, OpenFile, Row, STATE, begin_durable, put};
 use crate::marks::Mark;
 
 /// The cache of an unfinished copy, which is written in key order.
@@ -198,10 +198,12 @@ impl Draft {
     fn advance(&mut self, changes: &Frozen, step_bytes: u64) -> Result<bool, Error> {
         // Durable, because redb keeps a list of all other pages in memory.
         let (txn, pace) = (begin_durable(&self.copy.file().redb)?, &changes.pages.pace);
-        let growth = put(&txn, changes.rows.range(b"", Some(&self.next)), pace)?;
+        let copied = changes.rows.partition_point(|row| *row.key() < self.next[..]);
+        let (behind, ahead) = changes.rows.split_at(copied);
+        let growth = put(&txn, behind.iter().map(Row::change), pace)?;
         // New rows come on top of the step, so that no writer can outrun the copy. A hurried
         // checkpoint copies only that much.
-        let ahead = changes.rows.range(&self.next, None);
+        let ahead = ahead.iter().map(Row::change);
         let added: u64 = ahead.filter_map(|(key, value)| Some(row_bytes(key, value?))).sum();
         let (mut table, mut bytes, mut is_complete) = (txn.open_table(STATE)?, 0, true);
         let (source, start) = (open_table(&changes.redb)?, self.next.clone());

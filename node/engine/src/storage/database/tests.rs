@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Files, Row};
+use super::super::Files;
 use super::*;
 use crate::testing::sim_disk::{Dice, Fault, SimDisk};
 
