@@ -53,16 +53,23 @@ use crate::storage::{self, ReadView};
 /// Digests kept in memory, so that a node can answer for an index that a slower one has just
 /// reached.
 pub const RECENT_MAX: usize = 16 * 1024;
+/// Holds all that most entries add to the digest.
+const PENDING_BYTES: usize = 2048;
 
 /// One step of the rolling digest, while its entry is being applied.
 #[derive(Debug)]
-pub struct Fold(blake3::Hasher);
+pub struct Fold {
+    /// Has what came before `pending`, if anything.
+    hasher: Option<Box<blake3::Hasher>>,
+    /// Small parts are hashed together, which is faster.
+    pending: Vec<u8>,
+}
 
 impl Fold {
     /// `previous` is the digest after the entry before this one.
     pub fn begin(previous: Digest, entry: &Entry) -> Self {
-        let mut fold = Self(blake3::Hasher::new());
-        fold.0.update(b"balsa.digest.1").update(&previous.0);
+        let mut fold = Self { hasher: None, pending: Vec::with_capacity(PENDING_BYTES) };
+        fold.add(b"balsa.digest.1").add(&previous.0);
         fold.number(entry.index);
         fold.number(entry.term);
         match &entry.payload {
@@ -75,31 +82,46 @@ impl Fold {
 
     /// Adds a write; `None` is a delete.
     pub fn write(&mut self, key: &[u8], value: Option<&[u8]>) {
-        self.0.update(&[if value.is_some() { 1 } else { 2 }]);
+        self.add(&[if value.is_some() { 1 } else { 2 }]);
         self.bytes(key);
         value.into_iter().for_each(|value| self.bytes(value));
     }
 
     /// Adds log time and the encoded outcome; `replayed` if that is a stored one.
     pub fn finish(mut self, time_ms: u64, replayed: bool, outcome: &[u8]) -> Digest {
-        self.0.update(&[0]);
+        self.add(&[0]);
         self.number(time_ms);
-        self.0.update(&[replayed.into()]);
+        self.add(&[replayed.into()]);
         self.bytes(outcome);
-        Digest(*self.0.finalize().as_bytes())
+        let hash = match &mut self.hasher {
+            Some(hasher) => hasher.update(&self.pending).finalize(),
+            None => blake3::hash(&self.pending),
+        };
+        Digest(hash.into())
+    }
+
+    #[inline]
+    fn add(&mut self, part: &[u8]) -> &mut Self {
+        if self.pending.len() + part.len() <= PENDING_BYTES {
+            self.pending.extend_from_slice(part);
+        } else {
+            self.hasher.get_or_insert_default().update(&self.pending).update(part);
+            self.pending.clear();
+        }
+        self
     }
 
     fn payload(&mut self, kind: u8, bytes: &[u8]) {
-        self.0.update(&[kind]);
+        self.add(&[kind]);
         self.bytes(bytes);
     }
 
     fn number(&mut self, number: u64) {
-        self.0.update(&number.to_le_bytes());
+        self.add(&number.to_le_bytes());
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
-        self.0.update(&length(bytes)).update(bytes);
+        self.add(&length(bytes)).add(bytes);
     }
 }
 
@@ -202,6 +224,20 @@ mod tests {
 
     fn entry(index: u64, bytes: &'static [u8]) -> Entry {
         Entry { term: 3, index, payload: Some(Payload::Command(bytes.into())) }
+    }
+
+    #[test]
+    fn parts_of_any_size_are_hashed_in_their_order() {
+        let bytes: Vec<u8> = (0..251).cycle().take(3 * PENDING_BYTES).collect();
+        // What `finish` adds here.
+        let expected = blake3::hash(&[&bytes[..], &[0; 14]].concat());
+        for size in [1, 100, PENDING_BYTES, PENDING_BYTES + 1] {
+            let mut fold = Fold { hasher: None, pending: Vec::new() };
+            for part in bytes.chunks(size) {
+                fold.add(part);
+            }
+            assert_eq!(fold.finish(0, false, b""), Digest(expected.into()));
+        }
     }
 
     /// The formula, written down a second time by hand. A change of it is a change of every
