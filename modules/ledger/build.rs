@@ -1,5 +1,5 @@
 //! Generates messages, service trait and metadata section from the `.proto`.
 
 fn main() -> Result<(), balsa_build::Error> {
-    balsa_build::compile(&["proto/ledger.proto"], &["proto"])
+    balsa_build::compile(&["proto/ledger.proto", "proto/stored.proto"], &["proto"])
 }

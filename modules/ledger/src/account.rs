@@ -3,12 +3,19 @@
 use balsa_sdk::{Context, Status, View};
 
 use crate::{
-    ACCOUNTS, Account, ENTRIES, Entry, INTERIM_LIMITS, LIMITS, LimitExceeded, Limits, LimitsChange,
-    OpenAccountRequest, Posting, SetLimitsRequest,
+    ACCOUNTS, Account, INTERIM_LIMITS, LIMITS, LimitExceeded, Limits, LimitsChange,
+    OpenAccountRequest, Posting, SetLimitsRequest, StoredAccount, journal,
 };
 
 const NAME_MAX: usize = 128;
 const UNIT_MAX: usize = 32;
+
+impl From<StoredAccount> for Account {
+    fn from(stored: StoredAccount) -> Self {
+        let StoredAccount { name, unit, balance, limits, postings, opened_ms, .. } = stored;
+        Self { name, unit, balance, limits, postings, opened_ms }
+    }
+}
 
 pub(crate) fn open(ctx: &mut Context, request: OpenAccountRequest) -> Result<Account, Status> {
     check_text("the name", &request.name, NAME_MAX)?;
@@ -18,13 +25,13 @@ pub(crate) fn open(ctx: &mut Context, request: OpenAccountRequest) -> Result<Acc
         return Err(Status::already_exists(format!("the account {} already exists", request.name)));
     }
     let OpenAccountRequest { name, unit, .. } = request;
-    let account = Account { name, unit, balance: 0, limits, postings: 0, opened_ms: ctx.now_ms() };
-    store(ctx, account)
+    let opened_ms = ctx.now_ms();
+    store(ctx, StoredAccount { name, unit, limits, opened_ms, ..StoredAccount::default() })
 }
 
 pub(crate) fn set_limits(ctx: &mut Context, request: SetLimitsRequest) -> Result<Account, Status> {
     let limits = checked(request.limits)?;
-    let account = Account { limits, ..find(ctx, &request.name)? };
+    let account = StoredAccount { limits, ..find(ctx, &request.name)? };
     keep_interim_limits(ctx, &account.name)?;
     store(ctx, account)
 }
@@ -42,15 +49,15 @@ fn keep_interim_limits(ctx: &mut Context, name: &str) -> Result<(), Status> {
 }
 
 /// Stores an account with new limits.
-fn store(ctx: &mut Context, account: Account) -> Result<Account, Status> {
+fn store(ctx: &mut Context, account: StoredAccount) -> Result<Account, Status> {
     fits(&account, 0)?;
     ACCOUNTS.insert(ctx, &account.name, &account)?;
     let change = LimitsChange { time_ms: ctx.now_ms(), limits: account.limits };
     LIMITS.insert(ctx, &account.name, &change)?;
-    Ok(account)
+    Ok(account.into())
 }
 
-pub(crate) fn find(ctx: &View, name: &str) -> Result<Account, Status> {
+pub(crate) fn find(ctx: &View, name: &str) -> Result<StoredAccount, Status> {
     check_text("the name", name, NAME_MAX)?;
     ACCOUNTS.get(ctx, name)?.ok_or_else(|| Status::not_found(format!("there is no account {name}")))
 }
@@ -63,31 +70,13 @@ pub(crate) fn post(
 ) -> Result<Account, Status> {
     let mut account = find(ctx, &posting.account)?;
     account.balance = fits(&account, posting.amount)?;
-    let number = ctx.next_id(last_number(ctx, &account)?);
-    account.postings += 1;
-    let entry = Entry {
-        number,
-        transfer_id,
-        time_ms: ctx.now_ms(),
-        amount: posting.amount,
-        balance: account.balance,
-    };
-    ENTRIES.insert(ctx, &(&account.name, entry.number), &entry)?;
+    journal::append(ctx, &mut account, transfer_id, posting.amount)?;
     ACCOUNTS.insert(ctx, &account.name, &account)?;
-    Ok(account)
-}
-
-/// The number of an account's last posting. Until a restore, numbers have no gaps.
-fn last_number(ctx: &View, account: &Account) -> Result<u64, Status> {
-    if ctx.restored_at() == 0 {
-        return Ok(account.postings);
-    }
-    let last = ENTRIES.prefix(ctx, &(&account.name,)).reverse().limit(1).keys().next();
-    Ok(last.transpose()?.map_or(0, |(_, number)| number))
+    Ok(account.into())
 }
 
 /// Returns the balance plus `amount`, if that is within the limits.
-fn fits(account: &Account, amount: i64) -> Result<i64, Status> {
+fn fits(account: &StoredAccount, amount: i64) -> Result<i64, Status> {
     let (least, most) = bounds(account.limits.as_ref());
     match account.balance.checked_add(amount) {
         Some(balance) if (least..=most).contains(&balance) => Ok(balance),
@@ -100,8 +89,8 @@ fn bounds(limits: Option<&Limits>) -> (i64, i64) {
     (least.unwrap_or(0), most.unwrap_or(i64::MAX))
 }
 
-fn limit_exceeded(account: &Account, amount: i64) -> Status {
-    let Account { name, unit, balance, limits, .. } = account;
+fn limit_exceeded(account: &StoredAccount, amount: i64) -> Status {
+    let StoredAccount { name, unit, balance, limits, .. } = account;
     let (least, most) = bounds(limits.as_ref());
     let message = match amount {
         0 => format!("{name} has {balance} {unit}, which is beyond its limits, {least} to {most}"),

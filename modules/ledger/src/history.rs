@@ -2,7 +2,7 @@
 
 use balsa_sdk::{Start, Status, View, page_limit};
 
-use crate::{ACCOUNTS, BY_REFERENCE, ENTRIES, INTERIM_LIMITS, LIMITS, TRANSFERS, account};
+use crate::{ACCOUNTS, BY_REFERENCE, INTERIM_LIMITS, LIMITS, TRANSFERS, account, journal};
 use crate::{
     GetTransferRequest, ListAccountsRequest, ListAccountsResponse, ListHistoryRequest,
     ListHistoryResponse, ListLimitsRequest, ListLimitsResponse, Transfer,
@@ -27,7 +27,7 @@ pub(crate) fn accounts(
 ) -> Result<ListAccountsResponse, Status> {
     let range = ACCOUNTS.prefix(ctx, &Start(request.prefix));
     let page = range.page(ctx, page_limit(request.limit, PAGE_MAX), &request.page_token)?;
-    let accounts = page.entries.into_iter().map(|(_, account)| account).collect();
+    let accounts = page.entries.into_iter().map(|(_, account)| account.into()).collect();
     Ok(ListAccountsResponse { accounts, next_page_token: page.next })
 }
 
@@ -36,10 +36,7 @@ pub(crate) fn entries(
     request: ListHistoryRequest,
 ) -> Result<ListHistoryResponse, Status> {
     let account = account::find(ctx, &request.account)?;
-    let range = ENTRIES.prefix(ctx, &(account.name,)).reverse();
-    let page = range.page(ctx, page_limit(request.limit, PAGE_MAX), &request.page_token)?;
-    let entries = page.entries.into_iter().map(|(_, entry)| entry).collect();
-    Ok(ListHistoryResponse { entries, next_page_token: page.next })
+    journal::page(ctx, &account, page_limit(request.limit, PAGE_MAX), &request.page_token)
 }
 
 pub(crate) fn limits(ctx: &View, request: ListLimitsRequest) -> Result<ListLimitsResponse, Status> {

@@ -3,6 +3,7 @@
 //!
 //! - [`account`]: accounts, their limits, and the function that changes balances
 //! - [`transfer`]: the transfers
+//! - [`journal`]: the postings of all accounts
 //! - [`history`]: the queries
 //!
 //! The host undoes the writes of a method that returns an error, so methods can write first and
@@ -10,6 +11,7 @@
 
 mod account;
 mod history;
+mod journal;
 mod transfer;
 
 #[cfg(test)]
@@ -21,7 +23,7 @@ use balsa_sdk::{Context, Index, IndexedMap, Item, Map, Status, Versions, View};
 balsa_sdk::include_proto!("ledger.v1");
 
 /// Accounts by name.
-const ACCOUNTS: Map<String, Account> = Map::new("accounts");
+const ACCOUNTS: Map<String, StoredAccount> = Map::new("accounts");
 /// Current and earlier limits of each account, by its name.
 const LIMITS: Versions<String, LimitsChange> = Versions::new("limits");
 /// Limits that were replaced at the log index that set them, by name, index and number. [`LIMITS`]
@@ -39,7 +41,9 @@ static BY_REFERENCE: Index<String, u64, Transfer> =
             reference => vec![reference.to_owned()],
         }
     });
-/// Postings by account name and number.
+/// Postings by transfer id and account name.
+const JOURNAL: Map<(u64, String), JournalEntry> = Map::new("journal");
+/// Postings that versions before 0.6 have made, by account name and number.
 const ENTRIES: Map<(String, u64), Entry> = Map::new("entries");
 static COLLECTIONS: Collections = balsa_sdk::collections![
     ACCOUNTS,
@@ -47,6 +51,7 @@ static COLLECTIONS: Collections = balsa_sdk::collections![
     LAST_TRANSFER,
     TRANSFERS,
     BY_REFERENCE,
+    JOURNAL,
     ENTRIES,
     INTERIM_LIMITS
 ];
@@ -75,7 +80,7 @@ impl Ledger for Books {
 
     fn get_balance(ctx: &View, request: GetBalanceRequest) -> Result<GetBalanceResponse, Status> {
         account::find(ctx, &request.name)
-            .map(|account| GetBalanceResponse { account: Some(account) })
+            .map(|account| GetBalanceResponse { account: Some(account.into()) })
     }
 
     fn get_transfer(

@@ -277,6 +277,87 @@ fn history_is_listed_in_pages_with_the_latest_first() {
     assert_eq!((seen[0].balance, seen[0].time_ms), (15, 1000));
 }
 
+/// The accounts and collections of version 0.5.
+const PLAIN_ACCOUNTS: Map<String, Account> = Map::new("accounts");
+static WITHOUT_JOURNAL: Collections = balsa_sdk::collections![
+    PLAIN_ACCOUNTS,
+    LIMITS,
+    LAST_TRANSFER,
+    TRANSFERS,
+    BY_REFERENCE,
+    ENTRIES,
+    INTERIM_LIMITS
+];
+
+/// A ledger in which version 0.5 has made postings with these numbers to `alice`.
+fn upgraded(numbers: &[u64]) -> Bank {
+    let mut bank = Bank(Host::new());
+    bank.0.activate("0.5.0", &WITHOUT_JOURNAL, |_, _| Ok(())).unwrap();
+    let store = |ctx: &mut Context| {
+        for &number in numbers {
+            ENTRIES.insert(ctx, &("alice", number), &Entry { number, ..Entry::default() })?;
+        }
+        let (name, unit, postings) = ("alice".into(), "EUR".into(), numbers.len() as u64);
+        PLAIN_ACCOUNTS.insert(ctx, "alice", &Account { name, unit, postings, ..Account::default() })
+    };
+    bank.0.change(store).unwrap();
+    bank.0.activate("0.6.0", &COLLECTIONS, |_, _| Ok(())).unwrap();
+    bank.open("world", "EUR", Limits { least: Some(i64::MIN), most: None }).unwrap();
+    bank
+}
+
+#[test]
+fn pages_of_any_size_continue_with_the_postings_of_earlier_versions() {
+    for (restored_at, earlier) in [(0, &[][..]), (0, &[1, 2, 3]), (1000, &[1, 1001, 1002])] {
+        let (mut bank, mut numbers) = (upgraded(earlier), earlier.to_vec());
+        if restored_at > 0 {
+            bank.0.restore_at(restored_at);
+        }
+        numbers.reverse();
+        for _ in 0..4 {
+            bank.transfer(&[("world", -1), ("alice", 1)]).unwrap();
+            let request = SetLimitsRequest { name: "alice".into(), limits: None };
+            bank.0.command(Books::set_limits, request).unwrap();
+            numbers.insert(0, numbers.first().unwrap_or(&0) + 1);
+            for limit in 1..=8 {
+                let mut token = Bytes::new();
+                for expected in numbers.chunks(limit as usize) {
+                    let page = bank.history("alice", limit, token);
+                    let listed: Vec<_> = page.entries.iter().map(|entry| entry.number).collect();
+                    assert_eq!(listed, expected);
+                    token = page.next_page_token;
+                }
+                assert!(token.is_empty());
+            }
+        }
+    }
+}
+
+#[test]
+fn a_version_without_the_journal_is_refused_after_a_transfer() {
+    let go_back = |mut bank: Bank| bank.0.activate("0.5.0", &WITHOUT_JOURNAL, |_, _| Ok(()));
+    go_back(upgraded(&[1])).unwrap();
+    let mut bank = upgraded(&[1]);
+    bank.transfer(&[("world", -1), ("alice", 1)]).unwrap();
+    assert!(go_back(bank).unwrap_err().message().contains("`journal`"));
+}
+
+#[test]
+fn a_page_token_of_another_history_is_refused() {
+    let mut bank = Bank::with_accounts();
+    for _ in 0..2 {
+        bank.transfer(&[("world", -1), ("alice", 1)]).unwrap();
+    }
+    let [own, other] =
+        ["alice", "world"].map(|it| bank.history(it, 1, Bytes::new()).next_page_token);
+    let unknown_transfer = [&[0, 1], &own[2..]].concat().into();
+    for page_token in [other, own.slice(..4), unknown_transfer, "bob".into()] {
+        let request = ListHistoryRequest { account: "alice".into(), limit: 1, page_token };
+        let status = bank.0.query(Books::list_history, request).unwrap_err();
+        assert_eq!(status.code(), Code::InvalidArgument);
+    }
+}
+
 #[test]
 fn an_entry_leads_to_its_transfer() {
     let mut bank = Bank::with_accounts();
