@@ -236,13 +236,13 @@ impl Usage {
         (Reverse(connections / MANY_CONNECTIONS), running, self.used.load(Ordering::Relaxed))
     }
 
-    /// Whether it holds bytes, made no progress since the last check, and runs no call.
+    /// Whether it held bytes and ran no call, at the last check and now, without progress between.
+    /// One check alone can meet any call just before or after it runs.
     pub(super) fn has_stalled(&self) -> bool {
         let progress = self.progress.load(Ordering::Relaxed);
-        let before = self.progress_before.swap(progress, Ordering::Relaxed);
-        progress == before
-            && !self.runs()
-            && self.held[Share::Bytes as usize].load(Ordering::Relaxed) > 0
+        let waits = !self.runs() && self.held[Share::Bytes as usize].load(Ordering::Relaxed) > 0;
+        let noted = if waits { progress } else { usize::MAX };
+        self.progress_before.swap(noted, Ordering::Relaxed) == progress && waits
     }
 
     /// The task that serves the connection.
@@ -268,19 +268,23 @@ pub(crate) struct Charge {
 }
 
 impl Charge {
-    /// Takes `more`, also if that fails: the caller then drops the charge.
+    /// Takes `more`, or nothing: even for a moment, it could get calls on other threads refused.
     pub(crate) fn add(&mut self, more: usize) -> Result<(), Full> {
         let share = self.share as usize;
-        self.amount += more;
         let Caller { budgets, held, .. } = &*self.usage.caller;
+        let is_check = self.share == Share::Bytes && self.amount + more <= CHECK_BYTES;
+        let take = |all: usize| {
+            // The caller's part is taken without `more`, so small callers can use all of the budget.
+            let fits = held[share].load(Ordering::Relaxed) + all + more <= budgets.max[share];
+            // Trailers take nothing, so the error itself can be sent.
+            (fits || more == 0 || is_check).then_some(all + more)
+        };
+        let taken = budgets.held[share].try_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        taken.map_err(|_| Full)?;
+        held[share].fetch_add(more, Ordering::Relaxed);
         self.usage.held[share].fetch_add(more, Ordering::Relaxed);
-        // The caller's part is taken without `more`, so small callers can use all of the budget.
-        let own = held[share].fetch_add(more, Ordering::Relaxed);
-        let all = budgets.held[share].fetch_add(more, Ordering::Relaxed) + more;
-        // Trailers take nothing, so the error itself can be sent.
-        let fits = more == 0 || own + all <= budgets.max[share];
-        let is_check = self.share == Share::Bytes && self.amount <= CHECK_BYTES;
-        if fits || is_check { Ok(()) } else { Err(Full) }
+        self.amount += more;
+        Ok(())
     }
 
     /// The same for a received part of a request, which is progress.
@@ -432,6 +436,14 @@ mod tests {
     }
 
     #[test]
+    fn a_refused_charge_never_counts_against_others() {
+        let [greedy, other] = connections(100);
+        let mut refused = greedy.charge(Share::Services);
+        assert_eq!(refused.add(101), Err(Full));
+        assert!(other.take(Share::Services, 100).is_ok());
+    }
+
+    #[test]
     fn a_refused_charge_is_released() {
         let [usage] = connections(100);
         assert_eq!(usage.take(Share::Services, 101).err(), Some(Full));
@@ -455,7 +467,9 @@ mod tests {
         upload.receive(1).unwrap();
         assert_eq!(look(), [false, true, false, false, false]);
         drop(running);
-        assert_eq!(look(), [false, true, true, true, true]);
+        let _begun = idle.take(Share::Bytes, 1);
+        assert_eq!(look(), [false, true, false, true, true], "a call has just begun, or ended");
+        assert_eq!(look(), [true; 5]);
     }
 
     fn open(count: usize) -> (OpenConnections, Vec<Arc<Usage>>) {
