@@ -1,4 +1,4 @@
-//! Hands results of other threads to the async runtime.
+//! Hands results of other threads to an async runtime.
 
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,9 @@ type Delivery = Box<dyn FnOnce() + Send>;
 /// Closures that are taken from the queue at once. tokio lets a task do that 128 times before it
 /// has to yield.
 const DELIVERIES_MAX: usize = 16;
+
+/// Closures that a [relay](Deliver::relay) passes on at once.
+const RELAYED_MAX: usize = 1024;
 
 /// A [`Group`] is sent when it has this many closures, or this age.
 const GROUP_MAX: usize = 32;
@@ -35,9 +38,32 @@ impl Deliver {
         Self(sender)
     }
 
+    /// A way to this one from the present runtime. What its ready tasks send is passed on together,
+    /// after they have run.
+    pub(crate) fn relay(self, fatal: &Fatal) -> Self {
+        let (sender, mut queue) = mpsc::unbounded_channel::<Delivery>();
+        fatal.spawn("relay", async move {
+            let mut deliveries = Vec::new();
+            while queue.recv_many(&mut deliveries, RELAYED_MAX).await > 0 {
+                self.send_all(std::mem::take(&mut deliveries));
+            }
+        });
+        Self(sender)
+    }
+
+    fn send_all(&self, deliveries: Vec<Delivery>) {
+        self.send(move || deliveries.into_iter().for_each(|deliver| deliver()));
+    }
+
     /// Runs `delivery` soon, unless the runtime has ended.
     pub fn send(&self, delivery: impl FnOnce() + Send + 'static) {
         let _ = self.0.send(Box::new(delivery));
+    }
+}
+
+impl PartialEq for Deliver {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.same_channel(&other.0)
     }
 }
 
@@ -69,8 +95,7 @@ impl<'a> Group<'a> {
     /// Sends the closures now.
     pub(crate) fn send(&mut self) {
         if !self.deliveries.is_empty() {
-            let deliveries = std::mem::take(&mut self.deliveries);
-            self.deliver.send(move || deliveries.into_iter().for_each(|deliver| deliver()));
+            self.deliver.send_all(std::mem::take(&mut self.deliveries));
         }
     }
 }
@@ -109,6 +134,19 @@ mod tests {
         let groups = groups(70, Duration::from_micros(10));
         assert_eq!(groups.iter().map(Vec::len).collect::<Vec<_>>(), [32, 32, 6]);
         assert!(groups.concat().into_iter().eq(1..=70));
+    }
+
+    #[tokio::test]
+    async fn tasks_that_are_ready_together_share_a_wake_up_of_the_other_thread() {
+        let ((sender, mut queue), (log, ran)) =
+            (mpsc::unbounded_channel(), std::sync::mpsc::channel());
+        let relay = Deliver(sender).relay(&Fatal::default());
+        for number in 0..200 {
+            let (relay, log) = (relay.clone(), log.clone());
+            tokio::spawn(async move { relay.send(move || log.send(number).unwrap()) });
+        }
+        queue.recv().await.unwrap()();
+        assert!(ran.try_iter().eq(0..200));
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //! - **A node's identity is its random id**, not its name. It lives exactly as long as its log.
 
 pub mod ballast;
+pub mod client_thread;
 pub mod cluster;
 pub mod config;
 pub mod deliver;

@@ -1,7 +1,11 @@
 //! Passes the calls of the servers to the parts.
+//!
+//! They can come from any client thread. What may propose an entry or call another node moves to
+//! Raft's thread. All else stays, and uses only what is safe to share.
 
 use std::sync::Arc;
 
+use balsa_consensus::client_thread::{on_raft, stream_on_raft};
 use balsa_engine::command::Executed;
 use balsa_engine::policy::Policy;
 use balsa_engine::state_machine::Registry;
@@ -20,13 +24,14 @@ use crate::service::{
 
 impl Backend for Replica {
     async fn execute(&self, command: Execute) -> Result<Executed> {
-        let executed = self.0.writes.run_command(command).await;
+        let writes = self.0.writes.clone();
+        let executed = on_raft(move || async move { writes.run_command(command).await }).await;
         executed.inspect(|done| self.0.base.applied.note_answered(done.index))
     }
 
     fn execute_many(&self, commands: Commands) -> Outcomes {
-        let (outcomes, applied) =
-            (self.0.writes.run_commands(commands), self.0.base.applied.clone());
+        let (writes, applied) = (self.0.writes.clone(), self.0.base.applied.clone());
+        let outcomes = stream_on_raft(move || writes.run_commands(commands));
         outcomes.inspect_ok(move |done| applied.note_answered(done.index)).boxed()
     }
 
@@ -82,19 +87,23 @@ impl Backend for Replica {
 
 impl AdminBackend for Replica {
     async fn status(&self) -> admin::StatusResponse {
-        self.0.admin.status(Audience::Operators).await
+        let admin = self.0.admin.clone();
+        on_raft(move || async move { admin.status(Audience::Operators).await }).await
     }
 
     async fn public_status(&self) -> admin::StatusResponse {
-        self.0.admin.status(Audience::Anyone).await
+        let admin = self.0.admin.clone();
+        on_raft(move || async move { admin.status(Audience::Anyone).await }).await
     }
 
     async fn members(&self) -> admin::MembersResponse {
-        self.0.admin.members().await
+        let admin = self.0.admin.clone();
+        on_raft(move || async move { admin.members().await }).await
     }
 
     async fn deep_check(&self, index: u64, log_ms: u64) -> Result<admin::DeepCheckResponse> {
-        self.0.admin.deep_check(index, log_ms).await
+        let admin = self.0.admin.clone();
+        on_raft(move || async move { admin.deep_check(index, log_ms).await }).await
     }
 
     fn cluster_id(&self) -> String {
@@ -122,11 +131,13 @@ impl AdminBackend for Replica {
     }
 
     fn module_push(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events {
-        self.0.admin.module_push(push, permit)
+        let admin = self.0.admin.clone();
+        stream_on_raft(move || admin.module_push(push, permit))
     }
 
     fn module_check(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events {
-        self.0.admin.module_check(push, permit)
+        let admin = self.0.admin.clone();
+        stream_on_raft(move || admin.module_check(push, permit))
     }
 
     fn logs(&self, request: admin::LogsRequest) -> Result<Lines> {
@@ -138,6 +149,7 @@ impl AdminBackend for Replica {
     }
 
     async fn operate(&self, call: Call) -> Result<Done> {
-        self.0.admin.operate(call).await
+        let admin = self.0.admin.clone();
+        on_raft(move || async move { admin.operate(call).await }).await
     }
 }

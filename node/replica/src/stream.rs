@@ -44,7 +44,7 @@ pub enum Undelivered {
 }
 
 /// Both ends of a new stream, which drops `permit` when the query has ended. To be called on the
-/// runtime. All streams of a node should share `deliver`.
+/// runtime. All streams of a runtime should share `deliver`.
 pub fn channel(permit: Permit, deliver: Deliver) -> (Sender, Messages) {
     let (sender, events) = mpsc::unbounded_channel();
     let (room, runtime) = (Arc::new(Semaphore::new(STREAM_BYTES_MAX)), Handle::current());

@@ -14,6 +14,7 @@ use openraft::type_config::alias::CommittedLeaderIdOf;
 use openraft::{ChangeMembers, RaftMetrics};
 use tokio::sync::oneshot;
 
+use crate::client_thread;
 use crate::cluster::{Cluster, not_leader};
 use crate::error::{Result, ServiceError};
 use crate::raft::types::{Command, Member, StoredMembership, TypeConfig};
@@ -96,6 +97,7 @@ impl Cluster {
     fn responder(
         &self,
     ) -> (ProgressResponder<TypeConfig, ClientWriteResult<TypeConfig>>, Proposal) {
+        client_thread::forbid();
         if !self.commit_time.is_due() {
             let (responder, answered) = ProgressResponder::<TypeConfig, _>::complete_only();
             return (responder, Proposal(answered));

@@ -177,6 +177,7 @@ impl Peers {
     /// Running calls keep the old one, except for streams of entries, heartbeats and forwarded
     /// commands, which would keep it for days.
     fn client(&self, addr: &str, purpose: Purpose) -> Result<Client, Status> {
+        crate::client_thread::forbid();
         let mut channels = self.0.channels.lock();
         let key = (addr.to_owned(), purpose);
         let channel = match channels.get(&key).filter(|made| !made.outdated.is_cancelled()) {

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use crate::client_thread;
+use crate::deliver::Deliver;
 use crate::error::ServiceError;
 
 type Waiter = oneshot::Sender<Result<u64, ServiceError>>;
@@ -21,7 +23,8 @@ pub struct ReadIndexBatcher(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    waiting: Mutex<Vec<Waiter>>,
+    /// By client thread. Each wakes its own queries, so a round costs the same for any number.
+    waiting: Mutex<Vec<(Option<Deliver>, Vec<Waiter>)>>,
     arrived: Notify,
 }
 
@@ -29,15 +32,21 @@ impl ReadIndexBatcher {
     /// Returns the read index of a query that arrives now.
     pub async fn read_index(&self) -> Result<u64, ServiceError> {
         let (answer, answered) = oneshot::channel();
-        let first = {
-            let mut waiting = self.0.waiting.lock();
-            waiting.push(answer);
-            waiting.len() == 1
-        };
-        if first {
-            self.0.arrived.notify_one();
-        }
+        self.join(answer);
         answered.await.unwrap_or(Err(ServiceError::ShuttingDown))
+    }
+
+    fn join(&self, waiter: Waiter) {
+        let thread = client_thread::current();
+        let mut waiting = self.0.waiting.lock();
+        if let Some((_, waiters)) = waiting.iter_mut().find(|(of, _)| *of == thread) {
+            return waiters.push(waiter);
+        }
+        waiting.push((thread.clone(), vec![waiter]));
+        drop(waiting);
+        // After the thread's other ready tasks, which may add queries.
+        let inner = Arc::clone(&self.0);
+        run_on(thread, move || inner.arrived.notify_one());
     }
 
     /// Runs one round after the other while there are queries. Never returns.
@@ -52,11 +61,20 @@ impl ReadIndexBatcher {
                 continue;
             }
             let result = round().await;
-            for waiter in waiting {
+            for (thread, waiters) in waiting {
+                let result = result.clone();
                 // The query may have been cancelled.
-                let _ = waiter.send(result.clone());
+                let answer = move |waiter: Waiter| drop(waiter.send(result.clone()));
+                run_on(thread, move || waiters.into_iter().for_each(answer));
             }
         }
+    }
+}
+
+fn run_on(thread: Option<Deliver>, work: impl FnOnce() + Send + 'static) {
+    match thread {
+        Some(thread) => thread.send(work),
+        None => work(),
     }
 }
 
@@ -65,6 +83,32 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
+
+    #[tokio::test]
+    async fn queries_of_client_threads_join_no_round_that_has_begun() {
+        let (batcher, rounds) = (ReadIndexBatcher::default(), Arc::new(AtomicU64::new(0)));
+        let threads = [0, 1].map(|it| client_thread::ClientThread::start(it, &Default::default()));
+        let mut queries = tokio::task::JoinSet::new();
+        for thread in threads.iter().cycle().take(8) {
+            let (batcher, rounds) = (batcher.clone(), Arc::clone(&rounds));
+            let ask = async move {
+                for _ in 0..200 {
+                    let begun = rounds.load(Ordering::SeqCst);
+                    assert!(batcher.read_index().await.unwrap() > begun);
+                }
+            };
+            queries.spawn_on(ask, thread.runtime());
+        }
+        let round = async || {
+            let number = rounds.fetch_add(1, Ordering::SeqCst) + 1;
+            tokio::task::yield_now().await;
+            Ok(number)
+        };
+        tokio::select! {
+            _ = queries.join_all() => {}
+            () = batcher.run(round) => unreachable!(),
+        }
+    }
 
     #[tokio::test]
     async fn a_query_gets_the_result_of_a_round_that_starts_later() {

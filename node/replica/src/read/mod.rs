@@ -138,12 +138,13 @@ impl Reads {
     pub(crate) async fn run_query(&self, query: Query) -> Result<Executed> {
         self.expect_serving()?;
         let deadline = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
-        let consistent = self.wait_consistent(query.consistency, deadline);
+        let consistent = pin!(self.wait_consistent(query.consistency, deadline));
         // If the whole log is applied, the state is probably new enough already.
         if query.consistency == Consistency::Linearizable
             && self.applied.published() + 1 >= self.volume.log().range().end
         {
-            let run = self.run(query.clone(), deadline);
+            // Both are large, and are not copied once they are pinned.
+            let run = pin!(self.run(query.clone(), deadline));
             if let Some(executed) = speculate(run, consistent, &self.unconfirmed).await? {
                 return Ok(executed);
             }

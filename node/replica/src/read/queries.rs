@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
+use balsa_consensus::client_thread;
 use balsa_consensus::deliver::Deliver;
 use balsa_consensus::fatal::Fatal;
 use balsa_engine::wasm;
@@ -23,7 +24,7 @@ type Job = Box<dyn FnOnce() -> Result<(), HostFault> + Send>;
 /// The pool. Its threads end with it.
 pub(super) struct Queries {
     queue: Arc<Queue>,
-    pub(super) deliver: Deliver,
+    deliver: Deliver,
 }
 
 impl Drop for Queries {
@@ -44,6 +45,11 @@ impl Queries {
         Self { queue, deliver: Deliver::start(fatal) }
     }
 
+    /// Hands results to the thread that calls this.
+    pub(super) fn deliver(&self) -> Deliver {
+        client_thread::current().unwrap_or_else(|| self.deliver.clone())
+    }
+
     /// How many are waiting for a thread.
     pub(super) fn waiting(&self) -> usize {
         self.queue.waiting.lock().count
@@ -58,7 +64,7 @@ impl Queries {
         query: impl FnOnce() -> Result<T, HostFault> + Send + 'static,
     ) -> Result<T> {
         let (answer, answered) = oneshot::channel();
-        let deliver = self.deliver.clone();
+        let deliver = self.deliver();
         let job = move || {
             if Instant::now() < deadline && !answer.is_closed() {
                 let result = query()?;
@@ -70,7 +76,7 @@ impl Queries {
             // Only after the other ready tasks have run, which may add queries. That thread wakes
             // the next one if queries are left.
             let queue = Arc::clone(&self.queue);
-            self.deliver.send(move || _ = queue.more.notify_one());
+            self.deliver().send(move || _ = queue.more.notify_one());
         }
         answered.await.map_err(|_| ServiceError::Deadline)
     }

@@ -52,7 +52,7 @@ impl Reads {
         let longest = Instant::now() + STREAM_TIMEOUT;
         let deadline = query.deadline.map_or(longest, |deadline| deadline.min(longest));
         let (sender, messages) =
-            stream::channel(Box::new((own_permit, permit)), self.queries.deliver.clone());
+            stream::channel(Box::new((own_permit, permit)), self.queries.deliver());
         let (live, reader, fatal) =
             (self.live.clone(), self.applied.reader().clone(), self.fatal.clone());
         let (view, listening) = live.listen();

@@ -78,7 +78,7 @@ async fn a_follower_lets_the_commit_index_wait_unless_it_has_readers() {
     assert!(commit_may_wait().await);
 
     let reads = &follower.0.reads;
-    let (sender, _messages) = channel(Box::new(()), reads.queries.deliver.clone());
+    let (sender, _messages) = channel(Box::new(()), reads.queries.deliver());
     let live_stream = reads.live.client(sender, None, Arc::new(|_| None), None, Arc::default());
     assert!(!commit_may_wait().await);
     drop(live_stream);
@@ -98,7 +98,7 @@ async fn a_panic_of_a_thread_or_task_of_the_node_ends_it() {
 
     let fatal = Fatal::default();
     let (node, _dir) = open(&fatal).await;
-    node.0.reads.queries.deliver.send(|| panic!("on purpose"));
+    node.0.reads.queries.deliver().send(|| panic!("on purpose"));
     assert!(timeout(Duration::from_secs(20), fatal.raised()).await.unwrap().contains("`deliver`"));
 }
 
