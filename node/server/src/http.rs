@@ -19,12 +19,14 @@ use tonic::body::Body;
 
 use crate::api::client_port;
 use crate::transport::descriptors::connections;
-use crate::transport::{Port, Service, Usage};
+use crate::transport::{Port, Service, Threads, Usage};
 
 /// A connection of this age ends after its current response. Scrapers reconnect.
 const AGE: Duration = Duration::from_secs(60);
 /// How long that response may take, if its client does not read it.
 const GRACE: Duration = Duration::from_secs(15);
+/// How long a probe waits for a client thread.
+const THREAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 const ENDPOINTS: &str =
     "There is nothing here; the endpoints are /livez, /readyz, /readyz?verbose and /metrics.\n";
@@ -63,6 +65,8 @@ pub(crate) struct Probes {
 pub(crate) struct Stages {
     pub(crate) opening: Probes,
     pub(crate) open: Arc<OnceLock<Probes>>,
+    /// A node is neither alive nor ready while one of these hangs.
+    pub(crate) clients: Threads,
 }
 
 pub(crate) fn port() -> Port {
@@ -78,6 +82,11 @@ pub(crate) fn port() -> Port {
 
 impl Service for Stages {
     async fn answer(&self, request: Request<Incoming>, usage: &Arc<Usage>) -> Response<Body> {
+        if matches!(request.uri().path(), "/livez" | "/readyz")
+            && let Err(why) = self.clients.check(THREAD_TIMEOUT).await
+        {
+            return text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"), TEXT);
+        }
         self.open.get().unwrap_or(&self.opening).answer(request, usage).await
     }
 }

@@ -23,7 +23,7 @@ use crate::files::Security;
 use crate::http::{Probes, Stages};
 use crate::listeners::Bound;
 use crate::socket::Socket;
-use crate::transport::{self, Listener, Port, Service};
+use crate::transport::{self, Listener, Port, Service, Threads};
 use crate::{files, http};
 
 /// Why a node is not ready before it is open.
@@ -89,7 +89,10 @@ pub async fn serve(
     let (doing, metrics) = (watch::Sender::new(OPENING.into()), Arc::new(Metrics::opening()));
     let (opening, open) =
         (Probes::opening(doing.subscribe(), Arc::clone(&metrics)), Arc::new(OnceLock::new()));
-    others.start(http_port, http::port(), Stages { opening, open: Arc::clone(&open) });
+    // They outlive the clients' port, since commands go on after their connections.
+    let threads = Threads::start(config.node.client_threads, &fatal);
+    let stages = Stages { opening, open: Arc::clone(&open), clients: threads.clone() };
+    others.start(http_port, http::port(), stages);
     let opened = async {
         let consensus = config.consensus(security.peers.clone());
         if let Some(damage) = heal::damage(data_dir) {
@@ -140,11 +143,14 @@ pub async fn serve(
     let (tls, access_of_clients) = (security.clients.clone(), access(&security.clients));
     let (age, spares_streams) = (config.node.connection_age, !config.sets_connection_age());
     let port = api::client_port_with(config.node.client_memory_bytes);
-    let port = Port { age, spares_streams, tls, ..port };
+    let port = Port { age, spares_streams, tls, threads: threads.clone(), ..port };
     let (traces, stopping) = (node.traces().clone(), port.stopping.clone());
     let service =
         ClientApi::new(node.clone(), traces, Arc::clone(&metrics), stopping, access_of_clients);
-    clients.start(client_port.listen()?, port, service);
+    {
+        let _accepts_there = threads.enter();
+        clients.start(client_port.listen()?, port, service);
+    }
     let port = Port { tls: security.peers.clone(), ..api::peer_port() };
     others.start(peer_port, port, AdminApi::with_peers(node.clone(), access(&security.peers)));
     let operators = AdminApi::new(node.clone(), access(&Identity::default()));

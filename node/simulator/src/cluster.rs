@@ -125,6 +125,7 @@ impl Cluster {
         let archive = if self.scenario.has_archive { "url = \"/memory\"" } else { "" };
         let window_ms = self.scenario.key_window.as_millis();
         let peer_addrs: Vec<_> = (0..NODES_MAX).map(|it| moves::address(it, PEER_PORT)).collect();
+        let client_threads = [2, 0][node % 2];
         let toml = format!(
             r#"[node]
 client_addr = "127.0.0.1{{ordinal}}:{CLIENT_PORT}"
@@ -132,6 +133,7 @@ peer_addr = {peer_addrs:?}
 http_addr = "127.0.0.1{{ordinal}}:{HTTP_PORT}"
 socket = "balsa.sock"
 query_threads = 1
+client_threads = {client_threads}
 drain_wait_ms = 500
 {age}
 [cluster]

@@ -34,9 +34,9 @@ pub(super) fn run(command: Command, terminal: &mut Terminal) -> Result<Exit, Err
     let load = |path: Option<PathBuf>, name| {
         let path = path.map(|path| terminal.directory.join(path));
         // Without a name, the first node stands for all.
-        let memory_bytes = config::memory_bytes();
+        let (memory_bytes, cores) = (config::memory_bytes(), config::cores());
         let env = config::environment();
-        Source { path, name, env, memory_bytes, ..Source::default() }.load()
+        Source { path, name, env, memory_bytes, cores, ..Source::default() }.load()
     };
     match command {
         Command::Check { file } => {
@@ -228,6 +228,7 @@ mod tests {
         [node]
         client_addr = "127.0.0.1:6{ordinal}00"            # default; restart
         client_memory_bytes = "128 MiB"                   # default; restart
+        client_threads = 0                                # default; restart
         data_dir = 'a "b" {name}'                         # ; restart
         drain_wait_ms = 7000                              # default; restart
         http_addr = "127.0.0.1:6{ordinal}80"              # default; restart

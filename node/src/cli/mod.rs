@@ -244,7 +244,7 @@ fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal) -
         Err(error) => return terminal.usage(&error).into(),
     };
     terminal.format = global.output;
-    // One thread for the network and Raft: with a second, work stealing costs more than it brings
+    // One thread for Raft and its peers: with a second, work stealing costs more than it brings
     // (docs/reference/performance.md). It is this one: nodes of `up` die with the thread that
     // started them.
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -68,6 +68,7 @@ impl Args {
             data_dir: self.data_dir.clone(),
             host_name: config::host_name(),
             memory_bytes: config::memory_bytes(),
+            cores: config::cores(),
         }
     }
 }

@@ -48,7 +48,7 @@ pub(crate) use self::schema::options::webhook_of;
 pub use self::schema::rest::RestPaths;
 use self::wire::STREAM_WINDOW_BYTES;
 use crate::transport::descriptors::connections;
-use crate::transport::{Budgets, Port};
+use crate::transport::{Budgets, Port, Threads};
 
 /// Time for running calls at a shutdown.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -82,6 +82,7 @@ pub(crate) fn client_port_with(memory_bytes: usize) -> Port {
         drain: DRAIN_TIMEOUT,
         stopping: CancellationToken::new(),
         tls: Identity::default(),
+        threads: Threads::default(),
     }
 }
 
@@ -113,5 +114,6 @@ pub(crate) fn peer_port() -> Port {
         drain: Duration::ZERO,
         stopping: CancellationToken::new(),
         tls: Identity::default(),
+        threads: Threads::default(),
     }
 }

@@ -120,6 +120,8 @@ pub struct Node {
     pub member: Member,
     /// Threads that run queries.
     pub query_threads: usize,
+    /// Threads that serve clients' connections. 0: Raft's thread does.
+    pub client_threads: usize,
     /// Age at which clients' connections are closed, if any.
     pub connection_age: Option<Duration>,
     /// What the budgets of the client port grow with.
@@ -421,6 +423,11 @@ pub fn host_name() -> Option<String> {
 /// Memory that this process may use: that of its container or service, else of the machine.
 pub fn memory_bytes() -> Option<u64> {
     platform::current().memory_bytes()
+}
+
+/// Cores that this process may use, within the quota of its container or service.
+pub fn cores() -> Option<u64> {
+    std::thread::available_parallelism().ok().map(|cores| cores.get() as u64)
 }
 
 /// The process's environment. What is not text keeps U+FFFD, which names and addresses refuse.

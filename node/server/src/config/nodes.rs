@@ -76,6 +76,8 @@ struct NodeSection {
     advertise_peer_addr: Option<PerNode>,
     #[serde(deserialize_with = "number::<1, 64, _, _>")]
     query_threads: usize,
+    #[serde(deserialize_with = "number::<0, 64, _, _>")]
+    client_threads: usize,
     #[serde(deserialize_with = "number::<0, 86_400_000, _, _>")]
     max_connection_age_ms: u64,
     #[serde(deserialize_with = "bytes::<{ 128 * MIB }, { 16 * GIB }, _, _>")]
@@ -223,6 +225,7 @@ impl File {
             socket,
             member,
             query_threads: section.query_threads,
+            client_threads: section.client_threads,
             connection_age: Some(section.max_connection_age_ms)
                 .filter(|age| *age > 0)
                 .map(Duration::from_millis),

@@ -40,6 +40,8 @@ pub struct Source {
     pub host_name: Option<String>,
     /// The available memory, for defaults that grow with it. `None`: the lowest ones.
     pub memory_bytes: Option<u64>,
+    /// The same for cores.
+    pub cores: Option<u64>,
 }
 
 /// The effective value of every key, and what set it.
@@ -107,6 +109,12 @@ fn default_cache_bytes(memory_bytes: u64) -> u64 {
     (first / 8 + (memory_bytes - first) / 5).max(STATE_CACHE_BYTES)
 }
 
+/// The default of `node.client_threads`. Raft and the apply thread keep two cores busy. Memory
+/// counts too, because a small container without a quota sees all cores of a large machine.
+fn default_threads(cores: u64, memory_bytes: u64) -> u64 {
+    if cores <= 2 { 0 } else { (cores / 2).min(8).min(memory_bytes / (256 * MIB)) }
+}
+
 impl Source {
     /// Reads and validates the configuration.
     pub fn load(&self) -> Result<Config, Error> {
@@ -136,6 +144,10 @@ impl Source {
             "storage.cache_bytes = \"{cache} MiB\"\nnode.client_memory_bytes = \"{clients} MiB\""
         );
         layers.add(DEFAULT, DeTable::parse(&cache)).map_err(wrong)?;
+        let threads = default_threads(self.cores.unwrap_or(0), self.memory_bytes.unwrap_or(0));
+        let threads =
+            format!("[node]\nclient_threads = {threads}\nquery_threads = {}", threads.max(2));
+        layers.add(DEFAULT, DeTable::parse(&threads)).map_err(wrong)?;
         let keys = DeTable::parse(text).map(|mut keys| {
             self.resolve_paths(keys.get_mut());
             keys

@@ -61,6 +61,20 @@ fn clients_get_a_quarter_of_the_memory_and_only_a_set_age_ends_their_streams() {
 }
 
 #[test]
+fn threads_grow_with_the_cores_as_far_as_the_memory_allows() {
+    let threads = |cores, memory: u64, text| {
+        let source =
+            Source { cores: Some(cores), memory_bytes: Some(memory * MIB), ..Source::default() };
+        let node = source.parse(text).unwrap().node;
+        (node.client_threads, node.query_threads)
+    };
+    let defaults = [2, 3, 4, 8, 64].map(|cores| threads(cores, 8192, ""));
+    assert_eq!(defaults, [(0, 2), (1, 2), (2, 2), (4, 4), (8, 8)]);
+    assert_eq!(threads(64, 512, ""), (2, 2));
+    assert_eq!(threads(8, 8192, "[node]\nclient_threads = 0"), (0, 4));
+}
+
+#[test]
 fn one_file_serves_all_nodes() {
     let config = named(THREE, "balsa-2").unwrap();
     assert_eq!((config.node.ordinal, config.node.http_addr.port()), (2, 6280));
@@ -321,6 +335,7 @@ fn changes_that_need_a_restart_are_listed() {
 fn reference() -> String {
     let computed = ["cache_bytes", "client_memory_bytes", "idempotency_keys", "data_dir"];
     let keys = computed.into_iter().chain(["max_connection_age_ms", "clients", "peers"]);
+    let keys = keys.chain(["client_threads", "query_threads"]);
     let keys: Vec<_> = keys.map(|key| format!("{key} = ")).collect();
     let shown = |line: &str| match keys.iter().any(|key| line.starts_with(key)) {
         true => format!("# {}\n", line.replacen("  #", "#", 1)),
@@ -332,7 +347,7 @@ fn reference() -> String {
 #[test]
 fn a_copy_of_the_reference_behaves_like_an_empty_file() {
     let path = Some("/etc/balsa/balsa.toml".into());
-    let source = Source { path, memory_bytes: Some(24 << 30), ..Source::default() };
+    let source = Source { path, memory_bytes: Some(24 << 30), cores: Some(8), ..Source::default() };
     let [copy, empty] = [&*reference(), ""].map(|text| source.parse(text).unwrap());
     assert_eq!(copy.settings.values, empty.settings.values);
     assert!(!copy.sets_connection_age() && !copy.sets_idempotency_keys());

@@ -4,13 +4,15 @@
 //! TLS. [`usage`] counts what each address uses of the shared budgets. A full port closes the
 //! connection that has been idle the longest, first of an address with many.
 //!
-//! [`descriptors`] reserves open files for the log and the state.
+//! [`descriptors`] reserves open files for the log and the state. A port can have [`threads`] of its
+//! own, which share its limits.
 
 mod closing;
 pub mod descriptors;
 mod refusals;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod usage;
 
 use std::convert::Infallible;
@@ -38,6 +40,7 @@ use tonic::body::Body;
 
 use self::closing::Closing;
 pub(crate) use self::refusals::{AUDIT, Refusals};
+pub(crate) use self::threads::Threads;
 use self::usage::OpenConnections;
 pub(crate) use self::usage::{Budgets, Charge, Connection, Full, Share, Usage};
 use crate::socket::Socket;
@@ -89,6 +92,8 @@ pub(crate) struct Port {
     /// Plaintext only, by default. If TLS is required, plaintext connections are still accepted, so
     /// that their clients get an error that explains it.
     pub(crate) tls: Identity,
+    /// Where its connections are served.
+    pub(crate) threads: Threads,
 }
 
 impl Port {
@@ -145,19 +150,23 @@ pub(crate) trait Listener: Send + Sync + 'static {
 }
 
 impl Listener for TcpListener {
-    type Accepted = TcpStream;
+    /// It belongs to no runtime yet.
+    type Accepted = std::net::TcpStream;
     type Stream = balsa_tls::Stream;
 
-    async fn accept(&self) -> io::Result<(TcpStream, IpAddr)> {
+    async fn accept(&self) -> io::Result<(Self::Accepted, IpAddr)> {
         let (stream, from) = TcpListener::accept(self).await?;
         // Nagle's algorithm would hold back a reply for the acknowledgement of the one before. This
         // fails only if the connection is gone, which the first read finds out.
         let _ = stream.set_nodelay(true);
-        Ok((stream, from.ip()))
+        Ok((stream.into_std()?, from.ip()))
     }
 
-    async fn begin(stream: TcpStream, tls: &Identity) -> io::Result<(Self::Stream, Connection)> {
-        let (stream, certificate) = tls.accept(stream).await?;
+    async fn begin(
+        stream: Self::Accepted,
+        tls: &Identity,
+    ) -> io::Result<(Self::Stream, Connection)> {
+        let (stream, certificate) = tls.accept(TcpStream::from_std(stream)?).await?;
         let encrypted = matches!(stream, Either::Right(_));
         let certificate = certificate.map(Arc::new);
         Ok((stream, Connection { encrypted, certificate, ..Connection::default() }))
@@ -197,7 +206,8 @@ pub(crate) async fn serve<L: Listener>(
             () = &mut shutdown => break,
             Some(_) = tasks.join_next() => {}
             _ = checks.tick() => open.close_stalled(),
-            accepted = listener.accept() => match accepted {
+            // One that has made room keeps its descriptor until its thread has closed it.
+            accepted = listener.accept(), if tasks.len() <= port.connections_max => match accepted {
                 Ok((stream, from)) if let Some(usage) = open.add(from, &port) => {
                     let serving = serve_connection::<L, _>(
                         (stream, from.to_canonical()),
@@ -205,7 +215,7 @@ pub(crate) async fn serve<L: Listener>(
                         Arc::clone(&service),
                         Arc::clone(&usage),
                     );
-                    usage.runs_on(tasks.spawn(serving));
+                    usage.runs_on(port.threads.spawn(&mut tasks, serving));
                 }
                 Ok(_) if Instant::now() < warn_after => {}
                 Ok(_) => {

@@ -42,9 +42,13 @@ fn identity(dir: &TempDir, mode: Mode) -> Identity {
 
 /// A port with this TLS.
 async fn serve_with(tls: &Identity, service: impl Service) -> SocketAddr {
+    serve_on(Port { tls: tls.clone(), threads: Threads::for_test(), ..client_port() }, service)
+        .await
+}
+
+async fn serve_on(port: Port, service: impl Service) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
-    let port = Port { tls: tls.clone(), ..client_port() };
     tokio::spawn(serve(listener, port, service, pending()));
     addr
 }
@@ -148,4 +152,39 @@ async fn a_panic_ends_only_its_connection_and_is_counted() {
     assert!(metrics.panics.get() > before);
     expect(&mut other, "false ").await;
     expect(&mut TcpStream::connect(addr).await.unwrap(), "false ").await;
+}
+
+/// Answers with the name of its thread.
+struct ThreadName;
+
+impl Service for ThreadName {
+    async fn answer(&self, _: Request<Incoming>, _: &Arc<Usage>) -> Response<Body> {
+        let name = format!("{{{}}}", std::thread::current().name().unwrap());
+        Response::new(Body::new(Full::from(name)))
+    }
+}
+
+#[tokio::test]
+async fn connections_spread_over_the_threads_and_share_one_limit() {
+    let threads = Threads::start(3, &Default::default());
+    let addr = serve_on(Port { threads, connections_max: 2, ..client_port() }, ThreadName).await;
+    let mut streams = Vec::new();
+    for number in 0..2 {
+        streams.push(TcpStream::connect(addr).await.unwrap());
+        expect(&mut streams[number], &format!("clients-{number}")).await;
+    }
+    let _third = TcpStream::connect(addr).await.unwrap();
+    assert_eq!(streams[0].read_to_end(&mut Vec::new()).await.unwrap_or(0), 0);
+    expect(&mut streams[1], "clients-1").await;
+}
+
+#[tokio::test]
+async fn a_thread_that_hangs_is_named() {
+    let (threads, mut tasks) = (Threads::start(1, &Default::default()), JoinSet::new());
+    let (release, released) = std::sync::mpsc::channel();
+    threads.spawn(&mut tasks, async move { released.recv().unwrap() });
+    let why = threads.check(Duration::from_millis(10)).await.unwrap_err();
+    assert_eq!(why, "the thread clients-0 does not answer");
+    release.send(()).unwrap();
+    assert_eq!(threads.check(Duration::from_secs(60)).await, Ok(()));
 }

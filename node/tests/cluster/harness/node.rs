@@ -42,12 +42,20 @@ pub(crate) struct Node {
     pub(super) shim: Option<Shim>,
     pub(super) process: Option<Child>,
     pub(super) frozen: bool,
+    pub(super) client_threads: usize,
     /// Another `balsa` than the one under test.
     pub(crate) program: Option<PathBuf>,
     /// Added to its environment.
     pub(crate) environment: Vec<(&'static str, String)>,
     /// How its clients connect.
     pub(crate) access: Access,
+}
+
+/// Two for every other node, unless `BALSA_TEST_CLIENT_THREADS` has a number. The test's name
+/// decides which nodes.
+fn client_threads(ordinal: u16) -> usize {
+    let place = std::thread::current().name().map_or(0, str::len) + usize::from(ordinal);
+    std::env::var("BALSA_TEST_CLIENT_THREADS").map_or(place % 2 * 2, |count| count.parse().unwrap())
 }
 
 impl Node {
@@ -66,6 +74,7 @@ impl Node {
             shim: None,
             process: None,
             frozen: false,
+            client_threads: client_threads(ordinal),
             program: None,
             environment: Vec::new(),
             access: Access::default(),
@@ -88,6 +97,10 @@ impl Node {
         };
         // There is no load balancer.
         command.env("BALSA_NODE__DRAIN_WAIT_MS", "0");
+        // Releases do not know this setting.
+        if self.program.as_ref().is_none_or(|it| it == Path::new(env!("CARGO_BIN_EXE_balsa"))) {
+            command.env("BALSA_NODE__CLIENT_THREADS", self.client_threads.to_string());
+        }
         end_with_this_process(&mut command);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command.args(["serve", "--name", &self.name, "--config"]).arg(&self.config);

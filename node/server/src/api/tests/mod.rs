@@ -47,7 +47,7 @@ use tonic::{Code, Status};
 use self::fake::Fake;
 use super::{Access, AdminApi, ClientApi, client_port, operator_port};
 use crate::api::wire::status::reason_of;
-use crate::transport::{self, Port};
+use crate::transport::{self, Port, Threads};
 
 /// Longer than anything here takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -61,6 +61,7 @@ struct Server {
     metrics: Arc<Metrics>,
     shutdown: CancellationToken,
     task: JoinHandle<()>,
+    _threads: Threads,
 }
 
 impl Server {
@@ -74,8 +75,9 @@ impl Server {
         let metrics = Arc::new(Metrics::new());
         // As each scrape does.
         metrics.serve(fake.catalog().modules());
-        let mut options =
-            Options { traces: Traces::off(), port: client_port(), access: Access::default() };
+        let threads = Threads::for_test();
+        let port = Port { threads: threads.clone(), ..client_port() };
+        let mut options = Options { traces: Traces::off(), port, access: Access::default() };
         change(&mut options);
         let Options { traces, port, access } = options;
         let stopping = port.stopping.clone();
@@ -83,7 +85,7 @@ impl Server {
         let shutdown = CancellationToken::new();
         let signal = shutdown.clone().cancelled_owned();
         let task = tokio::spawn(transport::serve(listener, port, service, signal));
-        Self { addr, fake, metrics, shutdown, task }
+        Self { addr, fake, metrics, shutdown, task, _threads: threads }
     }
 
     async fn client(&self) -> Client {
