@@ -22,18 +22,29 @@ pub struct History {
 
 impl History {
     pub fn new(place: String, folder: Folder, names: impl IntoIterator<Item = String>) -> Self {
-        let (mut backups, mut logs, mut strangers) = (Vec::new(), Vec::new(), Vec::new());
+        let (backups, logs, strangers) = Default::default();
+        let mut history = Self { place, folder, backups, logs, strangers, head: None };
+        history.add(names);
+        history.sorted()
+    }
+
+    /// It must be [`sorted`](Self::sorted) afterwards.
+    pub(crate) fn add(&mut self, names: impl IntoIterator<Item = String>) {
         for text in names {
             match Name::parse(&text) {
-                Some(name) if name.first.is_none() => backups.push(name),
-                Some(name) => logs.push(name),
+                Some(name) if name.first.is_none() => self.backups.push(name),
+                Some(name) => self.logs.push(name),
                 None if text.starts_with('.') => {}
-                None => strangers.push(text),
+                None => self.strangers.push(text),
             }
         }
-        backups.sort_by_key(|name| name.last);
-        logs.sort_by_key(|name| (name.last, Reverse(name.first)));
-        Self { place, folder, backups, logs, strangers, head: None }
+    }
+
+    pub(crate) fn sorted(mut self) -> Self {
+        for names in [&mut self.backups, &mut self.logs] {
+            names.sort_unstable_by_key(|it| (it.last, Reverse(it.first), it.time_ms, it.suffix));
+        }
+        self
     }
 
     /// The file that reaches furthest.

@@ -167,8 +167,13 @@ impl Archiver {
 
     async fn history(&self, folder: Folder) -> Result<History, Error> {
         let name = folder.to_string();
-        let (place, files) = (self.store.show(&name), self.store.list(&name).await?.files);
-        Ok(blocking(|| History::new(place, folder, files.into_iter().map(|it| it.name))).await)
+        let empty = History::new(self.store.show(&name), folder, []);
+        // A busy week has 150 000 files, which take far less memory once they are parsed.
+        let history = self.store.fold(&name, empty, |history, page| {
+            history.add(page.files.into_iter().map(|it| it.name));
+        });
+        let history = history.await?;
+        Ok(blocking(|| history.sorted()).await)
     }
 
     pub(super) async fn histories(&self, cluster_id: &str) -> Result<Vec<History>, Error> {

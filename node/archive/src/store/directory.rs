@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use tokio::sync::Semaphore;
 
 use super::background::RUNTIME;
-use super::{Backend, Chunks, Draft, Entry, Error, Listing, PARTIAL, Result};
+use super::{Backend, Chunks, Draft, Entry, Error, Listing, OnPage, PARTIAL, Result};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The most calls that wait for a mount that hangs.
@@ -59,10 +59,12 @@ impl Backend for Directory {
 
     async fn prepare(self: Arc<Self>) -> Result<()> {
         self.at("", |top| {
-            for file in list(top)?.files.iter().filter(|it| it.name.starts_with(PARTIAL)) {
-                // It may belong to another user, or be gone by now.
-                let _ = delete_if_abandoned(&top.join(&file.name));
-            }
+            list(top, |page| {
+                for file in page.files.iter().filter(|it| it.name.starts_with(PARTIAL)) {
+                    // It may belong to another user, or be gone by now.
+                    let _ = delete_if_abandoned(&top.join(&file.name));
+                }
+            })?;
             let probe = new_draft(top)?;
             let path = probe.path().with_extension("probe");
             give_name(probe, &path)?;
@@ -71,8 +73,8 @@ impl Backend for Directory {
         .await
     }
 
-    async fn list(self: Arc<Self>, folder: String) -> Result<Listing> {
-        self.at(&folder, list).await
+    async fn list(self: Arc<Self>, folder: String, on_page: OnPage) -> Result<()> {
+        self.at(&folder, |path| list(path, on_page)).await
     }
 
     async fn size(self: Arc<Self>, name: String) -> Result<u64> {
@@ -188,10 +190,13 @@ impl<T: Send> Drop for Open<T> {
     }
 }
 
-fn list(folder: &Path) -> Result<Listing> {
+/// As many as in a page of S3.
+const PAGE_FILES: usize = 1000;
+
+fn list(folder: &Path, mut on_page: impl FnMut(Listing)) -> Result<()> {
     let mut listing = Listing::default();
     let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(listing),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
@@ -205,8 +210,12 @@ fn list(folder: &Path) -> Result<Listing> {
             Err(error) if error.kind() == ErrorKind::StaleNetworkFileHandle => {}
             Err(error) => return Err(error.into()),
         }
+        if listing.files.len() == PAGE_FILES {
+            on_page(std::mem::take(&mut listing));
+        }
     }
-    Ok(listing)
+    on_page(listing);
+    Ok(())
 }
 
 fn size(path: &Path) -> Result<u64> {

@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{Backend, Chunks, Draft, Entry, Error, Listing, Place, Result, Store};
+use super::{Backend, Chunks, Draft, Entry, Error, Listing, OnPage, Place, Result, Store};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const CHUNK_BYTES: usize = 64 << 10;
@@ -115,7 +115,7 @@ impl Backend for Faulty {
         self.step(Operation::List, "", |_| ()).await
     }
 
-    async fn list(self: Arc<Self>, folder: String) -> Result<Listing> {
+    async fn list(self: Arc<Self>, folder: String, mut on_page: OnPage) -> Result<()> {
         let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
         self.step(Operation::List, &folder, |files| {
             let mut listing = Listing::default();
@@ -127,7 +127,7 @@ impl Backend for Faulty {
                     None => listing.files.push(Entry { name: name.into(), size }),
                 }
             }
-            listing
+            on_page(listing);
         })
         .await
     }

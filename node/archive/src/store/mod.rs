@@ -22,6 +22,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 
 pub use blocking::{Blocking, BlockingReader, BlockingWriter, block_on};
 pub use error::{Error, Kind};
@@ -35,6 +36,7 @@ const HIDDEN: &str = ".balsa-";
 const PARTIAL: &str = ".balsa-partial-";
 
 type Result<T, E = Error> = std::result::Result<T, E>;
+type OnPage = Box<dyn FnMut(Listing) + Send>;
 type Chunks = BoxStream<'static, Result<Bytes>>;
 
 /// What one folder contains, sorted by name.
@@ -57,7 +59,7 @@ trait Backend: Send + Sync {
     /// The timeout of a step on the background thread. Without one, steps run on the caller's.
     fn patience(&self) -> Option<Duration>;
     async fn prepare(self: Arc<Self>) -> Result<()>;
-    async fn list(self: Arc<Self>, folder: String) -> Result<Listing>;
+    async fn list(self: Arc<Self>, folder: String, on_page: OnPage) -> Result<()>;
     async fn size(self: Arc<Self>, name: String) -> Result<u64>;
     async fn read(self: Arc<Self>, name: String) -> Result<(u64, Chunks)>;
     async fn draft(self: Arc<Self>, name: String) -> Result<Box<dyn Draft>>;
@@ -124,12 +126,32 @@ impl Store {
 
     /// `""` is the top. A folder that does not exist is empty.
     pub async fn list(&self, folder: &str) -> Result<Listing> {
-        let mut listing = self.step("list", folder, self.backend().list(folder.into())).await?;
-        listing.files.retain(|file| !file.name.starts_with(HIDDEN));
+        let add = |all: &mut Listing, page: Listing| {
+            all.files.extend(page.files);
+            all.folders.extend(page.folders);
+        };
+        let mut listing = self.fold(folder, Listing::default(), add).await?;
         listing.files.sort();
         listing.folders.sort();
         listing.folders.dedup();
         Ok(listing)
+    }
+
+    /// Lists a folder in pages, in any order, and holds only one of them at a time.
+    pub(crate) async fn fold<T: Send + 'static>(
+        &self,
+        folder: &str,
+        first: T,
+        add: fn(&mut T, Listing),
+    ) -> Result<T> {
+        let sum = Arc::new(Mutex::new(first));
+        let shared = Arc::clone(&sum);
+        let on_page = Box::new(move |mut page: Listing| {
+            page.files.retain(|file| !file.name.starts_with(HIDDEN));
+            add(&mut shared.lock(), page);
+        });
+        self.step("list", folder, self.backend().list(folder.into(), on_page)).await?;
+        Ok(Arc::into_inner(sum).expect("the listing has ended").into_inner())
     }
 
     pub async fn size(&self, name: &str) -> Result<u64> {

@@ -12,11 +12,12 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
 use super::place::Service;
-use super::{Backend, Bucket, Chunks, Draft, Entry, Error, Kind, Listing, PARTIAL, Result};
+use super::{Backend, Bucket, Chunks, Draft, Entry, Error, Kind, Listing, OnPage, PARTIAL, Result};
 pub(super) use settings::Variables;
 
 /// For a step with all its requests, which have shorter timeouts of their own.
@@ -27,9 +28,13 @@ const ABANDONED: Duration = Duration::from_secs(3600);
 /// It stays, so that writers need no right to delete.
 const PROBE: &str = ".balsa-probe";
 
+trait Client: ObjectStore + PaginatedListStore {}
+
+impl<T: ObjectStore + PaginatedListStore> Client for T {}
+
 pub(super) struct Objects {
     bucket: Bucket,
-    client: Box<dyn ObjectStore>,
+    client: Box<dyn Client>,
     variables: Variables,
 }
 
@@ -92,15 +97,25 @@ impl Backend for Objects {
         ))
     }
 
-    async fn list(self: Arc<Self>, folder: String) -> Result<Listing> {
+    async fn list(self: Arc<Self>, folder: String, mut on_page: OnPage) -> Result<()> {
         let folder = self.key(&folder)?;
-        let found = self.explain(self.client.list_with_delimiter(Some(&folder)).await)?;
+        let prefix = (!folder.as_ref().is_empty()).then(|| format!("{folder}/"));
         // Consoles and mounts mark a folder with an object of its name.
         let name = |key: &Path| key.filename().filter(|_| *key != folder).map(str::to_owned);
-        let files = found.objects.iter();
-        let files = files.filter_map(|it| Some(Entry { name: name(&it.location)?, size: it.size }));
-        let folders = found.common_prefixes.iter().filter_map(name);
-        Ok(Listing { files: files.collect(), folders: folders.collect() })
+        let mut next = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
+        loop {
+            let page = self.client.list_paginated(prefix.as_deref(), next.clone()).await;
+            let page = self.explain(page)?;
+            let files = page.result.objects.iter();
+            let files =
+                files.filter_map(|it| Some(Entry { name: name(&it.location)?, size: it.size }));
+            let folders = page.result.common_prefixes.iter().filter_map(name);
+            on_page(Listing { files: files.collect(), folders: folders.collect() });
+            next.page_token = page.page_token.filter(|token| !token.is_empty());
+            if next.page_token.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     async fn size(self: Arc<Self>, name: String) -> Result<u64> {

@@ -8,9 +8,10 @@ use std::time::Duration;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureAccessKey, AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
-use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, RetryConfig};
 use reqwest::Url;
 
+use super::Client;
 use super::http::Http;
 use super::profile;
 use crate::store::place::Service;
@@ -95,7 +96,7 @@ fn is_endpoint(text: &str) -> bool {
     })
 }
 
-pub(super) fn client(bucket: &Bucket, variables: &mut Variables) -> Result<Box<dyn ObjectStore>> {
+pub(super) fn client(bucket: &Bucket, variables: &mut Variables) -> Result<Box<dyn Client>> {
     match bucket.service {
         Service::S3 => s3(&bucket.name, variables),
         Service::Google => google(&bucket.name, variables),
@@ -103,7 +104,7 @@ pub(super) fn client(bucket: &Bucket, variables: &mut Variables) -> Result<Box<d
     }
 }
 
-fn s3(bucket: &str, variables: &mut Variables) -> Result<Box<dyn ObjectStore>> {
+fn s3(bucket: &str, variables: &mut Variables) -> Result<Box<dyn Client>> {
     variables.alias("AWS_REGION", "AWS_DEFAULT_REGION");
     variables.alias("AWS_ENDPOINT_URL", "AWS_ENDPOINT");
     variables.alias("AWS_METADATA_ENDPOINT", "AWS_EC2_METADATA_SERVICE_ENDPOINT");
@@ -140,7 +141,7 @@ fn check_aws_credentials(variables: &Variables) -> Result<()> {
     }
 }
 
-fn google(bucket: &str, variables: &Variables) -> Result<Box<dyn ObjectStore>> {
+fn google(bucket: &str, variables: &Variables) -> Result<Box<dyn Client>> {
     let known = variables.known("GOOGLE_")?.into_iter();
     let builder = known
         .fold(GoogleCloudStorageBuilder::new(), |it, (key, value)| it.with_config(key, value))
@@ -149,7 +150,7 @@ fn google(bucket: &str, variables: &Variables) -> Result<Box<dyn ObjectStore>> {
     Ok(Box::new(builder.with_bucket_name(bucket).with_retry(RETRIES).build().map_err(unusable)?))
 }
 
-fn azure(container: &str, variables: &mut Variables) -> Result<Box<dyn ObjectStore>> {
+fn azure(container: &str, variables: &mut Variables) -> Result<Box<dyn Client>> {
     variables.alias("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT");
     variables.alias("AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_KEY");
     variables.alias("AZURE_IDENTITY_ENDPOINT", "IDENTITY_ENDPOINT");

@@ -64,3 +64,14 @@ fn calls_that_hang_time_out_and_take_few_threads() {
     }
     wait_until(|| mount.0.load(Ordering::SeqCst) == 4);
 }
+
+#[tokio::test]
+async fn a_large_folder_is_listed_in_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    for number in 0..2010 {
+        fs::write(dir.path().join(number.to_string()), "").unwrap();
+    }
+    let store = Store::open(&Place::Directory(dir.path().into())).unwrap();
+    let sizes = store.fold("", Vec::new(), |sizes, page| sizes.push(page.files.len()));
+    assert_eq!(sizes.await.unwrap(), [1000, 1000, 10]);
+}
