@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -27,6 +28,8 @@ pub(super) struct Rates {
 struct Booked {
     /// By the hash of a rate and, if each has its own, of a caller.
     until: HashMap<u64, Instant>,
+    /// By the same hash. Locked by the stream that books next, and the others wait in order.
+    streams: HashMap<u64, Arc<tokio::sync::Mutex<()>>>,
     /// When the times that had passed were last removed.
     swept: Option<Instant>,
 }
@@ -34,6 +37,8 @@ struct Booked {
 /// A rate has no room for a command.
 #[derive(Debug)]
 struct Exceeded {
+    /// As in [`Booked::until`].
+    key: u64,
     rate: String,
     per_second: u32,
     wait: Duration,
@@ -47,16 +52,8 @@ impl Writes {
 
     /// Counts a command of a stream in its rates, once they have room.
     pub(super) async fn await_rates(&self, command: &Execute) -> Result<()> {
-        let mut waited = Duration::ZERO;
-        while let Err(exceeded) = self.book(command, STREAMS_AHEAD) {
-            let wait = exceeded.wait.max(STREAMS_AHEAD / 10);
-            waited += wait;
-            if waited > COMMAND_TIMEOUT {
-                return Err(self.refuse(&exceeded));
-            }
-            tokio::time::sleep(wait).await;
-        }
-        Ok(())
+        let booked = self.rates.wait(|| self.book(command, STREAMS_AHEAD)).await;
+        booked.map_err(|exceeded| self.refuse(&exceeded))
     }
 
     fn book(&self, command: &Execute, ahead: Duration) -> Result<(), Exceeded> {
@@ -74,7 +71,7 @@ impl Writes {
         self.rates.book(rates, command, ahead, Instant::now())
     }
 
-    fn refuse(&self, Exceeded { rate, per_second, wait }: &Exceeded) -> ServiceError {
+    fn refuse(&self, Exceeded { rate, per_second, wait, .. }: &Exceeded) -> ServiceError {
         self.meters.rate_refusals.get_or_create(&[("rate", rate.clone())]).inc();
         let retry_ms = u32::try_from(wait.as_millis() + 1).unwrap_or(u32::MAX);
         let why = format!(
@@ -86,6 +83,20 @@ impl Writes {
 }
 
 impl Rates {
+    /// Repeats `book` until it succeeds, after the streams that already wait for the same rate.
+    async fn wait(&self, book: impl Fn() -> Result<(), Exceeded>) -> Result<(), Exceeded> {
+        let Err(Exceeded { key, .. }) = book() else { return Ok(()) };
+        let queue = Arc::clone(self.booked.lock().streams.entry(key).or_default());
+        let booked = async {
+            let _next = queue.lock().await;
+            while let Err(Exceeded { wait, .. }) = book() {
+                tokio::time::sleep(wait.max(STREAMS_AHEAD / 10)).await;
+            }
+        };
+        let waited = tokio::time::timeout(COMMAND_TIMEOUT, booked).await;
+        waited.or_else(|_| book())
+    }
+
     /// Books a command in all of these rates, or in none.
     fn book<'a>(
         &self,
@@ -97,6 +108,7 @@ impl Rates {
         let mut booked = self.booked.lock();
         if booked.swept.is_none_or(|swept| swept + SECOND <= now) {
             booked.until.retain(|_, until| *until > now);
+            booked.streams.retain(|_, queue| Arc::strong_count(queue) > 1);
             booked.swept = Some(now);
         }
         let booking = |rate: &'a Rate| {
@@ -107,11 +119,11 @@ impl Rates {
             (until.saturating_duration_since(now + ahead.max(part)), rate, (key, until))
         };
         let bookings: Vec<_> = rates.map(booking).collect();
-        if let Some(&(wait, rate, _)) = bookings.iter().max_by_key(|(wait, ..)| *wait)
+        if let Some(&(wait, rate, (key, _))) = bookings.iter().max_by_key(|(wait, ..)| *wait)
             && !wait.is_zero()
         {
             let per_second = rate.commands_per_second;
-            return Err(Exceeded { rate: rate.name.clone(), per_second, wait });
+            return Err(Exceeded { key, rate: rate.name.clone(), per_second, wait });
         }
         booked.until.extend(bookings.into_iter().map(|(.., booking)| booking));
         Ok(())
@@ -158,6 +170,21 @@ mod tests {
     fn a_stream_leaves_room_for_single_commands() {
         let (rates, now) = (Rates::default(), Instant::now());
         assert_eq!([STREAMS_AHEAD, SECOND].map(|ahead| exhaust(&rates, 1, ahead, now).0), [2, 18]);
+    }
+
+    #[tokio::test]
+    async fn streams_that_share_a_rate_take_turns() {
+        let rate = Rate { name: "all".into(), who: vec![], module: None, commands_per_second: 10 };
+        let (rates, command, order) = (Rates::default(), Execute::default(), Mutex::new(vec![]));
+        let book = || rates.book([&rate].into_iter(), &command, STREAMS_AHEAD, Instant::now());
+        let stream = async |name: char, commands: usize| {
+            for _ in 0..commands {
+                rates.wait(book).await.unwrap();
+                order.lock().push(name);
+            }
+        };
+        tokio::join!(biased; stream('a', 8), stream('b', 2));
+        assert_eq!(order.lock().last(), Some(&'a'), "the short one has waited for the long one");
     }
 
     #[test]
