@@ -8,13 +8,13 @@
 //! members, or if only the first keys have expired; there [`in_order`] ends the stream with an
 //! error.
 
+mod ahead;
 #[cfg(test)]
 mod tests;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -34,6 +34,7 @@ use tokio::time::{Interval, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
+use self::ahead::Ahead;
 use super::admission::Permits;
 use super::messages::{answered, executed};
 use crate::base::every;
@@ -70,10 +71,9 @@ struct Proposed {
     permits: Permits,
 }
 
-/// Commands that are forwarded to the leader, and how many were sent.
+/// Commands that are forwarded to the leader.
 struct Forwarded {
     commands: Commands,
-    sent: Arc<AtomicUsize>,
 }
 
 impl Writes {
@@ -126,8 +126,8 @@ impl Writes {
         addr: &str,
         commands: Commands,
     ) -> Result<Outcomes> {
-        let (sent, given_up) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
-        let requests = Forwarded { commands, sent: sent.clone() };
+        let ((mut ahead, commands), given_up) = (Ahead::new(commands), CancellationToken::new());
+        let requests = Forwarded { commands };
         let requests = requests.take_until(given_up.clone().cancelled_owned());
         let (cluster, term) = (self.cluster.clone(), self.cluster.term());
         let mut silence = Box::pin(async move {
@@ -141,20 +141,21 @@ impl Writes {
             sent = self.cluster.peers().send(addr, purpose, COMMAND_TIMEOUT, request, rpc) => sent,
             status = &mut silence => Err(status),
         };
-        let broken = move |count| broken(count < sent.load(Ordering::Relaxed));
         let mut responses = responses.map_err(|status| match status.code() {
             // The leader has refused the call itself.
             Code::FailedPrecondition | Code::Unimplemented => unanswered(&status),
-            _ => broken(0),
+            _ => broken(ahead.is_pending()),
         })?;
         // The first error ends the stream, so `silence` is not polled after its end.
         let responses = stream::poll_fn(move |context| match responses.poll_next_unpin(context) {
             Poll::Pending => silence.as_mut().poll(context).map(|status| Some(Err(status))),
             next => next,
         });
-        let outcomes = responses
-            .enumerate()
-            .map(move |(count, response)| response.map_err(|_| broken(count)).and_then(answered));
+        let outcomes = responses.map(move |response| {
+            let response = response.map_err(|_| broken(ahead.is_pending()))?;
+            ahead.answered(Instant::now());
+            answered(response)
+        });
         // An older leader does not check the order.
         Ok(in_order(outcomes))
     }
@@ -165,7 +166,6 @@ impl Stream for Forwarded {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let command = ready!(self.commands.poll_next_unpin(context));
-        self.sent.fetch_add(command.is_some().into(), Ordering::Relaxed);
         Poll::Ready(command.map(Into::into))
     }
 }

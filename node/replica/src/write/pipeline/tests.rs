@@ -64,6 +64,26 @@ async fn a_follower_forwards_a_stream() {
 }
 
 #[tokio::test]
+async fn a_follower_reads_little_of_a_stream_that_the_leader_holds_back() {
+    let (node, _dir) = open(&Fatal::default()).await;
+    crate::tests::lead_alone(&node.0.base, &node.0.writes).await;
+    // Nothing else adapts this limit, so the leader refuses the first command after a while.
+    node.0.writes.admission.limit_keys(0);
+    let (follower, _other_dir) = open(&Fatal::default()).await;
+    follower.peers().set_cluster(node.peers().cluster().unwrap());
+    let (id, addr) = (node.peers().own(), serve(node).await);
+    let (reads, read) = mpsc::unbounded_channel();
+    let commands = stream::iter(0..COMMANDS).map(move |number| {
+        let _ = reads.send(());
+        keyed("held", number)
+    });
+    let outcomes = follower.0.writes.forward_commands(id, &addr, commands.boxed()).await.unwrap();
+    let outcomes: Vec<_> = outcomes.collect().await;
+    assert!(matches!(outcomes[..], [Err(ServiceError::Overloaded(_))]), "{outcomes:?}");
+    assert!(read.len() < 100, "{} commands were read", read.len());
+}
+
+#[tokio::test]
 async fn a_stream_ends_with_its_first_failure() {
     let (node, _dir) = with_module().await;
     let unknown = Execute { method: "/none".into(), ..put("") };
