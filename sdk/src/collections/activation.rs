@@ -69,7 +69,7 @@ impl Module {
             !self.exported.collections.has_migrations(),
             "with `.migrations(..)`, make `backfill` a `Migration::in_steps(..).performed_by(..)`"
         );
-        Self { backfill: Some(backfill), resume_backfill, step: Self::run_backfill, ..self }
+        Self { backfill: Some(backfill), resume_backfill, step: Self::continue_backfill, ..self }
     }
 
     pub const fn configure(self, configure: Init) -> Self {
@@ -126,12 +126,21 @@ impl Module {
         (self.step)(self, ctx, token)
     }
 
-    fn run_backfill(&self, ctx: &mut Context, token: Bytes) -> Result<(), Status> {
+    /// Runs one step of the backfill, and returns the token of the next.
+    pub fn run_backfill(&self, ctx: &mut Context, token: Bytes) -> Result<Bytes, Status> {
+        self.enter();
         let next = self.backfill.expect("only called with one")(ctx, token)?;
         if next.is_empty() {
-            return end_backfill(ctx);
+            end_backfill(ctx)?;
         }
-        imports::backfill(&next);
+        Ok(next)
+    }
+
+    fn continue_backfill(&self, ctx: &mut Context, token: Bytes) -> Result<(), Status> {
+        let next = self.run_backfill(ctx, token)?;
+        if !next.is_empty() {
+            imports::backfill(&next);
+        }
         Ok(())
     }
 
