@@ -104,7 +104,7 @@ struct Flow {
     logged: u64,
     /// What is expected of each command.
     fuel: u64,
-    has_outcome: bool,
+    outcomes: u64,
     /// The virtual time of its next command.
     start: u64,
 }
@@ -228,7 +228,7 @@ impl Queue {
         let flow = self.flows.entry(id).or_default();
         self.totals.remove(id, flow);
         flow.start = flow.start.max(self.now);
-        if !flow.has_outcome {
+        if flow.outcomes == 0 {
             flow.fuel = self.methods.get(&id.method).copied().unwrap_or(UNKNOWN_FUEL);
         }
         let result = change(flow, &self.totals);
@@ -260,9 +260,10 @@ impl Flow {
         self.logged > 0 || !self.waiting.is_empty()
     }
 
-    /// A new flow may be far heavier than others of its method, so it begins with a few commands.
+    /// A new flow may be far heavier than others of its method, or than its first command. So it
+    /// begins with a few commands, and gets a few more with each outcome.
     fn may_log(&self) -> bool {
-        self.has_outcome || self.logged < WINDOW_COMMANDS
+        self.logged < WINDOW_COMMANDS * self.outcomes.max(1)
     }
 
     fn rank(&self, flow: FlowId) -> Option<Rank> {
@@ -272,10 +273,10 @@ impl Flow {
 
     fn learn(&mut self, fuel: Option<u64>) {
         self.fuel = match fuel {
-            Some(fuel) if !self.has_outcome => fuel,
+            Some(fuel) if self.outcomes == 0 => fuel,
             // A command that did not run says little about the next ones, but many of them do.
             _ => (self.fuel * (AVERAGE_OF - 1) + fuel.unwrap_or(ENTRY_FUEL)) / AVERAGE_OF,
         };
-        self.has_outcome = true;
+        self.outcomes += 1;
     }
 }

@@ -74,10 +74,24 @@ fn busy_callers_get_equal_fuel_even_if_one_has_begun_earlier() {
 }
 
 #[test]
-fn light_commands_wait_only_for_their_first_outcome() {
+fn a_cheap_first_outcome_does_not_let_a_heavy_job_fill_the_log() {
+    let mut log = Log::default();
+    log.send(1, 0, LIGHT);
+    log.apply();
+    log.send(128, 0, HEAVY);
+    for _ in 0..128 {
+        assert!(log.logged.len() <= 8, "{}", log.logged.len());
+        log.apply();
+    }
+}
+
+#[test]
+fn light_commands_wait_only_for_their_first_commits() {
     let mut log = Log::default();
     log.send(2000, 0, LIGHT);
-    log.apply();
+    for _ in 0..4 {
+        (0..log.logged.len()).for_each(|_| assert_eq!(log.apply().0, 0));
+    }
     assert!(log.waiting.is_empty());
     assert!(log.logged.iter().is_sorted_by_key(|it| it.2.number));
 }
@@ -88,7 +102,7 @@ fn the_window_has_enough_work_for_slow_commits() {
     log.send(128, 0, HEAVY);
     log.apply();
     log.turns.adapt(Duration::from_nanos(10 * HEAVY));
-    log.apply();
+    (0..10).for_each(|_| assert_eq!(log.apply().0, 0));
     assert_eq!(log.logged.len(), 30);
 }
 
