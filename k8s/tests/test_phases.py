@@ -28,7 +28,7 @@ esac
 """
 PROGRAMS = """bin/cargo bin/cargo-deny bin/install .ci/setup .ci/features .ci/previous .ci/version
     .ci/cache k8s/test/run target/debug/balsa target/venv/bin/python target/venv/ready
-    target/previous/path"""
+    target/previous/path .ci/sbom"""
 
 
 def run(checkout, program, *command):
