@@ -16,6 +16,8 @@ use crate::fixtures::load::pause;
 use crate::fixtures::operator::connect;
 use crate::harness::{Cluster, Setup, TIMEOUT, until};
 
+const SPIN: &str = "/hostile.v1.Hostile/Spin";
+
 /// The greatest total that was acknowledged, and when to stop.
 #[derive(Default)]
 struct Shared {
@@ -121,7 +123,7 @@ async fn total_once(uri: String, consistency: &'static str) -> Result<u64, Statu
 
 /// A command that spins until its fuel is spent.
 async fn spin(client: Client) {
-    let ended = client.command("/hostile.v1.Hostile/Spin", Vec::new()).await;
+    let ended = client.command(SPIN, Vec::new()).await;
     assert!(matches!(ended, Err(Error::Rejected(_))), "{ended:?}");
 }
 
@@ -144,10 +146,19 @@ async fn a_read_waits_for_slow_commands_until_its_deadline() {
     // Enough for the node to be behind for longer than the two seconds that one attempt of a read
     // waits.
     let count = Duration::from_secs(4).div_duration_f64(one).ceil().min(200.0) as u64;
-    let spins: Vec<_> = (0..count).map(|_| tokio::spawn(spin(client.clone()))).collect();
-    until("the node is far behind", async || {
-        let status = node.own_status().await?;
-        (status.committed_index >= status.applied_index + count * 3 / 4).then_some(())
+    let spins = until("the node is far behind", async || {
+        // The leader logs a burst only if it expects light commands, such as undecodable ones.
+        for _ in 0..80 {
+            client.command(SPIN, vec![0xff]).await.unwrap_err();
+        }
+        let spins: Vec<_> = (0..count).map(|_| tokio::spawn(spin(client.clone()))).collect();
+        while spins.iter().any(|spin| !spin.is_finished()) {
+            let status = node.own_status().await?;
+            if status.committed_index >= status.applied_index + count * 3 / 4 {
+                return Some(spins);
+            }
+        }
+        None
     })
     .await;
     assert_eq!(total_once(node.uri(), "linearizable").await.unwrap(), 42);

@@ -44,7 +44,7 @@ async fn commands_are_applied_in_order() {
 async fn commands_that_have_arrived_reach_raft_in_large_batches() {
     let (node, _dir) = with_module().await;
     // Few are logged until their fuel is known.
-    node.0.writes.run_command(put("k=v")).await.unwrap();
+    indexes(node.0.writes.run_commands(puts(STREAMED_COMMANDS_MAX))).await;
     let mut pipeline = Pipeline::new(&node.0.writes, puts(COMMANDS)).unwrap();
     // For a new budget.
     tokio::task::yield_now().await;
