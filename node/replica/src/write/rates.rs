@@ -116,7 +116,9 @@ impl Rates {
             let key = self.hasher.hash_one((&rate.name, caller));
             let part = SECOND / rate.commands_per_second;
             let until = booked.until.get(&key).map_or(now, |until| now.max(*until)) + part;
-            (until.saturating_duration_since(now + ahead.max(part)), rate, (key, until))
+            // However low the rate is, single commands have room that streams cannot take.
+            let least = if ahead > STREAMS_AHEAD { 2 * part } else { part };
+            (until.saturating_duration_since(now + ahead.max(least)), rate, (key, until))
         };
         let bookings: Vec<_> = rates.map(booking).collect();
         if let Some(&(wait, rate, (key, _))) = bookings.iter().max_by_key(|(wait, ..)| *wait)
@@ -170,6 +172,15 @@ mod tests {
     fn a_stream_leaves_room_for_single_commands() {
         let (rates, now) = (Rates::default(), Instant::now());
         assert_eq!([STREAMS_AHEAD, SECOND].map(|ahead| exhaust(&rates, 1, ahead, now).0), [2, 18]);
+    }
+
+    #[test]
+    fn a_stream_leaves_room_at_the_lowest_rate() {
+        let rate = Rate { name: "all".into(), who: vec![], module: None, commands_per_second: 1 };
+        let (rates, command, now) = (Rates::default(), Execute::default(), Instant::now());
+        let fits = |ahead| rates.book([&rate].into_iter(), &command, ahead, now).is_ok();
+        let booked = [STREAMS_AHEAD, STREAMS_AHEAD, SECOND, SECOND].map(fits);
+        assert_eq!(booked, [true, false, true, false]);
     }
 
     #[tokio::test]
