@@ -223,6 +223,10 @@ impl Watcher {
             state.desired.sequence += 1;
         }
         self.read_at = retry.then(|| Instant::now() + RETRY_INTERVAL);
+        let known = self.config.warnings();
+        for warning in config.warnings().iter().filter(|it| !known.contains(it)) {
+            tracing::warn!("files: {warning}");
+        }
         (self.config, self.seen) = (config, now);
         Some(state)
     }

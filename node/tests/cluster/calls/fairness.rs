@@ -94,6 +94,9 @@ async fn a_rate_holds_through_all_nodes_until_it_is_removed() {
         assert_eq!(refusal(4, other_host, node).await, None);
     }
 
+    let warns = |line: &str| line.contains("files: ") && line.contains("ledger");
+    assert!(leader.log().lines().any(warns), "no such module is in the file");
+
     let refusals = async || leader.metric(r#"balsa_rate_refusals_total{rate="each"}"#).await;
     let before = refusals().await.unwrap();
     for _ in 0..4 {
