@@ -352,6 +352,7 @@ groups:
         expr: |-
           sum by (job) (
             rate(balsa_commands_total{code=~"UNAVAILABLE|INTERNAL|DATA_LOSS|UNKNOWN|RESOURCE_EXHAUSTED"}[5m])
+            or -rate(balsa_rate_refusals_total[5m])
           )
           / sum by (job) (rate(balsa_commands_total[5m])) > 0.05
         for: 10m

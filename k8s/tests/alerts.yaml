@@ -46,6 +46,8 @@ tests:
       - {series: 'balsa_commands_total{namespace="a",pod="balsa-0",code="OK"}', values: 0+6000x120}
       - {series: 'balsa_commands_total{namespace="a",pod="balsa-0",code="NOT_FOUND"}', values: 0+6000x120}
       - {series: 'balsa_commands_total{namespace="a",pod="balsa-0",code="UNAVAILABLE"}', values: 0+60x120}
+      - {series: 'balsa_commands_total{namespace="a",pod="balsa-1",code="RESOURCE_EXHAUSTED"}', values: 0+6000x120}
+      - {series: 'balsa_rate_refusals_total{namespace="a",pod="balsa-0",rate="jobs"}', values: 0+6000x120}
       - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 1000x120}
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000000x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000x120}

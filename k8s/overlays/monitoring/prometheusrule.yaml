@@ -361,6 +361,7 @@ spec:
           expr: |-
             sum by (namespace) (
               rate(balsa_commands_total{code=~"UNAVAILABLE|INTERNAL|DATA_LOSS|UNKNOWN|RESOURCE_EXHAUSTED"}[5m])
+              or -rate(balsa_rate_refusals_total[5m])
             )
             / sum by (namespace) (rate(balsa_commands_total[5m])) > 0.05
           for: 10m
