@@ -104,6 +104,12 @@ reasons! {
     TlsRequired = ("TLS_REQUIRED", Unauthenticated, Never),
     /// The token or the caller's name is not valid.
     Unauthenticated = ("UNAUTHENTICATED", Unauthenticated, Never),
+    /// The name or the password of a login is wrong.
+    LoginFailed = ("LOGIN_FAILED", Unauthenticated, Never),
+    /// No rule allows this to an anonymous caller, which could log in.
+    LoginRequired = ("LOGIN_REQUIRED", Unauthenticated, Never),
+    /// A login, where there are no users or no rules.
+    LoginOff = ("LOGIN_OFF", FailedPrecondition, Never),
     /// No rule allows the caller to do this.
     NotAllowed = ("NOT_ALLOWED", PermissionDenied, Never),
     /// No rule allows a call that the module makes, or the callee takes no second one.

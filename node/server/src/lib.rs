@@ -12,6 +12,7 @@ pub mod files;
 pub mod http;
 mod http_client;
 mod listeners;
+pub mod password;
 pub mod protojson;
 pub mod run;
 pub mod socket;

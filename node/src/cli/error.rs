@@ -82,6 +82,8 @@ pub(super) enum Error {
          `balsa module push k8s/base/kvstore.wasm` activates one that supports it"
     )]
     WithoutTtl,
+    #[error("the password {0}")]
+    Password(String),
     #[error("the cluster serves no method '{0}'; `balsa call --list` shows all")]
     UnknownMethod(String),
     #[error("'{method}' is the name of several methods: {}", .candidates.join(", "))]

@@ -32,6 +32,7 @@ mod skip;
 mod status;
 mod token;
 mod up;
+mod user;
 mod value;
 
 use std::ffi::OsString;
@@ -183,6 +184,9 @@ enum Command {
     /// Create tokens for clients
     #[command(subcommand)]
     Token(token::Command),
+    /// Hash passwords of clients
+    #[command(subcommand)]
+    User(user::Command),
     /// List the commands in a node's log, or in an archive with all that they did
     Audit(audit::Args),
     /// Show and change the members of the cluster
@@ -285,6 +289,7 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::Health(args) => health::run(&args, session).await,
         Command::Cert(command) => cert::run(command, session.terminal),
         Command::Token(command) => token::run(command, session.terminal),
+        Command::User(command) => user::run(command, session.terminal),
         Command::Audit(args) => audit::run(&args, session).await,
         Command::Member(command) => member::run(command, session).await,
         Command::Effects(command) => effects::run(command, session).await,

@@ -6,6 +6,7 @@ use balsa_tls::Mode;
 
 use super::Config;
 use crate::api::webhook_of;
+use crate::password::{caller, has_user, users};
 
 impl Config {
     pub(super) fn access_warnings(&self) -> Vec<String> {
@@ -42,7 +43,7 @@ impl Config {
                 .push(format!("{url} is no claim `iss`; an issuer's url ends before /.well-known"));
         }
         for (at, token) in policy.tokens.iter().enumerate() {
-            let name = format!("token:{}", token.name);
+            let name = caller(token).concat();
             if self.policy.has_rules()
                 && !self.policy.names((&*name).into())
                 && !policy.rules.iter().any(is_for_all)
@@ -51,7 +52,8 @@ impl Config {
             }
             let is_same = |other: &&Token| other.hash == token.hash && other.name != token.name;
             if let Some(first) = policy.tokens[..at].iter().find(is_same) {
-                warnings.push(format!("{name} is ignored: token:{} has its hash", first.name));
+                let first = caller(first).concat();
+                warnings.push(format!("{name} is ignored: {first} has its hash"));
             }
         }
         for issuer in self.issuers.iter().filter(|issuer| issuer.jwks.is_some()) {
@@ -68,6 +70,13 @@ impl Config {
             warnings.push(format!(
                 "web.origins has no patterns, so {origin} never matches; list each origin"
             ));
+        }
+        if users(&self.policy).next().is_some()
+            && self.tls.clients != Mode::Required
+            && !self.node.client_addr.ip().is_loopback()
+        {
+            let text = "tls.clients is not \"required\", so the network may see users' passwords";
+            warnings.push(text.into());
         }
         if self.tls.dir.is_some() && !self.tls.has_mode {
             warnings.push("tls.dir is ignored: [tls] sets neither `clients` nor `peers`".into());
@@ -91,10 +100,13 @@ impl Config {
 
     /// Why no caller can have this name.
     fn never_is(&self, section: &str, who: &str) -> Option<String> {
-        let has_token = |name| self.policy.pb().tokens.iter().any(|token| token.name == name);
+        let has_token =
+            |name| self.policy.pb().tokens.iter().any(|it| caller(it) == ["token:", name]);
         let why = match who.split_once(':')? {
             ("token", name) if !has_token(name) => "there is no such [[token]]".into(),
             ("token", _) => return None,
+            ("user", name) if has_user(&self.policy, name) => return None,
+            ("user", name) if !name.starts_with("//") => "there is no such [[user]]".into(),
             ("webhook", name) if self.has_webhook(name) => return None,
             ("webhook", name) if !name.starts_with("//") => "there is no such [[webhook]]".into(),
             ("jwt", subject) if subject.ends_with('*') => format!(
@@ -107,7 +119,7 @@ impl Config {
             ("module", _) => return None,
             (kind, name) if !["cert", "urn"].contains(&kind) && !name.starts_with("//") => {
                 "only a certificate with this URI has that name; others begin with cert:, token:, \
-                 jwt: or module:"
+                 user:, jwt: or module:"
                     .into()
             }
             _ if [self.tls.clients, self.tls.peers] == [Mode::Off; 2] => {

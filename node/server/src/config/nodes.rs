@@ -17,7 +17,7 @@ use balsa_tls::Mode;
 use http::uri::{Authority, Scheme, Uri};
 use serde::Deserialize;
 
-use super::policy::{Rule, Token, policy};
+use super::policy::{Rule, Token, User, policy};
 use super::settings::DEFAULT;
 use super::template::Variables;
 use super::value::{GIB, MIB, bytes, number};
@@ -50,6 +50,8 @@ pub(super) struct File {
     web: Web,
     #[serde(default, rename = "token")]
     tokens: Vec<Token>,
+    #[serde(default, rename = "user")]
+    users: Vec<User>,
     #[serde(default, rename = "allow")]
     rules: Vec<Rule>,
     #[serde(default, rename = "issuer")]
@@ -149,7 +151,7 @@ impl File {
             otlp: self.otlp,
             tls: self.tls,
             web: self.web,
-            policy: policy(self.tokens, self.rules, targets)?,
+            policy: policy(self.tokens, self.users, self.rules, targets)?,
             targets: self.targets,
             issuers: self.issuers,
             webhooks: self.webhooks,

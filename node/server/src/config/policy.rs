@@ -1,4 +1,4 @@
-//! Access control: `[[token]]`, `[[allow]]` and `[web]`.
+//! Access control: `[[token]]`, `[[user]]`, `[[allow]]` and `[web]`.
 //!
 //! Tokens and rules are replicated. Each key of a rule only adds callers or rights, so a rule that
 //! loses a line allows less, or is not valid.
@@ -11,6 +11,8 @@ use http::Uri;
 use prost::Message;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
+
+use crate::password::PasswordHash;
 
 /// Nodes exchange their policies every second.
 const POLICY_BYTES_MAX: usize = 64 * 1024;
@@ -29,6 +31,16 @@ pub(super) struct Token {
     name: String,
     #[serde(deserialize_with = "hash")]
     hash: Bytes,
+}
+
+/// `[[user]]`
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct User {
+    #[serde(deserialize_with = "name")]
+    name: String,
+    #[serde(deserialize_with = "password_hash")]
+    hash: PasswordHash,
 }
 
 /// `[[allow]]`
@@ -97,11 +109,13 @@ impl Rule {
 /// The policy of these sections. It does not depend on their order.
 pub(super) fn policy(
     tokens: Vec<Token>,
+    users: Vec<User>,
     rules: Vec<Rule>,
     targets: Vec<pb::Target>,
 ) -> Result<Policy, String> {
     let token = |Token { name, hash }| pb::Token { name, hash };
     let mut tokens: Vec<_> = tokens.into_iter().map(token).collect();
+    tokens.extend(users.into_iter().map(|user| user.hash.entry(user.name)));
     tokens.sort_by(|a, b| (&a.name, &a.hash).cmp(&(&b.name, &b.hash)));
     let mut rules = rules.into_iter().map(Rule::check).collect::<Result<Vec<_>, _>>()?;
     rules.sort_by_cached_key(Message::encode_to_vec);
@@ -109,7 +123,7 @@ pub(super) fn policy(
     match policy.encoded_len() {
         0..=POLICY_BYTES_MAX => Ok(policy.into()),
         bytes => Err(format!(
-            "[[token]], [[allow]] and [[target]] take {bytes} bytes; the limit is \
+            "[[user]], [[token]], [[allow]] and [[target]] take {bytes} bytes; the limit is \
              {POLICY_BYTES_MAX}"
         )),
     }
@@ -162,13 +176,19 @@ fn hash<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     hash.map(Bytes::from).ok_or_else(|| D::Error::custom(expected))
 }
 
+/// The error does not quote the value, which may be the password.
+fn password_hash<'de, D: Deserializer<'de>>(from: D) -> Result<PasswordHash, D::Error> {
+    let hash = String::deserialize(from).ok().and_then(|text| PasswordHash::parse(&text));
+    hash.ok_or_else(|| D::Error::custom("this is not a hash that `balsa user hash NAME` prints"))
+}
+
 pub(super) fn callers<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     let is_caller = |who: &str| {
         let parts = who.split_once(':');
         who == "*" || parts.is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())
     };
     let expected = "\"cert:NAME\", \"token:NAME\", \"jwt:SUBJECT\", \"module:NAME\", \
-                    a certificate's URI, or \"*\"";
+                    \"user:NAME\", a certificate's URI, or \"*\"";
     list(from, is_caller, expected)
 }
 

@@ -269,7 +269,7 @@ impl Config {
         let (Settings { source, text, .. }, mut config) = (&self.settings, self.clone());
         let mut new: Table = text::read(source.path.as_ref()?).ok()?.parse().ok()?;
         let (mut valid, wants_rules) = (text.parse::<Table>().ok()?, new.contains_key("allow"));
-        for name in ["tls", "web", "token", "allow", "issuer", "webhook", "target"] {
+        for name in ["tls", "web", "token", "user", "allow", "issuer", "webhook", "target"] {
             let mut tried = valid.clone();
             tried.remove(name);
             let is_valid = |entry: &Value| {
@@ -340,7 +340,7 @@ impl Effect {
             | ("tls" | "web" | "issuer" | "webhook" | "target" | "archive" | "rate", _) => {
                 Self::Reload
             }
-            ("cluster", "replicas") | ("limits" | "module" | "token" | "allow", _) => {
+            ("cluster", "replicas") | ("limits" | "module" | "token" | "user" | "allow", _) => {
                 Self::Replicated
             }
             ("cluster", _) => Self::Bootstrap,

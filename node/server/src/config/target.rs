@@ -216,7 +216,7 @@ pub(super) fn quote_line(text: &str, at: usize) -> String {
     let title = text.lines().take(at + 1).filter(is_title).last().unwrap_or(line);
     let section = title.trim_start_matches(['[', ' ', '\t', '"']);
     if is_title(&line)
-        || !["target", "webhook", "archive"].iter().any(|name| section.starts_with(name))
+        || !["target", "webhook", "archive", "user"].iter().any(|name| section.starts_with(name))
     {
         // Credentials and the query of a URL.
         let url = line.split_once("://").filter(|(_, rest)| rest.contains(['@', '?']));

@@ -195,7 +195,7 @@ fn an_error_has_the_line_and_the_remedy() {
         valid; use what browsers send, such as \"https://app.example.com\"
     balsa.toml:3: hash = \"5f\": must be the 64 hex digits that `balsa token new NAME` prints
     balsa.toml:2: who = [\"alice\"]: \"alice\" is not valid; use \"cert:NAME\", \"token:NAME\", \
-        \"jwt:SUBJECT\", \"module:NAME\", a certificate's URI, or \"*\"
+        \"jwt:SUBJECT\", \"module:NAME\", \"user:NAME\", a certificate's URI, or \"*\"
     balsa.toml:3: call = [\"Put\"]: \"Put\" is not valid; use \"package.Service/Method\", \
         \"package.Service/*\", \"queries\", or \"*\"
     balsa.toml:3: operate = [\"all\"]: \"all\" is not valid; use \"backup\", \"modules\", \
@@ -363,7 +363,7 @@ fn the_reference_has_every_key_with_its_range() {
         "node/server/src/config/defaults.toml",
         &format!("```toml\n{}```\n", reference()),
     );
-    let lists = ["module", "token", "allow", "issuer", "webhook", "target", "rate"];
+    let lists = ["module", "token", "user", "allow", "issuer", "webhook", "target", "rate"];
     let tables =
         ["node", "cluster", "limits", "raft", "storage", "archive", "log", "otlp", "tls", "web"];
     for section in lists.into_iter().chain(tables) {

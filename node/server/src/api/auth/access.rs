@@ -28,6 +28,7 @@ use crate::api::wire::message::once;
 use crate::api::wire::status::{failure, of_error};
 use crate::api::wire::{STREAM_WINDOW_BYTES, split};
 use crate::config::RIGHTS;
+use crate::password::{USER_PREFIX, has_user, owner};
 use crate::transport::{AUDIT, Refusals, Share, Usage};
 
 /// Reads the whole state.
@@ -106,7 +107,7 @@ impl Access {
         };
         match split(path) {
             Some((peer_server::SERVICE_NAME, _)) if self.requires_tls() => {
-                let node = self.by_certificate(usage)?;
+                let node = self.by_certificate(usage, policy)?;
                 if self.tls.is_node(&node.name) {
                     return Ok(Some(node));
                 }
@@ -224,7 +225,9 @@ impl Access {
         match &credential.proof {
             None => Ok(()),
             Some(Proof::Token(hash)) => {
-                let is_same = policy().token(hash) == credential.name.strip_prefix("token:");
+                let is_same = owner(&policy(), hash).is_some_and(|[prefix, name]| {
+                    credential.name.strip_prefix(prefix) == Some(name)
+                });
                 let why = "the bearer token was removed from balsa.toml, or replaced";
                 if is_same { Ok(()) } else { Err(failure(Reason::Unauthenticated, why)) }
             }
@@ -254,8 +257,8 @@ impl Access {
         Ok(matches!(proof, Some(Proof::Token(_) | Proof::Jwt(_))))
     }
 
-    /// The caller: `token:NAME`, `jwt:SUBJECT`, the URI of a certificate, `cert:NAME`, or an
-    /// anonymous one. A token takes precedence over a certificate, and an invalid token is an
+    /// The caller: `token:NAME`, `user:NAME`, `jwt:SUBJECT`, the URI of a certificate, `cert:NAME`,
+    /// or an anonymous one. A token takes precedence over a certificate, and an invalid token is an
     /// error.
     fn identify(
         &self,
@@ -272,7 +275,7 @@ impl Access {
             policy.has_rules() || !policy.pb().tokens.is_empty() || !self.issuers.is_empty();
         let credential = match has_callers.then(|| bearer(headers)).transpose()?.flatten() {
             Some(token) => self.by_token(token, policy).map_err(invalid_token)?,
-            None => self.by_certificate(usage)?,
+            None => self.by_certificate(usage, policy)?,
         };
         if credential.name.len() > NAME_BYTES_MAX || credential.name.contains(char::is_control) {
             let message = format!(
@@ -285,8 +288,8 @@ impl Access {
 
     fn by_token(&self, token: &str, policy: &Policy) -> Result<Credential, Invalid> {
         let hash = blake3::hash(token.as_bytes());
-        let (name, claims, proof) = match policy.token(&hash) {
-            Some(name) => (format!("token:{name}"), String::new(), Proof::Token(hash)),
+        let (name, claims, proof) = match owner(policy, &hash) {
+            Some(caller) => (caller.concat(), String::new(), Proof::Token(hash)),
             None => {
                 let token = self.issuers.verify(token)?;
                 let claims = self.issuers.claims(&token, policy)?;
@@ -297,13 +300,17 @@ impl Access {
     }
 
     /// Closes the connection if its certificate is not valid any more.
-    fn by_certificate(&self, usage: &Usage) -> Result<Credential, Status> {
+    fn by_certificate(&self, usage: &Usage, policy: &Policy) -> Result<Credential, Status> {
         let Some(certificate) = &usage.connection().certificate else {
             return Ok(Credential::default());
         };
         self.check_certificate(certificate).inspect_err(|_| usage.closing.cancel())?;
         if self.senders.has_caller(&certificate.name) {
             let why = "the certificate's URI is the name of a [[webhook]]";
+            return Err(failure(Reason::Unauthenticated, why));
+        }
+        if certificate.name.strip_prefix(USER_PREFIX).is_some_and(|name| has_user(policy, name)) {
+            let why = "the certificate's URI is the name of a [[user]]";
             return Err(failure(Reason::Unauthenticated, why));
         }
         let proof = Some(Proof::Certificate(Arc::clone(certificate)));

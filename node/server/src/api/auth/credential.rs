@@ -28,7 +28,7 @@ pub(crate) struct Credential {
 
 #[derive(Debug, Clone)]
 pub(crate) enum Proof {
-    /// The hash of a `[[token]]`.
+    /// The hash of a `[[token]]`, or of the token of a `[[user]]`.
     Token(blake3::Hash),
     Jwt(Arc<Verified>),
     Certificate(Arc<Presented>),

@@ -2,11 +2,12 @@
 //!
 //! [`access`] decides. A caller has a [`credential`], such as a token of one of the [`issuers`].
 //! The console has [`sessions`] for operators, and the [`senders`] of webhooks sign their requests.
-//! [`origins`] tells which web pages may call.
+//! [`origins`] tells which web pages may call, and [`logins`] checks passwords.
 
 pub(super) mod access;
 pub(super) mod credential;
 pub(super) mod issuers;
+pub(super) mod logins;
 pub(super) mod origins;
 pub(super) mod senders;
 pub(super) mod sessions;

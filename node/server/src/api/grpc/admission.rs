@@ -4,9 +4,11 @@ use std::mem;
 use std::sync::Arc;
 use std::task::Poll;
 
+use balsa_protocol::Reason;
 use balsa_protocol::limits::CALL_BYTES;
 use balsa_replica::service::{Backend, Consistency, Execute, Query};
 use bytes::Bytes;
+use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Request};
 use http_body_util::Either;
 use tokio::time::{Instant, timeout_at};
@@ -17,14 +19,14 @@ use super::leaderless::Leaderless;
 use super::record::CallRecord;
 use super::shared::Core;
 use crate::api::auth::credential::{Credential, Lease};
-use crate::api::auth::senders;
+use crate::api::auth::{logins, senders};
 use crate::api::schema::canonical;
 use crate::api::schema::routes::Route;
 use crate::api::wire::message::{self, ClientBody, RECEIVE_TIMEOUT, late};
 use crate::api::wire::metadata;
 use crate::api::wire::requests::Requests;
 use crate::api::wire::services::within;
-use crate::api::wire::status::of_error;
+use crate::api::wire::status::{failure, of_error, own_reason};
 use crate::transport::{Charge, Share, Usage};
 
 /// A call whose caller may make it. Its request is not read yet.
@@ -63,17 +65,23 @@ pub(super) async fn admit<'a, B: Backend>(
     record: &'a mut CallRecord,
     usage: &'a Arc<Usage>,
 ) -> Result<Admitted<'a, B>, Status> {
-    let (http::request::Parts { headers, mut extensions, .. }, body) = request.into_parts();
+    let (http::request::Parts { mut headers, mut extensions, .. }, body) = request.into_parts();
     let Route { method, options, request_metadata, .. } = &*record.route;
     let held: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     let charge = usage.take(Share::Bytes, CALL_BYTES + held)?;
     let deadline = message::deadline(&headers, record.started)?;
+    options.move_token(&mut headers);
     let metadata = metadata::of_request(request_metadata, &headers)?;
     let sender = senders::caller(options.webhook.as_deref(), extensions.remove())?;
     let leaderless = Leaderless(options.without_leader(&headers));
     leaderless.check(&core.backend)?;
     core.backend.rules_hold().map_err(of_error)?;
+    let is_login = options.login()?.is_some();
     let check = || {
+        // It needs no rule, and its client may still send a token that has ended.
+        if is_login {
+            return Ok((false, Credential::default()));
+        }
         let policy = core.backend.policy();
         let caller = core.access.admit(sender.as_ref(), &headers, usage, &policy, method)?;
         if let Some(wait) = options.wait()? {
@@ -88,7 +96,15 @@ pub(super) async fn admit<'a, B: Backend>(
         Box::pin(core.catch_up(&headers, deadline, usage)).await?;
         checked = check();
     }
-    let (shows_traps, caller) = checked?;
+    let (shows_traps, caller) = checked.map_err(|refusal| {
+        let should_log_in = options.has_token_metadata()
+            && own_reason(&refusal) == Some(Reason::NotAllowed)
+            && sender.is_none()
+            && !headers.contains_key(AUTHORIZATION)
+            && usage.connection().certificate.is_none()
+            && logins::are_on(&core.backend.policy());
+        if should_log_in { failure(Reason::LoginRequired, refusal.message()) } else { refusal }
+    })?;
     Ok(Admitted {
         core,
         usage,
@@ -193,7 +209,7 @@ impl<B: Backend> Admitted<'_, B> {
     }
 
     /// The request. While it arrives, the caller's credential may lapse.
-    async fn request(&mut self) -> Result<Bytes, Status> {
+    pub(super) async fn request(&mut self) -> Result<Bytes, Status> {
         let message = match self.record.route.method.collects() {
             true => Box::pin(self.messages()).await?,
             false => self.message().await?,

@@ -4,7 +4,7 @@
 //!                      ┌ unary, waiting ┐
 //! route ─▶ admission ─▶│ stream         │─▶ answer
 //!                      │ bidirectional  │
-//!                      └ commands       ┘
+//!                      └ commands, login┘
 //! ```
 //!
 //! Each shape of call needs the [`Admitted`] that only [`admission`] makes, and returns an
@@ -22,6 +22,7 @@ mod bidirectional;
 mod commands;
 mod health;
 mod leaderless;
+mod login;
 mod own;
 mod record;
 mod shared;
@@ -48,6 +49,7 @@ use self::own::{OwnServices, is_own};
 use self::record::CallRecord;
 use self::shared::Core;
 use crate::api::auth::access::{Access, log_refusal};
+use crate::api::auth::logins::Logins;
 use crate::api::schema::reflection::own_method;
 use crate::api::schema::rest;
 use crate::api::schema::routes::{Route, Routes, Table};
@@ -76,7 +78,8 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         let node = HeaderValue::from_str(backend.node_name())
             .unwrap_or(HeaderValue::from_static("unnamed"));
         let routes = Routes::new(backend.catalog(), Arc::clone(&metrics));
-        let core = Arc::new(Core { backend, routes, access, metrics, traces, stopping });
+        let logins = Logins::new();
+        let core = Arc::new(Core { backend, routes, access, logins, metrics, traces, stopping });
         Self { own: OwnServices::new(&core), core, node }
     }
 
@@ -161,6 +164,9 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
 
 /// Runs a call in the shape of its method.
 async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
+    if let Some(fields) = call.record.route.options.login()? {
+        return Box::pin(login::run(call, fields)).await;
+    }
     let method = &call.record.route.method;
     match (method.client_streaming && !method.collects(), method.streaming) {
         (false, false) => unary::run(call).await,

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::api::auth::access::Access;
+use crate::api::auth::logins::Logins;
 use crate::api::schema::routes::{Route, Routes, Table};
 use crate::api::wire::services::within;
 use crate::api::wire::status::{failure, of_error};
@@ -29,6 +30,7 @@ pub(super) struct Core<B> {
     pub(super) backend: B,
     pub(super) routes: Routes,
     pub(super) access: Access,
+    pub(super) logins: Logins,
     pub(super) metrics: Arc<Metrics>,
     pub(super) traces: Traces,
     pub(super) stopping: CancellationToken,
@@ -76,7 +78,11 @@ impl<B: Backend> Core<B> {
     }
 
     /// Waits until this node has caught up with the modules and the policy of the leader.
-    async fn refresh(&self, deadline: Option<Instant>, usage: &Arc<Usage>) -> Result<(), Status> {
+    pub(super) async fn refresh(
+        &self,
+        deadline: Option<Instant>,
+        usage: &Arc<Usage>,
+    ) -> Result<(), Status> {
         // The request is not read meanwhile, and this much of it may come.
         let _window = usage.take(Share::Bytes, STREAM_WINDOW_BYTES as usize)?;
         within(deadline, self.backend.refresh()).await?.map_err(of_error)

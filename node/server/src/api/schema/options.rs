@@ -13,6 +13,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind};
 use tonic::{Code, Status};
 
 use super::fill::Fill;
+use super::login::{self, Login};
 use crate::api::wire::status::{clip, of_error, own_reason, reworded};
 
 /// A call fails with these before its service is known.
@@ -27,6 +28,8 @@ struct ServiceOption {
     gateway: bool,
     #[prost(message, optional, tag = "3")]
     require_leader: Option<LeaderOption>,
+    #[prost(string, tag = "4")]
+    token_metadata: String,
 }
 
 /// `balsa_v1.RequireLeader`
@@ -66,6 +69,8 @@ struct MethodOption {
     stale_without_leader: bool,
     #[prost(string, tag = "7")]
     webhook: String,
+    #[prost(bool, tag = "8")]
+    login: bool,
 }
 
 /// The options of one method, with those of its service.
@@ -79,6 +84,10 @@ pub(crate) struct Options {
     pub(crate) webhook: Option<String>,
     /// After an error, calls are refused: an answer without the wait would be a wrong one.
     wait: Result<Option<Wait>, String>,
+    /// Likewise: the module would get the password.
+    login: Result<Option<Login>, String>,
+    /// Metadata that the module asks for, although one of its services has tokens there.
+    withheld: Vec<HeaderName>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -88,6 +97,7 @@ struct Service {
     is_gateway: bool,
     /// The metadata with which a call requires a leader, and its error without one.
     require_leader: Option<(HeaderName, Arc<Status>)>,
+    token_metadata: Option<HeaderName>,
 }
 
 /// When a query is a stale read.
@@ -139,8 +149,8 @@ impl Options {
             let name = method.path.trim_start_matches('/');
             let stale = Stale::new(&option, method).inspect_err(|why| note(name, why));
             let fill = match method.kind {
-                MethodKind::Command => Fill::new(&method.descriptor.output(), &mut note),
-                MethodKind::Query => Fill::default(),
+                MethodKind::Query if !option.login => Fill::default(),
+                _ => Fill::new(&method.descriptor.output(), &mut note),
             };
             if option.stale_without_leader && method.kind != MethodKind::Query {
                 note(name, "only a query can be stale");
@@ -149,7 +159,10 @@ impl Options {
             if webhook.is_some() && !method.is_unary() {
                 note(name, "a webhook has no streams, so nobody can call this method");
             }
+            let login = option.login.then(|| Login::new(method)).transpose();
             all.push(Self {
+                login: login.inspect_err(|why| note(name, why)),
+                withheld: Vec::new(),
                 webhook,
                 service: Arc::clone(service),
                 stale: stale.unwrap_or(Stale::Never),
@@ -157,6 +170,14 @@ impl Options {
                 fill,
                 wait: Wait::new(&option, method, module).inspect_err(|why| note(name, why)),
             });
+        }
+        for (service, options) in &services {
+            if let Some(name) = &options.token_metadata
+                && module.request_metadata().iter().any(|asked| asked == name.as_str())
+            {
+                note(service, &format!("{name} has tokens, so the module cannot read it"));
+                all.iter_mut().for_each(|method| method.withheld.push(name.clone()));
+            }
         }
         (all, problems)
     }
@@ -173,9 +194,26 @@ impl Options {
 
     /// What follows this command. Fails if its option cannot work.
     pub(crate) fn wait(&self) -> Result<Option<&Wait>, Status> {
-        self.wait.as_ref().map(Option::as_ref).map_err(|why| {
-            Status::unimplemented(clip(&format!("an option of this method cannot work: {why}")))
-        })
+        self.wait.as_ref().map(Option::as_ref).map_err(|why| cannot_work(why))
+    }
+
+    /// Its fields, if this is a login. Fails if its option cannot work.
+    pub(crate) fn login(&self) -> Result<Option<Login>, Status> {
+        self.login.as_ref().copied().map_err(|why| cannot_work(why))
+    }
+
+    pub(crate) fn has_token_metadata(&self) -> bool {
+        self.service.token_metadata.is_some()
+    }
+
+    /// Moves a request's token to where the node looks for it, and the module cannot.
+    pub(crate) fn move_token(&self, headers: &mut HeaderMap) {
+        if let Some(name) = &self.service.token_metadata {
+            login::move_token(name, headers);
+        }
+        for name in &self.withheld {
+            headers.remove(name);
+        }
     }
 
     /// Whether this request is a stale read, unless its headers say otherwise.
@@ -207,6 +245,11 @@ impl Service {
                 Ok(name) => self.require_leader = Some((name, error.into())),
                 Err(_) => note(&format!("{metadata:?} is not a name of metadata")),
             }
+        }
+        match option.token_metadata.parse() {
+            Ok(name) => self.token_metadata = Some(name),
+            Err(_) if option.token_metadata.is_empty() => {}
+            Err(_) => note(&format!("{:?} is not a name of metadata", option.token_metadata)),
         }
         for error in option.errors {
             self.add(error).unwrap_or_else(|why| note(&why));
@@ -283,6 +326,10 @@ impl Wait {
             undo => Ok(Some(Self { query, undo })),
         }
     }
+}
+
+fn cannot_work(why: &str) -> Status {
+    Status::unimplemented(clip(&format!("an option of this method cannot work: {why}")))
 }
 
 /// Whether a field has one value, which no other field of a oneof can replace.

@@ -466,12 +466,16 @@ const ATTIC_PROTO: &str = r#"
 
 /// A module with this `.proto`, which can import Google's files.
 pub(super) fn compiled(name: &str, proto: &str, methods: Vec<MethodRow>) -> Module {
+    load(name, descriptors(name, proto), methods)
+}
+
+pub(super) fn descriptors(name: &str, proto: &str) -> Vec<u8> {
     const GOOGLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/build/proto");
     let (directory, file) = (tempfile::tempdir().unwrap(), format!("{name}.proto"));
     std::fs::write(directory.path().join(&file), proto).unwrap();
     let mut compiler = protox::Compiler::new([directory.path(), GOOGLE.as_ref()]).unwrap();
     let files = compiler.include_imports(true).include_source_info(true).open_file(&file).unwrap();
-    load(name, files.encode_file_descriptor_set(), methods)
+    files.encode_file_descriptor_set()
 }
 
 /// `many.v1.Test` with the stream of commands `Load` and the bidirectional query `Talk`.
@@ -500,6 +504,15 @@ fn encode(file: Vec<FileDescriptorProto>) -> Vec<u8> {
 }
 
 fn load(name: &str, file_descriptor_set: Vec<u8>, methods: Vec<MethodRow>) -> Module {
+    load_reading(name, file_descriptor_set, methods, Vec::new())
+}
+
+pub(super) fn load_reading(
+    name: &str,
+    file_descriptor_set: Vec<u8>,
+    methods: Vec<MethodRow>,
+    request_metadata: Vec<String>,
+) -> Module {
     let mut wasm = wat::parse_str(
         r#"(module (memory (export "memory") 1) (func (export "balsa_abi_1"))
             (func (export "balsa_call") (param i32 i32) (result i32) unreachable))"#,
@@ -508,7 +521,7 @@ fn load(name: &str, file_descriptor_set: Vec<u8>, methods: Vec<MethodRow>) -> Mo
     let section = ModuleSection {
         abi: 1,
         declaration: None,
-        request_metadata: Vec::new(),
+        request_metadata,
         shares_index: false,
         name: name.to_owned(),
         version: "0.1.0".to_owned(),

@@ -11,6 +11,7 @@ mod hostile;
 pub(crate) mod issuers;
 mod lapsed;
 mod layers;
+mod logins;
 mod openapi;
 mod options;
 mod plain;
