@@ -3,8 +3,9 @@
 use balsa_sdk::{Status, View};
 
 use crate::rpc::{
-    Auth, AuthDisableRequest, AuthDisableResponse, AuthStatusRequest, AuthStatusResponse, Cluster,
-    Member, MemberListRequest, MemberListResponse, Unsupported,
+    Auth, AuthDisableRequest, AuthDisableResponse, AuthStatusRequest, AuthStatusResponse,
+    AuthenticateRequest, AuthenticateResponse, Cluster, Member, MemberListRequest,
+    MemberListResponse, Unsupported,
 };
 use crate::v1::State;
 use crate::{Etcd, answer, error};
@@ -44,25 +45,33 @@ fn urls(address: &str, has_tls: bool) -> Vec<String> {
     if address.is_empty() { Vec::new() } else { vec![format!("{scheme}://{address}")] }
 }
 
+/// Whether the caller has logged in. The module has no other sign that there are users.
+fn is_user(ctx: &View) -> bool {
+    ctx.caller().is_some_and(|caller| caller.name().starts_with("user:"))
+}
+
 impl Auth for Etcd {
     fn auth_status(ctx: &View, _: AuthStatusRequest) -> Result<AuthStatusResponse, Status> {
         let header = answer::node_header(ctx, State::read(ctx)?.revision);
-        Ok(AuthStatusResponse { header, enabled: false, auth_revision: 1 })
+        Ok(AuthStatusResponse { header, enabled: is_user(ctx), auth_revision: 1 })
     }
 
     fn auth_disable(ctx: &View, _: AuthDisableRequest) -> Result<AuthDisableResponse, Status> {
+        if is_user(ctx) {
+            return Err(Status::unimplemented("this is Balsa: change [[allow]] in balsa.toml"));
+        }
         let header = answer::node_header(ctx, State::read(ctx)?.revision);
         Ok(AuthDisableResponse { header })
     }
 
-    /// After this error, clients with a password go on without it.
-    fn authenticate(_: &View, _: Unsupported) -> Result<Unsupported, Status> {
+    /// Only nodes that know no logins call this. Clients then go on without their password.
+    fn authenticate(_: &View, _: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
         Err(error::AUTH_IS_OFF.into())
     }
 
     unsupported! {
         user_add, user_get, user_list, user_delete, user_change_password
-            => "use `balsa cert` or `balsa token new`, and [[allow]] rules in balsa.toml";
+            => "use `balsa user hash` or `balsa cert`, and [[allow]] rules in balsa.toml";
         auth_enable, user_grant_role, user_revoke_role, role_add, role_get, role_list, role_delete,
         role_grant_permission, role_revoke_permission
             => "[[allow]] rules in balsa.toml say who may call what";

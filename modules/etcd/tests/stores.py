@@ -53,6 +53,11 @@ def run(*command, check=True, input="", timeout=PATIENCE, env=None, **options):
     return ran.stdout if check else ran.stderr
 
 
+def user(name, password):
+    """Its section of balsa.toml."""
+    return run(BALSA, "user", "hash", name, input=f"{password}\n")
+
+
 def until(condition, what, seconds=PATIENCE):
     """Waits until `condition` returns something true, and returns that."""
     deadline, pause = time.monotonic() + seconds, 0.02
@@ -193,9 +198,10 @@ class Store(contextlib.ExitStack):
         for node in self.nodes:
             self.wait_until_serving(node)
 
-    def wait_until_serving(self, node):
+    def wait_until_serving(self, node, **options):
         read = self.port(node), "/v3/kv/range", {"key": "AA=="}
-        self.running[node].until(lambda: probe(*read, tls=self.context), "the node serves")
+        options["tls"] = self.context
+        self.running[node].until(lambda: probe(*read, **options), "the node serves")
 
     def kill(self, node=0):
         if process := self.running.pop(node, None):
@@ -264,6 +270,12 @@ class Balsa(Store):
 
     def command(self, node):
         return BALSA, "serve", "--config", self.directory / "balsa.toml", f"--name=balsa-{node}"
+
+    def edit(self, change):
+        """Replaces balsa.toml with what `change` makes of its text."""
+        file, new = self.directory / "balsa.toml", self.directory / "new.toml"
+        new.write_text(change(file.read_text()))
+        new.replace(file)
 
     def operate(self, *arguments):
         return run(BALSA, "--socket", self.directory / "0/balsa.sock", "--timeout=5m", *arguments)

@@ -4,13 +4,14 @@ import contextlib
 import json
 import os
 import pwd
+import re
 import shutil
 import signal
 import tempfile
 from pathlib import Path
 
 import pytest
-from stores import ROOT, Program, environment, free_ports, probe, run, tool, until
+from stores import ROOT, Balsa, Program, environment, free_ports, probe, run, tool, until, user
 
 pytestmark = pytest.mark.long
 
@@ -22,8 +23,8 @@ def home():
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         shutil.copytree(ROOT / "target/postgres/usr", f"{directory}/usr", symlinks=True)
         shutil.copytree(tool("patroni", "packages"), f"{directory}/packages")
-        if user := unprivileged():
-            shutil.chown(directory, **user)
+        if owner := unprivileged():
+            shutil.chown(directory, **owner)
         yield Path(directory)
 
 
@@ -33,14 +34,14 @@ def unprivileged():
 
 
 class Patroni(Program):
-    def __init__(self, home, log, port, store):
+    def __init__(self, home, log, port, store, **login):
         name = log.name
         self.port, self.data, self.programs = port, home / name, home / "usr/lib/postgresql/15/bin"
         rest, sql = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
         settings = {
             "scope": "shop",
             "name": name,
-            "etcd3": {"hosts": [store.address(node) for node in store.nodes]},
+            "etcd3": {"hosts": [store.address(node) for node in store.nodes]} | login,
             "restapi": {"listen": rest, "connect_address": rest},
             "watchdog": {"mode": "off"},
             "bootstrap": {
@@ -79,6 +80,23 @@ class Patroni(Program):
             file = self.data / "postmaster.pid"
             os.kill(abs(int(file.read_text().split()[0])), signal.SIGQUIT)
             until(lambda: not file.exists(), "PostgreSQL has ended")
+
+
+def test_patroni_logs_in_and_does_so_again_when_its_token_ends(start, home, tmp_path):
+    manual = (ROOT / "docs/operating/passwords.md").read_text()
+    rules = re.search("```toml(.*?)```", manual, re.DOTALL)[1]
+    store, old, new = start(Balsa), user("ann", "secret"), user("ann", "secret")
+    store.edit(lambda text: text + rules + old)
+    until(lambda: not store.status(), "the cluster is closed")
+    login = {"username": "ann", "password": "secret"}
+    with free_ports() as port, Patroni(home, tmp_path / "only", port, store, **login) as only:
+        only.becomes("primary")
+        assert " ERROR: " not in only.output()
+        known = len(only.output())
+        store.edit(lambda text: text.replace(old, new))
+        again = re.compile("Trying to authenticate(.*the leader with the lock){2}", re.DOTALL)
+        only.until(lambda: again.search(only.output(), known), "it goes on with a new token")
+        assert "demot" not in only.output().lower()
 
 
 def test_a_replica_takes_over_when_the_primary_dies(start_store, home, tmp_path):
