@@ -1,14 +1,11 @@
 """balsa-etcd-import, from a real etcd."""
 
-from concurrent.futures import ThreadPoolExecutor
-
 import grpc
 import pytest
 from client import Client
-from stores import PATIENCE, TARGET, Balsa, Etcd, Program, run
+from moving import ALL, TOOL, Proxy, before, certificates, copy
+from stores import PATIENCE, Balsa, Etcd, Program
 
-TOOL = TARGET / "debug/balsa-etcd-import"
-ALL = {"key": b"\0", "range_end": b"\0"}
 LEASE = 0x0102030405060708
 
 
@@ -34,11 +31,6 @@ def source(etcd):
         yield source
 
 
-def copy(source, target, *flags, under=(), **options):
-    urls = "--from", source.url(), "--to", target.url()
-    return run(*under, TOOL, *urls, f"--timeout={PATIENCE}s", *flags, **options)
-
-
 def contents(client, oldest=1):
     """All that a client can read, from a revision on."""
     newest = client.Range(key=b"a").header.revision
@@ -54,51 +46,6 @@ def expect_closed(client):
     for call in [client.Range, client.DeleteRange, client.watch, lambda **_: client.LeaseLeases()]:
         with pytest.raises(grpc.RpcError, match="an import is not complete"):
             call(**ALL)
-
-
-class Proxy(grpc.GenericRpcHandler):
-    """Passes calls on to `client`, and the requests of one method through `hook`."""
-
-    def __init__(self, client, method, hook):
-        self.channel, self.method, self.hook = client.channel, method, hook
-        self.server = grpc.server(ThreadPoolExecutor(4), [self])
-        self.port = self.server.add_insecure_port("127.0.0.1:0")
-
-    def __enter__(self):
-        self.server.start()
-        return self
-
-    def __exit__(self, *_):
-        self.server.stop(None).wait()
-
-    def url(self):
-        return f"127.0.0.1:{self.port}"
-
-    def service(self, details):
-        path = details.method
-
-        def unary(request, _):
-            request = self.hook(request) if path.endswith(self.method) else request
-            return self.channel.unary_unary(path)(request)
-
-        def stream(requests, context):
-            call = self.channel.stream_stream(path)(requests)
-            context.add_callback(call.cancel)
-            return call
-
-        if path.endswith("ReadEvents"):
-            return grpc.stream_stream_rpc_method_handler(stream)
-        return grpc.unary_unary_rpc_method_handler(unary)
-
-
-def before(method, client, action):
-    """A proxy that runs `action` when the import calls `method`."""
-
-    def hook(request):
-        action()
-        return request
-
-    return Proxy(client, method, hook)
 
 
 def test_the_copy_has_the_history_and_goes_on_like_etcd(etcd, source, store, client):
@@ -207,8 +154,7 @@ def test_both_sides_have_the_certificates_of_kubeadm(start, kubeadm_tls):
     tls, rule = kubeadm_tls, '[[allow]]\nwho = ["cert:kube-apiserver-etcd-client"]\ncall = ["*"]'
     etcd, store = start(Etcd, tls=tls), start(Balsa, tls=tls, toml=rule)
     etcd.ctl("put", "a", "secret")
-    files = {"ca": tls.ca, "cert": tls.client_cert, "key": tls.client_key}
-    flags = [f"--{side}-{name}={file}" for side in ["from", "to"] for name, file in files.items()]
+    flags = certificates(tls)
     assert "certificate is not valid" in copy(etcd, store, *flags[1:], check=False)
     assert f"Balsa at {store.url()}" in copy(etcd, store, *flags[:4], check=False)
     copy(etcd, store, *flags)

@@ -2,25 +2,31 @@
 //!
 //! Balsa's own client does not fit: it pings more often than etcd allows, and retries its errors.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use balsa_tls::ClientTls;
-use futures::{StreamExt, stream};
+use futures::Stream;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
+use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+
 /// Bounds this program's memory. A larger answer fails with OUT_OF_RANGE before it is read.
 pub(crate) const ANSWER_BYTES_MAX: usize = 16 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const NO_USER: &str = "user name is empty";
 
 /// A kind of server, and its methods that are like etcd's Range and Watch.
+#[derive(Clone, Copy)]
 pub(crate) struct Server {
     name: &'static str,
     pub(crate) range: &'static str,
@@ -29,7 +35,9 @@ pub(crate) struct Server {
 
 pub(crate) const ETCD: Server =
     Server { name: "etcd", range: "/etcdserverpb.KV/Range", watch: "/etcdserverpb.Watch/Watch" };
-pub(crate) const BALSA: Server = Server {
+pub(crate) const BALSA: Server = Server { name: "Balsa", ..ETCD };
+/// Balsa during an import.
+pub(crate) const IMPORTING: Server = Server {
     name: "Balsa",
     range: "/etcd.v1.Import/ReadRange",
     watch: "/etcd.v1.Import/ReadEvents",
@@ -39,6 +47,11 @@ pub(crate) struct Connection {
     pub(crate) server: Server,
     /// For messages: `etcd at HOST:PORT`.
     pub(crate) name: String,
+    /// With its scheme.
+    pub(crate) url: String,
+    pub(crate) tls: ClientTls,
+    pub(crate) login: Option<AuthenticateRequest>,
+    token: RefCell<Option<AsciiMetadataValue>>,
     grpc: Grpc<Channel>,
     timeout: Duration,
 }
@@ -51,6 +64,19 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
+    /// Many errors of etcd share a code.
+    pub(crate) fn says(&self, words: &str) -> bool {
+        self.text.contains(words)
+    }
+
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self.code, Code::Unauthenticated | Code::PermissionDenied) || self.says(NO_USER)
+    }
+
+    fn needs_new_token(&self) -> bool {
+        self.says("invalid auth token") || self.says("revision of auth store is old")
+    }
+
     fn may_pass(&self) -> bool {
         matches!(self.code, Code::Unavailable | Code::Unknown)
             || self.text.ends_with("too many requests")
@@ -71,6 +97,7 @@ impl Connection {
         server: Server,
         url: &str,
         tls: ClientTls,
+        login: Option<AuthenticateRequest>,
         timeout: Duration,
     ) -> Result<Self> {
         let has_files = tls.ca.is_some() || tls.cert.is_some();
@@ -84,7 +111,7 @@ impl Connection {
             .connect_timeout(timeout);
         let channel = if scheme == "https" {
             tls.check()?;
-            endpoint.connect_with_connector(tls).await
+            endpoint.connect_with_connector(tls.clone()).await
         } else {
             ensure!(!has_files, "certificates need TLS: use https://{address}");
             endpoint.connect().await
@@ -94,7 +121,36 @@ impl Connection {
             anyhow!("cannot connect to {name}: {}", anyhow!(error).root_cause())
         })?;
         let grpc = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        Ok(Self { server, name, grpc, timeout })
+        let (url, token) = (format!("{scheme}://{address}"), RefCell::default());
+        let connection = Self { server, name, url, tls, login, token, grpc, timeout };
+        connection.log_in().await?;
+        Ok(connection)
+    }
+
+    /// Connects to the same server without a certificate and a password.
+    pub(crate) async fn anonymous(&self) -> Result<Self> {
+        let tls = ClientTls { ca: self.tls.ca.clone(), ..Default::default() };
+        Self::open(self.server, &self.url, tls, None, self.timeout).await
+    }
+
+    /// Gets a new token, if there is a password and the server has users.
+    pub(crate) async fn log_in(&self) -> Result<(), Failure> {
+        let Some(login) = &self.login else { return Ok(()) };
+        let begun = Instant::now();
+        let AuthenticateResponse { token, .. } = loop {
+            let request = Request::new(login.clone());
+            match self.attempt("/etcdserverpb.Auth/Authenticate", request).await {
+                Err(failure) if failure.says("authentication is not enabled") => return Ok(()),
+                Err(failure) if failure.may_pass() && begun.elapsed() < self.timeout => {
+                    sleep(RETRY_PAUSE).await;
+                }
+                answer => break answer?,
+            }
+        };
+        let text = format!("{} has sent a token that no header can carry", self.name);
+        let token = token.parse().map_err(|_| Failure { code: Code::Internal, text })?;
+        self.token.replace(Some(token));
+        Ok(())
     }
 
     /// Calls a method that can be repeated. It is, for example during an election.
@@ -115,26 +171,45 @@ impl Connection {
     ) -> Result<A, Failure> {
         let begun = Instant::now();
         loop {
-            let (request, path) = (Request::new(request.clone()), PathAndQuery::from_static(path));
-            let attempt =
-                async { self.ready().await?.unary(request, path, ProstCodec::new()).await };
-            match self.in_time(attempt).await {
+            match self.attempt(path, self.with_token(request.clone())).await {
+                Err(failure) if failure.needs_new_token() && begun.elapsed() < self.timeout => {
+                    sleep(RETRY_PAUSE).await;
+                    self.log_in().await?;
+                }
                 Err(failure) if is_final(&failure) => return Err(failure),
                 Err(failure) if failure.may_pass() && begun.elapsed() < self.timeout => {
                     sleep(RETRY_PAUSE).await;
                 }
-                answer => return Ok(answer?.into_inner()),
+                answer => return answer,
             }
         }
     }
 
-    /// Sends one request on a stream that stays open.
+    async fn attempt<A: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        request: Request<impl Message + 'static>,
+    ) -> Result<A, Failure> {
+        let path = PathAndQuery::from_static(path);
+        let call = async { self.ready().await?.unary(request, path, ProstCodec::new()).await };
+        Ok(self.in_time(call).await?.into_inner())
+    }
+
+    fn with_token<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = self.token.borrow().clone() {
+            request.metadata_mut().insert("token", token);
+        }
+        request
+    }
+
+    /// The stream stays open until `requests` end, even if its answers are dropped.
     pub(crate) async fn stream<A: Message + Default + 'static>(
         &self,
         path: &'static str,
-        request: impl Message + 'static,
+        requests: impl Stream<Item: Message + 'static> + Send + 'static,
     ) -> Result<Streaming<A>, Failure> {
-        let requests = Request::new(stream::iter([request]).chain(stream::pending()));
+        let requests = self.with_token(requests);
         let path = PathAndQuery::from_static(path);
         let open = async { self.ready().await?.streaming(requests, path, ProstCodec::new()).await };
         Ok(self.in_time(open).await?.into_inner())
@@ -148,7 +223,13 @@ impl Connection {
         let late = |_| Err(Status::deadline_exceeded("no answer within --timeout"));
         timeout(self.timeout, answer).await.unwrap_or_else(late).map_err(|status| {
             let is_broken = std::error::Error::source(&status).is_some();
-            let advice = if is_broken { "; does it run, and does it need https://?" } else { "" };
+            let advice = if is_broken {
+                "; does it run, and does it need https://?"
+            } else if status.message().ends_with(NO_USER) {
+                "; name one with --from-user or --to-user"
+            } else {
+                ""
+            };
             let text = format!("{}: {}{advice}", self.name, status.message());
             Failure { code: status.code(), text }
         })

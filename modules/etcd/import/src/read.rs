@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use tonic::Code;
@@ -14,13 +14,14 @@ use crate::proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 
 /// The lowest key. As the end of a range, it means none.
-const ZERO: [u8; 1] = [0];
+pub(crate) const ZERO: [u8; 1] = [0];
 /// Pages are large, because a server counts all remaining keys for each one.
 const PAGE_KEYS_MAX: i64 = 4096;
-const LEASES_AT_ONCE: usize = 16;
+pub(crate) const LEASES_AT_ONCE: usize = 16;
 
 /// The number and the checksum of what was read.
 #[derive(Default)]
@@ -30,7 +31,7 @@ pub(crate) struct Sum {
 }
 
 impl Sum {
-    fn add(&mut self, item: &impl Message) {
+    pub(crate) fn add(&mut self, item: &impl Message) {
         self.count += 1;
         self.hasher.update(&item.encode_length_delimited_to_vec());
     }
@@ -81,6 +82,12 @@ pub(crate) async fn leases(store: &Connection) -> Result<BTreeMap<i64, i64>> {
     // The others have just ended.
     leases.retain(|_, seconds| *seconds > 0);
     Ok(leases)
+}
+
+/// One key at `revision`, or with 0 at the newest.
+pub(crate) async fn key(store: &Connection, key: &[u8], revision: i64) -> Result<Option<KeyValue>> {
+    let request = RangeRequest { key: key.into(), revision, ..Default::default() };
+    Ok(store.call::<RangeResponse>(store.server.range, request).await?.kvs.pop())
 }
 
 /// Calls `each` with all keys at `revision`, in order.
@@ -139,7 +146,10 @@ pub(crate) async fn events(
         ..Default::default()
     };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut responses = store.stream(store.server.watch, request).await?;
+    // etcd checks the token when it creates a watcher, and reports that only as a text.
+    store.log_in().await?;
+    let requests = stream::iter([request]).chain(stream::pending());
+    let mut responses = store.stream(store.server.watch, requests).await?;
     let mut revision = 0;
     loop {
         let response: Option<WatchResponse> = store.in_time(responses.message()).await?;
@@ -159,4 +169,37 @@ pub(crate) async fn events(
             return Ok(sum);
         }
     }
+}
+
+/// Returns the `leases` that have ended since the revision `newest`. Any other change is an error.
+pub(crate) async fn expect_no_writes(
+    source: &Connection,
+    newest: i64,
+    leases: &BTreeMap<i64, i64>,
+) -> Result<BTreeSet<i64>> {
+    let written = format!("stop the clients of {}, which has changed", source.name);
+    let revisions = newest + 1..=newest_revision(source).await?;
+    let left = lease_ids(source).await?;
+    if let Some(id) = left.iter().find(|id| !leases.contains_key(id)) {
+        bail!("{written}: the lease {id:016x} is new");
+    }
+    let ended = &leases.keys().copied().collect::<BTreeSet<_>>() - &left;
+    events(source, revisions, true, async |event| {
+        let has_expired = event.r#type() == EventType::Delete
+            && event.prev_kv.is_some_and(|previous| ended.contains(&previous.lease));
+        let kv = event.kv.unwrap_or_default();
+        let (key, revision) = (kv.key.escape_ascii(), kv.mod_revision);
+        ensure!(has_expired, "{written}: the key \"{key}\" in revision {revision}");
+        Ok(())
+    })
+    .await?;
+    Ok(ended)
+}
+
+/// Whether there is neither a key nor a lease.
+pub(crate) async fn is_empty(store: &Connection) -> Result<bool> {
+    let (key, range_end) = (ZERO.into(), ZERO.into());
+    let request = RangeRequest { key, range_end, count_only: true, ..Default::default() };
+    let keys: RangeResponse = store.call(store.server.range, request).await?;
+    Ok(keys.count == 0 && lease_ids(store).await?.is_empty())
 }

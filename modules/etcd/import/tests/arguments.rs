@@ -11,6 +11,12 @@ fn a_wrong_argument_is_named() {
         ("http://127.0.0.1:0 --from-ca none.crt", "certificates need TLS"),
         ("127.0.0.1:0 --from-ca none.crt", "none.crt"),
         ("127.0.0.1:0 --from-cert none.crt", "--from-key"),
+        ("127.0.0.1:0 --from-user root:secret", "--from-user takes only a name"),
+        ("127.0.0.1:0 --to-user root", "--to-password-file, or set BALSA_ETCD_TO_PASSWORD"),
+        ("127.0.0.1:0 --from-user root --from-password-file none.txt", "none.txt"),
+        ("127.0.0.1:0 --from-user root --from-password-file /dev/null", "is empty"),
+        ("127.0.0.1:0 --from-password-file none.txt", "--from-user"),
+        ("127.0.0.1:0 --export --no-history", "cannot be used with"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_balsa-etcd-import"));
         command.args(["--to", "127.0.0.1:0", "--from"]).args(from.split(' '));

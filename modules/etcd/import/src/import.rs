@@ -4,17 +4,16 @@
 //! leases end. So those are allowed meanwhile, and the same leases are ended in the copy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Write, stdout};
 use std::ops::RangeInclusive;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use tonic::Code;
 
 use crate::connection::{Connection, Failure};
 use crate::load::Loader;
 use crate::proto::etcd::v1::{BeginRequest, ImportedLease, ReadLeasesRequest, ReadLeasesResponse};
-use crate::proto::mvccpb::event::EventType;
 use crate::read::{self, Sum};
+use crate::say;
 
 const UNFINISHED: &str = "the import is not finished, and can be run again";
 const UNOPENED: &str = "the copy is verified, but may not serve yet; run the import again";
@@ -45,12 +44,12 @@ pub(crate) async fn run(source: &Connection, target: &Connection, history: bool)
     let begin = BeginRequest { revision: newest, compact_revision };
     let mut loader = Loader::begin(target, begin).await?;
     let expected = plan.load(source, &mut loader).await.context(UNFINISHED)?;
-    plan.expect_no_writes(source).await.context(UNFINISHED)?;
+    read::expect_no_writes(source, newest, &plan.leases).await.context(UNFINISHED)?;
 
     say(&format!("verifying {}", target.name));
     plan.verify_leases(target).await.context(UNFINISHED)?;
     plan.verify_keys(target, &expected).await.context(UNFINISHED)?;
-    let ended = plan.expect_no_writes(source).await.context(UNFINISHED)?;
+    let ended = read::expect_no_writes(source, newest, &plan.leases).await.context(UNFINISHED)?;
     revoke(&loader, ended).await.context(UNFINISHED)?;
     loader.finish().await.context(UNOPENED)?;
     let (keys, events) = (expected.newest_keys.count, expected.events.count);
@@ -101,27 +100,6 @@ impl Plan {
         Ok(Expected { oldest_keys, revisions, events, newest_keys })
     }
 
-    /// Returns the leases that have ended since the plan was made. Any other change is an error.
-    async fn expect_no_writes(&self, source: &Connection) -> Result<BTreeSet<i64>> {
-        let written = format!("stop the clients of {}, which has changed", source.name);
-        let revisions = self.newest + 1..=read::newest_revision(source).await?;
-        let left = read::lease_ids(source).await?;
-        if let Some(id) = left.iter().find(|id| !self.leases.contains_key(id)) {
-            bail!("{written}: the lease {id:016x} is new");
-        }
-        let ended = &self.leases.keys().copied().collect::<BTreeSet<_>>() - &left;
-        read::events(source, revisions, true, async |event| {
-            let has_expired = event.r#type() == EventType::Delete
-                && event.prev_kv.is_some_and(|previous| ended.contains(&previous.lease));
-            let kv = event.kv.unwrap_or_default();
-            let (key, revision) = (kv.key.escape_ascii(), kv.mod_revision);
-            ensure!(has_expired, "{written}: the key \"{key}\" in revision {revision}");
-            Ok(())
-        })
-        .await?;
-        Ok(ended)
-    }
-
     async fn verify_leases(&self, target: &Connection) -> Result<()> {
         let ReadLeasesResponse { leases } =
             target.call("/etcd.v1.Import/ReadLeases", ReadLeasesRequest {}).await?;
@@ -165,9 +143,4 @@ async fn revoke(loader: &Loader<'_>, leases: BTreeSet<i64>) -> Result<(), Failur
 
 async fn ignore<T>(_: T) -> Result<()> {
     Ok(())
-}
-
-/// A closed pipe does not end the import.
-fn say(line: &str) {
-    let _ = writeln!(stdout(), "{line}");
 }
