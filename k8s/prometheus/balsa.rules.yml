@@ -363,6 +363,26 @@ groups:
           description: These are errors of the nodes and traps of modules. balsa_commands_total shows method and code.
           runbook: docs/operating/alerts.md#balsacallsfail
 
+      - alert: BalsaQuotaFilling
+        expr: max by (job, module) (balsa_module_state_bytes / balsa_module_quota_bytes) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} has nearly reached its quota
+          description: "{{ $value | humanizePercentage }} of max_bytes is in use. At the quota, commands that add data are refused."
+          runbook: docs/operating/alerts.md#balsaquotafilling
+
+      - alert: BalsaModuleWarns
+        expr: max by (job, module) (balsa_module_warning) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} reports a problem
+          description: The module's own probe fails. balsa status shows why.
+          runbook: docs/operating/alerts.md#balsamodulewarns
+
       - alert: BalsaKeysFull
         expr: max by (job) (balsa_sessions / balsa_sessions_limit) > 0.8
         for: 5m

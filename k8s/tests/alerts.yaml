@@ -48,6 +48,8 @@ tests:
       - {series: 'balsa_commands_total{namespace="a",pod="balsa-0",code="UNAVAILABLE"}', values: 0+60x120}
       - {series: 'balsa_commands_total{namespace="a",pod="balsa-1",code="RESOURCE_EXHAUSTED"}', values: 0+6000x120}
       - {series: 'balsa_rate_refusals_total{namespace="a",pod="balsa-0",rate="jobs"}', values: 0+6000x120}
+      - {series: 'balsa_module_state_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 790x120}
+      - {series: 'balsa_module_quota_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 1000x120}
       - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 1000x120}
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000000x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000x120}
@@ -143,6 +145,9 @@ tests:
       - {series: 'balsa_pending_limit{namespace="a",pod="balsa-0",queue="commands"}', values: 16384x120}
       - {series: 'balsa_commands_total{namespace="a",pod="balsa-0",code="OK"}', values: 0+900x120}
       - {series: 'balsa_commands_total{namespace="a",pod="balsa-0",code="UNAVAILABLE"}', values: 0+100x120}
+      - {series: 'balsa_module_state_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 810x120}
+      - {series: 'balsa_module_quota_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 1000x120}
+      - {series: 'balsa_module_warning{namespace="a",pod="balsa-0",module="kv"}', values: 1x120}
       - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 900x120}
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000+60x120}
@@ -186,6 +191,8 @@ tests:
       BalsaElections: [{namespace: a}]
       BalsaOverloaded: [{namespace: a, pod: balsa-0, queue: commands}]
       BalsaCallsFail: [{namespace: a}]
+      BalsaQuotaFilling: [{namespace: a, module: kv}]
+      BalsaModuleWarns: [{namespace: a, module: kv}]
       BalsaKeysFull: [{namespace: a}]
       BalsaCertificateExpires: [{namespace: a, pod: balsa-0}]
       BalsaBackupOld: [{namespace: a}, {namespace: b}]

@@ -103,7 +103,7 @@ pub use map::{
     Versions, page_limit,
 };
 pub use metadata::Metadata;
-pub use node::{Member, Node};
+pub use node::{Member, Node, Usage};
 pub use prost;
 pub use prost::bytes::{self, Bytes};
 pub use prost_types::{self, Any};

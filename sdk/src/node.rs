@@ -41,6 +41,16 @@ pub struct Member {
     pub is_disk_full: bool,
 }
 
+/// How much is stored: see [`View::usage`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// With a quota, the bytes that count towards it. Otherwise a module is not counted, and these
+    /// are all rows on the node's disk, as of some seconds ago.
+    pub bytes: u64,
+    /// The module's quota.
+    pub max_bytes: Option<u64>,
+}
+
 impl View {
     /// The node that runs this query. Other calls trap, because nodes would differ. A query that a
     /// command has called gets zeros, and no members.
@@ -51,5 +61,11 @@ impl View {
     /// The members of the cluster, in order of their names. Only for queries, too.
     pub fn members(&self) -> Vec<Member> {
         imports::members()
+    }
+
+    /// How much is stored. Only for queries, too: commands have [`room`](crate::Context::room).
+    /// `None` if a command has called the query, and on nodes before 0.2.0.
+    pub fn usage(&self) -> Option<Usage> {
+        imports::usage()
     }
 }

@@ -490,7 +490,7 @@ impl<'a> Entered<'a> {
             claims: host.claims.clone(),
             metadata: host.metadata.clone(),
             config: host.config.clone(),
-            cluster: host.cluster.clone(),
+            cluster: Cluster { quota: host.quota, ..host.cluster.clone() },
             response_bytes: host.response_bytes(writable),
             writable,
             alarm_owner: host.alarm_owner,

@@ -14,7 +14,7 @@ use crate::limits::{
     STORED_BYTES_MAX, STORED_KEY_BYTES_MAX, WAIT_RANGES_MAX,
 };
 use crate::log::Level;
-use crate::node::{Member, Node};
+use crate::node::{Member, Node, Usage};
 use crate::scan::{Page, Range, items_max};
 use crate::situation::Situation;
 use crate::testing::World;
@@ -77,6 +77,7 @@ pub(crate) struct Call {
 pub(crate) struct Cluster {
     pub(crate) node: Node,
     pub(crate) members: Vec<Member>,
+    pub(crate) quota: Option<u64>,
 }
 
 impl Default for Cluster {
@@ -90,7 +91,7 @@ impl Default for Cluster {
             ..Member::default()
         };
         let node = Node { cluster_id: 1, id: 1, leader: Some(1), term: 1, ..Node::default() };
-        Self { node, members: vec![member] }
+        Self { node, members: vec![member], quota: None }
     }
 }
 
@@ -394,6 +395,14 @@ pub(crate) fn node() -> Node {
     with(|call| {
         let node = call.cluster().node;
         if call.world.is_command { Node::default() } else { node }
+    })
+}
+
+pub(crate) fn usage() -> Option<Usage> {
+    with(|call| {
+        let max_bytes = call.cluster().quota;
+        let bytes = call.state.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        (!call.world.is_command).then_some(Usage { bytes, max_bytes })
     })
 }
 

@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::limits::SCAN_BYTES_MAX;
 use crate::local;
 use crate::log::Level;
-use crate::node::{Member, Node};
+use crate::node::{Member, Node, Usage};
 use crate::private::{Answered, Backfill, Failed, Init, Migrate};
 use crate::scan::{Page, Range, items_max};
 use crate::service::Reply;
@@ -400,6 +400,15 @@ pub(crate) fn node() -> Node {
     let [low, high, id, leader, term, last_index, state_bytes] = words;
     let cluster_id = u128::from(high) << 64 | u128::from(low);
     Node { cluster_id, id, leader: (leader != 0).then_some(leader), term, last_index, state_bytes }
+}
+
+pub(crate) fn usage() -> Option<Usage> {
+    let mut words = [0_u64; 9];
+    // SAFETY: the host writes no more than the capacity it is given, and wasm is little-endian.
+    let len = unsafe { raw::node(words.as_mut_ptr().cast(), size_of_val(&words) as u32) };
+    let [.., bytes, max_bytes] = words;
+    let max_bytes = (max_bytes != u64::MAX).then_some(max_bytes);
+    (len as usize >= size_of_val(&words)).then_some(Usage { bytes, max_bytes })
 }
 
 pub(crate) fn members() -> Vec<Member> {

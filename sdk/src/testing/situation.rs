@@ -23,8 +23,8 @@ impl Host {
         self.elected_ms = self.time_ms.saturating_sub(self.outages_ms);
     }
 
-    /// Sets the quota from which [`Context::room`](crate::Context::room) follows. Unlike a node,
-    /// this host does not refuse commands that exceed it.
+    /// Sets the quota for [`room`](crate::Context::room) and [`usage`](crate::View::usage).
+    /// Unlike a node, this host does not refuse commands that exceed it.
     pub fn set_quota(&mut self, max_bytes: Option<u64>) {
         self.quota = max_bytes;
     }

@@ -21,7 +21,7 @@ use redb::{ReadOnlyTable, ReadableDatabase, TableHandle};
 use super::database::STATE;
 use super::layer::Layer;
 use super::pages::Pages;
-use super::{Error, Overlay, Row};
+use super::{Error, Overlay, Row, usage};
 
 /// Rows of other batches that a scan steps over before they count like tombstones. There are many
 /// only while an old view is held.
@@ -46,7 +46,7 @@ pub(super) struct Base {
     table: Table,
     pages: Arc<Pages>,
     // After `table`: a view keeps its file open, though another may have been installed since.
-    _redb: Arc<redb::Database>,
+    redb: Arc<redb::Database>,
     /// How often scans have stepped over a tombstone above these rows.
     skipped: AtomicU64,
 }
@@ -54,7 +54,7 @@ pub(super) struct Base {
 impl Base {
     pub(super) fn of(redb: &Arc<redb::Database>, pages: &Arc<Pages>) -> Result<Arc<Self>, Error> {
         let (table, pages) = (pages.guard(|| open_table(redb))?, pages.clone());
-        Ok(Arc::new(Self { table, pages, _redb: redb.clone(), skipped: AtomicU64::new(0) }))
+        Ok(Arc::new(Self { table, pages, redb: redb.clone(), skipped: AtomicU64::new(0) }))
     }
 }
 
@@ -69,6 +69,11 @@ pub(super) fn open_table(redb: &redb::Database) -> Result<Table, Error> {
 impl ReadView {
     pub(super) fn new(base: Arc<Base>) -> Self {
         Self { recent: Layer::default(), older: Layer::default(), base }
+    }
+
+    /// The bytes of all rows in the file, unless an earlier release has written it last.
+    pub fn live_bytes(&self) -> Result<Option<u64>, Error> {
+        self.base.pages.guard(|| Ok(usage::stored(&self.base.redb)?.0))
     }
 
     /// The value under `key`.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use balsa_protocol::command::{Effect, Metadatum};
+use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::{MEMORY_BYTES_MAX, RESULT_BYTES_MAX, Replicated};
 use balsa_sdk::abi::Answer;
 use bytes::Bytes;
@@ -104,6 +105,8 @@ pub struct Call {
     pub config: String,
     /// Only for a query.
     pub surroundings: Option<Arc<dyn super::Surroundings>>,
+    /// The module that runs. [`Module::call`] sets it.
+    pub module: Option<ModuleHash>,
     /// The limit of a message in parts. [`Module::call`] sets it.
     pub response_bytes: usize,
     /// Fuel for all of it: instantiation, constructors, the call, and host functions. The first
@@ -353,6 +356,7 @@ impl Call {
             metadata: String::new(),
             config: String::new(),
             surroundings: None,
+            module: None,
             response_bytes: RESULT_BYTES_MAX,
             fuel: START_UP_FUEL,
             memory_bytes: MEMORY_BYTES_MAX,
@@ -404,6 +408,7 @@ impl Module {
     /// Runs an export. `balsa_init` and `balsa_migrate` of a module that does not have them succeed
     /// without fuel.
     pub fn call(&self, mut call: Call, state: Box<dyn State>) -> Result<CallResult, HostFault> {
+        call.module = Some(self.hash());
         call.response_bytes = self.response_bytes().max(RESULT_BYTES_MAX);
         call.fuel = call.fuel.min(Counter::MAX);
         match call.export {

@@ -82,6 +82,6 @@ pub use nested::{Callees, Nesting};
 pub use outcome::{HostError, HostFault, Interrupted};
 pub(crate) use services::reads_only;
 pub use situation::Situation;
-pub use surroundings::{Member, Node, Reserved, Surroundings};
+pub use surroundings::{Member, Node, Reserved, Surroundings, Usage};
 pub use tasks::{Task, TaskMeter};
 pub use thread::{on_a_deep_stack, spawn};

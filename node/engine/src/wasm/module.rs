@@ -107,10 +107,20 @@ impl Method {
         self.client_streaming && !self.descriptor.is_server_streaming()
     }
 
-    fn has_wait_option(&self) -> bool {
+    /// Whether it shows no data, so that anyone may call it. This reads its descriptor.
+    pub fn is_probe(&self) -> bool {
+        self.kind == MethodKind::Query && self.is_unary() && self.has_option("probe")
+    }
+
+    /// Whether it is a probe whose error is a warning for operators.
+    pub fn is_in_status(&self) -> bool {
+        self.is_probe() && self.has_option("in_status")
+    }
+
+    fn has_option(&self, name: &str) -> bool {
         let options = self.descriptor.options();
         let own = options.extensions().find(|(of, _)| of.full_name() == "balsa_v1.method");
-        own.and_then(|(_, own)| own.as_message()).is_some_and(|own| own.has_field_by_name("wait"))
+        own.and_then(|(_, own)| own.as_message()).is_some_and(|own| own.has_field_by_name(name))
     }
 }
 
@@ -440,7 +450,7 @@ impl Compiled {
             size,
             declaration: metadata.declared().and_then(Result::ok),
             needs: Needs::of(wasm, &metadata, &imports),
-            waits: methods.iter().map(|method| has_options && method.has_wait_option()).collect(),
+            waits: methods.iter().map(|method| has_options && method.has_option("wait")).collect(),
             tasks: super::tasks::declared(&metadata, &engine.shared.task_meters),
             metadata,
             methods,

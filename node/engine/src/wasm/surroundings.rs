@@ -2,7 +2,8 @@
 
 use std::any::Any;
 
-pub use balsa_sdk::{Member, Node};
+use balsa_protocol::ids::ModuleHash;
+pub use balsa_sdk::{Member, Node, Usage};
 
 /// Memory that is set aside until this is dropped.
 pub type Reserved = Box<dyn Any + Send>;
@@ -11,6 +12,10 @@ pub type Reserved = Box<dyn Any + Send>;
 pub trait Surroundings: Send + Sync {
     /// For the import `node`.
     fn node(&self) -> Node;
+    /// For the rest of that import, if this module asks for it.
+    fn usage(&self, _module: ModuleHash) -> Usage {
+        Usage::default()
+    }
     /// For the import `members`.
     fn members(&self) -> Vec<Member>;
     /// Takes bytes of the memory for large messages, if that many are free.

@@ -111,7 +111,7 @@ impl Admin {
     }
 
     pub(crate) async fn status(&self, audience: Audience) -> admin::StatusResponse {
-        self.peers.exchange_status().await;
+        tokio::join!(self.peers.exchange_status(), self.reads.run_probes());
         self.report.cluster_status(audience)
     }
 

@@ -4,6 +4,7 @@
 //! speculatively. If it has read a state older than that index, it runs again.
 
 mod live;
+mod probes;
 mod queries;
 mod streams;
 mod this_node;
@@ -26,6 +27,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Semaphore;
 
+use self::probes::Warnings;
 use self::queries::Queries;
 use self::this_node::ThisNode;
 use crate::base::{Applied, Base, Lifecycle, Quorum, Volume, start};
@@ -59,6 +61,7 @@ pub(crate) struct Reads {
     live: Arc<Live>,
     /// When the last query began.
     last_query: Mutex<Option<Instant>>,
+    warnings: Mutex<Warnings>,
     _node: Arc<ThisNode>,
 }
 
@@ -78,12 +81,13 @@ impl Reads {
             streams: Arc::new(Semaphore::new(STREAMS_MAX as usize)),
             live,
             last_query: Mutex::default(),
+            warnings: Mutex::default(),
             _node: ThisNode::new(base, health),
         })
     }
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
-        start!(fatal, keep, self => watch_live_streams);
+        start!(fatal, keep, self => watch_live_streams, watch_probes);
     }
 
     /// Counts queries that wait for a thread, streams that have one, and live streams.

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::{Cluster, Leader};
-use balsa_engine::wasm::{Member, Node, Reserved, Surroundings};
+use balsa_engine::wasm::{Member, Node, Reserved, Surroundings, Usage};
+use balsa_protocol::ids::ModuleHash;
 use balsa_tls::Mode;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::base::{Base, Files, Quorum, Volume, files_bytes};
+use crate::base::{Applied, Base, Files, Quorum, Volume, files_bytes};
 use crate::health::{Health, PeerStatus};
 
 /// For how long the size of the state is not measured again.
@@ -17,6 +18,7 @@ const SIZE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct ThisNode {
     cluster: Arc<Cluster>,
+    applied: Arc<Applied>,
     quorum: Arc<Quorum>,
     volume: Arc<Volume>,
     files: Files,
@@ -31,6 +33,7 @@ impl ThisNode {
     pub(super) fn new(base: &Base, health: &Health) -> Arc<Self> {
         let node = Arc::new(Self {
             cluster: base.cluster.clone(),
+            applied: base.applied.clone(),
             quorum: base.quorum.clone(),
             volume: base.volume.clone(),
             files: base.files.clone(),
@@ -70,6 +73,18 @@ impl Surroundings for ThisNode {
             last_index: self.volume.log().range().end.saturating_sub(1),
             state_bytes: self.state_bytes(),
         }
+    }
+
+    fn usage(&self, module: ModuleHash) -> Usage {
+        let view = self.applied.view();
+        let active = view.registry().iter().find(|(_, it)| it.module.hash() == module);
+        let quota = active.and_then(|(name, it)| Some((name, it.limits.max_bytes?)));
+        // A state that cannot be read ends the node wherever it is used.
+        let bytes = match quota {
+            Some((name, _)) => view.usage(name).ok().flatten().unwrap_or_default().bytes,
+            None => view.state().live_bytes().ok().flatten().unwrap_or_else(|| self.state_bytes()),
+        };
+        Usage { bytes, max_bytes: quota.map(|(_, max_bytes)| max_bytes) }
     }
 
     fn members(&self) -> Vec<Member> {

@@ -200,6 +200,7 @@ metrics! {
     module_desired: Gauges<OwnedLabels<2>>, "1 for each module in this node's files";
     module_wanted: Gauges<OwnedLabels<2>>, "Another name of `balsa_module_desired`";
     module_refused: Gauges<OwnedLabels<2>>, "1 for each module in the files that was rejected";
+    module_warning: Gauges<OwnedLabels>, "1 for each module whose own probe warns";
     module_changes: Gauge, "Module changes in progress on this leader";
     module_stalled: Gauges<OwnedLabels<2>>, "Work and timers that keep failing, or are overdue";
     module_work_rows: Gauges<OwnedLabels<2>>, "Rows that work in steps has read in its phase";

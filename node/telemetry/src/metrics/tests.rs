@@ -50,6 +50,7 @@ fn full() -> Metrics {
     let lock = || ("module", "lock".into());
     metrics.module_stalled.get_or_create(&[lock(), ("task", "timer".into())]).set(1);
     metrics.module_work_rows.get_or_create(&[lock(), ("collection", "locks".into())]).set(1);
+    metrics.module_warning.get_or_create(&[lock()]).set(1);
     metrics.module_failing_entries.get_or_create(&[lock()]).set(1);
     metrics
         .module_refused

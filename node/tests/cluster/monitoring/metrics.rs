@@ -216,6 +216,7 @@ async fn documents_and_rules_name_what_is_there(leader: &Node) {
         "balsa_module_refused",
         "balsa_module_stalled",
         "balsa_module_state_bytes",
+        "balsa_module_warning",
         "balsa_module_work_rows",
         "balsa_rate_refusals",
         "balsa_task_run_fuel",

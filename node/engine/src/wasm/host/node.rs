@@ -6,7 +6,7 @@ use super::cost::{self, Cost};
 use super::{ABI, Guest, Span, bad_host_call, host};
 use crate::wasm::outcome::HostError;
 use crate::wasm::run::Run;
-use crate::wasm::{Access, Member, Node, Surroundings};
+use crate::wasm::{Access, Call, Member, Node, Surroundings, Usage};
 
 pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
     type Calling<'a> = Caller<'a, Run>;
@@ -23,7 +23,7 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
 fn tell(
     guest: &mut Guest<'_>,
     cost: Cost,
-    facts: fn(Option<&dyn Surroundings>) -> Vec<u8>,
+    facts: fn(&Call, usize) -> Vec<u8>,
     to: Span,
 ) -> Result<u32, HostError> {
     guest.begun()?;
@@ -32,20 +32,32 @@ fn tell(
     if let Access::Write { .. } = guest.run.call.access {
         return Err(bad_host_call("only a query can ask about its node: a command runs on all"));
     }
-    let (to, bytes) = (to.of_mut(guest.memory)?, facts(guest.run.call.surroundings.as_deref()));
+    let to = to.of_mut(guest.memory)?;
+    let bytes = facts(&guest.run.call, to.len());
     let fits = to.len().min(bytes.len());
     to[..fits].copy_from_slice(&bytes[..fits]);
     Ok(bytes.len() as u32)
 }
 
-fn node(surroundings: Option<&dyn Surroundings>) -> Vec<u8> {
+fn node(call: &Call, capacity: usize) -> Vec<u8> {
+    let surroundings = call.surroundings.as_deref();
     let Node { cluster_id, id, leader, term, last_index, state_bytes } =
         surroundings.map(Surroundings::node).unwrap_or_default();
     let words = [id, leader.unwrap_or(0), term, last_index, state_bytes].map(u64::to_le_bytes);
-    [&cluster_id.to_le_bytes(), words.as_flattened()].concat()
+    let (cluster_id, words) = (cluster_id.to_le_bytes(), words.as_flattened());
+    let Usage { bytes, max_bytes } = match surroundings.zip(call.module) {
+        // Within a command, the length is part of the outcome, so it cannot grow.
+        None => return [&cluster_id, words].concat(),
+        Some((node, module)) if capacity > cluster_id.len() + words.len() => node.usage(module),
+        // That reads a row, which is spared if nothing of it fits.
+        Some(_) => Usage::default(),
+    };
+    let usage = [bytes, max_bytes.unwrap_or(u64::MAX)].map(u64::to_le_bytes);
+    [&cluster_id, words, usage.as_flattened()].concat()
 }
 
-fn members(surroundings: Option<&dyn Surroundings>) -> Vec<u8> {
+fn members(call: &Call, _capacity: usize) -> Vec<u8> {
+    let surroundings = call.surroundings.as_deref();
     let line = |member: Member| {
         let Member { id, name, peer_addr, client_addr, .. } = &member;
         let flags = u8::from(member.is_voter)

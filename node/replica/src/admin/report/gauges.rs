@@ -208,6 +208,10 @@ impl Report {
                 set(&metrics.module_quota_bytes.get_or_create(&labels), module.max_bytes);
             }
         }
+        metrics.module_warning.clear();
+        for name in self.reads.warnings().into_keys() {
+            metrics.module_warning.get_or_create(&[("module", name)]).set(1);
+        }
         metrics.module_desired.clear();
         for spec in status.desired.iter().flat_map(|desired| &desired.modules) {
             let hash = self.code_hash(spec);

@@ -6,6 +6,7 @@ mod effects;
 mod gauges;
 mod losses;
 mod names;
+mod room;
 mod warnings;
 
 use std::sync::Arc;

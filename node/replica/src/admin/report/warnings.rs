@@ -36,6 +36,9 @@ impl Report {
         let serves = |alarm: &&command::NextAlarm| view.registry().get(&alarm.module).is_some();
         warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));
         warnings.extend(tasks.iter().filter_map(tasks::warning));
+        warnings.extend(super::room::warnings(&view));
+        let own = self.reads.warnings();
+        warnings.extend(own.iter().map(|(name, text)| format!("module {name}: {text}")));
         warnings.extend(super::effects::warnings(&view));
         warnings.extend(unmet_needs(&view).iter().map(|need| format!("module {need}")));
         let store = view.registry().get(embedded::NAME);

@@ -83,6 +83,9 @@ pub(super) async fn admit<'a, B: Backend>(
             return Ok((false, Credential::default()));
         }
         let policy = core.backend.policy();
+        if options.is_probe {
+            return Ok((!policy.has_rules(), Credential::default()));
+        }
         let caller = core.access.admit(sender.as_ref(), &headers, usage, &policy, method)?;
         if let Some(wait) = options.wait()? {
             for method in [&wait.query].into_iter().chain(&wait.undo) {

@@ -156,6 +156,12 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         Ok((route.method.kind, route.method.descriptor.clone(), rest))
     }
 
+    /// Whether a web request is for a probe of a module.
+    pub(super) fn is_probe(&self, verb: &Method, path: &str) -> bool {
+        let found = self.core.table().find(verb, path);
+        !is_own(path) && found.is_some_and(|(route, _)| route.options.is_probe)
+    }
+
     fn check_tls(&self, path: &str, usage: &Usage) -> Result<(), Status> {
         let checked = self.core.access.check_tls(usage);
         checked.inspect_err(|status| log_refusal(path, usage.connection().from, status))

@@ -1,6 +1,7 @@
 //! What `balsa/v1/options.proto` lets a module say about how its methods are served.
 
 use std::collections::{BTreeSet, HashMap};
+use std::mem;
 use std::sync::Arc;
 
 use balsa_engine::wasm::{Method, MethodKind, Module};
@@ -71,6 +72,10 @@ struct MethodOption {
     webhook: String,
     #[prost(bool, tag = "8")]
     login: bool,
+    #[prost(bool, tag = "12")]
+    probe: bool,
+    #[prost(bool, tag = "13")]
+    in_status: bool,
 }
 
 /// The options of one method, with those of its service.
@@ -79,6 +84,8 @@ pub(crate) struct Options {
     service: Arc<Service>,
     stale: Stale,
     pub(crate) is_stale_without_leader: bool,
+    /// Anyone may call it, under any host name.
+    pub(crate) is_probe: bool,
     pub(crate) fill: Fill,
     /// The only sender that may call it.
     pub(crate) webhook: Option<String>,
@@ -135,6 +142,7 @@ impl Options {
         let mut note = |place: &str, why: &str| {
             problems.insert(format!("{place}: an option cannot work: {why}"));
         };
+        let mut has_status = false;
         for method in module.methods() {
             let (file, own) = (method.descriptor.parent_file(), method.descriptor.parent_service());
             let of_file = files.entry(file.name().to_owned()).or_insert_with(|| {
@@ -155,6 +163,12 @@ impl Options {
             if option.stale_without_leader && method.kind != MethodKind::Query {
                 note(name, "only a query can be stale");
             }
+            if option.probe && !method.is_probe() {
+                note(name, "only a query without streams can be a probe");
+            }
+            if option.in_status && (!option.probe || mem::replace(&mut has_status, true)) {
+                note(name, "`in_status` is for one probe of a module");
+            }
             let webhook = webhook_of(method);
             if webhook.is_some() && !method.is_unary() {
                 note(name, "a webhook has no streams, so nobody can call this method");
@@ -167,6 +181,7 @@ impl Options {
                 service: Arc::clone(service),
                 stale: stale.unwrap_or(Stale::Never),
                 is_stale_without_leader: option.stale_without_leader,
+                is_probe: method.is_probe(),
                 fill,
                 wait: Wait::new(&option, method, module).inspect_err(|why| note(name, why)),
             });

@@ -15,6 +15,7 @@ mod logins;
 mod openapi;
 mod options;
 mod plain;
+mod probes;
 mod proxied;
 mod rate;
 mod rest;

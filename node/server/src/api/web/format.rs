@@ -338,7 +338,7 @@ impl Format {
 }
 
 /// The HTTP status of an error, as Connect defines it.
-fn http_status(status: &Status) -> StatusCode {
+pub(super) fn http_status(status: &Status) -> StatusCode {
     let code = match status.code() {
         Code::Ok => 200,
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,

@@ -38,14 +38,14 @@ use prost_reflect::MethodDescriptor;
 use tonic::Status;
 use tonic::body::Body;
 
-use self::format::{Format, GATEWAY, JSON, Output};
+use self::format::{Format, GATEWAY, JSON, Output, http_status};
 use self::query::Query;
 use self::request::Source;
 use self::unread::Sent;
 use crate::api::auth::access::Access;
 use crate::api::grpc::GrpcService;
 use crate::api::schema::{OPENAPI, openapi, raw, rest};
-use crate::api::wire::status::failure;
+use crate::api::wire::status::{failure, own_reason};
 use crate::api::wire::{json, message};
 use crate::console;
 use crate::transport::{Share, Usage};
@@ -99,6 +99,7 @@ impl<B: Backend + AdminBackend> WebApi<B> {
         let origins = &self.access.origins;
         let is_safe = match usage.connection().encrypted || !origins.may_be_rebound(&request) {
             true => Ok(true),
+            false if self.is_probe(&request) => Ok(true),
             false => self.access.has_token(request.headers(), usage, &self.backend.policy()).await,
         };
         let page = origins.check(&request, is_safe.as_ref().is_ok_and(|is_safe| *is_safe));
@@ -121,6 +122,12 @@ impl<B: Backend + AdminBackend> WebApi<B> {
             headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
         }
         response
+    }
+
+    /// A probe's REST path can also match what the node answers itself.
+    fn is_probe<T>(&self, request: &Request<T>) -> bool {
+        let (verb, path) = (request.method(), request.uri().path());
+        path != OPENAPI && console_file(request).is_none() && self.grpc.is_probe(verb, path)
     }
 
     async fn call(&self, request: Request<Sent>, usage: &Arc<Usage>) -> Response<Body> {
@@ -154,6 +161,7 @@ impl<B: Backend + AdminBackend> WebApi<B> {
         let (query, is_stream) = (Query::of(request.uri()), method.is_server_streaming());
         let field = rest.as_ref().and_then(|call| call.response.clone());
         let is_raw = rest.is_some() && !is_stream && raw::is_raw(&method.output(), field.as_ref());
+        let fails_in_text = is_raw && self.grpc.is_probe(verb, path);
         let sender = self.sender(rest.as_ref().map_or(path, |call| &call.method), usage)?;
         // Connect and gRPC-Web get the refusal of an unsigned call in their own format.
         let sender = sender.filter(|_| {
@@ -200,6 +208,12 @@ impl<B: Backend + AdminBackend> WebApi<B> {
         let (message, client) = (method.output(), Arc::clone(usage));
         let output = Output { message, field, is_raw, kind, usage: client };
         let mut response = self.grpc.answer(request, usage).await;
+        if fails_in_text
+            && let Some(status) = Status::from_header_map(response.headers())
+            && own_reason(&status).is_none()
+        {
+            return Ok(text(http_status(&status), format!("{}\n", status.message())));
+        }
         if let Some(sender) = sender {
             webhook::log_unfit(&sender, response.headers());
         }

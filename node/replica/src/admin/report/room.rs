@@ -1,0 +1,31 @@
+//! Warnings that come before a limit refuses commands.
+
+use balsa_engine::state_machine::View;
+
+/// As in the alert.
+const QUOTA_PERCENT: u128 = 80;
+/// From here on, commands with keys are slowed.
+const KEYS_PERCENT: u128 = 75;
+
+pub(super) fn warnings(view: &View) -> Vec<String> {
+    let quotas = view.registry().iter().filter_map(|(name, active)| {
+        let max_bytes = active.limits.max_bytes?;
+        let percent = nearly_full(view.usage(name).ok()??.bytes, max_bytes, QUOTA_PERCENT)?;
+        Some(format!(
+            "module {name} uses {percent} % of its quota; delete something, or raise its max_bytes"
+        ))
+    });
+    let (keys, keys_max) = (view.progress().session_rows, view.progress().keys_max(view.limits()));
+    let keys = nearly_full(keys, keys_max, KEYS_PERCENT).map(|percent| {
+        format!(
+            "{percent} % of {keys_max} idempotency keys are in use; raise \
+             limits.idempotency_keys, or shorten limits.idempotency_window_ms"
+        )
+    });
+    quotas.chain(keys).collect()
+}
+
+/// The percentage, if it deserves a warning.
+fn nearly_full(used: u64, limit: u64, from_percent: u128) -> Option<u128> {
+    (u128::from(used) * 100).checked_div(limit.into()).filter(|percent| *percent >= from_percent)
+}
