@@ -3,7 +3,7 @@
 //! - [`store`] writes revisions, [`history`] reads them, and [`compaction`] forgets them
 //! - [`kv`], [`range`] and [`txn`]: the service KV
 //! - [`watch`], [`lease`], [`lock`] and [`election`]: the services with these names
-//! - [`maintenance`], [`cluster`] and [`probes`]: what operators ask
+//! - [`maintenance`], [`cluster`], [`probes`] and [`space`]: what operators ask
 //! - [`import`]: takes over the data of an etcd
 
 mod answer;
@@ -20,6 +20,7 @@ mod maintenance;
 mod probes;
 mod range;
 mod settings;
+mod space;
 mod span;
 mod store;
 mod txn;

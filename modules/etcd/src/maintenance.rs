@@ -25,10 +25,9 @@ impl Maintenance for Etcd {
         let is_any = request.alarm() == AlarmType::None;
         let alarms = match request.action() {
             AlarmAction::Get => state
-                .alarms
-                .iter()
+                .alarms_with(ctx, ctx.room())?
+                .into_iter()
                 .filter(|it| is_any || it.alarm == named.alarm)
-                .copied()
                 .collect(),
             AlarmAction::Activate if is_any => Vec::new(),
             AlarmAction::Activate if state.alarms.contains(&named) => vec![named],
@@ -48,16 +47,17 @@ impl Maintenance for Etcd {
     fn status(ctx: &View, _: StatusRequest) -> Result<StatusResponse, Status> {
         let (state, node, members) = (State::read(ctx)?, ctx.node(), ctx.members());
         let no_leader = node.leader.is_none().then(|| "etcdserver: no leader".to_owned());
-        let full =
-            members.iter().filter(|it| it.is_disk_full).map(|it| (it.id, AlarmType::Nospace));
-        let alarms = state.alarms.iter().map(|it| (it.member_id, it.alarm())).chain(full);
-        let alarms =
-            alarms.map(|(id, alarm)| format!("memberID:{id} alarm:{} ", alarm.as_str_name()));
+        let alarms = state.all_alarms(ctx)?.into_iter().map(|it| match it.member_id {
+            0 => format!("alarm:{} ", it.alarm().as_str_name()),
+            id => format!("memberID:{id} alarm:{} ", it.alarm().as_str_name()),
+        });
+        let in_use = ctx.usage().map_or(node.state_bytes, |usage| usage.bytes);
         Ok(StatusResponse {
             header: answer::node_header(ctx, state.revision),
             version: ETCD_VERSION.to_owned(),
-            db_size: node.state_bytes as i64,
-            db_size_in_use: node.state_bytes as i64,
+            // The newest rows are not in the file yet.
+            db_size: node.state_bytes.max(in_use) as i64,
+            db_size_in_use: in_use as i64,
             leader: node.leader.unwrap_or(0),
             raft_index: node.last_index.max(ctx.index()),
             raft_term: node.term,

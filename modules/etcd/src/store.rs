@@ -107,6 +107,7 @@ impl Writer {
     ) -> Result<(), Status> {
         self.added_bytes += CHANGE_BYTES + (2 * key.len() + value.len()) as u64;
         keep_reserve(ctx, self.room, self.added_bytes)?;
+        self.state.note_write(self.added_bytes);
         let Position { revision: mod_revision, number, .. } = self.next_position();
         let create_revision = old.map_or(mod_revision, |old| old.create_revision);
         let version = old.map_or(1, |old| old.version + 1);

@@ -44,3 +44,31 @@ fn members_are_listed_and_changed_with_balsa() {
     let refusal = host.query(Etcd::member_add, Unsupported {}).unwrap_err();
     assert!(refusal.message().contains("`balsa member add`"));
 }
+
+#[test]
+fn the_store_is_full_when_puts_of_its_usual_size_fail() {
+    for size in [1000, 300_000] {
+        let (mut store, value) = (Store::new(), "v".repeat(size));
+        let is_full = |store: &mut Store| {
+            let listed = store.0.command(Etcd::alarm, AlarmRequest::default()).unwrap().alarms;
+            let health = store.0.query(Etcd::health, ProbeRequest::default());
+            assert_eq!(listed.is_empty(), health.is_ok());
+            health.is_err()
+        };
+        store.0.set_quota(Some(2 << 20));
+        store.put("a", &value);
+        assert!(!is_full(&mut store));
+        while store.0.command(Etcd::put, put("a", &value)).is_ok() {}
+        assert!(is_full(&mut store));
+        store.0.set_quota(Some(3 << 20));
+        assert!(!is_full(&mut store));
+    }
+}
+
+#[test]
+fn a_learner_is_not_ready() {
+    let Store(mut host) = Store::new();
+    host.set_members(vec![balsa_sdk::Member { id: 1, ..Default::default() }]);
+    let error = host.query(Etcd::ready, ProbeRequest::default()).unwrap_err();
+    assert!(error.message().contains("[-]non_learner failed"));
+}
