@@ -47,6 +47,7 @@ impl Election for Etcd {
     fn proclaim(ctx: &mut Context, request: ProclaimRequest) -> Result<ProclaimResponse, Status> {
         State::open(ctx)?;
         let LeaderKey { key, rev, lease, .. } = request.leader.ok_or(error::NO_LEADER_KEY)?;
+        lock::expect_rights(ctx, |may| may.read_key(&key) && may.write_key(&key))?;
         error::NOT_ELECTED.when(KEYS.get_or_default(ctx, &key)?.create_revision != rev)?;
         let lease = lock::lease_or_new(ctx, lease)?;
         let put = PutRequest { key, value: request.value, lease, ..Default::default() };
@@ -55,10 +56,12 @@ impl Election for Etcd {
 
     fn resign(ctx: &mut Context, request: ResignRequest) -> Result<ResignResponse, Status> {
         let LeaderKey { key, rev, .. } = request.leader.ok_or(error::NO_LEADER_KEY)?;
+        lock::expect_rights(ctx, |may| may.read_key(&key))?;
         Ok(ResignResponse { header: lock::leave_if(ctx, key, |own| own.create_revision == rev)? })
     }
 
     fn leader(ctx: &View, request: LeaderRequest) -> Result<LeaderResponse, Status> {
+        lock::expect_rights(ctx, |may| may.read_contenders(&request.name))?;
         let header = answer::node_header(ctx, State::open(ctx)?.revision);
         let (key, record) = first(ctx, &request.name)?.ok_or(error::NOBODY_ELECTED)?;
         Ok(LeaderResponse { header, kv: Some(record.with_value(ctx, key)?) })
@@ -69,6 +72,7 @@ impl Election for Etcd {
         request: LeaderRequest,
         out: &mut Sender<LeaderResponse>,
     ) -> Result<(), Status> {
+        lock::expect_rights(ctx, |may| may.read_contenders(&request.name))?;
         let state = State::open(ctx)?;
         let sent = out.kept::<Observed>()?;
         // The known leader may have proclaimed something, also if it has left since.

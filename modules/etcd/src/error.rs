@@ -9,6 +9,11 @@ use balsa_sdk::Status;
 pub(crate) struct Error(Code, pub(crate) &'static str);
 
 impl Error {
+    /// As Go prints it. Clients compare the reason of a cancelled watcher with this.
+    pub(crate) fn as_reason(&self) -> String {
+        format!("rpc error: code = {:?} desc = {}", self.0, self.1)
+    }
+
     /// Fails with this error if the condition holds.
     pub(crate) fn when(self, condition: bool) -> Result<(), Status> {
         if condition { Err(self.into()) } else { Ok(()) }
@@ -43,6 +48,9 @@ pub(crate) const LEASE_EXISTS: Error =
 pub(crate) const TTL_TOO_LARGE: Error = Error(OutOfRange, "etcdserver: too large lease TTL");
 pub(crate) const AUTH_IS_OFF: Error =
     Error(FailedPrecondition, "etcdserver: authentication is not enabled");
+pub(crate) const PERMISSION_DENIED: Error =
+    Error(Code::PermissionDenied, "etcdserver: permission denied");
+pub(crate) const NO_USER: Error = Error(InvalidArgument, "etcdserver: user name is empty");
 pub(crate) const SESSION_EXPIRED: Error = Error(Unknown, "mutex: session is expired");
 pub(crate) const NOT_ELECTED: Error = Error(Unknown, "election: not leader");
 pub(crate) const NOBODY_ELECTED: Error = Error(Unknown, "election: no leader");

@@ -12,7 +12,7 @@ use crate::v1::{
     RevokeRequest, RevokeResponse, State,
 };
 use crate::{ATTACHED, CHANGES, DELETED, EXPIRIES, IMPORT, KEYS, LEASES, STATE, TAILS};
-use crate::{Etcd, answer, kv, lease, watch};
+use crate::{Etcd, answer, kv, lease, rights, watch};
 
 /// Rows of each collection that one call deletes.
 const CLEAR_ROWS: usize = 2000;
@@ -21,6 +21,7 @@ const CHECKED_LEASES: usize = 20_000;
 
 impl Import for Etcd {
     fn begin(ctx: &mut Context, request: BeginRequest) -> Result<BeginResponse, Status> {
+        rights::expect(ctx, |may| may.do_anything())?;
         let BeginRequest { revision, compact_revision } = request;
         if !(1..i64::MAX / 2).contains(&revision) || compact_revision > revision {
             return Err(Status::invalid_argument(format!(
@@ -97,6 +98,7 @@ impl Import for Etcd {
         expect_leases(ctx)?;
         (state.index, state.floor_index) = (ctx.index(), ctx.index());
         state.shared += state.revision.unsigned_abs();
+        state.note_lead(ctx);
         STATE.set(ctx, &State { is_importing: false, ..state })?;
         IMPORT.set(ctx, &ImportProgress { finished_ms: ctx.running_ms(), ..progress })?;
         Ok(FinishResponse {})
@@ -124,11 +126,13 @@ impl Import for Etcd {
 }
 
 fn unfinished(ctx: &View) -> Result<State, Status> {
+    rights::expect(ctx, |may| may.do_anything())?;
     let state = State::read(ctx)?;
     if state.is_importing { Ok(state) } else { Err(Status::aborted("no import is under way")) }
 }
 
 fn resume(ctx: &View, attempt: u64) -> Result<(State, ImportProgress), Status> {
+    rights::expect(ctx, |may| may.do_anything())?;
     let progress = IMPORT.get(ctx)?.filter(|progress| attempt != 0 && progress.attempt == attempt);
     let progress = progress.ok_or_else(|| Status::aborted("this is not the latest import"))?;
     Ok((State::read(ctx)?, progress))

@@ -11,7 +11,7 @@ use crate::settings::Settings;
 use crate::span::Span;
 use crate::store::{self, Writer};
 use crate::v1::State;
-use crate::{Etcd, KEYS, answer, compaction, error, lease, range, txn};
+use crate::{Etcd, KEYS, answer, compaction, error, lease, range, rights, txn};
 
 /// etcd counts what it wraps a request in.
 const ENVELOPE_BYTES: usize = 17;
@@ -19,11 +19,13 @@ const ENVELOPE_BYTES: usize = 17;
 impl Kv for Etcd {
     fn range(ctx: &View, request: RangeRequest) -> Result<RangeResponse, Status> {
         error::EMPTY_KEY.when(request.key.is_empty())?;
+        rights::expect(ctx, |may| may.read(&request.key, &request.range_end))?;
         range_in_parts(ctx, &State::open(ctx)?, &request)
     }
 
     fn put(ctx: &mut Context, request: PutRequest) -> Result<PutResponse, Status> {
         check_put(&request)?;
+        rights::expect(ctx, |may| may.put(&request))?;
         check_size(&Settings::read(ctx), &request)?;
         store::write(ctx, |ctx, writer| {
             writer.state.allow_growth()?;
@@ -37,12 +39,14 @@ impl Kv for Etcd {
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Status> {
         error::EMPTY_KEY.when(request.key.is_empty())?;
+        rights::expect(ctx, |may| may.delete(&request))?;
         check_size(&Settings::read(ctx), &request)?;
         let response = store::write(ctx, |ctx, writer| delete(ctx, writer, &request))?;
         Ok(answer::of_any_size(ctx, response))
     }
 
     fn txn(ctx: &mut Context, request: TxnRequest) -> Result<TxnResponse, Status> {
+        rights::expect(ctx, |may| may.txn(&request))?;
         let response = store::write(ctx, |ctx, writer| txn::run(ctx, writer, request))?;
         Ok(answer::of_any_size(ctx, response))
     }
@@ -51,6 +55,7 @@ impl Kv for Etcd {
         ctx: &mut Context,
         request: CompactionRequest,
     ) -> Result<CompactionResponse, Status> {
+        rights::expect(ctx, |may| may.do_anything())?;
         let mut state = State::open(ctx)?;
         state.allow_change()?;
         compaction::compact(ctx, &mut state, request.revision)?;

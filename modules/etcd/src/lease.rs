@@ -10,7 +10,7 @@ use crate::rpc::{
 use crate::settings::Settings;
 use crate::store::{self, Writer};
 use crate::v1::{Grant, State};
-use crate::{ATTACHED, EXPIRIES, Etcd, IMPORT, KEYS, LEASES, answer, error};
+use crate::{ATTACHED, EXPIRIES, Etcd, IMPORT, KEYS, LEASES, answer, error, rights};
 
 pub(crate) const TTL_MAX: i64 = 9_000_000_000;
 /// An expiry must not fail, so one revision deletes only so many bytes of keys.
@@ -66,6 +66,7 @@ impl Lease for Etcd {
         ctx: &mut Context,
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
+        rights::expect(ctx, |may| may.use_leases())?;
         let state = State::open(ctx)?;
         state.allow_growth()?;
         store::keep_reserve(ctx, ctx.room(), store::CHANGE_BYTES)?;
@@ -86,6 +87,7 @@ impl Lease for Etcd {
         ctx: &mut Context,
         request: LeaseRevokeRequest,
     ) -> Result<LeaseRevokeResponse, Status> {
+        rights::expect(ctx, |may| may.write_lease(request.id))?;
         store::write(ctx, |ctx, writer| {
             writer.state.allow_change()?;
             revoke(ctx, writer, request.id)?;
@@ -97,6 +99,7 @@ impl Lease for Etcd {
         ctx: &mut Context,
         LeaseKeepAliveRequest { id }: LeaseKeepAliveRequest,
     ) -> Result<LeaseKeepAliveResponse, Status> {
+        rights::expect(ctx, |may| may.write_lease(id))?;
         let header = answer::header(State::open(ctx)?.revision);
         let mut ttl = 0;
         if let Some(grant) = LEASES.get(ctx, &id)?
@@ -112,6 +115,7 @@ impl Lease for Etcd {
         ctx: &View,
         LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, Status> {
+        rights::expect(ctx, |may| may.read_lease(id, keys))?;
         let header = answer::node_header(ctx, State::open(ctx)?.revision);
         let mut response = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         let Some(grant) = LEASES.get(ctx, &id)? else { return Ok(response) };
@@ -126,6 +130,7 @@ impl Lease for Etcd {
     }
 
     fn lease_leases(ctx: &View, _: LeaseLeasesRequest) -> Result<LeaseLeasesResponse, Status> {
+        rights::expect(ctx, |may| may.list_leases())?;
         let header = answer::node_header(ctx, State::open(ctx)?.revision);
         let ends = LEASES.range(ctx, ..).map(|row| row.map(|(id, grant)| (grant.end_ms, id)));
         let mut ends = ends.collect::<Result<Vec<_>, _>>()?;

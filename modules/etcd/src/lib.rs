@@ -4,6 +4,8 @@
 //! - [`kv`], [`range`] and [`txn`]: the service KV
 //! - [`watch`], [`lease`], [`lock`] and [`election`]: the services with these names
 //! - [`maintenance`], [`cluster`], [`probes`] and [`space`]: what operators ask
+//! - [`rights`]: who may use which keys
+//! - [`restore`]: the revision after a restore
 //! - [`import`]: takes over the data of an etcd
 
 mod answer;
@@ -19,6 +21,8 @@ mod lock;
 mod maintenance;
 mod probes;
 mod range;
+mod restore;
+mod rights;
 mod settings;
 mod space;
 mod span;

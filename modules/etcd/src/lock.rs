@@ -4,10 +4,11 @@
 use balsa_sdk::{Bytes, Context, Entries, Range, Sender, Start, Status, View};
 
 use crate::error::{self, Error, without_code};
+use crate::rights::Rights;
 use crate::rpc::{DeleteRangeRequest, Kv, Lease, LeaseGrantRequest, PutRequest, ResponseHeader};
 use crate::v1::{Record, State};
 use crate::v3lockpb::{Lock, LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use crate::{Etcd, KEYS, answer};
+use crate::{Etcd, KEYS, answer, rights};
 
 /// Of the lease for a contender that has none.
 const DEFAULT_TTL: i64 = 60;
@@ -42,6 +43,13 @@ impl Lock for Etcd {
     }
 }
 
+pub(crate) fn expect_rights(
+    ctx: &View,
+    condition: impl FnOnce(&Rights) -> bool,
+) -> Result<(), Status> {
+    rights::expect(ctx, condition).map_err(without_code)
+}
+
 pub(crate) fn contenders(ctx: &View, name: &[u8]) -> Entries<Bytes, Record> {
     KEYS.prefix(ctx, &Start([name, b"/"].concat()))
 }
@@ -65,6 +73,7 @@ pub(crate) fn enqueue(
     let lease = lease_or_new(ctx, lease)?;
     let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
     let key = Bytes::from([name, suffix.as_bytes()].concat());
+    expect_rights(ctx, |may| may.read_contenders(name) && may.write_key(&key))?;
     let old = KEYS.get(ctx, &key)?;
     let old_value = old.as_ref().map(|old| old.read_value(ctx, &key)).transpose()?;
     if old.is_none() || (value.is_some() && value != old_value) {
@@ -87,6 +96,7 @@ pub(crate) fn await_turn<T>(
     if_gone: Error,
     out: &mut Sender<T>,
 ) -> Result<bool, Status> {
+    expect_rights(ctx, |may| may.read_contenders(name_of(key)) && may.write_key(key))?;
     let revision = queued.unwrap_or_default().revision;
     let own = KEYS.get(ctx, key)?.filter(|own| own.create_revision <= revision).ok_or(if_gone)?;
     let Some(other) = predecessor(ctx, key, &own)? else { return Ok(true) };
@@ -114,6 +124,7 @@ pub(crate) fn leave_if(
 ) -> Result<Option<ResponseHeader>, Status> {
     let state = State::open(ctx)?;
     error::EMPTY_KEY.when(key.is_empty()).map_err(without_code)?;
+    expect_rights(ctx, |may| may.write_key(&key))?;
     if !KEYS.get(ctx, &key)?.is_some_and(condition) {
         return Ok(answer::header(state.revision));
     }
@@ -121,10 +132,13 @@ pub(crate) fn leave_if(
     Ok(Etcd::delete_range(ctx, request).map_err(without_code)?.header)
 }
 
+fn name_of(key: &[u8]) -> &[u8] {
+    &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or_default()]
+}
+
 fn predecessor(ctx: &View, key: &[u8], own: &Record) -> Result<Option<Bytes>, Status> {
-    let name = &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or_default()];
     let mut nearest = None;
-    for row in contenders(ctx, name) {
+    for row in contenders(ctx, name_of(key)) {
         let (key, other) = row?;
         if other.create_revision < own.create_revision {
             nearest = nearest.max(Some((other.create_revision, key)));

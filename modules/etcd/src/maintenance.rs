@@ -13,13 +13,14 @@ use crate::rpc::{
 };
 use crate::span::{Span, ZERO};
 use crate::v1::State;
-use crate::{ETCD_VERSION, Etcd, STATE, answer};
+use crate::{ETCD_VERSION, Etcd, STATE, answer, rights};
 
 /// Each call reads the alarms.
 const ALARMS_MAX: usize = 64;
 
 impl Maintenance for Etcd {
     fn alarm(ctx: &mut Context, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+        rights::expect(ctx, |may| may.do_anything() || request.action() == AlarmAction::Get)?;
         let mut state = State::read(ctx)?;
         let named = AlarmMember { member_id: request.member_id, alarm: request.alarm };
         let is_any = request.alarm() == AlarmType::None;
@@ -67,7 +68,8 @@ impl Maintenance for Etcd {
         })
     }
 
-    fn defragment(_: &View, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
+    fn defragment(ctx: &View, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
+        rights::expect(ctx, |may| may.do_anything())?;
         Ok(DefragmentResponse::default())
     }
 
@@ -77,6 +79,7 @@ impl Maintenance for Etcd {
     }
 
     fn hash_kv(ctx: &View, request: HashKvRequest) -> Result<HashKvResponse, Status> {
+        rights::expect(ctx, |may| may.do_anything())?;
         let state = State::open(ctx)?;
         let all = Selection::newest(&state, Span::new(&ZERO, &ZERO));
         let mut hash = 1;

@@ -4,6 +4,8 @@ use std::num::{NonZeroU32, NonZeroU64};
 
 use balsa_sdk::{Config, Status, View};
 
+use crate::rights;
+
 /// A call parses only those that it needs.
 pub(crate) struct Settings(Config);
 
@@ -21,7 +23,8 @@ impl Settings {
             "max_txn_ops",
             "min_lease_ttl_s",
         ];
-        self.0.expect_only(&[&large[..], &small].concat())?;
+        self.0.expect_only(&[&large[..], &small, &["rights"]].concat())?;
+        self.rights().map_or(Ok(()), rights::check)?;
         large.iter().try_for_each(|name| self.large(name).map(drop))?;
         small.iter().try_for_each(|name| self.small(name).map(drop))
     }
@@ -56,6 +59,10 @@ impl Settings {
 
     pub(crate) fn reserve_bytes(&self) -> Result<u64, Status> {
         Ok(self.large("reserve_bytes")?.unwrap_or(1 << 20))
+    }
+
+    pub(crate) fn rights(&self) -> Option<&str> {
+        self.0.get("rights")
     }
 
     fn large(&self, name: &str) -> Result<Option<u64>, Status> {

@@ -16,8 +16,6 @@ const ROW_VALUE_BYTES: usize = 1023 * 1024;
 const SHORTCUT_VERSIONS: i64 = 128;
 /// About what a change adds to the state, besides its key and value. No deletion adds more.
 pub(crate) const CHANGE_BYTES: u64 = 128;
-/// What a restore skips if the revision is ahead of its time, as an imported one can be.
-const SKIPPED_REVISIONS: i64 = 1_000_000_000;
 
 impl State {
     pub(crate) fn first(ctx: &View) -> Self {
@@ -28,21 +26,14 @@ impl State {
             compacted: Some(-1),
             floor: 1,
             floor_index: 1,
+            lead: Some(0),
             ..Self::default()
         }
     }
 
-    /// Clients may know revisions that a restore has lost. So the store goes on beyond all of them,
-    /// and is compacted there, which makes watchers and caches list again.
     pub(crate) fn read(ctx: &View) -> Result<Self, Status> {
-        let (mut state, restored_at) = (STATE.get_or_default(ctx)?, ctx.restored_at());
-        if state.index < restored_at && !state.is_importing {
-            state.revision = match restored_at as i64 {
-                at if at > state.revision => at,
-                _ => state.revision + SKIPPED_REVISIONS,
-            };
-            (state.index, state.compacted) = (restored_at, Some(state.revision));
-        }
+        let mut state = STATE.get_or_default(ctx)?;
+        state.follow_restore(ctx);
         Ok(state)
     }
 
@@ -140,6 +131,7 @@ impl Writer {
         let index = ctx.index();
         self.state.shared += u64::from(self.state.index == index);
         self.state.index = index;
+        self.state.note_lead(ctx);
         STATE.set(ctx, &self.state)
     }
 

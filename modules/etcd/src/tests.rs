@@ -7,6 +7,8 @@ mod keys;
 mod leases;
 mod model;
 mod operators;
+mod restores;
+mod rights;
 mod watchers;
 
 use std::fmt::Debug;

@@ -11,6 +11,7 @@ use balsa_sdk::limits::KEPT_BYTES_MAX;
 use balsa_sdk::prost::Message;
 use balsa_sdk::{Sender, Status, View};
 
+use crate::rights::Rights;
 use crate::rpc::watch_create_request::FilterType;
 use crate::rpc::watch_request::RequestUnion;
 use crate::rpc::{Watch, WatchCreateRequest, WatchRequest, WatchResponse};
@@ -28,6 +29,7 @@ const STREAM_BYTES_MAX: usize = KEPT_BYTES_MAX / 4 * 3;
 struct Call<'a> {
     ctx: &'a View,
     state: State,
+    rights: Option<Rights<'a>>,
     out: &'a mut Sender<WatchResponse>,
     /// Of the events that it has read.
     bytes: usize,
@@ -50,7 +52,8 @@ pub(crate) fn serve(
     out: &mut Sender<WatchResponse>,
 ) -> Result<(), Status> {
     let mut stream: WatchStream = out.kept()?.unwrap_or_default();
-    let mut call = Call { ctx, state, out, bytes: 0 };
+    let mut call = Call { ctx, state, rights: Rights::of_caller(ctx)?, out, bytes: 0 };
+    call.cancel_forbidden(&mut stream)?;
     call.serve_current(&mut stream)?;
     match request.and_then(|request| request.request_union) {
         Some(RequestUnion::CreateRequest(create)) => call.create(&mut stream, create)?,
@@ -81,6 +84,31 @@ impl Call<'_> {
     fn response_at(&self, watch_id: i64, revision: i64) -> WatchResponse {
         let header = answer::node_header(self.ctx, revision);
         WatchResponse { header, watch_id, ..Default::default() }
+    }
+
+    /// Why the caller may not watch these keys.
+    fn refusal(&self, span: Span) -> Option<String> {
+        let rights = self.rights.as_ref().filter(|may| !may.read(span.key, span.range_end))?;
+        Some(rights.refusal().as_reason())
+    }
+
+    /// Settings and roles can change while a stream is open.
+    fn cancel_forbidden(&mut self, stream: &mut WatchStream) -> Result<(), Status> {
+        let Some(may) = &self.rights else { return Ok(()) };
+        for group in stream.groups.iter_mut().filter(|it| !may.read(&it.key, &it.range_end)) {
+            let mut allowed = Vec::new();
+            for watcher in group.open()? {
+                let Some(cancel_reason) = self.refusal(watcher.span()) else {
+                    allowed.push(watcher);
+                    continue;
+                };
+                let response = self.response(watcher.id);
+                self.out.send(WatchResponse { canceled: true, cancel_reason, ..response });
+            }
+            *group = allowed.into();
+        }
+        stream.groups.retain(|group| !group.ids.is_empty());
+        Ok(())
     }
 
     /// Serves the watchers that were up to date, so that they do not wait for others. The host
@@ -123,8 +151,11 @@ impl Call<'_> {
         if request.key.is_empty() {
             request.key = ZERO.clone();
         }
-        if let Some(reason) = objection(stream, &request) {
-            let (cancel_reason, response) = (reason.to_owned(), self.response(NO_ID));
+        let refusal = self.refusal(Span::new(&request.key, &request.range_end));
+        if let Some(cancel_reason) =
+            refusal.or_else(|| objection(stream, &request).map(str::to_owned))
+        {
+            let response = self.response(NO_ID);
             self.out.send(WatchResponse {
                 created: true,
                 canceled: true,

@@ -25,7 +25,7 @@ def test_after_a_restore_watchers_list_again_and_no_revision_repeats(start, tmp_
         with Client(store) as client:
             listed = client.Range(key=b"a")
             revision = listed.header.revision
-            assert listed.kvs == kept and revision > lost
+            assert listed.kvs == kept and lost < revision < 10**14
             resumed = client.watch(key=b"a", start_revision=lost + 1).read()
             assert resumed.canceled and resumed.compact_revision == revision
             with pytest.raises(grpc.RpcError, match="has been compacted"):

@@ -71,28 +71,3 @@ fn near_the_quota_puts_are_refused_so_that_deletes_keep_the_history() {
     store.pass(2);
     assert_eq!(store.put("b", ""), revision + 2);
 }
-
-#[test]
-fn each_restore_skips_revisions_and_compacts_once() {
-    let mut store = Store::new();
-    store.put("a", "1");
-    for at in [1 << 50, (1 << 50) + 1_000_000] {
-        store.0.restore_at(at as u64);
-        fails(store.at(at - 1), error::COMPACTED);
-        assert_eq!(store.read(&mut watch(watcher("a", "", 9)))[1].compact_revision, at);
-        let mut stream = watch(watcher("a", "", at));
-        assert_eq!(store.events(&mut stream), []);
-        store.pass(3602);
-        assert_eq!(store.rows("changes"), 1);
-        assert_eq!([store.put("a", "2"), store.put("a", "1")], [at + 1, at + 2]);
-        assert_eq!((store.events(&mut stream).len(), &*store.at(at).unwrap()), (2, "a=1"));
-    }
-}
-
-#[test]
-fn a_store_that_is_created_after_a_restore_skips_nothing() {
-    let mut store = Store(Host::with(&COLLECTIONS));
-    store.0.restore_at(1 << 50);
-    store.0.init(init).unwrap();
-    assert_eq!(store.put("a", ""), 2);
-}
