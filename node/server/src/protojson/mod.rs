@@ -6,6 +6,7 @@
 //! `prost-reflect` converts only some well-known types. Its own conversion fails required cases of
 //! protobuf's conformance tests, encodes maps in hash order, and loses -0.0.
 
+mod parts;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ mod write;
 
 use prost_reflect::{Kind, MessageDescriptor};
 
+pub(crate) use parts::InParts;
 pub use read::read;
 pub use write::Shown;
 

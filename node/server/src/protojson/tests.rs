@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 
-use super::{Shown, read};
+use super::{InParts, Shown, read};
 
 const PROTO: &str = r#"
     syntax = "proto3";
@@ -27,6 +27,7 @@ const PROTO: &str = r#"
       repeated M items = 11;
       repeated sint32 numbers = 12;
       optional bytes data = 13;
+      oneof choice { M one = 14; M other = 15; }
     }"#;
 
 static M: LazyLock<MessageDescriptor> = LazyLock::new(|| {
@@ -117,4 +118,30 @@ fn an_error_names_the_field() {
         encode(r#"{"items":[{},{"children":{"7":{"labels":[]}}}]}"#).unwrap_err(),
         r#"in items[1].children["7"].labels: invalid value, expected an object"#
     );
+}
+
+#[test]
+fn a_message_in_parts_has_the_same_text() {
+    let items = vec![r#"{"i":"7","labels":{"a":"b"}},{}"#; 1500].join(",");
+    let large = format!(r#"{{"u":"1","items":[{items}],"values":[1,null],"maybe":0}}"#);
+    let one = format!(r#"{{"one":{large},"children":{{"1":{{}}}},"numbers":[1]}}"#);
+    let other = r#"{"other":{"d":-0.0},"items":[{"f":1}]}"#.to_owned();
+    let [large, one, other] = [large, one, other].map(|json| encode(&json).unwrap());
+    // Lists add up, single messages are merged, and the last field of a oneof counts.
+    for (parts, is_split) in [
+        ([&large, &one, &other], true),
+        ([&other, &large, &one], true),
+        ([&one, &other, &one], false),
+        ([&other, &one, &one], false),
+    ] {
+        let message = bytes::Bytes::from(parts.map(Vec::as_slice).concat());
+        let whole = DynamicMessage::decode(M.clone(), message.clone()).unwrap();
+        let (descriptor, has_proto_names) = (M.clone(), false);
+        let parts =
+            InParts { message, descriptor, has_proto_names, depth: 0, fits: &|_, _, _| true };
+        let text = serde_json::to_string(&parts).unwrap();
+        assert!(text == serde_json::to_string(&Shown::of(&whole)).unwrap());
+        let small = InParts { fits: &|part, _, _| part.len() < 100, ..parts };
+        assert_eq!(serde_json::to_string(&small).is_ok(), is_split);
+    }
 }

@@ -65,17 +65,32 @@ impl<'m> Shown<'m> {
 
     fn fields<M: SerializeMap>(&self, object: &mut M) -> Result<(), M::Error> {
         for field in self.message.descriptor().fields().filter(|field| self.shows(field)) {
-            let value = self.message.get_field(&field);
-            let name = if self.has_proto_names { field.name() } else { field.json_name() };
-            object.serialize_entry(name, &self.field(&value, &field.kind()))?;
+            self.entry(&field, object)?;
         }
+        self.extensions(object)
+    }
+
+    pub(super) fn name<'a>(&self, field: &'a FieldDescriptor) -> &'a str {
+        if self.has_proto_names { field.name() } else { field.json_name() }
+    }
+
+    pub(super) fn entry<M: SerializeMap>(
+        &self,
+        field: &FieldDescriptor,
+        object: &mut M,
+    ) -> Result<(), M::Error> {
+        let value = self.message.get_field(field);
+        object.serialize_entry(self.name(field), &self.field(&value, &field.kind()))
+    }
+
+    pub(super) fn extensions<M: SerializeMap>(&self, object: &mut M) -> Result<(), M::Error> {
         for (field, value) in self.message.extensions() {
             object.serialize_entry(field.json_name(), &self.field(value, &field.kind()))?;
         }
         Ok(())
     }
 
-    fn shows(&self, field: &FieldDescriptor) -> bool {
+    pub(super) fn shows(&self, field: &FieldDescriptor) -> bool {
         // `has_field` takes it for the default, since it equals 0.0.
         let is_negative_zero = || match *self.message.get_field(field) {
             Value::F32(number) => number.is_sign_negative(),

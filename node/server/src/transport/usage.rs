@@ -153,6 +153,11 @@ impl Usage {
         Arc::new(Self::new(Caller::new(Ipv6Addr::LOCALHOST.into(), budgets)))
     }
 
+    /// The size of a budget of its port.
+    pub(crate) fn budget(&self, share: Share) -> usize {
+        self.caller.budgets.max[share as usize]
+    }
+
     /// A charge of nothing yet.
     pub(crate) fn charge(self: &Arc<Self>, share: Share) -> Charge {
         Charge { usage: Arc::clone(self), share, amount: 0 }

@@ -210,7 +210,8 @@ impl Format {
         output: &Output,
         headers: &mut HeaderMap,
     ) -> Result<Bytes, Status> {
-        let body = large::joined(body, output.usage.clone(), output.kind);
+        let body =
+            large::joined(body, output.usage.clone(), output.kind, self.is_json && !output.is_raw);
         let body = body.collect().await?;
         let status = body.trailers().and_then(Status::from_header_map);
         let status = status.unwrap_or_else(|| Status::ok(""));
@@ -234,7 +235,7 @@ impl Format {
     }
 
     fn stream(&'static self, body: Body, output: Output, quiet_max: Duration) -> Body {
-        let body = large::joined(body, output.usage.clone(), output.kind);
+        let body = large::joined(body, output.usage.clone(), output.kind, self.is_json);
         let next = move |open: Option<(Body, Output)>| async move {
             let (mut body, output) = open?;
             let frame = match self.filler() {
@@ -271,7 +272,8 @@ impl Format {
     /// Messages with their prefixes, converted to this format.
     async fn messages(&'static self, data: Bytes, output: &Output) -> Result<Bytes, Status> {
         if self.is_json {
-            let texts = json::write(data, output.message.clone(), self.is_gateway).await?;
+            let max = json::bytes_max(&output.usage);
+            let texts = json::write(data, output.message.clone(), self.is_gateway, max).await?;
             let texts = output.charge(texts)?;
             let field = output.field.clone();
             if field.is_none() && !matches!(self.protocol, Protocol::Lines | Protocol::Events) {

@@ -4,11 +4,12 @@
 //! and fields with their default value are left out. Unknown fields in a request are errors.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 use std::sync::LazyLock;
 
-use balsa_protocol::limits::{JSON_BYTES_MAX, JSON_OBJECTS_MAX};
+use balsa_protocol::limits::{CALLS_BYTES_MAX, JSON_BYTES_MAX, JSON_OBJECTS_MAX};
 use balsa_protocol::{Reason, code_name, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -26,7 +27,8 @@ use tonic_types::{StatusExt, pb};
 use super::cost::{self, Refused};
 use super::message;
 use super::status::failure;
-use crate::protojson::{self, Shown};
+use crate::protojson::{self, InParts, Shown};
+use crate::transport::{Share, Usage};
 
 /// Larger messages are never converted on the network thread.
 const SMALL_BYTES: usize = 64 * 1024;
@@ -80,11 +82,18 @@ fn decode(body: &[u8]) -> Result<Cow<'_, str>, Status> {
         .map_err(|why| failure(Reason::InvalidMessage, &format!("the request is not JSON: {why}")))
 }
 
-/// Turns messages with prefixes into JSON with prefixes.
+/// The longest text of a response. It grows with the budgets of the client's port.
+pub(crate) fn bytes_max(usage: &Usage) -> usize {
+    let grown = (usage.budget(Share::Bytes) >> 20) * JSON_BYTES_MAX / (CALLS_BYTES_MAX >> 20);
+    grown.max(JSON_BYTES_MAX)
+}
+
+/// Turns messages with prefixes into JSON with prefixes, of at most `bytes_max` each.
 pub(crate) async fn write(
     mut data: Bytes,
     descriptor: MessageDescriptor,
     has_proto_names: bool,
+    bytes_max: usize,
 ) -> Result<Bytes, Status> {
     let is_small = data.len() <= SMALL_BYTES;
     let messages: Vec<_> = std::iter::from_fn(|| message::next(&mut data)).collect();
@@ -93,14 +102,13 @@ pub(crate) async fn write(
     convert(is_cheap, move || {
         let mut json = BytesMut::new();
         for message in messages {
-            if !is_cheap {
-                let checked = cost::check_messages([&message[..]], &descriptor, cost::MAX);
-                checked.map_err(|refused| match refused {
-                    Refused::TooCostly => too_large(),
-                    Refused::Malformed => not_json(descriptor.full_name(), "it is malformed"),
-                })?;
-            }
-            message::frame(&named(message, descriptor.clone(), has_proto_names)?, &mut json);
+            let fits =
+                is_cheap || cost::check_messages([&message[..]], &descriptor, cost::MAX).is_ok();
+            let write = if fits { at_once } else { in_parts };
+            message::frame(
+                &write(message, descriptor.clone(), has_proto_names, bytes_max)?,
+                &mut json,
+            );
         }
         Ok(json.freeze())
     })
@@ -130,40 +138,70 @@ impl Formatter for Depth {
 }
 
 pub(crate) fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status> {
-    named(message, descriptor, false)
+    at_once(message, descriptor, false, JSON_BYTES_MAX)
 }
 
-fn named(
+fn at_once(
     message: Bytes,
     descriptor: MessageDescriptor,
     has_proto_names: bool,
+    bytes_max: usize,
 ) -> Result<Vec<u8>, Status> {
-    let depth = Depth::of(&message);
-    let name = descriptor.full_name().to_owned();
-    let failed = |why: String, is_too_large: bool| {
-        // prost's error for too many levels has no type.
-        if is_too_large || why.ends_with("recursion limit reached") {
-            return too_large();
-        }
-        not_json(&name, &why)
+    let (depth, name) = (Depth::of(&message), descriptor.full_name());
+    let message = DynamicMessage::decode(descriptor.clone(), message);
+    let message = message.map_err(|error| failed(name, &error.to_string(), false, bytes_max))?;
+    serialize(&Shown { has_proto_names, ..Shown::of(&message) }, depth, bytes_max)
+        .map_err(|error| failed(name, &error.to_string(), error.is_io(), bytes_max))
+}
+
+/// For a message that costs too much memory as a whole.
+fn in_parts(
+    message: Bytes,
+    descriptor: MessageDescriptor,
+    has_proto_names: bool,
+    bytes_max: usize,
+) -> Result<Vec<u8>, Status> {
+    let (depth, name) = (Depth::of(&message), descriptor.full_name().to_owned());
+    // This bounds the time.
+    cost::check_messages([&message[..]], &descriptor, bytes_max / 4).map_err(|refused| {
+        failed(&name, "it is malformed", refused == Refused::TooCostly, bytes_max)
+    })?;
+    let is_costly = Cell::new(false);
+    let fits = &|part: &[u8], descriptor: &MessageDescriptor, depth: u32| {
+        // The parts around it are still in memory.
+        let budget = cost::MAX.unbounded_shr(depth + 1);
+        is_costly.set(cost::check_messages([part], descriptor, budget).is_err());
+        !is_costly.get()
     };
-    let message = DynamicMessage::decode(descriptor, message);
-    let message = message.map_err(|error| failed(error.to_string(), false))?;
-    let mut json = Vec::<u8>::new().limit(JSON_BYTES_MAX).writer();
-    let shown = Shown { has_proto_names, ..Shown::of(&message) };
-    let written = shown.serialize(&mut Serializer::with_formatter(&mut json, depth));
-    written.map_err(|error| failed(error.to_string(), error.is_io()))?;
+    let parts = InParts { message, descriptor, has_proto_names, depth: 0, fits };
+    serialize(&parts, depth, bytes_max).map_err(|error| {
+        failed(&name, &error.to_string(), error.is_io() || is_costly.get(), bytes_max)
+    })
+}
+
+fn serialize(
+    value: &impl Serialize,
+    depth: Depth,
+    bytes_max: usize,
+) -> serde_json::Result<Vec<u8>> {
+    let mut json = Vec::<u8>::new().limit(bytes_max).writer();
+    value.serialize(&mut Serializer::with_formatter(&mut json, depth))?;
     Ok(json.into_inner().into_inner())
 }
 
-fn not_json(name: &str, why: &str) -> Status {
+fn failed(name: &str, why: &str, is_too_large: bool, bytes_max: usize) -> Status {
+    // prost's error for too many levels has no type.
+    if is_too_large || why.ends_with("recursion limit reached") {
+        return too_large(bytes_max);
+    }
     Status::internal(format!("the call was successful, but its {name} cannot be JSON: {why}"))
 }
 
-fn too_large() -> Status {
+pub(super) fn too_large(bytes_max: usize) -> Status {
     let why = format!(
-        "the call was successful, but as JSON its result has more than {JSON_BYTES_MAX} bytes, \
-         more than {JSON_OBJECTS_MAX} objects, or too many levels; use protobuf"
+        "the call was successful, but as JSON its result has more than {bytes_max} bytes (an \
+         eighth of node.client_memory_bytes), or too many values or levels; ask for less, or use \
+         protobuf"
     );
     failure(Reason::ResultTooLarge, &why)
 }
@@ -294,6 +332,19 @@ mod tests {
             let refused = read(1000).await.unwrap_err();
             assert!(has_reason(&refused, Reason::InvalidMessage));
             assert!(refused.message().contains("recursion limit exceeded"), "{refused:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_list_of_messages_can_be_longer_than_what_is_converted_at_once() {
+        let mut list = BytesMut::new();
+        message::frame(&b"\x0a\x00".repeat(JSON_OBJECTS_MAX), &mut list);
+        let convert = |name, max| write(list.clone().freeze(), google(name), false, max);
+        let json = convert("SourceCodeInfo", JSON_BYTES_MAX).await.unwrap();
+        let expected = format!(r#"{{"location":[{}]}}"#, vec!["{}"; JSON_OBJECTS_MAX].join(","));
+        assert!(message::finish(json).unwrap() == expected);
+        for (name, max) in [("SourceCodeInfo", 100_000), ("ListValue", JSON_BYTES_MAX)] {
+            assert!(has_reason(&convert(name, max).await.unwrap_err(), Reason::ResultTooLarge));
         }
     }
 

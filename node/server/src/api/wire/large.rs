@@ -17,6 +17,7 @@ use http_body_util::{BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 
+use super::json;
 use super::message::{PREFIX_BYTES, charged};
 use super::status::of_error;
 use crate::transport::{Share, Usage};
@@ -36,9 +37,13 @@ pub(crate) fn share(message: &[u8], kind: MethodKind) -> usize {
 }
 
 /// `body` with whole messages in each frame, to be converted. The copies count in full.
-pub(crate) fn joined(body: Body, usage: Arc<Usage>, kind: MethodKind) -> Body {
+pub(crate) fn joined(body: Body, usage: Arc<Usage>, kind: MethodKind, is_json: bool) -> Body {
     let mut prefix = None::<Bytes>;
     let mut join = move |frame: Frame<Bytes>| match (prefix.take(), frame.data_ref()) {
+        // Not OVERLOADED, which clients would retry in vain.
+        (Some(_), Some(data)) if is_json && data.len() > json::bytes_max(&usage) => {
+            Err(json::too_large(json::bytes_max(&usage)))
+        }
         (Some(prefix), Some(data)) => {
             let charge = usage.take(Share::Bytes, data.len()).map_err(|full| match kind {
                 MethodKind::Command => of_error(ServiceError::OutcomeUnknown),
