@@ -20,6 +20,7 @@ mod admission;
 mod answer;
 mod bidirectional;
 mod commands;
+mod fallback;
 mod health;
 mod leaderless;
 mod login;

@@ -1,25 +1,28 @@
 //! A command or a query with one response.
 
+use balsa_engine::command::Outcome;
 use balsa_engine::wasm::MethodKind;
 use balsa_replica::service::{Backend, ServiceError};
 use tonic::Status;
 
 use super::admission::Admitted;
 use super::answer::{Answer, Content};
-use super::waiting;
+use super::{fallback, waiting};
 use crate::api::wire::services::within;
 use crate::api::wire::status::{of_error, outcome_for};
 use crate::api::wire::{large, message, metadata};
 use crate::boxed::boxed;
 
 pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
-    let (core, kind) = (call.core, call.record.route.method.kind);
-    let executed = match kind {
+    let (core, mut kind) = (call.core, call.record.route.method.kind);
+    let mut request = None;
+    let mut executed = match kind {
         MethodKind::Command if call.record.route.options.wait()?.is_some() => {
             Ok(Box::pin(waiting::run(call)).await?)
         }
         MethodKind::Command => {
             let (command, backend) = (call.command().await?, core.backend.clone());
+            request = call.record.route.options.fallback.as_ref().map(|_| command.request.clone());
             let _running = call.usage.running();
             // In a task of its own: neither a deadline nor a client that hangs up cancels it.
             // Boxed, because it is large and moved several times.
@@ -34,13 +37,23 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer
         }
     }
     .map_err(of_error)?;
+    if let Some(request) = request.filter(|_| !matches!(executed.outcome, Outcome::Ok(_)))
+        && let Some(answer) = Box::pin(fallback::run(call, request, &executed)).await?
+    {
+        (executed, kind) = (answer, MethodKind::Query);
+    }
     let (index, replayed) = (executed.index, executed.replayed);
     call.record.at(index, replayed);
     if let (Some(span), MethodKind::Query) = (&call.record.span, kind) {
         core.traces.nested(span.parent(), &executed.nested);
     }
     let (message, set) = outcome_for(executed, call.shows_traps)?;
-    let message = call.record.route.options.fill.apply(message, || core.backend.responder());
+    let message = match kind {
+        MethodKind::Command => {
+            call.record.route.options.fill.apply(message, || core.backend.responder())
+        }
+        MethodKind::Query => message,
+    };
     // The response's headers reuse the memory of the request's.
     let mut headers = std::mem::take(&mut call.headers);
     headers.clear();

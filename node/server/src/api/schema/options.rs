@@ -66,6 +66,8 @@ struct MethodOption {
     wait: String,
     #[prost(string, tag = "5")]
     undo: String,
+    #[prost(string, tag = "14")]
+    fallback: String,
     #[prost(bool, tag = "6")]
     stale_without_leader: bool,
     #[prost(string, tag = "7")]
@@ -83,6 +85,8 @@ struct MethodOption {
 pub(crate) struct Options {
     service: Arc<Service>,
     stale: Stale,
+    /// The path of the query that answers if this command exceeds a limit.
+    pub(crate) fallback: Option<String>,
     pub(crate) is_stale_without_leader: bool,
     /// Anyone may call it, under any host name.
     pub(crate) is_probe: bool,
@@ -156,6 +160,7 @@ impl Options {
             let option = read(&method.descriptor.options(), "balsa_v1.method");
             let name = method.path.trim_start_matches('/');
             let stale = Stale::new(&option, method).inspect_err(|why| note(name, why));
+            let fallback = fallback(&option, method, module).inspect_err(|why| note(name, why));
             let fill = match method.kind {
                 MethodKind::Query if !option.login => Fill::default(),
                 _ => Fill::new(&method.descriptor.output(), &mut note),
@@ -180,6 +185,7 @@ impl Options {
                 webhook,
                 service: Arc::clone(service),
                 stale: stale.unwrap_or(Stale::Never),
+                fallback: fallback.unwrap_or_default(),
                 is_stale_without_leader: option.stale_without_leader,
                 is_probe: method.is_probe(),
                 fill,
@@ -345,6 +351,29 @@ impl Wait {
 
 fn cannot_work(why: &str) -> Status {
     Status::unimplemented(clip(&format!("an option of this method cannot work: {why}")))
+}
+
+fn fallback(
+    option: &MethodOption,
+    own: &Method,
+    module: &Module,
+) -> Result<Option<String>, String> {
+    let name = &option.fallback;
+    if name.is_empty() {
+        return Ok(None);
+    }
+    if own.kind != MethodKind::Command || !own.is_unary() || !option.wait.is_empty() {
+        return Err("only a command without streams and `wait` can have a `fallback`".into());
+    }
+    let path = format!("/{}/{name}", own.descriptor.parent_service().full_name());
+    let types = |method: &Method| (method.descriptor.input(), method.descriptor.output());
+    let found = module.methods().iter().find(|it| it.path == path && types(it) == types(own));
+    match found
+        .filter(|it| it.kind == MethodKind::Query && it.is_unary() && webhook_of(it).is_none())
+    {
+        Some(_) => Ok(Some(path)),
+        None => Err(format!("its service has no query {name} with the same request and response")),
+    }
 }
 
 /// Whether a field has one value, which no other field of a oneof can replace.

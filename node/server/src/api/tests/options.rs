@@ -413,6 +413,7 @@ async fn options_that_cannot_work_are_named_and_no_wait_is_skipped() {
         require_leader { metadata: "a b" }
       };
       rpc A(M) returns (M) { option (balsa_v1.method).stale = true; }
+      rpc A2(M) returns (M) { option (balsa_v1.method).fallback = "A"; }
       rpc B(M) returns (M) { READS option (balsa_v1.method).stale_if = "in_list"; }
       rpc C(M) returns (M) { READS option (balsa_v1.method) = { stale: true stale_if: "is_set" }; }
       rpc D(M) returns (M) { option (balsa_v1.method).wait = "B"; }
@@ -426,6 +427,7 @@ async fn options_that_cannot_work_are_named_and_no_wait_is_skipped() {
     let problems = problems_of_options(&module).into_iter();
     let problems: Vec<_> = problems.map(|it| it.replace(" an option cannot work:", "")).collect();
     let expected = [
+        "desk.Desk/A2: its service has no query A with the same request and response",
         "desk.Desk/A: only a query with one request can be stale",
         "desk.Desk/B: desk.M has no plain bool in_list",
         "desk.Desk/C: set only one of `stale`, `stale_if` and `stale_unless`",
