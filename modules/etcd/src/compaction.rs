@@ -4,8 +4,9 @@
 use balsa_sdk::{Bytes, Context, Status};
 
 use crate::settings::Settings;
+use crate::store::Writer;
 use crate::v1::{State, Upkeep};
-use crate::{CHANGES, COMPACTION, DELETED, STATE, UPKEEP, error, store};
+use crate::{CHANGES, COMPACTION, DELETED, STATE, UPKEEP, error, removal, store};
 
 /// For so long, existing watchers can still read the changes before a compaction.
 const GRACE_MS: u64 = 1000;
@@ -49,14 +50,18 @@ pub(crate) fn compact(ctx: &mut Context, state: &mut State, revision: i64) -> Re
     COMPACTION.set(ctx, ctx.now_ms())
 }
 
-/// Compacts at the revision that is being written, without a delay. The caller stores `state`.
-pub(crate) fn forget_all(ctx: &mut Context, state: &mut State) -> Result<(), Status> {
-    if state.floor == state.revision {
+/// Compacts at a revision that is being written, without a delay. The caller stores `state`.
+pub(crate) fn forget_before(
+    ctx: &mut Context,
+    state: &mut State,
+    revision: i64,
+) -> Result<(), Status> {
+    if state.floor >= revision {
         return Ok(());
     }
-    state.compacted = Some(state.revision);
+    state.compacted = Some(state.compacted().max(revision));
     let mut upkeep = UPKEEP.get_or_default(ctx)?;
-    upkeep.raise_floor(state, state.revision, state.index);
+    upkeep.raise_floor(state, revision, state.written_index());
     UPKEEP.set(ctx, &upkeep)?;
     COMPACTION.set(ctx, ctx.now_ms())
 }
@@ -65,6 +70,13 @@ pub(crate) fn forget_all(ctx: &mut Context, state: &mut State) -> Result<(), Sta
 pub(crate) fn step(ctx: &mut Context) -> Result<(), Status> {
     let (mut state, mut upkeep) = (State::read(ctx)?, UPKEEP.get_or_default(ctx)?);
     let now_ms = ctx.now_ms();
+    // The sweep must not pass a revision that still gets changes.
+    if !state.removals.is_empty() {
+        let mut writer = Writer::new(ctx, state);
+        removal::step(ctx, &mut writer)?;
+        STATE.set(ctx, &writer.state)?;
+        return COMPACTION.set(ctx, now_ms + 1);
+    }
     if state.is_importing {
         return COMPACTION.set(ctx, now_ms + CHECK_MS);
     }
@@ -74,7 +86,8 @@ pub(crate) fn step(ctx: &mut Context) -> Result<(), Status> {
     }
     if state.compacted() > state.floor {
         if upkeep.next_floor <= state.floor {
-            (upkeep.next_floor, upkeep.next_floor_index) = (state.compacted(), state.index);
+            (upkeep.next_floor, upkeep.next_floor_index) =
+                (state.compacted(), state.written_index());
             upkeep.next_floor_ms = now_ms + GRACE_MS;
         }
         next_ms = next_ms.min(upkeep.next_floor_ms);

@@ -9,7 +9,7 @@ use crate::v3electionpb::{
     CampaignRequest, CampaignResponse, Election, LeaderKey, LeaderRequest, LeaderResponse,
     ProclaimRequest, ProclaimResponse, ResignRequest, ResignResponse,
 };
-use crate::{Etcd, KEYS, answer, history, lock};
+use crate::{Etcd, answer, history, lock};
 
 /// An observer that is further behind skips the oldest values.
 const BACKLOG_VALUES: usize = 16;
@@ -45,10 +45,11 @@ impl Election for Etcd {
     }
 
     fn proclaim(ctx: &mut Context, request: ProclaimRequest) -> Result<ProclaimResponse, Status> {
-        State::open(ctx)?;
+        let state = State::open(ctx)?;
         let LeaderKey { key, rev, lease, .. } = request.leader.ok_or(error::NO_LEADER_KEY)?;
         lock::expect_rights(ctx, |may| may.read_key(&key) && may.write_key(&key))?;
-        error::NOT_ELECTED.when(KEYS.get_or_default(ctx, &key)?.create_revision != rev)?;
+        error::NOT_ELECTED
+            .when(state.key(ctx, &key)?.unwrap_or_default().create_revision != rev)?;
         let lease = lock::lease_or_new(ctx, lease)?;
         let put = PutRequest { key, value: request.value, lease, ..Default::default() };
         Ok(ProclaimResponse { header: Self::put(ctx, put).map_err(without_code)?.header })
@@ -99,7 +100,7 @@ impl Election for Etcd {
 }
 
 fn first(ctx: &View, name: &[u8]) -> Result<Option<(Bytes, Record)>, Status> {
-    let all = lock::contenders(ctx, name).collect::<Result<Vec<_>, _>>()?;
+    let all = lock::present(ctx, name)?;
     Ok(all.into_iter().min_by_key(|(_, record)| record.create_revision))
 }
 

@@ -56,6 +56,23 @@ pub(crate) const NOT_ELECTED: Error = Error(Unknown, "election: not leader");
 pub(crate) const NOBODY_ELECTED: Error = Error(Unknown, "election: no leader");
 pub(crate) const NO_LEADER_KEY: Error = Error(Unknown, "\"leader\" field must be provided");
 
+// etcd does not have these limits.
+pub(crate) const TOO_MANY_DELETIONS: Error = Error(
+    ResourceExhausted,
+    "one call can delete 120000 keys, whose names have 24 MiB; nothing was changed: delete the \
+     keys in smaller ranges",
+);
+pub(crate) const STILL_DELETING: Error = Error(
+    ResourceExhausted,
+    "too many deletions are still being written; nothing was changed: try again in a few \
+     seconds, or with fewer ranges",
+);
+pub(crate) const ANSWER_TOO_LARGE: Error = Error(
+    ResourceExhausted,
+    "the answer is too large: a write can return 120000 keys and 15 MiB, and a read 1 GiB within \
+     node.client_memory_bytes; nothing was changed: leave out prev_kv, or use Range with a limit",
+);
+
 /// Locks and elections report the errors of keys and leases without their codes.
 pub(crate) fn without_code(status: Status) -> Status {
     Status::new(Unknown, status.message().to_owned())

@@ -10,7 +10,7 @@ use balsa_sdk::{Bytes, Entries, Status, View};
 use crate::mvccpb::KeyValue;
 use crate::span::Span;
 use crate::v1::{Position, Record, State};
-use crate::{CHANGES, DELETED, KEYS, TAILS};
+use crate::{CHANGES, DELETED, KEYS, TAILS, removal};
 
 /// Rows that `may_have_changed` looks at.
 const GLANCE_ROWS: usize = 32;
@@ -112,6 +112,7 @@ fn deleted(ctx: &View, span: Span) -> Entries<(Bytes, i64), Record> {
 /// Some keys at one revision.
 #[derive(Clone, Copy)]
 pub(crate) struct Selection<'a> {
+    state: &'a State,
     span: Span<'a>,
     revision: i64,
     newest: i64,
@@ -120,9 +121,9 @@ pub(crate) struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    pub(crate) fn newest(state: &State, span: Span<'a>) -> Self {
+    pub(crate) fn newest(state: &'a State, span: Span<'a>) -> Self {
         let newest = state.revision;
-        Self { span, revision: newest, newest, is_descending: false, page_bytes: 32 * 1024 }
+        Self { state, span, revision: newest, newest, is_descending: false, page_bytes: 32 * 1024 }
     }
 
     pub(crate) fn at(self, revision: i64) -> Self {
@@ -141,13 +142,14 @@ impl<'a> Selection<'a> {
     /// The keys and their versions.
     pub(crate) fn read(self, ctx: &'a View) -> Found<'a> {
         let Self { span, revision, newest, .. } = self;
-        if span.is_one_key() {
+        let is_written = self.is_written();
+        if is_written && span.is_one_key() {
             let key = span.key;
             let found =
                 if revision == newest { KEYS.get(ctx, key) } else { get(ctx, key, revision) };
             return Box::new(found.transpose().into_iter().map(|found| Ok((key.clone(), found?))));
         }
-        if revision == newest {
+        if is_written && revision == newest {
             return Box::new(self.ordered(KEYS.range(ctx, span.bounds())));
         }
         Box::new(self.lives(ctx).map(move |life| {
@@ -157,6 +159,9 @@ impl<'a> Selection<'a> {
     }
 
     pub(crate) fn count(self, ctx: &View) -> Result<i64, Status> {
+        if !self.is_written() {
+            return self.count_lives(ctx);
+        }
         let mut count = ctx.count(&KEYS.range(ctx, self.span.bounds()).into()) as i64;
         if self.revision == self.newest {
             return Ok(count);
@@ -176,15 +181,30 @@ impl<'a> Selection<'a> {
                 return Ok(count);
             }
         }
+        self.count_lives(ctx)
+    }
+
+    fn count_lives(self, ctx: &View) -> Result<i64, Status> {
         self.lives(ctx).map(|life| life.map(|_| 1)).sum()
+    }
+
+    /// Whether all deletions of these keys have their rows.
+    fn is_written(self) -> bool {
+        !self.state.removals.iter().any(|it| it.overlaps(self.span))
     }
 
     /// Like [`life`], for each key.
     fn lives(self, ctx: &View) -> Found<'a> {
         let present = self.ordered(KEYS.range(ctx, self.span.bounds()));
-        let present = present.map(|row| row.map(|(key, last)| ((key, i64::MAX), last)));
+        let removals = self.state.removals_in(self.span);
+        let present = present.map(move |row| {
+            let (key, last) = row?;
+            let end = removal::deleted_at(&removals, &key, &last).unwrap_or(i64::MAX);
+            Ok(((key, end), last))
+        });
         let mut present = present.peekable();
-        let mut ended = self.ordered(deleted(ctx, self.span)).peekable();
+        let ended = (self.revision < self.newest).then(|| self.ordered(deleted(ctx, self.span)));
+        let mut ended = ended.into_iter().flatten().peekable();
         let merged = iter::from_fn(move || match (present.peek(), ended.peek()) {
             (Some(Ok((a, _))), Some(Ok((b, _)))) if (a < b) != self.is_descending => present.next(),
             (Some(Err(_)), _) | (_, None) => present.next(),

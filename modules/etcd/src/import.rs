@@ -28,7 +28,7 @@ impl Import for Etcd {
                 "no store has the revision {revision}, and is compacted at {compact_revision}"
             )));
         }
-        let old = State::read(ctx)?;
+        let old = State { removals: Vec::new(), ..State::read(ctx)? };
         if !old.is_importing && (old.revision > 1 || !LEASES.is_empty(ctx)) {
             return Err(Status::failed_precondition(match IMPORT.get(ctx)? {
                 Some(done) => format!("an import of revision {} is complete", done.revision),
@@ -95,7 +95,7 @@ impl Import for Etcd {
             return Ok(FinishResponse {});
         }
         expect_loaded(&state, &progress)?;
-        expect_leases(ctx)?;
+        expect_leases(ctx, &state)?;
         (state.index, state.floor_index) = (ctx.index(), ctx.index());
         state.shared += state.revision.unsigned_abs();
         state.note_lead(ctx);
@@ -206,13 +206,13 @@ fn expect_loaded(state: &State, progress: &ImportProgress) -> Result<(), Status>
 }
 
 /// Fails if a key has a lease that was not loaded: it would never be deleted.
-fn expect_leases(ctx: &View) -> Result<(), Status> {
+fn expect_leases(ctx: &View, state: &State) -> Result<(), Status> {
     let (mut next, mut checked) = (Some(i64::MIN), 0);
     while let Some(from) = next
         && let Some(row) = ATTACHED.range(ctx, (from, Bytes::new())..).limit(1).keys().next()
     {
         let (id, key) = row?;
-        if !LEASES.contains(ctx, &id) {
+        if !LEASES.contains(ctx, &id) && state.key(ctx, &key)?.is_some() {
             let key = key.escape_ascii();
             return Err(Status::failed_precondition(format!("lease {id:x} of {key} is missing")));
         }

@@ -1,5 +1,6 @@
 //! The service KV, and its puts and deletes.
 
+use balsa_sdk::limits::RESULT_BYTES_MAX;
 use balsa_sdk::prost::Message;
 use balsa_sdk::{Context, Status, View};
 
@@ -11,7 +12,7 @@ use crate::settings::Settings;
 use crate::span::Span;
 use crate::store::{self, Writer};
 use crate::v1::State;
-use crate::{Etcd, KEYS, answer, compaction, error, lease, range, rights, txn};
+use crate::{Etcd, answer, compaction, error, lease, range, removal, rights, txn};
 
 /// etcd counts what it wraps a request in.
 const ENVELOPE_BYTES: usize = 17;
@@ -42,13 +43,18 @@ impl Kv for Etcd {
         rights::expect(ctx, |may| may.delete(&request))?;
         check_size(&Settings::read(ctx), &request)?;
         let response = store::write(ctx, |ctx, writer| delete(ctx, writer, &request))?;
-        Ok(answer::of_any_size(ctx, response))
+        txn::respond_to_delete(ctx, response)
     }
 
     fn txn(ctx: &mut Context, request: TxnRequest) -> Result<TxnResponse, Status> {
         rights::expect(ctx, |may| may.txn(&request))?;
         let response = store::write(ctx, |ctx, writer| txn::run(ctx, writer, request))?;
-        Ok(answer::of_any_size(ctx, response))
+        txn::respond(ctx, response)
+    }
+
+    fn read_txn(ctx: &View, request: TxnRequest) -> Result<TxnResponse, Status> {
+        rights::expect(ctx, |may| may.txn(&request))?;
+        txn::read(ctx, &State::open(ctx)?, &request)
     }
 
     fn compact(
@@ -68,15 +74,21 @@ pub(crate) fn range_in_parts(
     state: &State,
     request: &RangeRequest,
 ) -> Result<RangeResponse, Status> {
-    let (mut part, mut bytes) = (RangeResponse::default(), 0);
+    let (mut part, mut bytes, mut sent) = (RangeResponse::default(), 0, 0);
     let (count, more) = range::read(ctx, state, request, &mut |kv| {
         if bytes > answer::PART_BYTES {
-            ctx.append(&part);
+            let encoded = part.encode_to_vec();
+            sent += encoded.len() as u64;
+            // The last part must fit too.
+            error::ANSWER_TOO_LARGE
+                .when(sent + RESULT_BYTES_MAX as u64 > answer::QUERY_BYTES_MAX)?;
+            ctx.append_encoded(&encoded);
             part.kvs.clear();
             bytes = 0;
         }
         bytes += size_of_val(&kv) + kv.key.len() + kv.value.len();
         part.kvs.push(kv);
+        Ok(())
     })?;
     Ok(RangeResponse { header: answer::node_header(ctx, state.revision), count, more, ..part })
 }
@@ -98,7 +110,7 @@ pub(crate) fn put(
     request: PutRequest,
 ) -> Result<PutResponse, Status> {
     let PutRequest { key, mut value, mut lease, prev_kv, ignore_value, ignore_lease } = request;
-    let old = KEYS.get(ctx, &key)?;
+    let old = removal::before_put(ctx, writer, &key)?;
     let old = old.as_ref();
     if ignore_value {
         value = old.ok_or(error::KEY_NOT_FOUND)?.read_value(ctx, &key)?;
@@ -108,6 +120,7 @@ pub(crate) fn put(
     }
     let prev_kv =
         old.filter(|_| prev_kv).map(|old| old.with_value(ctx, key.clone())).transpose()?;
+    let prev_kv = prev_kv.map(|kv| answer::counted(&mut writer.answer, kv)).transpose()?;
     writer.put(ctx, key, old, value, lease)?;
     Ok(PutResponse { header: writer.header(), prev_kv })
 }
@@ -119,13 +132,13 @@ pub(crate) fn delete(
 ) -> Result<DeleteRangeResponse, Status> {
     writer.state.allow_change()?;
     let (mut deleted, mut prev_kvs) = (0, Vec::new());
-    for row in KEYS.range(ctx, Span::new(&request.key, &request.range_end).bounds()) {
-        let (key, old) = row?;
+    let span = Span::new(&request.key, &request.range_end);
+    removal::delete_range(ctx, writer, span, |ctx, writer, key, old| {
         if request.prev_kv {
-            prev_kvs.push(old.with_value(ctx, key.clone())?);
+            prev_kvs.push(answer::counted(&mut writer.answer, old.with_value(ctx, key.clone())?)?);
         }
-        writer.delete(ctx, &key, old)?;
         deleted += 1;
-    }
+        Ok(())
+    })?;
     Ok(DeleteRangeResponse { header: writer.header(), deleted, prev_kvs })
 }

@@ -10,13 +10,11 @@ use crate::rpc::{
 use crate::settings::Settings;
 use crate::store::{self, Writer};
 use crate::v1::{Grant, State};
-use crate::{ATTACHED, EXPIRIES, Etcd, IMPORT, KEYS, LEASES, answer, error, rights};
+use crate::{ATTACHED, EXPIRIES, Etcd, IMPORT, LEASES, answer, error, removal, rights};
 
 pub(crate) const TTL_MAX: i64 = 9_000_000_000;
-/// An expiry must not fail, so one revision deletes only so many bytes of keys.
-const EXPIRY_BYTES: usize = 1536 * 1024;
-/// What each key counts beyond its length.
-const KEY_BYTES: usize = 64;
+/// How often an expiry looks whether earlier deletions are written.
+const RETRY_MS: u64 = 50;
 /// The `end_ms` of an imported lease until it is renewed.
 const IMPORTED: u64 = 1;
 /// Running time counts so much of each outage.
@@ -116,15 +114,20 @@ impl Lease for Etcd {
         LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, Status> {
         rights::expect(ctx, |may| may.read_lease(id, keys))?;
-        let header = answer::node_header(ctx, State::open(ctx)?.revision);
+        let state = State::open(ctx)?;
+        let header = answer::node_header(ctx, state.revision);
         let mut response = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         let Some(grant) = LEASES.get(ctx, &id)? else { return Ok(response) };
         // Some time has passed since the last entry of the log.
         response.ttl = (grant.left_ms(ctx)?.saturating_sub(1) / 1000) as i64;
         response.granted_ttl = grant.ttl;
         if keys {
-            let keys = ATTACHED.prefix(ctx, &(id,)).keys().map(|row| row.map(|(_, key)| key));
-            response.keys = keys.collect::<Result<_, _>>()?;
+            for row in ATTACHED.prefix(ctx, &(id,)).keys() {
+                let (_, key) = row?;
+                if state.removals.is_empty() || state.key(ctx, &key)?.is_some() {
+                    response.keys.push(key);
+                }
+            }
         }
         Ok(answer::of_any_size(ctx, response))
     }
@@ -152,41 +155,29 @@ pub(crate) fn expect(ctx: &View, id: i64) -> Result<(), Status> {
 pub(crate) fn revoke(ctx: &mut Context, writer: &mut Writer, id: i64) -> Result<(), Status> {
     let grant = LEASES.take(ctx, &id)?.ok_or(error::LEASE_NOT_FOUND)?;
     EXPIRIES.cancel(ctx, &id, grant.check_ms);
-    delete_keys(ctx, writer, id, usize::MAX).map(drop)
+    // Rows of deleted keys count too.
+    let excess = if writer.state.removals.is_empty() {
+        error::TOO_MANY_DELETIONS
+    } else {
+        error::STILL_DELETING
+    };
+    excess.when(removal::delete_attached(ctx, writer, id)?)
 }
 
 /// The handler of the schedule. It ends a lease, unless that was renewed.
 pub(crate) fn expire(ctx: &mut Context, id: i64) -> Result<(), Status> {
     let Some(grant) = LEASES.get(ctx, &id)? else { return Ok(()) };
-    let is_importing = State::read(ctx)?.is_importing;
-    let left_ms = if is_importing { grant.ttl_ms() } else { grant.left_ms(ctx)? };
+    let state = State::read(ctx)?;
+    let left_ms = if state.is_importing { grant.ttl_ms() } else { grant.left_ms(ctx)? };
     if left_ms > 0 {
         return grant.check_in(ctx, id, left_ms);
     }
-    if store::write(ctx, |ctx, writer| delete_keys(ctx, writer, id, EXPIRY_BYTES))? {
+    // An expiry must not fail, so it waits, or takes several revisions.
+    let waits = state.has_many_removals() || (grant.ttl == 0 && !state.removals.is_empty());
+    if waits || store::write(ctx, |ctx, writer| removal::delete_attached(ctx, writer, id))? {
         // No outage or election brings it back.
-        return Grant { ttl: 0, ..grant }.check_in(ctx, id, 1);
+        return Grant { ttl: 0, ..grant }.check_in(ctx, id, RETRY_MS);
     }
     LEASES.remove(ctx, &id);
     Ok(())
-}
-
-/// Deletes about so many bytes of a lease's keys. Returns whether it has more.
-fn delete_keys(
-    ctx: &mut Context,
-    writer: &mut Writer,
-    id: i64,
-    mut bytes: usize,
-) -> Result<bool, Status> {
-    for row in ATTACHED.prefix(ctx, &(id,)).keys() {
-        if bytes == 0 {
-            return Ok(true);
-        }
-        let (_, key) = row?;
-        if let Some(old) = KEYS.get(ctx, &key)? {
-            writer.delete(ctx, &key, old)?;
-        }
-        bytes = bytes.saturating_sub(KEY_BYTES + key.len());
-    }
-    Ok(false)
 }

@@ -1,6 +1,7 @@
 //! The API of etcd 3.5. The files in `proto/` document the services.
 //!
 //! - [`store`] writes revisions, [`history`] reads them, and [`compaction`] forgets them
+//! - [`removal`] deletes many keys at once, within an [`allowance`]
 //! - [`kv`], [`range`] and [`txn`]: the service KV
 //! - [`watch`], [`lease`], [`lock`] and [`election`]: the services with these names
 //! - [`maintenance`], [`cluster`], [`probes`] and [`space`]: what operators ask
@@ -8,6 +9,7 @@
 //! - [`restore`]: the revision after a restore
 //! - [`import`]: takes over the data of an etcd
 
+mod allowance;
 mod answer;
 mod cluster;
 mod compaction;
@@ -21,6 +23,7 @@ mod lock;
 mod maintenance;
 mod probes;
 mod range;
+mod removal;
 mod restore;
 mod rights;
 mod settings;
@@ -47,7 +50,7 @@ use proto::{etcdserverpb as rpc, mvccpb, v3electionpb, v3lockpb};
 const ETCD_VERSION: &str = "3.5.30";
 
 const STATE: Item<State> = Item::new("state");
-/// The keys that exist. Rows are small, so that they are cheap to count and to list.
+/// The keys that exist, or await their [`removal`]. Rows are small, to be cheap to count and list.
 const KEYS: Map<Bytes, Record> = Map::new("keys");
 /// Changes with their values, by revision, number and key. A compaction leaves those that are
 /// still the newest of their key.
@@ -73,7 +76,7 @@ const LIMITS: Limits = Limits::new()
     .command_fuel(1_000_000_000)
     .query_fuel(60_000_000_000)
     .memory_bytes(128 << 20)
-    .response_bytes(1 << 30);
+    .response_bytes(answer::QUERY_BYTES_MAX);
 
 struct Etcd;
 

@@ -54,6 +54,12 @@ pub(crate) fn contenders(ctx: &View, name: &[u8]) -> Entries<Bytes, Record> {
     KEYS.prefix(ctx, &Start([name, b"/"].concat()))
 }
 
+/// Those that are not deleted.
+pub(crate) fn present(ctx: &View, name: &[u8]) -> Result<Vec<(Bytes, Record)>, Status> {
+    let (state, all) = (State::read(ctx)?, contenders(ctx, name));
+    all.filter(|row| !row.as_ref().is_ok_and(|(key, row)| state.has_deleted(key, row))).collect()
+}
+
 pub(crate) fn lease_or_new(ctx: &mut Context, lease: i64) -> Result<i64, Status> {
     if lease != 0 {
         return Ok(lease);
@@ -69,12 +75,12 @@ pub(crate) fn enqueue(
     lease: i64,
     value: Option<Bytes>,
 ) -> Result<(Bytes, Record), Status> {
-    State::open(ctx)?;
+    let state = State::open(ctx)?;
     let lease = lease_or_new(ctx, lease)?;
     let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
     let key = Bytes::from([name, suffix.as_bytes()].concat());
     expect_rights(ctx, |may| may.read_contenders(name) && may.write_key(&key))?;
-    let old = KEYS.get(ctx, &key)?;
+    let old = state.key(ctx, &key)?;
     let old_value = old.as_ref().map(|old| old.read_value(ctx, &key)).transpose()?;
     if old.is_none() || (value.is_some() && value != old_value) {
         let value = value.unwrap_or_default();
@@ -98,7 +104,8 @@ pub(crate) fn await_turn<T>(
 ) -> Result<bool, Status> {
     expect_rights(ctx, |may| may.read_contenders(name_of(key)) && may.write_key(key))?;
     let revision = queued.unwrap_or_default().revision;
-    let own = KEYS.get(ctx, key)?.filter(|own| own.create_revision <= revision).ok_or(if_gone)?;
+    let own = State::read(ctx)?.key(ctx, key)?;
+    let own = own.filter(|own| own.create_revision <= revision).ok_or(if_gone)?;
     let Some(other) = predecessor(ctx, key, &own)? else { return Ok(true) };
     out.wait_for(Range::key(KEYS.stored_key(&other)));
     out.wait_for(Range::key(KEYS.stored_key(key)));
@@ -125,7 +132,7 @@ pub(crate) fn leave_if(
     let state = State::open(ctx)?;
     error::EMPTY_KEY.when(key.is_empty()).map_err(without_code)?;
     expect_rights(ctx, |may| may.write_key(&key))?;
-    if !KEYS.get(ctx, &key)?.is_some_and(condition) {
+    if !state.key(ctx, &key)?.is_some_and(condition) {
         return Ok(answer::header(state.revision));
     }
     let request = DeleteRangeRequest { key, ..Default::default() };
@@ -138,8 +145,7 @@ fn name_of(key: &[u8]) -> &[u8] {
 
 fn predecessor(ctx: &View, key: &[u8], own: &Record) -> Result<Option<Bytes>, Status> {
     let mut nearest = None;
-    for row in contenders(ctx, name_of(key)) {
-        let (key, other) = row?;
+    for (key, other) in present(ctx, name_of(key))? {
         if other.create_revision < own.create_revision {
             nearest = nearest.max(Some((other.create_revision, key)));
         }

@@ -16,7 +16,7 @@ pub(crate) fn read(
     ctx: &View,
     state: &State,
     request: &RangeRequest,
-    found: &mut dyn FnMut(KeyValue),
+    found: &mut dyn FnMut(KeyValue) -> Result<(), Status>,
 ) -> Result<(i64, bool), Status> {
     let span = Span::new(&request.key, &request.range_end);
     let selection = Selection::newest(state, span).at(state.readable(request.revision)?);
@@ -42,7 +42,7 @@ pub(crate) fn read(
             found(match request.keys_only {
                 true => record.without_value(key),
                 false => record.with_value(ctx, key)?,
-            });
+            })?;
         }
         rows.next().transpose().map(|next| next.is_some())
     };

@@ -2,6 +2,7 @@
 
 use balsa_sdk::{Bytes, Context, Status, View};
 
+use crate::allowance::Allowance;
 use crate::mvccpb::KeyValue;
 use crate::rpc::{AlarmType, ResponseHeader};
 use crate::settings::Settings;
@@ -76,11 +77,23 @@ pub(crate) struct Writer {
     room: Option<u64>,
     /// What its changes may have added to the state.
     added_bytes: u64,
+    /// The keys that it may still delete, whose deletions it may write itself, and may return.
+    pub(crate) deletions: Allowance,
+    pub(crate) step: Allowance,
+    pub(crate) answer: Allowance,
 }
 
 impl Writer {
     pub(crate) fn new(ctx: &Context, state: State) -> Self {
-        Self { state, changes: 0, room: ctx.room(), added_bytes: 0 }
+        Self {
+            state,
+            changes: 0,
+            room: ctx.room(),
+            added_bytes: 0,
+            deletions: Allowance::DELETIONS,
+            step: Allowance::step(),
+            answer: Allowance::ANSWER,
+        }
     }
 
     pub(crate) fn header(&self) -> Option<ResponseHeader> {
@@ -113,12 +126,22 @@ impl Writer {
         old: Record,
     ) -> Result<(), Status> {
         let position = self.next_position();
+        self.delete_at(ctx, position, key, old)
+    }
+
+    pub(crate) fn delete_at(
+        &mut self,
+        ctx: &mut Context,
+        position: Position,
+        key: &Bytes,
+        old: Record,
+    ) -> Result<(), Status> {
         self.added_bytes += CHANGE_BYTES + 2 * key.len() as u64;
         if self.room.is_none_or(|room| self.added_bytes <= room) {
             return record_deletion(ctx, position, key, Some(old));
         }
         // Deletes must work on a full disk, so the history gives way.
-        compaction::forget_all(ctx, &mut self.state)?;
+        compaction::forget_before(ctx, &mut self.state, position.revision)?;
         remove_key(ctx, key, &old);
         remove_change(ctx, key, old.at());
         insert_deletion(ctx, position, key, old.previous)
@@ -135,7 +158,7 @@ impl Writer {
         STATE.set(ctx, &self.state)
     }
 
-    fn next_position(&mut self) -> Position {
+    pub(crate) fn next_position(&mut self) -> Position {
         self.state.revision += i64::from(self.changes == 0);
         self.changes += 1;
         Position { revision: self.state.revision, number: self.changes, is_split: false }

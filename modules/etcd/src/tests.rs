@@ -4,6 +4,7 @@ mod compaction;
 mod contenders;
 mod import;
 mod keys;
+mod large;
 mod leases;
 mod model;
 mod operators;
@@ -11,6 +12,7 @@ mod restores;
 mod rights;
 mod watchers;
 
+use std::cell::Cell;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -24,6 +26,11 @@ use crate::rpc::*;
 use crate::{COLLECTIONS, Etcd, LIMITS, configure, error, init};
 
 type Stream = Live<Option<WatchRequest>, WatchResponse>;
+
+thread_local! {
+    /// Lowered by tests, so that a few keys take several steps.
+    pub(crate) static STEP_KEYS: Cell<usize> = const { Cell::new(2000) };
+}
 
 /// A host with helpers for common calls.
 struct Store(Host);

@@ -1,10 +1,13 @@
 //! Transactions: checks the request, chooses all branches, checks these, and runs them. The order
 //! of the checks decides which of several errors a client gets.
 
+mod large;
+
 use std::collections::BTreeSet;
 
 use balsa_sdk::{Bytes, Context, Status, View};
 
+pub(crate) use self::large::{read, respond, respond_to_delete};
 use crate::history::Selection;
 use crate::rpc::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::rpc::request_op::Request;
@@ -14,33 +17,38 @@ use crate::settings::Settings;
 use crate::span::Span;
 use crate::store::Writer;
 use crate::v1::{Record, State};
-use crate::{KEYS, answer, error, kv, lease, range};
+use crate::{answer, error, kv, lease, range};
 
 pub(crate) fn run(
     ctx: &mut Context,
     writer: &mut Writer,
     request: TxnRequest,
 ) -> Result<TxnResponse, Status> {
-    let (state, settings) = (&writer.state, Settings::read(ctx));
-    check_form(&request, settings.max_txn_ops()?)?;
+    let mut outcomes = outcomes(ctx, &writer.state, &request)?.into_iter();
+    let response = apply(ctx, writer, request, &mut outcomes)?;
+    Ok(TxnResponse { header: writer.header(), ..response })
+}
+
+/// Checks a request, and returns whether each of its transactions succeeds.
+fn outcomes(ctx: &View, state: &State, request: &TxnRequest) -> Result<Vec<bool>, Status> {
+    let settings = Settings::read(ctx);
+    check_form(request, settings.max_txn_ops()?)?;
     for branch in [&request.success, &request.failure] {
         if branch.len() > 1 || requests(branch).any(|op| matches!(op, Request::RequestTxn(_))) {
             Writes::of(branch)?;
         }
     }
-    if both_branches(&request).any(|op| !matches!(op, Request::RequestRange(_))) {
-        kv::check_size(&settings, &request)?;
+    if both_branches(request).any(|op| !matches!(op, Request::RequestRange(_))) {
+        kv::check_size(&settings, request)?;
         state.allow_change()?;
     }
-    if both_branches(&request).any(|op| matches!(op, Request::RequestPut(_))) {
+    if both_branches(request).any(|op| matches!(op, Request::RequestPut(_))) {
         state.allow_growth()?;
     }
     let mut plan = Plan::default();
-    plan.choose(ctx, state, &request)?;
+    plan.choose(ctx, state, request)?;
     plan.check(ctx, state)?;
-    let mut outcomes = plan.outcomes.into_iter();
-    let response = apply(ctx, writer, request, &mut outcomes)?;
-    Ok(TxnResponse { header: writer.header(), ..response })
+    Ok(plan.outcomes)
 }
 
 fn requests(branch: &[RequestOp]) -> impl Iterator<Item = &Request> {
@@ -132,7 +140,7 @@ impl<'a> Plan<'a> {
         for op in &self.ops {
             if let Request::RequestPut(put) = op {
                 let needs_key = put.ignore_value || put.ignore_lease;
-                error::KEY_NOT_FOUND.when(needs_key && !KEYS.contains(ctx, &put.key))?;
+                error::KEY_NOT_FOUND.when(needs_key && state.key(ctx, &put.key)?.is_none())?;
                 lease::expect(ctx, put.lease)?;
             }
         }
@@ -200,8 +208,9 @@ fn apply(
         let response = match op {
             Request::RequestRange(range) => {
                 let mut kvs = Vec::new();
-                let (count, more) =
-                    range::read(ctx, &writer.state, &range, &mut |kv| kvs.push(kv))?;
+                let (count, more) = range::read(ctx, &writer.state, &range, &mut |kv| {
+                    answer::counted(&mut writer.answer, kv).map(|kv| kvs.push(kv))
+                })?;
                 Response::ResponseRange(RangeResponse { header: writer.header(), kvs, more, count })
             }
             Request::RequestPut(put) => Response::ResponsePut(kv::put(ctx, writer, put)?),

@@ -18,7 +18,7 @@ use crate::rpc::{Watch, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::settings::Settings;
 use crate::span::{Span, ZERO};
 use crate::v1::{State, WatchStream, Watcher};
-use crate::{Etcd, answer, error, history};
+use crate::{Etcd, STATE, answer, error, history};
 
 /// The id in a response that is for no single watcher.
 const NO_ID: i64 = -1;
@@ -65,6 +65,8 @@ pub(crate) fn serve(
     call.deliver(&mut stream, 0, first)?;
     if stream.next() > call.state.revision {
         call.report_progress(&mut stream)?;
+    } else if stream.next() > stream.complete(&call.state) {
+        call.out.wait_for(&STATE);
     } else {
         call.out.continue_soon();
     }
@@ -116,14 +118,19 @@ impl Call<'_> {
     /// they are compacted.
     fn serve_current(&mut self, stream: &mut WatchStream) -> Result<(), Status> {
         let (state, seen) = (&self.state, self.out.seen());
-        let later_revisions_max = match state.index.saturating_sub(seen) {
+        let mut later_revisions_max = match state.index.saturating_sub(seen) {
             0 => 0,
             entries => entries + state.shared.saturating_sub(stream.shared),
         };
+        if seen < state.late_index {
+            later_revisions_max += state.late_revisions.saturating_sub(stream.late_revisions);
+        }
+        stream.late_revisions = state.late_revisions;
         let mut next = (state.revision + 1).saturating_sub_unsigned(later_revisions_max);
         if seen >= state.floor_index {
             next = next.max(state.floor);
         }
+        next = next.min(stream.complete(state) + 1);
         for group in stream.groups.iter_mut().filter(|group| group.next > stream.revision) {
             group.next = group.next.max(next);
         }
@@ -185,6 +192,7 @@ impl Call<'_> {
         if watcher.next < compacted {
             self.end_as_compacted(&mut watcher, compacted, "");
         } else if (compacted + 1..=revision).contains(&watcher.next)
+            && self.state.removals_in(watcher.span()).is_empty()
             && !history::may_have_changed(self.ctx, watcher.span(), start)?
         {
             // A client that resumes thousands of watchers does not read the history for each.

@@ -102,20 +102,10 @@ def test_progress_is_not_behind_an_answered_put(client):
 
 
 @pytest.mark.long
-def test_many_keys_can_be_counted_listed_and_deleted(client):
+def test_many_keys_can_be_counted_and_listed(client):
     fill(client, 300_000, 1)
     assert client.Range(**ALL, limit=1).count == 300_000
     assert len(client.Range(**ALL, keys_only=True).kvs) == 300_000
-    assert client.DeleteRange(key=key(0), range_end=key(50_000)).deleted == 50_000
-
-
-@pytest.mark.long
-def test_a_lease_with_many_keys_is_revoked_in_one_revision(client):
-    lease = client.LeaseGrant(TTL=3600).ID
-    fill(client, 37_000, 1, lease=lease)
-    stream = client.watch(**ALL, prev_kv=True)
-    client.LeaseRevoke(ID=lease)
-    assert len(stream.read().events) == 37_000
 
 
 @pytest.mark.long

@@ -56,15 +56,3 @@ fn a_revocation_is_one_revision_and_leaves_nothing() {
     fails(revoke(), error::LEASE_NOT_FOUND);
     assert_eq!(["keys", "leases", "attached", "expiries"].map(|map| store.rows(map)), [0; 4]);
 }
-
-#[test]
-fn more_keys_than_one_command_can_delete_expire_in_steps() {
-    let mut store = Store::new();
-    store.grant(1, 5).unwrap();
-    (0..30).for_each(|n| store.attach(&format!("{n:60000}"), 1));
-    store.pass(5);
-    store.0.elect();
-    assert_eq!((store.rows("keys"), renew(&mut store, 1)), (3, 0));
-    store.pass(1);
-    assert_eq!((store.rows("keys"), store.rows("leases")), (0, 0));
-}

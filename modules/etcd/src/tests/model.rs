@@ -7,6 +7,9 @@ use proptest::prelude::*;
 
 use super::*;
 
+/// More than one revision deletes.
+const ALL_KEYS: usize = 100;
+
 #[derive(Debug, Clone)]
 enum Step {
     Put(String, usize),
@@ -17,6 +20,10 @@ enum Step {
     Compact(i64),
     Watch(String, String, i64),
     Read,
+    /// Revokes the lease that values of odd length have, and grants it again.
+    Revoke,
+    /// Time for one step of a removal.
+    Tick,
     Sweep,
 }
 
@@ -30,6 +37,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..8_i64).prop_map(Step::Compact),
         2 => (key(), end(), -2..8_i64).prop_map(|(key, end, back)| Step::Watch(key, end, back)),
         2 => Just(Step::Read),
+        1 => Just(Step::Revoke),
+        2 => Just(Step::Tick),
         1 => Just(Step::Sweep),
     ]
 }
@@ -59,19 +68,24 @@ impl Model {
         let new = KeyValue { key: bytes(key), create_revision: mod_revision, ..Default::default() };
         let kv = self.keys.entry(bytes(key)).or_insert(new);
         (kv.mod_revision, kv.version, kv.value) = (mod_revision, kv.version + 1, bytes(value));
+        kv.lease = value.len() as i64 % 2;
         let prev_kv = self.copies.last().unwrap().get(&kv.key).filter(|_| kv.version > 1).cloned();
         self.events.push(Event { r#type: 0, kv: Some(kv.clone()), prev_kv });
-        Request::RequestPut(put(key, value))
+        Request::RequestPut(PutRequest { lease: kv.lease, ..put(key, value) })
     }
 
     fn delete(&mut self, start: &str, end: &str) -> Request {
+        self.delete_if(|kv| is_in(&kv.key, start, end));
+        Request::RequestDeleteRange(delete(start, end))
+    }
+
+    fn delete_if(&mut self, condition: impl Fn(&KeyValue) -> bool) {
         let mod_revision = self.revision() + 1;
-        for (key, _) in self.keys.extract_if(.., |key, _| is_in(key, start, end)) {
+        for (key, _) in self.keys.extract_if(.., |_, kv| condition(kv)) {
             let prev_kv = self.copies.last().unwrap().get(&key).cloned();
             let kv = Some(KeyValue { key, mod_revision, ..Default::default() });
             self.events.push(Event { r#type: 1, kv, prev_kv });
         }
-        Request::RequestDeleteRange(delete(start, end))
     }
 
     fn compare(&self, store: &mut Store, revision: i64) {
@@ -89,9 +103,11 @@ impl Model {
     }
 }
 
-fn run(steps: Vec<Step>) {
+fn run(steps: Vec<Step>, step_keys: usize) {
+    STEP_KEYS.set(step_keys);
     let (mut store, mut compacted) = (Store::new(), 1);
     let mut model = Model { copies: vec![BTreeMap::new(); 2], ..Model::default() };
+    store.grant(1, 9999).unwrap();
     let mut stream = Live::bidirectional(Etcd::watch, WatchRequest::default());
     let (mut watchers, mut responses) = (Vec::new(), Vec::new());
     for step in steps.into_iter().chain([Step::Sweep]) {
@@ -112,7 +128,17 @@ fn run(steps: Vec<Step>) {
                 watchers.push((key, end, start));
                 responses.extend(store.read(&mut stream));
             }
+            Step::Revoke => {
+                model.delete_if(|kv| kv.lease == 1);
+                store.0.command(Etcd::lease_revoke, LeaseRevokeRequest { id: 1 }).unwrap();
+                store.grant(1, 9999).unwrap();
+            }
+            Step::Tick => {
+                (compacted..=model.revision()).for_each(|it| model.compare(&mut store, it));
+                store.0.advance(Duration::from_millis(1));
+            }
             Step::Sweep => {
+                store.0.advance(Duration::from_millis(200));
                 responses.extend(store.read(&mut stream));
                 store.pass(3);
                 (compacted..=model.revision()).for_each(|it| model.compare(&mut store, it));
@@ -128,7 +154,15 @@ fn run(steps: Vec<Step>) {
         let wanted = |kv: &KeyValue| kv.mod_revision >= start && is_in(&kv.key, &key, &end);
         let expected = model.events.iter().filter(|event| event.kv.as_ref().is_some_and(wanted));
         let sent = responses.iter().filter(|it| it.watch_id == id).flat_map(|it| &it.events);
-        assert_eq!(sent.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+        let (mut sent, mut expected) = (Vec::from_iter(sent), Vec::from_iter(expected));
+        if step_keys < ALL_KEYS {
+            // The deletion of a key that is put again comes earlier within its revision.
+            let place = |event: &&Event| event.kv.clone().map(|kv| (kv.mod_revision, kv.key));
+            assert!(sent.is_sorted_by_key(|event| place(event).unwrap().0));
+            sent.sort_by_key(place);
+            expected.sort_by_key(place);
+        }
+        assert_eq!(sent, expected);
     }
     let last = store.put("z", "");
     store.compact(last).unwrap();
@@ -141,6 +175,11 @@ proptest! {
 
     #[test]
     fn ranges_and_events_are_those_of_the_model(steps in vec(step(), 0..80)) {
-        run(steps);
+        run(steps, ALL_KEYS);
+    }
+
+    #[test]
+    fn so_they_are_if_deletions_take_steps(steps in vec(step(), 0..80), keys in 0..3_usize) {
+        run(steps, keys);
     }
 }

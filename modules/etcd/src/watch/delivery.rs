@@ -42,6 +42,9 @@ impl Window {
         let (mut changes, mut end) = (Vec::<Change>::new(), newest + 1);
         for change in history::changes_from(ctx, first).page_bytes(16 * 1024).keys() {
             let change = change?;
+            if change.0 > newest {
+                break;
+            }
             if changes.get(CALL_CHANGES - 1).is_some_and(|last| last.0 < change.0) {
                 end = change.0;
                 break;
@@ -81,10 +84,11 @@ impl Call<'_> {
         self.bytes = 0;
         // Those that were up to date have missed nothing.
         let floor = if reached == 0 { self.state.floor } else { reached };
-        if stream.next() > self.state.revision {
+        let complete = stream.complete(&self.state);
+        if stream.next() > complete {
             return Ok(());
         }
-        let window = Window::read(self.ctx, first, self.state.revision)?;
+        let window = Window::read(self.ctx, first, complete)?;
         for group in stream.groups.iter_mut().filter(|group| group.next < window.end) {
             if group.next >= floor && window.within(group.span()).is_empty() {
                 group.next = window.end;

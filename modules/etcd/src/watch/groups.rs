@@ -4,7 +4,7 @@
 use balsa_sdk::{Status, Value};
 
 use crate::span::{Span, ZERO};
-use crate::v1::{WatchStream, Watcher, WatcherGroup, Watchers};
+use crate::v1::{Removal, State, WatchStream, Watcher, WatcherGroup, Watchers};
 
 const GROUPS_MAX: usize = 64;
 /// Groups are formed anew when one of so many watchers is new.
@@ -50,6 +50,14 @@ impl WatchStream {
     /// The first revision that a watcher needs.
     pub(super) fn next(&self) -> i64 {
         self.groups.iter().map(|group| group.next).min().unwrap_or(i64::MAX)
+    }
+
+    /// The last revision up to which all changes are written that its watchers need.
+    pub(super) fn complete(&self, state: &State) -> i64 {
+        let is_needed = |removal: &&Removal| {
+            self.groups.iter().any(|it| it.next <= removal.revision && removal.overlaps(it.span()))
+        };
+        state.removals.iter().find(is_needed).map_or(state.revision, |it| it.revision - 1)
     }
 
     pub(super) fn has(&self, id: i64) -> bool {
