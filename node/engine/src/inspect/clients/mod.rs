@@ -121,7 +121,7 @@ impl Comparison {
             [("request", was.input(), is.input()), ("response", was.output(), is.output())];
         for (what, was, is) in messages {
             let (before, after) = (was.full_name(), is.full_name());
-            if before != after {
+            if before != after && !only_gains_fields(&was, &is) {
                 self.add(path, format!("{path}: its {what} was {before} and is {after}"));
             }
             self.reach(path, Kind::Message(was), Kind::Message(is));
@@ -164,6 +164,14 @@ impl Comparison {
         }
         self.found
     }
+}
+
+/// Whether an empty message gives way to one with fields that it could have gained itself.
+fn only_gains_fields(was: &MessageDescriptor, is: &MessageDescriptor) -> bool {
+    // Some of Google's types are no objects in JSON, or are raw bodies.
+    let is_ordinary = !is.full_name().starts_with("google.");
+    let gains = was.fields().next().is_none() && is.fields().next().is_some();
+    is_ordinary && gains && messages(was, is).is_empty()
 }
 
 fn messages(was: &MessageDescriptor, is: &MessageDescriptor) -> Vec<Difference> {

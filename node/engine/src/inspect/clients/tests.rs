@@ -121,6 +121,24 @@ fn another_request_or_response() {
 }
 
 #[test]
+fn an_empty_request_or_response_can_give_way_to_one_with_fields() {
+    let types = r#"import "google/protobuf/duration.proto"; message Bare {}
+        message Spent { reserved 1; } message M { string a = 1; } message N { string a = 1; }"#;
+    let file = |name| {
+        format!("syntax = \"proto3\"; {types} service S {{ rpc A({name}) returns ({name}); }}")
+    };
+    for (old, new, count) in [
+        ("Bare", "M", 0),
+        ("M", "Bare", 2),
+        ("M", "N", 2),
+        ("Spent", "M", 2),
+        ("Bare", "google.protobuf.Duration", 2),
+    ] {
+        assert_eq!(reported(&file(old), &file(new)).len(), count, "{old} -> {new}");
+    }
+}
+
+#[test]
 fn another_type_of_a_field() {
     fields(
         "int64 amount = 3;",
