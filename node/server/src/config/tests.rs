@@ -176,8 +176,8 @@ fn an_error_has_the_line_and_the_remedy() {
     ].map(refused).join("\n"), @"
     balsa.toml:1: [raft: unclosed table, expected `]`
     balsa.toml:1: [http]: unknown field `http`, expected one of `node`, `cluster`, `module`, \
-        `limits`, `raft`, `storage`, `archive`, `log`, `otlp`, `tls`, `web`, `token`, `allow`, \
-        `issuer`, `target`, `webhook`, `rate`
+        `limits`, `raft`, `storage`, `archive`, `log`, `otlp`, `tls`, `web`, `token`, `user`, \
+        `allow`, `issuer`, `target`, `webhook`, `rate`
     balsa.toml:1: raft = 5: invalid type: integer `5`, expected struct Raft
     balsa.toml:2: levle = \"info\": unknown field `levle`, expected `format` or `level`
     balsa.toml:2: level = \"loud\": error parsing level: expected one of \"error\", \"warn\", \

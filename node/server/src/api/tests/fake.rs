@@ -513,10 +513,13 @@ pub(super) fn load_reading(
     methods: Vec<MethodRow>,
     request_metadata: Vec<String>,
 ) -> Module {
-    let mut wasm = wat::parse_str(
-        r#"(module (memory (export "memory") 1) (func (export "balsa_abi_1"))
+    // Without this import, the names do not count.
+    let import = r#"(import "balsa_v1" "metadata" (func (param i32 i32) (result i32)))"#;
+    let import = if request_metadata.is_empty() { "" } else { import };
+    let mut wasm = wat::parse_str(format!(
+        r#"(module {import} (memory (export "memory") 1) (func (export "balsa_abi_1"))
             (func (export "balsa_call") (param i32 i32) (result i32) unreachable))"#,
-    )
+    ))
     .unwrap();
     let section = ModuleSection {
         abi: 1,
