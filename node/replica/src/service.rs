@@ -49,6 +49,8 @@ pub struct Execute {
     pub host: u64,
     /// Whether it undoes a call that has stopped waiting. No rate refuses that.
     pub is_undo: bool,
+    /// Whether a stream that begins with it outlasts its leader.
+    pub is_lasting: bool,
 }
 
 impl Execute {
@@ -95,6 +97,15 @@ pub struct Query {
     pub client: usize,
     /// When the client stops waiting.
     pub deadline: Option<Instant>,
+    /// Set if its stream outlasts delays of this node, and changes of its module's settings.
+    pub lasting: Option<Lasting>,
+}
+
+/// How a live stream goes on without a leader.
+#[derive(Debug, Clone, Copy)]
+pub struct Lasting {
+    /// Whether its requests are stale reads then. Otherwise they wait.
+    pub is_stale_without_leader: bool,
 }
 
 /// A query that answers with a stream, and has begun to.

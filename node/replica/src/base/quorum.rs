@@ -32,6 +32,8 @@ pub(crate) struct Quorum {
     linearizable: ReadIndexBatcher,
     /// For followers: confirms that this node leads.
     leadership: ReadIndexBatcher,
+    /// For streams of commands: confirms the leader, however far this node is behind.
+    any_lead: ReadIndexBatcher,
     /// When a majority last confirmed the leader.
     confirmed: Mutex<Leadership>,
     /// How far applying is behind committing.
@@ -50,6 +52,7 @@ impl Quorum {
             lifecycle: lifecycle.clone(),
             linearizable: ReadIndexBatcher::default(),
             leadership: ReadIndexBatcher::default(),
+            any_lead: ReadIndexBatcher::default(),
             confirmed: Mutex::new(Leadership::new(Instant::now())),
             lag: Mutex::default(),
         })
@@ -57,7 +60,7 @@ impl Quorum {
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
         start!(fatal, spawn, self => recover);
-        start!(fatal, keep, self => find_read_indexes, confirm_for_followers);
+        start!(fatal, keep, self => find_read_indexes, confirm_for_followers, confirm_for_streams);
         start!(fatal, keep, self => watch_leadership, watch_lag);
     }
 
@@ -69,6 +72,11 @@ impl Quorum {
     /// Has a majority confirm that this node leads; returns the index that is committed then.
     pub(crate) async fn confirm_own_lead(&self) -> Result<u64> {
         self.leadership.read_index().await
+    }
+
+    /// The same for whichever node leads.
+    pub(crate) async fn confirm_any_lead(&self) -> Result<u64> {
+        self.any_lead.read_index().await
     }
 
     /// Whether there has been no leader for many elections.
@@ -140,6 +148,10 @@ impl Quorum {
 
     async fn confirm_for_followers(&self) {
         self.leadership.run(|| self.cluster.confirm_leadership()).await;
+    }
+
+    async fn confirm_for_streams(&self) {
+        self.any_lead.run(|| self.confirm_leader()).await;
     }
 
     /// After a restart the state is that of the last checkpoint. Nothing is served before it has

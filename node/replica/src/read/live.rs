@@ -23,6 +23,7 @@
 //! time later. Then it is compared with the changes since that index, under the lock that newer
 //! changes take, too. If too many have come meanwhile, it is called at once.
 
+mod lasting;
 mod output;
 mod recent;
 #[cfg(test)]
@@ -48,11 +49,13 @@ use futures::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+pub(super) use self::lasting::Patience;
+use self::lasting::{Problem, has_same_code};
 use self::output::Output;
 use self::recent::Recent;
 use self::waiting::Waiting;
 use crate::read::refused;
-use crate::service::{Memory, Permit, ServiceError};
+use crate::service::{Consistency, Memory, Permit, ServiceError};
 use crate::stream::Sender;
 
 /// Memory of a range that a stream waits for, besides its bounds.
@@ -88,9 +91,9 @@ enum Job {
     Message(u64),
     /// Calls a query whose signal has come, if it still waits.
     Signal(Arc<StandingQuery>),
-    /// Ends waiting streams that are past their deadline or have no client any more; all of them if
-    /// this says why the node is not ready.
-    Tidy(Option<String>),
+    /// Ends waiting streams that are past their deadline or have no client any more, and those that
+    /// do not outlast this problem.
+    Tidy(Option<Problem>),
 }
 
 /// What the next call depends on, besides the state. Streams for which all of it is equal share it.
@@ -105,8 +108,10 @@ pub(super) struct StandingQuery {
     pub(super) caller: String,
     pub(super) claims: String,
     pub(super) metadata: String,
-    /// Whether the client has asked for stale reads.
+    /// Whether its last request was a stale read.
     pub(super) is_stale: bool,
+    /// Whether it is a [`lasting`] stream.
+    pub(super) is_lasting: bool,
     /// The activation of its module.
     pub(super) generation: u64,
     pub(super) waits: Waits,
@@ -131,8 +136,8 @@ pub(super) struct Inbox {
     messages: mpsc::Receiver<Incoming>,
 }
 
-/// A request message for which this node's state is new enough, or why it is not.
-pub(super) type Incoming = Result<Bytes, ServiceError>;
+/// A request message for which this node's state is new enough for that consistency, or why not.
+pub(super) type Incoming = Result<(Bytes, Consistency), ServiceError>;
 
 impl Live {
     /// Starts the threads. `view` is the present state.
@@ -199,7 +204,7 @@ impl Live {
     }
 
     /// Has a thread run [`Job::Tidy`].
-    pub(super) fn tidy(&self, problem: Option<String>) {
+    pub(super) fn tidy(&self, problem: Option<Problem>) {
         let _ = self.jobs.send(Job::Tidy(problem));
     }
 
@@ -323,7 +328,7 @@ impl Live {
                 drop(waiting);
                 self.run_query(&query, seen, clients)?;
             }
-            Job::Tidy(problem) => self.waiting.lock().tidy(problem.as_deref()),
+            Job::Tidy(problem) => self.waiting.lock().tidy(problem.as_ref()),
         }
         Ok(())
     }
@@ -351,24 +356,31 @@ impl Live {
             return Ok(());
         }
         let message = clients[0].inbox.as_mut().and_then(|inbox| inbox.messages.try_recv().ok());
-        let message = match message.transpose() {
-            Ok(message) => message,
+        let (message, is_stale) = match message.transpose() {
+            Ok(Some((message, read))) => (Some(message), read != Consistency::Linearizable),
+            Ok(None) => (None, query.is_stale),
             Err(error) => {
                 clients[0].sender.end(Err(error));
                 return Ok(());
             }
         };
         // Only now: an earlier state may be too old for the message.
-        let view = self.recent.lock().view.clone().for_reads(query.is_stale);
+        let view = self.recent.lock().view.clone().for_reads(is_stale);
         let output = Arc::new(Mutex::new(Output::new(&view, &query.method)));
-        let ended = query.call(&view, seen, message, &output);
+        let generation = query.generation_in(&view)?;
+        let ended = match generation {
+            Some(_) => query.call(&view, seen, message, &output),
+            None => Err(QueryError::UnknownMethod),
+        };
         let index = view.index();
         drop(view);
         let Output { messages, room, lacks_memory, .. } = std::mem::take(&mut *output.lock());
         clients.retain(|client| client.send(&messages, room));
         let end = match ended {
             Ok((_, Some(waits))) => {
-                self.wait(StandingQuery { waits, ..(**query).clone() }, index, clients);
+                let generation = generation.unwrap_or(query.generation);
+                let next = StandingQuery { waits, generation, is_stale, ..(**query).clone() };
+                self.wait(next, index, clients);
                 return Ok(());
             }
             Ok((executed, None)) => Ok(executed),
@@ -415,6 +427,15 @@ impl Listener for Live {
 }
 
 impl StandingQuery {
+    /// The activation with which it goes on, if any. Another version of the module may not
+    /// understand what this one has kept.
+    fn generation_in(&self, view: &View) -> Result<Option<u64>, HostFault> {
+        let active = generation(view, &self.method);
+        let goes_on = active == Some(self.generation)
+            || self.is_lasting && has_same_code(view, &self.method, self.generation)?;
+        Ok(active.filter(|_| goes_on))
+    }
+
     /// Calls the query again, for `message` if there is one.
     fn call(
         &self,
@@ -423,10 +444,6 @@ impl StandingQuery {
         message: Option<Bytes>,
         output: &Arc<Mutex<Output>>,
     ) -> Result<(Executed, Option<Waits>), QueryError> {
-        // Another version of the module may not understand what this one has kept.
-        if generation(view, &self.method) != Some(self.generation) {
-            return Err(QueryError::UnknownMethod);
-        }
         let output = output.clone();
         let sink = Box::new(move |message| output.lock().add(message));
         let (kept, has_input) = (self.waits.kept.clone(), message.is_some());

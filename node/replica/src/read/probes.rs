@@ -56,6 +56,7 @@ impl Reads {
             claims: String::new(),
             metadata: module.request_metadata().join("\n"),
             client: 0,
+            lasting: None,
             deadline: Some(deadline),
         };
         let text = match timeout_at(deadline.into(), self.run(query, deadline)).await {

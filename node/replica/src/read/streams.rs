@@ -15,11 +15,11 @@ use balsa_protocol::limits::STREAM_BYTES_MAX;
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
 
-use super::live::{Client, FULL, Incoming, StandingQuery, generation};
+use super::live::{Client, FULL, Incoming, Patience, StandingQuery, generation};
 use crate::base::every;
 use crate::read::{Live, QUERY_TIMEOUT, Reads, refused};
 use crate::service::{
-    Consistency, Memory, Permit, Query, Requests, Result, ServiceError, Streaming, Turn,
+    Consistency, Lasting, Memory, Permit, Query, Requests, Result, ServiceError, Streaming, Turn,
 };
 use crate::stream;
 
@@ -36,14 +36,15 @@ impl Reads {
     /// the first, if the client sends a stream.
     pub(crate) async fn run_stream(
         self: &Arc<Self>,
-        query: Query,
+        mut query: Query,
         requests: Option<Requests>,
         turn: Turn,
         memory: Memory,
     ) -> Result<Streaming> {
         self.expect_serving()?;
         let ready_by = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
-        self.wait_consistent(query.consistency, ready_by).await?;
+        let requests = requests.map(|requests| self.consistent(requests, &query));
+        query.consistency = self.wait_readable(query.consistency, query.lasting, ready_by).await?;
 
         // Only now, so that all streams that wait for their turn share one read index.
         let permit = turn.await?;
@@ -57,7 +58,7 @@ impl Reads {
             (self.live.clone(), self.applied.reader().clone(), self.fatal.clone());
         let (view, listening) = live.listen();
         let index = view.index();
-        let inbox = requests.map(|requests| live.inbox(self.consistent(requests, &query)));
+        let inbox = requests.map(|requests| live.inbox(requests));
         let client = live.client(sender, query.deadline, memory, inbox, listening);
         let run = move || {
             if let Err(fault) = run(&live, reader, view, query, deadline, client, unread) {
@@ -70,6 +71,27 @@ impl Reads {
         }
     }
 
+    /// Waits until a request of a stream can be read, and returns with which consistency.
+    async fn wait_readable(
+        &self,
+        wanted: Consistency,
+        lasting: Option<Lasting>,
+        deadline: Instant,
+    ) -> Result<Consistency> {
+        let may_be_stale = wanted == Consistency::Linearizable
+            && lasting.is_some_and(|it| it.is_stale_without_leader);
+        let leaderless = async {
+            while !self.quorum.is_leaderless() {
+                tokio::time::sleep(READY_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = leaderless, if may_be_stale => Ok(Consistency::Stale { min_index: 0 }),
+            waited = self.wait_consistent(wanted, deadline) => waited.map(|_| wanted),
+        }
+    }
+
     /// Holds each message back until a query could read with the consistency of `query`. Otherwise
     /// its call could miss a write that its client has seen acknowledged: replies leave before
     /// their batch is published, and before followers have applied it.
@@ -78,13 +100,20 @@ impl Reads {
         requests: Requests,
         query: &Query,
     ) -> BoxStream<'static, Incoming> {
-        let (reads, consistency) = (self.clone(), query.consistency);
+        use ServiceError::{NoLeader, NotLeader, NotReady};
+        let (reads, wanted, lasting) = (self.clone(), query.consistency, query.lasting);
         let wait = move |message| {
             let reads = reads.clone();
             async move {
-                let waited = reads.wait_consistent(consistency, Instant::now() + QUERY_TIMEOUT);
-                let ended = |error: ServiceError| ServiceError::StreamEnded(error.to_string());
-                waited.await.map(|_| message).map_err(ended)
+                loop {
+                    let deadline = Instant::now() + QUERY_TIMEOUT;
+                    match reads.wait_readable(wanted, lasting, deadline).await {
+                        Ok(consistency) => return Ok((message, consistency)),
+                        // Until `watch_live_streams` ends the stream.
+                        Err(NoLeader | NotLeader { .. } | NotReady(_)) if lasting.is_some() => {}
+                        Err(error) => return Err(ServiceError::StreamEnded(error.to_string())),
+                    }
+                }
             }
         };
         requests.then(wait).boxed()
@@ -92,10 +121,10 @@ impl Reads {
 
     /// Ends live streams while this node is not ready, so that their clients use another one.
     pub(super) async fn watch_live_streams(&self) {
-        let mut ticks = every(READY_INTERVAL);
+        let (mut ticks, mut patience) = (every(READY_INTERVAL), Patience::default());
         loop {
             ticks.tick().await;
-            self.live.tidy(self.fitness.readiness().failures().into_iter().next());
+            self.live.tidy(patience.problem(self.fitness.readiness(), self.applied.published()));
         }
     }
 }
@@ -115,7 +144,7 @@ pub(crate) fn run(
 ) -> Result<(), HostFault> {
     let is_stale = query.consistency != Consistency::Linearizable;
     let view = view.for_reads(is_stale);
-    let Query { method, request, caller, claims, metadata, .. } = query;
+    let Query { method, request, caller, claims, metadata, lasting, .. } = query;
     let is_allowed = {
         let (method, name, claims) = (method.clone(), caller.clone(), claims.clone());
         move || {
@@ -149,6 +178,7 @@ pub(crate) fn run(
             let query = StandingQuery {
                 inbox,
                 is_stale,
+                is_lasting: lasting.is_some(),
                 method,
                 caller,
                 claims,

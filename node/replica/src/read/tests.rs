@@ -112,6 +112,7 @@ fn get(consistency: Consistency) -> Query {
         metadata: String::new(),
         client: 0,
         deadline: None,
+        lasting: None,
     }
 }
 

@@ -113,6 +113,7 @@ impl From<peer::ExecuteRequest> for Execute {
             trace,
             host: command.host,
             is_undo: command.is_undo,
+            is_lasting: false,
         }
     }
 }

@@ -40,7 +40,7 @@ use self::admission::{Admission, Permits};
 use self::forwarding::Forwarding;
 use self::messages::{answered, executed};
 use self::rates::Rates;
-use crate::base::{Applied, Base, Files, Lifecycle, Volume, start};
+use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume, start};
 use crate::health::{Clock, Health, PeerStatus, Rules};
 use crate::service::{Execute, Result, ServiceError};
 
@@ -56,6 +56,7 @@ pub(crate) struct Writes {
     cluster: Arc<Cluster>,
     applied: Arc<Applied>,
     lifecycle: Arc<Lifecycle>,
+    quorum: Arc<Quorum>,
     volume: Arc<Volume>,
     meters: Meters,
     traces: Traces,
@@ -78,6 +79,7 @@ impl Writes {
             cluster: base.cluster.clone(),
             applied: base.applied.clone(),
             lifecycle: base.lifecycle.clone(),
+            quorum: base.quorum.clone(),
             volume: base.volume.clone(),
             meters: base.meters.clone(),
             traces: base.traces.clone(),

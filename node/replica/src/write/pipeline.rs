@@ -1,7 +1,7 @@
 //! Streams of commands: many are in flight at once, and they are applied in order.
 //!
 //! One leader proposes all commands of a stream, in one term. If that leader fails, the log
-//! therefore keeps a prefix of the stream.
+//! therefore keeps a prefix of the stream. A [`lasting`] stream can go on with the next leader.
 //!
 //! A stream with a key may be sent again, and must then keep its order. So each command has a
 //! [`Turn`]: it does not run after one that failed. That cannot help in a cluster with older
@@ -9,6 +9,7 @@
 //! error.
 
 mod ahead;
+mod lasting;
 #[cfg(test)]
 mod tests;
 
@@ -88,14 +89,22 @@ impl Writes {
         let Some(first) = commands.next().await else { return Ok(stream::empty().boxed()) };
         self.accepts(first.key.as_deref())?;
         self.check_first_sent(first.received_ms)?;
-        let writes = self.clone();
+        let (writes, is_lasting) = (self.clone(), first.is_lasting);
         let rest = commands.map(move |command| writes.receive(command));
-        let commands = stream::iter([self.receive(first)]).chain(rest);
+        let commands = stream::iter([self.receive(first)]).chain(rest).boxed();
+        match is_lasting {
+            true => Ok(lasting::run(self.clone(), commands)),
+            false => self.pass_to_leader(commands).await,
+        }
+    }
+
+    /// Has the present leader run a stream of commands.
+    async fn pass_to_leader(self: &Arc<Self>, commands: Commands) -> Result<Outcomes> {
         self.cluster.leader_change(&Leader::Unknown, COMMAND_TIMEOUT).await;
         match self.cluster.leader() {
-            Leader::This => Ok(self.lead_commands(commands.boxed())),
+            Leader::This => Ok(self.lead_commands(commands)),
             Leader::Other(id, member) => {
-                self.forward_commands(id, &member.peer_addr, commands.boxed()).await
+                self.forward_commands(id, &member.peer_addr, commands).await
             }
             Leader::Unknown => Err(ServiceError::NoLeader),
         }

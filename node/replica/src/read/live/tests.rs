@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::super::streams;
 use super::*;
-use crate::service::{Consistency, Query};
+use crate::service::Query;
 use crate::stream::{Event, Messages, channel};
 use balsa_consensus::deliver::Deliver;
 
@@ -75,6 +75,7 @@ impl Rig {
         StandingQuery {
             inbox: 0,
             is_stale: false,
+            is_lasting: false,
             method: FOLLOW.into(),
             caller: String::new(),
             claims: String::new(),
@@ -103,6 +104,7 @@ impl Rig {
             caller: String::new(),
             client: 0,
             deadline: None,
+            lasting: None,
         };
         let (view, reader) = (self.machine.reader().view(), self.machine.reader());
         let deadline = Instant::now() + Duration::from_secs(20);
@@ -113,7 +115,8 @@ impl Rig {
     fn hear(&self, key: &str) -> (mpsc::Sender<Bytes>, Messages) {
         let (requests, further) = mpsc::channel(9);
         let (mut client, received) = self.client(plenty());
-        client.inbox = Some(self.live.inbox(ReceiverStream::new(further).map(Ok).boxed()));
+        let further = ReceiverStream::new(further).map(|it| Ok((it, Consistency::Linearizable)));
+        client.inbox = Some(self.live.inbox(further.boxed()));
         self.begin(HEAR, key, client, Box::new(()));
         (requests, received)
     }
@@ -335,7 +338,7 @@ async fn streams_end_when_their_module_stops_and_when_the_node_is_not_ready() {
     // Repeatedly, as a node does: `tidy` ends only streams that wait, not running queries.
     let ended = async {
         loop {
-            rig.live.tidy(Some("no leader is known".into()));
+            rig.live.tidy(Some(Problem { why: "no leader is known".into(), ends_all: false }));
             if let Ok(event) = timeout(Duration::from_millis(20), received.next()).await {
                 break event.expect("it is not cut off");
             }
@@ -343,6 +346,31 @@ async fn streams_end_when_their_module_stops_and_when_the_node_is_not_ready() {
     };
     let ended = timeout(Duration::from_secs(20), ended).await.expect("it ends");
     assert!(matches!(ended, Event::End(Err(ServiceError::StreamEnded(_)))), "{ended:?}");
+}
+
+#[tokio::test]
+async fn only_a_lasting_stream_outlasts_new_limits_and_none_a_stop_that_it_has_missed() {
+    let mut rig = Rig::new();
+    let (plain, seen) = (rig.following("a"), rig.machine.progress().index());
+    let goes_on = async |rig: &Rig, is_lasting| {
+        let (client, mut received) = rig.client(plenty());
+        rig.live.wait(StandingQuery { is_lasting, ..plain.clone() }, seen, vec![client]);
+        !matches!(next(&mut received).await, Event::End(_))
+    };
+    rig.put("a=one");
+    for mut kind in install("board", &board(), plain.generation) {
+        if let Kind::Activate(activate) = &mut kind {
+            activate.limits.get_or_insert_default().max_bytes = Some(1 << 30);
+        }
+        rig.apply(kind);
+    }
+    assert!(goes_on(&rig, true).await && !goes_on(&rig, false).await);
+
+    let (name, expected_generation) = ("board".into(), rig.following("a").generation);
+    rig.apply(Kind::Deactivate(pb::Deactivate { name, expected_generation, ..Default::default() }));
+    install("board", &board(), expected_generation).for_each(|kind| rig.apply(kind));
+    assert!(rig.following("a").generation > expected_generation);
+    assert!(!goes_on(&rig, true).await);
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use balsa_engine::state_machine::Changes;
 use balsa_engine::storage::keys::after_prefix;
 use balsa_engine::wasm::KeyRange;
 
-use super::{Client, StandingQuery};
+use super::{Client, Problem, StandingQuery};
 use crate::service::ServiceError;
 
 type Index = BTreeMap<Vec<u8>, BTreeSet<u64>>;
@@ -156,18 +156,20 @@ impl Waiting {
         })
     }
 
-    pub(super) fn tidy(&mut self, problem: Option<&str>) {
+    pub(super) fn tidy(&mut self, problem: Option<&Problem>) {
         let now = Instant::now();
-        let end = |client: &Client| match problem {
-            Some(why) => Some(ServiceError::StreamEnded(format!("the node is not ready: {why}"))),
-            None => {
+        let end = |query: &StandingQuery, client: &Client| match problem {
+            Some(Problem { why, ends_all }) if *ends_all || !query.is_lasting => {
+                Some(ServiceError::StreamEnded(format!("the node is not ready: {why}")))
+            }
+            _ => {
                 let is_late = client.deadline.is_some_and(|deadline| deadline <= now);
                 is_late.then_some(ServiceError::Deadline)
             }
         };
         let mut left = Vec::new();
         for (query, (_, clients)) in &mut self.clients {
-            clients.retain(|client| match end(client) {
+            clients.retain(|client| match end(query, client) {
                 Some(error) => {
                     client.sender.end(Err(error));
                     false

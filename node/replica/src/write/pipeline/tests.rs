@@ -95,6 +95,15 @@ async fn a_stream_ends_with_its_first_failure() {
 }
 
 #[tokio::test]
+async fn a_lasting_stream_is_applied_in_order_up_to_its_end_or_its_first_failure() {
+    let (node, _dir) = with_module().await;
+    let run = |commands| lasting::run(node.0.writes.clone(), commands);
+    assert_eq!(indexes(run(puts(COMMANDS))).await.len(), COMMANDS);
+    let unknown = Execute { method: "/none".into(), ..put("") };
+    assert_eq!(run(puts(2).chain(stream::iter([unknown])).chain(puts(2)).boxed()).count().await, 3);
+}
+
+#[tokio::test]
 async fn a_node_that_does_not_lead_refuses_a_forwarded_stream() {
     let (node, _dir) = open(&Fatal::default()).await;
     let outcomes: Vec<_> = node.0.writes.lead_commands(puts(2)).collect().await;

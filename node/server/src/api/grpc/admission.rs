@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use balsa_protocol::Reason;
 use balsa_protocol::limits::CALL_BYTES;
-use balsa_replica::service::{Backend, Consistency, Execute, Query};
+use balsa_replica::service::{Backend, Consistency, Execute, Lasting, Query};
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Request};
@@ -162,6 +162,7 @@ impl<B: Backend> Admitted<'_, B> {
             metadata: self.metadata.clone(),
             received_ms: message::first_sent_ms(&self.headers)?,
             host: self.usage.host(),
+            is_lasting: self.record.route.options.has_lasting_streams(),
             ..Execute::default()
         })
     }
@@ -185,13 +186,26 @@ impl<B: Backend> Admitted<'_, B> {
             claims: self.caller.claims.clone(),
             metadata: self.metadata.clone(),
             client: self.charge.caller(),
+            lasting: self.lasting(),
             deadline: self.deadline.map(Instant::into_std),
         }
     }
 
+    fn lasting(&self) -> Option<Lasting> {
+        let options = &self.record.route.options;
+        options.has_lasting_streams().then(|| Lasting {
+            is_stale_without_leader: options.is_stale_without_leader
+                && !self.headers.contains_key("balsa-consistency")
+                && !self.headers.contains_key("balsa-min-index"),
+        })
+    }
+
     /// That of a query, as far as it does not depend on the request.
     pub(super) fn consistency(&mut self) -> Result<Consistency, Status> {
-        if self.record.route.options.is_stale_without_leader && self.core.backend.is_leaderless() {
+        let Route { method, options, .. } = &*self.record.route;
+        // The replica decides for each message of such a stream: a leader may come back.
+        let lasts = method.streaming && options.has_lasting_streams();
+        if options.is_stale_without_leader && !lasts && self.core.backend.is_leaderless() {
             self.prefer_stale();
         }
         message::consistency(&self.headers)

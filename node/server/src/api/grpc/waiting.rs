@@ -37,7 +37,9 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Execut
     let _task = call.usage.take(Share::Live, CALL_BYTES)?;
     let wait = call.record.route.options.wait()?.expect("`unary` has found it");
     let query = call.query_of(Bytes::new(), Consistency::Linearizable);
-    let query = Query { method: wait.query.path.clone(), ..query };
+    // A client that has asked for a leader does not wait through an outage.
+    let lasting = query.lasting.filter(|_| call.leaderless.0.is_none());
+    let query = Query { method: wait.query.path.clone(), lasting, ..query };
     // A retry with the same key gets the same response, and must find its writes.
     let undo = wait.undo.as_ref().filter(|_| command.key.is_none()).map(|it| it.path.clone());
     if undo.is_some() {

@@ -31,6 +31,8 @@ struct ServiceOption {
     require_leader: Option<LeaderOption>,
     #[prost(string, tag = "4")]
     token_metadata: String,
+    #[prost(bool, tag = "6")]
+    lasting_streams: bool,
 }
 
 /// `balsa_v1.RequireLeader`
@@ -106,6 +108,7 @@ struct Service {
     /// Code and text by the name of a reason.
     errors: HashMap<&'static str, (Option<Code>, Option<Arc<str>>)>,
     is_gateway: bool,
+    has_lasting_streams: bool,
     /// The metadata with which a call requires a leader, and its error without one.
     require_leader: Option<(HeaderName, Arc<Status>)>,
     token_metadata: Option<HeaderName>,
@@ -203,6 +206,10 @@ impl Options {
         (all, problems)
     }
 
+    pub(crate) fn has_lasting_streams(&self) -> bool {
+        self.service.has_lasting_streams
+    }
+
     pub(crate) fn is_gateway(&self) -> bool {
         self.service.is_gateway
     }
@@ -258,6 +265,7 @@ impl Options {
 
 impl Service {
     fn with(mut self, option: ServiceOption, mut note: impl FnMut(&str)) -> Self {
+        self.has_lasting_streams |= option.lasting_streams;
         self.is_gateway |= option.gateway;
         if let Some(LeaderOption { metadata, message }) = option.require_leader {
             let message = Some(&*message).filter(|text| !text.is_empty());
