@@ -12,6 +12,7 @@
 //! This reads the clock although `apply` calls it. Only the log depends on it.
 
 mod recent;
+mod runs;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ use parking_lot::Mutex;
 use tracing::Level;
 
 use self::recent::Recent;
+pub use self::runs::{Run, Runs};
 use crate::clock::wall_clock_ms;
 use crate::command::Outcome;
 use crate::state_machine::{EffectEvent, Fate, effect_problem};
@@ -42,6 +44,7 @@ pub struct GuestLog {
     node: String,
     started_ms: u64,
     recent: Recent,
+    pub(crate) runs: Runs,
     /// The begin of each module's window, and its lines since.
     windows: Mutex<BTreeMap<String, (Instant, u64)>>,
 }
@@ -69,6 +72,9 @@ impl GuestLog {
 
     /// Logs the lines of `call`, a warning if it used much of its fuel, and its trap.
     pub fn finished(&self, call: Call<'_>, result: &CallResult) {
+        if self.runs.are_kept() {
+            return self.runs.push(call, result);
+        }
         let line = |kind, level, text: &str| {
             self.line(call, level, text);
             self.keep(call, result, kind, level, text);

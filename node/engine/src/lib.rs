@@ -31,6 +31,7 @@ pub mod measure;
 #[allow(clippy::disallowed_methods)] // Results are the same on all platforms.
 pub mod platform;
 pub mod policy;
+pub mod sending;
 pub mod state_machine;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]

@@ -36,7 +36,7 @@ use balsa_protocol::command as pb;
 
 pub use self::migrations::warn_of_repetition;
 pub use self::needs::{callers, unmet_needs};
-pub use self::verdict::{Allowed, Kind, Objection, Verdict};
+pub use self::verdict::{Allowed, Kind, Objection, Verdict, why_refused};
 use crate::state_machine::{Registry, View};
 use crate::wasm::{HostFault, Module};
 

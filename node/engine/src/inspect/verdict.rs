@@ -1,9 +1,10 @@
 //! Objections to a change, which of them an operator accepts, and the text of a refusal.
 
-use balsa_protocol::admin;
+use balsa_protocol::{admin, command};
 use bytes::Bytes;
 
 use super::{Change, stored};
+use crate::command::{Refusal, TrapClass};
 
 /// What an objection is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -183,4 +184,27 @@ impl Verdict {
             format!("or accept each by its id: --allow {id}, or `allow` if you change [[module]]");
         Some(groups.chain([last]).collect::<Vec<_>>().join("\n"))
     }
+}
+
+/// Why a module was refused: the text in the history, if there is one.
+pub fn why_refused(refused: &command::Refused) -> String {
+    let call = if refused.by_configure { "configure" } else { "init or migrate" };
+    let trap = TrapClass::from_number(refused.trap).map(|class| {
+        let limit = match class {
+            TrapClass::OutOfFuel => format!(": {} (`migrate_fuel` in [limits])", refused.fuel),
+            TrapClass::OutOfMemory => " (`memory_bytes` in [limits])".into(),
+            TrapClass::WriteLimit => " (`migrate_writes` and `migrate_bytes` in [limits])".into(),
+            _ => String::new(),
+        };
+        format!("its {call} failed: {class}{limit}")
+    });
+    let status =
+        refused.status.as_ref().map(|status| format!("its {call} refused: {}", status.message));
+    let refusal = Refusal::from_number(refused.refusal).map(|refusal| refusal.to_string());
+    let words = Some(refused.reason.clone()).filter(|reason| !reason.is_empty());
+    words
+        .or(trap)
+        .or(status)
+        .or(refusal)
+        .unwrap_or_else(|| "for a reason that only a newer version of balsa knows".to_owned())
 }

@@ -56,6 +56,7 @@ impl StateMachine {
         if let Some((refusal, detail)) = self.settle(job, export, &mut result, &writers)? {
             self.txn.roll_back();
             (result.outcome, result.trap_detail) = (Outcome::Refused(refusal), detail);
+            self.view.guest_log.runs.undo_last(&result);
         }
         result.ends_entry &= matches!(result.outcome, Outcome::Ok(_));
         self.observe(job, context, &result);

@@ -289,7 +289,7 @@ impl View {
 }
 
 impl Shared {
-    fn restart(&self, progress: &Progress) {
+    pub(super) fn restart(&self, progress: &Progress) {
         if progress.last_applied.is_some() {
             self.recent.lock().restart(progress.index(), progress.digest());
         }

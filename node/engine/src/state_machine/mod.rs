@@ -40,6 +40,7 @@
 //! | `query` | reading: views, queries |
 //! | `snapshot_at` | the state right after one entry |
 //! | `replay` | for copies of a state: what an entry writes, and commands that no log has |
+//! | `test_host` | for tests of modules: going back to a state, idle time, invariants |
 //! | `snapshot` | the state as a stream |
 
 #![deny(clippy::iter_over_hash_type, clippy::disallowed_methods)]
@@ -70,6 +71,7 @@ mod settings;
 mod snapshot;
 mod snapshot_at;
 mod tasks;
+mod test_host;
 mod uploads;
 
 #[cfg(test)]
@@ -89,4 +91,5 @@ pub use snapshot::{
     SnapshotReader, SnapshotWriter,
 };
 pub use snapshot_at::SnapshotAt;
+pub use test_host::Saved;
 pub use uploads::upload_parts;

@@ -187,6 +187,8 @@ pub enum Export {
     Backfill,
     /// `balsa_answer`, with the answer to an effect.
     Answer,
+    /// `balsa_check`, which only a test host runs.
+    Check,
 }
 
 /// What a call may do with the state.
@@ -221,6 +223,12 @@ pub struct CallResult {
     /// Fuel it used. After a trap in the guest's own code, what it used up to the call or return
     /// before that.
     pub fuel_used: u64,
+    /// Fuel it could have used; 0 if nothing ran.
+    pub fuel_limit: u64,
+    /// What ran.
+    pub export: Export,
+    /// Whether another module has made the call.
+    pub is_callee: bool,
     /// When it ran on this node. No result may depend on it.
     pub took: Span,
     /// The timer or handler that has run.
@@ -373,9 +381,8 @@ impl Call {
     fn fuel_limit(&self) -> String {
         let setting = match (self.export, self.access) {
             _ if self.nesting.is_some() => " (what its caller had left)",
-            (Export::Init | Export::Migrate | Export::Configure, Access::Write { .. }) => {
-                " (`migrate_fuel` in [limits])"
-            }
+            (Export::Init | Export::Migrate | Export::Configure, Access::Write { .. })
+            | (Export::Check, _) => " (`migrate_fuel` in [limits])",
             (_, Access::Write { .. }) => {
                 " (`command_fuel` in [limits], or of this module in [[module]])"
             }
@@ -400,6 +407,7 @@ impl Export {
             Self::AlarmFailed => "balsa_alarm_failed",
             Self::Backfill => "balsa_backfill",
             Self::Answer => "balsa_answer",
+            Self::Check => "balsa_check",
         }
     }
 }
@@ -514,6 +522,9 @@ impl Module {
             outcome,
             interrupted,
             fuel_used,
+            fuel_limit: fuel + refuelled,
+            export,
+            is_callee: run.call.nesting.is_some(),
             took,
             task: self.task_of(&run.call),
             nested: Vec::new(),
@@ -614,7 +625,7 @@ impl Module {
         let instance = entry.instance;
         match export {
             Export::Call(method) => entry.call.call(store, (method, input_len)),
-            Export::Init | Export::Alarm | Export::Configure => {
+            Export::Init | Export::Alarm | Export::Configure | Export::Check => {
                 instance.get_typed_func::<(), u32>(&mut *store, export.name())?.call(store, ())
             }
             Export::Migrate | Export::Backfill | Export::AlarmFailed | Export::Answer => {
@@ -656,6 +667,9 @@ impl CallResult {
             outcome: Outcome::Ok(Bytes::new()),
             interrupted: None,
             fuel_used: 0,
+            fuel_limit: 0,
+            export: Export::Init,
+            is_callee: false,
             took: Stopwatch::start().stop(),
             task: None,
             nested: Vec::new(),

@@ -256,7 +256,7 @@ impl Module {
 
     /// Whether its alarm runs one of many tasks, and is to be told if that fails.
     pub fn has_tasks(&self) -> bool {
-        self.takes_input(Export::AlarmFailed)
+        self.has(Export::AlarmFailed, [ValType::I32])
     }
 
     /// Whether it can call other modules.
@@ -286,7 +286,7 @@ impl Module {
 
     /// Whether it can be told their answers.
     pub fn takes_answers(&self) -> bool {
-        self.takes_input(Export::Answer)
+        self.has(Export::Answer, [ValType::I32])
     }
 
     /// The names of its handlers. `None`: it takes answers, and does not list them.
@@ -298,11 +298,16 @@ impl Module {
         (!metadata.handlers.is_empty()).then(|| metadata.handler_names())
     }
 
-    /// Whether it has `export`, with the length of an input as its parameter.
-    fn takes_input(&self, export: Export) -> bool {
+    /// Whether it can check its own state, for a test host.
+    pub fn has_check(&self) -> bool {
+        self.has(Export::Check, [])
+    }
+
+    /// Whether it has `export`, with these parameters.
+    fn has(&self, export: Export, params: impl IntoIterator<Item = ValType>) -> bool {
         let export = self.compiled.instance.module().get_export(export.name());
         let Some(ExternType::Func(function)) = export else { return false };
-        let expected = FuncType::new(function.engine(), [ValType::I32], [ValType::I32]);
+        let expected = FuncType::new(function.engine(), params, [ValType::I32]);
         FuncType::eq(&function, &expected)
     }
 

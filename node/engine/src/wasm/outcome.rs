@@ -15,7 +15,8 @@ use crate::command::{GuestStatus, Outcome, Refusal, TrapClass};
 const LIBRARIES: [&str; 8] =
     ["core::", "std::", "alloc::", "hashbrown::", "prost::", "bytes::", "balsa_sdk::", "__"];
 /// Others that they leave out: exports, and the panic functions of older compilers.
-const GLUE: [&str; 8] = [
+const GLUE: [&str; 9] = [
+    "balsa_check",
     "balsa_call",
     "balsa_answer",
     "balsa_alarm",

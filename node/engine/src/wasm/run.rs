@@ -108,6 +108,7 @@ impl Run {
             | Export::Alarm
             | Export::AlarmFailed
             | Export::Answer
+            | Export::Check
             | Export::Backfill => "write less in one command, or raise limits.command_write_bytes",
             Export::Init | Export::Migrate | Export::Configure => {
                 "change the rest when it is next read, by a version in each value, or raise \

@@ -179,7 +179,11 @@ impl Guest<'_> {
     /// and a backfill must not depend on anything else.
     fn may_reach(&self, import: &str) -> Result<(), HostError> {
         match self.run.call.export {
-            Export::Call(_) | Export::Alarm | Export::AlarmFailed | Export::Answer => Ok(()),
+            Export::Call(_)
+            | Export::Alarm
+            | Export::AlarmFailed
+            | Export::Answer
+            | Export::Check => Ok(()),
             export @ (Export::Init | Export::Migrate | Export::Configure | Export::Backfill) => {
                 let name = export.name();
                 Err(bad_host_call(format!("{import}: {name} cannot call this; an alarm can")))

@@ -119,8 +119,10 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
     let (index, time) = (context.index.to_le_bytes(), context.time_ms.to_le_bytes());
     let mut bytes = [&index[..], &time, &context.random].concat();
     let Call { situation, export, access, .. } = &guest.run.call;
-    situation
-        .encode(matches!((export, access), (Export::Call(_), Access::Read { .. })), &mut bytes);
+    situation.encode(
+        matches!((export, access), (Export::Call(_) | Export::Check, Access::Read { .. })),
+        &mut bytes,
+    );
     let to = to.of_mut(guest.memory)?;
     let fits = to.len().min(bytes.len());
     to[..fits].copy_from_slice(&bytes[..fits]);

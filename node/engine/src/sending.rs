@@ -1,0 +1,69 @@
+//! The rules for sending effects that a leader and a test host share. Applying an entry depends on
+//! none of them.
+
+use balsa_protocol::command::Target;
+use balsa_sdk::Code;
+
+/// Why an effect is given up that is no longer wanted.
+pub const WITHDRAWN: &str = "the module has withdrawn the effect";
+/// Why one is given up after its only attempt.
+pub const NOT_TWICE: &str = "it may have arrived, and is not sent again (at_most_once)";
+
+/// Like 5xx, these leave open whether the target has acted.
+const ALWAYS_RETRIED: [Code; 6] = [
+    Code::Cancelled,
+    Code::Unknown,
+    Code::DeadlineExceeded,
+    Code::Internal,
+    Code::Unavailable,
+    Code::DataLoss,
+];
+
+/// The default of `retry_on`. None of these says that an earlier attempt has done nothing.
+pub const RETRY_ON: [u32; 10] = [
+    Code::PermissionDenied as u32,
+    Code::ResourceExhausted as u32,
+    Code::Aborted as u32,
+    Code::Unauthenticated as u32,
+    401,
+    403,
+    408,
+    409,
+    425,
+    429,
+];
+
+/// A target for all modules, with the defaults of `[[target]]`.
+pub fn target(name: &str) -> Target {
+    Target {
+        name: name.into(),
+        modules: vec!["*".into()],
+        timeout_ms: 10_000,
+        give_up_after_ms: 3_600_000,
+        max_in_flight: 64,
+        max_waiting: 100_000,
+        retry_on: RETRY_ON.into(),
+        at_most_once: false,
+    }
+}
+
+/// Whether a status of HTTP fails an attempt, and so is no answer.
+pub fn retries_http(target: &Target, status: u32) -> bool {
+    !(200..500).contains(&status) || target.retry_on.contains(&status)
+}
+
+/// The same for a code of gRPC.
+pub fn retries_grpc(target: &Target, code: u32) -> bool {
+    ALWAYS_RETRIED.iter().any(|it| *it as u32 == code) || target.retry_on.contains(&code)
+}
+
+/// Whether an answer tells what its attempt has done. A redirect can follow a success, and 499 is
+/// gRPC's CANCELLED.
+pub fn is_conclusive(status: u32) -> bool {
+    !matches!(status, 300..400 | 499)
+}
+
+/// Why an effect is given up that has waited too long.
+pub fn given_up(target: &Target, last_error: &str) -> String {
+    format!("given up after {} ms: {last_error}", target.give_up_after_ms)
+}
