@@ -1,0 +1,71 @@
+//! What is in the state, and what is wrong with it.
+
+use balsa_engine::inspect::collections::kind;
+use balsa_protocol::admin::{RowsRequest, Task};
+use balsa_protocol::command::EffectState::{Failed, Held};
+use bytes::Bytes;
+
+use crate::{Broken, Error, Failure, Host, Outcome, why};
+
+impl Host {
+    /// Runs `balsa_check` of each module that has one and is not converting its data. Returns the
+    /// first that fails.
+    pub fn check(&mut self) -> Result<Option<Broken>, Error> {
+        let view = self.view();
+        for (name, active) in view.registry().iter() {
+            let Some(ran) = view.check(name, active)? else { continue };
+            let why = match &ran.outcome {
+                Outcome::Status(status) if !status.message.is_empty() => {
+                    Some(status.message.clone())
+                }
+                other => why(other, ran.trap_detail.as_deref()),
+            };
+            if let Some(why) = why {
+                return Ok(Some(Broken { module: name.into(), outcome: ran.outcome, why }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The work that has failed and has not succeeded since. Of a module's timers, it has the one
+    /// that has failed most often.
+    pub fn failures(&self) -> Result<Vec<Failure>, Error> {
+        let tasks = self.view().tasks()?;
+        let mut answers = self.queued(Failed)?;
+        // Answers rightly wait for these.
+        if !tasks.iter().any(|task| [kind::BACKFILL, kind::INDEX].contains(&&*task.kind)) {
+            answers.extend(self.queued(Held)?);
+        }
+        let handlers =
+            answers.into_iter().filter(|row| !row.handler.is_empty()).map(|row| Failure {
+                is_retried: row.state() == Held,
+                task: format!("handler {}", row.handler),
+                module: row.module,
+                why: row.failure,
+                count: 1,
+            });
+        let tasks = tasks.into_iter().filter(|task| task.failures > 0 || task.stalled);
+        Ok(tasks.map(failure).chain(handlers).collect())
+    }
+
+    /// All keys and values of a module.
+    pub fn rows(&self, module: &str) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        let (view, mut rows) = (self.view(), Vec::new());
+        if view.registry().row(module).is_none() {
+            return Err(Error::Invalid(format!("no module is called {module:?}")));
+        }
+        let mut request = RowsRequest { module: module.into(), ..RowsRequest::default() };
+        loop {
+            let page = view.rows(&request)?;
+            rows.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
+            let Some((last, _)) = rows.last().filter(|_| page.more) else { return Ok(rows) };
+            request.start = [&last[..], &[0]].concat().into();
+        }
+    }
+}
+
+fn failure(Task { module, kind, collection, detail, failures, .. }: Task) -> Failure {
+    let kind = if kind == kind::RETRY { kind::TIMER } else { &kind };
+    let task = format!("{kind} {collection}").trim_end().into();
+    Failure { module, task, why: detail, count: failures.max(1), is_retried: true }
+}
