@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use balsa_protocol::limits::METHOD_BYTES_MAX;
 use balsa_sdk::abi::{Collection, Declaration};
 use prost::Message;
-use prost_reflect::MethodDescriptor;
+use prost_reflect::{DescriptorPool, MethodDescriptor};
 
 use super::host::ABI;
 use super::metadata::Metadata;
@@ -23,6 +23,8 @@ pub struct Needs {
     pub tags: Vec<Collection>,
     /// The same for the answer, if the handler is one for gRPC.
     pub answers: Vec<Collection>,
+    /// The services that it has clients of, for calls and for effects.
+    pub clients: DescriptorPool,
 }
 
 impl Needs {
@@ -44,6 +46,7 @@ impl Needs {
             targets: &marked("send", "balsa.sends ") | &marked("send_keyed", "balsa.sends "),
             tags: Declaration::decode(&*metadata.tags).unwrap_or_default().collections,
             answers: Declaration::decode(&*metadata.answers).unwrap_or_default().collections,
+            clients: callees,
         }
     }
 }
