@@ -72,6 +72,12 @@ BALSA_EXPORT(balsa_call) int32_t balsa_call(uint32_t method, uint32_t input_len)
  *     BALSA_UNIMPLEMENTED for an unknown handler.
  */
 
+/* Optional, and only for tests such as `balsa module fuzz`. Nodes never call it.
+ *
+ *   BALSA_EXPORT(balsa_check) int32_t balsa_check(void) { .. }
+ *     Reads like a query, and fails if the state is wrong. It outputs nothing unless it fails.
+ */
+
 /* ---- Imports, defined by the host ---- */
 
 /* Copies input[offset .. offset + len] to `to`. Traps beyond the end of the input. */

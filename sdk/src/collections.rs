@@ -33,6 +33,7 @@
 //! - `balsa module rows` shows keys, and values with the field names of their `.proto`.
 
 mod activation;
+mod audit;
 mod backfill;
 mod building;
 mod describe;

@@ -13,7 +13,7 @@ macro_rules! include_proto {
 /// `export!(KvStoreServer<Kv>, AdminServer<Kv>, collections = COLLECTIONS)`.
 ///
 /// List every service of the module's `.proto` files once, in any order. The compiler reports
-/// missing ones. Five functions are optional:
+/// missing ones. Six functions are optional:
 ///
 /// - `init = f` with `fn f(ctx: &mut Context) -> Result<(), Status>` runs when the module's name is
 ///   activated for the first time, with an empty state.
@@ -31,6 +31,10 @@ macro_rules! include_proto {
 ///
 /// - `configure = c` with `fn c(ctx: &mut Context) -> Result<(), Status>` runs after `init` or
 ///   `migrate`, and whenever the module's [`Config`](crate::Config) changes. An error refuses that.
+///
+/// - `invariant = i` with `fn i(ctx: &View) -> Result<(), Status>` returns an error if the state is
+///   wrong. `balsa module fuzz` searches for calls that lead to one. Only tests run it, so it can
+///   read all rows.
 ///
 /// `limits = LIMITS` declares the [`Limits`](crate::Limits) that the module needs.
 ///
@@ -205,6 +209,9 @@ macro_rules! export_functions {
             BALSA_FAILED: Failed = |ctx, why| BALSA_DECLARED.run_alarm_failed(ctx, why);
             balsa_alarm_failed(len) => enter_failed
         );
+        $crate::export_function!(
+            BALSA_CHECK: Init = |ctx| BALSA_DECLARED.run_check(ctx); balsa_check() => enter_init
+        );
         // Nodes ignore it unless the module has steps, and so the import `backfill`.
         $crate::export_function!(
             BALSA_STEP: Answered = |ctx, token| BALSA_DECLARED.run_step(ctx, token);
@@ -242,6 +249,15 @@ macro_rules! export_function {
     };
     (alarm = $function:expr) => {
         $crate::export_function!(ALARM: Init = $function; balsa_alarm() => enter_init);
+    };
+    (invariant = $function:expr) => {
+        $crate::export_function!(
+            BALSA_CHECK: Init = |ctx| {
+                let invariant: $crate::private::Invariant = $function;
+                invariant(ctx)
+            };
+            balsa_check() => enter_init
+        );
     };
     (backfill = $function:expr) => {
         $crate::export_function!(
@@ -299,8 +315,8 @@ macro_rules! export_function {
     ($name:ident = $function:expr) => {
         compile_error!(concat!(
             "export! takes `init = f`, `migrate = g`, `alarm = h`, `backfill = k`, `metadata = \
-             [..]`, `configure = c`, `limits = L`, `handlers = [..]`, `shares_index = true` and \
-             `collections = C`, not `",
+             [..]`, `configure = c`, `invariant = i`, `limits = L`, `handlers = [..]`, \
+             `shares_index = true` and `collections = C`, not `",
             stringify!($name),
             "`"
         ));

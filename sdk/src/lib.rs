@@ -135,6 +135,8 @@ pub mod private {
 
     /// The type of `init` and `alarm` in `export!`.
     pub type Init = fn(&mut crate::Context) -> Result<(), crate::Status>;
+    /// The type of `invariant` in `export!`.
+    pub type Invariant = fn(&crate::View) -> Result<(), crate::Status>;
     /// The type of `migrate` in `export!`.
     pub type Migrate = fn(&mut crate::Context, crate::Version) -> Result<(), crate::Status>;
     /// The type of what runs after a failed alarm.

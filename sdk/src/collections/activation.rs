@@ -10,7 +10,7 @@ use crate::abi::{self, Kind, Phase, Record};
 use crate::context::Context;
 use crate::item::Item;
 use crate::local::{self, Migration};
-use crate::private::{Backfill, Init, Migrate};
+use crate::private::{Backfill, Init, Invariant, Migrate};
 use crate::status::Status;
 use crate::version::Version;
 use crate::{alarm, imports};
@@ -23,6 +23,7 @@ pub struct Module {
     exported: Exported<'static>,
     init: Option<Init>,
     migrate: Option<Migrate>,
+    invariant: Option<Invariant>,
     backfill: Option<Backfill>,
     configure: Option<Init>,
     resume_backfill: fn(&mut Context),
@@ -45,6 +46,7 @@ impl Module {
             exported,
             init: None,
             migrate: None,
+            invariant: None,
             backfill: None,
             configure: None,
             resume_backfill: |_| (),
@@ -58,6 +60,10 @@ impl Module {
 
     pub const fn migrate(self, migrate: Migrate) -> Self {
         Self { migrate: Some(migrate), ..self }
+    }
+
+    pub const fn invariant(self, invariant: Invariant) -> Self {
+        Self { invariant: Some(invariant), ..self }
     }
 
     pub const fn alarm(self, alarm: Init) -> Self {
@@ -147,6 +153,11 @@ impl Module {
     pub fn run_configure(&self, ctx: &mut Context) -> Result<(), Status> {
         self.enter();
         self.configure.expect("only exported with one")(ctx)
+    }
+
+    pub fn run_check(&self, ctx: &Context) -> Result<(), Status> {
+        self.enter();
+        self.exported.collections.audit(ctx, self.invariant)
     }
 
     pub fn run_alarm(&self, ctx: &mut Context) -> Result<(), Status> {

@@ -266,6 +266,7 @@ impl World {
 
     /// Each read is right, or waits for an index that is being built.
     fn compare(&mut self) {
+        assert_eq!(self.host.check(), Ok(()));
         if self.model.is_backfilling {
             return;
         }

@@ -1,3 +1,4 @@
+mod audits;
 mod going_back;
 mod migrations;
 mod streams;

@@ -38,6 +38,14 @@ pub(super) fn entry(schedule: &str, key: &[u8], time_ms: u64) -> Vec<u8> {
     [&name::map_prefix(schedule), &time_ms.to_be_bytes()[..], key].concat()
 }
 
+/// Whether the entry to which a row refers exists.
+pub(super) fn has_entry(view: &View, schedule: &str, row: &[u8]) -> bool {
+    // A byte ends each of the two names.
+    row[abi::TIMES.len() + schedule.len() + 2..].split_last_chunk().is_some_and(|(key, time)| {
+        pending::exists(view, &entry(schedule, key, u64::from_be_bytes(*time)))
+    })
+}
+
 pub(super) fn insert(ctx: &mut Context, entry: &[u8]) {
     ctx.put(entry, &[]);
     ctx.put(&row_of(entry), &[]);
@@ -100,16 +108,13 @@ pub(super) fn step(ctx: &mut Context, schedule: &str, mut work: Work) -> Result<
         (false, false) => name::map_range(schedule),
         (false, true) => retries.clone(),
     };
-    let prefix_len = rows.start.len();
     let page = building::next_page(ctx, rows.keys_only(), &work);
     for (row, _) in &page {
         if !is_sweep {
             let row = row_of(&pending::entry_of(row));
             check_size(&row, &[])?;
             imports::put(&row, &[]);
-        } else if row[prefix_len..].split_last_chunk().is_none_or(|(key, time)| {
-            !pending::exists(ctx, &entry(schedule, key, u64::from_be_bytes(*time)))
-        }) {
+        } else if !has_entry(ctx, schedule, row) {
             imports::delete(row);
         }
     }

@@ -120,7 +120,7 @@ pub fn enter(
     reply(local::checked(dispatch(&mut call_context(), method, input(input_len))))
 }
 
-/// `balsa_init`: runs `init`. Likewise `balsa_alarm`.
+/// `balsa_init`: runs `init`. Likewise `balsa_alarm` and `balsa_check`.
 pub fn enter_init(init: Init) -> u32 {
     report_panics();
     transition(init(&mut call_context()))

@@ -2,15 +2,18 @@
 
 use prost::bytes::Bytes;
 
-use super::Host;
+use super::{Allowed, Host};
 use crate::collections::Collections;
 use crate::collections::private::Module;
 use crate::context::Context;
 use crate::effects::private::Handlers;
 use crate::limits::Limits;
-use crate::private::{Backfill, Init, Migrate};
+use crate::private::{Backfill, Init, Invariant, Migrate};
 use crate::service::{Method, Reply};
 use crate::status::Status;
+
+/// No node runs an invariant, so its fuel deserves no warning.
+const CHECK: Allowed = Allowed { writes: false, fuel: u64::MAX };
 
 /// The methods of a service, and its [`call`](crate::Service::call).
 type Served = (&'static [Method], fn(&mut Context, u32, Bytes) -> Result<Reply, Status>);
@@ -26,6 +29,7 @@ pub struct Exports {
     collections: Option<&'static Collections>,
     init: Option<Init>,
     migrate: Option<Migrate>,
+    invariant: Option<Invariant>,
     alarm: Option<Init>,
     limits: Limits,
     pub(super) shares_index: bool,
@@ -53,6 +57,7 @@ impl Exports {
             collections: None,
             init: None,
             migrate: None,
+            invariant: None,
             alarm: None,
             limits: Limits::new(),
             shares_index: false,
@@ -73,6 +78,10 @@ impl Exports {
 
     pub const fn migrate(self, migrate: Migrate) -> Self {
         Self { migrate: Some(migrate), ..self }
+    }
+
+    pub const fn invariant(self, invariant: Invariant) -> Self {
+        Self { invariant: Some(invariant), ..self }
     }
 
     pub const fn alarm(self, alarm: Init) -> Self {
@@ -128,6 +137,23 @@ impl Host {
         activated.inspect_err(|_| self.on_alarm = old_alarm)?;
         (self.module.exports, self.limits) = (exports.named(old.name), exports.limits);
         Ok(())
+    }
+
+    /// Compares the module's indexes and timers with their rows, and runs its `invariant`, as
+    /// `balsa module fuzz` does between its steps. The invariant is left out while an index is being
+    /// built, and everything during a migration in steps.
+    pub fn check(&mut self) -> Result<(), Status> {
+        if self.backfill.is_some() {
+            return Ok(());
+        }
+        let collections = self.declared.as_ref().map(|(collections, _)| *collections);
+        let invariant = self.module.exports.invariant;
+        self.without_caller(|host| {
+            host.run(CHECK, |view| match collections {
+                Some(collections) => collections.audit(view, invariant),
+                None => invariant.map_or(Ok(()), |invariant| invariant(view)),
+            })
+        })
     }
 
     pub(super) fn install(&mut self, exports: Exports) {

@@ -1,0 +1,77 @@
+//! What `balsa_check` runs in tests: compares all indexes with their rows, and then the invariant.
+
+use super::building::WORK;
+use super::{Code, Collection, Collections, pending, times};
+use crate::context::View;
+use crate::map::Rebuild;
+use crate::name;
+use crate::private::Invariant;
+use crate::scan::Range;
+use crate::status::Status;
+
+impl Collections {
+    /// An index that is being built is left out. So is the invariant then, which may read it.
+    #[cold]
+    pub(crate) fn audit(&self, view: &View, invariant: Option<Invariant>) -> Result<(), Status> {
+        let mut is_complete = true;
+        for collection in self.listed {
+            match collection.code {
+                Code::Index(_) | Code::Handler(_) if WORK.contains(view, collection.name) => {
+                    is_complete = false;
+                }
+                Code::Index(index) => audit_index(view, collection, index)?,
+                Code::Handler(_) if collection.keyed => audit_timers(view, collection.name)?,
+                _ => {}
+            }
+        }
+        invariant.filter(|_| is_complete).map_or(Ok(()), |invariant| invariant(view))
+    }
+}
+
+fn audit_index(view: &View, collection: &Collection, index: &dyn Rebuild) -> Result<(), Status> {
+    let name = collection.name;
+    each_row(view, name::map_range(collection.map), &mut |key, value| {
+        let rows = index.rows_of(key, value.to_vec().into())?;
+        expect(rows.iter().all(|row| view.get_head(row, 0).is_some()), name, LACKS, key)
+    })?;
+    let mut last = Vec::new();
+    each_row(view, name::map_range(name), &mut |row, _| {
+        expect(index.has_entry(view, row)?, name, STRAY, row)?;
+        let key = index.key_of(row);
+        expect(!collection.unique || key != last, name, "has two entries with the key", key)?;
+        last = key.to_vec();
+        Ok(())
+    })
+}
+
+fn audit_timers(view: &View, name: &str) -> Result<(), Status> {
+    for entries in [name::map_range(name), pending::failed(name)] {
+        each_row(view, entries, &mut |row, _| {
+            let entry = pending::entry_of(row);
+            expect(view.get_head(&times::row_of(&entry), 0).is_some(), name, LACKS, &entry)
+        })?;
+    }
+    each_row(view, times::range(name), &mut |row, _| {
+        expect(times::has_entry(view, name, row), name, STRAY, row)
+    })
+}
+
+const LACKS: &str = "lacks the entry";
+const STRAY: &str = "has no entry for its row";
+
+/// Takes a state key and its value.
+type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Status>;
+
+#[inline(never)]
+fn each_row(view: &View, range: Range, visit: Visit) -> Result<(), Status> {
+    view.pages(range).try_for_each(|page| page.iter().try_for_each(|(key, it)| visit(key, it)))
+}
+
+#[inline(never)]
+fn expect(holds: bool, index: &str, fault: &str, stored_key: &[u8]) -> Result<(), Status> {
+    if holds {
+        return Ok(());
+    }
+    let key = stored_key[name::of(stored_key).len() + 1..].escape_ascii();
+    Err(Status::data_loss(format!("the index `{index}` {fault} `{key}`")))
+}
