@@ -77,6 +77,8 @@ mod effects;
 mod exports;
 mod live;
 mod modules;
+#[doc(hidden)]
+pub mod scripted;
 mod settings;
 mod situation;
 
@@ -120,6 +122,8 @@ pub struct Host {
     alarm_ms: Option<u64>,
     /// The schedule for which it is set, if nothing else needs it.
     alarm_owner: Option<&'static str>,
+    /// What the last call has set it to, if anything.
+    last_alarm_ms: Option<u64>,
     on_alarm: Option<Alarm>,
     /// The token of the next step of a backfill, if there is one.
     backfill: Option<Bytes>,
@@ -240,18 +244,26 @@ impl Host {
     ) -> Result<usize, Status> {
         let mut steps = 0;
         while let Some(token) = self.backfill.clone() {
-            self.transition(None, COMMAND, |context| {
-                let next = step(context, token)?;
-                if !next.is_empty() {
-                    imports::backfill(&next);
-                } else if local::DECLARED.get().is_some() {
-                    crate::collections::end_backfill(context)?;
-                }
-                Ok(())
-            })?;
+            self.step_backfill(&step, token)?;
             steps += 1;
         }
         Ok(steps)
+    }
+
+    fn step_backfill(
+        &mut self,
+        step: impl FnOnce(&mut Context, Bytes) -> Result<Bytes, Status>,
+        token: Bytes,
+    ) -> Result<(), Status> {
+        self.transition(None, COMMAND, |context| {
+            let next = step(context, token)?;
+            if !next.is_empty() {
+                imports::backfill(&next);
+            } else if local::DECLARED.get().is_some() {
+                crate::collections::end_backfill(context)?;
+            }
+            Ok(())
+        })
     }
 
     /// Runs a command that can begin or continue a backfill. `next` is the token of the next step
@@ -516,6 +528,7 @@ impl Drop for Entered<'_> {
         let fuel = call.fuel.max(call.fuel_max);
         self.host.fuel = fuel + fuel / 4;
         self.host.waits = std::mem::take(&mut call.waits);
+        self.host.last_alarm_ms = call.alarm_ms;
         if self.keep {
             self.host.alarm_owner = call.alarm_owner;
             if let Some(alarm_ms) = call.alarm_ms {

@@ -32,6 +32,12 @@ fn list(
 }
 
 #[test]
+fn the_conformance_scripts_pass_on_this_host_too() {
+    balsa_conformance::run_natively::<CounterServer<Counters>>(BALSA_EXPORTS, "modules/counter")
+        .unwrap();
+}
+
+#[test]
 fn a_counter_starts_at_0() {
     let mut host = Host::with(&COLLECTIONS);
     assert_eq!(get(&mut host, "visits"), 0);

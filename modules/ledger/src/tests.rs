@@ -85,6 +85,12 @@ impl Bank {
 }
 
 #[test]
+fn the_conformance_scripts_pass_on_this_host_too() {
+    balsa_conformance::run_natively::<LedgerServer<Books>>(BALSA_EXPORTS, "modules/ledger")
+        .unwrap();
+}
+
+#[test]
 fn numbers_that_a_restore_has_lost_do_not_repeat() {
     let mut bank = Bank::with_accounts();
     let pay = |bank: &mut Bank| bank.transfer(&[("world", -1), ("alice", 1)]).unwrap();

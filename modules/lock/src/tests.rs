@@ -69,6 +69,11 @@ impl Follower {
 }
 
 #[test]
+fn the_conformance_scripts_pass_on_this_host_too() {
+    balsa_conformance::run_natively::<LockServer<Locks>>(BALSA_EXPORTS, "modules/lock").unwrap();
+}
+
+#[test]
 fn acquire_of_a_held_lock_returns_its_lease() {
     let mut cluster = Cluster::new();
     assert!(cluster.acquire("db", "ann").acquired);

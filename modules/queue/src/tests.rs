@@ -176,6 +176,11 @@ impl Worker {
 }
 
 #[test]
+fn the_conformance_scripts_pass_on_this_host_too() {
+    balsa_conformance::run_natively::<QueueServer<Queues>>(BALSA_EXPORTS, "modules/queue").unwrap();
+}
+
+#[test]
 fn receipts_that_a_restore_has_lost_match_no_later_delivery() {
     let [mut lost, mut restored] = [Mail::new(), Mail::new()];
     lost.enqueue_all(&["in the backup", "lost"]);

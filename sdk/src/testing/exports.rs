@@ -26,11 +26,12 @@ pub struct Exports {
     pub(super) version: &'static str,
     pub(super) services: &'static [Served],
     pub(super) handlers: Handlers,
-    collections: Option<&'static Collections>,
+    pub(super) collections: Option<&'static Collections>,
     init: Option<Init>,
-    migrate: Option<Migrate>,
+    pub(super) migrate: Option<Migrate>,
     invariant: Option<Invariant>,
-    alarm: Option<Init>,
+    pub(super) alarm: Option<Init>,
+    pub(super) backfill: Option<Backfill>,
     limits: Limits,
     pub(super) shares_index: bool,
 }
@@ -59,6 +60,7 @@ impl Exports {
             migrate: None,
             invariant: None,
             alarm: None,
+            backfill: None,
             limits: Limits::new(),
             shares_index: false,
         }
@@ -97,8 +99,8 @@ impl Exports {
     }
 
     /// A test gives this and the next two to its host when it needs them.
-    pub const fn backfill(self, _: Backfill) -> Self {
-        self
+    pub const fn backfill(self, backfill: Backfill) -> Self {
+        Self { backfill: Some(backfill), ..self }
     }
 
     pub const fn configure(self, _: Init) -> Self {

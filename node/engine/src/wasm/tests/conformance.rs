@@ -7,47 +7,23 @@
 //! the replies to those of the modules in Rust. The module in C is built without any Rust, which
 //! shows that `sdk/ABI.md` is complete.
 
-use std::error::Error;
-use std::fmt::Write;
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use balsa_conformance::{Ended, Export, Occasion, RANDOM, Result, Runner, Subject, scripts};
 use balsa_protocol::limits::Replicated;
+use balsa_sdk::testing::scripted;
 use bytes::Bytes;
-use goldenscript::Command;
 use proptest::prelude::*;
-use prost::Message;
-use prost_reflect::{DynamicMessage, MethodDescriptor};
 
-use super::fixture::{Rows, context, load, map, sink};
-use crate::command::{GuestStatus, Outcome};
+use super::fixture::{Rows, load, map, sink};
+use crate::command::Outcome;
 use crate::testing::{counter_in_c, module_wasm};
-use crate::wasm::{Call, CallResult, Context, MethodKind, Module};
-
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
-
-/// How `balsa_sdk` begins, and C repeats, the message about a request that does not decode. What
-/// follows is the decoder's.
-const UNDECODABLE: &str = "the request does not decode";
-
-/// The scripts of the module whose sources are in `folder`, in the order of their names.
-fn scripts(folder: &str) -> Vec<PathBuf> {
-    let folder =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder).join("conformance");
-    let entries =
-        fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-    let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-    files.retain(|file| file.file_name().is_some_and(|name| name != "README"));
-    files.sort();
-    assert!(!files.is_empty(), "{} has no scripts", folder.display());
-    files
-}
+use crate::wasm::{Call, Context, MethodKind, Module};
 
 fn passes_its_scripts(package: &str, folder: &str) {
     let module = load(&module_wasm(package));
-    for file in scripts(folder) {
-        goldenscript::run(&mut Runner::new(&module), file).unwrap();
+    for file in scripts(folder).unwrap() {
+        goldenscript::run(&mut runner(&module), file).unwrap();
     }
 }
 
@@ -79,10 +55,8 @@ fn the_sdks_fixture_passes_its_scripts() {
 #[test]
 fn the_counter_in_c_passes_the_same_scripts() {
     let Some([_, module]) = twins() else { return };
-    for file in scripts("modules/counter") {
-        let script = fs::read_to_string(&file).unwrap();
-        let found = goldenscript::generate(&mut Runner::new(module), &script).unwrap();
-        assert_eq!(found, script, "{}", file.display());
+    for file in scripts("modules/counter").unwrap() {
+        runner(module).compare(&file).unwrap();
     }
 }
 
@@ -136,199 +110,76 @@ fn the_counters_in_rust_and_c_answer_alike() {
     let Some([rust, c]) = twins() else { return };
     let lives = prop::collection::vec((0..4_usize, request()), 1..20);
     proptest!(ProptestConfig::with_cases(200), |(calls in lives)| {
-        let (mut rust, mut c) = (Runner::new(rust), Runner::new(c));
+        let (mut rust, mut c) = (runner(rust), runner(c));
         for (method, request) in calls {
             let method = ["Add", "Remove", "Get", "List"][method];
             let answers = [&mut rust, &mut c].map(|twin| twin.run_bytes(method, &request).unwrap());
             prop_assert_eq!(&answers[0], &answers[1]);
-            prop_assert_eq!(&rust.rows, &c.rows);
+            prop_assert_eq!(rust.dump(), c.dump());
         }
     });
 }
 
-/// A module and its state.
-struct Runner<'a> {
+/// A compiled module and its state.
+struct Compiled<'a> {
     module: &'a Module,
     rows: Rows,
-    context: Context,
-    caller: String,
-    claims: String,
+    index: u64,
     /// The token for the next step of a backfill.
     backfill: Option<Bytes>,
 }
 
-impl goldenscript::Runner for Runner<'_> {
-    type Command = Command;
-
-    fn run(&mut self, command: &Command, _: &goldenscript::Context) -> Result<String> {
-        let mut args = command.consume_args();
-        if let Some(at) = args.take_key("at") {
-            self.context.time_ms = at.parse()?;
-            self.context.running_ms = self.context.time_ms;
-        }
-        let parts = [args.take_key("caller"), args.take_key("role")];
-        self.caller = parts.into_iter().flatten().collect::<Vec<_>>().join("\n");
-        self.claims = args.take_key("claims").unwrap_or_default().to_owned();
-        let words: Vec<_> = std::iter::from_fn(|| args.next_pos().map(str::to_owned)).collect();
-        args.reject_next()?;
-        match (command.name.as_str(), words.as_slice()) {
-            ("call", [method, json]) => self.run_json(method, json),
-            ("bytes", [method, hex]) => self.run_bytes(method, &bytes(hex)?),
-            ("init", []) => self.enter(|context, limits| Call::transition(None, context, limits)),
-            ("migrate", [from]) => {
-                self.enter(|context, limits| Call::transition(Some(from), context, limits))
-            }
-            // An alarm that runs is no longer set, whether or not it cancels itself.
-            ("alarm", []) => Ok(self.enter(Call::alarm)?.replace("  alarm at 0\n", "")),
-            ("backfill", []) => {
-                let token = self.backfill.take().ok_or("no backfill has begun")?;
-                self.enter(|context, limits| Call::backfill(token, context, limits))
-            }
-            ("dump", []) => Ok(self.dump()),
-            (name, _) => {
-                Err(format!("no such command, or not with these arguments: {name}").into())
-            }
-        }
-    }
+fn runner(module: &Module) -> Runner<Compiled<'_>> {
+    let compiled = Compiled { module, rows: Rows::new(), index: 0, backfill: None };
+    Runner::new(compiled, module.descriptors().clone())
 }
 
-impl<'a> Runner<'a> {
-    fn new(module: &'a Module) -> Self {
-        let context = Context { index: 0, ..context() };
-        Self {
-            module,
-            rows: Rows::new(),
-            context,
-            caller: String::new(),
-            claims: String::new(),
-            backfill: None,
-        }
-    }
-
-    fn run_json(&mut self, method: &str, json: &str) -> Result<String> {
-        let mut json = serde_json::Deserializer::from_str(json);
-        let request = DynamicMessage::deserialize(self.descriptor(method)?.input(), &mut json)?;
-        self.run_bytes(method, &request.encode_to_vec())
-    }
-
-    fn run_bytes(&mut self, method: &str, request: &[u8]) -> Result<String> {
-        let descriptor = self.descriptor(method)?;
-        let path = format!("/{}/{method}", descriptor.parent_service().full_name());
-        let method = self.module.method(&path).ok_or("every method is in the table")?;
-        self.context.index += u64::from(method.kind == MethodKind::Command);
+impl Subject for Compiled<'_> {
+    fn run(&mut self, export: Export, occasion: &Occasion) -> Result<Ended> {
+        let Occasion { time_ms, running_ms, caller, claims } = occasion.clone();
+        let index = self.index + 1;
+        let mut context =
+            Context { index, time_ms, running_ms, random: RANDOM, ..Context::default() };
         let limits = Replicated { query_fuel: 50_000_000, ..Replicated::default() };
-        let call = Call {
-            caller: self.caller.clone(),
-            claims: self.claims.clone(),
-            ..Call::new(method, request.to_vec().into(), self.context, &limits)
-        };
-        let json = |message: &Bytes| -> Result<String> {
-            Ok(serde_json::to_string(&DynamicMessage::decode(
-                descriptor.output(),
-                message.clone(),
-            )?)?)
-        };
-        if !method.streaming {
-            let finished = self.module.call(call, map(self.rows.clone()))?;
-            return self.ended(finished, |output| Ok(format!("ok {}\n", json(output)?)));
-        }
         let (sink, sent) = sink(usize::MAX);
-        let finished = self.module.call(Call { sink, ..call }, map(self.rows.clone()))?;
-        let sent = std::mem::take(&mut *sent.lock());
-        let messages = sent.iter().map(|message| Ok(format!("message {}\n", json(message)?)));
-        Ok(messages.collect::<Result<String>>()? + &self.ended(finished, |_| Ok("ok\n".into()))?)
-    }
-
-    /// Runs an export other than `balsa_call`.
-    fn enter(&mut self, call: impl FnOnce(Context, &Replicated) -> Call) -> Result<String> {
-        self.context.index += 1;
-        let call = call(self.context, &Replicated::default());
-        let finished = self.module.call(call, map(self.rows.clone()))?;
-        self.ended(finished, |_| Ok("ok\n".into()))
-    }
-
-    /// How it ended; what it wrote is kept if it ended well.
-    fn ended(
-        &mut self,
-        finished: CallResult,
-        well: impl FnOnce(&Bytes) -> Result<String>,
-    ) -> Result<String> {
-        match &finished.outcome {
-            Outcome::Ok(output) => {
-                let mut said = well(output)?;
-                if let Some(time_ms) = finished.written.alarm {
-                    writeln!(said, "  alarm at {time_ms}")?;
+        let call = match export {
+            Export::Call(path, request) => {
+                let method = self.module.method(path).ok_or("every method is in the table")?;
+                context.index -= u64::from(method.kind != MethodKind::Command);
+                let sink = sink.filter(|_| method.streaming);
+                Call {
+                    caller,
+                    claims,
+                    sink,
+                    ..Call::new(method, request.to_vec().into(), context, &limits)
                 }
-                if let Some(token) = &finished.written.backfill {
-                    writeln!(said, "  backfill from '{}'", token.escape_ascii())?;
-                    self.backfill = Some(token.clone());
-                }
-                self.rows = finished.rows();
-                Ok(said)
             }
-            Outcome::Status(status) => shown_status(self.module, status),
-            other => Err(format!("{other:?}: {:?}", finished.trap_detail).into()),
+            Export::Init => Call::transition(None, context, &limits),
+            Export::Migrate(from) => Call::transition(Some(from), context, &limits),
+            Export::Alarm => Call::alarm(context, &limits),
+            Export::Backfill => Call::backfill(
+                self.backfill.take().ok_or("no backfill has begun")?,
+                context,
+                &limits,
+            ),
+        };
+        self.index = context.index;
+        let finished = self.module.call(call, map(self.rows.clone()))?;
+        let result = match &finished.outcome {
+            Outcome::Ok(output) => Ok(output.to_vec()),
+            Outcome::Status(it) => Err(scripted::status(it.code, &it.message, &it.details)),
+            other => return Err(format!("{other:?}: {:?}", finished.trap_detail).into()),
+        };
+        let alarm_ms = finished.written.alarm;
+        if result.is_ok() {
+            self.backfill = finished.written.backfill.clone().or(self.backfill.take());
+            self.rows = finished.rows();
         }
+        let sent = sent.lock().iter().map(|message| message.to_vec()).collect();
+        Ok(Ended { sent, result, alarm_ms, backfill: self.backfill.clone() })
     }
 
-    /// The method of this name, whichever service it belongs to.
-    fn descriptor(&self, name: &str) -> Result<MethodDescriptor> {
-        let methods = self
-            .module
-            .descriptors()
-            .services()
-            .flat_map(|service| service.methods().collect::<Vec<_>>());
-        methods
-            .into_iter()
-            .find(|method| method.name() == name)
-            .ok_or_else(|| format!("no method {name}").into())
+    fn rows(&self) -> Vec<(&[u8], &[u8])> {
+        self.rows.iter().map(|(key, value)| (&key[..], &value[..])).collect()
     }
-
-    fn dump(&self) -> String {
-        let mut text = String::new();
-        for (key, value) in &self.rows {
-            writeln!(text, "{} = {}", key.escape_ascii(), value.escape_ascii())
-                .expect("a String takes everything");
-        }
-        if text.is_empty() { "(empty)\n".into() } else { text }
-    }
-}
-
-/// Of `google.rpc.Status` what [`GuestStatus`] does not say.
-#[derive(Clone, PartialEq, Message)]
-struct RpcStatus {
-    #[prost(message, repeated, tag = "3")]
-    details: Vec<prost_types::Any>,
-}
-
-/// The code, the message, and details on lines of their own.
-fn shown_status(module: &Module, status: &GuestStatus) -> Result<String> {
-    let code = tonic::Code::from(status.code as i32);
-    let message =
-        if status.message.starts_with(UNDECODABLE) { UNDECODABLE } else { &status.message };
-    let mut text = format!("{code:?}: {message}\n");
-    for detail in RpcStatus::decode(status.details.clone())?.details {
-        let name = detail.type_url.rsplit('/').next().unwrap_or_default();
-        let message = module
-            .descriptors()
-            .get_message_by_name(name)
-            .ok_or("a detail of the module's own types")?;
-        let message = DynamicMessage::decode(message, detail.value.as_slice())?;
-        writeln!(text, "  {name} {}", serde_json::to_string(&message)?)?;
-    }
-    Ok(text)
-}
-
-/// `0a 01 61` is three bytes, `6e*256` one of them 256 times.
-fn bytes(text: &str) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    for word in text.split_whitespace() {
-        let (hex, times) = word.split_once('*').unwrap_or((word, "1"));
-        let pairs = hex
-            .as_bytes()
-            .chunks(2)
-            .map(|pair| Ok(u8::from_str_radix(std::str::from_utf8(pair)?, 16)?));
-        bytes.extend(pairs.collect::<Result<Vec<_>>>()?.repeat(times.parse()?));
-    }
-    Ok(bytes)
 }
