@@ -13,7 +13,6 @@ pub mod http;
 mod http_client;
 mod listeners;
 pub mod password;
-pub mod protojson;
 pub mod run;
 pub mod socket;
 pub mod transport;

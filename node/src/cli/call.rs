@@ -10,7 +10,7 @@ use std::io;
 use balsa_client::{Call, Client, Kind, Read};
 use balsa_protocol::limits::REQUEST_BYTES_MAX;
 use balsa_protocol::text;
-use balsa_server::protojson::{self, Shown};
+use balsa_protojson::Shown;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
@@ -188,7 +188,7 @@ async fn exchange(
             Err(error) => return drop(failed.send(serde_json::Error::io(error))),
         };
         while from.end().is_err() {
-            match protojson::read(&descriptor, &mut from).map(Bytes::from) {
+            match balsa_protojson::read(&descriptor, &mut from).map(Bytes::from) {
                 Ok(message) if sender.blocking_send(message.clone()).is_ok() => {}
                 Ok(_) => return,
                 Err(error) => return drop(failed.send(error)),
@@ -262,7 +262,7 @@ fn encode(
     let json = text::decode(&json).map_err(|why| serde_json::Error::io(why.into()));
     let message = json.and_then(|json| {
         let mut from = serde_json::Deserializer::from_str(&json);
-        let message = protojson::read(&descriptor, &mut from)?;
+        let message = balsa_protojson::read(&descriptor, &mut from)?;
         from.end().map(|()| message.into())
     });
     message.map_err(|error| not_json(&descriptor, error))

@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 
 use balsa_protocol::limits::{CALLS_BYTES_MAX, JSON_BYTES_MAX, JSON_OBJECTS_MAX};
 use balsa_protocol::{Reason, code_name, text};
+use balsa_protojson::{InParts, Shown};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -27,7 +28,6 @@ use tonic_types::{StatusExt, pb};
 use super::cost::{self, Refused};
 use super::message;
 use super::status::failure;
-use crate::protojson::{self, InParts, Shown};
 use crate::transport::{Share, Usage};
 
 /// Larger messages are never converted on the network thread.
@@ -43,7 +43,7 @@ pub(crate) async fn read(text: Bytes, descriptor: MessageDescriptor) -> Result<B
     parse(text, Some(Kind::Message(descriptor.clone())), move |text| {
         let text = if text.is_empty() { &b"{}"[..] } else { text };
         let mut json = serde_json::Deserializer::from_slice(text);
-        let message = protojson::read(&descriptor, &mut json)
+        let message = balsa_protojson::read(&descriptor, &mut json)
             .and_then(|message| json.end().map(|()| message));
         message.map(Bytes::from).map_err(|error| {
             let fields = descriptor.fields().map(|field| field.json_name().to_owned());

@@ -1,4 +1,4 @@
-//! The JSON form of protobuf messages, for HTTP and for `balsa call`.
+//! The JSON form of protobuf messages, for HTTP, `balsa call` and scripts.
 //!
 //! Both directions are exact and deterministic: fields are in the order of their numbers, and maps
 //! in that of their keys. So equal requests have equal bytes, which a retry needs.
@@ -15,7 +15,7 @@ mod write;
 
 use prost_reflect::{Kind, MessageDescriptor};
 
-pub(crate) use parts::InParts;
+pub use parts::InParts;
 pub use read::read;
 pub use write::Shown;
 

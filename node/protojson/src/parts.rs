@@ -2,7 +2,7 @@
 //! messages in it are decoded one at a time.
 
 use std::collections::BTreeMap;
-use std::iter;
+use std::{fmt, iter};
 
 use bytes::Bytes;
 use prost::DecodeError;
@@ -17,14 +17,20 @@ const WHOLE_BYTES: usize = 16 * 1024;
 
 /// An encoded message that serializes as [`Shown`] would.
 #[derive(Clone)]
-pub(crate) struct InParts<'a> {
-    pub(crate) message: Bytes,
-    pub(crate) descriptor: MessageDescriptor,
-    pub(crate) has_proto_names: bool,
+pub struct InParts<'a> {
+    pub message: Bytes,
+    pub descriptor: MessageDescriptor,
+    pub has_proto_names: bool,
     /// The number of messages around it.
-    pub(crate) depth: u32,
+    pub depth: u32,
     /// Whether what cannot be split further may be decoded at a depth.
-    pub(crate) fits: &'a dyn Fn(&[u8], &MessageDescriptor, u32) -> bool,
+    pub fits: &'a dyn Fn(&[u8], &MessageDescriptor, u32) -> bool,
+}
+
+impl fmt::Debug for InParts<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("InParts").field(&self.descriptor.full_name()).finish_non_exhaustive()
+    }
 }
 
 impl Serialize for InParts<'_> {
