@@ -18,6 +18,7 @@ mod lines;
 mod memory;
 mod modules;
 mod policy;
+pub mod script;
 mod streams;
 mod time;
 mod types;

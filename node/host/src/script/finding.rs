@@ -1,0 +1,151 @@
+//! What counts as a bug of a module.
+
+use std::fmt;
+
+use balsa_engine::wasm::{Export, MethodKind};
+
+use crate::{Error, Host, Outcome, Run, why};
+
+/// Work that has failed gets these times to recover: a minute, an hour and a month.
+const RECOVERY_MS: [u64; 3] = [60_000, 3_600_000, 30 * 86_400_000];
+/// The alarms within each of them.
+const RECOVERY_ENTRIES: usize = 32;
+
+/// A bug that a step has shown.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// What is wrong.
+    pub kind: Kind,
+    /// The module that has it.
+    pub module: String,
+    /// A method's path, a task such as `timer expiries`, or `check`.
+    pub place: String,
+    /// The cause. That of a trap has several lines.
+    pub message: String,
+}
+
+/// The kinds of [`Finding`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Code has panicked, or reached a limit.
+    Trap,
+    /// The invariant fails, or an index differs from its rows.
+    Invariant,
+    /// A command or a handler has used half of its fuel or more.
+    Fuel,
+    /// A timer, a handler or a migration fails for ever, or work never ends.
+    Stuck,
+}
+
+impl Kind {
+    /// Its name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Trap => "trap",
+            Self::Invariant => "invariant",
+            Self::Fuel => "fuel",
+            Self::Stuck => "stuck",
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, module, place, message } = self;
+        match kind {
+            Kind::Trap => write!(f, "{module} traps in {place}: {message}"),
+            Kind::Invariant => write!(f, "an invariant of {module} is broken: {message}"),
+            Kind::Fuel => write!(f, "{module} is near its fuel in {place}: {message}"),
+            Kind::Stuck => write!(f, "{module} is stuck in {place}: {message}"),
+        }
+    }
+}
+
+impl Finding {
+    fn of(run: &Run, kind: Kind, message: String) -> Self {
+        Self { kind, module: run.module.clone(), place: run.source.clone(), message }
+    }
+}
+
+/// Runs the invariant of each module, and compares its indexes with their rows.
+pub fn check(host: &mut Host) -> Result<Option<Finding>, Error> {
+    Ok(host.check()?.map(|broken| Finding {
+        kind: Kind::Invariant,
+        module: broken.module,
+        place: "check".into(),
+        message: broken.why,
+    }))
+}
+
+/// What the runs of a step show.
+pub(super) fn among(runs: &[Run], host: &mut Host) -> Result<Option<Finding>, Error> {
+    match trap(runs).or_else(|| near_its_fuel(runs, host)) {
+        None => stuck(runs, host),
+        found => Ok(found),
+    }
+}
+
+pub(super) fn trap(runs: &[Run]) -> Option<Finding> {
+    runs.split_inclusive(|run| !run.is_callee).find_map(|entry| {
+        // Background work that reaches a limit is tried again in smaller steps.
+        let adapts = matches!(entry.last()?.export, Export::Alarm | Export::Backfill);
+        let run = entry.iter().find(|run| match run.outcome {
+            Outcome::Trap(class) => !(adapts && class.is_limit()),
+            _ => false,
+        })?;
+        Some(Finding::of(run, Kind::Trap, why(&run.outcome, run.detail.as_deref())?))
+    })
+}
+
+/// Queries and background work may use what they have, and stop in time.
+fn near_its_fuel(runs: &[Run], host: &Host) -> Option<Finding> {
+    let is_command = |path: &str| {
+        let modules = host.modules();
+        modules.iter().filter_map(|it| it.method(path)).any(|it| it.kind == MethodKind::Command)
+    };
+    let mut near = runs.iter().filter(|run| !run.is_callee && run.fuel >= run.fuel_limit / 2);
+    let run = near.find(|run| matches!(run.export, Export::Answer) || is_command(&run.source))?;
+    Some(Finding::of(run, Kind::Fuel, format!("it used {} of {}", run.fuel, run.fuel_limit)))
+}
+
+/// Looks ahead whether work that has just failed would recover, and leaves the host as it was.
+fn stuck(runs: &[Run], host: &mut Host) -> Result<Option<Finding>, Error> {
+    let has_failed = |run: &&Run| match run.export {
+        Export::Call(_) => false,
+        _ => !matches!(run.outcome, Outcome::Ok(_)),
+    };
+    let failed: Vec<_> = runs.iter().filter(has_failed).map(|run| &run.module).collect();
+    if failed.is_empty() {
+        return Ok(None);
+    }
+    let mut standing = host.failures()?;
+    standing.retain(|failure| failed.contains(&&failure.module));
+    let mark = host.mark()?;
+    let looked = RECOVERY_MS.into_iter().try_for_each(|ms| {
+        if !standing.is_empty() {
+            host.advance_within(ms, RECOVERY_ENTRIES)?;
+            host.retry_handlers()?;
+            let later = host.failures()?;
+            standing.retain(|old| {
+                later.iter().any(|it| it.module == old.module && it.task == old.task)
+            });
+        }
+        Ok::<_, Error>(())
+    });
+    host.take_runs();
+    host.reset(&mark)?;
+    looked?;
+    Ok(standing.into_iter().next().map(|failure| Finding {
+        kind: Kind::Stuck,
+        module: failure.module,
+        place: failure.task,
+        message: failure.why,
+    }))
+}
+
+/// For a host on which work is still due after all the entries that it allows.
+pub(super) fn endless(host: &Host) -> Finding {
+    let module = host.view().next_alarm().map(|(name, _)| name.into()).unwrap_or_default();
+    let message = "it is due again and again, although no time passes".into();
+    Finding { kind: Kind::Stuck, module, place: "alarm".into(), message }
+}

@@ -1,0 +1,25 @@
+//! Scripts for a [`Host`](crate::Host): steps, what they find, and their form as JSON lines.
+//!
+//! A search works with [`Step`]s, which hold encoded messages. A [`Session`] reads lines, runs them
+//! and replies. docs/reference/test-host.md has the format.
+
+mod expect;
+mod finding;
+mod json;
+mod lines;
+mod read;
+mod reply;
+mod session;
+mod step;
+mod types;
+mod write;
+
+pub use finding::{Finding, Kind, check};
+pub use lines::{LineError, lines};
+pub use read::examples;
+pub use session::{Environment, Replied, Session, Verdict};
+pub use step::{Activate, Done, Step};
+pub use types::answer_type;
+
+#[cfg(test)]
+mod tests;
