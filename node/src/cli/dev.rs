@@ -11,12 +11,11 @@ use std::time::{Duration, SystemTime};
 use balsa_client::endpoint::DEV_DIRECTORY;
 use balsa_engine::inspect::{self, Change, Kind};
 use balsa_protocol::admin::ModulePushRequest;
-use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use super::module::generate::{CODE, Code};
-use super::module::{check, engine, is_refused, load, project, push, upgrade};
+use super::module::generate::CODE;
+use super::module::{build, check, engine, is_refused, load, project, push, upgrade};
 use super::up::{self, Log};
 use super::{Error, Exit, Session, file_error};
 
@@ -97,9 +96,6 @@ async fn update(
     log: &Log,
     session: &mut Session<'_>,
 ) -> Result<(), Error> {
-    if project.join(CODE).exists() {
-        Code::of(project)?.write()?;
-    }
     let file = build(project, log).await?;
     let wasm = fs::read(&file).map_err(file_error("read", &file))?;
     if wasm == *active {
@@ -138,10 +134,8 @@ async fn update(
 
 /// Returns the path of the module.
 async fn build(project: &Path, log: &Log) -> Result<PathBuf, Error> {
-    let mut cargo = Command::new("cargo");
-    cargo.args(["build", "--release", "--lib", "--target", "wasm32-wasip1"]).current_dir(project);
-    cargo.args(["--message-format", "json-render-diagnostics"]).kill_on_drop(true);
-    cargo.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut cargo = Command::from(build::cargo(project)?);
+    cargo.kill_on_drop(true).stderr(Stdio::piped());
     let mut child = cargo.spawn().map_err(file_error("run", "cargo"))?;
     let errors = child.stderr.take().expect("it is piped");
     let (built, ()) = tokio::join!(child.wait_with_output(), log.clone().copy(errors));
@@ -149,13 +143,7 @@ async fn build(project: &Path, log: &Log) -> Result<PathBuf, Error> {
     if !built.status.success() {
         return Err(Error::Build);
     }
-    // A line for each crate; the module's is the last one.
-    let messages = String::from_utf8_lossy(&built.stdout);
-    let artifacts = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let mut files =
-        artifacts.filter_map(|artifact| Some(artifact["filenames"][0].as_str()?.into()));
-    let module = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "wasm");
-    files.rfind(module).ok_or(Error::NoModule)
+    build::module_among(&built.stdout)
 }
 
 /// Paths and times of the sources. Other files beside `Cargo.toml` may be logs and backups, which

@@ -55,6 +55,8 @@ pub(super) enum Error {
     Output(#[from] io::Error),
     #[error("{0}")]
     Usage(&'static str),
+    #[error("{name}, {error}")]
+    Script { name: String, error: balsa_host::script::LineError },
 
     // --- Calls ---
     #[error(transparent)]

@@ -15,7 +15,7 @@
 
 mod child;
 mod log;
-mod modules;
+pub(super) mod modules;
 pub(super) mod plan;
 mod targets;
 

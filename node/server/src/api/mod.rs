@@ -47,6 +47,7 @@ pub use self::schema::options::problems_of_options;
 pub(crate) use self::schema::options::webhook_of;
 pub use self::schema::rest::RestPaths;
 use self::wire::STREAM_WINDOW_BYTES;
+pub use self::wire::status::status_of;
 use crate::transport::descriptors::connections;
 use crate::transport::{Budgets, Port, Threads};
 

@@ -2,10 +2,12 @@
 //!
 //! The checks are the node's own code on the node's own engine: what passes here passes there.
 
+pub(super) mod build;
 pub(super) mod check;
 mod collections;
 mod dry_run;
 pub(super) mod generate;
+mod host;
 mod list;
 mod manifest;
 mod new;
@@ -51,6 +53,8 @@ pub(super) enum Command {
     Check(check::Args),
     /// Activate a module on a copy of a backup, or replay an archive with it; exit code 1 if that would fail
     DryRun(dry_run::Args),
+    /// Run a script of calls, time and answers on a node's engine; exit code 1 if it shows a bug
+    Host(host::Args),
     /// The earlier form of dry-run, with its own report
     #[command(hide = true)]
     Try(try_on::Args),
@@ -94,6 +98,7 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::Inspect { file } => check::inspect(&file, session.terminal),
         Command::Check(args) => check::run(&args, session).await,
         Command::DryRun(args) => dry_run::run(&args, session.terminal),
+        Command::Host(args) => host::run(&args, session.terminal),
         Command::Try(args) => try_on::run(&args, session.terminal),
         Command::Push(args) => push::run(&args, session).await,
         Command::Rollback(args) => rollback::run(&args, session).await,

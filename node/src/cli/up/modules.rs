@@ -87,7 +87,7 @@ pub(super) async fn settled(names: &[String], session: &mut Session<'_>) -> Resu
 }
 
 /// `make release` leaves modules beside the program.
-fn installed(name: &str) -> Result<PathBuf, Error> {
+pub(crate) fn installed(name: &str) -> Result<PathBuf, Error> {
     let (program, file) = (env::current_exe().unwrap_or_default(), format!("{name}.wasm"));
     let dir = program.ancestors().nth(2).unwrap_or(Path::new("/")).join(INSTALLED);
     let found = [dir.join(&file), program.with_file_name(&file)].into_iter().find(|at| at.exists());

@@ -134,6 +134,15 @@ pub(crate) fn outcome_for(
     outcome(executed)
 }
 
+/// The status that a client gets for an outcome, without its headers.
+pub fn status_of(of: Outcome, trap_detail: Option<String>) -> GuestStatus {
+    let Err(status) = outcome(Executed { trap_detail, ..Executed::new(0, of) }) else {
+        return GuestStatus::default();
+    };
+    let details = Bytes::copy_from_slice(status.details());
+    GuestStatus { code: status.code() as u32, message: status.message().into(), details }
+}
+
 /// A module's own error, with its details as the guest encoded them.
 fn of_guest(guest: GuestStatus) -> Status {
     // The wasm host accepts only 1 to 16.

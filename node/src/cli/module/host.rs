@@ -1,0 +1,163 @@
+//! `balsa module host [SCRIPT]`: the state machine as a host for tests, which speaks JSON lines.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::{env, mem};
+
+use balsa_archive::store::Place;
+use balsa_engine::wasm::{Cache, Engine, Module, embedded};
+use balsa_host::script::{Environment, LineError, Replied, Session, Verdict, lines};
+use balsa_host::{Called, Code, Host};
+use balsa_protocol::admin::Row;
+use balsa_protocol::command as pb;
+use balsa_server::api::{RowDecoder, status_of};
+use bytes::Bytes;
+
+use super::{build, load, on_a_deep_stack, read};
+use crate::cli::backup::place::Decrypt;
+use crate::cli::progress::Reading;
+use crate::cli::up::modules::installed;
+use crate::cli::{Error, Exit, Terminal, file_error};
+
+/// The most compiled code that is kept, and the least space that it leaves on its disk.
+const CACHE_BYTES: u64 = 256 << 20;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// A file with a step in each line, in JSON [default: standard input]
+    script: Option<PathBuf>,
+    #[command(flatten)]
+    decrypt: Decrypt,
+}
+
+pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
+    let script = args.script.as_deref().filter(|path| *path != Path::new("-"));
+    let input: Box<dyn Read + Send> = match script {
+        Some(path) => {
+            Box::new(File::open(terminal.directory.join(path)).map_err(file_error("read", path))?)
+        }
+        None => mem::replace(&mut terminal.stdin, Box::new(io::empty())),
+    };
+    let name = script.map_or("standard input".into(), |path| path.display().to_string());
+    let at = |error| Error::Script { name: name.clone(), error };
+    let directory = script.and_then(Path::parent).map(PathBuf::from).unwrap_or_default();
+    on_a_deep_stack(|| {
+        let mut host =
+            Host::new(engine()?, 0).map_err(|why| at(LineError::new(1, why.to_string())))?;
+        let mut files = Files { is_quiet: true, ..Files::new(directory, &args.decrypt, terminal) };
+        let mut session = Session::new(&mut host, &mut files);
+        let (mut exit, mut is_empty) = (Exit::Ok, true);
+        for line in lines(BufReader::new(input)) {
+            let (number, text) = line.map_err(at)?;
+            let Replied { json, verdict, .. } = session.line(&text);
+            let terminal = &mut *session.environment().terminal;
+            terminal.line(json)?;
+            terminal.flush()?;
+            is_empty = false;
+            let why;
+            (exit, why) = match verdict {
+                Verdict::Passed => continue,
+                Verdict::Failed(why) if exit != Exit::Usage => (Exit::No, why),
+                Verdict::Failed(why) | Verdict::Invalid(why) => (Exit::Usage, why),
+            };
+            // A program at the other end of a pipe decides for itself.
+            if script.is_some() {
+                terminal.error(&at(LineError::new(number, why)));
+                break;
+            }
+        }
+        if is_empty && script.is_some() {
+            return Err(at(LineError::new(1, "the script has no steps")));
+        }
+        Ok(exit)
+    })
+}
+
+/// An engine that keeps compiled code in the user's cache.
+pub(super) fn engine() -> Result<Engine, Error> {
+    let path = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let own = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache"))).map(|dir| {
+        Cache { dir: dir.join("balsa/compiled"), bytes: CACHE_BYTES, free_bytes: CACHE_BYTES }
+    });
+    Ok(Engine::with_cache(1, Cache::of_tests().or(own))?)
+}
+
+/// The modules and backups that a script names.
+pub(super) struct Files<'a> {
+    /// That of the script.
+    directory: PathBuf,
+    decrypt: &'a Decrypt,
+    terminal: &'a mut Terminal,
+    /// Whether the compiler's messages are shown only if a build fails.
+    is_quiet: bool,
+}
+
+impl<'a> Files<'a> {
+    pub(super) fn new(
+        directory: PathBuf,
+        decrypt: &'a Decrypt,
+        terminal: &'a mut Terminal,
+    ) -> Self {
+        Self { directory, decrypt, terminal, is_quiet: false }
+    }
+
+    fn wasm(&self, source: &str) -> Result<Vec<u8>, Error> {
+        let path = self.directory.join(source);
+        let project = super::project(&path, self.terminal);
+        let file = match source {
+            embedded::NAME => return Ok(embedded::KVSTORE.into()),
+            name if !name.contains(['.', '/']) => installed(name)?,
+            _ if project.is_dir() => self.build(&project)?,
+            _ => path,
+        };
+        read(&file, self.terminal)
+    }
+
+    fn build(&self, project: &Path) -> Result<PathBuf, Error> {
+        if !self.is_quiet {
+            return build::run(project);
+        }
+        let built = build::cargo(project)?.arg("--quiet").output();
+        let built = built.map_err(file_error("run", "cargo"))?;
+        if !built.status.success() {
+            let why = format!("the build failed\n{}", String::from_utf8_lossy(&built.stderr));
+            return Err(Error::Project { path: project.into(), why });
+        }
+        build::module_among(&built.stdout)
+    }
+}
+
+impl Environment for Files<'_> {
+    fn code(&mut self, engine: &Engine, source: &str) -> Result<Code, String> {
+        let wasm = self.wasm(source).map_err(|error| error.text())?;
+        let module = load(engine, source, &wasm).map_err(|error| error.text())?;
+        Ok(Code { module, wasm: wasm.into() })
+    }
+
+    fn restore(&mut self, engine: Engine, source: &str) -> Result<Host, String> {
+        let place = match Place::parse(source.as_ref()).map_err(|error| error.to_string())? {
+            Place::Directory(path) => Place::Directory(self.directory.join(path)),
+            bucket => bucket,
+        };
+        let restored = Host::restore(engine, 0, |machine| {
+            let backup = self.decrypt.backup(&place, self.terminal)?;
+            backup.install(machine, &mut Reading::on(self.terminal))?;
+            Ok(())
+        });
+        restored.map_err(|error: Error| error.text())
+    }
+
+    fn status(&self, called: &Called) -> pb::Status {
+        status_of(called.outcome.clone(), called.detail.clone())
+    }
+
+    fn rows(&self, module: &Module, rows: Vec<(Bytes, Bytes)>) -> Vec<Row> {
+        let (decoder, mut last) = (RowDecoder::new(module), None);
+        let decode = |(key, value): (Bytes, Bytes)| match (&decoder, last.replace(key.clone())) {
+            (Some(decoder), before) => decoder.decode(key, value, before.as_deref()),
+            (None, _) => Row { key, value, ..Row::default() },
+        };
+        rows.into_iter().map(decode).collect()
+    }
+}
