@@ -1,4 +1,4 @@
-//! An in-memory host for native tests of a module.
+//! An in-memory host for native tests of a module, and the [`Engine`] of a node for its wasm.
 //!
 //! ```
 //! use std::time::Duration;
@@ -74,6 +74,7 @@ use crate::version::Version;
 mod calls;
 mod collections;
 mod effects;
+mod engine;
 mod exports;
 mod live;
 mod modules;
@@ -85,6 +86,7 @@ mod situation;
 pub(crate) use calls::{World, invoke};
 pub use effects::Effect;
 pub(crate) use effects::{send, send_keyed, withdraw};
+pub use engine::{Engine, Following, replay};
 pub use exports::Exports;
 pub use live::Live;
 

@@ -33,9 +33,9 @@ pub struct Effect {
     /// The module has [withdrawn](crate::effects::Target::withdraw) it. The test still ends it.
     pub is_withdrawn: bool,
     /// Named keys need not be unique.
-    number: u64,
-    handler: String,
-    tag: Bytes,
+    pub(super) number: u64,
+    pub(super) handler: String,
+    pub(super) tag: Bytes,
 }
 
 impl Effect {
