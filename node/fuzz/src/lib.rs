@@ -1,0 +1,21 @@
+//! Searches for the bugs of a module on a [`balsa_host::Host`].
+//!
+//! A [`Search`] makes many short runs from one state. It knows a module only by its descriptors and
+//! by what it does, and the same seed gives the same steps. docs/internals/search.md has the design.
+
+mod answers;
+mod behaviour;
+mod calls;
+mod corpus;
+mod dice;
+mod player;
+mod search;
+mod tally;
+mod time;
+mod values;
+
+#[cfg(test)]
+mod tests;
+
+pub use search::{Failure, Plan, Search};
+pub use tally::{Calls, Tally};

@@ -1,0 +1,265 @@
+//! The runs of a search: how each begins, and what it has found.
+
+use std::sync::Arc;
+
+use balsa_host::script::{Done, Finding, Kind, Step, check};
+use balsa_host::{Error, Host, Mark};
+
+use crate::Tally;
+use crate::behaviour::{Behaviour, mix, wording};
+use crate::corpus::Corpus;
+use crate::player::Player;
+
+/// Steps that a run draws. Long runs make the invariant slow, but some bugs need many rows.
+const LENGTHS: [usize; 4] = [12, 25, 40, 60];
+const LONG_RUN: usize = 400;
+const OLD_BUGS_MAX: usize = 64;
+
+/// What to search.
+#[derive(Debug, Clone, Default)]
+pub struct Plan {
+    /// The name of the module under test. Other active modules are its callees.
+    pub module: String,
+    /// Decides all steps.
+    pub seed: u64,
+    /// Scripts that runs begin with, and whose calls and answers they vary.
+    pub examples: Vec<Vec<Step>>,
+    /// The step that activates the new version, if the host has the old one.
+    pub upgrade: Option<Step>,
+    /// Roles that some of the callers have.
+    pub roles: Vec<String>,
+    /// Leaves out the invariant, for benchmarks.
+    pub skips_check: bool,
+}
+
+/// A bug, and the way to it.
+#[derive(Debug, Clone)]
+pub struct Failure {
+    /// From the state in which the search began. The last one shows the finding.
+    pub steps: Vec<Step>,
+    /// What is wrong.
+    pub finding: Finding,
+}
+
+/// A search for bugs, which makes one short run at a time.
+#[derive(Debug)]
+pub struct Search {
+    start: Mark,
+    module: String,
+    examples: Vec<Arc<[Step]>>,
+    skips_check: bool,
+    player: Player,
+    corpus: Corpus,
+    tally: Tally,
+    /// Hashes of the findings that the old version has without an upgrade.
+    old_bugs: Vec<u64>,
+    run: Course,
+}
+
+/// The run under way.
+#[derive(Debug, Default)]
+struct Course {
+    steps: Vec<Step>,
+    /// The positions of those that later steps can depend on: all but plain queries.
+    lasting: Vec<usize>,
+    steps_left: u64,
+    is_past_set_up: bool,
+    has_upgraded: bool,
+    /// The behaviour of the last step that changed something.
+    previous: u64,
+}
+
+/// Why a run ends early.
+enum End {
+    Quietly,
+    Found(Finding),
+    Failed(Error),
+}
+
+impl From<Error> for End {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// Where a step comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// An example, as it was written.
+    Example,
+    /// It has run in this very state before, so it shows nothing new.
+    Replay,
+    Drawn,
+}
+
+impl Search {
+    /// Each run will begin in the state that `host` has now.
+    pub fn new(host: &mut Host, plan: Plan) -> Result<Self, Error> {
+        let player = Player::new(host, &plan)?;
+        host.take_runs();
+        Ok(Self {
+            start: host.mark()?,
+            module: plan.module,
+            examples: plan.examples.into_iter().map(Arc::from).collect(),
+            skips_check: plan.skips_check,
+            tally: Tally::of(player.methods()),
+            player,
+            corpus: Corpus::new(),
+            old_bugs: Vec::new(),
+            run: Course::default(),
+        })
+    }
+
+    /// Resets the host, and takes some dozens of steps, at most `steps_max`.
+    pub fn run(&mut self, host: &mut Host, steps_max: u64) -> Result<Option<Failure>, Error> {
+        host.reset(&self.start)?;
+        self.player.begin_run(host)?;
+        self.run = Course { steps_left: steps_max, ..Course::default() };
+        let played = self.open(host).and_then(|()| self.explore(host));
+        self.tally.runs += 1;
+        match played {
+            Ok(()) | Err(End::Quietly) => Ok(None),
+            Err(End::Found(finding)) => Ok(Some(Failure { steps: self.steps().into(), finding })),
+            Err(End::Failed(error)) => Err(error),
+        }
+    }
+
+    /// The steps of the last run.
+    pub fn steps(&self) -> &[Step] {
+        &self.run.steps
+    }
+
+    /// What all runs have done.
+    pub fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    /// Follows an example or an earlier run for a while, or neither.
+    fn open(&mut self, host: &mut Host) -> Result<(), End> {
+        if let Some(example) = self.examples.get(self.tally.runs as usize).cloned() {
+            return example.iter().try_for_each(|it| self.take(host, it.clone(), Origin::Example));
+        }
+        let dice = &mut self.player.dice;
+        let earlier = if dice.percent(50) { self.corpus.pick(dice) } else { None };
+        let (model, mut origin) = match (earlier, dice.pick(&self.examples)) {
+            (Some(earlier), _) => (earlier, Origin::Replay),
+            (None, Some(example)) if dice.percent(90) => (example.clone(), Origin::Drawn),
+            _ => return Ok(()),
+        };
+        let (all, some) = (model.len(), dice.below(model.len() + 1));
+        let length = match origin {
+            Origin::Replay => dice.among([all, all, all, some]),
+            _ => dice.among([0, some, some]),
+        };
+        let strays = dice.among([0, 0, 15]);
+        let set_up = model.iter().take_while(|step| self.player.is_set_up(step)).count();
+        for step in &model[..length.max(set_up)] {
+            if self.run.is_past_set_up && self.player.dice.percent(strays) {
+                origin = Origin::Drawn;
+                let stray = self.player.next(host, &self.run.steps);
+                self.take(host, stray, origin)?;
+            }
+            self.take(host, step.clone(), origin)?;
+        }
+        Ok(())
+    }
+
+    fn explore(&mut self, host: &mut Host) -> Result<(), End> {
+        // Later commands of callees could take away what the module rightly relies on.
+        if !self.run.is_past_set_up {
+            let counts = if self.run.steps.is_empty() { [0, 4, 8, 16] } else { [0, 0, 0, 4] };
+            for _ in 0..self.player.dice.among(counts) {
+                let Some(step) = self.player.set_up(host) else { break };
+                self.take(host, step, Origin::Drawn)?;
+            }
+        }
+        let dice = &mut self.player.dice;
+        let length = if dice.below(200) == 0 { LONG_RUN } else { dice.among(LENGTHS) };
+        let upgrade_at = dice.below(length * 2 / 3);
+        for at in 0..length {
+            let step = match at == upgrade_at && self.player.is_old() {
+                true => self.player.switch(),
+                false => self.player.next(host, &self.run.steps),
+            };
+            self.take(host, step, Origin::Drawn)?;
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, host: &mut Host, step: Step, origin: Origin) -> Result<(), End> {
+        self.run.steps_left = self.run.steps_left.checked_sub(1).ok_or(End::Quietly)?;
+        let index = host.index();
+        let result = step.run(host);
+        self.tally.count(&step, &result);
+        let mut done = match result {
+            Ok(done) => done,
+            // A refused migration has taken a log index, on which later steps can depend.
+            Err(Error::Invalid(_) | Error::Refused(_)) if host.index() != index => {
+                self.run.lasting.push(self.run.steps.len());
+                self.run.steps.push(Step::Index(host.index()));
+                return Ok(());
+            }
+            Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(()),
+            Err(fault) => return Err(fault.into()),
+        };
+        let is_news = origin != Origin::Replay;
+        if done.finding.is_none() && is_news && !self.skips_check && step.needs_check(&done) {
+            done.finding = check(host)?;
+        }
+        if let (Origin::Example, Some((effect, _))) = (origin, &done.answered) {
+            self.player.answers.add(&step, Some(effect));
+        }
+        let shape = self.player.note(host, &step, &done)?;
+        let is_set_up = !self.run.is_past_set_up && self.player.is_set_up(&step);
+        self.run.is_past_set_up = !is_set_up;
+        self.run.has_upgraded |= matches!(step, Step::Activate(_));
+        let has_ended = done.called.as_ref().is_some_and(|it| it.stream.is_none());
+        if !(matches!(step, Step::Call(_)) && has_ended && host.index() == index) {
+            self.run.lasting.push(self.run.steps.len());
+        }
+        self.run.steps.push(step);
+        match done.finding.take() {
+            Some(finding) if self.is_excused(&finding, origin) => return Err(End::Quietly),
+            Some(finding) => return Err(End::Found(finding)),
+            None if is_news && !is_set_up => self.weigh(&done, shape),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Whether a finding is not the fault of the version under test.
+    fn is_excused(&mut self, finding: &Finding, origin: Origin) -> bool {
+        if finding.module != self.module {
+            return false;
+        }
+        // Random commands of a callee have changed what the module takes for its own.
+        if !self.run.is_past_set_up && origin == Origin::Drawn && finding.kind == Kind::Invariant {
+            return true;
+        }
+        if !self.player.is_old() || matches!(self.run.steps.last(), Some(Step::Activate(_))) {
+            return false;
+        }
+        let bug = mix(finding.kind as u64, wording(&finding.message));
+        if !self.run.has_upgraded && !self.old_bugs.contains(&bug) {
+            self.player.dice.keep(&mut self.old_bugs, OLD_BUGS_MAX, bug);
+        }
+        self.old_bugs.contains(&bug)
+    }
+
+    /// Keeps the way here if the last step did something rare, alone or after the change before.
+    fn weigh(&mut self, done: &Done, shape: u64) {
+        let Behaviour { rough, fine } = Behaviour::of(&done.runs, shape);
+        let has_changed = done.has_written() || done.answered.is_some();
+        let pair =
+            has_changed.then(|| mix(std::mem::replace(&mut self.run.previous, rough), rough));
+        let behaviours = [Some(rough), has_changed.then_some(fine), pair].into_iter().flatten();
+        let Some((count, rarest)) = behaviours.map(|it| (self.corpus.count(it), it)).min() else {
+            return;
+        };
+        self.tally.behaviours += u64::from(count == 0);
+        if count == 0 || count.is_power_of_two() {
+            let steps = self.run.lasting.iter().map(|at| &self.run.steps[*at]);
+            self.corpus.offer(&mut self.player.dice, rarest, steps);
+        }
+    }
+}
