@@ -5,7 +5,7 @@ use balsa_sdk::{Code, Context, Status};
 use crate::Seat;
 use crate::ledger::{LedgerClient, Posting, TransferRequest};
 
-const DEPOSIT_CENTS: i64 = 500;
+pub(crate) const DEPOSIT_CENTS: i64 = 500;
 
 pub(crate) fn take(ctx: &mut Context, seat: &Seat) -> Result<(), Status> {
     transfer(ctx, seat, DEPOSIT_CENTS).map_err(|status| match status.code() {

@@ -80,6 +80,7 @@ impl Hall {
 
     /// The states of the taken seats. Checks that customers have paid a deposit for exactly these.
     fn states(&mut self) -> Vec<State> {
+        self.0.check().unwrap();
         let taken = self.0.query(BoxOffice::get_seats, SeatsRequest {}).unwrap().taken;
         for customer in ["ann", "bob"] {
             let request = GetBalanceRequest { name: format!("customers/{customer}") };

@@ -84,7 +84,7 @@ fn fits(account: &StoredAccount, amount: i64) -> Result<i64, Status> {
     }
 }
 
-fn bounds(limits: Option<&Limits>) -> (i64, i64) {
+pub(crate) fn bounds(limits: Option<&Limits>) -> (i64, i64) {
     let Limits { least, most } = limits.copied().unwrap_or_default();
     (least.unwrap_or(0), most.unwrap_or(i64::MAX))
 }

@@ -5,12 +5,14 @@
 //! - [`transfer`]: the transfers
 //! - [`journal`]: the postings of all accounts
 //! - [`history`]: the queries
+//! - [`invariant`]: what must always be true
 //!
 //! The host undoes the writes of a method that returns an error, so methods can write first and
 //! check later.
 
 mod account;
 mod history;
+mod invariant;
 mod journal;
 mod transfer;
 
@@ -110,4 +112,9 @@ impl Ledger for Books {
     }
 }
 
-balsa_sdk::export!(LedgerServer<Books>, collections = COLLECTIONS, shares_index = true);
+balsa_sdk::export!(
+    LedgerServer<Books>,
+    collections = COLLECTIONS,
+    shares_index = true,
+    invariant = invariant::check
+);

@@ -3,6 +3,7 @@
 //! Leases are measured by `running_ms`, so they do not expire while the cluster is down. When one
 //! has expired, the alarm deletes it.
 
+mod invariant;
 mod lease;
 
 #[cfg(test)]
@@ -110,7 +111,12 @@ impl Lock for Locks {
     }
 }
 
-balsa_sdk::export!(LockServer<Locks>, collections = COLLECTIONS, shares_index = true);
+balsa_sdk::export!(
+    LockServer<Locks>,
+    collections = COLLECTIONS,
+    shares_index = true,
+    invariant = invariant::check
+);
 
 fn check_text(what: &str, text: &str) -> Result<(), Status> {
     match text.len() {

@@ -7,6 +7,7 @@
 //! - [`dead`]: dead letters
 //! - [`stats`]: the queries
 //! - [`limits`]: limits of requests
+//! - [`invariant`]: what must always be true
 //!
 //! One index, the schedule, orders all messages except dead letters by the time at which they
 //! become available. A message in flight becomes available at the end of its visibility timeout.
@@ -15,6 +16,7 @@
 
 mod dead;
 mod delivery;
+mod invariant;
 mod limits;
 mod queue;
 mod rows;
@@ -95,4 +97,9 @@ impl Queue for Queues {
     }
 }
 
-balsa_sdk::export!(QueueServer<Queues>, collections = rows::COLLECTIONS, shares_index = true);
+balsa_sdk::export!(
+    QueueServer<Queues>,
+    collections = rows::COLLECTIONS,
+    shares_index = true,
+    invariant = invariant::check
+);

@@ -853,6 +853,7 @@ proptest! {
             prop_assert_eq!(mail.rows(BODIES), waiting + in_flight + dead);
             prop_assert_eq!(mail.rows(WORKERS), mail.rows(IDLE) + mail.received());
             prop_assert!(!mail.has_missed_one());
+            prop_assert_eq!(mail.0.query(|ctx, ()| invariant::check(ctx), ()), Ok(()));
         }
     }
 }

@@ -539,7 +539,8 @@ fn an_inspection_lists_the_handlers() {
     let inspect = |format| shell(&["module", "inspect", "a", "-o", format], "a", &wasm).run();
     assert!(inspect("text").text().contains("\nhandlers\n  charged\n  cancelled\n"));
     assert_eq!(inspect("json").json()["handlers"][0], "charged");
-    let needs = "\ncalls\n  ledger.v1.Ledger/Transfer\n\ntargets\n  payments\n";
+    let needs = "\ncalls\n  ledger.v1.Ledger/GetTransfer\n  ledger.v1.Ledger/ListHistory\n  \
+                 ledger.v1.Ledger/Transfer\n\ntargets\n  payments\n";
     assert!(inspect("text").text().contains(needs));
 }
 
