@@ -136,7 +136,7 @@ impl Environment for Files<'_> {
     }
 
     fn restore(&mut self, engine: Engine, source: &str) -> Result<Host, String> {
-        let place = match Place::parse(source.as_ref()).map_err(|error| error.to_string())? {
+        let place = match Place::parse(source).map_err(|error| error.to_string())? {
             Place::Directory(path) => Place::Directory(self.directory.join(path)),
             bucket => bucket,
         };
