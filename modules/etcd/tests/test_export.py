@@ -63,6 +63,16 @@ def test_the_printed_steps_lead_above_the_last_revision(store, source, start):
     assert "nor a copy of what Balsa has now" in export(store, etcd, check=False)
 
 
+def test_the_last_step_waits_for_leases_that_have_ended_in_balsa(store, client, etcd):
+    client.Put(key=b"a", lease=client.LeaseGrant(ID=1, TTL=3600).ID)
+    restore(etcd, export(store, etcd))
+    etcd.start()
+    client.LeaseRevoke(ID=1)
+    assert "revoke them or wait until they end" in export(store, etcd, check=False)
+    etcd.ctl("lease", "revoke", "1")
+    assert DONE in export(store, etcd)
+
+
 def test_a_target_in_use_is_not_changed(store, source, etcd):
     assert "--to must be etcd" in export(etcd, store, check=False)
     with Client(etcd) as target:

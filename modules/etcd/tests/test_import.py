@@ -55,7 +55,7 @@ def test_the_copy_has_the_history_and_goes_on_like_etcd(etcd, source, store, cli
         each.Put(key=b"\0")
         each.LeaseRevoke(ID=LEASE)
     assert "the target is in use" in copy(etcd, store, check=False)
-    assert "--to is not a node of Balsa" in copy(store, etcd, check=False)
+    assert "serves the module etcd; to copy from Balsa" in copy(store, etcd, check=False)
     assert contents(client) == contents(source)
 
 

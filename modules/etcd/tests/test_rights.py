@@ -7,7 +7,8 @@ import re
 from base64 import b64encode
 
 import pytest
-from stores import BALSA, MODULE, ROOT, Balsa, probe, request, run, until, user
+from moving import copy, export
+from stores import BALSA, MODULE, ROOT, Balsa, Etcd, environment, probe, request, run, until, user
 
 pytestmark = pytest.mark.skipif("config.getoption('baseline')")
 
@@ -39,9 +40,7 @@ class Closed(Balsa):
         self.running[node].until(lambda: probe(self.port(node) + 2, "/readyz"), "it is ready")
 
 
-@pytest.fixture(scope="module")
-def closed(tmp_path_factory):
-    """The store, and its callers `root` and `app`."""
+def settings():
     toml = f'config.rights = "root readwrite *, app {", app ".join(RIGHTS)}"\n'
     for name in "root", "app":
         toml += f"""
@@ -51,7 +50,13 @@ def closed(tmp_path_factory):
             call = ["*"]
             role = "{name}"
         """
-    with Closed(tmp_path_factory.mktemp("closed"), toml=toml) as store:
+    return toml
+
+
+@pytest.fixture(scope="module")
+def closed(tmp_path_factory):
+    """The store, and its callers `root` and `app`."""
+    with Closed(tmp_path_factory.mktemp("closed"), toml=settings()) as store:
         yield store, Caller(store, "root"), Caller(store, "app")
 
 
@@ -112,6 +117,35 @@ def test_etcdctl_keeps_to_the_keys_of_its_user(closed):
     assert json.loads(store.ctl(login, "endpoint", "health", "--write-out=json"))[0]["health"]
 
 
+def test_the_query_for_large_transactions_needs_the_same_rights(closed):
+    store, root, app = closed
+    headers = app.headers | {"content-type": "application/json"}
+    for name, status in ("r", 200), ("w", 403), ("c", 403):
+        key = {"key": text(name)}
+        root.call("kv/put", **key)
+        read = [{"request_range": key}]
+        nested = [{"request_txn": {"success": read}}]
+        for txn in {"compare": [key]}, {"success": read}, {"failure": nested}:
+            with request(store.port(), "/etcdserverpb.KV/ReadTxn", txn, headers) as answer:
+                assert (answer.status, DENIED in answer.read().decode()) == (status, status == 403)
+
+
+def test_an_import_and_an_export_need_rights_to_all_keys(start, etcd):
+    store, back = start(Closed, toml=settings()), start(Etcd)
+    env = environment(BALSA_ETCD_FROM_PASSWORD=PASSWORD, BALSA_ETCD_TO_PASSWORD=PASSWORD)
+    etcd.ctl("put", "c", "secret", "--lease", etcd.ctl("lease", "grant", "3600").split()[1])
+    assert "pass --to-user" in copy(etcd, store, check=False)
+    assert "`role` with `readwrite *`" in copy(etcd, store, "--to-user=app", env=env, check=False)
+    copy(etcd, store, "--to-user=root", env=env)
+    assert DENIED in export(store, back, "--from-user=app", "--allow-open", env=env, check=False)
+    assert back.ctl("get", "--prefix", "") == ""
+    store.edit(lambda toml: toml.replace("app read r*", "app read *"))
+    app = Caller(store, "app")
+    until(lambda: "kvs" in app.call("kv/range", key=text("c")), "it may read all")
+    export(store, back, "--from-user=app", "--allow-open", env=env)
+    assert back.ctl("get", "c").split() == ["c", "secret"]
+
+
 def test_a_contender_that_gives_up_leaves_the_queue(closed):
     store, root, app = closed
     name, queue = {"name": text("a1")}, {"key": text("a1/"), "range_end": text("a10")}
@@ -132,7 +166,8 @@ def test_a_watcher_ends_when_the_settings_take_its_right(closed):
         store.edit(lambda toml: toml.replace("app read r*", "other read r*"))
         until(lambda: app.call("kv/range", **key).get("message") == DENIED, "the right is gone")
         root.call("kv/put", **key)
-        assert b"events" not in stream.readline()
+        last = json.loads(stream.readline())["result"]
+        assert last["canceled"] and DENIED in last["cancel_reason"] and "events" not in last
     store.edit(lambda toml: toml.replace("other read r*", "app read r*"))
     until(lambda: "header" in app.call("kv/range", **key), "the right is back")
 

@@ -45,6 +45,8 @@ pub(crate) const IMPORTING: Server = Server {
 
 pub(crate) struct Connection {
     pub(crate) server: Server,
+    /// How its flags begin: `from` or `to`.
+    side: &'static str,
     /// For messages: `etcd at HOST:PORT`.
     pub(crate) name: String,
     /// With its scheme.
@@ -95,6 +97,7 @@ impl Connection {
     /// Uses TLS if `url` says so, or if `tls` names a file.
     pub(crate) async fn open(
         server: Server,
+        side: &'static str,
         url: &str,
         tls: ClientTls,
         login: Option<AuthenticateRequest>,
@@ -122,7 +125,7 @@ impl Connection {
         })?;
         let grpc = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let (url, token) = (format!("{scheme}://{address}"), RefCell::default());
-        let connection = Self { server, name, url, tls, login, token, grpc, timeout };
+        let connection = Self { server, side, name, url, tls, login, token, grpc, timeout };
         connection.log_in().await?;
         Ok(connection)
     }
@@ -130,7 +133,7 @@ impl Connection {
     /// Connects to the same server without a certificate and a password.
     pub(crate) async fn anonymous(&self) -> Result<Self> {
         let tls = ClientTls { ca: self.tls.ca.clone(), ..Default::default() };
-        Self::open(self.server, &self.url, tls, None, self.timeout).await
+        Self::open(self.server, self.side, &self.url, tls, None, self.timeout).await
     }
 
     /// Gets a new token, if there is a password and the server has users.
@@ -221,18 +224,29 @@ impl Connection {
         answer: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failure> {
         let late = |_| Err(Status::deadline_exceeded("no answer within --timeout"));
-        timeout(self.timeout, answer).await.unwrap_or_else(late).map_err(|status| {
-            let is_broken = std::error::Error::source(&status).is_some();
-            let advice = if is_broken {
-                "; does it run, and does it need https://?"
-            } else if status.message().ends_with(NO_USER) {
-                "; name one with --from-user or --to-user"
-            } else {
-                ""
-            };
-            let text = format!("{}: {}{advice}", self.name, status.message());
-            Failure { code: status.code(), text }
+        timeout(self.timeout, answer).await.unwrap_or_else(late).map_err(|status| Failure {
+            code: status.code(),
+            text: format!("{}: {}", self.name, self.explain(&status)),
         })
+    }
+
+    /// The message of an error, with a remedy.
+    fn explain(&self, status: &Status) -> String {
+        let (side, message) = (self.side, status.message());
+        if std::error::Error::source(status).is_some() {
+            format!("{message}; does it run, and does it need https://?")
+        } else if message.ends_with(NO_USER) || message.starts_with("an anonymous caller") {
+            // Balsa's own remedy is a rule, which would open the store to all.
+            format!("{NO_USER}: pass --{side}-user or --{side}-cert")
+        } else if message.ends_with("permission denied") && self.server.name == BALSA.name {
+            let right = if side == "to" { "readwrite" } else { "read" };
+            format!(
+                "{message}; the caller (--{side}-user or --{side}-cert) needs an [[allow]]. With \
+                 config.rights, that must give it a `role` with `{right} *`"
+            )
+        } else {
+            message.to_owned()
+        }
     }
 
     async fn ready(&self) -> Result<Grpc<Channel>, Status> {

@@ -155,10 +155,16 @@ impl Export<'_> {
         let mut found = self.contents(target, revision, lasts).await?;
         let expected = self.contents(source, newest, lasts).await?;
         ensure!(
-            found.sum.hasher.finalize() == expected.sum.hasher.finalize()
-                && (found.sum.count > 0 || !shared.is_empty()),
+            found.sum.hasher.finalize() == expected.sum.hasher.finalize(),
             "the target is in use, and was not changed: {} is neither empty nor a copy of what \
              Balsa has now",
+            target.name
+        );
+        ensure!(
+            found.sum.count > 0 || !shared.is_empty(),
+            "the target is in use, and was not changed: {} has only leases that Balsa lacks, and \
+             their keys. If they are of this export, revoke them or wait until they end, and run \
+             it again",
             target.name
         );
         if let Some(id) = left.difference(&copied).next() {

@@ -28,7 +28,10 @@ impl<'a> Loader<'a> {
             let BeginResponse { attempt } =
                 match target.call("/etcd.v1.Import/Begin", request).await {
                     Err(Failure { code: Code::Unimplemented, .. }) => {
-                        bail!("--to is not a node of Balsa that serves the module etcd")
+                        bail!(
+                            "--to is not a node of Balsa that serves the module etcd; to copy from \
+                             Balsa to etcd, pass --export"
+                        )
                     }
                     Err(failure @ Failure { code: Code::FailedPrecondition, .. }) => {
                         bail!("the target is in use, and was not changed: {failure}")

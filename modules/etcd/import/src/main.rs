@@ -88,9 +88,9 @@ async fn run(args: Args) -> anyhow::Result<()> {
     let to_login = password::login("to", args.to_user, args.to_password_file)?;
     let (from, to) = if args.export { (BALSA, ETCD) } else { (ETCD, IMPORTING) };
     let tls = ClientTls { ca: args.from_ca, cert: args.from_cert, key: args.from_key };
-    let source = Connection::open(from, &args.from, tls, from_login, args.timeout).await?;
+    let source = Connection::open(from, "from", &args.from, tls, from_login, args.timeout).await?;
     let tls = ClientTls { ca: args.to_ca, cert: args.to_cert, key: args.to_key };
-    let target = Connection::open(to, &args.to, tls, to_login, args.timeout).await?;
+    let target = Connection::open(to, "to", &args.to, tls, to_login, args.timeout).await?;
     if !args.allow_open {
         let remedy = if args.export {
             "use `etcdctl auth enable` or etcd's --client-cert-auth"
