@@ -61,7 +61,7 @@ pub(crate) fn forget_before(
     }
     state.compacted = Some(state.compacted().max(revision));
     let mut upkeep = UPKEEP.get_or_default(ctx)?;
-    upkeep.raise_floor(state, revision, state.written_index());
+    upkeep.raise_floor(state, revision, state.written_index(ctx)?);
     UPKEEP.set(ctx, &upkeep)?;
     COMPACTION.set(ctx, ctx.now_ms())
 }
@@ -87,7 +87,7 @@ pub(crate) fn step(ctx: &mut Context) -> Result<(), Status> {
     if state.compacted() > state.floor {
         if upkeep.next_floor <= state.floor {
             (upkeep.next_floor, upkeep.next_floor_index) =
-                (state.compacted(), state.written_index());
+                (state.compacted(), state.written_index(ctx)?);
             upkeep.next_floor_ms = now_ms + GRACE_MS;
         }
         next_ms = next_ms.min(upkeep.next_floor_ms);

@@ -62,6 +62,12 @@ pub(crate) const TOO_MANY_DELETIONS: Error = Error(
     "one call can delete 120000 keys, whose names have 24 MiB; nothing was changed: delete the \
      keys in smaller ranges",
 );
+pub(crate) const TOO_MUCH_WORK: Error = Error(
+    ResourceExhausted,
+    "this transaction looks at too many keys for one that writes; nothing was changed: compare and \
+     delete smaller ranges, and read with Range",
+);
+pub(crate) const TXN_WRITES: Error = Error(InvalidArgument, "this transaction writes: use Txn");
 pub(crate) const STILL_DELETING: Error = Error(
     ResourceExhausted,
     "too many deletions are still being written; nothing was changed: try again in a few \

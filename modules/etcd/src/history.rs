@@ -7,8 +7,10 @@ use std::iter;
 
 use balsa_sdk::{Bytes, Entries, Status, View};
 
+use crate::budget::{self, Budget};
 use crate::mvccpb::KeyValue;
 use crate::span::Span;
+use crate::store::SHORTCUT_VERSIONS;
 use crate::v1::{Position, Record, State};
 use crate::{CHANGES, DELETED, KEYS, TAILS, removal};
 
@@ -28,6 +30,11 @@ impl Record {
 
     pub(crate) fn is_deletion(&self) -> bool {
         self.version == 0
+    }
+
+    /// The size of a key, and of what this row has of its value.
+    pub(crate) fn bytes_with(&self, key: &Bytes) -> usize {
+        key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 
     pub(crate) fn read_value(&self, ctx: &View, key: &Bytes) -> Result<Bytes, Status> {
@@ -114,6 +121,7 @@ fn deleted(ctx: &View, span: Span) -> Entries<(Bytes, i64), Record> {
 pub(crate) struct Selection<'a> {
     state: &'a State,
     span: Span<'a>,
+    budget: &'a Budget,
     revision: i64,
     newest: i64,
     is_descending: bool,
@@ -121,9 +129,17 @@ pub(crate) struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    pub(crate) fn newest(state: &'a State, span: Span<'a>) -> Self {
+    pub(crate) fn newest(state: &'a State, span: Span<'a>, budget: &'a Budget) -> Self {
         let newest = state.revision;
-        Self { state, span, revision: newest, newest, is_descending: false, page_bytes: 32 * 1024 }
+        Self {
+            state,
+            span,
+            budget,
+            revision: newest,
+            newest,
+            is_descending: false,
+            page_bytes: 32 * 1024,
+        }
     }
 
     pub(crate) fn at(self, revision: i64) -> Self {
@@ -150,11 +166,25 @@ impl<'a> Selection<'a> {
             return Box::new(found.transpose().into_iter().map(|found| Ok((key.clone(), found?))));
         }
         if is_written && revision == newest {
-            return Box::new(self.ordered(KEYS.range(ctx, span.bounds())));
+            let rows = self.ordered(KEYS.range(ctx, span.bounds()));
+            if !self.budget.is_limited() {
+                return Box::new(rows);
+            }
+            return Box::new(rows.map(move |row| {
+                if let Ok((key, record)) = &row {
+                    self.budget.spend(budget::SCAN, 1, record.bytes_with(key))?;
+                }
+                row
+            }));
         }
         Box::new(self.lives(ctx).map(move |life| {
             let (key, last) = life?;
-            last.back_to(ctx, &key, revision).map(|record| (key, record))
+            let version = last.version;
+            let record = last.back_to(ctx, &key, revision)?;
+            let back = version - record.version;
+            let steps = back / SHORTCUT_VERSIONS + back.min(SHORTCUT_VERSIONS);
+            self.budget.spend(budget::LOOK_UP, steps.unsigned_abs(), record.bytes_with(&key))?;
+            Ok((key, record))
         }))
     }
 
@@ -163,21 +193,24 @@ impl<'a> Selection<'a> {
             return self.count_lives(ctx);
         }
         let mut count = ctx.count(&KEYS.range(ctx, self.span.bounds()).into()) as i64;
+        self.budget.spend(budget::COUNT, count.unsigned_abs(), 0)?;
         if self.revision == self.newest {
             return Ok(count);
         }
         // Takes back the later changes, unless it is less work to look at each key.
-        let mut budget = count / 2;
-        if self.newest - self.revision <= budget {
-            for row in changes_from(ctx, self.revision + 1).limit(budget as usize).keys() {
+        let mut left = count / 2;
+        if self.newest - self.revision <= left {
+            for row in changes_from(ctx, self.revision + 1).limit(left as usize).keys() {
                 let (revision, number, key) = row?;
-                budget -= 1;
+                left -= 1;
+                self.budget.spend(budget::SCAN, 1, key.len())?;
                 if self.span.contains(&key) {
-                    let record = CHANGES.get_or_default(ctx, &(revision, number, key))?;
+                    let record = CHANGES.get_or_default(ctx, &(revision, number, &key))?;
+                    self.budget.spend(budget::LOOK_UP, 1, record.bytes_with(&key))?;
                     count += i64::from(record.is_deletion()) - i64::from(record.version == 1);
                 }
             }
-            if budget > 0 {
+            if left > 0 {
                 return Ok(count);
             }
         }
@@ -212,6 +245,10 @@ impl<'a> Selection<'a> {
         });
         Box::new(merged.filter_map(move |row| match row {
             Ok(((key, end), last)) => {
+                if let Err(error) = self.budget.spend(budget::SCAN_LIVES, 1, last.bytes_with(&key))
+                {
+                    return Some(Err(error));
+                }
                 (last.create_revision..end).contains(&self.revision).then_some(Ok((key, last)))
             }
             Err(error) => Some(Err(error)),

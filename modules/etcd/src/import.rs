@@ -98,7 +98,7 @@ impl Import for Etcd {
         expect_leases(ctx, &state)?;
         (state.index, state.floor_index) = (ctx.index(), ctx.index());
         state.shared += state.revision.unsigned_abs();
-        state.note_lead(ctx);
+        state.note_lead(ctx)?;
         STATE.set(ctx, &State { is_importing: false, ..state })?;
         IMPORT.set(ctx, &ImportProgress { finished_ms: ctx.running_ms(), ..progress })?;
         Ok(FinishResponse {})

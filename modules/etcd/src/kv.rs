@@ -4,6 +4,7 @@ use balsa_sdk::limits::RESULT_BYTES_MAX;
 use balsa_sdk::prost::Message;
 use balsa_sdk::{Context, Status, View};
 
+use crate::budget::{self, Budget};
 use crate::rpc::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, Kv, PutRequest,
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
@@ -42,7 +43,8 @@ impl Kv for Etcd {
         error::EMPTY_KEY.when(request.key.is_empty())?;
         rights::expect(ctx, |may| may.delete(&request))?;
         check_size(&Settings::read(ctx), &request)?;
-        let response = store::write(ctx, |ctx, writer| delete(ctx, writer, &request))?;
+        let response =
+            store::write(ctx, |ctx, writer| delete(ctx, writer, &request, &Budget::unlimited()))?;
         txn::respond_to_delete(ctx, response)
     }
 
@@ -75,7 +77,7 @@ pub(crate) fn range_in_parts(
     request: &RangeRequest,
 ) -> Result<RangeResponse, Status> {
     let (mut part, mut bytes, mut sent) = (RangeResponse::default(), 0, 0);
-    let (count, more) = range::read(ctx, state, request, &mut |kv| {
+    let (count, more) = range::read(ctx, state, request, &Budget::unlimited(), &mut |kv| {
         if bytes > answer::PART_BYTES {
             let encoded = part.encode_to_vec();
             sent += encoded.len() as u64;
@@ -129,13 +131,18 @@ pub(crate) fn delete(
     ctx: &mut Context,
     writer: &mut Writer,
     request: &DeleteRangeRequest,
+    budget: &Budget,
 ) -> Result<DeleteRangeResponse, Status> {
     writer.state.allow_change()?;
     let (mut deleted, mut prev_kvs) = (0, Vec::new());
     let span = Span::new(&request.key, &request.range_end);
     removal::delete_range(ctx, writer, span, |ctx, writer, key, old| {
+        budget.spend(budget::DELETE, 1, old.bytes_with(key))?;
         if request.prev_kv {
-            prev_kvs.push(answer::counted(&mut writer.answer, old.with_value(ctx, key.clone())?)?);
+            let kv = answer::counted(&mut writer.answer, old.with_value(ctx, key.clone())?)?;
+            budget.spend_on_value(old, kv.value.len())?;
+            budget.spend(budget::ANSWER, 1, key.len() + kv.value.len())?;
+            prev_kvs.push(kv);
         }
         deleted += 1;
         Ok(())

@@ -2,15 +2,17 @@
 //!
 //! - [`store`] writes revisions, [`history`] reads them, and [`compaction`] forgets them
 //! - [`removal`] deletes many keys at once, within an [`allowance`]
-//! - [`kv`], [`range`] and [`txn`]: the service KV
+//! - [`kv`], [`range`] and [`txn`]: the service KV. A transaction has a [`budget`]
 //! - [`watch`], [`lease`], [`lock`] and [`election`]: the services with these names
 //! - [`maintenance`], [`cluster`], [`probes`] and [`space`]: what operators ask
 //! - [`rights`]: who may use which keys
 //! - [`restore`]: the revision after a restore
+//! - [`note`]: stored numbers that do not hinder a rollback
 //! - [`import`]: takes over the data of an etcd
 
 mod allowance;
 mod answer;
+mod budget;
 mod cluster;
 mod compaction;
 mod election;
@@ -21,6 +23,7 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod note;
 mod probes;
 mod range;
 mod removal;
@@ -71,9 +74,10 @@ static COLLECTIONS: Collections = balsa_sdk::collections![
     STATE, KEYS, CHANGES, TAILS, DELETED, LEASES, ATTACHED, EXPIRIES, UPKEEP, COMPACTION, IMPORT
 ];
 
+const COMMAND_FUEL: u64 = 1_000_000_000;
 /// etcd's clients list, count and delete any number of keys in one call.
 const LIMITS: Limits = Limits::new()
-    .command_fuel(1_000_000_000)
+    .command_fuel(COMMAND_FUEL)
     .query_fuel(60_000_000_000)
     .memory_bytes(128 << 20)
     .response_bytes(answer::QUERY_BYTES_MAX);
@@ -82,11 +86,13 @@ struct Etcd;
 
 fn init(ctx: &mut Context) -> Result<(), Status> {
     STATE.set(ctx, &State::first(ctx))?;
+    note::LEAD.set(ctx, 0);
     UPKEEP.set(ctx, &Upkeep::first())
 }
 
 fn configure(ctx: &mut Context) -> Result<(), Status> {
     settings::Settings::read(ctx).check()?;
+    rights::record(ctx)?;
     COMPACTION.set(ctx, ctx.now_ms())
 }
 

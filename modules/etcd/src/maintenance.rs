@@ -3,6 +3,7 @@
 use balsa_sdk::prost::Message;
 use balsa_sdk::{Context, Sender, Status, View};
 
+use crate::budget::Budget;
 use crate::cluster::unsupported;
 use crate::history::Selection;
 use crate::rpc::alarm_request::AlarmAction;
@@ -81,7 +82,8 @@ impl Maintenance for Etcd {
     fn hash_kv(ctx: &View, request: HashKvRequest) -> Result<HashKvResponse, Status> {
         rights::expect(ctx, |may| may.do_anything())?;
         let state = State::open(ctx)?;
-        let all = Selection::newest(&state, Span::new(&ZERO, &ZERO));
+        let budget = Budget::unlimited();
+        let all = Selection::newest(&state, Span::new(&ZERO, &ZERO), &budget);
         let mut hash = 1;
         for row in all.at(state.readable(request.revision)?).read(ctx) {
             let (key, record) = row?;

@@ -2,12 +2,16 @@
 
 use balsa_sdk::{Bytes, Status, View};
 
+use crate::budget::{self, Budget};
 use crate::history::Selection;
 use crate::mvccpb::KeyValue;
 use crate::rpc::RangeRequest;
 use crate::rpc::range_request::{SortOrder, SortTarget};
 use crate::span::Span;
 use crate::v1::{Record, State};
+
+/// Values are taken to differ within so many bytes.
+const RANK_BYTES: usize = 64;
 
 type Row = Result<(Bytes, Record), Status>;
 
@@ -16,10 +20,11 @@ pub(crate) fn read(
     ctx: &View,
     state: &State,
     request: &RangeRequest,
+    budget: &Budget,
     found: &mut dyn FnMut(KeyValue) -> Result<(), Status>,
 ) -> Result<(i64, bool), Status> {
     let span = Span::new(&request.key, &request.range_end);
-    let selection = Selection::newest(state, span).at(state.readable(request.revision)?);
+    let selection = Selection::newest(state, span, budget).at(state.readable(request.revision)?);
     if request.count_only {
         return Ok((selection.count(ctx)?, false));
     }
@@ -39,16 +44,20 @@ pub(crate) fn read(
     let mut answer = |rows: &mut dyn Iterator<Item = Row>| {
         for row in (&mut *rows).take(limit) {
             let (key, record) = row?;
-            found(match request.keys_only {
+            let kv = match request.keys_only {
                 true => record.without_value(key),
                 false => record.with_value(ctx, key)?,
-            })?;
+            };
+            if !request.keys_only {
+                budget.spend_on_value(&record, kv.value.len())?;
+            }
+            found(kv)?;
         }
         rows.next().transpose().map(|next| next.is_some())
     };
     let more = match is_by_key {
         true => answer(&mut rows)?,
-        false => answer(&mut sorted(ctx, request, &mut rows, limit.saturating_add(1))?)?,
+        false => answer(&mut sorted(ctx, request, budget, &mut rows, limit.saturating_add(1))?)?,
     };
     Ok((if more { selection.count(ctx)? } else { count }, more))
 }
@@ -68,6 +77,7 @@ fn is_within_bounds(request: &RangeRequest, record: &Record) -> bool {
 fn sorted(
     ctx: &View,
     request: &RangeRequest,
+    budget: &Budget,
     rows: &mut dyn Iterator<Item = Row>,
     needed: usize,
 ) -> Result<impl Iterator<Item = Row> + use<>, Status> {
@@ -84,8 +94,13 @@ fn sorted(
             SortTarget::Version => (record.version, Bytes::new()),
             SortTarget::Create => (record.create_revision, Bytes::new()),
             SortTarget::Mod => (record.revision(), Bytes::new()),
-            SortTarget::Value => (0, record.read_value(ctx, &key)?),
+            SortTarget::Value => (0, budget.value(ctx, &key, &record)?),
         };
+        budget.spend(
+            budget::SORT,
+            (best.len() + 2).ilog2().into(),
+            rank.1.len().min(RANK_BYTES),
+        )?;
         // The value would keep its whole page in memory.
         best.push((rank, Box::new((key, Record { value: None, ..record }))));
         if best.len() / 2 > needed {

@@ -9,6 +9,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use balsa_sdk::prost::Message;
 use balsa_sdk::{Bytes, Context, Status, View};
 
+use crate::note::{LATE_INDEX, LATE_REVISIONS};
 use crate::span::Span;
 use crate::store::Writer;
 use crate::v1::{Position, Record, Removal, State};
@@ -71,17 +72,20 @@ impl State {
     }
 
     /// The last log index that has written a change.
-    pub(crate) fn written_index(&self) -> u64 {
-        self.index.max(self.late_index)
+    pub(crate) fn written_index(&self, ctx: &View) -> Result<u64, Status> {
+        Ok(self.index.max(LATE_INDEX.get(ctx)?.unwrap_or(0)))
     }
 
     /// Tells watchers that this log entry writes changes of an earlier revision.
-    fn note_late(&mut self, ctx: &View, revision: i64) {
-        self.late_index = ctx.index();
-        self.late_revisions += self.revision.abs_diff(revision) + 1;
+    fn note_late(&mut self, ctx: &mut Context, revision: i64) -> Result<(), Status> {
+        let revisions = self.revision.abs_diff(revision) + 1;
+        self.shared += revisions;
+        LATE_INDEX.set(ctx, ctx.index());
+        LATE_REVISIONS.set(ctx, LATE_REVISIONS.get(ctx)?.unwrap_or(0) + revisions);
         if revision < self.floor {
             self.floor_index = ctx.index();
         }
+        Ok(())
     }
 }
 
@@ -176,8 +180,8 @@ fn defer(writer: &mut Writer, rest: &mut Option<Removal>, last: Bytes, lease: i6
 
 fn begin(ctx: &mut Context, state: &mut State, removal: Removal) -> Result<(), Status> {
     error::STILL_DELETING.when(state.has_many_removals())?;
-    // From now on these fields have their size, so that steps need no room.
-    state.note_late(ctx, removal.revision);
+    // From now on the notes have their rows, so that steps need no room.
+    state.note_late(ctx, removal.revision)?;
     state.removals.push(removal);
     COMPACTION.set(ctx, ctx.now_ms() + 1)
 }
@@ -196,7 +200,7 @@ pub(crate) fn before_put(
         return Ok(Some(row));
     };
     write_deletion(ctx, writer, place, key, row)?;
-    writer.state.note_late(ctx, writer.state.removals[place].revision);
+    writer.state.note_late(ctx, writer.state.removals[place].revision)?;
     Ok(None)
 }
 
@@ -231,8 +235,7 @@ pub(crate) fn step(ctx: &mut Context, writer: &mut Writer) -> Result<(), Status>
         Some(key) => writer.state.removals[0].first = key,
         None => drop(writer.state.removals.remove(0)),
     }
-    writer.state.note_late(ctx, revision);
-    Ok(())
+    writer.state.note_late(ctx, revision)
 }
 
 fn write_deletion(

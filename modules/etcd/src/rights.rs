@@ -7,7 +7,7 @@
 mod keys;
 mod setting;
 
-use balsa_sdk::{Bytes, Status, View};
+use balsa_sdk::{Bytes, Context, Status, View};
 
 use self::keys::Keys;
 pub(crate) use self::setting::check;
@@ -15,7 +15,8 @@ use crate::rpc::request_op::Request;
 use crate::rpc::{DeleteRangeRequest, PutRequest, TxnRequest};
 use crate::settings::Settings;
 use crate::span::Span;
-use crate::{ATTACHED, LEASES, error};
+use crate::v1::State;
+use crate::{ATTACHED, LEASES, STATE, error};
 
 pub(crate) struct Rights<'a> {
     ctx: &'a View,
@@ -28,6 +29,22 @@ pub(crate) fn expect(ctx: &View, condition: impl FnOnce(&Rights) -> bool) -> Res
     match Rights::of_caller(ctx)? {
         Some(rights) if !condition(&rights) => Err(rights.refusal().into()),
         _ => Ok(()),
+    }
+}
+
+/// Stores whether there are rights, so that they do not end by accident: a rollback brings back
+/// earlier settings, but the access rules stay.
+pub(crate) fn record(ctx: &mut Context) -> Result<(), Status> {
+    let (settings, state) = (Settings::read(ctx), STATE.get_or_default(ctx)?);
+    if state.has_rights && !settings.names_rights() {
+        return Err(Status::failed_precondition(
+            "these settings have no rights, so each caller would get all keys: if you mean that, \
+             set config.rights = \"off\" first",
+        ));
+    }
+    match settings.rights().is_some() {
+        has_rights if has_rights == state.has_rights => Ok(()),
+        has_rights => STATE.set(ctx, &State { has_rights, ..state }),
     }
 }
 

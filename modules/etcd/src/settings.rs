@@ -62,7 +62,11 @@ impl Settings {
     }
 
     pub(crate) fn rights(&self) -> Option<&str> {
-        self.0.get("rights")
+        self.0.get("rights").filter(|text| *text != "off")
+    }
+
+    pub(crate) fn names_rights(&self) -> bool {
+        self.0.get("rights").is_some()
     }
 
     fn large(&self, name: &str) -> Result<Option<u64>, Status> {

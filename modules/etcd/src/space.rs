@@ -5,33 +5,32 @@
 
 use balsa_sdk::{Status, View};
 
+use crate::CHANGES;
 use crate::rpc::{AlarmMember, AlarmType};
 use crate::settings::Settings;
+use crate::store::CHANGE_BYTES;
 use crate::v1::State;
 
 /// Writes of one kind differ a little in size.
 const MARGIN_BYTES: u64 = 4096;
-/// No request is larger. A transaction can count more, for its deletes.
-const WRITE_BYTES_MAX: u64 = 2 << 20;
+/// So much of the newest history shows what clients put. No request needs more room.
+const RECENT_BYTES: u64 = 4 << 20;
 /// As in the node's warning, which does not know of the reserve.
 const WARN_PERCENT: u64 = 80;
 
 impl State {
-    pub(crate) fn note_write(&mut self, bytes: u64) {
-        self.largest_write = self.largest_write.max(bytes.min(WRITE_BYTES_MAX) as u32);
-    }
-
-    /// The alarms of clients, and NOSPACE if the largest write so far would not fit into `room`.
+    /// The alarms of clients, and NOSPACE if a recent write would not fit into `room` again.
     pub(crate) fn alarms_with(
         &self,
         ctx: &View,
         room: Option<u64>,
     ) -> Result<Vec<AlarmMember>, Status> {
-        let write = u64::from(self.largest_write) + MARGIN_BYTES;
-        let needed = Settings::read(ctx).reserve_bytes()?.saturating_add(write);
         // It holds for all members, so it names none.
         let (mut alarms, full) = (self.alarms.clone(), no_space(0));
-        if room.is_some_and(|room| room < needed) && !alarms.contains(&full) {
+        if let Some(room) = room
+            && !alarms.contains(&full)
+            && is_full(ctx, room)?
+        {
             alarms.push(full);
         }
         Ok(alarms)
@@ -46,15 +45,41 @@ impl State {
     }
 }
 
-/// A warning if puts will soon reach the reserve, or have.
+/// Whether the puts of a recent revision need more room, as far as compaction has left them.
+fn is_full(ctx: &View, room: u64) -> Result<bool, Status> {
+    let kept = Settings::read(ctx).reserve_bytes()?.saturating_add(MARGIN_BYTES);
+    let Some(room) = room.checked_sub(kept) else { return Ok(true) };
+    if room >= RECENT_BYTES {
+        return Ok(false);
+    }
+    let (mut read, mut current, mut needed) = (0, 0, 0);
+    for row in CHANGES.range(ctx, ..).reverse() {
+        let ((revision, _, key), change) = row?;
+        if revision != current {
+            (current, needed) = (revision, 0);
+        }
+        let mut bytes = CHANGE_BYTES + 2 * key.len() as u64;
+        if !change.is_deletion() {
+            bytes += change.read_value(ctx, &key)?.len() as u64;
+            needed += bytes;
+        }
+        read += bytes;
+        if needed > room || read > RECENT_BYTES {
+            break;
+        }
+    }
+    Ok(needed > room)
+}
+
+/// A warning if puts will soon reach the reserve, or have. Anyone can read it, so it has no sizes.
 pub(crate) fn warning(ctx: &View) -> Result<Option<String>, Status> {
     let Some((bytes, max_bytes)) = quota(ctx) else { return Ok(None) };
     let usable = max_bytes.saturating_sub(Settings::read(ctx).reserve_bytes()?);
     let percent = (bytes * 100).checked_div(usable).unwrap_or(100);
     Ok((percent >= WARN_PERCENT).then(|| {
         format!(
-            "{percent} % of the room for puts (max_bytes less reserve_bytes) is used: compact the \
-             history, or raise max_bytes"
+            "over {WARN_PERCENT} % of the room for puts (max_bytes less reserve_bytes) is used: \
+             compact the history, after deleting keys if need be, or raise max_bytes"
         )
     }))
 }

@@ -14,7 +14,7 @@ const SHORT_VALUE_BYTES: usize = 256;
 /// The part of a value that fits into the row of its change.
 const ROW_VALUE_BYTES: usize = 1023 * 1024;
 /// Shortcuts lead to the versions that are multiples of this.
-const SHORTCUT_VERSIONS: i64 = 128;
+pub(crate) const SHORTCUT_VERSIONS: i64 = 128;
 /// About what a change adds to the state, besides its key and value. No deletion adds more.
 pub(crate) const CHANGE_BYTES: u64 = 128;
 
@@ -27,14 +27,13 @@ impl State {
             compacted: Some(-1),
             floor: 1,
             floor_index: 1,
-            lead: Some(0),
             ..Self::default()
         }
     }
 
     pub(crate) fn read(ctx: &View) -> Result<Self, Status> {
         let mut state = STATE.get_or_default(ctx)?;
-        state.follow_restore(ctx);
+        state.follow_restore(ctx)?;
         Ok(state)
     }
 
@@ -111,7 +110,6 @@ impl Writer {
     ) -> Result<(), Status> {
         self.added_bytes += CHANGE_BYTES + (2 * key.len() + value.len()) as u64;
         keep_reserve(ctx, self.room, self.added_bytes)?;
-        self.state.note_write(self.added_bytes);
         let Position { revision: mod_revision, number, .. } = self.next_position();
         let create_revision = old.map_or(mod_revision, |old| old.create_revision);
         let version = old.map_or(1, |old| old.version + 1);
@@ -154,7 +152,7 @@ impl Writer {
         let index = ctx.index();
         self.state.shared += u64::from(self.state.index == index);
         self.state.index = index;
-        self.state.note_lead(ctx);
+        self.state.note_lead(ctx)?;
         STATE.set(ctx, &self.state)
     }
 

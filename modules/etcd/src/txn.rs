@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use balsa_sdk::{Bytes, Context, Status, View};
 
 pub(crate) use self::large::{read, respond, respond_to_delete};
+use crate::budget::{self, Budget};
 use crate::history::Selection;
 use crate::rpc::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::rpc::request_op::Request;
@@ -24,13 +25,19 @@ pub(crate) fn run(
     writer: &mut Writer,
     request: TxnRequest,
 ) -> Result<TxnResponse, Status> {
-    let mut outcomes = outcomes(ctx, &writer.state, &request)?.into_iter();
-    let response = apply(ctx, writer, request, &mut outcomes)?;
+    let budget = Budget::of_command();
+    let mut outcomes = plan(ctx, &writer.state, &request, &budget)?.outcomes.into_iter();
+    let response = apply(ctx, writer, request, &budget, &mut outcomes)?;
     Ok(TxnResponse { header: writer.header(), ..response })
 }
 
-/// Checks a request, and returns whether each of its transactions succeeds.
-fn outcomes(ctx: &View, state: &State, request: &TxnRequest) -> Result<Vec<bool>, Status> {
+/// Checks a request, and chooses its branches.
+fn plan<'a>(
+    ctx: &View,
+    state: &State,
+    request: &'a TxnRequest,
+    budget: &Budget,
+) -> Result<Plan<'a>, Status> {
     let settings = Settings::read(ctx);
     check_form(request, settings.max_txn_ops()?)?;
     for branch in [&request.success, &request.failure] {
@@ -46,9 +53,9 @@ fn outcomes(ctx: &View, state: &State, request: &TxnRequest) -> Result<Vec<bool>
         state.allow_growth()?;
     }
     let mut plan = Plan::default();
-    plan.choose(ctx, state, request)?;
+    plan.choose(ctx, state, request, budget)?;
     plan.check(ctx, state)?;
-    Ok(plan.outcomes)
+    Ok(plan)
 }
 
 fn requests(branch: &[RequestOp]) -> impl Iterator<Item = &Request> {
@@ -121,15 +128,21 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    fn choose(&mut self, ctx: &View, state: &State, txn: &'a TxnRequest) -> Result<(), Status> {
+    fn choose(
+        &mut self,
+        ctx: &View,
+        state: &State,
+        txn: &'a TxnRequest,
+        budget: &Budget,
+    ) -> Result<(), Status> {
         let mut succeeded = true;
         for compare in &txn.compare {
-            succeeded = succeeded && holds(ctx, state, compare)?;
+            succeeded = succeeded && holds(ctx, state, compare, budget)?;
         }
         self.outcomes.push(succeeded);
         for op in requests(if succeeded { &txn.success } else { &txn.failure }) {
             match op {
-                Request::RequestTxn(nested) => self.choose(ctx, state, nested)?,
+                Request::RequestTxn(nested) => self.choose(ctx, state, nested, budget)?,
                 _ => self.ops.push(op),
             }
         }
@@ -154,11 +167,12 @@ impl<'a> Plan<'a> {
     }
 }
 
-fn holds(ctx: &View, state: &State, compare: &Compare) -> Result<bool, Status> {
+fn holds(ctx: &View, state: &State, compare: &Compare, budget: &Budget) -> Result<bool, Status> {
     let mut is_empty = true;
-    for row in Selection::newest(state, Span::new(&compare.key, &compare.range_end)).read(ctx) {
+    let span = Span::new(&compare.key, &compare.range_end);
+    for row in Selection::newest(state, span, budget).read(ctx) {
         let (key, record) = row?;
-        if !holds_for(ctx, compare, &key, &record)? {
+        if !holds_for(ctx, compare, &key, &record, budget)? {
             return Ok(false);
         }
         is_empty = false;
@@ -166,11 +180,17 @@ fn holds(ctx: &View, state: &State, compare: &Compare) -> Result<bool, Status> {
     match is_empty {
         false => Ok(true),
         true if compare.target() == CompareTarget::Value => Ok(false),
-        true => holds_for(ctx, compare, &compare.key, &Record::default()),
+        true => holds_for(ctx, compare, &compare.key, &Record::default(), budget),
     }
 }
 
-fn holds_for(ctx: &View, compare: &Compare, key: &Bytes, record: &Record) -> Result<bool, Status> {
+fn holds_for(
+    ctx: &View,
+    compare: &Compare,
+    key: &Bytes,
+    record: &Record,
+    budget: &Budget,
+) -> Result<bool, Status> {
     // An operand for another target counts as none.
     let (number, value) = match (compare.target(), &compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(number)))
@@ -185,7 +205,11 @@ fn holds_for(ctx: &View, compare: &Compare, key: &Bytes, record: &Record) -> Res
         CompareTarget::Create => record.create_revision.cmp(&number),
         CompareTarget::Mod => record.revision().cmp(&number),
         CompareTarget::Lease => record.lease.cmp(&number),
-        CompareTarget::Value => record.read_value(ctx, key)?[..].cmp(value),
+        CompareTarget::Value => {
+            let stored = budget.value(ctx, key, record)?;
+            budget.spend(budget::COMPARE, 1, stored.len().min(value.len()))?;
+            stored[..].cmp(value)
+        }
     };
     Ok(match compare.result() {
         CompareResult::Equal => order.is_eq(),
@@ -199,6 +223,7 @@ fn apply(
     ctx: &mut Context,
     writer: &mut Writer,
     txn: TxnRequest,
+    budget: &Budget,
     outcomes: &mut impl Iterator<Item = bool>,
 ) -> Result<TxnResponse, Status> {
     let succeeded = outcomes.next() == Some(true);
@@ -208,17 +233,18 @@ fn apply(
         let response = match op {
             Request::RequestRange(range) => {
                 let mut kvs = Vec::new();
-                let (count, more) = range::read(ctx, &writer.state, &range, &mut |kv| {
+                let (count, more) = range::read(ctx, &writer.state, &range, budget, &mut |kv| {
+                    budget.spend(budget::ANSWER, 1, kv.key.len() + kv.value.len())?;
                     answer::counted(&mut writer.answer, kv).map(|kv| kvs.push(kv))
                 })?;
                 Response::ResponseRange(RangeResponse { header: writer.header(), kvs, more, count })
             }
             Request::RequestPut(put) => Response::ResponsePut(kv::put(ctx, writer, put)?),
             Request::RequestDeleteRange(delete) => {
-                Response::ResponseDeleteRange(kv::delete(ctx, writer, &delete)?)
+                Response::ResponseDeleteRange(kv::delete(ctx, writer, &delete, budget)?)
             }
             Request::RequestTxn(nested) => {
-                Response::ResponseTxn(apply(ctx, writer, nested, outcomes)?)
+                Response::ResponseTxn(apply(ctx, writer, nested, budget, outcomes)?)
             }
         };
         responses.push(ResponseOp { response: Some(response) });

@@ -11,6 +11,7 @@ use balsa_sdk::limits::KEPT_BYTES_MAX;
 use balsa_sdk::prost::Message;
 use balsa_sdk::{Sender, Status, View};
 
+use crate::note::{LATE_INDEX, LATE_REVISIONS};
 use crate::rights::Rights;
 use crate::rpc::watch_create_request::FilterType;
 use crate::rpc::watch_request::RequestUnion;
@@ -118,14 +119,18 @@ impl Call<'_> {
     /// they are compacted.
     fn serve_current(&mut self, stream: &mut WatchStream) -> Result<(), Status> {
         let (state, seen) = (&self.state, self.out.seen());
+        let (shared, mut late) = (state.shared.saturating_sub(stream.shared), 0);
+        if shared > 0 {
+            let total = LATE_REVISIONS.get(self.ctx)?.unwrap_or(0);
+            (late, stream.late_revisions) = (total.saturating_sub(stream.late_revisions), total);
+        }
         let mut later_revisions_max = match state.index.saturating_sub(seen) {
             0 => 0,
-            entries => entries + state.shared.saturating_sub(stream.shared),
+            entries => entries + shared.saturating_sub(late),
         };
-        if seen < state.late_index {
-            later_revisions_max += state.late_revisions.saturating_sub(stream.late_revisions);
+        if late > 0 && Some(seen) < LATE_INDEX.get(self.ctx)? {
+            later_revisions_max += late;
         }
-        stream.late_revisions = state.late_revisions;
         let mut next = (state.revision + 1).saturating_sub_unsigned(later_revisions_max);
         if seen >= state.floor_index {
             next = next.max(state.floor);

@@ -7,6 +7,7 @@ import shutil
 import grpc
 import pytest
 from client import Client, pb
+from moving import copy
 from stores import PATIENCE, ROOT, Balsa, environment, probe, request, run, tool, until
 
 JSON = {"content-type": "application/json"}
@@ -77,7 +78,7 @@ def test_a_quota_warns_and_then_raises_an_alarm_that_ends_by_itself(start):
         assert 5_000_000 < in_use(store) < 5_020_000
         assert "module etcd" not in warnings(store)
         put(10)
-        assert "module etcd: 81 % of the room for puts" in warnings(store)
+        assert "module etcd: over 80 % of the room for puts" in warnings(store)
         assert b'balsa_module_warning{module="etcd"} 1' in probe(store.port() + 2, "/metrics")
         put(10)
         assert "module etcd uses 83 % of its quota" in warnings(store)
@@ -101,6 +102,14 @@ def test_a_quota_warns_and_then_raises_an_alarm_that_ends_by_itself(start):
         assert "module etcd" not in warnings(store)
         assert b"balsa_module_warning{" not in probe(store.port() + 2, "/metrics")
         put(1)
+
+
+def test_an_imported_store_can_be_full_before_its_first_put(start, etcd):
+    store, value = start(Balsa, toml=f"max_bytes = {2**20 + 150_000}"), "v" * 100_000
+    etcd.ctl("put", "a", input=value)
+    copy(etcd, store)
+    assert "space exceeded" in store.ctl("put", "a", input=value, check=False)
+    assert get(store, "/health") == NO_SPACE
 
 
 def test_a_full_disk_raises_the_alarm(start):

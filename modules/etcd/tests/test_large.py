@@ -31,17 +31,7 @@ def refusal(method, **fields):
 
 
 def events_of(client, revision):
-    """Watches again if a busy node refuses or ends the stream."""
-
-    def read():
-        try:
-            return client.watch(**ALL, prev_kv=True, start_revision=revision).read().events
-        except grpc.RpcError as error:
-            if error.code() != grpc.StatusCode.UNAVAILABLE:
-                raise
-            return []
-
-    return until(read, "the events arrive")
+    return client.watch(**ALL, prev_kv=True, start_revision=revision).read().events
 
 
 def assert_deletions(events, count, revision):
@@ -110,6 +100,32 @@ def test_the_most_keys_are_returned_and_deleted_and_one_more_is_refused(start):
         lines = request(store.port(), "/v3/watch", {"create_request": watcher})
         assert json.loads(lines.readline())["result"]["created"]
         assert len(json.loads(lines.readline())["result"]["events"]) == most
+
+
+@pytest.mark.parametrize(
+    ("count", "times", "size"),
+    [(2500, 127, 16)]
+    + [pytest.param(*it, marks=pytest.mark.long) for it in [(2500, 127, 2000), (250_000, 1, 16)]],
+)
+def test_a_write_that_looks_at_too_many_keys_is_told_the_remedy(client, count, times, size):
+    def refused(compare=(), ops=()):
+        text = refusal(client.Txn, compare=compare, success=[*ops, *puts([count])])
+        return re.search("nothing was changed: .*(smaller ranges|Range with a limit)", text)
+
+    fill(client, count, size)
+    revision = client.Put(key=key(0), value=b"v" * size).header.revision
+    exist = [ALL | {"target": "VERSION", "result": "GREATER"}] * times
+    assert refused(exist)
+    assert refused([ALL | {"target": "VALUE", "result": "NOT_EQUAL", "value": b"vvv"}] * times)
+    none, newest = {"max_mod_revision": 1}, {"sort_target": "MOD", "sort_order": "DESCEND"}
+    for more in {}, none, none | {"revision": revision - 1}, newest, newest | {"limit": 1}:
+        assert refused(ops=[{"request_range": ALL | more}] * times), more
+    if times == 1:
+        some = ALL | {"range_end": key(119_000)}
+        assert refused([exist[0] | some], [{"request_delete_range": some}])
+        assert refused(ops=[{"request_range": ALL | {"count_only": True}}] * 100)
+    answer = client.Txn(compare=exist, failure=puts([count]))
+    assert (answer.succeeded, answer.header.revision) == (True, revision)
 
 
 def test_a_transaction_with_thousands_of_keys_has_the_answer_of_etcd(client, etcd):

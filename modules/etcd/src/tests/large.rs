@@ -99,6 +99,7 @@ fn a_query_answers_a_transaction_as_the_command_does() {
     let ops = [few, nested, Request::RequestRange(range("none", ""))];
     let read = store.0.query(Etcd::read_txn, txn(ops.clone())).unwrap();
     assert_eq!((read.succeeded, read.responses), (true, store.txn(ops).unwrap().responses));
-    let refused = store.0.query(Etcd::read_txn, txn([Request::RequestPut(put("a", ""))]));
-    assert_eq!(refused.unwrap_err().code(), Code::InvalidArgument);
+    let writing = txn([Request::RequestRange(all()), Request::RequestPut(put("a", ""))]);
+    fails(store.0.query(Etcd::read_txn, writing), error::TXN_WRITES);
+    assert!(store.0.fuel() < 10_000, "it has read the range");
 }

@@ -66,6 +66,23 @@ fn the_store_is_full_when_puts_of_its_usual_size_fail() {
 }
 
 #[test]
+fn neither_deletes_nor_compacted_puts_make_the_store_full() {
+    let mut store = Store::new();
+    let is_full = |store: &mut Store| {
+        store.0.set_quota(Some(store.size() + (1 << 20) + 50_000));
+        store.0.query(Etcd::health, ProbeRequest::default()).is_err()
+    };
+    store.put("0", &"v".repeat(1_400_000));
+    (1..500).for_each(|n| store.attach(&n.to_string(), 0));
+    let ops = [Request::RequestDeleteRange(delete("0", "a")), Request::RequestPut(put("a", ""))];
+    let revision = store.txn(ops).unwrap().header.unwrap().revision;
+    assert!(is_full(&mut store));
+    store.compact(revision).unwrap();
+    store.pass(2);
+    assert!(!is_full(&mut store));
+}
+
+#[test]
 fn a_learner_is_not_ready() {
     let Store(mut host) = Store::new();
     host.set_members(vec![balsa_sdk::Member { id: 1, ..Default::default() }]);

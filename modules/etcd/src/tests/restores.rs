@@ -65,15 +65,16 @@ fn a_store_that_is_created_after_a_restore_skips_nothing() {
 
 #[test]
 fn revisions_rise_and_have_14_digits_until_2056() {
-    let mut store = Store::new();
+    let mut store = Store(Host::with(&COLLECTIONS));
     store.0.set_now(Duration::from_secs(2_713_910_400));
+    store.0.init(init).unwrap();
     assert!(rises_over_restores(&mut store) < 10_i64.pow(14));
 }
 
 #[test]
 fn an_older_store_keeps_microseconds_since_it_may_have_had_them() {
     let mut store = Store::new();
-    edit(&mut store, |state| State { lead: None, ..state });
+    store.0.state_mut().remove(&b"lead"[..]).unwrap();
     assert_eq!(rises_over_restores(&mut store), store.0.now().as_micros() as i64 + 1);
 }
 

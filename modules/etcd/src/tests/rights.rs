@@ -40,6 +40,19 @@ fn mistakes_in_the_setting_are_refused() {
 }
 
 #[test]
+fn rights_end_only_by_a_setting_that_says_so() {
+    let mut store = store_for("stranger");
+    let without = [("max_txn_ops", "5")];
+    let refusal = store.0.configure(&without, configure).unwrap_err();
+    assert!(refusal.message().contains("config.rights = \"off\""));
+    fails(store.range(all()), DENIED);
+    for settings in [[("rights", "off")], without] {
+        store.0.configure(&settings, configure).unwrap();
+        store.range(all()).unwrap();
+    }
+}
+
+#[test]
 fn a_caller_without_rights_gets_nothing() {
     let mut store = store_for("ap");
     fails(store.range(range("a", "")), DENIED);

@@ -7,7 +7,8 @@ use balsa_sdk::prost::Message;
 use balsa_sdk::prost::encoding::{self, WireType};
 use balsa_sdk::{Status, View};
 
-use super::{outcomes, requests};
+use super::{plan, requests};
+use crate::budget::Budget;
 use crate::mvccpb::KeyValue;
 use crate::rpc::request_op::Request;
 use crate::rpc::response_op::Response;
@@ -153,7 +154,9 @@ fn of_response(mut txn: TxnResponse) -> Outline<'static> {
 
 /// Answers one that only reads. Lengths come before the keys, so it reads each range twice.
 pub(crate) fn read(ctx: &View, state: &State, txn: &TxnRequest) -> Result<TxnResponse, Status> {
-    let mut outcomes = outcomes(ctx, state, txn)?.into_iter();
+    let plan = plan(ctx, state, txn, &Budget::unlimited())?;
+    error::TXN_WRITES.when(plan.ops.iter().any(|op| !matches!(op, Request::RequestRange(_))))?;
+    let mut outcomes = plan.outcomes.into_iter();
     let (succeeded, outline) = of_txn(ctx, state, txn, &mut outcomes)?;
     error::ANSWER_TOO_LARGE.when(outline.bytes > answer::QUERY_BYTES_MAX - 100)?;
     for (encoded, range) in outline.pieces {
@@ -188,7 +191,7 @@ fn of_txn<'a>(
                 inner.add_fields(rest.encode_to_vec());
                 op.add_message(RESPONSE_TXN, inner);
             }
-            _ => return Err(Status::invalid_argument("this transaction writes: use Txn")),
+            _ => return Err(error::TXN_WRITES.into()),
         }
         all.add_message(RESPONSES, op);
     }
@@ -201,7 +204,7 @@ fn of_range<'a>(
     request: &'a RangeRequest,
 ) -> Result<Outline<'a>, Status> {
     let mut bytes = 0;
-    let (count, more) = range::read(ctx, state, request, &mut |kv| {
+    let (count, more) = range::read(ctx, state, request, &Budget::unlimited(), &mut |kv| {
         bytes += encoding::message::encoded_len(KVS, &kv) as u64;
         error::ANSWER_TOO_LARGE.when(bytes > answer::QUERY_BYTES_MAX)
     })?;

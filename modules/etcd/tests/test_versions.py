@@ -1,0 +1,137 @@
+"""Upgrades and rollbacks. BALSA_PREVIOUS_BINARY and BALSA_PREVIOUS_ETCD name the node and the
+module of c2421df8."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from client import Client
+from stores import BALSA, MODULE, PATIENCE, Balsa, environment, probe, run, until
+from test_large import assert_deletions, count_of, events_of
+from test_limits import ALL, fill
+
+pytestmark = pytest.mark.skipif("config.getoption('baseline')")
+
+ROLLBACK = "module", "rollback", "etcd"
+RIGHTS = "root readwrite *"
+
+
+def previous(name):
+    variable = f"BALSA_PREVIOUS_{name}"
+    return Path(os.environ.get(variable) or pytest.skip(f"without {variable}")).resolve()
+
+
+class Versioned(Balsa):
+    def __init__(self, directory, module, binary=BALSA, **options):
+        self.module = "etcd", module
+        super().__init__(directory, **options)
+        self.binaries = dict.fromkeys(self.nodes, binary)
+
+    def command(self, node):
+        return self.binaries[node], *super().command(node)[1:]
+
+    def upgrade_node(self, node):
+        self.kill(node)
+        self.binaries[node] = BALSA
+        self.start()
+
+    def upgrade_file(self):
+        self.edit(lambda toml: toml.replace(str(self.module[1]), str(MODULE)))
+
+    def try_rollback(self, *flags):
+        """Its output, also if it is refused."""
+        command = BALSA, "--socket", self.directory / "0/balsa.sock", "--timeout=5m", *ROLLBACK
+        options = {"env": environment(), "timeout": PATIENCE, "capture_output": True, "text": True}
+        ran = subprocess.run([*command, *flags], check=False, **options)
+        return ran.stdout + ran.stderr
+
+    def is_new(self):
+        return bool(probe(self.port(), "/livez/serializable_read"))
+
+    def is_open(self):
+        return bool(probe(self.port(), "/v3/kv/range", {"key": "AA=="}))
+
+
+def expect_rights_to_stay(store, reason):
+    store.operate("module", "push", MODULE)
+    store.edit(lambda toml: f'{toml}config.rights = "{RIGHTS}"')
+    until(lambda: not store.is_open(), "the rights hold")
+    assert reason in store.try_rollback()
+    assert not store.is_open()
+    store.edit(lambda toml: toml.replace(RIGHTS, "off"))
+    until(store.is_open, "the rights have ended")
+    store.operate(*ROLLBACK)
+
+
+@pytest.mark.long
+def test_no_rollback_to_earlier_settings_ends_the_rights(start, tmp_path):
+    other = tmp_path / "etcd.wasm"
+    # An empty custom section gives it another hash.
+    other.write_bytes(MODULE.read_bytes() + b"\0\2\1x")
+    expect_rights_to_stay(start(Versioned, module=other), 'set config.rights = "off"')
+
+
+@pytest.mark.long
+def test_no_rollback_to_the_previous_module_ends_the_rights(start):
+    expect_rights_to_stay(start(Versioned, module=previous("ETCD")), "lost:state/State.has_rights")
+
+
+@pytest.mark.long
+def test_a_rollback_waits_only_for_a_large_delete(start):
+    store = start(Versioned, module=previous("ETCD"))
+    store.operate("module", "push", MODULE)
+    with Client(store) as client:
+
+        def is_refused():
+            fill(client, 12_000, 16)
+            revision = client.DeleteRange(**ALL).header.revision
+            output = store.try_rollback("--check")
+            assert_deletions(events_of(client, revision), 12_000, revision)
+            return "lost:state/State.removals" in output
+
+        until(is_refused, "a check comes before the end of a delete")
+        for is_new in False, True:
+            store.operate(*ROLLBACK)
+            assert (store.is_new(), count_of(client)) == (is_new, 0)
+            stream = client.watch(**ALL)
+            assert client.Put(key=b"a").header.revision == stream.read().events[0].kv.mod_revision
+            client.DeleteRange(key=b"a")
+
+
+@pytest.mark.long
+def test_a_store_keeps_its_clock_for_restores_over_a_rollback(start, tmp_path):
+    old, store, last = previous("ETCD"), start(Balsa), 2
+    store.operate("backup", tmp_path / "before")
+    store.operate("module", "push", old, "--allow-breaking")
+    store.ctl("put", "a", "1")
+    store.operate(*ROLLBACK)
+    store.operate("backup", tmp_path / "after")
+    for name in "after", "before":
+        store.kill()
+        shutil.rmtree(store.directory / "0")
+        config = store.directory / "balsa.toml"
+        run(BALSA, "restore", tmp_path / name, "--config", config, "--name=balsa-0")
+        store.start()
+        revision = int(store.status()["header"]["revision"])
+        assert last < revision < 10**14
+        last = revision
+
+
+@pytest.mark.long
+def test_the_data_outlasts_an_upgrade_in_which_the_file_changes_under_an_old_leader(start):
+    store = start(Versioned, module=previous("ETCD"), binary=previous("BINARY"), size=3)
+    with Client(store) as client:
+        fill(client, 300, 1000, lease=client.LeaseGrant(ID=1, TTL=3600).ID)
+        kept, events = client.Range(**ALL).kvs, events_of(client, 2)
+    store.upgrade_file()
+    until(lambda: "Authenticate" in store.operate("module", "history", "etcd"), "it is refused")
+    for node in store.nodes:
+        store.upgrade_node(node)
+    store.operate("module", "retry")
+    until(store.is_new, "the new module serves")
+    with Client(store) as client:
+        assert (client.Range(**ALL).kvs, events_of(client, 2)[:128]) == (kept, events[:128])
+        client.LeaseRevoke(ID=1)
+        assert count_of(client) == 0
