@@ -409,6 +409,14 @@ bench-swap: release setup-wasm # Measure how clients are affected when a module 
 		--features $(DEFAULT_MODULE)/rewrite
 	@$(BENCH) --swap "$(WASM_DIR)/rewrite/wasm32-wasip1/wasm" $(BENCH_ARGS)
 
+.PHONY: bench-fuzz
+bench-fuzz: release # Compare the rate of `balsa module fuzz` with that of the engine alone
+	@$(BUILD_BENCH)
+	@for module in ledger lock queue; do \
+		"$(dir $(RELEASE))balsa-bench" fuzz "$(BALSA_MODULES_DIR)/$$module.wasm" $(BENCH_ARGS) \
+			|| exit; \
+	done
+
 # SOAK_ARGS are those of `.ci/soak`.
 .PHONY: soak
 soak: release ## Look for leaks and losses in three nodes under load and kills (two hours)

@@ -11,6 +11,7 @@ mod etcd;
 mod failover;
 mod figures;
 mod fill;
+mod fuzz;
 mod keys;
 mod load;
 mod stores;
@@ -54,6 +55,8 @@ enum Command {
     Failover(target::Target),
     /// Apply puts in this process, with the module and with native code; or transfers
     Apply(transfers::apply::Args),
+    /// Search for bugs of a module, and apply the same entries with the engine alone
+    Fuzz(fuzz::Args),
     /// Apply puts and run gets in this process, with the built-in store and another build of it
     Stores {
         /// Its .wasm file
@@ -77,6 +80,7 @@ async fn main() -> Result<()> {
             Some(ledger) => transfers::apply::run(ledger, &args)?,
             None => apply::run()?,
         },
+        Command::Fuzz(args) => fuzz::run(&args)?,
         Command::Stores { other } => stores::run(&other)?,
     };
     println!("{figures}");

@@ -10,6 +10,7 @@ mod corpus;
 mod dice;
 mod player;
 mod search;
+mod shrink;
 mod tally;
 mod time;
 mod values;
@@ -18,4 +19,5 @@ mod values;
 mod tests;
 
 pub use search::{Failure, Plan, Search};
+pub use shrink::shrink;
 pub use tally::{Calls, Tally};

@@ -135,6 +135,13 @@ pub(super) enum Error {
     NoModule,
     #[error("this machine cannot run modules: {0}")]
     Engine(#[from] HostFault),
+    #[error(transparent)]
+    Host(#[from] balsa_host::Error),
+    /// What a search cannot begin with.
+    #[error("{0}")]
+    Fuzz(String),
+    #[error("{at}: {finding}")]
+    Found { at: String, finding: Box<balsa_host::script::Finding> },
 
     // --- Certificates ---
     #[error(transparent)]

@@ -41,6 +41,11 @@ impl Progress {
         Self::with("[{spinner}] {msg}, {elapsed}", what, Unit::Bytes, None)
     }
 
+    /// For work that [says](Self::say) how far it is.
+    pub(super) fn in_words() -> Self {
+        Self::with("{wide_msg}", "", Unit::Entries, None)
+    }
+
     fn with(template: &str, message: &'static str, unit: Unit, total: Option<u64>) -> Self {
         let places = (3..WIDTH).chain((3..=WIDTH).rev());
         let frames: Vec<_> =
@@ -66,6 +71,15 @@ impl Progress {
             };
             terminal.note(&format!("{amount} {}", self.bar.message()));
         }
+    }
+
+    pub(super) fn say(&mut self, line: String, terminal: &mut Terminal) {
+        if self.bar.is_hidden() && Instant::now() >= self.next {
+            // Ever less often, since it may go on for hours.
+            self.next = Instant::now() + INTERVAL.max(self.bar.elapsed() / 4).min(INTERVAL * 30);
+            terminal.note(&line);
+        }
+        self.bar.set_message(line);
     }
 
     /// Lets `print` write lines above the bar.

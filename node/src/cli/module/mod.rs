@@ -6,6 +6,7 @@ pub(super) mod build;
 pub(super) mod check;
 mod collections;
 mod dry_run;
+mod fuzz;
 pub(super) mod generate;
 mod host;
 mod list;
@@ -51,6 +52,8 @@ pub(super) enum Command {
     },
     /// Check a module as a node does; exit code 1 if it would be refused
     Check(check::Args),
+    /// Search for bugs with random calls, times and answers; exit code 1 if it finds one, or gets nowhere
+    Fuzz(Box<fuzz::Args>),
     /// Activate a module on a copy of a backup, or replay an archive with it; exit code 1 if that would fail
     DryRun(dry_run::Args),
     /// Run a script of calls, time and answers on a node's engine; exit code 1 if it shows a bug
@@ -97,6 +100,7 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::Upgrade(args) => upgrade::run(&args, session.terminal),
         Command::Inspect { file } => check::inspect(&file, session.terminal),
         Command::Check(args) => check::run(&args, session).await,
+        Command::Fuzz(args) => fuzz::run(&args, session.terminal),
         Command::DryRun(args) => dry_run::run(&args, session.terminal),
         Command::Host(args) => host::run(&args, session.terminal),
         Command::Try(args) => try_on::run(&args, session.terminal),

@@ -1,0 +1,146 @@
+//! `balsa module fuzz`: searches for a module's bugs, and saves the first one as a short script.
+
+mod report;
+mod save;
+mod stage;
+mod watch;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use balsa_archive::store::Place;
+use balsa_fuzz::{Failure, Search, shrink};
+use balsa_host::Host;
+use serde_json::{Map, Value};
+
+use super::on_a_deep_stack;
+use crate::cli::backup::place;
+use crate::cli::{Error, Exit, Terminal};
+use report::{Found, Report};
+use stage::Stage;
+use watch::Watch;
+
+const DURATION: Duration = Duration::from_secs(60);
+
+/// Names and values.
+type Settings = Vec<(String, String)>;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// A project, which is built; a .wasm file; or the name of a module installed with Balsa
+    #[arg(value_name = "DIR|FILE|NAME", default_value = ".")]
+    source: String,
+    /// Also activate this module, for the first one to call. Can be repeated
+    #[arg(long = "module", value_name = "NAME|FILE")]
+    callees: Vec<String>,
+    /// The module's settings, such as '{"seats":4}'
+    #[arg(long, value_name = "JSON", value_parser = settings)]
+    settings: Option<Settings>,
+    /// A script that runs once before the search: for roles, targets and first rows
+    #[arg(long, value_name = "SCRIPT")]
+    setup: Option<PathBuf>,
+    /// A script of calls and answers, which the search varies. Can be repeated
+    #[arg(long, value_name = "SCRIPT")]
+    examples: Vec<PathBuf>,
+    /// Begin with this older version, and upgrade and roll back at random points
+    #[arg(long, value_name = "FILE")]
+    from: Option<String>,
+    /// Begin with the state of a backup: its path or URL, or - for standard input
+    #[arg(long, value_name = "FILE", value_parser = place::input())]
+    backup: Option<Place>,
+    #[command(flatten)]
+    decrypt: place::Decrypt,
+    /// The same seed gives the same steps [default: a random one]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// End the search after this time [default: 1m, unless --steps is given]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    duration: Option<Duration>,
+    /// End the search after so many steps
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    steps: Option<u64>,
+    /// Where a failure is saved [default: tests/fuzz in a project, else the current directory]
+    #[arg(long, value_name = "DIR")]
+    save: Option<PathBuf>,
+}
+
+fn settings(text: &str) -> Result<Settings, String> {
+    let object = serde_json::from_str::<Map<_, _>>(text);
+    let object = object.map_err(|error| format!("it is not an object in JSON: {error}"))?;
+    let pair = |(name, value)| match value {
+        Value::String(text) => Ok((name, text)),
+        Value::Bool(_) | Value::Number(_) => Ok((name, value.to_string())),
+        _ => Err(format!("`{name}` is no string, number or boolean")),
+    };
+    object.into_iter().map(pair).collect()
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    if time.is_zero() { Err("it must be more than 0".into()) } else { Ok(time) }
+}
+
+pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
+    // A random one is short enough to type, and exact in every reader of JSON.
+    let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let mut report = Report { seed, ..Report::default() };
+    on_a_deep_stack(|| match Stage::set(args, seed, terminal) {
+        Ok(stage) => fuzz(args, stage, &mut report, terminal),
+        Err(Error::Found { at, finding }) => {
+            terminal.note(&format!("{at} fails, before the search begins"));
+            let finding = *finding;
+            report.found = Some(Found { finding, found_steps: 0, lines: Vec::new(), file: None });
+            Ok(())
+        }
+        Err(error) => Err(error),
+    })?;
+    report.print(terminal)
+}
+
+fn fuzz(
+    args: &Args,
+    mut stage: Stage,
+    report: &mut Report,
+    terminal: &mut Terminal,
+) -> Result<(), Error> {
+    let start = stage.host.mark()?;
+    let mut search = Search::new(&mut stage.host, stage.plan.clone())?;
+    let (name, version, seed) = (stage.module.name(), stage.module.version(), report.seed);
+    let mut watch = Watch::new(terminal)?;
+    watch.note(&format!("searching {name} {version} with --seed {seed}"));
+    let failure = find(args, &mut search, &mut stage.host, report, &mut watch)?;
+    report.count(search.tally(), &stage);
+    let Some(failure) = failure else { return Ok(()) };
+
+    let found_steps = failure.steps.len();
+    let failure = shrink(&mut stage.host, &start, failure, &mut |length| {
+        report.interrupted = !watch.goes_on(|| format!("shrinking a failure: {length} steps"));
+        !report.interrupted
+    })?;
+    drop(watch);
+    let (lines, file) = save::script(args, &mut stage, &failure, terminal)?;
+    report.found = Some(Found { finding: failure.finding, found_steps, lines, file });
+    Ok(())
+}
+
+fn find(
+    args: &Args,
+    search: &mut Search,
+    host: &mut Host,
+    report: &mut Report,
+    watch: &mut Watch<'_>,
+) -> Result<Option<Failure>, Error> {
+    let duration = args.duration.unwrap_or(args.steps.map_or(DURATION, |_| Duration::MAX));
+    let (steps, begun) = (args.steps.unwrap_or(u64::MAX), Instant::now());
+    loop {
+        let failure = search.run(host, steps - search.tally().steps)?;
+        report.took = begun.elapsed();
+        if failure.is_some() || search.tally().steps >= steps || report.took >= duration {
+            return Ok(failure);
+        }
+        if !watch.goes_on(|| report::progress(search.tally(), report.took)) {
+            report.interrupted = true;
+            return Ok(None);
+        }
+    }
+}

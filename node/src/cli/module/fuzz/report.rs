@@ -1,0 +1,174 @@
+//! What a search has done and found, as text and as JSON.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use balsa_engine::wasm::MethodKind;
+use balsa_fuzz::{Calls, Tally};
+use balsa_host::script::Finding;
+use serde_json::{Value, json};
+
+use super::stage::Stage;
+use crate::cli::output::{BAD, PLAIN, WARNING, printable};
+use crate::cli::{Error, Exit, Terminal};
+
+/// Characters that the text shows of a refusal, and of a step.
+const REFUSAL_SHOWN: usize = 70;
+const STEP_SHOWN: usize = 400;
+
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) seed: u64,
+    /// Without shrinking.
+    pub(super) took: Duration,
+    pub(super) interrupted: bool,
+    /// With the methods of the module under test only.
+    pub(super) tally: Tally,
+    /// Why the search says nothing about the module.
+    pub(super) in_vain: Option<String>,
+    pub(super) found: Option<Found>,
+}
+
+pub(super) struct Found {
+    pub(super) finding: Finding,
+    /// The length before shrinking.
+    pub(super) found_steps: usize,
+    pub(super) lines: Vec<String>,
+    pub(super) file: Option<PathBuf>,
+}
+
+pub(super) fn progress(tally: &Tally, took: Duration) -> String {
+    let Tally { steps, runs, behaviours, .. } = tally;
+    let (seconds, rate) = (took.as_secs_f64(), *steps as f64 / took.as_secs_f64());
+    format!(
+        "{seconds:.1} s: {steps} steps in {runs} runs, {rate:.0} a second, {behaviours} kinds of outcome"
+    )
+}
+
+impl Report {
+    pub(super) fn count(&mut self, tally: &Tally, Stage { module, plan, .. }: &Stage) {
+        self.tally = tally.clone();
+        let counts = &mut self.tally.methods;
+        counts.retain(|_, calls| calls.module == module.name());
+        for method in module.methods() {
+            counts.entry(method.path.clone()).or_default();
+        }
+        let has_commands = module.methods().iter().any(|it| it.kind == MethodKind::Command);
+        let mut methods = module.methods().iter().filter(|it| counts[&it.path].succeeded > 0);
+        if plan.upgrade.is_some() && tally.upgrades.succeeded == 0 {
+            let why = tally.upgrades.commonest_refusal().unwrap_or("the search was too short");
+            self.in_vain = Some(format!("no upgrade succeeded: {why}"));
+        } else if !methods.any(|it| it.kind == MethodKind::Command || !has_commands) {
+            let what = if has_commands { "command" } else { "query" };
+            self.in_vain =
+                Some(format!("no {what} succeeded; show it valid calls with --examples"));
+        }
+    }
+
+    pub(super) fn print(mut self, terminal: &mut Terminal) -> Result<Exit, Error> {
+        self.in_vain.take_if(|_| self.found.is_some());
+        let ok = self.found.is_none() && self.in_vain.is_none();
+        if terminal.is_json() {
+            terminal.line(self.to_json(ok).to_string())?;
+        } else {
+            if self.tally.steps > 0 {
+                self.print_counts(terminal)?;
+            }
+            self.print_result(terminal)?;
+            terminal.verdict(ok)?;
+        }
+        Ok(if ok { Exit::Ok } else { Exit::No })
+    }
+
+    fn print_counts(&self, terminal: &mut Terminal) -> Result<(), Error> {
+        let Tally { methods, upgrades, rollbacks, timers, answers, .. } = &self.tally;
+        let changes = [("upgrade", upgrades), ("rollback", rollbacks)];
+        let rows = methods.iter().map(|(path, calls)| (short(path), calls));
+        let rows: Vec<_> = rows.chain(changes.into_iter().filter(|it| it.1.tried > 0)).collect();
+        let cells = rows.iter().map(|(name, calls)| {
+            let refusal = cut(calls.commonest_refusal().unwrap_or_default(), REFUSAL_SHOWN);
+            vec![name.to_string(), calls.tried.to_string(), calls.succeeded.to_string(), refusal]
+        });
+        let style = |at: usize| if rows[at].1.succeeded == 0 { WARNING } else { PLAIN };
+        terminal.table(&["METHOD", "CALLS", "SUCCEEDED", "COMMONEST REFUSAL"], cells, style)?;
+        terminal.line(format!("\n{}", progress(&self.tally, self.took)))?;
+        let end = if self.interrupted { "; interrupted" } else { "" };
+        terminal.line(format!("{timers} timers, {answers} answers, seed {}{end}", self.seed))
+    }
+
+    fn print_result(&self, terminal: &mut Terminal) -> Result<(), Error> {
+        if let Some(found) = &self.found {
+            return found.print(terminal);
+        }
+        if let Some(why) = &self.in_vain {
+            return terminal.styled(BAD, format!("the search got nowhere: {why}"));
+        }
+        let missed = self.tally.methods.iter().filter(|(_, calls)| calls.succeeded == 0);
+        let missed = missed.map(|(path, _)| short(path)).collect::<Vec<_>>().join(", ");
+        if !missed.is_empty() {
+            terminal.warn(format!("{missed} never succeeded; --examples can show valid calls"))?;
+        }
+        Ok(())
+    }
+
+    fn to_json(&self, ok: bool) -> Value {
+        let counts = |it: &Calls| json!({ "calls": it.tried, "succeeded": it.succeeded, "refusal": it.commonest_refusal() });
+        let Tally { steps, runs, timers, answers, methods, upgrades, rollbacks, .. } = &self.tally;
+        let methods = methods.iter().map(|(path, calls)| {
+            let mut json = counts(calls);
+            json["method"] = json!(path);
+            json
+        });
+        json!({
+            "ok": ok, "seed": self.seed, "steps": steps, "runs": runs,
+            "seconds": self.took.as_secs_f64(), "interrupted": self.interrupted,
+            "got_nowhere": self.in_vain.is_some(), "methods": methods.collect::<Vec<_>>(),
+            "timers": timers, "answers": answers,
+            "upgrades": counts(upgrades), "rollbacks": counts(rollbacks),
+            "failure": self.found.as_ref().map(Found::to_json),
+        })
+    }
+}
+
+impl Found {
+    fn print(&self, terminal: &mut Terminal) -> Result<(), Error> {
+        if let count @ 1.. = self.lines.len() {
+            let steps = if count == 1 { "step" } else { "steps" };
+            let found = self.found_steps;
+            terminal.line(format!("\na failure in {count} {steps}, shrunk from {found}:"))?;
+        }
+        for line in &self.lines {
+            terminal.line(format!("  {}", cut(line, STEP_SHOWN)))?;
+        }
+        terminal.styled(BAD, self.finding.to_string().trim_end())?;
+        if let Some(file) = &self.file {
+            terminal.line(format!("saved as {}", file.display()))?;
+            terminal.line("`balsa module host` with that file replays it")?;
+        }
+        Ok(())
+    }
+
+    fn to_json(&self) -> Value {
+        let Finding { kind, module, place, message } = &self.finding;
+        let steps = self.lines.iter().map(|it| it.parse().unwrap_or_else(|_| json!(it)));
+        json!({
+            "kind": kind.name(), "module": module, "place": place, "message": message,
+            "file": self.file.as_ref().map(|file| file.to_string_lossy()),
+            "found_steps": self.found_steps, "steps": steps.collect::<Vec<Value>>(),
+        })
+    }
+}
+
+/// `Service/Method`
+fn short(path: &str) -> &str {
+    path.rsplit('.').next().unwrap_or(path).trim_start_matches('/')
+}
+
+/// One line of at most `length` characters, and dots if there are more.
+fn cut(text: &str, length: usize) -> String {
+    let text = printable(text);
+    match text.char_indices().nth(length) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.into(),
+    }
+}

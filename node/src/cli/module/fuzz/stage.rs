@@ -1,0 +1,177 @@
+//! The state in which a search begins.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use balsa_engine::wasm::Module;
+use balsa_fuzz::Plan;
+use balsa_host::script::{self, Activate, Environment, LineError, Session, Step};
+use balsa_host::{Activation, Host, Mark};
+use serde_json::Value;
+
+use super::{Args, Settings};
+use crate::cli::module::host::{Files, engine};
+use crate::cli::progress::Reading;
+use crate::cli::{Error, Terminal, file_error};
+
+pub(super) struct Stage {
+    pub(super) host: Host,
+    /// The empty state, or that of the backup.
+    pub(super) origin: Mark,
+    /// From there to the search. The paths of modules are absolute.
+    pub(super) steps: Vec<Step>,
+    /// The version under test.
+    pub(super) module: Module,
+    pub(super) plan: Plan,
+}
+
+impl Stage {
+    pub(super) fn set(args: &Args, seed: u64, terminal: &mut Terminal) -> Result<Self, Error> {
+        let (engine, here) = (engine()?, terminal.directory.clone());
+        let mut files = Files::new(here.clone(), &args.decrypt, terminal);
+        let mut load = |source: &str, settings: &Option<Settings>| {
+            let code = files.code(&engine, source).map_err(Error::Fuzz)?;
+            let how = Activation { settings: settings.clone(), ..Activation::default() };
+            Ok::<_, Error>(Activate { source: absolute(source, &here), code, how, wait: true })
+        };
+        let is_bare_path = is_name(&args.source) && here.join(&args.source).exists();
+        let source = format!("{}{}", if is_bare_path { "./" } else { "" }, args.source);
+        let new = load(&source, &args.settings)?;
+        let module = new.code.module.clone();
+        let mut plan = Plan { module: module.name().into(), seed, ..Plan::default() };
+        let callees = args.callees.iter().map(|source| load(source, &None));
+        let mut activations = callees.collect::<Result<Vec<_>, _>>()?;
+        if let Some(source) = &args.from {
+            let mut old = load(source, &args.settings)?;
+            let (other, name) = (old.code.module.name(), module.name());
+            if other != name {
+                return Err(Error::Fuzz(format!(
+                    "--from {source} is the module {other}, not {name}"
+                )));
+            }
+            if old.code.module.hash() == module.hash() {
+                return Err(Error::Fuzz(format!("--from {source} is the very module under test")));
+            }
+            old.how.settings.take_if(|_| !old.code.module.reads_config());
+            activations.push(old);
+            plan.upgrade = Some(Step::Activate(Arc::new(new)));
+        } else {
+            activations.push(new);
+        }
+
+        let mut host = match &args.backup {
+            None => Host::new(engine, 0)?,
+            Some(place) => {
+                let backup = args.decrypt.backup(place, terminal)?;
+                Host::restore(engine, 0, |machine| {
+                    backup.install(machine, &mut Reading::on(terminal))?;
+                    Ok::<_, Error>(())
+                })?
+            }
+        };
+        let mut stage = Self { origin: host.mark()?, host, steps: Vec::new(), module, plan };
+        activations.into_iter().try_for_each(|it| stage.activate(it))?;
+        if let Some(path) = &args.setup {
+            stage.play(path, args, terminal)?;
+        }
+        stage.read_examples(&args.examples, &here)?;
+        stage.plan.roles = roles(stage.plan.examples.iter().flatten().chain(&stage.steps));
+        stage.warn_of_missing_callees(terminal);
+        Ok(stage)
+    }
+
+    fn activate(&mut self, activation: Activate) -> Result<(), Error> {
+        let name = activation.code.module.name().to_owned();
+        let step = Step::Activate(Arc::new(activation));
+        let done = step.run_checked(&mut self.host);
+        let done = done.map_err(|why| Error::Fuzz(format!("cannot activate {name}: {why}")))?;
+        self.steps.push(step);
+        let Some(finding) = done.finding else { return Ok(()) };
+        Err(Error::Found { at: format!("the activation of {name}"), finding: finding.into() })
+    }
+
+    fn play(&mut self, path: &Path, args: &Args, terminal: &mut Terminal) -> Result<(), Error> {
+        let file = terminal.directory.join(path);
+        // Read once, since it may be a pipe. Blank lines keep the numbers.
+        let mut lines = Vec::new();
+        for line in script::lines(open(path, &terminal.directory)?) {
+            let (number, text) = line.map_err(|error| in_script(path, error))?;
+            if text.parse::<Value>().is_ok_and(|line| line.get("restore").is_some()) {
+                return Err(in_script(path, LineError::new(number, "use --backup for `restore`")));
+            }
+            lines.resize(number - 1, String::new());
+            lines.push(text);
+        }
+        let directory = file.parent().unwrap_or(&file);
+        let mut files = Files::new(directory.into(), &args.decrypt, terminal);
+        let played = Session::new(&mut self.host, &mut files).play(lines.join("\n").as_bytes());
+        let steps = played.map_err(|error| in_script(path, error))?;
+        self.steps.extend(steps.iter().map(|it| with_source(it, |it| absolute(it, directory))));
+        Ok(())
+    }
+
+    /// They are for the new version, which may have more methods and fields.
+    fn read_examples(&mut self, paths: &[PathBuf], here: &Path) -> Result<(), Error> {
+        let start = self.host.mark()?;
+        if let Some(upgrade) = &self.plan.upgrade {
+            let refused = |why| Error::Fuzz(format!("the upgrade is refused: {why}"));
+            upgrade.run(&mut self.host).map_err(refused)?;
+        }
+        for path in paths {
+            let steps = script::examples(open(path, here)?, &self.host);
+            self.plan.examples.push(steps.map_err(|error| in_script(path, error))?);
+        }
+        Ok(self.host.reset(&start)?)
+    }
+
+    fn warn_of_missing_callees(&self, terminal: &mut Terminal) {
+        let (active, mut calls) = (self.host.modules(), self.module.needs().calls.keys());
+        if let Some(path) = calls.find(|path| active.iter().all(|it| it.method(path).is_none())) {
+            terminal.note(&format!("warning: no module serves {path}; add one with --module"));
+        }
+    }
+}
+
+fn open(path: &Path, here: &Path) -> Result<BufReader<File>, Error> {
+    File::open(here.join(path)).map(BufReader::new).map_err(file_error("read", path))
+}
+
+fn in_script(path: &Path, LineError { line, why, finding }: LineError) -> Error {
+    let at = format!("{}: line {line}", path.display());
+    match finding {
+        Some(finding) => Error::Found { at, finding },
+        None => Error::Fuzz(format!("{at}: {why}")),
+    }
+}
+
+/// Those that the steps name.
+fn roles<'a>(steps: impl Iterator<Item = &'a Step>) -> Vec<String> {
+    let roles = steps.flat_map(|step| match step {
+        Step::Grant { roles, .. } => &roles[..],
+        Step::Call(call) => &call.caller.roles[..],
+        _ => &[],
+    });
+    BTreeSet::from_iter(roles).into_iter().cloned().collect()
+}
+
+/// Whether it names an installed module.
+fn is_name(source: &str) -> bool {
+    !source.contains(['.', '/'])
+}
+
+fn absolute(source: &str, directory: &Path) -> String {
+    if is_name(source) { source.into() } else { directory.join(source).display().to_string() }
+}
+
+/// The step with another path, if it activates a file or a project.
+pub(super) fn with_source(step: &Step, change: impl FnOnce(&str) -> String) -> Step {
+    match step {
+        Step::Activate(it) if !is_name(&it.source) => {
+            Step::Activate(Arc::new(Activate { source: change(&it.source), ..Activate::clone(it) }))
+        }
+        _ => step.clone(),
+    }
+}

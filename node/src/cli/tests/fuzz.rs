@@ -1,0 +1,174 @@
+//! `balsa module fuzz`: its report, its file and its errors.
+
+use std::fs;
+use std::path::Path;
+
+use balsa_engine::testing::{COMMAND, ModuleSection, Tape, module_wasm};
+
+use super::*;
+
+/// A module `gate`, whose command `Pass` runs `code`. That ends with the status.
+fn gate(code: &str) -> Vec<u8> {
+    let text = format!(
+        r#"(module
+          (import "balsa_v1" "output" (func $output (param i32 i32)))
+          (memory (export "memory") 1)
+          (data (i32.const 0) "\08\09\12\06closed")
+          (func (export "balsa_abi_1"))
+          (func (export "balsa_call") (param i32 i32) (result i32) {code}))"#
+    );
+    let mut wasm = wat::parse_str(text).unwrap();
+    ModuleSection::of_service("gate", "Gate", &[("Pass", COMMAND)], false).append_to(&mut wasm);
+    wasm
+}
+
+/// A directory with modules, which outlasts a command.
+struct Folder(tempfile::TempDir);
+
+impl Folder {
+    fn new() -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        let reply = |length, code| {
+            gate(&format!("(call $output (i32.const 0) (i32.const {length})) (i32.const {code})"))
+        };
+        folder.write("open.wasm", reply(0, 0));
+        folder.write("closed.wasm", reply(10, 9));
+        folder.write("traps.wasm", gate("(unreachable)"));
+        folder.write("tape.wasm", Tape::default().wasm());
+        folder
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.0.path().join(name), content).unwrap();
+    }
+
+    /// `@` stands for the directory.
+    fn fuzz(&self, arguments: &str) -> Ran {
+        let line = format!("module fuzz --seed 1 --steps 300 --save @/found {arguments}");
+        let words = line.split(' ').map(|it| it.replace('@', self.0.path().to_str().unwrap()));
+        let words: Vec<_> = words.collect();
+        Shell::new(&words.iter().map(String::as_str).collect::<Vec<_>>()).run()
+    }
+
+    /// The file of the failure that a search finds, and its steps.
+    fn find(&self, arguments: &str) -> (String, Vec<serde_json::Value>) {
+        let ran = self.fuzz(&format!("{arguments} --output json")).exits(Exit::No);
+        assert!(!ran.err.contains("warning"), "{}", ran.err);
+        let failure = &ran.json()["failure"];
+        (failure["file"].as_str().unwrap().into(), failure["steps"].as_array().unwrap().clone())
+    }
+}
+
+fn replay(file: impl AsRef<Path>) -> Ran {
+    Shell::new(&["module", "host", file.as_ref().to_str().unwrap()]).run()
+}
+
+#[test]
+fn a_seed_repeats_a_search() {
+    let folder = Folder::new();
+    folder.write("lock.wasm", module_wasm("lock"));
+    let [one, other] =
+        [(); 2].map(|()| folder.fuzz("@/lock.wasm --output json").exits(Exit::Ok).json());
+    assert_eq!((&one["steps"], &one["ok"]), (&300.into(), &true.into()));
+    assert!(one["methods"][0]["succeeded"].as_u64().unwrap() > 0, "{one}");
+    assert_eq!(one["methods"], other["methods"]);
+    assert!(!folder.0.path().join("found").exists());
+}
+
+#[test]
+fn a_search_that_gets_nowhere_says_so_and_why() {
+    let ran = Folder::new().fuzz("@/closed.wasm").exits(Exit::No);
+    for part in ["Gate/Pass", "FAILED_PRECONDITION: closed", "got nowhere: no command succeeded"] {
+        assert!(ran.text().contains(part), "{}", ran.text());
+    }
+}
+
+#[test]
+fn the_file_fails_until_the_bug_is_mended_and_moves_with_its_module() {
+    let (folder, parent) = (Folder::new(), tempfile::tempdir().unwrap());
+    let (file, steps) = folder.find("@/traps.wasm");
+    assert_eq!(steps.len(), 1);
+    let moved = parent.path().join("moved");
+    fs::rename(folder.0.path(), &moved).unwrap();
+    let file = moved.join(Path::new(&file).strip_prefix(folder.0.path()).unwrap());
+    replay(&file).exits(Exit::No);
+    fs::copy(moved.join("open.wasm"), moved.join("traps.wasm")).unwrap();
+    replay(&file).exits(Exit::Ok);
+}
+
+#[test]
+fn a_failure_is_saved_once_and_replaces_no_file() {
+    let folder = Folder::new();
+    let (file, _) = folder.find("@/traps.wasm");
+    assert_eq!(folder.find("@/traps.wasm").0, file);
+    fs::write(&file, "edited").unwrap();
+    assert_ne!(folder.find("@/traps.wasm").0, file);
+    assert_eq!(fs::read(&file).unwrap(), b"edited");
+}
+
+#[test]
+fn a_failure_that_cannot_be_saved_is_reported() {
+    let folder = Folder::new();
+    folder.write("found", "not a directory");
+    let ran = folder.fuzz("@/traps.wasm").exits(Exit::No);
+    assert!(ran.err.contains("cannot save in"), "{}", ran.err);
+    assert!(ran.text().contains("gate traps in"), "{}", ran.text());
+}
+
+#[test]
+fn the_upgrade_stays_although_the_old_version_has_the_bug_too() {
+    let folder = Folder::new();
+    folder.write("old.wasm", gate("(nop) (unreachable)"));
+    let (file, steps) = folder.find("@/traps.wasm --from @/old.wasm");
+    assert_eq!((steps.len(), steps[0]["activate"].as_str()), (2, Some("../traps.wasm")));
+    replay(file).exits(Exit::No);
+}
+
+#[test]
+fn the_file_has_the_backup_and_the_set_up() {
+    let folder = Folder::new();
+    folder.write("backup", dry_run::backup());
+    let set_up = r#"{"activate":"open.wasm"}
+        {"call":"Tape/Get","request":{"text":"b"},"expect":{"response":{"text":"2"}}}"#;
+    folder.write("set-up", set_up);
+    let (file, _) = folder.find("@/tape.wasm --backup @/backup --setup @/set-up");
+    let text = fs::read_to_string(&file).unwrap();
+    assert!(text.contains(r#"{"restore":"../backup"}"#) && text.contains("../open.wasm"), "{text}");
+    replay(file).exits(Exit::No);
+}
+
+#[test]
+fn a_bug_in_the_set_up_is_a_failure() {
+    let folder = Folder::new();
+    folder.write("set-up", "\n{\"call\":\"Gate/Pass\"}");
+    let ran = folder.fuzz("@/traps.wasm --setup @/set-up --output json").exits(Exit::No);
+    assert_eq!(ran.json()["failure"]["kind"], "trap");
+    assert!(ran.err.contains("set-up: line 2"), "{}", ran.err);
+}
+
+#[test]
+fn bad_input_gets_its_cause() {
+    let folder = Folder::new();
+    folder.write("text.wasm", "text");
+    folder.write("script", "# A comment\n{\"call\":\"Gate/Jump\"}\n");
+    folder.write("restores", r#"{"restore":"./b"}"#);
+    for (arguments, cause) in [
+        ("@", "no Cargo.toml"),
+        ("@/absent.wasm", "absent.wasm"),
+        ("@/text.wasm", "text.wasm"),
+        ("@/open.wasm --module absent", "no module absent is installed"),
+        ("@/open.wasm --from @/tape.wasm", "is the module tape, not gate"),
+        ("@/open.wasm --from @/open.wasm", "the very module"),
+        ("@/open.wasm --examples @/script", "script: line 2: "),
+        ("@/open.wasm --setup @/script", "script: line 2: "),
+        ("@/open.wasm --setup @/restores", "use --backup"),
+        ("@/open.wasm --backup @/script", "script"),
+        ("@/open.wasm --settings [1]", "not an object"),
+        (r#"@/open.wasm --settings {"a":{}}"#, "`a` is no string"),
+        (r#"@/open.wasm --settings {"a":1}"#, "settings"),
+        ("@/open.wasm --duration 0s", "more than 0"),
+    ] {
+        let ran = folder.fuzz(arguments).exits(Exit::Usage);
+        assert!(ran.err.contains(cause), "{arguments}: {}", ran.err);
+    }
+}
