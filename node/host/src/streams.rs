@@ -11,7 +11,7 @@ use balsa_engine::state_machine::{QueryError, View};
 use balsa_engine::storage::keys::Key;
 use balsa_engine::wasm::{HostFault, KeyRange, Resumed, Waits};
 use balsa_protocol::command as pb;
-use balsa_protocol::limits::{LIVE_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX};
+use balsa_protocol::limits::{LIVE_BYTES_MAX, REQUEST_BYTES_MAX, STREAM_BYTES_MAX};
 use balsa_sdk::Code;
 use bytes::Bytes;
 
@@ -20,7 +20,7 @@ use crate::{Called, Error, Host};
 
 /// Runs of a stream between two polls. Then it waits, like one with a slow client.
 const RUNS_MAX: usize = 1_000;
-/// What a message counts besides its bytes, so that a query cannot send empty ones for ever.
+/// What a message counts besides its bytes, as on a node.
 const MESSAGE_BYTES: usize = 64;
 
 /// The streams whose end was not polled yet, by number.
@@ -171,14 +171,14 @@ impl Stream {
             self.end(Code::Unavailable, "its module was replaced or stopped".into());
             return Ok(());
         };
-        // A node limits the later runs, whose messages it must keep. Here the first has a limit too.
-        let (usual, extra) =
-            if resumed.is_some() { (RESULT_BYTES_MAX, 0) } else { (LIVE_BYTES_MAX, MESSAGE_BYTES) };
-        let bytes_max = usual.max(active.module.response_bytes() + extra);
+        // Nodes limit only the later runs, since the first can wait for its client.
+        let usual = if resumed.is_some() { STREAM_BYTES_MAX } else { LIVE_BYTES_MAX };
+        let bytes_max = usual.max(active.module.response_bytes());
         let ((sender, sent), mut bytes) = (mpsc::channel(), 0);
         let sink = Box::new(move |message: Bytes| {
-            bytes += message.len() + extra;
-            match bytes <= bytes_max && sender.send(message).is_ok() {
+            let is_first = bytes == 0;
+            bytes += message.len() + MESSAGE_BYTES;
+            match (is_first || bytes <= bytes_max) && sender.send(message).is_ok() {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
