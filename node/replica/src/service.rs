@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 pub use balsa_consensus::error::{Result, ServiceError};
-use balsa_engine::command::{Executed, Refusal, TrapClass};
+use balsa_engine::command::Executed;
+pub use balsa_engine::inspect::why_refused;
 use balsa_engine::policy::{Caller, Policy};
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::HostFault;
@@ -152,29 +153,6 @@ pub type Memory = Arc<dyn Fn(usize) -> Option<Permit> + Send + Sync>;
 /// One of [`balsa_protocol::limits::PUSHES_MAX`] permits to push a module.
 pub type PushPermit = tokio::sync::OwnedSemaphorePermit;
 
-/// Why a module was refused: the text in the history, if there is one.
-pub fn why_refused(refused: &command::Refused) -> String {
-    let call = if refused.by_configure { "configure" } else { "init or migrate" };
-    let trap = TrapClass::from_number(refused.trap).map(|class| {
-        let limit = match class {
-            TrapClass::OutOfFuel => format!(": {} (`migrate_fuel` in [limits])", refused.fuel),
-            TrapClass::OutOfMemory => " (`memory_bytes` in [limits])".into(),
-            TrapClass::WriteLimit => " (`migrate_writes` and `migrate_bytes` in [limits])".into(),
-            _ => String::new(),
-        };
-        format!("its {call} failed: {class}{limit}")
-    });
-    let status =
-        refused.status.as_ref().map(|status| format!("its {call} refused: {}", status.message));
-    let refusal = Refusal::from_number(refused.refusal).map(|refusal| refusal.to_string());
-    let words = Some(refused.reason.clone()).filter(|reason| !reason.is_empty());
-    words
-        .or(trap)
-        .or(status)
-        .or(refusal)
-        .unwrap_or_else(|| "for a reason that only a newer version of balsa knows".to_owned())
-}
-
 /// Stands in for a text that may quote a file.
 pub(crate) const FOR_OPERATORS: &str =
     "the details are for operators: use --socket, or an operator's token or certificate";
@@ -296,6 +274,8 @@ pub trait AdminBackend: Clone + Send + Sync + 'static {
 
 #[cfg(test)]
 mod tests {
+    use balsa_engine::command::TrapClass;
+
     use super::*;
 
     #[test]

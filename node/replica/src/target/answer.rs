@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use balsa_engine::sending::{retries_grpc, retries_http};
 use balsa_protocol::limits::ANSWER_BYTES_MAX;
 use balsa_protocol::{KEY_FORGOTTEN_HEADER, code_name, command as pb};
 use http::header::CONTENT_ENCODING;
@@ -17,15 +18,6 @@ use super::{Failure, Options, Sent, cause, timed_out};
 
 /// The headers that a module always gets.
 const KEPT: [&str; 3] = ["content-type", "etag", "location"];
-/// Like 5xx, these leave open whether the target has acted.
-const ALWAYS_RETRIED: [Code; 6] = [
-    Code::Cancelled,
-    Code::Unknown,
-    Code::DeadlineExceeded,
-    Code::Internal,
-    Code::Unavailable,
-    Code::DataLoss,
-];
 const RATE_LIMITED: [u32; 2] = [429, Code::ResourceExhausted as u32];
 /// Another cluster refuses an attempt since it cannot tell whether it has applied an earlier one.
 const KEY_FORGOTTEN: &str = "the target no longer knows keys of this age (KEY_FORGOTTEN)";
@@ -57,7 +49,7 @@ impl Reading<'_> {
         if head.headers.contains_key(KEY_FORGOTTEN_HEADER) {
             return Sent::Unknown(KEY_FORGOTTEN.into());
         }
-        if !(200..500).contains(&status) || self.target.retry_on.contains(&status) {
+        if retries_http(self.target, status) {
             let body = body.and_then(inflated).unwrap_or_default();
             return retried(format!("HTTP status {status}"), status, &head.headers, &body);
         }
@@ -109,7 +101,7 @@ impl Reading<'_> {
         };
         let text = end.get("grpc-message").map_or(&[][..], |text| text.as_bytes());
         let text = percent_decode(text).decode_utf8_lossy().into_owned().into_bytes();
-        if ALWAYS_RETRIED.contains(&code) || self.target.retry_on.contains(&(code as u32)) {
+        if retries_grpc(self.target, code as u32) {
             return retried(format!("gRPC status {}", code_name(code)), code as u32, end, &text);
         }
         let body = match code {

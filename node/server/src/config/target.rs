@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use balsa_engine::sending::{self, RETRY_ON};
 use balsa_protocol::{code_name, command as pb};
 use balsa_replica::target::{Options, Url};
 use http::HeaderName;
@@ -29,20 +30,6 @@ pub(super) const REPLICATED: [&str; 8] = [
     "max_waiting",
     "retry_on",
     "at_most_once",
-];
-
-/// None of these says that an earlier attempt has done nothing.
-const RETRY_ON: [u32; 10] = [
-    Code::PermissionDenied as u32,
-    Code::ResourceExhausted as u32,
-    Code::Aborted as u32,
-    Code::Unauthenticated as u32,
-    401,
-    403,
-    408,
-    409,
-    425,
-    429,
 ];
 
 /// Headers that frame or route a request, or that the node sets.
@@ -179,13 +166,14 @@ impl Target {
             // The next attempt has a new token.
             retry_on.extend([Code::Unauthenticated as u32, 401]);
         }
+        let usual = sending::target(&self.name);
         pb::Target {
             name: self.name.clone(),
             modules: BTreeSet::from_iter(self.modules.clone()).into_iter().collect(),
-            timeout_ms: self.timeout_ms.unwrap_or(10_000),
-            give_up_after_ms: self.give_up_after_ms.unwrap_or(3_600_000),
-            max_in_flight: self.max_in_flight.unwrap_or(64) as u32,
-            max_waiting: self.max_waiting.unwrap_or(100_000),
+            timeout_ms: self.timeout_ms.unwrap_or(usual.timeout_ms),
+            give_up_after_ms: self.give_up_after_ms.unwrap_or(usual.give_up_after_ms),
+            max_in_flight: self.max_in_flight.map_or(usual.max_in_flight, |max| max as u32),
+            max_waiting: self.max_waiting.unwrap_or(usual.max_waiting),
             at_most_once: self.at_most_once,
             retry_on: retry_on.into_iter().collect(),
         }

@@ -13,29 +13,24 @@ use std::time::{Duration, Instant};
 
 use balsa_archive::store::Place;
 use balsa_archive::{Backup, BackupHeader, History, Point, Replay, Scratch, damaged};
-use balsa_client::Code;
-use balsa_engine::command::{Outcome, Reply, apply_version};
+use balsa_engine::command::Outcome;
 use balsa_engine::guest_log::TARGET;
+use balsa_engine::inspect::Change;
 use balsa_engine::inspect::collections::kind;
-use balsa_engine::inspect::{Change, warn_of_repetition};
 use balsa_engine::state_machine::{Fate, Registry, StateMachine, View, upload_parts};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{Engine, HostFault, Module};
+use balsa_host::entries;
 use balsa_protocol::admin::Task;
-use balsa_protocol::code_name;
-use balsa_protocol::command::activation::Outcome as Recorded;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::command::{self as pb, Activated};
 use balsa_protocol::ids::{ModuleHash, short};
 use balsa_protocol::limits::Replicated;
-use balsa_protocol::raft::{Entry, entry::Payload};
-use balsa_replica::service::why_refused;
 use balsa_sdk::Item;
 use balsa_sdk::abi::RECORD;
 use balsa_server::api::RowDecoder;
 use balsa_server::config::LogFormat;
 use bytes::Bytes;
-use prost::Message;
 use serde_json::json;
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -289,36 +284,17 @@ impl Rehearsal {
         config: Option<&str>,
     ) -> Result<Ran, Error> {
         let (name, before) = (module.name(), self.scratch.machine.reader().view());
-        let row = before.registry().row(name).cloned().unwrap_or_default();
         for part in upload_parts(module.hash(), wasm) {
             self.apply(Kind::Upload(part))?;
         }
-        let activate = pb::Activate {
-            name: name.into(),
-            expected_generation: row.generation,
-            hash: module.hash().0.to_vec().into(),
-            limits: row.limits,
-            config: config.map_or(row.config, str::to_owned),
-            apply_version: module.apply_version(),
-            ..pb::Activate::default()
-        };
+        let activate = entries::activation(&before, module, config);
         let begun = Instant::now();
         let (outcome, longest) = self.apply(Kind::Activate(activate))?;
         let mut ran = Ran { steps: 1, longest, ..Ran::default() };
-        let after = self.scratch.machine.reader().view();
-        let mut recorded =
-            after.history(Some(name))?.pop().filter(|row| row.index == after.index());
-        recorded.iter_mut().try_for_each(|row| warn_of_repetition(&after, row))?;
-        ran.failure = match recorded.and_then(|row| row.outcome) {
-            Some(Recorded::Refused(why)) => Some(refused(&why_refused(&why))),
-            Some(Recorded::Activated(activated)) => {
-                ran.activated = activated;
-                None
-            }
-            // The code is active already, or was not looked at.
-            _ => failure(&outcome).map(|why| refused(&why)),
-        };
-        drop(after);
+        match entries::activated(&self.scratch.machine.reader().view(), name, &outcome)? {
+            Ok(activated) => ran.activated = activated,
+            Err(why) => ran.failure = Some(refused(&why)),
+        }
         while ran.failure.is_none()
             && ran.steps < STEPS_MAX
             && let Some(module) = self.due(name)?
@@ -364,34 +340,23 @@ impl Rehearsal {
 
     /// Applies the next entry. Returns its outcome, and how long it delays other commands.
     pub(super) fn apply(&mut self, kind: Kind) -> Result<(Outcome, Duration), Error> {
-        let (progress, last) =
-            (self.scratch.machine.progress(), self.scratch.machine.last_applied());
-        let last = last.unwrap_or_default();
-        let command = pb::Command {
-            apply_version: apply_version(&kind),
-            time_ms: progress.time_ms,
-            random: progress.digest().0.to_vec().into(),
-            kind: Some(kind),
-            clock_ms: 0,
-            budget_bytes: 0,
-        };
-        let command = command.encode_to_vec().into();
-        let (mut reply, begun) = (Reply::default(), Instant::now());
-        if self.keeps_index {
-            reply = self.scratch.machine.apply_aside(&command)?;
+        let machine = &mut self.scratch.machine;
+        let progress = machine.progress();
+        let command = entries::command(kind, progress.time_ms, progress.digest().0);
+        let begun = Instant::now();
+        let reply = if self.keeps_index {
+            machine.apply_aside(&command)?
         } else {
-            let payload = Some(Payload::Command(command));
-            let entry = Entry { term: last.term, index: last.index + 1, payload };
-            self.scratch.machine.apply(&[entry], &mut |_, got| reply = got)?;
-        }
+            let entry = entries::next(machine, command);
+            entries::apply(machine, &entry)?
+        };
         let took = begun.elapsed();
         self.scratch.machine.checkpoint_if_due()?;
+        let (outcome, _) = entries::outcome(&reply);
         for event in reply.effects.into_iter().filter(|event| event.fate == Fate::Asked) {
             *self.effects.entry(event.effect.target).or_default() += 1;
         }
-        let outcome = pb::Outcome::decode(reply.outcome).expect("the state machine has encoded it");
-        // An alarm that cannot run has no outcome.
-        Ok((outcome.try_into().unwrap_or(Outcome::Ok(Bytes::new())), took))
+        Ok((outcome, took))
     }
 }
 
@@ -416,15 +381,7 @@ pub(super) fn compare(
 }
 
 pub(super) fn failure(outcome: &Outcome) -> Option<String> {
-    match outcome {
-        Outcome::Ok(_) => None,
-        Outcome::Status(status) => {
-            let code = i32::try_from(status.code).map_or(Code::Unknown, Code::from_i32);
-            Some(format!("{}: {}", code_name(code), status.message))
-        }
-        Outcome::Trap(class) => Some(class.to_string()),
-        Outcome::Refused(refusal) => Some(refusal.to_string()),
-    }
+    entries::why(outcome, None)
 }
 
 /// Counts the rows of a module that have changed, and returns the first ones.

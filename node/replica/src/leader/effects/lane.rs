@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use balsa_engine::command::{EXCERPT_APPLY_VERSION, ONCE_APPLY_VERSION};
 use balsa_engine::fail_point::FailPoint;
+use balsa_engine::sending::{NOT_TWICE, WITHDRAWN, given_up, is_conclusive};
 use balsa_engine::state_machine::{Outbox, View};
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::EffectState::Waiting;
@@ -32,8 +33,6 @@ const ROWS_MAX: usize = 64;
 /// Of the bodies in flight. One that exceeds its share counts as several requests.
 const BODIES_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-const WITHDRAWN: &str = "the module has withdrawn the effect";
-const NOT_TWICE: &str = "it may have arrived, and is not sent again (at_most_once)";
 const TOO_LATE: &str = "it may have arrived, and is not sent again this late (key_lifetime_ms)";
 
 /// There is at most one for each request in flight, batch under way, or effect that an operator
@@ -322,8 +321,7 @@ impl Lane {
                 }
                 self.schedule().answer(effect.number);
                 let mut answer = self.answer_to(&effect);
-                // A redirect can follow a success, and 499 is gRPC's CANCELLED.
-                answer.is_certain &= !matches!(response.status, 300..400 | 499);
+                answer.is_certain &= is_conclusive(response.status);
                 self.answers.push(pb::Answer { response: Some(response), ..answer });
             }
             Event::Sent(effect, first_ms, Sent::Unknown(why)) => {
@@ -421,8 +419,4 @@ fn why_not_again(client: &Client, effect: &pb::Effect, age_ms: u64) -> Option<&'
     }
     let arrives_ms = age_ms.saturating_add(client.target.timeout_ms);
     (arrives_ms >= client.endpoint.options.key_lifetime_ms?).then_some(TOO_LATE)
-}
-
-fn given_up(target: &pb::Target, last_error: &str) -> String {
-    format!("given up after {} ms: {last_error}", target.give_up_after_ms)
 }
