@@ -42,6 +42,11 @@ impl StateMachine {
     pub fn idle_until(&mut self, index: u64, time_ms: u64) {
         let progress = &mut self.view.progress;
         progress.time_ms = progress.time_ms.max(time_ms);
+        // Otherwise the next entry would see a leap of the clocks, and keep idempotency keys longer.
+        if progress.time_ms >= progress.leap_until_ms {
+            let before_ms = progress.time_ms.saturating_sub(self.view.limits.idempotency_window_ms);
+            progress.forgotten_before_ms = progress.forgotten_before_ms.max(before_ms);
+        }
         if let Some(last) = &mut progress.last_applied {
             last.index = last.index.max(index);
         }

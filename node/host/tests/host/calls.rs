@@ -1,11 +1,24 @@
 //! Callers, keys, runs and streams.
 
 use balsa_engine::command::{Refusal, TrapClass};
-use balsa_engine::testing::{FOLLOW, HEAR, PUT, Tape, append_section, board};
+use balsa_engine::testing::{FOLLOW, HEAR, ModuleSection, PUT, Tape, append_section};
 use balsa_host::{Caller, why};
 use balsa_protocol::limits::Replicated;
+use prost_reflect::prost_types::FileDescriptorSet;
 
 use super::*;
+
+/// The board, with a new section in which `Hear` takes a stream of requests.
+fn board() -> Vec<u8> {
+    let (mut wasm, name) = (balsa_engine::testing::board(), b"balsa.module");
+    let at = wasm.windows(name.len()).position(|it| it == name).unwrap();
+    let section = ModuleSection::decode(&wasm[at + name.len()..]).unwrap();
+    let mut files = FileDescriptorSet::decode(&*section.file_descriptor_set).unwrap();
+    files.file[0].service[0].method[2].client_streaming = Some(true);
+    wasm[at] = b'_';
+    ModuleSection { file_descriptor_set: files.encode_to_vec(), ..section }.append_to(&mut wasm);
+    wasm
+}
 
 #[test]
 fn callers_and_modules_have_roles_which_take_no_index() {
