@@ -343,9 +343,10 @@ test-etcd test-etcd-built:
 	@$(call with_python,the module etcd) $(TEST_ETCD) -m "not long" $(TEST_ETCD_ARGS)
 
 # A debug build is too slow for the timeouts in etcd's tests.
-test-etcd-long: setup-etcd-long modules etcd-import $(if $(BALSA_BINARY),,release)
+test-etcd-long: setup-etcd-long modules etcd-import previous $(if $(BALSA_BINARY),,release)
 	$(call say,running the long tests of the module etcd)
-	@BALSA_BINARY="$(or $(BALSA_BINARY),$(RELEASE))" $(TEST_ETCD) -m long $(TEST_ETCD_ARGS)
+	@$(WITH_PREVIOUS) BALSA_BINARY="$(or $(BALSA_BINARY),$(RELEASE))" \
+		$(TEST_ETCD) -m long $(TEST_ETCD_ARGS)
 
 etcd-import: setup
 	@$(CARGO) build $(LOCKED) -p balsa-etcd-import

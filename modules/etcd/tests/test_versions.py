@@ -1,26 +1,39 @@
-"""Upgrades and rollbacks. BALSA_PREVIOUS_BINARY and BALSA_PREVIOUS_ETCD name the node and the
-module of c2421df8."""
+"""Upgrades and rollbacks of the module and of its nodes."""
 
+import functools
 import os
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 from client import Client
-from stores import BALSA, MODULE, PATIENCE, Balsa, environment, probe, run, until
+from stores import BALSA, MODULE, PATIENCE, ROOT, Balsa, environment, probe, run, until
 from test_large import assert_deletions, count_of, events_of
 from test_limits import ALL, fill
 
 pytestmark = pytest.mark.skipif("config.getoption('baseline')")
 
+FIRST = "c2421df8"
 ROLLBACK = "module", "rollback", "etcd"
 RIGHTS = "root readwrite *"
 
 
-def previous(name):
-    variable = f"BALSA_PREVIOUS_{name}"
-    return Path(os.environ.get(variable) or pytest.skip(f"without {variable}")).resolve()
+def old_binary():
+    return os.environ.get("BALSA_PREVIOUS_BINARY") or pytest.skip("without the release's binary")
+
+
+@functools.cache
+def old_module():
+    """The first one that was released, built from the history."""
+    tar = subprocess.run(["git", "-C", ROOT, "archive", FIRST], check=False, capture_output=True)
+    if tar.returncode:
+        pytest.skip("without the history")
+    sources = ROOT / "target/etcd" / FIRST
+    sources.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-xC", sources], input=tar.stdout, check=True)
+    build = "cargo build --locked --profile wasm --target wasm32-wasip1 --target-dir built -p etcd"
+    subprocess.run(build.split(), cwd=sources, check=True)
+    return sources / "built/wasm32-wasip1/wasm/etcd.wasm"
 
 
 class Versioned(Balsa):
@@ -75,12 +88,12 @@ def test_no_rollback_to_earlier_settings_ends_the_rights(start, tmp_path):
 
 @pytest.mark.long
 def test_no_rollback_to_the_previous_module_ends_the_rights(start):
-    expect_rights_to_stay(start(Versioned, module=previous("ETCD")), "lost:state/State.has_rights")
+    expect_rights_to_stay(start(Versioned, module=old_module()), "lost:state/State.has_rights")
 
 
 @pytest.mark.long
 def test_a_rollback_waits_only_for_a_large_delete(start):
-    store = start(Versioned, module=previous("ETCD"))
+    store = start(Versioned, module=old_module())
     store.operate("module", "push", MODULE)
     with Client(store) as client:
 
@@ -102,7 +115,7 @@ def test_a_rollback_waits_only_for_a_large_delete(start):
 
 @pytest.mark.long
 def test_a_store_keeps_its_clock_for_restores_over_a_rollback(start, tmp_path):
-    old, store, last = previous("ETCD"), start(Balsa), 2
+    old, store, last = old_module(), start(Balsa), 2
     store.operate("backup", tmp_path / "before")
     store.operate("module", "push", old, "--allow-breaking")
     store.ctl("put", "a", "1")
@@ -121,7 +134,7 @@ def test_a_store_keeps_its_clock_for_restores_over_a_rollback(start, tmp_path):
 
 @pytest.mark.long
 def test_the_data_outlasts_an_upgrade_in_which_the_file_changes_under_an_old_leader(start):
-    store = start(Versioned, module=previous("ETCD"), binary=previous("BINARY"), size=3)
+    store = start(Versioned, module=old_module(), binary=old_binary(), size=3)
     with Client(store) as client:
         fill(client, 300, 1000, lease=client.LeaseGrant(ID=1, TTL=3600).ID)
         kept, events = client.Range(**ALL).kvs, events_of(client, 2)
