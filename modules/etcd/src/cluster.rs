@@ -46,7 +46,7 @@ fn urls(address: &str, has_tls: bool) -> Vec<String> {
 }
 
 /// Whether the caller has logged in. The module has no other sign that there are users.
-fn is_user(ctx: &View) -> bool {
+pub(crate) fn is_user(ctx: &View) -> bool {
     ctx.caller().is_some_and(|caller| caller.name().starts_with("user:"))
 }
 

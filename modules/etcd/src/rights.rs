@@ -11,6 +11,7 @@ use balsa_sdk::{Bytes, Context, Status, View};
 
 use self::keys::Keys;
 pub(crate) use self::setting::check;
+use crate::cluster::is_user;
 use crate::rpc::request_op::Request;
 use crate::rpc::{DeleteRangeRequest, PutRequest, TxnRequest};
 use crate::settings::Settings;
@@ -24,7 +25,7 @@ pub(crate) struct Rights<'a> {
     writable: Keys,
 }
 
-/// Fails unless the caller's rights meet the condition. Without the setting, all is allowed.
+/// Fails unless the caller's rights meet the condition.
 pub(crate) fn expect(ctx: &View, condition: impl FnOnce(&Rights) -> bool) -> Result<(), Status> {
     match Rights::of_caller(ctx)? {
         Some(rights) if !condition(&rights) => Err(rights.refusal().into()),
@@ -49,10 +50,19 @@ pub(crate) fn record(ctx: &mut Context) -> Result<(), Status> {
 }
 
 impl<'a> Rights<'a> {
-    /// `None` without the setting.
+    /// `None` if all is allowed.
     pub(crate) fn of_caller(ctx: &'a View) -> Result<Option<Self>, Status> {
         let settings = Settings::read(ctx);
-        let Some(text) = settings.rights() else { return Ok(None) };
+        let Some(text) = settings.rights() else {
+            // A new user's rule holds before the settings do, and also if they are refused.
+            if is_user(ctx) && !settings.names_rights() {
+                return Err(Status::permission_denied(
+                    "users have no keys until config.rights of the module etcd has taken effect: \
+                     list their rights there, or set it to \"off\" to give them all keys",
+                ));
+            }
+            return Ok(None);
+        };
         let caller = ctx.caller();
         let has_role = |role: &str| caller.as_ref().is_some_and(|caller| caller.has_role(role));
         let (readable, writable) = setting::parse(text, has_role)?;

@@ -85,7 +85,7 @@ def test_certificates_close_a_store_but_an_unneeded_password_does_not(start, sto
 
 def test_there_and_back_with_passwords(closed, start, etcd):
     rule = '[[allow]]\nwho = ["user:root"]\ncall = ["*"]'
-    store = start(ClosedBalsa, toml=user("root", PASSWORD) + rule)
+    store = start(ClosedBalsa, toml='config.rights = "off"\n' + user("root", PASSWORD) + rule)
     flags = "--from-user=root", "--to-user=root"
     copy(closed, store, *flags, env=ENV)
     assert "anyone can read etcd" in export(store, etcd, *flags, env=ENV, check=False)

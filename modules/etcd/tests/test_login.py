@@ -11,6 +11,7 @@ from client import Client
 from stores import BALSA, PATIENCE, Balsa, Program, request, run, until, user
 
 PASSWORD, KEY = "sésame, ouvre-toi ", {"key": "YQ=="}
+ALL_KEYS = 'config.rights = "off"\n'
 RULE = '\n[[allow]]\nwho = ["user:root", "token:ci"]\ncall = ["*"]\n'
 
 
@@ -26,7 +27,7 @@ def login(store, name="root", password=PASSWORD, **options):
 
 
 def test_clients_log_in_and_are_refused_as_by_etcd(start, etcd, tmp_path):
-    store = start(Balsa, toml=user("root", PASSWORD) + user("guest", "welcome"))
+    store = start(Balsa, toml=ALL_KEYS + user("root", PASSWORD) + user("guest", "welcome"))
     for name, password in ("root", PASSWORD), ("guest", "welcome"):
         etcd.ctl("user", "add", f"{name}:{password}")
     assert login(store) == login(etcd)
@@ -73,7 +74,7 @@ def test_clients_log_in_and_are_refused_as_by_etcd(start, etcd, tmp_path):
 
 def test_a_token_works_everywhere_until_its_password_changes(start):
     old, new = user("root", PASSWORD), user("root", "another")
-    store = start(Balsa, size=3)
+    store = start(Balsa, size=3, toml=ALL_KEYS)
     store.edit(lambda text: text + RULE + old)
     token = until(lambda: login(store).get("token"), "the user exists")
     assert post(store, "kv/put", KEY, token, node=1)["status"] == 200

@@ -48,6 +48,7 @@ fn rights_end_only_by_a_setting_that_says_so() {
     fails(store.range(all()), DENIED);
     for settings in [[("rights", "off")], without] {
         store.0.configure(&settings, configure).unwrap();
+        store.0.set_caller("cert:ann", &[]);
         store.range(all()).unwrap();
     }
 }
@@ -227,4 +228,18 @@ proptest! {
         let request = RangeRequest { key: key.into(), range_end: end.into(), ..all() };
         prop_assert_eq!(store.range(request).is_ok(), is_readable);
     }
+}
+
+#[test]
+fn users_have_no_keys_until_the_settings_say_which() {
+    let mut store = Store::with(&[]);
+    store.0.set_caller("cert:ann", &[]);
+    store.range(range("a", "")).unwrap();
+    store.0.set_caller("user:ann", &["root"]);
+    assert!(store.range(range("a", "")).unwrap_err().message().contains("config.rights"));
+    drop(store);
+
+    let mut store = Store::with(&[("rights", "off")]);
+    store.0.set_caller("user:ann", &[]);
+    store.range(range("a", "")).unwrap();
 }
