@@ -52,7 +52,7 @@ pub struct Text {
 
 impl ModuleSection {
     /// The section of a module with one service, whose methods have a [`Text`] in and out.
-    pub(super) fn of_service(
+    pub fn of_service(
         module: &str,
         service: &str,
         methods: &[(&str, u32)],
