@@ -2,6 +2,7 @@
 
 mod examples;
 mod formats;
+mod fuzzing;
 mod links;
 
 use std::fs;
