@@ -3,6 +3,7 @@
 use balsa_engine::state_machine::Fate;
 use balsa_protocol::admin::Row;
 use balsa_protocol::command as pb;
+use balsa_sdk::status::ErrorInfo;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
@@ -59,6 +60,16 @@ pub(super) fn called(called: &Called, form: &Form, environment: &dyn Environment
 fn status(status: &pb::Status, pool: &DescriptorPool) -> Object {
     let details = Details::decode(&*status.details).unwrap_or_default().details;
     let details = details.iter().map(|Any { type_url, value }| {
+        // A node's own is in no module's descriptors, and has its map in any order.
+        if type_url.ends_with("/google.rpc.ErrorInfo")
+            && let Ok(info) = ErrorInfo::decode(&**value)
+        {
+            let json = Object::of("reason", &*info.reason)
+                .with("domain", &*info.domain)
+                .with("metadata", grouped(info.metadata.iter()));
+            let detail = Object::of("type", &**type_url).json("value", Some(json));
+            return detail.base64("value", &info.encode_to_vec());
+        }
         let of = type_url.rsplit('/').next().and_then(|name| pool.get_message_by_name(name));
         let json = of.and_then(|of| shown(&of, value));
         Object::of("type", &**type_url).json("value", json).base64("value", value)

@@ -39,8 +39,11 @@ pub(super) fn without_package(path: &str) -> &str {
 }
 
 pub(super) fn module(host: &Host, name: &str) -> Result<Module, String> {
-    let module = host.modules().into_iter().find(|module| module.name() == name);
-    module.ok_or_else(|| format!("no module `{name}` is active"))
+    let modules = host.modules();
+    modules.iter().find(|module| module.name() == name).cloned().ok_or_else(|| {
+        let names: Vec<_> = modules.iter().map(Module::name).collect();
+        format!("no module `{name}` is among the active ones: {names:?}")
+    })
 }
 
 /// The message with which a gRPC target answers to this handler.

@@ -106,7 +106,7 @@ impl<'a> Files<'a> {
         let path = self.directory.join(source);
         let project = super::project(&path, self.terminal);
         let file = match source {
-            embedded::NAME => return Ok(embedded::KVSTORE.into()),
+            "kvstore" | embedded::NAME => return Ok(embedded::KVSTORE.into()),
             name if !name.contains(['.', '/']) => installed(name)?,
             _ if project.is_dir() => self.build(&project)?,
             _ => path,
