@@ -1,5 +1,6 @@
 //! Compares a reply with what its line expects.
 
+use prost_reflect::MessageDescriptor;
 use serde_json::Value;
 
 /// Characters of a value that an error shows.
@@ -32,6 +33,30 @@ pub(super) fn difference(path: &str, expected: &Value, actual: &Value) -> Option
         }
         _ if expected == actual => None,
         _ => Some(format!("{path} is {}, expected {}", cut(actual), cut(expected))),
+    }
+}
+
+/// Fails if an expected message, or a list of them, names a field that its type does not have.
+/// Such a field would always be absent.
+pub(super) fn check_names(expected: &Value, of: &MessageDescriptor) -> Result<(), String> {
+    match expected {
+        _ if of.package_name() == "google.protobuf" => Ok(()),
+        Value::Array(items) => items.iter().try_for_each(|item| check_names(item, of)),
+        Value::Object(members) => members.iter().try_for_each(|(name, value)| {
+            let field =
+                if of.is_map_entry() { of.get_field(2) } else { of.get_field_by_json_name(name) };
+            match field {
+                Some(field) => {
+                    field.kind().as_message().map_or(Ok(()), |of| check_names(value, of))
+                }
+                None if of.get_extension_by_json_name(name).is_some() => Ok(()),
+                None => {
+                    let names: Vec<_> = of.fields().map(|it| it.json_name().to_owned()).collect();
+                    Err(format!("`expect`: {} has no `{name}`, but {names:?}", of.full_name()))
+                }
+            }
+        }),
+        _ => Ok(()),
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use balsa_engine::wasm::{Export, MethodKind};
+use balsa_engine::wasm::{Export, HostFault, MethodKind};
 
-use crate::{Error, Host, Outcome, Run, why};
+use crate::{Broken, Error, Host, Outcome, Run, why};
 
 /// Work that has failed gets these times to recover: a minute, an hour and a month.
 const RECOVERY_MS: [u64; 3] = [60_000, 3_600_000, 30 * 86_400_000];
@@ -69,12 +69,14 @@ impl Finding {
 
 /// Runs the invariant of each module, and compares its indexes with their rows.
 pub fn check(host: &mut Host) -> Result<Option<Finding>, Error> {
-    Ok(host.check()?.map(|broken| Finding {
-        kind: Kind::Invariant,
-        module: broken.module,
-        place: "check".into(),
-        message: broken.why,
-    }))
+    let Some(Broken { module, outcome, why }) = host.check()? else { return Ok(None) };
+    // A missing callee or a state that is too large says nothing about the invariant.
+    if matches!(outcome, Outcome::Refused(_))
+        || matches!(outcome, Outcome::Trap(class) if class.is_limit())
+    {
+        return Err(HostFault(format!("the check of {module} could not run: {why}")).into());
+    }
+    Ok(Some(Finding { kind: Kind::Invariant, module, place: "check".into(), message: why }))
 }
 
 /// What the runs of a step show.

@@ -9,6 +9,7 @@ use balsa_protocol::admin::Row;
 use balsa_protocol::command as pb;
 use balsa_sdk::abi::RESERVED;
 use bytes::Bytes;
+use prost_reflect::MessageDescriptor;
 use serde_json::{Map, Value};
 
 use super::json::{Members, Object};
@@ -71,6 +72,8 @@ struct Ran {
     step: Option<Step>,
     finding: Option<Finding>,
     refusal: Option<String>,
+    /// The type of its responses.
+    output: Option<MessageDescriptor>,
 }
 
 impl<E> fmt::Debug for Session<'_, E> {
@@ -122,7 +125,12 @@ impl<'a, E: Environment> Session<'a, E> {
     fn judge(&mut self, text: &str) -> Result<Replied, String> {
         let mut line = Members::parse(text)?;
         let expected: Map<String, Value> = line.take("expect")?;
-        let Ran { reply, step, finding, refusal } = self.run(&mut line)?;
+        let Ran { reply, step, finding, refusal, output } = self.run(&mut line)?;
+        if let Some((messages, of)) =
+            expected.get("response").or(expected.get("messages")).zip(output)
+        {
+            expect::check_names(messages, &of)?;
+        }
         let reply = reply.with("index", self.host.index()).with("time_ms", self.host.now_ms());
         let found = finding.as_ref().filter(|_| !expected.contains_key("finding"));
         let refusal = refusal.filter(|_| !expected.contains_key("code"));
@@ -190,7 +198,12 @@ impl<'a, E: Environment> Session<'a, E> {
 
     fn step(&mut self, step: Step, is_encoded: bool) -> Result<Ran, String> {
         use Step::{Answer, Close, Poll, Rollback};
-        let refers = matches!(step, Answer { .. } | Close(_) | Poll(_) | Rollback { .. });
+        // A wrong name is never skipped.
+        let refers = match &step {
+            Answer { target, .. } => self.expect_target(target).map(|()| true)?,
+            Rollback { module, .. } => types::module(self.host, module).map(|_| true)?,
+            other => matches!(other, Close(_) | Poll(_)),
+        };
         let done = match step.run_checked(self.host) {
             Ok(done) => done,
             Err(Error::Invalid(why) | Error::Refused(why)) if refers && !self.is_strict => {
@@ -216,13 +229,14 @@ impl<'a, E: Environment> Session<'a, E> {
             Rollback { module, .. } => Some(&**module),
             _ => None,
         };
+        let output = form.as_ref().map(|form| form.method.output());
         let mut reply = self.called(&done, form);
         if let Some(name) = changed.filter(|_| done.finding.is_none()) {
             let module = types::module(self.host, name)?;
             reply = reply.with("code", "OK").with("module", name).with("version", module.version());
         }
         let reply = reply::done(reply, &done);
-        Ok(Ran { reply, step: Some(step), finding: done.finding, refusal: None })
+        Ok(Ran { reply, step: Some(step), finding: done.finding, refusal: None, output })
     }
 
     /// The reply to a call. It keeps the form while the call's stream is open.
@@ -239,18 +253,27 @@ impl<'a, E: Environment> Session<'a, E> {
             self.streams.get(&stream).ok_or_else(|| format!("no stream {stream} is open"))?;
         let request = line.request(&form.method.input())?;
         line.end()?;
+        let output = Some(form.method.output());
         let called = Some(self.host.send(stream, request).map_err(words)?);
         let (runs, form) = (self.host.take_runs(), self.streams.remove(&stream));
         let done = Done { called, finding: finding::trap(&runs), runs, answered: None };
         let reply = reply::done(self.called(&done, form), &done);
-        Ok(Ran { reply, finding: done.finding, ..Ran::default() })
+        Ok(Ran { reply, finding: done.finding, output, ..Ran::default() })
+    }
+
+    fn expect_target(&self, name: &str) -> Result<(), String> {
+        self.host
+            .view()
+            .target(name)
+            .map(|_| ())
+            .ok_or_else(|| format!("there is no target `{name}`"))
     }
 
     fn effects(&self, line: &mut Members) -> Result<Object, String> {
         let target: String = line.take("effects")?;
         line.end()?;
-        if target != "*" && self.host.view().target(&target).is_none() {
-            return Err(format!("there is no target `{target}`"));
+        if target != "*" {
+            self.expect_target(&target)?;
         }
         let effects = self.host.effects().map_err(words)?;
         let effects = effects.iter().filter(|it| target == "*" || it.target == target);
