@@ -4,7 +4,7 @@
 //! answer may have arrived, or may still arrive, so such a charge is cancelled first.
 
 use balsa_sdk::effects::{Handler, Outcome, Target};
-use balsa_sdk::{Context, Status, Timers};
+use balsa_sdk::{Context, Map, Status, Timers};
 
 use crate::{BoxOffice, Event, Events, Receipt, SEATS, State, find, release, settings, store};
 
@@ -15,6 +15,9 @@ pub(crate) const CANCELLED: Handler<u32> = Handler::new("cancelled", cancelled);
 pub(crate) const RETRIES: Timers<u32> = Timers::new("retries", cancel);
 /// When to stop waiting for the confirmation of a charge, by seat.
 pub(crate) const DEADLINES: Timers<u32> = Timers::new("deadlines", abandon);
+/// Seats that a webhook has sold before their charge was answered. A version without webhooks would
+/// fail on that answer. It lacks this map, so nodes refuse a rollback while the map has rows.
+pub(crate) const OVERTAKEN: Map<u32, ()> = Map::new("overtaken");
 
 /// The price of a seat without its deposit.
 const REST_CENTS: &str = "2000";
@@ -38,7 +41,7 @@ pub(crate) fn charge(ctx: &mut Context, number: u32, card: &str) -> Result<Strin
 
 fn charged(ctx: &mut Context, number: u32, outcome: Outcome) -> Result<(), Status> {
     // The webhook can overtake the answer.
-    if find(ctx, number, State::Sold).is_ok() {
+    if OVERTAKEN.remove(ctx, &number) {
         return Ok(());
     }
     let seat = find(ctx, number, State::Paying)?;
@@ -66,7 +69,9 @@ impl Events for BoxOffice {
             // After an error, the service would send it again.
             return Ok(Receipt { result: "ignored".into() });
         }
-        DEADLINES.cancel(ctx, &seat.number)?;
+        if !DEADLINES.cancel(ctx, &seat.number)? {
+            OVERTAKEN.insert(ctx, &seat.number, &())?;
+        }
         store(ctx, seat, State::Sold)?;
         Ok(Receipt { result: "sold".into() })
     }

@@ -210,7 +210,9 @@ fn a_confirmation_can_overtake_any_answer() {
     for status in [None, Some(200), Some(202), Some(404)] {
         let (mut hall, charge) = Hall::with_webhooks();
         assert_eq!(hall.deliver("charge.succeeded", &charge), "sold");
+        assert!(hall.0.dump().contains("overtaken"));
         hall.answer(status).unwrap();
+        assert!(!hall.0.dump().contains("overtaken"));
         hall.0.advance(2 * HOLD);
         assert_eq!((hall.states(), hall.0.effects().len()), (vec![State::Sold], 0));
     }
