@@ -202,6 +202,13 @@ impl Search {
             Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(()),
             Err(fault) => return Err(fault.into()),
         };
+        if let (Step::Call(_), Some(run)) = (&step, done.runs.last())
+            && matches!(run.outcome, balsa_host::Outcome::Ok(_))
+            && (run.module == self.module && host.index() != index && !self.player.is_old())
+        {
+            self.tally.accepted += 1;
+            self.tally.changes += u64::from(done.has_written());
+        }
         let is_news = origin != Origin::Replay;
         if done.finding.is_none() && is_news && !self.skips_check && step.needs_check(&done) {
             done.finding = check(host)?;

@@ -23,6 +23,10 @@ pub struct Tally {
     pub behaviours: u64,
     /// The calls of each method, those of callees too, by its gRPC path.
     pub methods: BTreeMap<String, Calls>,
+    /// Commands of the version under test that have succeeded.
+    pub accepted: u64,
+    /// Those of them that have written, in the module or in a callee.
+    pub changes: u64,
     /// Timers that have run.
     pub timers: u64,
     /// Answers that effects have got.

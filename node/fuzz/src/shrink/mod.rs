@@ -19,8 +19,8 @@ use crate::Failure;
 use rebind::{Bindings, Rebind};
 use trace::Traced;
 
-/// Steps of all attempts together. Unlike a time, it gives the same result on every machine.
-const EFFORT_MAX: usize = 200_000;
+/// Steps and runs of code in all attempts. Unlike a time, it gives the same result everywhere.
+const EFFORT_MAX: usize = 500_000;
 /// In a run up to this length, all pairs of steps are tried.
 const PAIRS_LENGTH_MAX: usize = 24;
 
@@ -209,6 +209,7 @@ impl Shrinker<'_> {
             self.effort_left = self.effort_left.saturating_sub(1);
             let Some(step) = bound.apply(old, self.host)? else { continue };
             let Some((new, finding)) = Traced::run(step, self.host)? else { continue };
+            self.effort_left = self.effort_left.saturating_sub(new.runs);
             bound.learn(old, &new);
             ran.push(new);
             let Some(finding) = finding else { continue };

@@ -140,6 +140,7 @@ fn find(
         }
         if !watch.goes_on(|| report::progress(search.tally(), report.took)) {
             report.interrupted = true;
+            report.is_cut_short = args.steps.is_some() || args.duration.is_some();
             return Ok(None);
         }
     }

@@ -84,6 +84,28 @@ fn a_search_that_gets_nowhere_says_so_and_why() {
 }
 
 #[test]
+fn successes_of_the_old_version_or_without_a_change_do_not_count() {
+    let folder = Folder::new();
+    let ran = folder.fuzz("@/closed.wasm --from @/open.wasm").exits(Exit::No);
+    assert!(ran.text().contains("no command succeeded"), "{}", ran.text());
+    // Without accounts, only its webhook succeeds, and ignores the events.
+    folder.write("booking.wasm", module_wasm("booking"));
+    folder.write("ledger.wasm", module_wasm("ledger"));
+    folder.write("set-up", r#"{"call":"Ledger/OpenAccount","request":{"name":"box-office","unit":"c","limits":{"most":0}}}"#);
+    let ran = folder.fuzz("@/booking.wasm --module @/ledger.wasm --setup @/set-up").exits(Exit::No);
+    assert!(ran.text().contains("no command changed anything"), "{}", ran.text());
+}
+
+#[test]
+fn it_tells_of_a_missing_invariant_and_of_a_refused_example() {
+    let folder = Folder::new();
+    folder.write("example", "{\"call\":\"Gate/Pass\"}");
+    assert!(folder.fuzz("@/open.wasm").exits(Exit::Ok).text().contains("no invariant or index"));
+    let ran = folder.fuzz("@/closed.wasm --examples @/example");
+    assert!(ran.err.contains("step 1 is refused: FAILED_PRECONDITION: closed"), "{}", ran.err);
+}
+
+#[test]
 fn the_file_fails_until_the_bug_is_mended_and_moves_with_its_module() {
     let (folder, parent) = (Folder::new(), tempfile::tempdir().unwrap());
     let (file, steps) = folder.find("@/traps.wasm");
@@ -152,7 +174,9 @@ fn bad_input_gets_its_cause() {
     folder.write("text.wasm", "text");
     folder.write("script", "# A comment\n{\"call\":\"Gate/Jump\"}\n");
     folder.write("restores", r#"{"restore":"./b"}"#);
+    folder.write("replaces", r#"{"activate":"open.wasm"}"#);
     for (arguments, cause) in [
+        ("@/traps.wasm --setup @/replaces", "replaces the module under test"),
         ("@", "no Cargo.toml"),
         ("@/absent.wasm", "absent.wasm"),
         ("@/text.wasm", "text.wasm"),

@@ -22,6 +22,9 @@ pub(super) struct Report {
     /// Without shrinking.
     pub(super) took: Duration,
     pub(super) interrupted: bool,
+    /// Whether that was before a length that the user has asked for.
+    pub(super) is_cut_short: bool,
+    pub(super) has_check: bool,
     /// With the methods of the module under test only.
     pub(super) tally: Tally,
     /// Why the search says nothing about the module.
@@ -50,24 +53,27 @@ impl Report {
         self.tally = tally.clone();
         let counts = &mut self.tally.methods;
         counts.retain(|_, calls| calls.module == module.name());
-        for method in module.methods() {
-            counts.entry(method.path.clone()).or_default();
-        }
-        let has_commands = module.methods().iter().any(|it| it.kind == MethodKind::Command);
-        let mut methods = module.methods().iter().filter(|it| counts[&it.path].succeeded > 0);
-        if plan.upgrade.is_some() && tally.upgrades.succeeded == 0 {
+        self.has_check = module.has_check();
+        let commands = module.methods().iter().filter(|it| it.kind == MethodKind::Command);
+        let commands: Vec<_> = commands.filter_map(|it| counts.get(&it.path)).collect();
+        let lacks = |what| format!("no {what}; show it valid calls with --examples");
+        self.in_vain = if plan.upgrade.is_some() && tally.upgrades.succeeded == 0 {
             let why = tally.upgrades.commonest_refusal().unwrap_or("the search was too short");
-            self.in_vain = Some(format!("no upgrade succeeded: {why}"));
-        } else if !methods.any(|it| it.kind == MethodKind::Command || !has_commands) {
-            let what = if has_commands { "command" } else { "query" };
-            self.in_vain =
-                Some(format!("no {what} succeeded; show it valid calls with --examples"));
-        }
+            Some(format!("no upgrade succeeded: {why}"))
+        } else if commands.is_empty() {
+            counts.values().all(|it| it.succeeded == 0).then(|| lacks("query succeeded"))
+        } else if tally.accepted == 0 {
+            Some(lacks("command succeeded"))
+        } else {
+            // If all of its commands succeed without a write, the module keeps no rows.
+            let is_shut_out = tally.changes == 0 && commands.iter().any(|it| it.succeeded == 0);
+            is_shut_out.then(|| lacks("command changed anything"))
+        };
     }
 
     pub(super) fn print(mut self, terminal: &mut Terminal) -> Result<Exit, Error> {
         self.in_vain.take_if(|_| self.found.is_some());
-        let ok = self.found.is_none() && self.in_vain.is_none();
+        let ok = self.found.is_none() && self.in_vain.is_none() && !self.is_cut_short;
         if terminal.is_json() {
             terminal.line(self.to_json(ok).to_string())?;
         } else {
@@ -103,6 +109,15 @@ impl Report {
         if let Some(why) = &self.in_vain {
             return terminal.styled(BAD, format!("the search got nowhere: {why}"));
         }
+        if self.is_cut_short {
+            terminal.styled(BAD, "the search was interrupted before its --steps or --duration")?;
+        }
+        if !self.has_check {
+            terminal.warn(
+                "no invariant or index was checked: the module has none, or its SDK needs \
+                 `balsa module upgrade`",
+            )?;
+        }
         let missed = self.tally.methods.iter().filter(|(_, calls)| calls.succeeded == 0);
         let missed = missed.map(|(path, _)| short(path)).collect::<Vec<_>>().join(", ");
         if !missed.is_empty() {
@@ -123,7 +138,7 @@ impl Report {
             "ok": ok, "seed": self.seed, "steps": steps, "runs": runs,
             "seconds": self.took.as_secs_f64(), "interrupted": self.interrupted,
             "got_nowhere": self.in_vain.is_some(), "methods": methods.collect::<Vec<_>>(),
-            "timers": timers, "answers": answers,
+            "timers": timers, "answers": answers, "has_check": self.has_check,
             "upgrades": counts(upgrades), "rollbacks": counts(rollbacks),
             "failure": self.found.as_ref().map(Found::to_json),
         })

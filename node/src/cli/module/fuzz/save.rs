@@ -52,6 +52,9 @@ pub(super) fn script(
         Ok(_) => terminal.note("warning: a replay passes; has the module changed meanwhile?"),
     }
 
+    if args.backup.as_ref().and_then(|it| it.path()).is_some_and(|it| it.starts_with("/dev")) {
+        terminal.note("warning: to replay the script, put the backup's path in its line `restore`");
+    }
     let restore = args.backup.as_ref().map(|place| {
         let path = place.path().map(|path| relative(&here.join(path), &directory));
         format!("{}\n", json!({ "restore": path.unwrap_or_else(|| place.to_string()) }))

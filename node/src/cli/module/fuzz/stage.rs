@@ -9,7 +9,7 @@ use std::sync::Arc;
 use balsa_engine::wasm::Module;
 use balsa_fuzz::Plan;
 use balsa_host::script::{self, Activate, Environment, LineError, Session, Step};
-use balsa_host::{Activation, Host, Mark};
+use balsa_host::{Activation, Host, Mark, why};
 use serde_json::Value;
 
 use super::{Args, Settings};
@@ -43,9 +43,9 @@ impl Stage {
         let module = new.code.module.clone();
         let mut plan = Plan { module: module.name().into(), seed, ..Plan::default() };
         let callees = args.callees.iter().map(|source| load(source, &None));
-        let mut activations = callees.collect::<Result<Vec<_>, _>>()?;
-        if let Some(source) = &args.from {
-            let mut old = load(source, &args.settings)?;
+        let callees = callees.collect::<Result<Vec<_>, _>>()?;
+        let mut first = if let Some(source) = &args.from {
+            let old = load(source, &args.settings)?;
             let (other, name) = (old.code.module.name(), module.name());
             if other != name {
                 return Err(Error::Fuzz(format!(
@@ -55,12 +55,11 @@ impl Stage {
             if old.code.module.hash() == module.hash() {
                 return Err(Error::Fuzz(format!("--from {source} is the very module under test")));
             }
-            old.how.settings.take_if(|_| !old.code.module.reads_config());
-            activations.push(old);
             plan.upgrade = Some(Step::Activate(Arc::new(new)));
+            old
         } else {
-            activations.push(new);
-        }
+            new
+        };
 
         let mut host = match &args.backup {
             None => Host::new(engine, 0)?,
@@ -73,13 +72,28 @@ impl Stage {
             }
         };
         let mut stage = Self { origin: host.mark()?, host, steps: Vec::new(), module, plan };
-        activations.into_iter().try_for_each(|it| stage.activate(it))?;
+        callees.into_iter().try_for_each(|it| stage.activate(it))?;
+        stage.warn_of_missing_callees(terminal);
+        let (before, hash) = (stage.host.mark()?, first.code.module.hash());
+        match stage.activate(first.clone()) {
+            // The new version may have added a setting.
+            Err(Error::Fuzz(why)) if args.from.is_some() && args.settings.is_some() => {
+                terminal.note(&format!("the old version runs without --settings: {why}"));
+                stage.host.reset(&before)?;
+                first.how.settings = None;
+                stage.activate(first)?;
+            }
+            activated => activated?,
+        }
         if let Some(path) = &args.setup {
             stage.play(path, args, terminal)?;
+            if stage.host.modules().iter().all(|it| it.hash() != hash) {
+                let why = "it replaces the module under test; leave out that `activate`";
+                return Err(Error::Fuzz(format!("{}: {why}", path.display())));
+            }
         }
-        stage.read_examples(&args.examples, &here)?;
+        stage.read_examples(&args.examples, terminal)?;
         stage.plan.roles = roles(stage.plan.examples.iter().flatten().chain(&stage.steps));
-        stage.warn_of_missing_callees(terminal);
         Ok(stage)
     }
 
@@ -114,15 +128,29 @@ impl Stage {
     }
 
     /// They are for the new version, which may have more methods and fields.
-    fn read_examples(&mut self, paths: &[PathBuf], here: &Path) -> Result<(), Error> {
+    fn read_examples(&mut self, paths: &[PathBuf], terminal: &mut Terminal) -> Result<(), Error> {
         let start = self.host.mark()?;
         if let Some(upgrade) = &self.plan.upgrade {
             let refused = |why| Error::Fuzz(format!("the upgrade is refused: {why}"));
             upgrade.run(&mut self.host).map_err(refused)?;
         }
+        let upgraded = self.host.mark()?;
         for path in paths {
-            let steps = script::examples(open(path, here)?, &self.host);
-            self.plan.examples.push(steps.map_err(|error| in_script(path, error))?);
+            self.host.reset(&upgraded)?;
+            let steps = script::examples(open(path, &terminal.directory)?, &self.host);
+            let steps = steps.map_err(|error| in_script(path, error))?;
+            for (number, step) in (1..).zip(&steps) {
+                let refusal = match step.run(&mut self.host) {
+                    Ok(done) => done.called.and_then(|it| why(&it.outcome, it.detail.as_deref())),
+                    Err(error) => Some(error.to_string()),
+                };
+                // Later refusals may only follow from it.
+                if let Some(why) = refusal {
+                    terminal.note(&format!("{}: step {number} is refused: {why}", path.display()));
+                    break;
+                }
+            }
+            self.plan.examples.push(steps);
         }
         Ok(self.host.reset(&start)?)
     }
