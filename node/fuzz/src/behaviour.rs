@@ -8,6 +8,8 @@ use crate::values::NAMES;
 /// Hashes of what a step has done.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Behaviour {
+    /// The code that ran last, and whether it wrote.
+    pub(crate) family: u64,
     /// The code that ran, its outcome, its writes and the shape of its reply.
     pub(crate) rough: u64,
     /// The same with its fuel, to about an eighth.
@@ -26,7 +28,11 @@ impl Behaviour {
             fuel += run.fuel;
         }
         let dropped = fuel.max(8).ilog2() - 3;
-        Self { rough, fine: mix(rough, fuel >> dropped << dropped) }
+        let family = runs.last().map_or(0, |run| {
+            let has_written = run.writes > 0 && matches!(run.outcome, Outcome::Ok(_));
+            xxh3_64_with_seed(run.source.as_bytes(), has_written.into())
+        });
+        Self { family, rough, fine: mix(rough, fuel >> dropped << dropped) }
     }
 }
 

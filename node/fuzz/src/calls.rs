@@ -28,6 +28,8 @@ pub(crate) struct Callable {
     examples: Vec<Call>,
     /// Calls that have succeeded.
     models: Vec<Call>,
+    /// About the median of its refusals.
+    refusal_fuel: u64,
 }
 
 impl Callable {
@@ -50,6 +52,7 @@ impl Callable {
                 .cloned()
                 .collect(),
             models: Vec::new(),
+            refusal_fuel: 0,
         };
         module.methods().iter().filter(|it| option(it, "login").is_none()).map(callable).collect()
     }
@@ -77,6 +80,13 @@ impl Callable {
             None => self.metadata.iter().filter_map(header).collect(),
         };
         Call { method: self.path.clone(), request, caller, metadata, key: String::new() }
+    }
+
+    /// Whether a refused call has used more fuel than most, and so has passed more checks.
+    pub(crate) fn came_far(&mut self, fuel: u64) -> bool {
+        let usual = if self.refusal_fuel == 0 { fuel } else { self.refusal_fuel };
+        self.refusal_fuel = fuel.clamp(usual - usual / 16, usual + usual / 16);
+        fuel > usual
     }
 
     /// Keeps a call that has succeeded, to vary it later.

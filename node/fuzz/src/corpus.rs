@@ -24,6 +24,8 @@ pub(crate) struct Corpus {
 #[derive(Debug)]
 struct Entry {
     counter: usize,
+    /// The counter of all behaviours of its kind.
+    family: usize,
     steps: Arc<[Step]>,
 }
 
@@ -43,13 +45,15 @@ impl Corpus {
         &mut self,
         dice: &mut Dice,
         behaviour: u64,
+        family: u64,
         steps: impl ExactSizeIterator<Item = &'a Step> + Clone,
     ) {
         if steps.len() > STEPS_MAX || steps.clone().map(size).sum::<usize>() > BYTES_MAX {
             return;
         }
         let (counter, length) = (behaviour as usize % COUNTERS, steps.len());
-        let entry = || Entry { counter, steps: steps.cloned().collect() };
+        let family = family as usize % COUNTERS;
+        let entry = || Entry { counter, family, steps: steps.cloned().collect() };
         if let Some(same) = self.entries.iter_mut().find(|it| it.counter == counter) {
             if length <= same.steps.len() {
                 *same = entry();
@@ -67,9 +71,12 @@ impl Corpus {
     }
 
     pub(crate) fn pick(&mut self, dice: &mut Dice) -> Option<Arc<[Step]>> {
-        let some = (0..4).filter_map(|_| dice.pick(&self.entries));
-        let best = some.min_by_key(|it| cost(self.counts[it.counter], it.steps.len()))?;
-        self.counts[best.counter] = self.counts[best.counter].saturating_add(1);
+        // A command that seldom succeeds has few entries, among many of those that always do.
+        let by_family = dice.percent(50);
+        let counter = |it: &Entry| if by_family { it.family } else { it.counter };
+        let some = (0..if by_family { 48 } else { 4 }).filter_map(|_| dice.pick(&self.entries));
+        let best = some.min_by_key(|it| cost(self.counts[counter(it)], it.steps.len()))?;
+        self.counts[counter(best)] = self.counts[counter(best)].saturating_add(1);
         Some(best.steps.clone())
     }
 }
@@ -97,7 +104,7 @@ mod tests {
         for behaviour in 0..10_000 {
             let times = if behaviour < 1000 || behaviour % 2 == 0 { 9 } else { 1 };
             (0..times).for_each(|_| _ = corpus.count(behaviour));
-            corpus.offer(dice, behaviour, [Step::Work(times)].iter());
+            corpus.offer(dice, behaviour, 0, [Step::Work(times)].iter());
         }
         assert_eq!(corpus.entries.len(), ENTRIES_MAX);
         assert!(corpus.entries.iter().all(|it| *it.steps == [Step::Work(1)]));
@@ -106,10 +113,10 @@ mod tests {
     #[test]
     fn the_shortest_way_to_a_behaviour_stays() {
         let (mut corpus, dice) = (Corpus::new(), &mut Dice::new(1));
-        corpus.offer(dice, 7, vec![Step::Elect; STEPS_MAX + 1].iter());
+        corpus.offer(dice, 7, 0, vec![Step::Elect; STEPS_MAX + 1].iter());
         assert_eq!(corpus.pick(dice), None);
         for length in [5, 2, 3] {
-            corpus.offer(dice, 7, vec![Step::Elect; length].iter());
+            corpus.offer(dice, 7, 0, vec![Step::Elect; length].iter());
         }
         assert_eq!(corpus.pick(dice).unwrap().len(), 2);
     }

@@ -11,12 +11,14 @@ use balsa_protocol::command::Effect;
 use crate::answers::Answers;
 use crate::calls::{Callable, callers};
 use crate::dice::Dice;
-use crate::values::{Draw, Memory, Schema, Taste, TypeId};
+use crate::values::{Draw, Schema, Taste, TypeId, Values};
 use crate::{Plan, time};
 
 const NOT_FOUND: u32 = 5;
 /// Live streams that stay open.
 const STREAMS_MAX: usize = 3;
+/// After this many steps without a write, a run changes its habits.
+const PATIENCE: usize = 6;
 
 /// Draws steps, and learns from what they do.
 #[derive(Debug)]
@@ -24,8 +26,7 @@ pub(crate) struct Player {
     pub(crate) dice: Dice,
     pub(crate) answers: Answers,
     module: String,
-    schema: Schema,
-    memory: Memory,
+    values: Values,
     /// The module as the host has it at first, and after the upgrade.
     versions: Vec<Version>,
     upgrade: Option<Arc<Activate>>,
@@ -77,6 +78,8 @@ impl Habits {
 #[derive(Debug, Default)]
 struct Situation {
     version: usize,
+    /// Steps since rows have changed.
+    idle: usize,
     streams: Vec<u64>,
     effects: Vec<Effect>,
 }
@@ -120,11 +123,10 @@ impl Player {
             has_effects: own.iter().chain(&others).any(Module::sends),
             habits: Habits::draw(&mut dice, &callers),
             module: plan.module.clone(),
-            memory: Memory::new(),
+            values: Values::new(schema),
             run: Situation::default(),
             dice,
             answers,
-            schema,
             versions,
             upgrade,
             callers,
@@ -150,6 +152,13 @@ impl Player {
     }
 
     pub(crate) fn begin_run(&mut self, host: &Host) -> Result<(), Error> {
+        self.change_habits();
+        self.values.memory.clear();
+        self.run = Situation::default();
+        self.note_effects(host)
+    }
+
+    fn change_habits(&mut self) {
         self.habits = Habits::draw(&mut self.dice, &self.callers);
         let left_out = self.dice.among([0, 25, 50]);
         for version in &mut self.versions {
@@ -160,15 +169,12 @@ impl Player {
             };
             version.weights = version.methods.iter().map(weight).collect();
         }
-        self.memory.clear();
-        self.run = Situation::default();
-        self.note_effects(host)
     }
 
     /// A command of a callee.
     pub(crate) fn set_up(&mut self, host: &Host) -> Option<Step> {
         let (method, taste) = (self.dice.pick(&self.callees)?, self.habits.taste.providing());
-        let draw = &mut Draw::new(&mut self.dice, &self.schema, &self.memory, taste, host.now_ms());
+        let draw = &mut Draw::new(&mut self.dice, &mut self.values, taste, host.now_ms());
         Some(Step::Call(method.draw(draw, &self.habits.callers)))
     }
 
@@ -193,7 +199,7 @@ impl Player {
         let moves: [(usize, Move); 7] = [
             (100, |it, host, _| it.call(host)),
             (habits.repeats, |it, host, earlier| it.repeat(earlier).or_else(|| it.call(host))),
-            (jumps, |it, host, _| Some(time::jump(&mut it.dice, host, &it.memory))),
+            (jumps, |it, host, _| Some(time::jump(&mut it.dice, host, &it.values.memory))),
             (habits.answers * waiting, |it, host, _| it.answer(host)),
             (3 * waiting, |_, _, _| Some(Step::Elect)),
             (3 * self.run.streams.len(), |it, _, _| it.follow()),
@@ -206,7 +212,7 @@ impl Player {
     fn call(&mut self, host: &Host) -> Option<Step> {
         let (version, taste) = (&self.versions[self.run.version], self.habits.taste);
         let method = &version.methods[self.dice.weighted(&version.weights)?];
-        let draw = &mut Draw::new(&mut self.dice, &self.schema, &self.memory, taste, host.now_ms());
+        let draw = &mut Draw::new(&mut self.dice, &mut self.values, taste, host.now_ms());
         Some(Step::Call(method.draw(draw, &self.habits.callers)))
     }
 
@@ -226,7 +232,7 @@ impl Player {
         let (older, rest) = self.run.effects.split_at(self.dice.below(self.run.effects.len()));
         let (effect, taste) = (rest.first()?, self.habits.taste);
         let reply = self.reply_to(effect);
-        let draw = &mut Draw::new(&mut self.dice, &self.schema, &self.memory, taste, host.now_ms());
+        let draw = &mut Draw::new(&mut self.dice, &mut self.values, taste, host.now_ms());
         Some(Step::Answer {
             target: effect.target.clone(),
             skip: older.iter().filter(|it| it.target == effect.target).count(),
@@ -242,18 +248,18 @@ impl Player {
     /// Learns from a step. Returns a hash of what it has shown besides its runs.
     pub(crate) fn note(&mut self, host: &Host, step: &Step, done: &Done) -> Result<u64, Error> {
         let mut shape = 0;
-        self.memory.begin_scene();
+        self.values.memory.begin_scene();
         match (step, &done.called, &done.answered) {
             (Step::Call(call), Some(called), _) => {
                 self.run.streams.extend(called.stream);
-                shape = self.note_call(call, called, done.has_written());
+                shape = self.note_call(call, called, done);
             }
             (Step::Poll(stream), Some(Called { stream: None, .. }), _)
             | (Step::Close(stream), ..) => self.run.streams.retain(|it| it != stream),
             (Step::Answer { answer: Answer::Response(response), .. }, _, Some((effect, _))) => {
                 match self.reply_to(effect).filter(|_| response.status == 0) {
-                    Some(id) => shape = self.memory.note(&self.schema, id, &response.body),
-                    None => self.memory.note_json(&response.body),
+                    Some(id) => shape = self.values.note(id, &response.body),
+                    None => self.values.memory.note_json(&response.body),
                 }
             }
             (Step::Answer { answer: Answer::Lost, .. }, ..) => shape = 1,
@@ -264,31 +270,45 @@ impl Player {
             }
             _ => {}
         }
-        if done.called.as_ref().is_none_or(|it| matches!(it.outcome, Outcome::Ok(_))) {
+        let is_ok = done.called.as_ref().is_none_or(|it| matches!(it.outcome, Outcome::Ok(_)));
+        self.values.odds.settle(is_ok);
+        self.run.idle = if is_ok && done.has_written() { 0 } else { self.run.idle + 1 };
+        if self.run.idle == PATIENCE {
+            self.run.idle = 0;
+            self.change_habits();
+        }
+        if is_ok {
             self.note_effects(host)?;
         }
         Ok(shape ^ ((self.run.version as u64) << 63))
     }
 
-    fn note_call(&mut self, call: &Call, called: &Called, has_written: bool) -> u64 {
+    fn note_call(&mut self, call: &Call, called: &Called, done: &Done) -> u64 {
+        let has_written = done.has_written();
         let mut all = self.versions[self.run.version].methods.iter_mut().chain(&mut self.callees);
         let Some(method) = all.find(|it| it.path == call.method) else { return 0 };
         let reply = match &called.outcome {
             Outcome::Ok(reply) => called.messages.last().unwrap_or(reply),
-            Outcome::Status(status) if status.code == NOT_FOUND && method.module == self.module => {
-                self.memory.note_missing(&mut self.dice, &status.message);
+            Outcome::Status(status) => {
+                let came_far = done.runs.last().is_some_and(|run| method.came_far(run.fuel));
+                self.values.odds.settle(came_far && self.dice.percent(15));
+                if status.code == NOT_FOUND && method.module == self.module {
+                    self.values.memory.note_missing(&mut self.dice, &status.message);
+                }
                 return 0;
             }
             _ => return 0,
         };
-        // A call without writes may only have been ignored.
-        if self.dice.percent(if has_written { 30 } else { 2 }) {
+        // A command without writes may only have been ignored.
+        let is_good = has_written || !method.is_command;
+        self.values.odds.settle(is_good || self.dice.percent(10));
+        if self.dice.percent(if is_good { 30 } else { 2 }) {
             method.learn(&mut self.dice, call);
         }
         if !method.collects && (has_written || self.dice.percent(30)) {
-            self.memory.note(&self.schema, method.request, &call.request);
+            self.values.note(method.request, &call.request);
         }
-        self.memory.note(&self.schema, method.response, reply)
+        self.values.note(method.response, reply)
     }
 
     fn note_effects(&mut self, host: &Host) -> Result<(), Error> {
@@ -298,8 +318,8 @@ impl Player {
         let newest = self.run.effects.iter().map(|it| it.index).max();
         self.run.effects = host.effects()?;
         for effect in self.run.effects.iter().filter(|it| Some(it.index) > newest).take(4) {
-            self.memory.note_effect_key(&effect.key);
-            self.memory.note_json(&effect.body);
+            self.values.memory.note_effect_key(&effect.key);
+            self.values.memory.note_json(&effect.body);
         }
         Ok(())
     }

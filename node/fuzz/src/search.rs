@@ -45,6 +45,8 @@ pub struct Failure {
 #[derive(Debug)]
 pub struct Search {
     start: Mark,
+    /// Whether timers or effects wait there already, as in a backup.
+    begins_at_work: bool,
     module: String,
     examples: Vec<Arc<[Step]>>,
     skips_check: bool,
@@ -64,7 +66,8 @@ struct Course {
     lasting: Vec<usize>,
     steps_left: u64,
     is_past_set_up: bool,
-    has_upgraded: bool,
+    /// The log index after each upgrade and rollback.
+    switches: Vec<u64>,
     /// The behaviour of the last step that changed something.
     previous: u64,
 }
@@ -99,6 +102,7 @@ impl Search {
         host.take_runs();
         Ok(Self {
             start: host.mark()?,
+            begins_at_work: host.next_due_ms().is_some() || !host.effects()?.is_empty(),
             module: plan.module,
             examples: plan.examples.into_iter().map(Arc::from).collect(),
             skips_check: plan.skips_check,
@@ -166,7 +170,7 @@ impl Search {
 
     fn explore(&mut self, host: &mut Host) -> Result<(), End> {
         // Later commands of callees could take away what the module rightly relies on.
-        if !self.run.is_past_set_up {
+        if !self.run.is_past_set_up && !self.begins_at_work {
             let counts = if self.run.steps.is_empty() { [0, 4, 8, 16] } else { [0, 0, 0, 4] };
             for _ in 0..self.player.dice.among(counts) {
                 let Some(step) = self.player.set_up(host) else { break };
@@ -219,14 +223,16 @@ impl Search {
         let shape = self.player.note(host, &step, &done)?;
         let is_set_up = !self.run.is_past_set_up && self.player.is_set_up(&step);
         self.run.is_past_set_up = !is_set_up;
-        self.run.has_upgraded |= matches!(step, Step::Activate(_));
+        if is_switch(&step) {
+            self.run.switches.push(host.index());
+        }
         let has_ended = done.called.as_ref().is_some_and(|it| it.stream.is_none());
         if !(matches!(step, Step::Call(_)) && has_ended && host.index() == index) {
             self.run.lasting.push(self.run.steps.len());
         }
         self.run.steps.push(step);
         match done.finding.take() {
-            Some(finding) if self.is_excused(&finding, origin) => return Err(End::Quietly),
+            Some(finding) if self.is_excused(host, &finding, origin)? => return Err(End::Quietly),
             Some(finding) => return Err(End::Found(finding)),
             None if is_news && !is_set_up => self.weigh(&done, shape),
             None => {}
@@ -235,27 +241,52 @@ impl Search {
     }
 
     /// Whether a finding is not the fault of the version under test.
-    fn is_excused(&mut self, finding: &Finding, origin: Origin) -> bool {
+    fn is_excused(
+        &mut self,
+        host: &mut Host,
+        finding: &Finding,
+        origin: Origin,
+    ) -> Result<bool, Error> {
         if finding.module != self.module {
-            return false;
+            return Ok(false);
         }
         // Random commands of a callee have changed what the module takes for its own.
         if !self.run.is_past_set_up && origin == Origin::Drawn && finding.kind == Kind::Invariant {
-            return true;
+            return Ok(true);
         }
         if !self.player.is_old() || matches!(self.run.steps.last(), Some(Step::Activate(_))) {
-            return false;
+            return Ok(false);
         }
         let bug = mix(finding.kind as u64, wording(&finding.message));
-        if !self.run.has_upgraded && !self.old_bugs.contains(&bug) {
-            self.player.dice.keep(&mut self.old_bugs, OLD_BUGS_MAX, bug);
+        if self.old_bugs.contains(&bug) {
+            return Ok(true);
         }
-        self.old_bugs.contains(&bug)
+        if self.run.switches.is_empty() {
+            self.player.dice.keep(&mut self.old_bugs, OLD_BUGS_MAX, bug);
+            return Ok(true);
+        }
+        self.fails_without_upgrade(host)
+    }
+
+    /// Repeats the run on the old version alone.
+    fn fails_without_upgrade(&self, host: &mut Host) -> Result<bool, Error> {
+        host.reset(&self.start)?;
+        let mut indexes = self.run.switches.iter().copied().map(Step::Index);
+        for step in &self.run.steps {
+            let instead = if is_switch(step) { indexes.next() } else { None };
+            match instead.as_ref().unwrap_or(step).run_checked(host) {
+                Ok(done) if done.finding.is_some() => return Ok(true),
+                Ok(_) | Err(Error::Invalid(_) | Error::Refused(_)) => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        Ok(false)
     }
 
     /// Keeps the way here if the last step did something rare, alone or after the change before.
     fn weigh(&mut self, done: &Done, shape: u64) {
-        let Behaviour { rough, fine } = Behaviour::of(&done.runs, shape);
+        let Behaviour { family, rough, fine } = Behaviour::of(&done.runs, shape);
+        self.corpus.count(family);
         let has_changed = done.has_written() || done.answered.is_some();
         let pair =
             has_changed.then(|| mix(std::mem::replace(&mut self.run.previous, rough), rough));
@@ -266,7 +297,11 @@ impl Search {
         self.tally.behaviours += u64::from(count == 0);
         if count == 0 || count.is_power_of_two() {
             let steps = self.run.lasting.iter().map(|at| &self.run.steps[*at]);
-            self.corpus.offer(&mut self.player.dice, rarest, steps);
+            self.corpus.offer(&mut self.player.dice, rarest, family, steps);
         }
     }
+}
+
+fn is_switch(step: &Step) -> bool {
+    matches!(step, Step::Activate(_) | Step::Rollback { .. })
 }

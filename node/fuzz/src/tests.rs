@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use balsa_engine::testing::{Tape, engine, module_wasm, on_a_wasm_thread};
 use balsa_host::script::{Activate, Kind, Step, examples};
-use balsa_host::{Activation, Answer, Code, Host, Mark};
+use balsa_host::{Activation, Answer, Call, Code, Host, Mark};
 
 use crate::{Failure, Plan, Search};
 
@@ -59,13 +59,25 @@ impl Trial {
     }
 }
 
+fn reach_every_method(names: &[&str]) {
+    Trial::shipped(names, "", 1).until(|it, _| {
+        let all = it.search.tally().methods.values();
+        all.filter(|it| it.module == names[names.len() - 1]).all(|it| it.succeeded > 0)
+    });
+}
+
 #[test]
 fn every_method_succeeds_without_examples() {
-    for names in [&["ledger"][..], &["lock"], &["queue"], &["ledger", "booking"]] {
-        Trial::shipped(names, "", 1).until(|it, _| {
-            let own = it.search.tally().methods.values();
-            own.filter(|it| it.module == names[names.len() - 1]).all(|it| it.succeeded > 0)
-        });
+    for name in ["ledger", "lock", "queue"] {
+        reach_every_method(&[name]);
+    }
+}
+
+mod long {
+    #[test]
+    #[ignore = "long"]
+    fn what_a_callee_must_have_is_learnt_from_errors() {
+        super::reach_every_method(&["ledger", "booking"]);
     }
 }
 
@@ -160,10 +172,38 @@ fn versions_change_in_both_directions_while_effects_wait() {
     let (mut up, mut down) = (false, false);
     Trial::new([ledger, old], ACCOUNTS, plan).until(|it, failure| {
         assert!(failure.is_none(), "{failure:?}");
-        for pair in it.search.steps().windows(2) {
+        // Of the calls, only Pay sends an effect.
+        let mut steps = it.search.steps().to_vec();
+        steps.retain(|it| !matches!(it, Step::Call(call) if !call.method.ends_with("Pay")));
+        for pair in steps.windows(2) {
             up |= matches!(pair, [Step::Activate(_), Step::Answer { .. }]);
             down |= matches!(pair, [Step::Rollback { .. }, Step::Answer { .. }]);
         }
         up && down
     });
+}
+
+#[test]
+fn a_trap_that_the_old_version_has_alone_is_not_blamed_on_a_rollback() {
+    let upgrade = activation(Tape { salt: "new", ..Tape::default() }.wasm());
+    let back = Step::Rollback { module: "tape".into(), allow: Vec::new(), wait: true };
+    let trap = Step::Call(Call { method: "/tape.v1.Tape/Trap".into(), ..Call::default() });
+    let examples = vec![vec![upgrade.clone(), back, trap.clone()], vec![upgrade.clone(), trap]];
+    let plan = Plan { module: "tape".into(), upgrade: Some(upgrade), examples, ..Plan::default() };
+    let Trial { mut host, mut search, .. } = Trial::new([Tape::default().wasm()], "", plan);
+    assert!(search.run(&mut host, 3).unwrap().is_none());
+    assert_eq!(search.run(&mut host, 2).unwrap().unwrap().finding.kind, Kind::Trap);
+}
+
+#[test]
+fn callees_are_left_alone_if_work_is_in_flight_at_the_start() {
+    let mut trial = Trial::shipped(&["ledger", "booking"], "", 1);
+    let hold = r#"{"call":"Booking/Hold","request":{"seat":1,"customer":"ann"}}"#;
+    for step in examples(format!("{ACCOUNTS}{hold}").as_bytes(), &trial.host).unwrap() {
+        step.run(&mut trial.host).unwrap();
+    }
+    let plan = Plan { module: "booking".into(), ..Plan::default() };
+    trial.search = Search::new(&mut trial.host, plan).unwrap();
+    trial.until(|it, _| it.search.tally().runs == 8);
+    assert!(trial.search.tally().methods.values().all(|it| it.module != "ledger" || it.tried == 0));
 }

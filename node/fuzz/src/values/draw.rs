@@ -7,7 +7,7 @@ use prost_types::field_descriptor_proto::Type as Wire;
 use super::schema::{Field, Form, Schema, TypeId};
 use super::topics::Topics;
 use super::tree::{Tree, Value};
-use super::{DURATIONS_MS, Memory};
+use super::{DURATIONS_MS, Memory, Odds, Values};
 use crate::dice::Dice;
 
 /// From this depth on, and after this many values, a message gets only what it must have.
@@ -35,12 +35,12 @@ pub(crate) struct Taste {
 impl Taste {
     pub(crate) fn draw(dice: &mut Dice) -> Self {
         Self {
-            variety: dice.among([1, 2, 2, 3, 3, 6, 30]),
+            variety: dice.among([1, 2, 3, 3, 4, 6, 30]),
             reuse: dice.among([40, 70, 90]),
-            omit: dice.among([2, 10, 25]),
+            omit: dice.among([5, 15, 30]),
             odd: dice.among([0, 0, 2, 5, 25]),
             round: dice.among([5, 25, 60]),
-            negative: dice.among([5, 30, 50]),
+            negative: dice.among([10, 40, 60]),
             missing: dice.among([0, 0, 10]),
         }
     }
@@ -57,29 +57,35 @@ pub(crate) struct Draw<'a> {
     pub(crate) dice: &'a mut Dice,
     schema: &'a Schema,
     pub(super) memory: &'a Memory,
+    odds: &'a mut Odds,
+    /// Whether it follows the odds. Bugs also hide behind calls that should be refused.
+    is_guided: bool,
+    root: TypeId,
     pub(super) taste: Taste,
     pub(super) now_ms: u64,
     /// Its fields prefer these values, so that a name comes with its own token.
     scene: &'a [(Topics, Value)],
     /// The chance that a value of the model stays.
     keep: usize,
-    pub(super) left: usize,
+    left: usize,
 }
 
 impl<'a> Draw<'a> {
     pub(crate) fn new(
         dice: &'a mut Dice,
-        schema: &'a Schema,
-        memory: &'a Memory,
+        values: &'a mut Values,
         taste: Taste,
         now_ms: u64,
     ) -> Self {
-        let keep = dice.among([30, 60, 90]);
-        Self { dice, schema, memory, taste, now_ms, scene: &[], keep, left: VALUES_MAX }
+        let Values { schema, memory, odds } = values;
+        let (keep, is_guided) = (dice.among([30, 60, 90]), dice.percent(70));
+        let (root, scene, left) = (0, &[], VALUES_MAX);
+        Self { dice, schema, memory, odds, is_guided, root, taste, now_ms, scene, keep, left }
     }
 
     /// An encoded message, which resembles `model` if there is one.
     pub(crate) fn message(&mut self, id: TypeId, model: Option<&Bytes>) -> Bytes {
+        self.root = id;
         self.scene = self.memory.scene(self.dice, self.schema.types[id].mask);
         let model = model.map(|model| self.schema.decode(id, model, usize::MAX));
         self.encoded(id, model.as_ref(), 0)
@@ -87,6 +93,12 @@ impl<'a> Draw<'a> {
 
     pub(super) fn is_odd(&mut self) -> bool {
         self.dice.percent(self.taste.odd)
+    }
+
+    /// Answers the first or the second question about a field of this kind of message.
+    fn choose<const N: usize>(&mut self, field: &Field, nth: usize, weights: [usize; N]) -> usize {
+        let question = self.root * 257 + field.serial * 2 + nth;
+        self.odds.choose(self.dice, question, weights, self.is_guided)
     }
 
     fn encoded(&mut self, id: TypeId, model: Option<&Tree>, depth: usize) -> Bytes {
@@ -181,15 +193,19 @@ impl<'a> Draw<'a> {
 
     fn count(&mut self, field: &Field, depth: usize) -> usize {
         let is_optional = field.has_presence && field.message.is_none();
-        let omit = if is_optional { 40 } else { self.taste.omit };
-        if self.dice.percent(omit + field.message.map_or(0, |_| 15 * depth)) {
-            0
-        } else if field.cardinality != Cardinality::Repeated {
-            1
+        let omit = match is_optional || field.wire == Wire::Bool {
+            true => 30,
+            // The items of a list must all be valid.
+            false => self.taste.omit / (1 + 2 * depth),
+        };
+        let omit = (omit + field.message.map_or(0, |_| 15 * depth)).min(95);
+        let some = 100 - omit;
+        if field.cardinality != Cardinality::Repeated {
+            self.choose(field, 0, [omit, some])
         } else if depth == 0 && self.is_odd() && self.dice.percent(10) {
             self.dice.among([10, 10, 30, 100, 101, 1000])
         } else {
-            self.dice.among([1, 1, 1, 2, 2, 2, 3, 4])
+            self.choose(field, 0, [8 * omit, 3 * some, 3 * some, some, some])
         }
     }
 
@@ -226,42 +242,44 @@ impl<'a> Draw<'a> {
                 Value::Message(self.tree(id, Some(old), depth + 1))
             }
             (Some(id), _) => Value::Message(self.tree(id, None, depth + 1)),
-            (None, Some(old)) if self.dice.percent(self.keep) => self.copy(old.clone()),
-            (None, _) => match self.seen(&field.topics).filter(|it| fits(field, it)) {
-                Some(value) => self.copy(value),
-                None => self.new_scalar(field),
-            },
+            (None, _) => {
+                let value = self.known(field, old).unwrap_or_else(|| self.new_scalar(field));
+                // A long text counts as many values, which keeps a message small.
+                if let Value::Text(text) = &value {
+                    self.left = self.left.saturating_sub(text.len() / 64);
+                }
+                value
+            }
         }
     }
 
-    /// A long text counts as many values, which keeps a message small.
-    fn copy(&mut self, value: Value) -> Value {
-        if let Value::Text(text) = &value {
-            self.left = self.left.saturating_sub(text.len() / 64);
-        }
-        value
-    }
-
-    /// Maybe a value that the run has seen, or one next to it.
-    pub(super) fn seen(&mut self, topics: &Topics) -> Option<Value> {
-        if !self.dice.percent(self.taste.reuse) {
-            return None;
-        }
+    /// The model's value, one that the run has seen, or one next to that. `None`: a new one is due.
+    fn known(&mut self, field: &Field, old: Option<&Value>) -> Option<Value> {
+        let (topics, reuse) = (&field.topics, self.taste.reuse);
         let mut near = self.scene.iter().filter(|it| it.0.meets(topics)).map(|it| &it.1);
-        let found = match self.dice.below(20) {
-            0 => self.memory.any(self.dice, topics.class),
-            1..4 => None,
-            _ => near.nth(self.dice.below(near.clone().count())),
+        let near = near.nth(self.dice.below(near.clone().count()));
+        let related = self.memory.about(self.dice, topics);
+        let weights = [
+            100 - reuse,
+            old.map_or(0, |_| 100 * self.keep / (100 - self.keep)),
+            near.map_or(0, |_| reuse * 3 / 4),
+            related.map_or(0, |_| reuse / 4),
+            reuse / 10,
+        ];
+        let found = match self.choose(field, 1, weights) {
+            0 => None,
+            1 => return old.cloned(),
+            2 => near,
+            3 => related,
+            _ => self.memory.any(self.dice, topics.class),
         };
-        let found = found
-            .or_else(|| self.memory.about(self.dice, topics))
-            .or_else(|| self.memory.any(self.dice, topics.class).filter(|_| self.dice.percent(30)));
-        Some(match found? {
+        let value = match found? {
             Value::Number(it) if self.dice.percent(10) => {
                 Value::Number(self.dice.among([it - 1, it + 1, -it]))
             }
             other => other.clone(),
-        })
+        };
+        fits(field, &value).then_some(value)
     }
 }
 

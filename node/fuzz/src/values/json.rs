@@ -34,7 +34,8 @@ impl Draw<'_> {
                 return;
             }
             let topics = Topics::of("", name, leaf.is_string());
-            *leaf = match (&*leaf, self.seen(&topics)) {
+            let seen = self.memory.about(self.dice, &topics).filter(|_| self.dice.percent(70));
+            *leaf = match (&*leaf, seen.cloned()) {
                 (Json::Bool(old), _) => (!old).into(),
                 (Json::String(_), Some(Value::Text(it))) => String::from_utf8_lossy(&it).into(),
                 (Json::String(_), _) => String::from_utf8_lossy(&self.text()).into(),

@@ -54,12 +54,7 @@ impl Memory {
         self.scenes.push((self.seen.len()..self.seen.len(), 0));
     }
 
-    /// Notes the values of a message. Returns a hash of which fields and variants it has.
-    pub(crate) fn note(&mut self, schema: &Schema, id: TypeId, message: &Bytes) -> u64 {
-        self.note_tree(schema, id, schema.decode(id, message, VALUES_MAX))
-    }
-
-    fn note_tree(&mut self, schema: &Schema, id: TypeId, tree: Tree) -> u64 {
+    pub(super) fn note_tree(&mut self, schema: &Schema, id: TypeId, tree: Tree) -> u64 {
         let mut shape = 0;
         for (at, value) in tree {
             let (field, bit) = (&schema.types[id].fields[at], (id * 11 + at) as u32);
@@ -69,7 +64,8 @@ impl Memory {
                 (Value::Number(variant), _) if !field.variants.is_empty() => {
                     shape |= (1u64 << 32).rotate_left(bit).rotate_left(variant as u32);
                 }
-                (Value::Number(_), _) if field.range().is_none() => {}
+                // The greatest number usually means "no limit".
+                (Value::Number(it), _) if field.range().is_none_or(|(_, most)| it == most) => {}
                 (value, _) => self.add(field.topics, value),
             }
         }

@@ -6,6 +6,7 @@
 mod draw;
 mod json;
 mod memory;
+mod odds;
 mod scalars;
 mod schema;
 mod topics;
@@ -16,5 +17,25 @@ mod tests;
 
 pub(crate) use self::draw::{Draw, Taste};
 pub(crate) use self::memory::Memory;
+use self::odds::Odds;
 pub(crate) use self::scalars::{DURATIONS_MS, NAMES};
 pub(crate) use self::schema::{Schema, TypeId};
+
+/// All that messages are drawn from.
+#[derive(Debug)]
+pub(crate) struct Values {
+    pub(crate) schema: Schema,
+    pub(crate) memory: Memory,
+    pub(crate) odds: Odds,
+}
+
+impl Values {
+    pub(crate) fn new(schema: Schema) -> Self {
+        Self { schema, memory: Memory::new(), odds: Odds::new() }
+    }
+
+    /// Remembers the values of a message. Returns a hash of which fields and variants it has.
+    pub(crate) fn note(&mut self, id: TypeId, message: &bytes::Bytes) -> u64 {
+        self.memory.note_tree(&self.schema, id, self.schema.decode(id, message, memory::VALUES_MAX))
+    }
+}

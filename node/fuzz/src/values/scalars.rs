@@ -36,7 +36,7 @@ impl Draw<'_> {
             return Value::Number(self.integer(range, field.topics.class));
         }
         match field.wire {
-            Wire::Bool => Value::Number(self.dice.among([0, 1])),
+            Wire::Bool => Value::Number(self.dice.among([0, 1, 1])),
             Wire::Float => Value::Number((self.float() as f32).to_bits().into()),
             Wire::Double => Value::Number(self.float().to_bits().into()),
             // A newer client knows more variants.
@@ -80,7 +80,6 @@ impl Draw<'_> {
                 return self.dice.among(ODD_TEXTS).into();
             }
             let length = self.dice.among([32, 64, 128, 256, 1024, 4096]) + self.dice.below(2);
-            self.left = self.left.saturating_sub(length / 64);
             return vec![b'x'; length].into();
         }
         if self.dice.percent(self.taste.missing)

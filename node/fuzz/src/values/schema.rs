@@ -18,6 +18,7 @@ pub(crate) struct Schema {
     pub(super) types: Vec<Type>,
     /// Two versions of a module have different types with one name.
     named: BTreeMap<String, Vec<TypeId>>,
+    fields: usize,
 }
 
 #[derive(Debug)]
@@ -47,6 +48,8 @@ pub(super) enum Form {
 
 #[derive(Debug)]
 pub(super) struct Field {
+    /// Unique in the schema.
+    pub(super) serial: usize,
     pub(super) number: u32,
     pub(super) wire: Wire,
     pub(super) message: Option<TypeId>,
@@ -100,7 +103,9 @@ impl Schema {
             _ => (proto.r#type(), Vec::new()),
         };
         let is_text = matches!(wire, Wire::String | Wire::Bytes);
+        self.fields += 1;
         Field {
+            serial: self.fields,
             number: field.number(),
             wire,
             message: kind.as_message().map(|inner| self.reserve(inner)),

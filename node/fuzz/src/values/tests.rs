@@ -41,8 +41,7 @@ const PROTO2: &str = r#"
 
 struct Table {
     pool: DescriptorPool,
-    schema: Schema,
-    memory: Memory,
+    values: Values,
     dice: Dice,
 }
 
@@ -53,16 +52,16 @@ impl Table {
         std::fs::write(dir.path().join("b.proto"), PROTO2).unwrap();
         let files = protox::compile(["a.proto", "b.proto"], [dir.path()]).unwrap();
         let pool = DescriptorPool::from_file_descriptor_set(files).unwrap();
-        Self { pool, schema: Schema::default(), memory: Memory::new(), dice: Dice::new(1) }
+        Self { pool, values: Values::new(Schema::default()), dice: Dice::new(1) }
     }
 
     fn id(&mut self, name: &str) -> TypeId {
-        self.schema.add(&self.pool.get_message_by_name(name).unwrap())
+        self.values.schema.add(&self.pool.get_message_by_name(name).unwrap())
     }
 
     fn drawing(&mut self) -> Draw<'_> {
         let taste = Taste::draw(&mut self.dice);
-        Draw::new(&mut self.dice, &self.schema, &self.memory, taste, 1_800_000_000_000)
+        Draw::new(&mut self.dice, &mut self.values, taste, 1_800_000_000_000)
     }
 
     fn draw(&mut self, name: &str, model: Option<&Bytes>) -> (Bytes, Json) {
@@ -80,8 +79,8 @@ impl Table {
 
     fn note(&mut self, name: &str, bytes: &Bytes) {
         let id = self.id(name);
-        self.memory.begin_scene();
-        self.memory.note(&self.schema, id, bytes);
+        self.values.memory.begin_scene();
+        self.values.note(id, bytes);
     }
 }
 
@@ -96,7 +95,11 @@ fn every_kind_of_field_is_drawn_and_can_be_saved_as_json() {
             // The library gives maps any order.
             assert!(saved == bytes || name == "Known" && saved.len() == bytes.len(), "{json}");
             let (id, mut again) = (table.id(name), Vec::new());
-            table.schema.encode(id, &table.schema.decode(id, &bytes, usize::MAX), &mut again);
+            table.values.schema.encode(
+                id,
+                &table.values.schema.decode(id, &bytes, usize::MAX),
+                &mut again,
+            );
             assert_eq!(again, bytes, "{json}");
             fields.extend(json.as_object().unwrap().keys().cloned());
             table.note(name, &bytes);
@@ -128,10 +131,16 @@ fn an_id_comes_with_its_own_secret() {
     }
     let is_right =
         |it: &Json| it["orderId"] == format!("order-{}", it["secret"].as_str().unwrap_or_default());
-    let right =
-        |table: &mut Table| (0..500).filter(|_| is_right(&table.draw("Cancel", None).1)).count();
+    let right = |table: &mut Table| {
+        let right = (0..500).filter(|_| {
+            let is_right = is_right(&table.draw("Cancel", None).1);
+            table.values.odds.settle(is_right);
+            is_right
+        });
+        right.count()
+    };
     assert!((80..400).contains(&right(&mut table)));
-    table.memory.clear();
+    table.values.memory.clear();
     assert_eq!(right(&mut table), 0);
 }
 
@@ -140,7 +149,7 @@ fn a_malformed_reply_is_read_as_far_as_it_goes() {
     let mut table = Table::new();
     let id = table.id("Order");
     for rest in [&b"\x10"[..], b"\x0a\xff\xff\xff\xff\x0f", b"\x0c", b"\x0b\x0b", b"\0", b"\x15a"] {
-        let tree = table.schema.decode(id, &[b"\x0a\x01a", rest].concat().into(), 9);
+        let tree = table.values.schema.decode(id, &[b"\x0a\x01a", rest].concat().into(), 9);
         assert_eq!(tree, [(0, tree::Value::Text("a".into()))]);
     }
 }
@@ -148,11 +157,23 @@ fn a_malformed_reply_is_read_as_far_as_it_goes() {
 #[test]
 fn an_answer_in_json_keeps_its_types_and_echoes_the_request() {
     let mut table = Table::new();
-    table.memory.note_json(br#"{"orderId": "o-77"}"#);
+    table.values.memory.note_json(br#"{"orderId": "o-77"}"#);
     let model = Bytes::from(r#"{"order": {"id": "x"}, "cents": 5, "paid": true}"#);
     let mut answer = |_| serde_json::from_slice(&table.drawing().json(&model)).unwrap();
     let answers: Vec<Json> = (0..100).map(&mut answer).collect();
     assert!(answers.iter().all(|it| it["cents"].is_i64() && it["order"]["id"].is_string()));
     assert!(answers.iter().any(|it| it["order"]["id"] == "o-77" && it["paid"] == false));
     assert_eq!(table.drawing().json(&"<html>".into()), "<html>");
+}
+
+#[test]
+fn a_field_that_is_always_refused_is_mostly_left_out() {
+    let mut table = Table::new();
+    let accepted = (0..1000).filter(|_| {
+        let is_accepted = table.draw("Order", None).1.get("secret").is_none();
+        table.values.odds.settle(is_accepted);
+        is_accepted
+    });
+    // Without learning, it would be a sixth.
+    assert!((500..900).contains(&accepted.count()));
 }
