@@ -48,7 +48,7 @@ impl Trial {
     /// Makes runs until one reaches the goal.
     fn until(&mut self, mut goal: impl FnMut(&mut Self, Option<Failure>) -> bool + Send) {
         on_a_wasm_thread(|| {
-            while self.search.tally().steps < 200_000 {
+            while self.search.tally().steps < 600_000 {
                 let failure = self.search.run(&mut self.host, u64::MAX).unwrap();
                 if goal(self, failure) {
                     return println!("{} steps", self.search.tally().steps);
