@@ -218,6 +218,19 @@ macro_rules! export_functions {
             balsa_backfill(len) => enter_answer
         );
         $($crate::export_functions!($name = $function);)*
+        $crate::export_functions!(@unchecked $($name)*);
+    };
+    // Tells test hosts that `balsa_check` only compares indexes, unless a name is `invariant`.
+    (@unchecked invariant $($rest:ident)*) => {};
+    (@unchecked $other:ident $($rest:ident)*) => {
+        $crate::export_functions!(@unchecked $($rest)*);
+    };
+    (@unchecked) => {
+        #[cfg(target_arch = "wasm32")]
+        #[allow(unsafe_code)]
+        #[used]
+        #[unsafe(link_section = "balsa.no_invariant")]
+        static BALSA_NO_INVARIANT: [u8; 1] = [0];
     };
     (handlers = $handlers:expr) => {
         $crate::export_function!(handlers = $handlers);
