@@ -15,6 +15,8 @@ const LENGTHS: [usize; 4] = [12, 25, 40, 60];
 const LONG_RUN: usize = 400;
 const OLD_BUGS_MAX: usize = 64;
 
+type GoesOn<'a> = &'a mut dyn FnMut(&Tally) -> bool;
+
 /// What to search.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
@@ -64,7 +66,6 @@ struct Course {
     steps: Vec<Step>,
     /// The positions of those that later steps can depend on: all but plain queries.
     lasting: Vec<usize>,
-    steps_left: u64,
     is_past_set_up: bool,
     /// The log index after each upgrade and rollback.
     switches: Vec<u64>,
@@ -116,10 +117,20 @@ impl Search {
 
     /// Resets the host, and takes some dozens of steps, at most `steps_max`.
     pub fn run(&mut self, host: &mut Host, steps_max: u64) -> Result<Option<Failure>, Error> {
+        let end = self.tally.steps.saturating_add(steps_max);
+        self.run_while(host, &mut |tally| tally.steps < end)
+    }
+
+    /// The same, but it asks `goes_on` before each step.
+    pub fn run_while(
+        &mut self,
+        host: &mut Host,
+        goes_on: GoesOn<'_>,
+    ) -> Result<Option<Failure>, Error> {
         host.reset(&self.start)?;
         self.player.begin_run(host)?;
-        self.run = Course { steps_left: steps_max, ..Course::default() };
-        let played = self.open(host).and_then(|()| self.explore(host));
+        self.run = Course::default();
+        let played = self.open(host, goes_on).and_then(|()| self.explore(host, goes_on));
         self.tally.runs += 1;
         match played {
             Ok(()) | Err(End::Quietly) => Ok(None),
@@ -139,9 +150,11 @@ impl Search {
     }
 
     /// Follows an example or an earlier run for a while, or neither.
-    fn open(&mut self, host: &mut Host) -> Result<(), End> {
+    fn open(&mut self, host: &mut Host, goes_on: GoesOn<'_>) -> Result<(), End> {
         if let Some(example) = self.examples.get(self.tally.runs as usize).cloned() {
-            return example.iter().try_for_each(|it| self.take(host, it.clone(), Origin::Example));
+            return example
+                .iter()
+                .try_for_each(|it| self.take(host, goes_on, it.clone(), Origin::Example));
         }
         let dice = &mut self.player.dice;
         let earlier = if dice.percent(50) { self.corpus.pick(dice) } else { None };
@@ -161,20 +174,20 @@ impl Search {
             if self.run.is_past_set_up && self.player.dice.percent(strays) {
                 origin = Origin::Drawn;
                 let stray = self.player.next(host, &self.run.steps);
-                self.take(host, stray, origin)?;
+                self.take(host, goes_on, stray, origin)?;
             }
-            self.take(host, step.clone(), origin)?;
+            self.take(host, goes_on, step.clone(), origin)?;
         }
         Ok(())
     }
 
-    fn explore(&mut self, host: &mut Host) -> Result<(), End> {
+    fn explore(&mut self, host: &mut Host, goes_on: GoesOn<'_>) -> Result<(), End> {
         // Later commands of callees could take away what the module rightly relies on.
         if !self.run.is_past_set_up && !self.begins_at_work {
             let counts = if self.run.steps.is_empty() { [0, 4, 8, 16] } else { [0, 0, 0, 4] };
             for _ in 0..self.player.dice.among(counts) {
                 let Some(step) = self.player.set_up(host) else { break };
-                self.take(host, step, Origin::Drawn)?;
+                self.take(host, goes_on, step, Origin::Drawn)?;
             }
         }
         let dice = &mut self.player.dice;
@@ -185,13 +198,21 @@ impl Search {
                 true => self.player.switch(),
                 false => self.player.next(host, &self.run.steps),
             };
-            self.take(host, step, Origin::Drawn)?;
+            self.take(host, goes_on, step, Origin::Drawn)?;
         }
         Ok(())
     }
 
-    fn take(&mut self, host: &mut Host, step: Step, origin: Origin) -> Result<(), End> {
-        self.run.steps_left = self.run.steps_left.checked_sub(1).ok_or(End::Quietly)?;
+    fn take(
+        &mut self,
+        host: &mut Host,
+        goes_on: GoesOn<'_>,
+        step: Step,
+        origin: Origin,
+    ) -> Result<(), End> {
+        if !goes_on(&self.tally) {
+            return Err(End::Quietly);
+        }
         let index = host.index();
         let result = step.run(host);
         self.tally.count(&step, &result);

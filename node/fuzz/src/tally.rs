@@ -11,6 +11,8 @@ use crate::calls::Callable;
 
 /// Kinds of refusals that are counted for one method.
 const REFUSALS_MAX: usize = 16;
+/// The code of gRPC.
+const INTERNAL: u32 = 13;
 
 /// What a search has done so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -63,6 +65,9 @@ impl Tally {
         match result.as_ref().map(|done| &done.called) {
             Ok(Some(called)) if !matches!(called.outcome, Outcome::Ok(_)) => {
                 let text = || why(&called.outcome, called.detail.as_deref()).unwrap_or_default();
+                if matches!(&called.outcome, Outcome::Status(status) if status.code == INTERNAL) {
+                    calls.internal.get_or_insert_with(text);
+                }
                 calls.refuse(kind(&called.outcome), text);
             }
             Ok(_) => calls.succeed(),
@@ -80,6 +85,8 @@ pub struct Calls {
     pub tried: u64,
     /// Those that succeeded.
     pub succeeded: u64,
+    /// The first error with the code INTERNAL, which hints at a bug however rare it is.
+    pub internal: Option<String>,
     refusals: Vec<Refusal>,
 }
 

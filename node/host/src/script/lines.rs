@@ -43,6 +43,9 @@ fn next(from: &mut impl BufRead) -> Result<Option<String>, String> {
         Ok(count) if count as u64 > LINE_BYTES_MAX => return Err("it is above 64 MiB".into()),
         Ok(_) => {}
     }
+    if bytes.starts_with(b"\0asm") {
+        return Err(r#"this is a module, which a script loads with {"activate":"FILE"}"#.into());
+    }
     let text = str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("it is not text in UTF-8")?.trim_start_matches('\u{feff}').trim();
     // A first comment would otherwise hide the whole file.

@@ -12,6 +12,7 @@ mod reply;
 mod session;
 mod step;
 mod types;
+mod was;
 mod write;
 
 pub use finding::{Finding, Kind, check};

@@ -35,6 +35,7 @@ pub fn examples(from: impl BufRead, host: &Host) -> Result<Vec<Step>, LineError>
         let mut line = Members::parse(text)?;
         let verb = verb(&line)?;
         line.take::<Value>("expect")?;
+        line.take::<Value>("was")?;
         STEPS.split(' ').any(|it| it == verb).then(|| step(verb, &mut line, host)).transpose()
     };
     let mut steps = Vec::new();

@@ -103,6 +103,7 @@ pub(super) fn done(reply: Object, done: &Done) -> Object {
     });
     reply
         .with("effect", effect)
+        .unless_empty("wrote", done.has_written())
         .unless_empty("fuel", outermost.clone().map(|run| run.fuel).sum::<u64>())
         .unless_empty("errors", outermost.filter_map(error).collect::<Vec<_>>())
         .unless_empty("logs", logs.collect::<Vec<_>>())

@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 
 use super::json::{Members, Object};
 use super::reply::{self, Form};
+use super::was::{self, Was};
 use super::{Done, Finding, LineError, Step, expect, finding, lines, read, types};
 use crate::{Called, Code, Error, Host, Mark};
 
@@ -39,6 +40,8 @@ pub struct Session<'a, E> {
     mark: Option<(Mark, BTreeMap<u64, Form>)>,
     /// Whether it is an error if a step has lost what it refers to.
     is_strict: bool,
+    /// Whether a call may be refused without expecting its code.
+    allows_refusals: bool,
 }
 
 /// The result of a line.
@@ -85,7 +88,19 @@ impl<E> fmt::Debug for Session<'_, E> {
 impl<'a, E: Environment> Session<'a, E> {
     /// Begins in the present state of `host`.
     pub fn new(host: &'a mut Host, environment: &'a mut E) -> Self {
-        Self { host, environment, streams: BTreeMap::new(), mark: None, is_strict: true }
+        Self {
+            host,
+            environment,
+            streams: BTreeMap::new(),
+            mark: None,
+            is_strict: true,
+            allows_refusals: true,
+        }
+    }
+
+    /// Lets a refused call fail its line, unless that expects the code.
+    pub fn without_refusals(self) -> Self {
+        Self { allows_refusals: false, ..self }
     }
 
     /// The one that it was given.
@@ -125,7 +140,9 @@ impl<'a, E: Environment> Session<'a, E> {
     fn judge(&mut self, text: &str) -> Result<Replied, String> {
         let mut line = Members::parse(text)?;
         let expected: Map<String, Value> = line.take("expect")?;
-        let Ran { reply, step, finding, refusal, output } = self.run(&mut line)?;
+        let was = if line.has("was") { line.optional::<Was>("was")? } else { None };
+        let may_skip = was.is_some() || !self.is_strict;
+        let Ran { reply, step, finding, refusal, output } = self.run(&mut line, may_skip)?;
         if let Some((messages, of)) =
             expected.get("response").or(expected.get("messages")).zip(output)
         {
@@ -135,10 +152,9 @@ impl<'a, E: Environment> Session<'a, E> {
         let found = finding.as_ref().filter(|_| !expected.contains_key("finding"));
         let refusal = refusal.filter(|_| !expected.contains_key("code"));
         let mut failed = found.map(Finding::to_string).or(refusal);
-        if failed.is_none() && !expected.is_empty() {
+        if failed.is_none() && (!expected.is_empty() || was.is_some() || !self.allows_refusals) {
             let actual: Value = serde_json::from_str(&reply.to_string()).map_err(words)?;
-            let cause = actual["message"].as_str().map(|it| format!(" ({it})")).unwrap_or_default();
-            failed = expect::difference("reply", &expected.into(), &actual).map(|it| it + &cause);
+            failed = self.compare(&actual, expected, was.filter(|_| finding.is_none()));
         }
         let json = reply.with("failed", failed.as_deref()).to_string();
         Ok(Replied {
@@ -149,7 +165,34 @@ impl<'a, E: Environment> Session<'a, E> {
         })
     }
 
-    fn run(&mut self, line: &mut Members) -> Result<Ran, String> {
+    /// Why a reply fails its line.
+    fn compare(
+        &mut self,
+        reply: &Value,
+        expected: Map<String, Value>,
+        was: Option<Was>,
+    ) -> Option<String> {
+        if let Some(change) = was.filter(|_| self.is_strict).and_then(|was| was.change(reply)) {
+            if !expected.contains_key(change.member) {
+                return Some(change.advice);
+            }
+            // This is the mend, so later steps may have lost what they refer to.
+            self.is_strict = false;
+        }
+        if !self.allows_refusals
+            && !expected.contains_key("code")
+            && let Some(why) = was::refusal(reply)
+        {
+            let code = &reply["code"];
+            return Some(format!(
+                r#"the call gets {why}; if it should, add "expect":{{"code":{code}}}"#
+            ));
+        }
+        let cause = reply["message"].as_str().map(|it| format!(" ({it})")).unwrap_or_default();
+        expect::difference("reply", &expected.into(), reply).map(|it| it + &cause)
+    }
+
+    fn run(&mut self, line: &mut Members, may_skip: bool) -> Result<Ran, String> {
         if self.mark.is_none() {
             self.set_mark()?;
         }
@@ -157,7 +200,7 @@ impl<'a, E: Environment> Session<'a, E> {
         match read::verb(line)? {
             "activate" => {
                 let step = read::activate(line, self.host, self.environment)?;
-                ran = self.step(step, false)?;
+                ran = self.step(step, false, may_skip)?;
             }
             "send" => ran = self.send(line)?,
             "effects" => ran.reply = self.effects(line)?,
@@ -185,7 +228,7 @@ impl<'a, E: Environment> Session<'a, E> {
             }
             verb => {
                 let is_encoded = line.has("request_base64");
-                ran = self.step(read::step(verb, line, self.host)?, is_encoded)?;
+                ran = self.step(read::step(verb, line, self.host)?, is_encoded, may_skip)?;
             }
         }
         Ok(ran)
@@ -196,7 +239,7 @@ impl<'a, E: Environment> Session<'a, E> {
         Ok(())
     }
 
-    fn step(&mut self, step: Step, is_encoded: bool) -> Result<Ran, String> {
+    fn step(&mut self, step: Step, is_encoded: bool, may_skip: bool) -> Result<Ran, String> {
         use Step::{Answer, Close, Poll, Rollback};
         // A wrong name is never skipped.
         let refers = match &step {
@@ -206,7 +249,7 @@ impl<'a, E: Environment> Session<'a, E> {
         };
         let done = match step.run_checked(self.host) {
             Ok(done) => done,
-            Err(Error::Invalid(why) | Error::Refused(why)) if refers && !self.is_strict => {
+            Err(Error::Invalid(why) | Error::Refused(why)) if refers && may_skip => {
                 return Ok(Ran { reply: Object::of("skipped", why), ..Ran::default() });
             }
             Err(Error::Refused(why)) => {

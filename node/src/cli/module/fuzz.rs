@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use balsa_archive::store::Place;
-use balsa_fuzz::{Failure, Search, shrink};
+use balsa_fuzz::{Failure, Search, Tally, shrink};
 use balsa_host::Host;
 use serde_json::{Map, Value};
 
@@ -81,6 +81,9 @@ fn duration(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
+    if let Some(path) = args.save.as_ref().filter(|it| terminal.directory.join(it).is_file()) {
+        return Err(Error::Fuzz(format!("--save {} is a file, not a directory", path.display())));
+    }
     // A random one is short enough to type, and exact in every reader of JSON.
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let mut report = Report { seed, ..Report::default() };
@@ -132,16 +135,20 @@ fn find(
 ) -> Result<Option<Failure>, Error> {
     let duration = args.duration.unwrap_or(args.steps.map_or(DURATION, |_| Duration::MAX));
     let (steps, begun) = (args.steps.unwrap_or(u64::MAX), Instant::now());
+    let is_over = |tally: &Tally| tally.steps >= steps || begun.elapsed() >= duration;
     loop {
-        let failure = search.run(host, steps - search.tally().steps)?;
-        report.took = begun.elapsed();
-        if failure.is_some() || search.tally().steps >= steps || report.took >= duration {
+        let failure = search.run_while(host, &mut |tally| {
+            if is_over(tally) {
+                return false;
+            }
+            report.interrupted = !watch.goes_on(|| report::progress(tally, begun.elapsed()));
+            !report.interrupted
+        })?;
+        if failure.is_some() || report.interrupted || is_over(search.tally()) {
+            report.took = begun.elapsed();
+            report.is_cut_short =
+                report.interrupted && (args.steps.is_some() || args.duration.is_some());
             return Ok(failure);
-        }
-        if !watch.goes_on(|| report::progress(search.tally(), report.took)) {
-            report.interrupted = true;
-            report.is_cut_short = args.steps.is_some() || args.duration.is_some();
-            return Ok(None);
         }
     }
 }

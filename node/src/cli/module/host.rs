@@ -107,7 +107,13 @@ impl<'a> Files<'a> {
         let project = super::project(&path, self.terminal);
         let file = match source {
             "kvstore" | embedded::NAME => return Ok(embedded::KVSTORE.into()),
-            name if !name.contains(['.', '/']) => installed(name)?,
+            name if !name.contains(['.', '/']) => match installed(name) {
+                Err(_) if project.is_dir() => {
+                    let why = format!("`{name}` names an installed module; write ./{name}");
+                    return Err(Error::Project { path: project, why });
+                }
+                found => found?,
+            },
             _ if project.is_dir() => self.build(&project)?,
             _ => path,
         };

@@ -14,6 +14,7 @@ fn gate(code: &str) -> Vec<u8> {
           (import "balsa_v1" "output" (func $output (param i32 i32)))
           (memory (export "memory") 1)
           (data (i32.const 0) "\08\09\12\06closed")
+          (data (i32.const 16) "\08\0d\12\04oops")
           (func (export "balsa_abi_1"))
           (func (export "balsa_call") (param i32 i32) (result i32) {code}))"#
     );
@@ -118,6 +119,83 @@ fn the_file_fails_until_the_bug_is_mended_and_moves_with_its_module() {
     replay(&file).exits(Exit::Ok);
 }
 
+/// Replays a script that has lost its case, and adds to that line what the error advises.
+fn accept_as_the_mend(file: &Path, cause: &str) {
+    let error = replay(file).exits(Exit::No).err;
+    assert!(error.contains(&format!("no longer reaches its case: {cause}")), "{error}");
+    let between = |from, to| error.split_once(from).unwrap().1.split_once(to).unwrap().0;
+    let mut lines: Vec<_> = fs::read_to_string(file).unwrap().lines().map(String::from).collect();
+    let line = &mut lines[between("line ", ":").parse::<usize>().unwrap() - 1];
+    line.insert_str(1, &format!("{},", between("mend, add ", " to this line")));
+    fs::write(file, lines.join("\n")).unwrap();
+    replay(file).exits(Exit::Ok);
+}
+
+#[test]
+fn a_saved_call_that_is_now_refused_fails_until_that_is_expected() {
+    let folder = Folder::new();
+    let (file, _) = folder.find("@/traps.wasm");
+    folder.fuzz(&format!("@/open.wasm --examples {file}")).exits(Exit::Ok);
+    folder.write("traps.wasm", fs::read(folder.0.path().join("closed.wasm")).unwrap());
+    accept_as_the_mend(file.as_ref(), "the call gets FAILED_PRECONDITION: closed");
+    folder.write("traps.wasm", gate("(unreachable)"));
+    replay(file).exits(Exit::No);
+}
+
+#[test]
+fn a_saved_step_must_still_write_and_be_possible_up_to_the_mend() {
+    let folder = Folder::new();
+    folder.write("lock.wasm", module_wasm("lock"));
+    let set_up = r#"{"activate":"lock.wasm"}
+        {"call":"Lock/Acquire","request":{"name":"a","owner":"ann","ttlMs":5000}}
+        {"advance":"5s"}"#;
+    folder.write("set-up", set_up);
+    let (file, _) = folder.find("@/traps.wasm --setup @/set-up");
+    let saved = fs::read_to_string(&file).unwrap().replace("traps.wasm", "open.wasm");
+    let saved =
+        saved + "{\"target\":\"bank\"}\n" + r#"{"answer":"bank","status":200,"was":"written"}"#;
+    for (script, cause) in
+        [(saved.replace("5000", "9000"), "the step writes nothing"), (saved, "no effect waits")]
+    {
+        fs::write(&file, script).unwrap();
+        accept_as_the_mend(file.as_ref(), cause);
+    }
+}
+
+#[test]
+fn an_internal_error_is_shown_beside_the_commonest_refusal() {
+    let folder = Folder::new();
+    folder.write("oops.wasm", gate("(call $output (i32.const 16) (i32.const 8)) (i32.const 13)"));
+    // In one of the two orders, the other refusal is commoner.
+    for arguments in ["@/oops.wasm --from @/closed.wasm", "@/closed.wasm --from @/oops.wasm"] {
+        let ran = folder.fuzz(arguments);
+        assert!(ran.text().contains("Gate/Pass returned INTERNAL: oops"), "{}", ran.text());
+        let json = folder.fuzz(&format!("{arguments} --output json")).json();
+        assert_eq!(json["methods"][0]["internal"], "INTERNAL: oops");
+    }
+}
+
+#[test]
+fn collections_alone_are_no_invariant() {
+    let folder = Folder::new();
+    for (module, lacks_one) in [("counter", true), ("lock", false)] {
+        folder.write("module.wasm", module_wasm(module));
+        let ran = folder.fuzz("@/module.wasm").exits(Exit::Ok);
+        assert_eq!(ran.text().contains("has no invariant"), lacks_one, "{}", ran.text());
+    }
+}
+
+#[test]
+fn a_refusal_in_the_set_up_must_be_expected() {
+    let folder = Folder::new();
+    let arguments = "@/open.wasm --from @/closed.wasm --setup @/set-up";
+    folder.write("set-up", "\n{\"call\":\"Pass\"}");
+    let error = folder.fuzz(arguments).exits(Exit::Usage).err;
+    assert!(error.contains("line 2: the call gets FAILED_PRECONDITION: closed"), "{error}");
+    folder.write("set-up", r#"{"call":"Pass","expect":{"code":"FAILED_PRECONDITION"}}"#);
+    folder.fuzz(arguments).exits(Exit::Ok);
+}
+
 #[test]
 fn a_failure_is_saved_once_and_replaces_no_file() {
     let folder = Folder::new();
@@ -132,6 +210,10 @@ fn a_failure_is_saved_once_and_replaces_no_file() {
 fn a_failure_that_cannot_be_saved_is_reported() {
     let folder = Folder::new();
     folder.write("found", "not a directory");
+    assert!(folder.fuzz("@/traps.wasm").exits(Exit::Usage).err.contains("is a file"));
+    let found = folder.0.path().join("found");
+    fs::remove_file(&found).unwrap();
+    std::os::unix::fs::symlink("open.wasm/below", found).unwrap();
     let ran = folder.fuzz("@/traps.wasm").exits(Exit::No);
     assert!(ran.err.contains("cannot save in"), "{}", ran.err);
     assert!(ran.text().contains("gate traps in"), "{}", ran.text());
@@ -177,6 +259,8 @@ fn bad_input_gets_its_cause() {
     folder.write("replaces", r#"{"activate":"open.wasm"}"#);
     for (arguments, cause) in [
         ("@/traps.wasm --setup @/replaces", "replaces the module under test"),
+        ("@/open.wasm --examples @", "is a directory; name a script"),
+        ("@/open.wasm --setup @/open.wasm", "this is a module"),
         ("@", "no Cargo.toml"),
         ("@/absent.wasm", "absent.wasm"),
         ("@/text.wasm", "text.wasm"),

@@ -25,6 +25,7 @@ pub(super) struct Report {
     /// Whether that was before a length that the user has asked for.
     pub(super) is_cut_short: bool,
     pub(super) has_check: bool,
+    pub(super) has_invariant: bool,
     /// With the methods of the module under test only.
     pub(super) tally: Tally,
     /// Why the search says nothing about the module.
@@ -43,17 +44,26 @@ pub(super) struct Found {
 pub(super) fn progress(tally: &Tally, took: Duration) -> String {
     let Tally { steps, runs, behaviours, .. } = tally;
     let (seconds, rate) = (took.as_secs_f64(), *steps as f64 / took.as_secs_f64());
-    format!(
-        "{seconds:.1} s: {steps} steps in {runs} runs, {rate:.0} a second, {behaviours} kinds of outcome"
-    )
+    let (steps, runs) = (counted(*steps, "step"), counted(*runs, "run"));
+    let kinds = counted(*behaviours, "kind");
+    format!("{seconds:.1} s: {steps} in {runs}, {rate:.0} a second, {kinds} of outcome")
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 impl Report {
-    pub(super) fn count(&mut self, tally: &Tally, Stage { module, plan, .. }: &Stage) {
+    pub(super) fn count(
+        &mut self,
+        tally: &Tally,
+        Stage { module, has_invariant, plan, .. }: &Stage,
+    ) {
         self.tally = tally.clone();
         let counts = &mut self.tally.methods;
         counts.retain(|_, calls| calls.module == module.name());
         self.has_check = module.has_check();
+        self.has_invariant = *has_invariant;
         let commands = module.methods().iter().filter(|it| it.kind == MethodKind::Command);
         let commands: Vec<_> = commands.filter_map(|it| counts.get(&it.path)).collect();
         let lacks = |what| format!("no {what}; show it valid calls with --examples");
@@ -99,7 +109,14 @@ impl Report {
         terminal.table(&["METHOD", "CALLS", "SUCCEEDED", "COMMONEST REFUSAL"], cells, style)?;
         terminal.line(format!("\n{}", progress(&self.tally, self.took)))?;
         let end = if self.interrupted { "; interrupted" } else { "" };
-        terminal.line(format!("{timers} timers, {answers} answers, seed {}{end}", self.seed))
+        let (timers, answers) = (counted(*timers, "timer"), counted(*answers, "answer"));
+        terminal.line(format!("{timers}, {answers}, seed {}{end}", self.seed))?;
+        for (name, calls) in rows {
+            if let Some(error) = &calls.internal {
+                terminal.warn(format!("{name} returned {}", cut(error, STEP_SHOWN)))?;
+            }
+        }
+        Ok(())
     }
 
     fn print_result(&self, terminal: &mut Terminal) -> Result<(), Error> {
@@ -117,11 +134,19 @@ impl Report {
                 "no invariant or index was checked: the module has none, or its SDK needs \
                  `balsa module upgrade`",
             )?;
+        } else if !self.has_invariant {
+            terminal.warn("the module has no invariant; add `invariant = f` to its export!")?;
         }
-        let missed = self.tally.methods.iter().filter(|(_, calls)| calls.succeeded == 0);
-        let missed = missed.map(|(path, _)| short(path)).collect::<Vec<_>>().join(", ");
-        if !missed.is_empty() {
-            terminal.warn(format!("{missed} never succeeded; --examples can show valid calls"))?;
+        for (was_tried, what) in [
+            (true, "never succeeded; --examples can show valid calls"),
+            (false, "got no calls; search for longer"),
+        ] {
+            let methods = self.tally.methods.iter();
+            let missed = methods.filter(|(_, it)| it.succeeded == 0 && (it.tried > 0) == was_tried);
+            let missed = missed.map(|(path, _)| short(path)).collect::<Vec<_>>().join(", ");
+            if !missed.is_empty() {
+                terminal.warn(format!("{missed} {what}"))?;
+            }
         }
         Ok(())
     }
@@ -132,6 +157,7 @@ impl Report {
         let methods = methods.iter().map(|(path, calls)| {
             let mut json = counts(calls);
             json["method"] = json!(path);
+            json["internal"] = json!(calls.internal);
             json
         });
         json!({
@@ -139,6 +165,7 @@ impl Report {
             "seconds": self.took.as_secs_f64(), "interrupted": self.interrupted,
             "got_nowhere": self.in_vain.is_some(), "methods": methods.collect::<Vec<_>>(),
             "timers": timers, "answers": answers, "has_check": self.has_check,
+            "has_invariant": self.has_invariant,
             "upgrades": counts(upgrades), "rollbacks": counts(rollbacks),
             "failure": self.found.as_ref().map(Found::to_json),
         })

@@ -34,15 +34,16 @@ pub(super) fn script(
     let made = fs::create_dir_all(here.join(shown)).and_then(|()| here.join(shown).canonicalize());
     let directory = made.as_ref().unwrap_or(&here).clone();
 
-    let (host, mut set_up) = (&mut stage.host, Vec::new());
+    let (host, mut lines, mut recorded) = (&mut stage.host, Vec::new(), Vec::new());
     host.reset(&stage.origin)?;
     for step in stage.steps.iter().chain(steps) {
-        set_up.push(with_source(step, |it| relative(Path::new(it), &directory)).to_line(host));
-        step.run(host)?;
+        let line = with_source(step, |it| relative(Path::new(it), &directory)).to_line(host);
+        recorded.push(step.recorded(&line, &step.run(host)?));
+        lines.push(line);
     }
-    let lines = set_up.split_off(stage.steps.len());
-    // Once the bug is mended, an answer may have no effect left.
-    let body = format!("{{\"strict\":false}}\n{}\n\n{}\n", set_up.join("\n"), lines.join("\n"));
+    let lines = lines.split_off(stage.steps.len());
+    let (set_up, own) = recorded.split_at(stage.steps.len());
+    let body = format!("{}\n\n{}\n", set_up.join("\n"), own.join("\n"));
 
     host.reset(&stage.origin)?;
     let mut files = Files::new(directory.clone(), &args.decrypt, terminal);

@@ -25,6 +25,7 @@ pub(super) struct Stage {
     pub(super) steps: Vec<Step>,
     /// The version under test.
     pub(super) module: Module,
+    pub(super) has_invariant: bool,
     pub(super) plan: Plan,
 }
 
@@ -40,7 +41,7 @@ impl Stage {
         let is_bare_path = is_name(&args.source) && here.join(&args.source).exists();
         let source = format!("{}{}", if is_bare_path { "./" } else { "" }, args.source);
         let new = load(&source, &args.settings)?;
-        let module = new.code.module.clone();
+        let (module, has_invariant) = (new.code.module.clone(), new.code.has_invariant());
         let mut plan = Plan { module: module.name().into(), seed, ..Plan::default() };
         let callees = args.callees.iter().map(|source| load(source, &None));
         let callees = callees.collect::<Result<Vec<_>, _>>()?;
@@ -71,7 +72,8 @@ impl Stage {
                 })?
             }
         };
-        let mut stage = Self { origin: host.mark()?, host, steps: Vec::new(), module, plan };
+        let mut stage =
+            Self { origin: host.mark()?, host, steps: Vec::new(), module, has_invariant, plan };
         callees.into_iter().try_for_each(|it| stage.activate(it))?;
         stage.warn_of_missing_callees(terminal);
         let (before, hash) = (stage.host.mark()?, first.code.module.hash());
@@ -121,7 +123,9 @@ impl Stage {
         }
         let directory = file.parent().unwrap_or(&file);
         let mut files = Files::new(directory.into(), &args.decrypt, terminal);
-        let played = Session::new(&mut self.host, &mut files).play(lines.join("\n").as_bytes());
+        let played = Session::new(&mut self.host, &mut files)
+            .without_refusals()
+            .play(lines.join("\n").as_bytes());
         let steps = played.map_err(|error| in_script(path, error))?;
         self.steps.extend(steps.iter().map(|it| with_source(it, |it| absolute(it, directory))));
         Ok(())
@@ -164,6 +168,9 @@ impl Stage {
 }
 
 fn open(path: &Path, here: &Path) -> Result<BufReader<File>, Error> {
+    if here.join(path).is_dir() {
+        return Err(Error::Fuzz(format!("{} is a directory; name a script in it", path.display())));
+    }
     File::open(here.join(path)).map(BufReader::new).map_err(file_error("read", path))
 }
 
