@@ -48,12 +48,10 @@ fn search(module: &str, wasm: &Path, from: Option<&Path>, seed: u64, steps: u64)
     }
     if module == "booking" {
         balsa.arg("--module").arg(built("ledger"));
+        balsa.args(["--settings", r#"{"confirm_ms":60000}"#]);
     }
     if let Some(old) = from {
         balsa.arg("--from").arg(old);
-    } else if module == "booking" {
-        // Its first release refuses this setting.
-        balsa.args(["--settings", r#"{"confirm_ms":60000}"#]);
     }
     let output = balsa.output().unwrap();
     let report: Value = serde_json::from_slice(&output.stdout)
