@@ -208,7 +208,8 @@ pub(crate) fn before_put(
 pub(crate) fn step(ctx: &mut Context, writer: &mut Writer) -> Result<(), Status> {
     let Some(removal) = writer.state.removals.first().cloned() else { return Ok(()) };
     let Removal { first, last, lease, revision, .. } = removal.clone();
-    let rows: Box<dyn Iterator<Item = Result<(Bytes, Option<Record>), Status>>> = match lease {
+    type Row = (Bytes, Option<Record>);
+    let rows: Box<dyn Iterator<Item = Result<Row, Status>>> = match lease {
         0 => {
             Box::new(KEYS.range(ctx, first..=last).map(|it| it.map(|(key, row)| (key, Some(row)))))
         }

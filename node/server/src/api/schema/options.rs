@@ -1,6 +1,6 @@
 //! What `balsa/v1/options.proto` lets a module say about how its methods are served.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 use std::sync::Arc;
 
@@ -144,7 +144,7 @@ pub(crate) fn webhook_of(method: &Method) -> Option<String> {
 impl Options {
     /// Those of each method of a module, and why some cannot work.
     pub(crate) fn of(module: &Module) -> (Vec<Self>, BTreeSet<String>) {
-        let (mut files, mut services) = (HashMap::new(), HashMap::new());
+        let (mut files, mut services) = (HashMap::new(), BTreeMap::new());
         let (mut all, mut problems) = (Vec::new(), BTreeSet::new());
         let mut note = |place: &str, why: &str| {
             problems.insert(format!("{place}: an option cannot work: {why}"));
