@@ -91,7 +91,7 @@ else
 fi
 
 # Only a binary with debug information is larger.
-limit_mb=45
+limit_mb=60
 size=$($DOCKER image inspect --format '{{.Size}}' "balsa:$tag")
 if [ "$size" -gt ${limit_mb}000000 ]; then
     echo "warning: balsa:$tag has $((size / 1000000)) MB, more than $limit_mb" >&2

@@ -144,8 +144,8 @@ def test_images_need_a_static_binary(run):
 
 
 def test_a_large_image_is_reported(run):
-    ran = run("docker/build.sh", docker='[ "$1" != image ] || echo 46500000')
-    assert ran.returncode == 0 and "has 46 MB, more than 45" in ran.stderr
+    ran = run("docker/build.sh", docker='[ "$1" != image ] || echo 61500000')
+    assert ran.returncode == 0 and "has 61 MB, more than 60" in ran.stderr
 
 
 def test_a_module_that_is_too_large_for_a_configmap_is_refused(run, tmp_path):
