@@ -133,8 +133,10 @@ pub(crate) fn activate(machine: &mut StateMachine, module: &str, wasm: Bytes) ->
     let (hash, name) = (ModuleHash::of(&wasm), module.into());
     let activate = pb::Activate { name, hash: hash.0.to_vec().into(), ..pb::Activate::default() };
     let kinds = upload_parts(hash, wasm).map(Kind::Upload).chain([Kind::Activate(activate)]);
-    let entries: Vec<_> = (machine.progress().index() + 1..).zip(kinds).map(entry).collect();
-    machine.apply(&entries, &mut |_, _| ())?;
+    // One by one, because a batch ends early when a checkpoint is due.
+    for entry in (machine.progress().index() + 1..).zip(kinds).map(entry) {
+        machine.apply(&[entry], &mut |_, _| ())?;
+    }
     ensure!(machine.reader().registry().get(module).is_some(), "the module was refused");
     Ok(())
 }
