@@ -91,7 +91,7 @@ async fn costly_json_is_refused_or_converted_within_512_mib_and_deposes_no_leade
     prost::encoding::bytes::encode(6, &b"\x0a\x00".repeat(400_000), &mut value);
     let blob = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, value);
     let refused = post(&cluster, leader, "Unpack", &format!("{{\"any\":\"{blob}\"}}")).await;
-    assert!(refused["message"].as_str().unwrap().contains("more than 200000 objects"), "{refused}");
+    assert!(refused["message"].as_str().unwrap().contains("too many values or"), "{refused}");
     // Just below the limit, in both directions.
     let answer = post(&cluster, leader, "Say", &lists(50_000, 1)).await;
     assert_eq!(answer["any"].as_array().map(Vec::len), Some(50_000), "{}", answer["message"]);
