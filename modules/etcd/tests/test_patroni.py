@@ -85,10 +85,11 @@ class Patroni(Program):
 def test_patroni_logs_in_and_does_so_again_when_its_token_ends(start, home, tmp_path):
     manual = (ROOT / "docs/operating/passwords.md").read_text()
     rules = re.search("```toml(.*?)```", manual, re.DOTALL)[1]
-    store = start(Balsa, toml=re.search("`(config.rights.*?)`", manual)[1])
-    old, new = user("ann", "secret"), user("ann", "secret")
-    store.edit(lambda text: text + rules + old)
+    rights = re.search("`(config.rights.*?)`", manual)[1]
+    store, old, new = start(Balsa), user("ann", "secret"), user("ann", "secret")
+    store.edit(lambda text: text + rights + rules + old)
     until(lambda: not store.status(), "the cluster is closed")
+    until(lambda: "app readwrite" in store.operate("status", "-o", "json"), "the rights hold")
     login = {"username": "ann", "password": "secret"}
     with free_ports() as port, Patroni(home, tmp_path / "only", port, store, **login) as only:
         only.becomes("primary")
