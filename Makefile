@@ -183,11 +183,15 @@ TEST_TOOLS := build modules test etcd manifests
 test-phases:
 	@.ci/setup build wasm || .ci/setup $(TEST_TOOLS)
 	@$(call together,phase-test-tools phase-$(if $(ALL),static,test-build))
-	@$(call in_turn,test-first phase-test-etcd-built phase-test-clusters test-last)
+	@$(call in_turn,test-first phase-test-etcd-built phase-test-clusters \
+		phase-test-typescript-built test-last)
 
 # $(call with,PROBE,TOOL,WHAT) COMMAND: skips the command if the probe fails.
 with = $(1) >/dev/null 2>&1 || { echo "==> SKIPPED: without $(2): $(3)"; exit; };
 with_python = $(call with,test -e target/venv/ready,Python,$(1))
+# $(call npm_run,WHAT) SCRIPT. Node.js may be that of .ci/setup.
+npm_run = $(call with,test -e sdk/typescript/node_modules/.ready,Node.js,$(1)) \
+	PATH="$$PATH:$(CURDIR)/target/venv/bin" NO_COLOR=1 npm --prefix sdk/typescript run --silent
 
 # If one target fails, the others continue. Without MAKEFLAGS, `-j` reaches neither cargo nor later
 # calls of make.
@@ -253,7 +257,7 @@ test-quick: setup-quick modules ## Run the unit tests, without clusters or a bro
 		$(patsubst %,--skip %::,proxied buckets fuzz garbage crash) $(TEST_ARGS)
 
 # With TEST_ARGS, which are those of the test programs, only the first part runs.
-LONG := rust-long format-2 kubernetes-long etcd-long package platforms bare
+LONG := rust-long typescript-long format-2 kubernetes-long etcd-long package platforms bare
 test-long: ## Run the long tests that `make test ALL=1` leaves out
 	@.ci/report $(call in_turn,$(addprefix phase-test-,$(if $(TEST_ARGS),rust-long,$(LONG))))
 
@@ -351,6 +355,17 @@ test-etcd-long: setup-etcd-long modules etcd-import previous $(if $(BALSA_BINARY
 etcd-import: setup
 	@$(CARGO) build $(LOCKED) -p balsa-etcd-import
 
+# BALSA_BINARY=FILE tests another binary. TEST_TYPESCRIPT_ARGS are those of vitest.
+.PHONY: test-typescript test-typescript-built test-typescript-long
+test-typescript test-typescript-long: setup-test modules $(if $(BALSA_BINARY),,build)
+test-typescript test-typescript-built:
+	$(call say,testing sdk/typescript)
+	@$(call npm_run,sdk/typescript) test -- $(TEST_TYPESCRIPT_ARGS)
+
+test-typescript-long:
+	$(call say,running the long tests of sdk/typescript)
+	@$(call npm_run,sdk/typescript) test-long -- $(TEST_TYPESCRIPT_ARGS)
+
 # TEST_PACKAGE_ARGS are those of pytest.
 .PHONY: test-package
 test-package: setup-package $(if $(BALSA_BINARY),,static-etcd) # Test the ways to install Balsa
@@ -383,6 +398,8 @@ checks: setup-check
 		cargo-deny $(LOCKED) check -c .ci/deny.toml licenses bans sources
 	$(call say,Python and JavaScript)
 	@$(call with_python,the lints of Python and JavaScript) target/venv/bin/python .ci/lint
+	$(call say,TypeScript)
+	@$(call npm_run,the lints of TypeScript) check
 	$(call say,lints)
 	@$(call with,$(CARGO) clippy --version,clippy,the lints of Rust) \
 		$(CARGO) clippy $(LOCKED) --workspace --all-targets -- -D warnings

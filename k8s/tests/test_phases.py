@@ -17,6 +17,7 @@ case "$0 $*" in
         exit 101 ;;
     *cargo*--doc*) yes 'test result: ok' | head -n 30 ;;
     *python*modules/etcd*) echo 'FAILED test_c.py::test_d - assert 0'; exit 1 ;;
+    *npm*' test '*) echo ' FAIL  e.test.ts > f'; echo '      Tests  1 failed (1)'; exit 1 ;;
     'k8s/test/run ') echo '    12 s  ERROR: a value is lost'; exit 1 ;;
 esac
 """
@@ -28,7 +29,7 @@ esac
 """
 PROGRAMS = """bin/cargo bin/cargo-deny bin/install .ci/setup .ci/features .ci/previous .ci/version
     .ci/cache k8s/test/run target/debug/balsa target/venv/bin/python target/venv/ready
-    target/previous/path .ci/sbom"""
+    target/previous/path .ci/sbom bin/npm sdk/typescript/node_modules/.ready"""
 
 
 def run(checkout, program, *command):
@@ -57,6 +58,7 @@ def test_failures_hide_no_phase_and_the_last_lines_have_times_and_reasons(tmp_pa
     results = dict(re.findall(r"([a-z-]+) (FAILED )?\d+ s", end))
     assert {"check", "test-manifests", "test-clusters", "test-alone", "test-seeds"} < set(results)
     failed = {name for name, result in results.items() if result}
-    assert failed == {"test-etcd-built", "test-units", "test-beside", "test"}
+    assert failed == {"test-etcd-built", "test-typescript-built", "test-units", "test-beside", "test"}
+    assert "Tests 1 failed" in end and "e.test.ts > f" in end
     for reason in "a::b at a.rs:1:2: the reason", "a::quiet", "test_d - assert 0", "value is lost":
         assert reason in end
