@@ -1,0 +1,130 @@
+//! Converts single numbers, strings and bytes. Nothing is coerced, wrapped around or cut.
+
+use super::fault::{Cause, Fault, Result};
+use super::js::{Js, Value};
+use super::table::{Field, Kind};
+use super::wire::{self, Raw};
+
+/// `Number.MAX_SAFE_INTEGER`.
+const SAFE_MAX: f64 = 9_007_199_254_740_991.0;
+
+#[inline(always)]
+pub(super) fn read(js: Js, field: &Field, Raw { bits, bytes }: Raw<'_>) -> Result<Value> {
+    let value = match field.kind {
+        Kind::Double => js.number(f64::from_bits(bits)),
+        Kind::Float => js.number(f32::from_bits(bits as u32).into()),
+        Kind::Int32 => js.int(bits as i32),
+        Kind::Uint32 => js.number((bits as u32).into()),
+        Kind::Sint32 => js.int(unzigzag((bits as u32).into()) as i32),
+        Kind::Int64 => js.bigint(bits as i64)?,
+        Kind::Uint64 => js.biguint(bits)?,
+        Kind::Sint64 => js.bigint(unzigzag(bits))?,
+        Kind::Bool => js.bool(bits != 0),
+        Kind::String => {
+            js.string(str::from_utf8(bytes).map_err(|_| Fault::invalid("invalid UTF-8"))?)?
+        }
+        Kind::Bytes | Kind::Message => js.bytes(bytes)?,
+    };
+    Ok(if field.is_digits { value.stringified()? } else { value })
+}
+
+/// Writes a value without a key. Returns whether it is the default of a plain field.
+pub(super) fn write(field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<bool> {
+    let expected = |what| Fault::expected(what, value);
+    let bits = match field.kind {
+        Kind::String => {
+            if !value.is_string() {
+                return Err(expected("a string"));
+            }
+            let text = value.utf8()?;
+            if str::from_utf8(&text).is_err() {
+                let reason = "the string has half of a character (a lone surrogate), as when \
+                              slice() cuts an emoji; cut [...text], or call toWellFormed()";
+                return Err(Fault::new(Cause::Range, reason));
+            }
+            wire::put_bytes(out, &text);
+            return Ok(text.is_empty());
+        }
+        Kind::Bytes | Kind::Message => {
+            let length = value.put_bytes(out)?.ok_or_else(|| expected("a Uint8Array"))?;
+            return Ok(length == 0);
+        }
+        Kind::Double | Kind::Float => {
+            let number = value.as_number().ok_or_else(|| expected("a number"))?;
+            let stored = if field.kind == Kind::Float { (number as f32).into() } else { number };
+            if stored.is_infinite() && number.is_finite() {
+                return Err(Fault::range(value, "does not fit a float"));
+            }
+            wire::put_number(out, field.wire, float_bits(field.kind, stored));
+            return Ok(stored == 0.0);
+        }
+        Kind::Bool => value.as_bool().ok_or_else(|| expected("a boolean"))?.into(),
+        kind => integer_bits(kind, integer(field, value)?)
+            .map_err(|name| Fault::range(value, &format!("does not fit {name}")))?,
+    };
+    wire::put_number(out, field.wire, bits);
+    Ok(bits == field.default_bits)
+}
+
+#[inline(always)]
+fn integer(field: &Field, value: &Value) -> Result<i128> {
+    if let Some(small) = value.as_int() {
+        return Ok(small.into());
+    }
+    let is_long = field.kind.is_long();
+    if is_long && value.is_bigint() {
+        return Ok(value.to_integer()?.unwrap_or(i128::MAX));
+    }
+    if field.is_digits && value.is_string() {
+        return digits(&value.utf8()?).ok_or_else(|| Fault::range(value, "is not an integer"));
+    }
+    match value.as_number() {
+        None if field.is_digits => Err(Fault::expected("a string", value)),
+        None => Err(Fault::expected(if is_long { "a bigint" } else { "a number" }, value)),
+        Some(number) if number.fract() != 0.0 => Err(Fault::range(value, "is not an integer")),
+        Some(number) if is_long && number.abs() > SAFE_MAX => {
+            Err(Fault::range(value, "may have been rounded; use a bigint"))
+        }
+        Some(number) => Ok((number as i64).into()),
+    }
+}
+
+/// Parses an integer as JavaScript prints it, so that no two keys of a map mean the same.
+pub(super) fn digits(text: &[u8]) -> Option<i128> {
+    let (sign, rest) = match text {
+        b"0" => return Some(0),
+        [b'-', b'1'..=b'9', ..] => (-1, &text[1..]),
+        [b'1'..=b'9', ..] => (1, text),
+        _ => return None,
+    };
+    // What is too large for any field stays too large.
+    let add = |sum: i128, digit: &u8| {
+        digit.is_ascii_digit().then(|| sum.min(1 << 64) * 10 + i128::from(digit - b'0'))
+    };
+    Some(sign * rest.iter().try_fold(0, add)?)
+}
+
+/// Returns an integer as it is written, or the name of the type that it does not fit.
+#[inline(always)]
+pub(super) fn integer_bits(kind: Kind, integer: i128) -> std::result::Result<u64, &'static str> {
+    let (fits, name) = match kind {
+        Kind::Int32 | Kind::Sint32 => (i32::try_from(integer).is_ok(), "an int32"),
+        Kind::Uint32 => (u32::try_from(integer).is_ok(), "a uint32"),
+        Kind::Uint64 => (u64::try_from(integer).is_ok(), "a uint64"),
+        _ => (i64::try_from(integer).is_ok(), "an int64"),
+    };
+    let low = integer as i64;
+    match kind {
+        _ if !fits => Err(name),
+        Kind::Sint32 | Kind::Sint64 => Ok(((low << 1) ^ (low >> 63)) as u64),
+        _ => Ok(low as u64),
+    }
+}
+
+pub(super) fn float_bits(kind: Kind, number: f64) -> u64 {
+    if kind == Kind::Float { (number as f32).to_bits().into() } else { number.to_bits() }
+}
+
+fn unzigzag(bits: u64) -> i64 {
+    (bits >> 1) as i64 ^ -((bits & 1) as i64)
+}
