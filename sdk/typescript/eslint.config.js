@@ -10,6 +10,7 @@ export default defineConfig(
   { languageOptions: { globals: globals.node } },
   {
     files: ["{client,module}/src/**/*.ts"],
+    ignores: ["**/*.d.ts"],
     extends: [typescript.configs.recommendedTypeCheckedOnly],
     languageOptions: { parserOptions: { projectService: true } },
   },

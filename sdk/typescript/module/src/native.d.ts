@@ -208,6 +208,7 @@ export interface Native {
   // The call.
   now: () => number;
   runningMs: () => number;
+  electedMs: () => number;
   dueMs: () => number | undefined;
   index: () => bigint;
   nextId: (last: bigint) => bigint;

@@ -1,0 +1,110 @@
+// Ranges of maps and indexes.
+
+import type { View } from "./context.ts";
+import type { Prefix, Start } from "./key.ts";
+import type { Id, Selection, Shape } from "./native.d.ts";
+import { expectOptions, native } from "./runtime.ts";
+
+const { open, next, close, list } = native;
+export const PAIRS = 0;
+const KEYS = 1;
+const VALUES = 2;
+const BOUNDS = ["gte", "gt", "lte", "lt"];
+
+/** Results that are read as a loop reaches them. */
+export class Rows<T> implements Iterable<T> {
+  /** @internal */
+  declare readonly id: Id;
+  /** @internal */
+  declare readonly selection: Selection;
+  declare private readonly shape: Shape;
+
+  constructor(id: Id, selection: Selection, shape: Shape) {
+    this.id = id;
+    this.selection = selection;
+    this.shape = shape;
+  }
+
+  *[Symbol.iterator](): Iterator<T> {
+    const iterator = open(this.id, this.selection, this.shape);
+    let row;
+    try {
+      while ((row = next(iterator)) !== undefined) yield row as T;
+    } finally {
+      if (row !== undefined) close(iterator);
+    }
+  }
+
+  /** All of them, for less fuel than a loop. */
+  toArray(): T[] {
+    return list(this.id, this.selection, this.shape) as T[];
+  }
+
+  first(): T | undefined {
+    const limit = Math.min(this.selection.limit ?? 1, 1);
+    return list(this.id, { ...this.selection, limit }, this.shape)[0] as T | undefined;
+  }
+}
+
+/** A range of entries, as `[key, value]`. */
+export class Entries<K, V> extends Rows<[K, V]> {
+  /** In descending order. A limit then counts from the end. */
+  reverse(): Entries<K, V> {
+    return new Entries(this.id, { ...this.selection, reverse: true }, PAIRS);
+  }
+
+  /** At most so many. */
+  limit(limit: number): Entries<K, V> {
+    return new Entries(this.id, { ...this.selection, limit }, PAIRS);
+  }
+
+  keys(): Rows<K> {
+    return new Rows(this.id, this.selection, KEYS);
+  }
+
+  values(): Rows<V> {
+    return new Rows(this.id, this.selection, VALUES);
+  }
+
+  /** Up to `size` entries from `token` on, and the next token, which is empty after the last. */
+  page(size: number, token?: Uint8Array): { entries: [K, V][]; next: Uint8Array } {
+    const page = native.page(this.id, this.selection, size, token);
+    return { entries: page.entries as [K, V][], next: page.next };
+  }
+}
+
+/** The parts of a key, whether or not it is a tuple. */
+export function partsOf(key: unknown): readonly unknown[] {
+  return Array.isArray(key) ? key : [key];
+}
+
+/** Entries in the order of keys of the type `By`. */
+export class Ordered<By, K, V> {
+  /** @internal */
+  readonly id: Id;
+
+  constructor(id: Id) {
+    this.id = id;
+  }
+
+  /** All entries, or those within bounds, such as `{ gte: 5, lt: 10 }`. */
+  range(_ctx: View, bounds: { gte?: By; gt?: By; lte?: By; lt?: By } = {}): Entries<K, V> {
+    if (typeof bounds !== "object") throw new TypeError("a range takes bounds like { gte, lt }");
+    expectOptions("a range", bounds, BOUNDS);
+    return new Entries(this.id, bounds, PAIRS);
+  }
+
+  /** The entries whose keys are tuples that begin with these parts. */
+  prefix(_ctx: View, prefix: Prefix<By>): Entries<K, V> {
+    if (!Array.isArray(prefix)) throw new TypeError("a prefix is an array; see also startsWith");
+    return new Entries(this.id, { prefix }, PAIRS);
+  }
+
+  /** The entries whose keys begin with a text or bytes: `"an"`, or in a tuple `[7, "an"]`. */
+  startsWith(_ctx: View, beginning: Start<By>): Entries<K, V> {
+    const prefix = [...partsOf(beginning)];
+    const start = prefix.pop() as Selection["start"];
+    if (start === undefined) throw new TypeError("startsWith needs a text or bytes");
+    return new Entries(this.id, { prefix, start }, PAIRS);
+  }
+}

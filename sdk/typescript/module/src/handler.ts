@@ -1,0 +1,93 @@
+// The outcomes of effects.
+
+import type { Context, Done } from "./context.ts";
+import type { Answer, Id } from "./native.d.ts";
+import { declare, native } from "./runtime.ts";
+import type { Method } from "./service.ts";
+import { Status } from "./status.ts";
+import { type ValueType, storedAs } from "./value.ts";
+
+/** The final answer of an HTTP target. */
+export interface HttpResponse {
+  readonly status: number;
+  /** Whether the status is 200 to 299. */
+  readonly isSuccess: boolean;
+  readonly body: Uint8Array;
+  /** `content-type`, `etag`, `location`, or one of the target's `answer_headers`. */
+  header(name: string): string | undefined;
+  text(): string;
+  /** Throws INTERNAL if the body is not JSON. Check the status first. */
+  json(): unknown;
+}
+
+/** How an effect has ended. */
+export interface Outcome<A = HttpResponse> {
+  /** `undefined` if there will be none. */
+  readonly answer: A | undefined;
+  /** Why there is no answer, for people. */
+  readonly reason: string | undefined;
+  /** If false, the target may have acted, or may still act, despite an error or no answer. */
+  readonly isCertain: boolean;
+  /** The `idempotency-key` of the request. */
+  readonly key: string;
+}
+
+/** Gets the outcomes of effects, each with the tag that was passed to `send`. */
+export interface Handler<Tag, A = HttpResponse> {
+  /** @internal */
+  readonly id: Id;
+  /** Only for the compiler. */
+  readonly shape?: (tag: Tag, answer: A) => [Tag, A];
+}
+
+function responseOf({ status, headers, body }: NonNullable<Answer["http"]>): HttpResponse {
+  return {
+    status,
+    isSuccess: status >= 200 && status < 300,
+    body,
+    header: (name) => headers.find((header) => header[0] === name.toLowerCase())?.[1],
+    text: () => native.utf8Decode(body, false),
+    json(): unknown {
+      try {
+        return JSON.parse(native.utf8Decode(body, true));
+      } catch (error) {
+        throw Status.internal(`the answer with status ${status} is not JSON: ${String(error)}`);
+      }
+    },
+  };
+}
+
+type Handle<Tag, A> = (ctx: Context, tag: Tag, outcome: Outcome<A>) => Done;
+
+function declareHandler<Tag, A>(
+  name: string,
+  tags: ValueType<Tag>,
+  handle: Handle<Tag, A>,
+  method?: Method,
+): Handler<Tag, A> {
+  if (typeof handle !== "function") throw new TypeError(`the handler "${name}" needs a function`);
+  const run = (ctx: Context, tag: Tag, ended: Answer): Done => {
+    const { http, message, error, reason, isCertain, key } = ended;
+    const answer = (http ? responseOf(http) : (error ?? message)) as A | undefined;
+    return handle(ctx, tag, { answer, reason, isCertain, key });
+  };
+  const response = method && native.type(method.output.typeName);
+  return { id: declare({ kind: "handler", name, tag: storedAs(tags), response, run }) };
+}
+
+/** Declares a handler of HTTP effects. If it throws, the answer waits for an operator. */
+export function handler<Tag>(
+  name: string,
+  tags: ValueType<Tag>,
+  handle: Handle<NoInfer<Tag>, HttpResponse>,
+): Handler<Tag> {
+  return declareHandler(name, tags, handle);
+}
+
+/** The same for a gRPC method. An answer is its response, or a `Status`. */
+handler.grpc = <Tag, Out>(
+  name: string,
+  tags: ValueType<Tag>,
+  method: Method<"command" | "query", unknown, Out>,
+  handle: Handle<NoInfer<Tag>, NoInfer<Out> | Status>,
+): Handler<Tag, Out | Status> => declareHandler(name, tags, handle, method);

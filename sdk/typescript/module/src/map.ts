@@ -1,0 +1,78 @@
+import type { Context, View } from "./context.ts";
+import { Entries, Ordered, PAIRS, partsOf } from "./entries.ts";
+import { Feed } from "./feed.ts";
+import type { KeyType } from "./key.ts";
+import type { Init } from "./message.ts";
+import { declare, expectOptions, native } from "./runtime.ts";
+import { type ValueType, storedAs } from "./value.ts";
+
+const { get, has, set } = native;
+
+interface IndexOptions {
+  /** No two entries can have the same key: `set` throws ALREADY_EXISTS. */
+  unique?: boolean;
+  /** Raise it when you change the function, so that the index is built anew. */
+  version?: number;
+}
+
+/** Stored values, ordered by key. */
+export class StoredMap<K, V> extends Ordered<K, K, V> {
+  /** Returns a copy of the value. To change the stored one, call `set`. */
+  get(_ctx: View, key: K): V | undefined {
+    return get(this.id, key) as V | undefined;
+  }
+
+  has(_ctx: View, key: K): boolean {
+    return has(this.id, key);
+  }
+
+  /** Replaces the whole value, and updates indexes and feeds. If it throws, nothing is written. */
+  set(_ctx: Context, key: K, value: Init<V>): void {
+    set(this.id, key, value);
+  }
+
+  /** Returns whether the entry existed. */
+  delete(_ctx: Context, key: K): boolean {
+    return native.delete(this.id, key);
+  }
+
+  /** Declares an index. `keys` returns those under which it lists an entry: none, one or more. */
+  index<I>(
+    name: string,
+    type: KeyType<I>,
+    keys: (value: V, key: K) => readonly NoInfer<I>[],
+    options: IndexOptions = {},
+  ): Index<I, K, V> {
+    expectOptions(`the index "${name}"`, options, ["unique", "version"]);
+    const map = this.id;
+    return new Index(declare({ ...options, kind: "index", name, map, key: type.parts, keys }));
+  }
+
+  /** Declares a feed, which keeps so many of the map's last changes. */
+  feed(name: string, keep: number): Feed<K, V> {
+    return new Feed(declare({ kind: "feed", name, map: this.id, keep }));
+  }
+}
+
+/** Finds the entries of a map by other keys. */
+export class Index<I, K, V> extends Ordered<I, K, V> {
+  /** The entries with this key in the index. */
+  of(_ctx: View, key: I): Entries<K, V> {
+    return new Entries(this.id, { prefix: partsOf(key) }, PAIRS);
+  }
+
+  /** The first of them. In a unique index, it is the only one. */
+  get(ctx: View, key: I): [K, V] | undefined {
+    return this.of(ctx, key).first();
+  }
+
+  /** False while a new index is being built. Reading it then throws, and clients retry. */
+  isReady(_ctx: View): boolean {
+    return native.isReady(this.id);
+  }
+}
+
+/** Declares a map. Its name identifies its rows in all versions of the module. */
+export function map<K, V>(name: string, keys: KeyType<K>, values: ValueType<V>): StoredMap<K, V> {
+  return new StoredMap(declare({ kind: "map", name, key: keys.parts, value: storedAs(values) }));
+}

@@ -1,0 +1,88 @@
+import { type Context, type Done, type View, context } from "./context.ts";
+import type { Migration } from "./migration.ts";
+import { declared, expectOptions, native } from "./runtime.ts";
+import { sender } from "./sender.ts";
+import type { Method, Served } from "./service.ts";
+import { Status } from "./status.ts";
+
+const LIMITS = [
+  "commandFuel",
+  "queryFuel",
+  "memoryBytes",
+  "commandWriteBytes",
+  "responseBytes",
+] as const;
+
+export interface ModuleDefinition {
+  /** Each service of the module's `.proto` files: `Shop.serve({ ... })`. */
+  services: readonly Served[];
+  /** The methods of other modules that it calls, such as `Ledger.transfer`. */
+  calls?: readonly Method<"command" | "query">[];
+  /** Runs when the module is first activated, with an empty state. */
+  init?: (ctx: Context) => Done;
+  /** Runs after each activation, and when the settings change. If it throws, that is refused. */
+  configure?: (ctx: Context) => Done;
+  /** Throws if the state is wrong. Only tests and `balsa module fuzz` run it. */
+  // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- `false` would mean nothing
+  invariant?: (ctx: View) => void | undefined;
+  /** In the order in which they run. Never rename or remove one. */
+  migrations?: readonly Migration[];
+  /** Collections whose rows are deleted after the migrations, which can still read them. */
+  deleting?: readonly string[];
+  /** The newest version whose data this one can take over, in a rollback. */
+  understands?: string;
+  /** The names of the metadata, or HTTP headers, that it reads. */
+  metadata?: readonly string[];
+  /** Whether it adds headers or trailers to responses. */
+  responseMetadata?: boolean;
+  /** Lets other modules run several of its commands in one log entry. */
+  sharesIndex?: boolean;
+  /** What it needs beyond the cluster's limits. */
+  limits?: Partial<Record<(typeof LIMITS)[number], number>>;
+}
+
+const OPTIONS: (keyof ModuleDefinition)[] = [
+  "services",
+  "calls",
+  "init",
+  "configure",
+  "invariant",
+  "migrations",
+  "deleting",
+  "understands",
+  "metadata",
+  "responseMetadata",
+  "sharesIndex",
+  "limits",
+];
+
+/** Defines the module, with all collections, handlers and targets that were made before. */
+export function defineModule(definition: ModuleDefinition): ModuleDefinition {
+  if (declared.isComplete) throw new Error("defineModule() can be called only once");
+  expectOptions("defineModule", definition, OPTIONS);
+  expectOptions("limits", definition.limits ?? {}, LIMITS);
+  const { services, calls = [], migrations = [], ...rest } = definition;
+  if (!services?.every((service) => Array.isArray(service.methods))) {
+    throw new TypeError("services must list results of serve(), such as [Shop.serve({ ... })]");
+  }
+  if (!calls.every((method) => typeof method?.path === "string")) {
+    throw new TypeError("calls must list methods, such as [Ledger.transfer]");
+  }
+  const kept = declared.collections.filter(({ name }) => !rest.deleting?.includes(name));
+  declared.isComplete = true;
+  native.define({
+    ...rest,
+    status: Status,
+    context,
+    sender,
+    methods: services.flatMap((service) => service.methods),
+    calls: calls.map((method) => method.path),
+    targets: [...declared.targets],
+    listed: [
+      ...kept.map(({ id }) => id),
+      ...migrations.map(({ declaration }) => native.declare(declaration)),
+      ...declared.handlers,
+    ],
+  });
+  return definition;
+}

@@ -1,0 +1,67 @@
+import type { Context, Done, View } from "./context.ts";
+import { PAIRS, Rows } from "./entries.ts";
+import type { KeyType } from "./key.ts";
+import { declare, expectOptions, native } from "./runtime.ts";
+
+interface TimerOptions {
+  /** After its time, the timer recurs with this period until it is cancelled. */
+  everyMs?: number;
+  /** Its times are those of `ctx.runningMs()`, for leases. */
+  running?: boolean;
+}
+
+const OPTIONS = ["everyMs", "running"];
+
+/** A time at which the module is called. */
+export interface Timer {
+  /** Sets the time, in place of an earlier one. If it has passed, the timer runs at once. */
+  set(ctx: Context, timeMs: number): void;
+  /** Returns whether it was set. */
+  cancel(ctx: Context): boolean;
+  /** The time that is set, until the handler has succeeded. */
+  get(ctx: View): number | undefined;
+}
+
+/** A `Timer` for each key. */
+export interface Timers<K> {
+  set(ctx: Context, key: K, timeMs: number): void;
+  cancel(ctx: Context, key: K): boolean;
+  get(ctx: View, key: K): number | undefined;
+  /** All keys with their times: first those that wait for a retry, and then in order of time. */
+  entries(ctx: View): Rows<[K, number]>;
+  /** Removes and returns the first entries, so that a migration can move them. */
+  take(ctx: Context, limit: number): [K, number][];
+}
+
+/** Declares a timer. If `run` throws, its writes are undone, and it runs again later. */
+export function timer(
+  name: string,
+  run: (ctx: Context) => Done,
+  options: TimerOptions = {},
+): Timer {
+  expectOptions(`the timer "${name}"`, options, OPTIONS);
+  const id = declare({ ...options, kind: "timer", name, run });
+  return {
+    set: (_ctx, timeMs) => native.set(id, undefined, timeMs),
+    cancel: () => native.delete(id),
+    get: () => native.get(id) as number | undefined,
+  };
+}
+
+/** Declares a timer for each key. */
+export function timers<K>(
+  name: string,
+  keys: KeyType<K>,
+  run: (ctx: Context, key: NoInfer<K>) => Done,
+  options: TimerOptions = {},
+): Timers<K> {
+  expectOptions(`the timer "${name}"`, options, OPTIONS);
+  const id = declare({ ...options, kind: "timer", name, key: keys.parts, run });
+  return {
+    set: (_ctx, key, timeMs) => native.set(id, key, timeMs),
+    cancel: (_ctx, key) => native.delete(id, key),
+    get: (_ctx, key) => native.get(id, key) as number | undefined,
+    entries: () => new Rows(id, {}, PAIRS),
+    take: (_ctx, limit) => native.take(id, limit) as [K, number][],
+  };
+}
