@@ -317,6 +317,11 @@ macro_rules! export_function {
         #[used]
         #[cfg_attr(target_arch = "wasm32", unsafe(link_section = "balsa.module"))]
         static BALSA_LIMITS: [u8; 47] = $crate::Limits::section($limits);
+        #[allow(unsafe_code)]
+        #[used]
+        #[cfg_attr(target_arch = "wasm32", unsafe(link_section = "balsa.module"))]
+        static BALSA_STACK: [u8; $crate::Limits::stack_section_len($limits)] =
+            *$crate::Limits::stack_section($limits).first_chunk().expect("it is no longer");
     };
     (shares_index = $shares:expr) => {
         // Field 11. The linker joins it with the rest of the section.

@@ -43,6 +43,7 @@ pub struct Limits {
     pub(crate) memory_bytes: u64,
     pub(crate) command_write_bytes: u64,
     pub(crate) response_bytes: u64,
+    pub(crate) stack_bytes: u64,
 }
 
 impl Limits {
@@ -54,6 +55,7 @@ impl Limits {
             memory_bytes: 0,
             command_write_bytes: 0,
             response_bytes: 0,
+            stack_bytes: 0,
         }
     }
 
@@ -80,6 +82,25 @@ impl Limits {
     /// A message with [parts](crate::View::append), up to 1 GiB.
     pub const fn response_bytes(self, response_bytes: u64) -> Self {
         Self { response_bytes, ..self }
+    }
+
+    /// The frames of nested functions, as the host counts them: 512 KiB, and up to 8 MiB. The stack
+    /// in the module's memory is another one, which the linker's `-zstack-size` sets.
+    pub const fn stack_bytes(self, stack_bytes: u64) -> Self {
+        Self { stack_bytes, ..self }
+    }
+
+    /// Field 9 once more, with the stack. Protobuf merges the two.
+    #[doc(hidden)]
+    pub const fn stack_section(self) -> [u8; 11] {
+        let [a, b, c, d, e, f, g, h] = self.stack_bytes.to_le_bytes();
+        [9 << 3 | 2, 9, 6 << 3 | 1, a, b, c, d, e, f, g, h]
+    }
+
+    /// How much of that a module needs.
+    #[doc(hidden)]
+    pub const fn stack_section_len(self) -> usize {
+        if self.stack_bytes == 0 { 0 } else { self.stack_section().len() }
     }
 
     /// Field 9 of the custom section: a tag and a length, and five fields of the type `fixed64`.

@@ -16,7 +16,7 @@ use crate::state_machine::EffectEvent;
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Raised with any
 /// change of that meaning. A cluster uses it once all of its members know it.
-pub const APPLY_VERSION: u32 = 9;
+pub const APPLY_VERSION: u32 = 10;
 
 /// The version that every member knows without saying so, and that needs no agreement.
 pub const BASE_APPLY_VERSION: u32 = 3;
@@ -71,6 +71,9 @@ pub const CHECKED_APPLY_VERSION: u32 = 8;
 
 /// The version from which modules name and withdraw effects, and learn whether one has arrived.
 pub const ONCE_APPLY_VERSION: u32 = 9;
+
+/// The version from which a module has the stack that it declares.
+pub const STACK_APPLY_VERSION: u32 = 10;
 
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older

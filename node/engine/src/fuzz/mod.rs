@@ -61,6 +61,7 @@ fn take_over(module: &Module, from: Option<&str>) -> CallResult {
 }
 
 const CONTEXT: Context = Context {
+    apply_version: crate::command::APPLY_VERSION,
     index: 7,
     time_ms: 1_700_000_000_123,
     running_ms: 1_700_000_000_000,

@@ -204,6 +204,7 @@ impl View {
             elected_ms: self.progress.elected_ms(),
             restored_at: self.gaps.last().map_or(0, |gap| gap.end),
             random,
+            apply_version: self.progress.apply_version(),
         }
     }
 

@@ -38,6 +38,21 @@ pub fn wasm(name: &str, service: &str, more: &str) -> Vec<u8> {
 
 /// The same, with or without `shares_index`.
 pub fn sharing(name: &str, service: &str, more: &str, shares_index: bool) -> Vec<u8> {
+    let (mut wasm, section) = parts(name, service, more, shares_index);
+    section.append_to(&mut wasm);
+    wasm
+}
+
+/// One that declares its stack, as the SDK does.
+pub fn with_stack(name: &str, service: &str, bytes: u64) -> Vec<u8> {
+    let (mut wasm, section) = parts(name, service, "", true);
+    let limits = balsa_sdk::Limits::new().stack_bytes(bytes);
+    let data = [&section.encode_to_vec()[..], &limits.stack_section(), &limits.section()].concat();
+    super::append_section(&mut wasm, "balsa.module", &data);
+    wasm
+}
+
+fn parts(name: &str, service: &str, more: &str, shares_index: bool) -> (Vec<u8>, ModuleSection) {
     let size = BUILDING.len();
     let status = format!(r"\08\0e\12\04wait\1a\{:02x}\0a\{size:02x}{BUILDING}", size + 2);
     let text = TEXT.replace("STATUS_BYTES", &(size + 12).to_string()).replace("STATUS", &status);
@@ -47,7 +62,7 @@ pub fn sharing(name: &str, service: &str, more: &str, shares_index: bool) -> Vec
         _ => format!("(i32.const {})", part.as_bytes()[0]),
     };
     let text: String = text.split('\'').enumerate().map(code).collect();
-    let mut wasm = wat::parse_str(format!("(module {text} {more})")).expect("it is a module");
+    let wasm = wat::parse_str(format!("(module {text} {more})")).expect("it is a module");
     let methods = [("C", COMMAND), ("Q", QUERY), ("S", QUERY), ("L", COMMAND)];
     let section = ModuleSection::of_service("relay", service, &methods, false);
     let mut files = FileDescriptorSet::decode(&section.file_descriptor_set[..]).expect("just made");
@@ -55,8 +70,7 @@ pub fn sharing(name: &str, service: &str, more: &str, shares_index: bool) -> Vec
     methods[2..].iter_mut().for_each(|method| method.server_streaming = Some(true));
     methods[3].client_streaming = Some(true);
     let (name, file_descriptor_set) = (name.into(), files.encode_to_vec());
-    ModuleSection { name, file_descriptor_set, shares_index, ..section }.append_to(&mut wasm);
-    wasm
+    (wasm, ModuleSection { name, file_descriptor_set, shares_index, ..section })
 }
 
 /// The path and the request for the letters of a service and a method, and fewer than 128 of steps.

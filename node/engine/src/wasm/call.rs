@@ -79,6 +79,8 @@ pub struct Context {
     pub restored_at: u64,
     /// Seeds everything random. Not secret.
     pub random: [u8; 32],
+    /// The apply version in use. The module does not see it.
+    pub apply_version: u32,
 }
 
 /// What to run, and what it may use.
@@ -109,6 +111,8 @@ pub struct Call {
     pub module: Option<ModuleHash>,
     /// The limit of a message in parts. [`Module::call`] sets it.
     pub response_bytes: usize,
+    /// The limit of its frames, in slots of 8 bytes. [`Module::call`] sets it.
+    pub stack_slots: u32,
     /// Fuel for all of it: instantiation, constructors, the call, and host functions. The first
     /// call of a stream gets the same amount again after each message that it sends.
     pub fuel: u64,
@@ -366,6 +370,7 @@ impl Call {
             surroundings: None,
             module: None,
             response_bytes: RESULT_BYTES_MAX,
+            stack_slots: stack::SLOTS,
             fuel: START_UP_FUEL,
             memory_bytes: MEMORY_BYTES_MAX,
             access: Access::Read { deadline: None },
@@ -418,6 +423,7 @@ impl Module {
     pub fn call(&self, mut call: Call, state: Box<dyn State>) -> Result<CallResult, HostFault> {
         call.module = Some(self.hash());
         call.response_bytes = self.response_bytes().max(RESULT_BYTES_MAX);
+        call.stack_slots = stack::budget(self.limits(), &call);
         call.fuel = call.fuel.min(Counter::MAX);
         match call.export {
             Export::Init if !self.has_init() => Ok(CallResult::new(state)),
@@ -622,7 +628,10 @@ impl Module {
         run.begun = true;
         let (export, input_len) = (run.call.export, run.call.input.len());
         let input_len = u32::try_from(input_len).expect("requests are bounded far below 4 GiB");
-        let instance = entry.instance;
+        let (instance, slots) = (entry.instance, run.call.stack_slots);
+        if slots > stack::SLOTS {
+            stack::counter(&mut *store, instance).set(&mut *store, slots.cast_signed().into())?;
+        }
         match export {
             Export::Call(method) => entry.call.call(store, (method, input_len)),
             Export::Init | Export::Alarm | Export::Configure | Export::Check => {
@@ -641,13 +650,22 @@ impl Module {
         }
         // What overflows in a start function is `Unreachable`, everywhere.
         let stack_spent = store.data().instance.is_some_and(|(instance, _)| {
-            let left = instance.get_global(&mut *store, stack::EXPORT).expect("added by `stack`");
-            left.get(&mut *store).i32() == Some(stack::SPENT)
+            stack::counter(&mut *store, instance).get(&mut *store).i32() == Some(stack::SPENT)
         });
         let run = store.data();
         match outcome::stopped(error, run.denied.as_deref(), stack_spent) {
             HostError::Trap { class: TrapClass::OutOfFuel, .. } => {
                 HostError::trap(TrapClass::OutOfFuel, run.call.fuel_limit())
+            }
+            // That of a callee has its text already.
+            HostError::Trap { class: class @ TrapClass::StackOverflow, .. }
+                if error.is::<Trap>() =>
+            {
+                let slots = run.call.stack_slots;
+                HostError::trap(
+                    class,
+                    format!("the limit is {slots} slots of 8 bytes for all frames"),
+                )
             }
             stopped => stopped,
         }

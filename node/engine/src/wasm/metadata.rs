@@ -75,6 +75,8 @@ pub struct Limits {
     pub(crate) command_write_bytes: u64,
     #[prost(fixed64, tag = "5")]
     pub(crate) response_bytes: u64,
+    #[prost(fixed64, tag = "6")]
+    pub(crate) stack_bytes: u64,
 }
 
 /// `balsa.module.v1.Method`.

@@ -38,6 +38,7 @@
 
 #![deny(clippy::iter_over_hash_type, clippy::disallowed_methods)]
 
+mod blank;
 mod cache;
 mod call;
 mod check;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 use wasmtime::{ExternType, FuncType, InstancePre, ValType};
 
+use super::blank::Blank;
 use super::call::Export;
 use super::check::{self, Inspection, Rejection, refuse};
 use super::engine::Engine;
@@ -26,7 +27,7 @@ use super::stack;
 use super::thread::on_a_deep_stack;
 use crate::command::{
     CONFIG_APPLY_VERSION, EFFECTS_APPLY_VERSION, METADATA_APPLY_VERSION, ONCE_APPLY_VERSION,
-    TASKS_APPLY_VERSION,
+    STACK_APPLY_VERSION, TASKS_APPLY_VERSION,
 };
 use crate::measure::RunMeter;
 
@@ -424,22 +425,15 @@ impl Compiled {
         // Older nodes would answer a command that is to wait at once.
         let has_options = descriptors.get_extension_by_name("balsa_v1.method").is_some();
         let declared = if has_options { CONFIG_APPLY_VERSION } else { declared };
+        let is_deep = stack::declared(metadata.limits.as_ref()) > stack::SLOTS;
+        let declared = if is_deep { STACK_APPLY_VERSION } else { declared };
         let oldest = methods.iter().map(version).fold(declared, u32::max);
         let later = LATER_IMPORTS.into_iter().filter(|(name, _)| does_import(name));
         let apply_version = later.map(|(_, version)| version).fold(oldest, u32::max);
         if is_new {
             compile_cost.check(wasm)?;
         }
-        let failed =
-            |error| Rejection::Module(format!("the module cannot be instrumented: {error}"));
-        let instrumented = stack::instrument(wasm, &frames).map_err(failed)?;
-        // The key of the cache covers this binary, and so the rules of fuel.
-        let anew =
-            || compile(&engine.shared.wasmtime, &fuel::instrument(&instrumented).map_err(failed)?);
-        let module = image::ensure(match engine.shared.cache.get() {
-            Some(cache) => cache.get_or(&engine.shared.wasmtime, &instrumented, anew)?,
-            None => anew()?,
-        })?;
+        let module = image::ensure(code(engine, wasm, &frames, &initial_memory)?)?;
         let instance = engine
             .shared
             .linker
@@ -575,6 +569,26 @@ fn check_exports(
         }
     }
     Ok(())
+}
+
+/// Instruments `wasm`, and takes its code from the cache or compiles it.
+fn code(
+    engine: &Engine,
+    wasm: &[u8],
+    frames: &[Option<i32>],
+    memory: &InitialMemory,
+) -> Result<wasmtime::Module, Rejection> {
+    let failed = |error| Rejection::Module(format!("the module cannot be instrumented: {error}"));
+    let (wasm, wasmtime) =
+        (stack::instrument(wasm, frames).map_err(failed)?, &engine.shared.wasmtime);
+    // The key of the cache covers this binary, and so the rules of fuel.
+    let anew = |wasm: &[u8]| compile(wasmtime, &fuel::instrument(wasm).map_err(failed)?);
+    let Some(cache) = engine.shared.cache.get() else { return anew(&wasm) };
+    let cached = |wasm: &[u8]| cache.get_or(wasmtime, wasm, || anew(wasm));
+    match memory.snapshot().and_then(|memory| Blank::of(&wasm, memory)) {
+        Some(blank) => blank.fill(&cached(blank.wasm())?).map_err(|error| cannot_load(&error)),
+        None => cached(&wasm),
+    }
 }
 
 /// Compiles `wasm` and puts the code where it can run.

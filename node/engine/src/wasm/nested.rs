@@ -24,12 +24,19 @@ pub struct Nesting {
     pub(super) is_replicated: bool,
     /// What the command has written so far.
     pub(super) written_bytes: u64,
+    /// Slots that waiting modules use of stacks that they have declared.
+    pub(super) stack_slots: u32,
 }
 
 impl Call {
     /// Modules that wait for it.
     pub(crate) fn depth(&self) -> usize {
         self.nesting.as_ref().map_or(0, |nesting| nesting.depth)
+    }
+
+    /// See [`Nesting::stack_slots`].
+    pub(super) fn callers_slots(&self) -> u32 {
+        self.nesting.as_ref().map_or(0, |nesting| nesting.stack_slots)
     }
 
     /// The outermost caller.

@@ -8,7 +8,6 @@ use prost::Message;
 use wasmtime::{Trap, WasmBacktrace};
 
 use super::call::DETAIL_BYTES_MAX;
-use super::stack;
 use crate::command::{GuestStatus, Outcome, Refusal, TrapClass};
 
 /// Prefixes of functions of Rust's libraries and the SDK, which backtraces leave out.
@@ -152,9 +151,6 @@ fn from_trap(trap: Trap, denied: Option<&str>, stack_spent: bool) -> HostError {
     };
     let detail = match (class, denied) {
         (OutOfMemory, Some(denied)) => denied.to_owned(),
-        (StackOverflow, _) => {
-            format!("the limit is {} slots of 8 bytes for all frames", stack::SLOTS)
-        }
         _ => trap.to_string(),
     };
     HostError::trap(class, detail)

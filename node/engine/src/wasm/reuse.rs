@@ -31,9 +31,14 @@ use super::stack;
 use crate::platform;
 
 /// Instances with more memory are not reused.
-const MEMORY_BYTES_MAX: usize = 1024 * 1024;
+const MEMORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The most pages to reset. With more, a new instance is as fast.
 const WRITTEN_PAGES_MAX: usize = 48;
+/// From this much data on, a module counts as a snapshot, such as of an interpreter's heap.
+pub(super) const SNAPSHOT_BYTES_MIN: usize = 128 * 1024;
+/// Each call of a snapshot writes all over it, so its instance may have this much to reset. It
+/// keeps that memory while it is idle.
+const SNAPSHOT_WRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 thread_local! {
     /// The number of this thread's page faults, when they were last counted.
@@ -59,24 +64,34 @@ impl Faults {
     }
 }
 
-/// The memory of a new instance of a module. `None` if its instances are not reused.
+/// The memory of a new instance of a module.
 #[derive(Debug)]
-pub(super) struct InitialMemory(pub(super) Option<Vec<u8>>);
+pub(super) struct InitialMemory {
+    /// `None` if its instances are not reused.
+    bytes: Option<Vec<u8>>,
+    /// How much of it comes from segments.
+    data_bytes: usize,
+}
 
 impl Default for InitialMemory {
     fn default() -> Self {
-        Self(Some(Vec::new()))
+        Self { bytes: Some(Vec::new()), data_bytes: 0 }
     }
 }
 
 impl InitialMemory {
+    /// All of it, if it is a [snapshot](SNAPSHOT_BYTES_MIN).
+    pub(super) fn snapshot(&self) -> Option<&[u8]> {
+        self.bytes.as_deref().filter(|_| self.data_bytes >= SNAPSHOT_BYTES_MIN)
+    }
+
     pub(super) fn section(&mut self, payload: &Payload<'_>) -> wasmparser::Result<()> {
         match payload {
             Payload::MemorySection(memories) => {
                 for memory in memories.clone() {
                     let bytes = memory?.initial.saturating_mul(PAGE_BYTES);
                     let is_small = bytes <= MEMORY_BYTES_MAX as u64;
-                    self.0 = is_small.then(|| vec![0; bytes as usize]);
+                    self.bytes = is_small.then(|| vec![0; bytes as usize]);
                 }
             }
             Payload::DataSection(segments) => {
@@ -96,10 +111,11 @@ impl InitialMemory {
             (Ok(Operator::I32Const { value }), Ok(Operator::End)) => value as u32 as usize,
             _ => usize::MAX,
         };
-        let memory = self.0.as_mut().and_then(|memory| memory.get_mut(place..));
+        self.data_bytes += segment.data.len();
+        let memory = self.bytes.as_mut().and_then(|memory| memory.get_mut(place..));
         match memory.and_then(|memory| memory.get_mut(..segment.data.len())) {
             Some(memory) => memory.copy_from_slice(segment.data),
-            None => self.0 = None,
+            None => self.bytes = None,
         }
     }
 
@@ -115,7 +131,7 @@ impl InitialMemory {
                 | TableInit { .. }
                 | TableSet { .. }
         ) {
-            self.0 = None;
+            self.bytes = None;
         }
     }
 }
@@ -131,6 +147,7 @@ pub(super) struct Entry {
     globals: Vec<(Global, Val)>,
     /// The pages of its memory that were ever written.
     written: Vec<Range<usize>>,
+    is_snapshot: bool,
 }
 
 impl Entry {
@@ -142,7 +159,7 @@ impl Entry {
     ) -> wasmtime::Result<Self> {
         let memory = instance.get_memory(&mut *store, "memory").expect("checked: it is exported");
         let mut globals = Vec::new();
-        if module.instance_fuel == 0 && module.initial_memory.0.is_some() {
+        if module.instance_fuel == 0 && module.initial_memory.bytes.is_some() {
             for name in stack::globals() {
                 let Some(global) = instance.get_global(&mut *store, &name) else { break };
                 globals.push((global, global.get(&mut *store)));
@@ -154,7 +171,17 @@ impl Entry {
         };
         let call = instance.get_typed_func(&mut *store, "balsa_call")?;
         let fuel = Counter::of(store, instance);
-        Ok(Self { instance, memory, fuel, initialize, call, globals, written: Vec::new() })
+        let is_snapshot = module.initial_memory.snapshot().is_some();
+        Ok(Self {
+            instance,
+            memory,
+            fuel,
+            initialize,
+            call,
+            globals,
+            written: Vec::new(),
+            is_snapshot,
+        })
     }
 }
 
@@ -173,9 +200,9 @@ impl Idle {
         module: &Arc<Compiled>,
         faults: Faults,
     ) -> Option<Self> {
-        let initial = module.initial_memory.0.as_ref().filter(|_| !entry.globals.is_empty())?;
+        let initial = module.initial_memory.bytes.as_ref().filter(|_| !entry.globals.is_empty())?;
         let memory = entry.memory.data_mut(&mut store);
-        if memory.len() != initial.len() || !reset(memory, initial, &mut entry.written, faults) {
+        if memory.len() != initial.len() || !reset(memory, initial, &mut entry, faults) {
             return None;
         }
         debug_assert!(
@@ -210,16 +237,14 @@ impl Idle {
 
 /// Gives the pages that were ever `written` their `initial` contents, unless there are too many or
 /// the kernel does not list them. An emulated one may list none.
-fn reset(
-    memory: &mut [u8],
-    initial: &[u8],
-    written: &mut Vec<Range<usize>>,
-    faults: Faults,
-) -> bool {
+fn reset(memory: &mut [u8], initial: &[u8], entry: &mut Entry, faults: Faults) -> bool {
+    let Entry { written, is_snapshot, .. } = entry;
     if faults.have_grown() || written.is_empty() {
         *written = platform::current().written_pages(memory).unwrap_or_default();
     }
-    if !(1..=WRITTEN_PAGES_MAX).contains(&written.len()) {
+    let Some(page_bytes) = written.first().map(Range::len) else { return false };
+    let of_snapshot = if *is_snapshot { SNAPSHOT_WRITTEN_BYTES_MAX / page_bytes } else { 0 };
+    if written.len() > WRITTEN_PAGES_MAX.max(of_snapshot) {
         return false;
     }
     for page in written.iter().cloned() {

@@ -31,9 +31,9 @@
 //! The guess may be far too low, and the counter must trip first all the same. A value that the
 //! compiler keeps across a call takes 16 bytes at most. It is a local or an operand, which costs 8
 //! bytes, or an instruction of its own made it, which costs 1. So frames are at most 16 times as
-//! large as their cost: 8 MiB in all. The worst that we could make is 2 MiB (a test looks for
-//! worse), and the stack has 64 MiB for them ([`thread`](super::thread)). That is why a call is
-//! never run again on a larger stack.
+//! large as their cost, and the stack has that much for the largest [`budget`]
+//! ([`thread`](super::thread)). The worst that we could make is 4 times (a test looks for worse).
+//! That is why a call is never run again on a larger stack.
 //!
 //! If the bound were reached all the same, it would be a trap like any other: the same on all nodes
 //! that have the same processor and release, and a node of another kind would be found by its
@@ -50,14 +50,22 @@ use wasmparser::{
     CustomSectionReader, ExportSectionReader, FuncValidator, FunctionBody, FunctionSectionReader,
     GlobalSectionReader, Operator, TypeSectionReader, ValidatorResources,
 };
+use wasmtime::{AsContextMut, Caller, Global, Instance};
 
+use super::call::Call;
 use super::engine::FEATURES;
-use super::thread::MODULE_BYTES;
+use super::metadata::Limits;
+use super::run::Run;
+use crate::command::STACK_APPLY_VERSION;
 
-/// The budget of a call, in slots of 8 bytes: half a megabyte, or some 2 000 frames of small
+/// The usual budget, in slots of 8 bytes: half a megabyte, or some 2 000 frames of small
 /// functions. Guests compiled by Rust also have a stack in linear memory (64 KiB by our build
 /// script) and often run out of that first.
 pub(super) const SLOTS: u32 = 64 * 1024;
+/// The most that a module can declare: 8 MiB.
+pub(super) const SLOTS_MAX: u32 = 1024 * 1024;
+/// The most native stack that a slot can stand for.
+pub(super) const SLOT_BYTES_MAX: usize = 16 * 8;
 /// What the global holds once the budget has been overrun. It can't get there by counting.
 pub(super) const SPENT: i32 = -1;
 /// The global's export. A module may have none whose name begins like this.
@@ -72,10 +80,33 @@ const INSTRUCTIONS_PER_SLOT: u32 = 8;
 /// A leaf function up to this cost is free.
 const LEAF_SLOTS_MAX: u32 = 512;
 
-const _: () = assert!(
-    MODULE_BYTES >= 8 * 16 * 8 * SLOTS as usize,
-    "the counter trips long before the native stack"
-);
+/// The slots that a module with these limits asks for.
+pub(super) fn declared(limits: Option<&Limits>) -> u32 {
+    limits.map_or(0, |limits| limits.stack_bytes / 8).clamp(SLOTS.into(), SLOTS_MAX.into()) as u32
+}
+
+/// The slots that it gets for `call`. Modules that call each other are on one thread, so they share
+/// the maximum. An older leader can have activated it without knowing of its stack.
+pub(super) fn budget(limits: Option<&Limits>, call: &Call) -> u32 {
+    if call.context.apply_version < STACK_APPLY_VERSION {
+        return SLOTS;
+    }
+    declared(limits).min(SLOTS_MAX.saturating_sub(call.callers_slots())).max(SLOTS)
+}
+
+/// How much of that maximum a running module and its callers use.
+pub(super) fn in_use(caller: &mut Caller<'_, Run>) -> u32 {
+    let Run { call, instance, .. } = caller.data();
+    let (budget, above) = (call.stack_slots, call.callers_slots());
+    let Some((instance, _)) = instance.filter(|_| budget > SLOTS) else { return above };
+    let left = counter(&mut *caller, instance).get(caller).unwrap_i32();
+    above + budget.saturating_sub(left.cast_unsigned())
+}
+
+/// The global with the slots that are left.
+pub(super) fn counter(store: impl AsContextMut, instance: Instance) -> Global {
+    instance.get_global(store, EXPORT).expect("added by `instrument`")
+}
 
 /// Exports of all globals that can change, with the counter. A module with too many has none of
 /// them.

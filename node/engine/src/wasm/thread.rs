@@ -3,7 +3,7 @@
 //! The frames of a module lie on the stack of the thread that runs it. The counter of `stack.rs`
 //! decides how deep calls may nest, so the stack is far larger than what it lets through. That
 //! costs address space alone: only what was touched of a stack is in memory. The worst call that we
-//! know of touches 2 MiB, which its thread keeps.
+//! know of touches four times its budget, usually 2 MiB, which its thread keeps.
 //!
 //! [`spawn`] is for threads that run many calls. On any other thread, a call gets one for itself
 //! ([`on_a_deep_stack`]), so that no caller can forget it.
@@ -14,13 +14,14 @@ use std::thread::{self, Builder, JoinHandle};
 
 use super::nested::MODULES_MAX;
 use super::outcome::HostFault;
+use super::stack::{SLOT_BYTES_MAX, SLOTS, SLOTS_MAX};
 
 /// Of this, the frames of a module may take all: see `stack.rs`.
-pub(super) const MODULE_BYTES: usize = 64 * 1024 * 1024;
+pub(super) const MODULE_BYTES: usize = SLOTS_MAX as usize * SLOT_BYTES_MAX;
 /// And this is for the host's frames, above and below.
 const HOST_BYTES: usize = 16 * 1024 * 1024;
-/// And this is for the modules that wait for a callee, each with 8 MiB at worst.
-const CALLERS_BYTES: usize = (MODULES_MAX - 1) * 8 * 1024 * 1024;
+/// And this is for the modules that wait for a callee. Those with a stack of their own share one.
+const CALLERS_BYTES: usize = MODULE_BYTES + (MODULES_MAX - 2) * SLOTS as usize * SLOT_BYTES_MAX;
 
 thread_local! {
     static IS_DEEP: Cell<bool> = const { Cell::new(false) };

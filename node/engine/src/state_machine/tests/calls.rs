@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::super::{Changes, QueryError, StateMachine};
 use super::harness::{self, alarm, allow, apply, called_by, command, fingerprint, open, outcome};
-use crate::command::{EFFECTS_APPLY_VERSION, Outcome, Reply};
+use crate::command::{EFFECTS_APPLY_VERSION, Outcome, Reply, STACK_APPLY_VERSION};
 use crate::storage::keys::Key;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, relay};
@@ -141,6 +141,39 @@ fn a_failure_undoes_its_own_call_and_those_below() {
         }
         let detail = modules.enter(call("AC(BC#)", "")).trap_detail.unwrap();
         assert!(detail.contains("in /relay.v1.B/C") && detail.matches("oops").count() == 1);
+    });
+}
+
+#[test]
+fn a_declared_stack_holds_once_all_members_know_it_and_is_shared_with_callees() {
+    with_modules(|modules| {
+        // As a leader activates them that does not know of stacks.
+        for (service, mib) in [("A", 8), ("B", 8), ("C", 1)] {
+            let (name, generation) = (name(service), modules.generation(name(service)));
+            for kind in install(name, &relay::with_stack(name, service, mib << 20), generation) {
+                modules.enter(kind);
+            }
+        }
+        let version = |apply_version| Kind::UseVersion(pb::UseVersion { apply_version });
+        modules.enter(version(STACK_APPLY_VERSION - 1));
+        for script in ["AC^^*", "AQ^^*", "DC(AC^^*)"] {
+            assert_eq!(modules.run(script), "stack_overflow", "{script}");
+        }
+        modules.enter(version(STACK_APPLY_VERSION));
+        for (script, ends) in [
+            ("CC^^*", "0"),
+            ("CC^^^^*", "stack_overflow"),
+            ("AQ88*", "0"),
+            ("AC8888*", "stack_overflow"),
+            ("DC^(AC88*)", "0"),
+            ("AC(DC^^*)", "stack_overflow"),
+            ("AC8(BC8*)", "0"),
+            ("AC88(DC(BC88*))", "stack_overflow"),
+            ("AC88(BC^(CC^(DC^*)))", "0"),
+            ("AC(BC88*)(BC88*)", "00"),
+        ] {
+            assert_eq!(modules.run(&script.replace('8', "^^^^^^^^")), ends, "{script}");
+        }
     });
 }
 

@@ -11,6 +11,7 @@ use crate::wasm::call::{Call, CallResult};
 use crate::wasm::nested::{MODULES_MAX, Nesting};
 use crate::wasm::outcome::HostError;
 use crate::wasm::run::Run;
+use crate::wasm::stack;
 
 pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
     type Calling<'a> = Caller<'a, Run>;
@@ -19,7 +20,10 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
         "invoke",
         |mut caller: Calling<'_>, path, path_len, request, request_len, buf, cap| {
             let (path, request) = (Span::new(path, path_len), Span::new(request, request_len));
-            host(&mut caller, |guest| invoke(guest, path, request, Span::new(buf, cap)))
+            let stack_slots = stack::in_use(&mut caller);
+            host(&mut caller, |guest| {
+                invoke(guest, path, request, Span::new(buf, cap), stack_slots)
+            })
         },
     )?;
     linker.func_wrap(ABI, "origin", |mut caller: Calling<'_>, ptr: u32, cap: u32| {
@@ -28,7 +32,13 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
     Ok(())
 }
 
-fn invoke(guest: &mut Guest<'_>, path: Span, request: Span, buf: Span) -> Result<i64, HostError> {
+fn invoke(
+    guest: &mut Guest<'_>,
+    path: Span,
+    request: Span,
+    buf: Span,
+    stack_slots: u32,
+) -> Result<i64, HostError> {
     guest.begun()?;
     guest.meter.charge(cost::INVOKE.call + cost::INVOKE.byte * (path.bytes() + request.bytes()))?;
     guest.may_reach("invoke")?;
@@ -38,7 +48,7 @@ fn invoke(guest: &mut Guest<'_>, path: Span, request: Span, buf: Span) -> Result
         let why = format!("invoke: a path is UTF-8 of at most {METHOD_BYTES_MAX} bytes");
         return Err(bad_host_call(why));
     };
-    let call = inherited(guest.run, path, request, guest.meter.0)?;
+    let call = inherited(guest.run, path, request, guest.meter.0, stack_slots)?;
     let Some(callees) = &guest.run.call.callees else {
         return Err(bad_host_call("invoke: this module runs without others"));
     };
@@ -50,7 +60,13 @@ fn invoke(guest: &mut Guest<'_>, path: Span, request: Span, buf: Span) -> Result
 }
 
 /// A call with all that the callee gets from its caller.
-fn inherited(run: &Run, path: &str, request: &[u8], fuel: u64) -> Result<Call, HostError> {
+fn inherited(
+    run: &Run,
+    path: &str,
+    request: &[u8],
+    fuel: u64,
+    stack_slots: u32,
+) -> Result<Call, HostError> {
     let (caller, depth, size) = (&run.call, run.call.depth() + 1, request.len());
     if depth == MODULES_MAX {
         let why = format!("invoke: {path} would be more than {MODULES_MAX} modules deep");
@@ -61,6 +77,7 @@ fn inherited(run: &Run, path: &str, request: &[u8], fuel: u64) -> Result<Call, H
         return Err(HostError::trap(TrapClass::TooLarge, why));
     }
     let nesting = Nesting {
+        stack_slots,
         depth,
         origin: caller.origin().to_owned(),
         is_replicated: caller.is_replicated(),

@@ -9,6 +9,7 @@ use libc::{ENOSPC, ENOSYS, SYS_memfd_create, SYS_write};
 use tempfile::TempDir;
 use wasmtime::Config;
 
+use super::fixture::{Try, snapshot};
 use super::hosts::{fuel, where_calls_fail, with_data};
 use crate::wasm::cache::{WASM_BYTES_MIN, key};
 use crate::wasm::{Cache, Engine, Module};
@@ -125,4 +126,30 @@ fn a_disk_that_is_short_of_room_or_fails_keeps_nothing_and_stops_nothing() {
     let compile = || wasmtime::Module::from_binary(engine, &wasm);
     where_calls_fail(&[SYS_write], ENOSPC, || cache.get_or(engine, &wasm, compile)).unwrap();
     assert!(files(&cache).is_empty());
+}
+
+#[test]
+fn snapshots_share_their_code_and_keep_their_data() {
+    let (_dir, cache) = empty();
+    let all = "(call $output (i32.const 0) (i32.const 2097152)) (i32.const 0)";
+    let init: &str = &format!("(memory.init $d (i32.const 9) (i32.const 0) (i32.const 1)) {all}");
+    for (letter, items, body, kept) in [
+        ("a", "", all, 1),
+        ("bc", "", all, 1),
+        (r"\00", r#"(data (i32.const 2097151) "z") (data (i32.const 65535) "over")"#, all, 1),
+        ("a", "(global i32 (i32.const 1))", all, 2),
+        ("a", r#"(data $d "x")"#, init, 3),
+        ("a", r#"(data $d "y")"#, init, 4),
+    ] {
+        let run = |cache: Option<&Cache>| {
+            let engine = Engine::with_cache(1, cache.cloned()).unwrap();
+            let module = Module::load(&engine, &snapshot(letter, items, body)).unwrap();
+            let calls = [(); 2].map(|()| Try::default().run(&module).unwrap());
+            calls.map(|call| (blake3::hash(call.output()), call.fuel_used))
+        };
+        let expected = run(None);
+        assert_eq!(run(Some(&cache)), expected, "{letter} {items}");
+        assert_eq!(where_calls_fail(&[SYS_memfd_create], ENOSYS, || run(Some(&cache))), expected);
+        assert_eq!(files(&cache).len(), kept, "{letter} {items}");
+    }
 }

@@ -83,6 +83,13 @@ pub(super) fn with_body(body: &str) -> Vec<u8> {
     with_items(&function(body))
 }
 
+/// The same with 2 MiB of memory, `items`, and much data: `letter`, from 65536 on.
+pub(super) fn snapshot(letter: &str, items: &str, body: &str) -> Vec<u8> {
+    let prelude = PRELUDE.replace(r#""memory") 2"#, r#""memory") 32"#);
+    let data = letter.repeat(crate::wasm::reuse::SNAPSHOT_BYTES_MIN);
+    bare(&format!(r#"{prelude} (data (i32.const 65536) "{data}") {items} {}"#, function(body)))
+}
+
 pub(super) fn function(body: &str) -> String {
     format!(
         r#"(func (export "balsa_call") (param $method i32) (param $len i32) (result i32) {body})"#

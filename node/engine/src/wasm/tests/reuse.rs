@@ -1,6 +1,6 @@
 //! A call finds nothing that an earlier one has left in its instance, and costs the same.
 
-use super::fixture::{Try, function, with_items};
+use super::fixture::{Try, function, snapshot, with_items};
 use crate::wasm::{Engine, Module};
 
 #[test]
@@ -53,5 +53,26 @@ fn what_a_call_changes_in_its_instance_is_not_there_for_the_next() {
             (finished.number(), finished.fuel_used)
         };
         assert_eq!(run(), run(), "{items} {seen} {act}");
+    }
+}
+
+#[test]
+fn a_snapshot_is_reused_with_more_written_pages() {
+    let engine = Engine::new(1).unwrap();
+    // Writes 4 KiB for each byte of its input.
+    let body = "(call $reply (i64.load8_u (i32.const 65536)))
+        (memory.fill (i32.const 65536) (i32.const 1) (i32.shl (local.get $len) (i32.const 12)))";
+    // Outside of the image, pages count as written once a debug build has compared them.
+    let ends = r#"(data (i32.const 0) "a") (data (i32.const 2097151) "z")"#;
+    let module = Module::load(&engine, &snapshot("a", ends, body)).unwrap();
+    let is_kept_after = |pages| {
+        let call = Try { input: vec![0; pages], ..Try::default() };
+        assert_eq!(call.run(&module).unwrap().number(), i64::from(b'a'));
+        engine.shared.commands.idle() == 1
+    };
+    let lists_pages = crate::platform::current().written_pages(&[]).is_some();
+    assert_eq!(is_kept_after(200), lists_pages);
+    if lists_pages && rustix::param::page_size() == 4096 {
+        assert_eq!([1, 250, 300].map(is_kept_after), [true, true, false]);
     }
 }

@@ -5,10 +5,11 @@ use std::ops::ControlFlow;
 
 use proptest::prelude::*;
 
-use super::fixture::{DO, call, function, load, with_items};
-use crate::command::TrapClass;
+use super::fixture::{DO, call, function, load, metadata, with_items, with_metadata};
+use crate::command::{STACK_APPLY_VERSION, TrapClass};
 use crate::fuzz;
 use crate::wasm::engine::Engine;
+use crate::wasm::metadata::{Limits, Metadata};
 use crate::wasm::thread::MODULE_BYTES;
 use crate::wasm::{Call, CallResult, HostFault, Module, ScanRange, State};
 
@@ -46,7 +47,8 @@ impl State for Plumb {
 }
 
 fn run(module: &Module) -> CallResult {
-    let call = Call { fuel: u64::from(u32::MAX), ..call(module, DO, Default::default()) };
+    let mut call = Call { fuel: u64::from(u32::MAX), ..call(module, DO, Default::default()) };
+    call.context.apply_version = STACK_APPLY_VERSION;
     module
         .call(call, Box::<Plumb>::default())
         .expect("nothing a module does is a fault of the host")
@@ -145,7 +147,7 @@ proptest! {
     ) {
         let native = native_bytes(&dive(&values, params, per_call));
         println!("{native} bytes of {MODULE_BYTES}");
-        prop_assert!(native < MODULE_BYTES / 8, "{native} bytes");
+        prop_assert!(native < MODULE_BYTES / 16, "{native} bytes");
     }
 }
 
@@ -171,4 +173,23 @@ fn the_end_of_the_native_stack_is_a_trap_too() {
         "{}",
         finished.detail()
     );
+}
+
+#[test]
+fn the_largest_frames_fit_the_largest_stack() {
+    let limits = Some(Limits { stack_bytes: u64::MAX, ..Limits::default() });
+    let (ty, text) = VALUES[0];
+    let items = format!(
+        r#"(import "balsa_v1" "put" (func $put (param i32 i32 i32 i32)))
+        (memory (export "memory") 1) (func (export "balsa_abi_1")) {} {}"#,
+        dive(&[Values { ty, text, count: 2_000 }], 0, 100),
+        function("(call $start) (i32.const 0)")
+    );
+    let module = load(&with_metadata(&items, &Metadata { limits, ..metadata() }));
+    assert_eq!(module.apply_version(), STACK_APPLY_VERSION);
+    let finished = run(&module);
+    assert!(finished.detail().starts_with("the limit is 1048576 slots"), "{}", finished.detail());
+    let plumb = (finished.state as Box<dyn Any>).downcast::<Plumb>().unwrap();
+    let native = plumb.top - plumb.bottom;
+    assert!((8 << 20..MODULE_BYTES / 2).contains(&native), "{native} bytes");
 }
