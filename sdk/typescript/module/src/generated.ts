@@ -7,6 +7,7 @@ import { native } from "./runtime.ts";
 import type { Client, Kind, Method, Served, Service } from "./service.ts";
 import { Status } from "./status.ts";
 
+export type { JsonObject } from "./message.ts";
 export type { Client, MessageType, Method, Service };
 
 type Methods = Record<string, Method>;

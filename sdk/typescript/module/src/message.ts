@@ -9,6 +9,10 @@ export interface MessageType<T> {
   readonly shape?: T;
 }
 
+/** A field of the type `google.protobuf.Struct`. */
+export type JsonObject = { [name: string]: Json };
+type Json = null | boolean | number | string | Json[] | JsonObject;
+
 /** A value as it is written: a message can leave out fields, at any depth. */
 export type Init<T> = T extends string | number | bigint | boolean | null | undefined | Uint8Array
   ? T

@@ -1,0 +1,85 @@
+// @ts-check
+// Bundles the project in the current directory, its libraries and the SDK into one script.
+
+import { isUtf8 } from "node:buffer";
+import { existsSync, readFileSync } from "node:fs";
+import { isBuiltin } from "node:module";
+import { resolve } from "node:path";
+import { fileURLToPath } from "node:url";
+import { build, formatMessages } from "esbuild";
+
+const ENTRY = "src/index.ts";
+const SDK = fileURLToPath(new URL("../src/", import.meta.url));
+
+/**
+ * @param {string} source a path in the source map
+ * @returns {boolean}
+ */
+export function isSdk(source) {
+  return resolve(source).startsWith(SDK);
+}
+
+/** @returns {Promise<{ code: string, map: import("./lines.mjs").SourceMap }>} */
+export async function bundle() {
+  if (!existsSync(ENTRY)) throw new Error(`${ENTRY} is missing; it calls defineModule()`);
+  const built = await build({
+    // The globals come first, since libraries keep what they find when they are loaded.
+    stdin: { contents: `import "balsa-sdk/globals"; import "./${ENTRY}";`, resolveDir: "." },
+    alias: {
+      "balsa-sdk": `${SDK}index.ts`,
+      "balsa-sdk/generated": `${SDK}generated.ts`,
+      "balsa-sdk/globals": `${SDK}globals.ts`,
+    },
+    bundle: true,
+    format: "iife",
+    // Libraries then choose their code that does without Node.js.
+    platform: "browser",
+    target: "es2023",
+    define: { "process.env.NODE_ENV": '"production"' },
+    outfile: "bundle.js",
+    sourcemap: "external",
+    sourcesContent: false,
+    metafile: true,
+    write: false,
+    logLevel: "silent",
+    logOverride: { "import-is-undefined": "error" },
+  }).catch(async (/** @type {import("esbuild").BuildFailure} */ failure) => {
+    if (!failure.errors) throw failure;
+    for (const { location } of failure.errors) if (location) expectUtf8(location.file);
+    throw new Error((await formatMessages(failure.errors.map(explain), { kind: "error" })).join(""));
+  });
+  Object.keys(built.metafile.inputs).forEach(expectUtf8);
+  process.stderr.write((await formatMessages(built.warnings, { kind: "warning" })).join(""));
+  const [code = "", map = ""] = [".js", ".map"].map(
+    (end) => built.outputFiles.find(({ path }) => path.endsWith(end))?.text,
+  );
+  return { code, map: JSON.parse(map) };
+}
+
+/**
+ * esbuild would silently replace the letters that it cannot read.
+ * @param {string} file
+ */
+function expectUtf8(file) {
+  const isOwnText = /\.([cm]?[jt]sx?|json|txt)$/.test(file) && !file.includes("node_modules/");
+  if (isOwnText && existsSync(file) && !isUtf8(readFileSync(file))) {
+    throw new Error(`${file} is not UTF-8; save it as UTF-8`);
+  }
+}
+
+/**
+ * Replaces advice on the options of esbuild, which an author cannot set.
+ * @param {import("esbuild").Message} message
+ * @returns {import("esbuild").PartialMessage}
+ */
+function explain(message) {
+  if (message.text.startsWith("Top-level await")) {
+    return { ...message, text: "a module is synchronous, and cannot use `await`" };
+  }
+  const name = /^Could not resolve "([^.].*)"/.exec(message.text)?.[1];
+  if (name === undefined) return message;
+  const text = isBuiltin(name)
+    ? "A module cannot use the APIs of Node.js. It has collections for data, and effects for requests."
+    : "Is the package installed? Run `npm install`.";
+  return { ...message, notes: [{ text }] };
+}
