@@ -32,7 +32,7 @@
 mod handler;
 #[cfg(any(feature = "json", test))]
 mod json;
-mod request;
+pub(crate) mod request;
 mod response;
 #[cfg(test)]
 mod tests;

@@ -65,6 +65,9 @@ mod caller;
 pub mod collections;
 mod config;
 mod context;
+#[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
+#[doc(hidden)]
+pub mod dynamic;
 pub mod effects;
 mod export;
 mod imports;

@@ -28,6 +28,8 @@ pub(crate) use entries::read_key;
 pub use entries::{Entries, EntryPage, Keys, page_limit};
 pub(crate) use indexed::Rebuild;
 pub use indexed::{Index, IndexedMap};
+#[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
+pub(crate) use indexed::{IndexOf, IndexRow};
 pub(crate) use journal::Following;
 pub use journal::{Changes, Journal};
 pub(crate) use schedule::Due;

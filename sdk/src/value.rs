@@ -149,7 +149,7 @@ impl<T: Upgrade> Value for Versioned<T> {
 
 /// Like [`take_version`], but fails above the version `known`.
 #[inline(never)]
-fn take_known_version(stored: &mut Bytes, known: u32) -> Result<u32, Status> {
+pub(crate) fn take_known_version(stored: &mut Bytes, known: u32) -> Result<u32, Status> {
     match take_version(stored)? {
         version if version <= known.into() => Ok(version as u32),
         newer => Err(from_the_future(newer, known)),

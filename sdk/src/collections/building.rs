@@ -195,6 +195,8 @@ fn duplicates(view: &View, index: &dyn Rebuild, before: &[u8], page: &Page) -> O
 /// Rewrites the values that have an earlier version. To feeds, that is no change.
 pub(super) fn rewrite(collection: &Collection, page: &Page) -> Result<(), Status> {
     let Code::Rewrite(convert) = collection.code else { return Ok(()) };
+    #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
+    let _scope = crate::dynamic::Scope::of(collection.owner);
     for (key, stored) in page {
         let stored = page.slice(stored);
         if take_version(&mut stored.clone()).is_ok_and(|it| it >= collection.version.into()) {

@@ -37,6 +37,8 @@ pub struct Collection {
     /// Of a map: how many it keeps up to date.
     pub(crate) indexes: usize,
     pub(crate) code: Code,
+    #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
+    pub(crate) owner: usize,
 }
 
 /// What the SDK runs for a collection by itself. A module contains only what it declares.
@@ -72,6 +74,8 @@ impl Collection {
             keyed: false,
             indexes: 0,
             code: Code::None,
+            #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
+            owner: 0,
         }
     }
 

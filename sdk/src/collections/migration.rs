@@ -39,6 +39,8 @@ pub struct Migration {
     pub(super) name: &'static str,
     pub(super) performed_by: &'static str,
     action: Action,
+    #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
+    pub(crate) owner: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -142,7 +144,13 @@ impl Migration {
     const fn named(name: &'static str, action: Action) -> Self {
         let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
         assert!(fits, "a migration's name has 1 to 100 bytes");
-        Self { name, performed_by: "", action }
+        Self {
+            name,
+            performed_by: "",
+            action,
+            #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
+            owner: 0,
+        }
     }
 
     fn refusal(&self, why: &str) -> Status {
@@ -193,6 +201,8 @@ impl Migration {
 
     /// Runs it, or its next step.
     fn advance(&self, ctx: &mut Context, row: Migrated) -> Result<(), Status> {
+        #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
+        let _scope = crate::dynamic::Scope::of(self.owner);
         let ran = match self.action {
             Action::Once(convert) => convert(ctx).map(|()| Bytes::new()),
             Action::Steps(step, _) => step(ctx, row.token),

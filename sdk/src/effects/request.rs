@@ -227,7 +227,7 @@ fn add_field(fields: &mut String, name: &str, value: &str) {
 }
 
 /// Percent-encodes all but the unreserved characters of a URL.
-fn encode(out: &mut String, text: &str) {
+pub(crate) fn encode(out: &mut String, text: &str) {
     let digit = |value: u8| char::from(b"0123456789ABCDEF"[usize::from(value)]);
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {

@@ -216,7 +216,12 @@ pub fn input(len: u32) -> Bytes {
 }
 
 fn report_panic(info: &PanicHookInfo<'_>) {
-    let text = info.to_string();
+    report(&info.to_string());
+}
+
+/// Tells the host why the call is about to trap.
+#[inline(always)]
+pub(crate) fn report(text: &str) {
     // SAFETY: the text is borrowed for the call, and the host only reads it.
     unsafe { raw::panic(text.as_ptr(), text.len() as u32) };
 }
