@@ -93,6 +93,15 @@ shipped-module: default-module # Update k8s/base/kvstore.wasm
 	@install -m 644 "$(BALSA_KVSTORE_WASM)" k8s/base/kvstore.wasm
 	@k8s/tests/sources >k8s/tests/kvstore.sources
 
+# Checked in too, so that neither `balsa` nor a module in TypeScript needs clang.
+RUNTIME := sdk/typescript/runtime
+.PHONY: typescript-runtime
+typescript-runtime: setup-modules setup-quick # Update sdk/typescript/module/runtime.wasm.zst
+	@$(RUNTIME)/cargo build
+	@zstd -19 -q <target/runtime/wasm32-wasip1/release/balsa_typescript.wasm \
+		>sdk/typescript/module/runtime.wasm.zst
+	@$(RUNTIME)/sources >$(RUNTIME)/sources.sha256
+
 # --- The binary -----------------------------------------------------------------------------------
 
 build: setup ## Build the binary, target/debug/balsa

@@ -71,7 +71,7 @@ export interface Handler {
 }
 
 export type Declaration = { name: string } & (
-  | { kind: "item" | "journal"; value: Stored }
+  | { kind: "item"; value: Stored }
   | { kind: "map"; key: KeyType; value: Stored }
   | { kind: "feed"; map: Id; keep: number }
   | Index
@@ -168,7 +168,7 @@ export interface Native {
   encode: (type: Type, message: unknown) => Uint8Array;
   /** Throws DATA_LOSS. */
   decode: (type: Type, bytes: Uint8Array) => unknown;
-  /** Items, maps and journals can also be declared in a call. */
+  /** Items and maps can also be declared in a call. */
   declare: (declaration: Declaration) => Id;
   /** Once, in top-level code. */
   define: (definition: Definition) => void;
@@ -202,8 +202,6 @@ export interface Native {
   isReady: (index: Id) => boolean;
   /** Removes the first of timers with keys, also of unlisted ones, and returns keys and times. */
   take: (timers: Id, limit: number) => [unknown, number][];
-  record: (journal: Id, change: unknown) => bigint;
-  trim: (journal: Id, keep: number) => boolean;
 
   // The call.
   now: () => number;
@@ -238,10 +236,7 @@ export interface Native {
   keep: (type: Type | Scalar, value: unknown) => void;
   kept: (type: Type | Scalar) => unknown;
   seen: () => bigint;
-  /**
-   * Follows a feed, with the prefix of `selection`, or a journal, whose changes are "inserted" and
-   * have no key. `message` returns a response or `undefined`.
-   */
+  /** Follows a feed, with the prefix of `selection`. `message` returns a response, if any. */
   follow: (
     id: Id,
     selection: Selection,

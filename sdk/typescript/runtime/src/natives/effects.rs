@@ -1,0 +1,129 @@
+//! What leaves a module: calls of other modules, effects, and the answers to those.
+
+use balsa_sdk::abi::{self, Answer, Effect, Header};
+use balsa_sdk::dynamic::{self, Scope};
+use balsa_sdk::{Bytes, Code, Context, Status, Value};
+
+use super::undeclared;
+use crate::call::{self, Mode, reading, writing};
+use crate::declared::{self, Declared, Kind};
+use crate::js::engine::Arguments;
+use crate::js::{Js, Result, type_error};
+use crate::values::Stored;
+use crate::{definition, protos};
+
+pub(super) fn invoke([path, request, ..]: &Arguments) -> Result {
+    reading()?;
+    let path = path.to_text()?;
+    let method = definition::get().calls.iter().find(|method| method.path == path);
+    let method = method.ok_or_else(|| undeclared(&format!("{path} among the `calls`")))?;
+    let reply = dynamic::invoke(&path, &protos::encode(method.request, request)?)?;
+    // An exception would tell the caller that the callee has changed nothing.
+    protos::decode(method.response, &reply, Code::Internal, "it").map_err(|error| {
+        let why = error.message();
+        dynamic::trap(&format!("the response of {path} does not fit this module's .proto: {why}"))
+    })
+}
+
+pub(super) fn percent_encode([text, ..]: &Arguments) -> Result {
+    let mut encoded = String::new();
+    dynamic::percent_encode(&mut encoded, &text.to_text()?);
+    Js::text(&encoded)
+}
+
+fn target(name: &Js) -> Result<String> {
+    writing()?;
+    match name.to_text()? {
+        name if definition::get().targets.contains(&name) => Ok(name),
+        name => Err(type_error(&format!("declare the target `{name}` in top-level code"))),
+    }
+}
+
+pub(super) fn send([of, ..]: &Arguments) -> Result {
+    let mut effect = Effect {
+        target: target(&of.get("target")?)?,
+        method: of.get("method")?.to_text()?,
+        path: of.get("path")?.to_text()?,
+        body: of.optional("body", Js::to_text_or_bytes)?.unwrap_or_default().into(),
+        ..Effect::default()
+    };
+    for header in of.optional("headers", Js::elements)?.unwrap_or_default() {
+        let [name, value] = header.to_pair()?;
+        let name = name.to_text()?.to_ascii_lowercase();
+        effect.headers.retain(|header| header.name != name);
+        effect.headers.push(Header { name, value: value.to_text()? });
+    }
+    if let Some((handler, _scope)) = of.optional("handler", declared::enter)? {
+        expect_fit(handler, &effect)?;
+        effect.handler = handler.name.into();
+        effect.tag = Stored::new(&of.get("tag")?)?.to_stored().into();
+    }
+    Js::text(&match of.optional("key", Js::to_text)? {
+        Some(key) => dynamic::send_keyed(effect, &key)?,
+        None => dynamic::send(effect)?,
+    })
+}
+
+/// Fails if the handler could not read the answer. To TypeScript, similar messages are one type.
+fn expect_fit(handler: &Declared, effect: &Effect) -> Result<()> {
+    let fits = match (&handler.kind, effect.method == abi::GRPC) {
+        (Kind::Handler(None), false) => true,
+        (Kind::Handler(Some(answer)), true) => {
+            protos::get().all.iter().any(|it| it.response.0 == answer.0 && it.path == effect.path)
+        }
+        _ => false,
+    };
+    if fits && definition::get().handlers().any(|it| it.id == handler.id) {
+        return Ok(());
+    }
+    Err(type_error(&format!("`{}` is not a handler for the answer to this request", handler.name)))
+}
+
+pub(super) fn withdraw([name, key, ..]: &Arguments) -> Result {
+    dynamic::withdraw(&target(name)?, &key.to_text()?);
+    Ok(Js::UNDEFINED)
+}
+
+/// Runs the handler of an encoded [`Answer`].
+pub(crate) fn answer(_: &mut Context, input: Bytes) -> Result<(), Status> {
+    let (module, answer) = (definition::get(), Answer::from_stored(input)?);
+    let Some(handler) = module.handlers().find(|it| it.name == answer.handler) else {
+        return Err(Status::unimplemented(format!("there is no handler `{}`", answer.handler)));
+    };
+    let _scope = Scope::of(handler.id);
+    let tag = Stored::from_stored(answer.tag).map_err(|it| dynamic::status_at(it, "the tag"))?;
+    let outcome = match &answer.response {
+        Some(response) => outcome(handler, response)?,
+        None => ("reason", Js::text(&answer.reason)?),
+    };
+    let (key, is_certain) = (Js::text(&answer.key)?, answer.is_certain.into());
+    let answer = Js::object([("key", key), ("isCertain", is_certain), outcome])?;
+    call::run(Mode::Command, &handler.function, [&module.context, &tag.value, &answer])?;
+    Ok(())
+}
+
+/// The property of an `Answer` that has the response.
+fn outcome(handler: &Declared, response: &abi::Response) -> Result<(&'static str, Js), Status> {
+    let abi::Response { status, headers, body } = response;
+    match (&handler.kind, *status) {
+        (Kind::Handler(Some(of)), 0) => {
+            Ok(("message", protos::decode(*of, body, Code::Internal, "the answer")?))
+        }
+        (Kind::Handler(Some(_)), code @ ..100) => {
+            let message = String::from_utf8_lossy(body).into_owned();
+            Ok(("error", call::status_to_js(&Status::new(dynamic::code(code), message))?))
+        }
+        (Kind::Handler(None), status @ 100..) => {
+            let header = |it: &Header| Js::pair(Js::text(&it.name)?, Js::text(&it.value)?);
+            let properties = [
+                ("status", f64::from(status).into()),
+                ("headers", Js::array(headers.iter().map(header))?),
+                ("body", Js::bytes(body)?),
+            ];
+            Ok(("http", Js::object(properties)?))
+        }
+        _ => {
+            Err(Status::internal("the handler has changed between HTTP and gRPC since the request"))
+        }
+    }
+}
