@@ -1,0 +1,10 @@
+# The messages for the tests.
+version: v2
+inputs:
+  - directory: ../../fixture/totals/proto
+  - directory: ../../../modules/ledger/proto
+  - directory: ../../../modules/lock/proto
+plugins:
+  - local: protoc-gen-es
+    out: tests/gen
+    opt: target=ts

@@ -1,0 +1,68 @@
+import {
+  type DescMessage,
+  type DescMethodServerStreaming,
+  type DescMethodUnary,
+  type MessageInitShape,
+  type MessageShape,
+  create,
+  fromBinary,
+  toBinary,
+} from "@bufbuild/protobuf";
+import type { CallOptions, Transport } from "@connectrpc/connect";
+import { Feed, type Reducer } from "./feed.ts";
+import { LiveQueries } from "./live.ts";
+import { Nodes, pathOf } from "./nodes.ts";
+import type { ClusterOptions } from "./options.ts";
+import type { Live } from "./store.ts";
+import { Task } from "./task.ts";
+import { limitOf, transport } from "./transport.ts";
+
+/** A transport for `createClient` of connect-es, and the live queries of one user. */
+export interface Cluster extends Transport {
+  /** The result of a query, kept up to date. All results are from one state of the cluster. */
+  live<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+  ): Live<MessageShape<O>>;
+
+  /** Waits until all live queries show the commands for which this client has an answer. */
+  synced(options?: Pick<CallOptions, "signal" | "timeoutMs">): Promise<void>;
+
+  /** Each message of a feed, once. It outlasts outages, and fails if its cursor is too old. */
+  follow<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodServerStreaming<I, O>,
+    request: MessageInitShape<I>,
+    options?: Pick<CallOptions, "signal" | "headers">,
+  ): AsyncIterable<MessageShape<O>>;
+
+  /** A value that is built from a feed, and built again if its cursor is too old. */
+  mirror<I extends DescMessage, O extends DescMessage, T>(
+    method: DescMethodServerStreaming<I, O>,
+    request: MessageInitShape<I>,
+    reducer: Reducer<MessageShape<O>, T>,
+  ): Live<T>;
+}
+
+/** Calls the nodes at these URLs: the first one, and the next when one fails. */
+export function cluster(urls: string | readonly string[], options: ClusterOptions = {}): Cluster {
+  const nodes = new Nodes(typeof urls === "string" ? [urls] : urls, options);
+  const queries = new LiveQueries(nodes);
+  return {
+    ...transport(nodes, (headers) => queries.answered(headers)),
+    live(method, request) {
+      const body = toBinary(method.input, create(method.input, request));
+      return queries.live(pathOf(method), body, (bytes) => fromBinary(method.output, bytes));
+    },
+    synced({ signal, timeoutMs } = {}) {
+      const task = new Task(signal).limit(limitOf(timeoutMs) ?? nodes.timeoutMs);
+      return queries.synced(task).finally(() => task.end());
+    },
+    follow(method, request, { signal, headers } = {}) {
+      const feed = new Feed(nodes, method, create(method.input, request));
+      return feed.follow({ signal, headers, timeoutMs: Infinity });
+    },
+    mirror(method, request, reducer) {
+      return new Feed(nodes, method, create(method.input, request)).reduce(reducer);
+    },
+  };
+}

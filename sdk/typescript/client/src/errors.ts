@@ -1,0 +1,93 @@
+// The errors of nodes, and what they advise.
+
+import { BinaryReader, WireType, base64Decode } from "@bufbuild/protobuf/wire";
+import { Code, ConnectError } from "@connectrpc/connect";
+
+/** A command may have been applied, or may still be. `cause` is the last failure. */
+export class OutcomeUnknownError extends ConnectError {
+  /** Send the same request with this `idempotency-key` to learn the outcome. */
+  readonly key: string;
+
+  constructor(key: string, cause: ConnectError) {
+    const message = `outcome unknown: the command with the key ${key} may have been applied`;
+    super(`${message}: ${cause.rawMessage}`, Code.Unknown, cause.metadata, undefined, cause);
+    this.key = key;
+  }
+
+  // The inherited test accepts every ConnectError.
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return value instanceof ConnectError && "key" in value;
+  }
+}
+
+/** The reason of a node's error, such as `NOT_ALLOWED`. Errors of modules have none. */
+export function reasonOf(error: unknown): string | undefined {
+  return error instanceof ConnectError ? text(errorInfo(error), 1) || undefined : undefined;
+}
+
+export type Advice = "safe" | "same-key" | "never";
+
+const failedLinks = new WeakMap<ConnectError, Advice>();
+
+/** A failure on the way to a node, or back. */
+export function linkError(message: string, advice: Advice = "same-key"): ConnectError {
+  const error = new ConnectError(message, Code.Unavailable);
+  failedLinks.set(error, advice);
+  return error;
+}
+
+export function adviceOf(error: ConnectError): Advice {
+  const entry = fields(errorInfo(error), 3).find((entry) => text(entry, 1) === "retry");
+  const advice = failedLinks.get(error) ?? text(entry, 2);
+  return advice === "safe" || advice === "same-key" ? advice : "never";
+}
+
+export interface JsonError {
+  code: string;
+  message?: string;
+  details?: { type: string; value: string }[];
+}
+
+export function errorFromJson(json: JsonError, metadata: Headers): ConnectError {
+  const name = json.code.replace(/(?:^|_)(.)/g, (_, letter: string) => letter.toUpperCase());
+  const error = new ConnectError(json.message ?? "", Code[name as keyof typeof Code], metadata);
+  error.details = (json.details ?? []).map((it) => ({ ...it, value: base64Decode(it.value) }));
+  return error;
+}
+
+/** `status` is an encoded google.rpc.Status. */
+export function errorFromStatus(code: Code, message: string, status: Uint8Array): ConnectError {
+  const error = new ConnectError(message, code);
+  error.details = fields(status, 3).map((any) => ({
+    type: text(any, 1).replace(/.*\//, ""),
+    value: fields(any, 2)[0] ?? new Uint8Array(),
+  }));
+  return error;
+}
+
+function errorInfo({ details }: ConnectError): Uint8Array | undefined {
+  return details
+    .flatMap((it) => ("type" in it && it.type === "google.rpc.ErrorInfo" ? [it.value] : []))
+    .find((info) => text(info, 2) === "balsa");
+}
+
+/** The strings or messages in the field with this number. */
+function fields(message: Uint8Array | undefined, number: number): Uint8Array[] {
+  const reader = new BinaryReader(message ?? new Uint8Array());
+  const found = [];
+  try {
+    while (reader.pos < reader.len) {
+      const [field, type] = reader.tag();
+      if (field === number && type === WireType.LengthDelimited) found.push(reader.bytes());
+      else reader.skip(type, field);
+    }
+  } catch {
+    // A module's details can be any bytes. Its code and message still count.
+    return [];
+  }
+  return found;
+}
+
+function text(message: Uint8Array | undefined, number: number): string {
+  return new TextDecoder().decode(fields(message, number)[0]);
+}

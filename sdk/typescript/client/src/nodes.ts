@@ -1,0 +1,127 @@
+// Failover and retries, for all kinds of calls.
+
+import type { DescMethod } from "@bufbuild/protobuf";
+import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
+import { Attempt } from "./attempt.ts";
+import { Clock } from "./clock.ts";
+import { adviceOf, reasonOf } from "./errors.ts";
+import type { ClusterOptions } from "./options.ts";
+import { Task, backoffMs, pause } from "./task.ts";
+
+export interface Call extends Pick<CallOptions, "signal" | "timeoutMs" | "headers"> {
+  /** Hears of each failed attempt. */
+  onFailure?: () => void;
+}
+
+export class Nodes {
+  readonly options: ClusterOptions;
+  readonly timeoutMs: number;
+  readonly clock = new Clock();
+  /** All calls go to this node, until it fails. */
+  current: string;
+  readonly #urls: string[];
+  readonly #attemptMs: number;
+
+  constructor(urls: readonly string[], options: ClusterOptions) {
+    this.#urls = [...new Set(urls.map(baseUrl))];
+    if (!this.#urls[0]) throw new TypeError("a cluster needs the URL of at least one node");
+    this.current = this.#urls[0];
+    this.options = options;
+    this.timeoutMs = positive("timeoutMs", options.timeoutMs ?? 30_000);
+    this.#attemptMs = positive("attemptMs", options.attemptMs ?? 5000);
+    if (new Headers(options.headers).has("idempotency-key")) {
+      throw new TypeError("an idempotency-key belongs in the headers of one call");
+    }
+  }
+
+  /** Moves on to the next node, unless another call has done so. */
+  leave(node: string): void {
+    if (node !== this.current) return;
+    this.current = this.#urls[(this.#urls.indexOf(node) + 1) % this.#urls.length] ?? node;
+  }
+
+  /** Repeats `run` as its errors advise. The caller must end the attempt that succeeds. */
+  async retry<T>(call: Call, run: (attempt: Attempt) => Promise<T>): Promise<T> {
+    const headers = new Headers(this.options.headers);
+    new Headers(call.headers).forEach((value, name) => headers.set(name, value));
+    const token = headers.has("authorization") ? undefined : this.options.token;
+    const task = new Task(call.signal).limit(call.timeoutMs ?? this.timeoutMs);
+    let attemptMs = this.#attemptMs;
+    let isRefused = false;
+    let last: ConnectError | undefined;
+    try {
+      for (let failures = 0; !task.signal.aborted; failures++) {
+        const attempt = new Attempt(call.signal, this.current, headers, this.#fetch);
+        try {
+          const bearer = await task.wait(token && tokenOf(token, isRefused));
+          if (bearer) attempt.headers.set("authorization", `Bearer ${bearer}`);
+          attempt.allow(attemptMs);
+          return await task.wait(run(attempt));
+        } catch (error) {
+          attempt.end();
+          if (task.signal.aborted) {
+            // Otherwise, calls with short deadlines would stay at a frozen node.
+            if (ConnectError.from(error).code === Code.DeadlineExceeded) this.leave(attempt.node);
+            break;
+          }
+          last = ConnectError.from(error);
+        }
+        call.onFailure?.();
+        isRefused = Boolean(token) && !isRefused && isTokenRefused(last);
+        if (isRefused) continue;
+        if (adviceOf(last) === "never") throw last;
+        if (attempt.wasSilent) attemptMs *= 2;
+        // A caller that exceeds its rate is not to try its luck elsewhere.
+        if (!last.metadata.has("retry-after")) this.leave(attempt.node);
+        const pushbackMs = Number(last.metadata.get("grpc-retry-pushback-ms")) || 0;
+        await pause(pushbackMs + backoffMs(failures, 2000), task.signal);
+      }
+      throw gaveUp(ConnectError.from(task.signal.reason), last);
+    } finally {
+      task.end();
+    }
+  }
+
+  readonly #fetch: typeof fetch = async (url, init) => {
+    const response = await (this.options.fetch ?? fetch)(url, init);
+    this.clock.read(response.headers);
+    return response;
+  };
+}
+
+export function pathOf(method: DescMethod): string {
+  return `/${method.parent.typeName}/${method.name}`;
+}
+
+/** Whether a new token may help. */
+export function isTokenRefused(error: ConnectError): boolean {
+  return reasonOf(error) === "UNAUTHENTICATED";
+}
+
+async function tokenOf(token: NonNullable<ClusterOptions["token"]>, isRefused: boolean) {
+  try {
+    return await token(isRefused);
+  } catch (cause) {
+    const message = `cannot get a token: ${ConnectError.from(cause).rawMessage}`;
+    throw new ConnectError(message, Code.Unauthenticated, undefined, undefined, cause);
+  }
+}
+
+/** Adds the last failure to the error of a deadline or a cancellation. */
+function gaveUp(end: ConnectError, last: ConnectError | undefined): ConnectError {
+  if (!last) return end;
+  const error = new ConnectError(`${end.rawMessage}: ${last.rawMessage}`, end.code, last.metadata);
+  return Object.assign(error, { details: last.details, cause: last });
+}
+
+function baseUrl(text: string): string {
+  if (!/^https?:\/\/[^/?#@][^?#@]*$/i.test(text)) {
+    throw new TypeError(`${JSON.stringify(text)} is not a URL such as "http://127.0.0.1:6100"`);
+  }
+  return new URL(text).href.replace(/\/+$/, "");
+}
+
+function positive(name: string, ms: number): number {
+  if (!(ms > 0)) throw new RangeError(`${name} must be above 0, and is ${ms}`);
+  return ms;
+}

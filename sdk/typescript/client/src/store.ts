@@ -1,0 +1,56 @@
+import type { ConnectError } from "@connectrpc/connect";
+import { reasonOf } from "./errors.ts";
+
+export interface Snapshot<T> {
+  /** Undefined before the first result, and while the query itself fails. */
+  readonly data: T | undefined;
+  /** The query's error; or with `isStale`, why the stream cannot be opened. */
+  readonly error: ConnectError | undefined;
+  /** There is no stream, so `data` may be old. */
+  readonly isStale: boolean;
+}
+
+/** A value that is kept up to date while it has subscribers. */
+export interface Live<T> {
+  /** Returns the same object until something changes. */
+  readonly get: () => Snapshot<T>;
+  /** Calls `listener` after each change. Returns a function that ends this. */
+  readonly subscribe: (listener: (snapshot: Snapshot<T>) => void) => () => void;
+}
+
+export const LOADING: Snapshot<never> = { data: undefined, error: undefined, isStale: true };
+
+export class Store<T> {
+  snapshot: Snapshot<T> = LOADING;
+  readonly #listeners = new Set<() => void>();
+
+  get isUsed(): boolean {
+    return this.#listeners.size > 0;
+  }
+
+  /** A new listener also gets the present snapshot, unless that is still loading. */
+  listen(listener: (snapshot: Snapshot<T>) => void, onEnd: () => void): () => void {
+    let seen: Snapshot<T> = LOADING;
+    const notify = () => {
+      if (this.#listeners.has(notify) && seen !== this.snapshot) listener((seen = this.snapshot));
+    };
+    this.#listeners.add(notify);
+    queueMicrotask(notify);
+    return () => {
+      if (this.#listeners.delete(notify)) onEnd();
+    };
+  }
+
+  /** Listeners run later: they see all stores in one state, and their errors break no stream. */
+  set(snapshot: Snapshot<T>): void {
+    this.snapshot = snapshot;
+    for (const notify of this.#listeners) queueMicrotask(notify);
+  }
+
+  setStale(error = this.snapshot.error): void {
+    if (!this.snapshot.isStale || error?.message !== this.snapshot.error?.message) {
+      const data = reasonOf(error) === "NOT_ALLOWED" ? undefined : this.snapshot.data;
+      this.set({ data, error, isStale: true });
+    }
+  }
+}

@@ -1,0 +1,98 @@
+// Streams of responses. They use JSON lines, whose filler tells a quiet node from a frozen one.
+
+import type { JsonValue } from "@bufbuild/protobuf";
+import { ConnectError } from "@connectrpc/connect";
+import type { Attempt } from "./attempt.ts";
+import { type JsonError, adviceOf, errorFromJson, linkError } from "./errors.ts";
+import { type Nodes, isTokenRefused } from "./nodes.ts";
+import { backoffMs, pause } from "./task.ts";
+
+/** Nodes send a space after this long without a message. */
+const FILLER_MS = 15_000;
+const REOPEN_MS_MAX = 5000;
+
+interface Line {
+  result?: JsonValue;
+  error?: JsonError;
+  metadata?: Record<string, string[]>;
+}
+
+export interface Stream {
+  attempt: Attempt;
+  header: Headers;
+  /** Is filled at the end. */
+  trailer: Headers;
+  messages: AsyncGenerator<JsonValue, void>;
+}
+
+export async function open(
+  nodes: Nodes,
+  attempt: Attempt,
+  path: string,
+  request: JsonValue,
+): Promise<Stream> {
+  const response = await attempt.post(path, JSON.stringify(request));
+  const silenceMs = FILLER_MS + attempt.allowedMs;
+  attempt.allow(Infinity);
+  const trailer = new Headers();
+
+  async function* messages(): AsyncGenerator<JsonValue, void> {
+    try {
+      for await (const line of lines(attempt, response, silenceMs)) {
+        attempt.signal.throwIfAborted();
+        const { result, error, metadata = {} } = JSON.parse(line) as Line;
+        if (result !== undefined) {
+          yield result;
+          continue;
+        }
+        for (const [name, values] of Object.entries(metadata)) trailer.set(name, values.join(", "));
+        if (error) throw errorFromJson(error, trailer);
+        return;
+      }
+      throw linkError(`the stream from ${attempt.node} was cut`);
+    } catch (thrown) {
+      const error = ConnectError.from(thrown);
+      if (adviceOf(error) !== "never") nodes.leave(attempt.node);
+      throw error;
+    } finally {
+      attempt.end();
+    }
+  }
+  return { attempt, header: response.headers, trailer, messages: messages() };
+}
+
+async function* lines(attempt: Attempt, response: Response, silenceMs: number) {
+  const reader = response.body?.getReader();
+  const decoder = new TextDecoder();
+  let begun = "";
+  while (reader) {
+    // The time that the consumer takes does not count.
+    attempt.allow(silenceMs);
+    const { done, value } = await attempt.receive(reader.read());
+    attempt.allow(Infinity);
+    if (done) return;
+    const [first = "", ...others] = decoder.decode(value, { stream: true }).split("\n");
+    begun += first;
+    for (const next of others) {
+      yield begun;
+      begun = next;
+    }
+  }
+}
+
+/** Whether a stream that was open, and has ended with this error, is worth opening again. */
+export function isInterruption(error: ConnectError): boolean {
+  return adviceOf(error) !== "never" || isTokenRefused(error);
+}
+
+/** Pauses between streams, and longer if they keep failing soon. */
+export class Pacer {
+  #failures = 0;
+  #last = performance.now();
+
+  async pause(signal?: AbortSignal): Promise<void> {
+    if (performance.now() - this.#last > REOPEN_MS_MAX) this.#failures = 0;
+    await pause(backoffMs(++this.#failures, REOPEN_MS_MAX), signal);
+    this.#last = performance.now();
+  }
+}

@@ -1,0 +1,71 @@
+// The interface that clients of connect-es call.
+
+import { create, fromBinary, fromJson, toBinary, toJson } from "@bufbuild/protobuf";
+import { MethodOptions_IdempotencyLevel as Level } from "@bufbuild/protobuf/wkt";
+import { Code, ConnectError, type Transport } from "@connectrpc/connect";
+import { type Nodes, pathOf } from "./nodes.ts";
+import { open } from "./stream.ts";
+import { Task } from "./task.ts";
+import { command, query } from "./unary.ts";
+
+const TRAILER = "trailer-";
+
+/** `onAnswer` gets the headers of each command's response or error. */
+export function transport(nodes: Nodes, onAnswer: (headers: Headers) => void): Transport {
+  const json = { registry: nodes.options.registry, ignoreUnknownFields: true };
+  return {
+    async unary(method, signal, timeoutMs, headers, input) {
+      const isQuery = method.idempotency === Level.NO_SIDE_EFFECTS;
+      try {
+        const body = toBinary(method.input, create(method.input, input));
+        const call = { path: pathOf(method), body, signal, headers, timeoutMs: limitOf(timeoutMs) };
+        const reply = await (isQuery ? query : command)(nodes, call);
+        if (!isQuery) onAnswer(reply.headers);
+        const [header, trailer] = [new Headers(), new Headers()];
+        reply.headers.forEach((value, name) => {
+          if (name.startsWith(TRAILER)) trailer.append(name.slice(TRAILER.length), value);
+          else header.append(name, value);
+        });
+        const message = fromBinary(method.output, reply.body);
+        return { stream: false, service: method.parent, method, header, message, trailer };
+      } catch (thrown) {
+        const error = ConnectError.from(thrown, Code.Internal);
+        if (!isQuery) onAnswer(error.metadata);
+        throw error;
+      }
+    },
+
+    async stream(method, signal, timeoutMs, headers, input) {
+      if (method.methodKind !== "server_streaming") {
+        const message = `${method.name} takes a stream, which only gRPC clients can send`;
+        throw new ConnectError(message, Code.Unimplemented);
+      }
+      const first = await input[Symbol.asyncIterator]().next();
+      const message = create(method.input, first.done ? undefined : first.value);
+      const request = toJson(method.input, message, json);
+      const task = new Task(signal).limit(limitOf(timeoutMs) ?? Infinity);
+      const call = { signal: task.signal, headers, timeoutMs: limitOf(timeoutMs) };
+      const { header, messages, trailer } = await nodes
+        .retry(call, (attempt) => open(nodes, attempt, pathOf(method), request))
+        .catch((error: unknown) => {
+          task.end();
+          throw error;
+        });
+      async function* decoded() {
+        try {
+          for await (const result of messages) yield fromJson(method.output, result, json);
+        } catch (error) {
+          throw ConnectError.from(error, Code.Internal);
+        } finally {
+          task.end();
+        }
+      }
+      return { stream: true, service: method.parent, method, header, message: decoded(), trailer };
+    },
+  };
+}
+
+/** In connect-es, a timeout of 0 or less means none. */
+export function limitOf(timeoutMs: number | undefined): number | undefined {
+  return timeoutMs !== undefined && timeoutMs <= 0 ? Infinity : timeoutMs;
+}
