@@ -58,7 +58,8 @@ def test_failures_hide_no_phase_and_the_last_lines_have_times_and_reasons(tmp_pa
     results = dict(re.findall(r"([a-z-]+) (FAILED )?\d+ s", end))
     assert {"check", "test-manifests", "test-clusters", "test-alone", "test-seeds"} < set(results)
     failed = {name for name, result in results.items() if result}
-    assert failed == {"test-etcd-built", "test-typescript-built", "test-units", "test-beside", "test"}
+    phases = "etcd-built", "typescript-built", "units", "beside"
+    assert failed == {"test", *(f"test-{phase}" for phase in phases)}
     assert "Tests 1 failed" in end and "e.test.ts > f" in end
     for reason in "a::b at a.rs:1:2: the reason", "a::quiet", "test_d - assert 0", "value is lost":
         assert reason in end

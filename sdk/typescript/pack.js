@@ -3,8 +3,8 @@
 // In the repository, `exports` name TypeScript files, so that copies need no build. Node.js cannot
 // load those from node_modules, so a packed package has JavaScript and declarations in dist/.
 
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
-import { resolve } from "node:path";
+import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { relative, resolve } from "node:path";
 import ts from "typescript";
 
 function compile() {
@@ -19,6 +19,9 @@ function compile() {
   if (diagnostics.length > 0) {
     console.error(ts.formatDiagnostics(diagnostics, ts.createCompilerHost(options)));
     process.exit(1);
+  }
+  for (const file of fileNames.filter((name) => name.endsWith(".d.ts"))) {
+    cpSync(file, resolve("dist", relative("src", file)));
   }
 }
 

@@ -1,8 +1,11 @@
 import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitest/config";
 
-const target = process.env.CARGO_TARGET_DIR ?? fileURLToPath(new URL("../../target", import.meta.url));
+const target =
+  process.env.CARGO_TARGET_DIR ?? fileURLToPath(new URL("../../target", import.meta.url));
 process.env.BALSA_BINARY ||= `${target}/debug/balsa`;
+process.env.BALSA_BIN ||= process.env.BALSA_BINARY;
+process.env.BALSA_TEST_COMPILED ??= `${target}/tmp/compiled`;
 process.env.BALSA_MODULES_DIR ||= `${target}/wasm/wasm32-wasip1/wasm`;
 
 const tests = "{client,module,runtime,examples,tests}/**";
