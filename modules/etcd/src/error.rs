@@ -67,6 +67,11 @@ pub(crate) const TOO_MUCH_WORK: Error = Error(
     "this transaction looks at too many keys for one that writes; nothing was changed: compare and \
      delete smaller ranges, and read with Range",
 );
+pub(crate) const STORES_TOO_MUCH: Error = Error(
+    ResourceExhausted,
+    "this write would store more than max_request_bytes, and max_bytes has no room for that; \
+     nothing was changed: split it, compact the history, or raise max_bytes",
+);
 pub(crate) const TXN_WRITES: Error = Error(InvalidArgument, "this transaction writes: use Txn");
 pub(crate) const STILL_DELETING: Error = Error(
     ResourceExhausted,

@@ -11,7 +11,9 @@ use crate::v1::{
     ImportedLease, LoadRequest, LoadResponse, Position, ReadLeasesRequest, ReadLeasesResponse,
     RevokeRequest, RevokeResponse, State,
 };
-use crate::{ATTACHED, CHANGES, DELETED, EXPIRIES, IMPORT, KEYS, LEASES, STATE, TAILS};
+use crate::{
+    ATTACHED, CHANGES, DELETED, EXPIRIES, IMPORT, KEYS, LEASES, STATE, TAILS, UNFINISHED_DELETE,
+};
 use crate::{Etcd, answer, kv, lease, rights, watch};
 
 /// Rows of each collection that one call deletes.
@@ -29,6 +31,7 @@ impl Import for Etcd {
             )));
         }
         let old = State { removals: Vec::new(), ..State::read(ctx)? };
+        UNFINISHED_DELETE.delete(ctx);
         if !old.is_importing && (old.revision > 1 || !LEASES.is_empty(ctx)) {
             return Err(Status::failed_precondition(match IMPORT.get(ctx)? {
                 Some(done) => format!("an import of revision {} is complete", done.revision),

@@ -8,6 +8,7 @@ use crate::rpc::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use crate::settings::Settings;
+use crate::space::keep_reserve;
 use crate::store::{self, Writer};
 use crate::v1::{Grant, State};
 use crate::{ATTACHED, EXPIRIES, Etcd, IMPORT, LEASES, answer, error, removal, rights};
@@ -67,7 +68,7 @@ impl Lease for Etcd {
         rights::expect(ctx, |may| may.use_leases())?;
         let state = State::open(ctx)?;
         state.allow_growth()?;
-        store::keep_reserve(ctx, ctx.room(), store::CHANGE_BYTES)?;
+        keep_reserve(ctx, ctx.room(), store::CHANGE_BYTES)?;
         error::TTL_TOO_LARGE.when(request.ttl > TTL_MAX)?;
         error::LEASE_EXISTS.when(LEASES.contains(ctx, &request.id))?;
         let mut id = request.id;

@@ -70,8 +70,26 @@ const UPKEEP: Item<Upkeep> = Item::new("upkeep");
 /// Always set, so that setting it needs no room on a full disk.
 const COMPACTION: Timer = Timer::new("compaction", compaction::step);
 const IMPORT: Item<ImportProgress> = Item::new("import");
+// The module of c2421df8 lacks these two, so nodes refuse it while one is set. Unlike a field, an
+// item is checked again at the log index of the activation.
+/// Set while the state has a [`removal`], whose keys that module would bring back.
+const UNFINISHED_DELETE: Item<()> = Item::new("unfinished_delete");
+/// Set with [`note::LEAD`]. That module would jump so far that a later [`restore`] could fall.
+const SMALL_RESTORE_JUMP: Item<()> = Item::new("small_restore_jump");
 static COLLECTIONS: Collections = balsa_sdk::collections![
-    STATE, KEYS, CHANGES, TAILS, DELETED, LEASES, ATTACHED, EXPIRIES, UPKEEP, COMPACTION, IMPORT
+    STATE,
+    KEYS,
+    CHANGES,
+    TAILS,
+    DELETED,
+    LEASES,
+    ATTACHED,
+    EXPIRIES,
+    UPKEEP,
+    COMPACTION,
+    IMPORT,
+    UNFINISHED_DELETE,
+    SMALL_RESTORE_JUMP
 ];
 
 const COMMAND_FUEL: u64 = 1_000_000_000;
@@ -87,6 +105,7 @@ struct Etcd;
 fn init(ctx: &mut Context) -> Result<(), Status> {
     STATE.set(ctx, &State::first(ctx))?;
     note::LEAD.set(ctx, 0);
+    SMALL_RESTORE_JUMP.set(ctx, &())?;
     UPKEEP.set(ctx, &Upkeep::first())
 }
 

@@ -13,7 +13,7 @@ use crate::note::{LATE_INDEX, LATE_REVISIONS};
 use crate::span::Span;
 use crate::store::Writer;
 use crate::v1::{Position, Record, Removal, State};
-use crate::{ATTACHED, COMPACTION, KEYS, error};
+use crate::{ATTACHED, COMPACTION, KEYS, UNFINISHED_DELETE, error};
 
 /// Each call reads the state, so no removal is added beyond this size.
 const REMOVALS_BYTES_MAX: usize = 128 << 10;
@@ -183,6 +183,7 @@ fn begin(ctx: &mut Context, state: &mut State, removal: Removal) -> Result<(), S
     // From now on the notes have their rows, so that steps need no room.
     state.note_late(ctx, removal.revision)?;
     state.removals.push(removal);
+    UNFINISHED_DELETE.set(ctx, &())?;
     COMPACTION.set(ctx, ctx.now_ms() + 1)
 }
 
@@ -235,6 +236,9 @@ pub(crate) fn step(ctx: &mut Context, writer: &mut Writer) -> Result<(), Status>
     match reached {
         Some(key) => writer.state.removals[0].first = key,
         None => drop(writer.state.removals.remove(0)),
+    }
+    if writer.state.removals.is_empty() {
+        UNFINISHED_DELETE.delete(ctx);
     }
     writer.state.note_late(ctx, revision)
 }

@@ -1,25 +1,25 @@
 //! Whether the store is full.
 //!
 //! A refused put writes nothing, so it cannot raise an alarm. NOSPACE follows from the room that is
-//! left instead, and so ends by itself. It refuses nothing: smaller puts may still fit.
+//! left instead: it is raised before the largest put would fail, and ends by itself. It refuses
+//! nothing, since smaller puts may still fit.
 
 use balsa_sdk::{Status, View};
 
-use crate::CHANGES;
+use crate::error;
 use crate::rpc::{AlarmMember, AlarmType};
 use crate::settings::Settings;
-use crate::store::CHANGE_BYTES;
 use crate::v1::State;
 
-/// Writes of one kind differ a little in size.
-const MARGIN_BYTES: u64 = 4096;
-/// So much of the newest history shows what clients put. No request needs more room.
-const RECENT_BYTES: u64 = 4 << 20;
+/// What puts store besides their request: the longest key once more, and the rows' other fields.
+const MARGIN_BYTES: u64 = 128 << 10;
+/// Nodes accept no larger request, whatever the settings say.
+const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// As in the node's warning, which does not know of the reserve.
 const WARN_PERCENT: u64 = 80;
 
 impl State {
-    /// The alarms of clients, and NOSPACE if a recent write would not fit into `room` again.
+    /// The alarms of clients, and NOSPACE if the largest put would not fit into `room`.
     pub(crate) fn alarms_with(
         &self,
         ctx: &View,
@@ -29,7 +29,7 @@ impl State {
         let (mut alarms, full) = (self.alarms.clone(), no_space(0));
         if let Some(room) = room
             && !alarms.contains(&full)
-            && is_full(ctx, room)?
+            && room < needed_room(ctx)?
         {
             alarms.push(full);
         }
@@ -45,41 +45,34 @@ impl State {
     }
 }
 
-/// Whether the puts of a recent revision need more room, as far as compaction has left them.
-fn is_full(ctx: &View, room: u64) -> Result<bool, Status> {
-    let kept = Settings::read(ctx).reserve_bytes()?.saturating_add(MARGIN_BYTES);
-    let Some(room) = room.checked_sub(kept) else { return Ok(true) };
-    if room >= RECENT_BYTES {
-        return Ok(false);
-    }
-    let (mut read, mut current, mut needed) = (0, 0, 0);
-    for row in CHANGES.range(ctx, ..).reverse() {
-        let ((revision, _, key), change) = row?;
-        if revision != current {
-            (current, needed) = (revision, 0);
-        }
-        let mut bytes = CHANGE_BYTES + 2 * key.len() as u64;
-        if !change.is_deletion() {
-            bytes += change.read_value(ctx, &key)?.len() as u64;
-            needed += bytes;
-        }
-        read += bytes;
-        if needed > room || read > RECENT_BYTES {
-            break;
-        }
-    }
-    Ok(needed > room)
+/// With less room than this, NOSPACE is raised.
+fn needed_room(ctx: &View) -> Result<u64, Status> {
+    let settings = Settings::read(ctx);
+    let request = settings.max_request_bytes()?.min(REQUEST_BYTES_MAX) as u64;
+    Ok(settings.reserve_bytes()?.saturating_add(request + MARGIN_BYTES))
 }
 
-/// A warning if puts will soon reach the reserve, or have. Anyone can read it, so it has no sizes.
+/// Fails if so many more bytes reach the last part of the quota, which is for deletions.
+pub(crate) fn keep_reserve(ctx: &View, room: Option<u64>, bytes: u64) -> Result<(), Status> {
+    // Without any room, the node refuses, and knows whether a disk is the reason.
+    let Some(room @ 1..) = room else { return Ok(()) };
+    if room.saturating_sub(bytes) >= Settings::read(ctx).reserve_bytes()? {
+        return Ok(());
+    }
+    error::NO_SPACE.when(room < needed_room(ctx)?)?;
+    Err(error::STORES_TOO_MUCH.into())
+}
+
+/// A warning if NOSPACE will soon be raised, or is. Anyone can read it, so it has no sizes.
 pub(crate) fn warning(ctx: &View) -> Result<Option<String>, Status> {
     let Some((bytes, max_bytes)) = quota(ctx) else { return Ok(None) };
-    let usable = max_bytes.saturating_sub(Settings::read(ctx).reserve_bytes()?);
+    let usable = max_bytes.saturating_sub(needed_room(ctx)?);
     let percent = (bytes * 100).checked_div(usable).unwrap_or(100);
     Ok((percent >= WARN_PERCENT).then(|| {
         format!(
-            "over {WARN_PERCENT} % of the room for puts (max_bytes less reserve_bytes) is used: \
-             compact the history, after deleting keys if need be, or raise max_bytes"
+            "over {WARN_PERCENT} % of the room for puts (max_bytes less reserve_bytes and \
+             max_request_bytes) is used: compact the history, after deleting keys if need be, or \
+             raise max_bytes"
         )
     }))
 }

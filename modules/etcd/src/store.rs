@@ -5,7 +5,7 @@ use balsa_sdk::{Bytes, Context, Status, View};
 use crate::allowance::Allowance;
 use crate::mvccpb::KeyValue;
 use crate::rpc::{AlarmType, ResponseHeader};
-use crate::settings::Settings;
+use crate::space::keep_reserve;
 use crate::v1::{Position, Record, State};
 use crate::{ATTACHED, CHANGES, DELETED, KEYS, STATE, TAILS, answer, compaction, error};
 
@@ -171,17 +171,6 @@ pub(crate) fn write<T>(
     let mut writer = Writer::new(ctx, State::open(ctx)?);
     let result = change(ctx, &mut writer)?;
     writer.commit(ctx).map(|()| result)
-}
-
-/// Fails if so many more bytes reach the last part of the quota, which is for deletions.
-pub(crate) fn keep_reserve(ctx: &View, room: Option<u64>, bytes: u64) -> Result<(), Status> {
-    match room {
-        // Without any room, the node refuses, and knows whether a disk is the reason.
-        None | Some(0) => Ok(()),
-        Some(room) => {
-            error::NO_SPACE.when(room.saturating_sub(bytes) < Settings::read(ctx).reserve_bytes()?)
-        }
-    }
 }
 
 pub(crate) fn record_put(

@@ -7,7 +7,6 @@ import shutil
 import grpc
 import pytest
 from client import Client, pb
-from moving import copy
 from stores import PATIENCE, ROOT, Balsa, environment, probe, request, run, tool, until
 
 JSON = {"content-type": "application/json"}
@@ -74,15 +73,15 @@ def test_a_quota_warns_and_then_raises_an_alarm_that_ends_by_itself(start):
             for _ in range(count):
                 client.Put(key=b"a", value=bytes(100_000))
 
-        put(50)
-        assert 5_000_000 < in_use(store) < 5_020_000
+        put(40)
+        assert 4_000_000 < in_use(store) < 4_020_000
         assert "module etcd" not in warnings(store)
         put(10)
         assert "module etcd: over 80 % of the room for puts" in warnings(store)
         assert b'balsa_module_warning{module="etcd"} 1' in probe(store.port() + 2, "/metrics")
-        put(10)
-        assert "module etcd uses 83 % of its quota" in warnings(store)
         assert get(store, "/health")[0] == 200
+        put(20)
+        assert "module etcd uses 83 % of its quota" in warnings(store)
 
         with pytest.raises(grpc.RpcError, match="database space exceeded"):
             put(10)
@@ -104,11 +103,13 @@ def test_a_quota_warns_and_then_raises_an_alarm_that_ends_by_itself(start):
         put(1)
 
 
-def test_an_imported_store_can_be_full_before_its_first_put(start, etcd):
-    store, value = start(Balsa, toml=f"max_bytes = {2**20 + 150_000}"), "v" * 100_000
-    etcd.ctl("put", "a", input=value)
-    copy(etcd, store)
-    assert "space exceeded" in store.ctl("put", "a", input=value, check=False)
+def test_a_put_that_is_larger_than_all_before_fails_with_the_alarm(start):
+    store = start(Balsa, toml='max_bytes = "3 MiB"')
+    assert store.ctl("alarm", "list") == ""
+    for _ in range(7):
+        store.ctl("put", "a", input="v" * 100_000)
+    assert "database space exceeded" in store.ctl("put", "a", input="v" * 1_500_000, check=False)
+    assert "alarm:NOSPACE" in store.ctl("alarm", "list")
     assert get(store, "/health") == NO_SPACE
 
 

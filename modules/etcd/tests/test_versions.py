@@ -2,14 +2,17 @@
 
 import functools
 import os
+import re
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from client import Client
 from stores import BALSA, MODULE, PATIENCE, ROOT, Balsa, environment, probe, run, until
 from test_large import assert_deletions, count_of, events_of
 from test_limits import ALL, fill
+from test_streams import frozen
 
 pytestmark = pytest.mark.skipif("config.getoption('baseline')")
 
@@ -54,10 +57,13 @@ class Versioned(Balsa):
         self.edit(lambda toml: toml.replace(str(self.module[1]), str(MODULE)))
 
     def try_rollback(self, *flags):
+        return self.attempt(*ROLLBACK, *flags)
+
+    def attempt(self, *arguments):
         """Its output, also if it is refused."""
-        command = BALSA, "--socket", self.directory / "0/balsa.sock", "--timeout=5m", *ROLLBACK
+        command = BALSA, "--socket", self.directory / "0/balsa.sock", "--timeout=5m", *arguments
         options = {"env": environment(), "timeout": PATIENCE, "capture_output": True, "text": True}
-        ran = subprocess.run([*command, *flags], check=False, **options)
+        ran = subprocess.run(command, check=False, **options)
         return ran.stdout + ran.stderr
 
     def is_new(self):
@@ -111,6 +117,35 @@ def test_a_rollback_waits_only_for_a_large_delete(start):
             stream = client.watch(**ALL)
             assert client.Put(key=b"a").header.revision == stream.read().events[0].kv.mod_revision
             client.DeleteRange(key=b"a")
+
+
+@pytest.mark.long
+def test_no_keys_return_if_a_large_delete_begins_during_a_rollback(start):
+    store = start(Versioned, module=old_module(), size=3)
+    store.operate("module", "push", MODULE)
+    leader = store.leader()
+    with Client(store, leader) as client, ThreadPoolExecutor() as threads:
+        fill(client, 100_000, 16)
+        # The leader's last look at the rows is to come while the delete is logged, but not applied.
+        with frozen(store, 2 if leader == 1 else 1):
+            rollback = threads.submit(store.try_rollback)
+            until(lambda: "waiting for" in store.operate("module", "list"), "the rollback waits")
+            index = store.status(leader)["raftIndex"]
+            delete = threads.submit(client.DeleteRange, **ALL)
+            until(lambda: store.status(leader)["raftIndex"] != index, "the delete is logged")
+        output = rollback.result()
+        print(output)
+        assert (delete.result().deleted, count_of(client)) == (100_000, 0), output
+
+
+@pytest.mark.long
+def test_a_store_with_the_small_jump_refuses_the_module_with_the_large_one(start):
+    store = start(Versioned, module=MODULE)
+    push, reason = ["module", "push", old_module()], "undeclared:small_restore_jump"
+    while (ids := set(re.findall(r"\[(\w+:\S+)]", output := store.attempt(*push)))) != {reason}:
+        assert ids, output
+        push += [f"--allow={each}" for each in ids - {reason}]
+    assert store.is_new()
 
 
 @pytest.mark.long

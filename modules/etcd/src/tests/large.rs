@@ -58,6 +58,19 @@ fn only_watchers_of_the_deleted_keys_wait_and_idle_ones_miss_nothing() {
 }
 
 #[test]
+fn a_rollback_is_barred_until_the_last_delete_is_written() {
+    let mut store = filled();
+    store.delete("0", "1");
+    store.delete("1", "2");
+    while store.rows("keys") > 0 {
+        assert_eq!(store.rows("unfinished_delete"), 1);
+        store.0.advance(Duration::from_millis(1));
+    }
+    store.pass(1);
+    assert_eq!(store.rows("unfinished_delete"), 0);
+}
+
+#[test]
 fn steps_need_no_room() {
     let mut store = filled();
     STEP_KEYS.set(5);

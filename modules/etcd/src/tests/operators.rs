@@ -45,40 +45,41 @@ fn members_are_listed_and_changed_with_balsa() {
     assert!(refusal.message().contains("`balsa member add`"));
 }
 
+fn is_full(store: &mut Store) -> bool {
+    let listed = store.0.command(Etcd::alarm, AlarmRequest::default()).unwrap().alarms;
+    let health = store.0.query(Etcd::health, ProbeRequest::default());
+    assert_eq!(listed.is_empty(), health.is_ok());
+    health.is_err()
+}
+
 #[test]
-fn the_store_is_full_when_puts_of_its_usual_size_fail() {
-    for size in [1000, 300_000] {
-        let (mut store, value) = (Store::new(), "v".repeat(size));
-        let is_full = |store: &mut Store| {
-            let listed = store.0.command(Etcd::alarm, AlarmRequest::default()).unwrap().alarms;
-            let health = store.0.query(Etcd::health, ProbeRequest::default());
-            assert_eq!(listed.is_empty(), health.is_ok());
-            health.is_err()
-        };
-        store.0.set_quota(Some(2 << 20));
-        store.put("a", &value);
-        assert!(!is_full(&mut store));
-        while store.0.command(Etcd::put, put("a", &value)).is_ok() {}
+fn the_largest_put_fits_unless_the_store_is_full() {
+    for size in [100_000, 1536 << 10] {
+        let mut store = Store::with(&[("max_request_bytes", &size.to_string())]);
+        let largest = put(&"k".repeat(65_000), &"v".repeat(size - 65_030));
+        let mut quota = (1 << 20) + size as u64;
+        store.0.set_quota(Some(quota));
+        fails(store.0.command(Etcd::put, largest.clone()), error::NO_SPACE);
+        store.put("small", "");
+        while is_full(&mut store) {
+            quota += 1000;
+            store.0.set_quota(Some(quota));
+        }
+        assert!(quota < 1_200_000 + size as u64);
+        store.0.command(Etcd::put, largest).unwrap();
         assert!(is_full(&mut store));
-        store.0.set_quota(Some(3 << 20));
-        assert!(!is_full(&mut store));
     }
 }
 
 #[test]
-fn neither_deletes_nor_compacted_puts_make_the_store_full() {
+fn a_transaction_that_stores_more_than_any_put_is_told_so() {
     let mut store = Store::new();
-    let is_full = |store: &mut Store| {
-        store.0.set_quota(Some(store.size() + (1 << 20) + 50_000));
-        store.0.query(Etcd::health, ProbeRequest::default()).is_err()
-    };
-    store.put("0", &"v".repeat(1_400_000));
-    (1..500).for_each(|n| store.attach(&n.to_string(), 0));
-    let ops = [Request::RequestDeleteRange(delete("0", "a")), Request::RequestPut(put("a", ""))];
-    let revision = store.txn(ops).unwrap().header.unwrap().revision;
-    assert!(is_full(&mut store));
-    store.compact(revision).unwrap();
-    store.pass(2);
+    let copies = ["a", "b"].map(|key| {
+        store.put(key, &"v".repeat(1_400_000));
+        Request::RequestPut(PutRequest { ignore_value: true, ..put(key, "") })
+    });
+    store.0.set_quota(Some(store.size() + (3 << 20)));
+    fails(store.txn(copies), error::STORES_TOO_MUCH);
     assert!(!is_full(&mut store));
 }
 
