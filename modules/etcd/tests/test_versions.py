@@ -134,8 +134,21 @@ def test_no_keys_return_if_a_large_delete_begins_during_a_rollback(start):
             delete = threads.submit(client.DeleteRange, **ALL)
             until(lambda: store.status(leader)["raftIndex"] != index, "the delete is logged")
         output = rollback.result()
-        print(output)
         assert (delete.result().deleted, count_of(client)) == (100_000, 0), output
+
+
+@pytest.mark.long
+def test_a_held_upgrade_refuses_the_rollback_that_it_cannot_guard(start):
+    class Held(Versioned):
+        def command(self, node):
+            return "env", "BALSA_HOLD_APPLY_VERSION=6", *super().command(node)
+
+    store = start(Held, module=old_module())
+    store.operate("module", "push", MODULE)
+    assert "upgrade is finished [undeclared:unfinished_delete]" in store.try_rollback()
+    empty = "unfinished_delete", "small_restore_jump"
+    store.operate(*ROLLBACK, *(f"--allow=undeclared:{name}" for name in empty))
+    assert not store.is_new()
 
 
 @pytest.mark.long

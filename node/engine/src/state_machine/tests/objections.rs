@@ -175,6 +175,9 @@ fn the_entries_of_a_schedule_are_counted_with_their_retries() {
         let deleting = Declaration { deleting: vec!["rows".into()], ..Declaration::default() };
         let later = shelf::version("0.3.0", &deleting, &[]);
         shelf.put(b"balsa.failed\x01rows-2\x00a", b"");
+        shelf.refuses(&earlier, &[], "until their upgrade is finished [undeclared:rows]");
+        let apply_version = CHECKED_APPLY_VERSION;
+        shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version }));
         assert_eq!([shelf.refusal(&earlier, &[]), shelf.refusal(&later, &[])], ["", ""]);
         shelf.put(b"balsa.failed\x01rows\x00a", b"");
         shelf.put(b"rows\x01b", b"");
