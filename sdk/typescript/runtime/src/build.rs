@@ -22,7 +22,8 @@ const FREE_BYTES: usize = 128 * 1024;
 /// The most of the host's stack that a module can declare.
 const HOST_STACK_BYTES: u64 = 8 * 1024 * 1024;
 /// The limit of QuickJS, which counts the stack in linear memory. It must come first, because
-/// JavaScript cannot catch the host's trap.
+/// JavaScript cannot catch the host's trap. A call takes at least 256 bytes of the one, and 16 KB
+/// of the other.
 const JS_STACK_BYTES: usize = 120 * 1024;
 
 /// `balsa.module.v1.Limits`

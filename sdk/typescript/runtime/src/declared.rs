@@ -214,7 +214,7 @@ fn index_keys(key: &RawKey, stored: &Stored) -> Vec<IndexKey> {
     let index = in_scope();
     let keys = || {
         let key = index.map().key.decode(key)?;
-        let keys = call::run(Mode::Pure, &index.function, [&stored.value, &key])?.elements();
+        let keys = call::run(Mode::Pure, &index.function, [&stored.value()?, &key])?.elements();
         let keys = keys.map_err(|thrown| thrown.at(&format!("the keys of `{}`", index.name)))?;
         keys.iter().map(|key| Ok(IndexKey(index.key.encode(key)?.0))).collect::<Result<_>>()
     };

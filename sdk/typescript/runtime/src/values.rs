@@ -1,5 +1,7 @@
 //! Stored values whose type is known at run time, encoded like those of the SDK.
 
+use std::cell::Cell;
+
 use balsa_sdk::{Bytes, Code, Status, VERSION_FIELD, Value, dynamic};
 
 use crate::call::{self, Mode};
@@ -35,8 +37,8 @@ pub(crate) struct ValueType {
 pub(crate) struct Stored {
     /// Of the current version, without the field that says so.
     bytes: Bytes,
-    /// `undefined` in one that is only written.
-    pub(crate) value: Js,
+    /// From reading it, until that is handed out.
+    decoded: Cell<Option<Js>>,
 }
 
 impl Format {
@@ -131,12 +133,16 @@ impl Stored {
         let of = declared::in_scope();
         let bytes = of.value.format.encode(value);
         let bytes = bytes.map_err(|thrown| thrown.at(&format!("a value of `{}`", of.name)))?;
-        Ok(Self { bytes: bytes.into(), value: Js::UNDEFINED })
+        Ok(Self { bytes: bytes.into(), decoded: Cell::new(None) })
     }
 
-    /// Adds the value as it will be read, with its defaults. Indexes must always see that one.
-    pub(crate) fn decoded(self) -> Result<Self, Status> {
-        Ok(Self { value: declared::in_scope().value.format.decode(&self.bytes)?, ..self })
+    /// The value as it is read, with its defaults. Each call returns a new copy, so the keys of one
+    /// index do not depend on what the function of another does with it, such as `tags.sort()`.
+    pub(crate) fn value(&self) -> Result {
+        match self.decoded.take() {
+            Some(value) => Ok(value),
+            None => Ok(declared::in_scope().value.format.decode(&self.bytes)?),
+        }
     }
 }
 
@@ -156,9 +162,9 @@ impl Value for Stored {
         match &of.upgrade {
             Some(upgrade) if version != of.version => {
                 let (version, bytes) = (f64::from(version).into(), Js::bytes(&bytes)?);
-                Self::new(&call::run(Mode::Pure, upgrade, [&version, &bytes])?)?.decoded()
+                Ok(Self::new(&call::run(Mode::Pure, upgrade, [&version, &bytes])?)?)
             }
-            _ => Ok(Self { value: of.format.decode(&bytes)?, bytes }),
+            _ => Ok(Self { decoded: Cell::new(Some(of.format.decode(&bytes)?)), bytes }),
         }
     }
 }

@@ -98,7 +98,7 @@ pub(crate) fn answer(_: &mut Context, input: Bytes) -> Result<(), Status> {
     };
     let (key, is_certain) = (Js::text(&answer.key)?, answer.is_certain.into());
     let answer = Js::object([("key", key), ("isCertain", is_certain), outcome])?;
-    call::run(Mode::Command, &handler.function, [&module.context, &tag.value, &answer])?;
+    call::run(Mode::Command, &handler.function, [&module.context, &tag.value()?, &answer])?;
     Ok(())
 }
 

@@ -94,7 +94,7 @@ fn elements(of: &'static Declared, selection: &Js, shape: u32) -> Result<Element
     }
     Ok(Box::new(entries.map(move |entry| {
         let (key, stored) = entry?;
-        element(of, shape, &key, stored.value)
+        element(of, shape, &key, stored.value()?)
     })))
 }
 
@@ -139,7 +139,7 @@ pub(super) fn page([id, selection, entries, token]: &Arguments) -> Result {
         return Err(range_error("a page has at least one entry"));
     };
     let page = select(of, selection)?.page(view, entries, &token)?;
-    let entries = page.entries.into_iter().map(|(key, it)| element(of, PAIRS, &key, it.value));
+    let entries = page.entries.into_iter().map(|(key, it)| element(of, PAIRS, &key, it.value()?));
     Js::object([("entries", Js::array(entries)?), ("next", Js::bytes(&page.next)?)])
 }
 

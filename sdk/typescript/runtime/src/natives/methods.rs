@@ -47,7 +47,7 @@ pub(crate) fn dispatch(_: &mut Context, position: u32, input: Bytes) -> Result<R
     };
     if method.is_query && method.returns_stream {
         let result = call::run(Mode::Query, run, [&module.context, &request, &module.sender])?;
-        if result.defined().is_some() {
+        if result.is_truthy() {
             let why = "a stream sends its messages with its third parameter, and returns nothing";
             dynamic::trap(&format!("{}: {why}", method.path));
         }
@@ -126,9 +126,9 @@ pub(super) fn follow([id, selection, cursor, function]: &Arguments) -> Result {
     let prefix = keys.encode_prefix(&selection.get("prefix")?, &selection.get("start")?)?;
     let message = |cursor: Bytes, event: Event<RawKey, Stored>| {
         let (kind, key, value) = match event {
-            Event::Entry(key, stored) => ("entry", keys.decode(&key)?, stored.value),
+            Event::Entry(key, stored) => ("entry", keys.decode(&key)?, stored.value()?),
             Event::Current => ("current", Js::UNDEFINED, Js::UNDEFINED),
-            Event::Inserted(key, stored) => ("inserted", keys.decode(&key)?, stored.value),
+            Event::Inserted(key, stored) => ("inserted", keys.decode(&key)?, stored.value()?),
             Event::Removed(key) => ("removed", keys.decode(&key)?, Js::UNDEFINED),
         };
         let (cursor, kind) = (Js::bytes(&cursor)?, Js::text(kind)?);

@@ -11,10 +11,10 @@ use crate::values::Stored;
 
 pub(super) fn get([id, key, ..]: &Arguments) -> Result {
     let (view, (of, _scope)) = (&reading()?, declared::enter(id)?);
-    let value = |stored: Option<Stored>| stored.map_or(Js::UNDEFINED, |it| it.value);
+    let value = |stored: Option<Stored>| stored.map_or(Ok(Js::UNDEFINED), |it| it.value());
     Ok(match &of.kind {
-        Kind::Item(item) => value(item.get(view)?),
-        Kind::Map(map, _) => value(map.get(view, &of.key.encode(key)?)?),
+        Kind::Item(item) => value(item.get(view)?)?,
+        Kind::Map(map, _) => value(map.get(view, &of.key.encode(key)?)?)?,
         Kind::Timer(timer) => Js::time(timer.get(view)?),
         Kind::Timers(timers) => Js::time(timers.get(view, &of.key.encode(key)?)?),
         _ => return Err(of.unfit()),
@@ -38,7 +38,7 @@ pub(super) fn set([id, key, value, _]: &Arguments) -> Result {
         Kind::Map(map, indexed) => {
             let (key, value) = (of.key.encode(key)?, Stored::new(value)?);
             match indexed.get() {
-                Some(indexed) => indexed.insert(ctx, &key, &value.decoded()?)?,
+                Some(indexed) => indexed.insert(ctx, &key, &value)?,
                 None => map.insert(ctx, &key, &value)?,
             }
         }
