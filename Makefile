@@ -396,7 +396,7 @@ check: ## Check formatting, dependencies, lints and documentation; changes nothi
 
 .PHONY: checks
 checks: export PATH := $(CURDIR)/target/tools/cargo-deny/bin:$(PATH)
-checks: setup-check
+checks: setup-check setup-modules
 	$(call say,formatting)
 	@$(call with,$(CARGO) fmt --version,rustfmt,formatting) $(CARGO) fmt --all --check
 	$(call say,version and features)
@@ -412,6 +412,13 @@ checks: setup-check
 	$(call say,lints)
 	@$(call with,$(CARGO) clippy --version,clippy,the lints of Rust) \
 		$(CARGO) clippy $(LOCKED) --workspace --all-targets -- -D warnings
+	$(call say,the runtime of TypeScript)
+	@$(call with,$(CARGO) fmt --version,rustfmt,its formatting) \
+		$(CARGO) fmt --manifest-path $(RUNTIME)/Cargo.toml --check
+	@$(call with,cargo-deny --version,cargo-deny,its licences) cargo-deny $(LOCKED) -L error \
+		--manifest-path $(RUNTIME)/Cargo.toml check -c .ci/deny.toml licenses bans sources
+	@$(call with,{ $(CARGO) clippy --version && $(IN_C) compiler; },clippy or clang,its lints) \
+		$(RUNTIME)/cargo clippy $(LOCKED) -- -D warnings
 	$(call say,documentation)
 	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" \
 		$(CARGO) doc $(LOCKED) --workspace --no-deps --document-private-items

@@ -45,6 +45,7 @@ def test_each_crate_has_the_text_of_a_licence(written):
         if each["purl"].startswith("pkg:cargo/"):
             assert "warrant" in found[each["name"]].lower(), each["name"]
     assert "Microsoft Corporation" in found["mimalloc"]
+    assert "Fabrice Bellard" in found["quickjs-ng"]
     assert "LLVM Exceptions" in found["cranelift-bitset"]
 
 
