@@ -78,7 +78,7 @@ fn collects(method: &Method) -> bool {
 }
 
 /// The option `webhook` of the method at this position of a service.
-fn webhook(pool: &DescriptorPool, service: &str, position: usize) -> Option<String> {
+pub(crate) fn webhook(pool: &DescriptorPool, service: &str, position: usize) -> Option<String> {
     let options = pool.get_service_by_name(service)?.methods().nth(position)?.options();
     let (_, own) = options.extensions().find(|(of, _)| of.full_name() == "balsa_v1.method")?;
     let name = own.as_message()?.get_field_by_name("webhook")?;

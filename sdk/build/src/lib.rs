@@ -28,6 +28,7 @@
 #![deny(missing_docs)]
 
 mod client;
+mod compiled;
 mod descriptors;
 mod error;
 mod generator;
@@ -38,20 +39,16 @@ mod sources;
 mod table;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod typescript;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use protox::Compiler;
-use protox::file::{ChainFileResolver, GoogleFileResolver};
-
-use descriptors::Descriptors;
+use compiled::Compiled;
 pub use error::Error;
 use generator::Generator;
 use project::{Files, Settings};
-use sources::Directory;
-use table::Table;
 
 /// Stack of the module in linear memory. Each call pays for the memory that it touches. With Rust's
 /// default of 1 MiB, that costs more than a put.
@@ -98,51 +95,14 @@ fn generate_with(
     includes: &[impl AsRef<Path>],
     out_dir: &Path,
 ) -> Result<Vec<PathBuf>, Error> {
-    let mut files = ChainFileResolver::new();
-    for include in includes {
-        files.add(Directory(include.as_ref().to_owned()));
-    }
-    files.add(GoogleFileResolver::new());
-    files.add(google::Common);
-    let mut compiler = Compiler::with_file_resolver(files);
-    compiler.include_imports(true).include_source_info(true).open_files(protos)?;
-    let served: BTreeSet<_> = compiler
-        .files()
-        .filter(|file| !file.is_import())
-        .map(|file| file.name().to_owned())
-        .collect();
-    // What the module only calls is not a part of its API.
-    let described: BTreeSet<_> = compiler.files().map(|file| file.name().to_owned()).collect();
-    let called = client::open(&mut compiler, &settings.clients)?;
-    let with_methods = served.iter().chain(&settings.clients).cloned().collect();
-    let mut all = Descriptors::new(&compiler.encode_file_descriptor_set());
-    for query in &settings.queries {
-        all.mark_query(query, &with_methods)?;
-    }
-    let mut descriptors = all.typed();
-    let mut of_callees = all.clone();
-    of_callees.retain(&client::with_imports(&compiler.descriptor_pool(), &settings.clients));
-    all.retain(&described);
-    let table = Table::new(&descriptors, &served)?;
-
-    let on_disk = |name: &str| {
-        let mut paths = includes.iter().map(|include| include.as_ref().join(name));
-        Some((name.to_owned(), paths.find(|path| path.is_file())?))
-    };
-    let (mut own, read): (BTreeSet<_>, Vec<_>) =
-        compiler.files().filter_map(|file| on_disk(file.name())).unzip();
-    let only_options = google::only_options(&compiler.descriptor_pool(), &own);
-    descriptors.file.retain(|file| !only_options.contains(file.name()));
-    // Copies of Google's files have long comments, which say nothing about the module.
-    own.retain(|name| settings.comments && (served.contains(name) || !name.starts_with("google/")));
-    let metadata = metadata::encode(&table, all.encode(&own), of_callees.encode(&BTreeSet::new()));
+    let Compiled { pool, descriptors, described, table, called, metadata, read, .. } =
+        Compiled::new(settings, protos, includes)?;
     fs::create_dir_all(out_dir).map_err(Error::Generate)?;
     let mut config = prost_build::Config::new();
     let is_called = |name: &String| !described.contains(name) || settings.clients.contains(name);
-    for file in compiler.descriptor_pool().files().filter(|it| is_called(&it.name().into())) {
+    for file in pool.files().filter(|it| is_called(&it.name().into())) {
         client::allow_unused(&mut config, &file);
     }
-    let pool = compiler.descriptor_pool();
     config
         .out_dir(out_dir)
         .include_file("mod.rs")

@@ -46,8 +46,12 @@ impl Settings {
         let manifest = Value::Table(text.parse::<Table>().map_err(|error| error.to_string())?);
         let section =
             ["package", "metadata", "balsa"].into_iter().try_fold(&manifest, |it, key| it.get(key));
+        section.and_then(Value::as_table).map_or_else(|| Ok(Self::default()), Self::of)
+    }
+
+    pub(crate) fn of(section: &Table) -> Result<Self, String> {
         let mut settings = Self::default();
-        for (key, value) in section.and_then(Value::as_table).into_iter().flatten() {
+        for (key, value) in section {
             let wrong = |why| format!("`{key}` in [package.metadata.balsa] {why}");
             let list = || {
                 let texts = value.as_array().and_then(|list| {
