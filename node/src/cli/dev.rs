@@ -14,8 +14,10 @@ use balsa_protocol::admin::ModulePushRequest;
 use tokio::process::Command;
 use tokio::time::sleep;
 
+use super::module::build::Build;
 use super::module::generate::CODE;
-use super::module::{build, check, engine, is_refused, load, project, push, upgrade};
+use super::module::language::Language;
+use super::module::{check, host, is_refused, load, project, push, typescript, upgrade};
 use super::up::{self, Log};
 use super::{Error, Exit, Session, file_error};
 
@@ -46,8 +48,8 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let project = project(&args.path, session.terminal);
-    if !project.join("Cargo.toml").exists() {
-        return Err(Error::NoProject(project));
+    if Language::of(&project)? == Language::TypeScript {
+        typescript::installed_sdk(&project)?;
     }
     let node = up::Args {
         nodes: Some(1),
@@ -71,23 +73,46 @@ pub(super) async fn follow(
     loop {
         let built = sources(project);
         if let Err(error) = update(project, &mut active, log, session).await {
-            log.say(&error.to_string());
+            error.to_string().lines().for_each(|line| log.say(line));
         }
         // After the build, so that they do not scroll away. Each is said once.
         let warnings = upgrade::warnings(project);
         let new = warnings.iter().filter(|warning| !warned.contains(*warning));
         new.for_each(|warning| log.say(&format!("warning: {warning}")));
         warned = warnings;
-        // An editor may save several files: the last one counts.
-        let mut now = built.clone();
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let last = std::mem::replace(&mut now, sources(project));
-            if now == last && now != built {
-                break;
-            }
+        // Types take longer than the build, so neither this version nor the next waits for them.
+        tokio::select! {
+            () = changed(project, &built) => {}
+            () = check_types(project, log) => changed(project, &built).await,
         }
     }
+}
+
+/// Waits for other sources than those `built`. An editor may save several files: the last counts.
+async fn changed(project: &Path, built: &Sources) {
+    let mut now = built.clone();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let last = std::mem::replace(&mut now, sources(project));
+        if now == last && now != *built {
+            return;
+        }
+    }
+}
+
+async fn check_types(project: &Path, log: &Log) {
+    let (Ok(Language::TypeScript), Some(check)) =
+        (Language::of(project), typescript::type_check(project))
+    else {
+        return;
+    };
+    // The build has reported a Node.js that does not run.
+    let Ok(checked) = Command::from(check).stdin(Stdio::null()).kill_on_drop(true).output().await
+    else {
+        return;
+    };
+    log.clone().copy(&[checked.stdout, checked.stderr].concat()[..]).await;
+    log.say(if checked.status.success() { "no type errors" } else { "the types have errors" });
 }
 
 async fn update(
@@ -106,7 +131,7 @@ async fn update(
     let mut of_this_state = client.module_verdict(&request).await?.objections;
     if !active.is_empty() {
         // Also without the state, since that of a cluster has other rows.
-        let engine = engine()?;
+        let engine = host::engine()?;
         let (old, new) = (check::older(&engine, active)?, load(&engine, "the module", &wasm)?);
         let verdict = inspect::compare(&Change::between(&old, &new))?;
         for objection in &verdict.objections {
@@ -134,41 +159,47 @@ async fn update(
 
 /// Returns the path of the module.
 async fn build(project: &Path, log: &Log) -> Result<PathBuf, Error> {
-    let mut cargo = Command::from(build::cargo(project)?);
-    cargo.kill_on_drop(true).stderr(Stdio::piped());
-    let mut child = cargo.spawn().map_err(file_error("run", "cargo"))?;
+    let (build, command) = Build::prepare(project)?;
+    let child = Command::from(command).kill_on_drop(true).stderr(Stdio::piped()).spawn();
+    let mut child = child.map_err(|error| build.cannot_run(error))?;
     let errors = child.stderr.take().expect("it is piped");
     let (built, ()) = tokio::join!(child.wait_with_output(), log.clone().copy(errors));
-    let built = built.map_err(file_error("run", "cargo"))?;
+    let built = built.map_err(|error| build.cannot_run(error))?;
     if !built.status.success() {
         return Err(Error::Build);
     }
-    build::module_among(&built.stdout)
+    build.finish(&built.stdout)
 }
 
-/// Paths and times of the sources. Other files beside `Cargo.toml` may be logs and backups, which
-/// change while this runs.
-fn sources(project: &Path) -> Vec<(PathBuf, Option<SystemTime>)> {
-    let is_source = |path: &Path| {
-        path.extension().is_some_and(|extension| extension == "rs" || extension == "toml")
+/// Paths and times of files.
+type Sources = Vec<(PathBuf, Option<SystemTime>)>;
+
+/// Other files beside the manifest may be logs and backups, which change while this runs.
+fn sources(project: &Path) -> Sources {
+    let (extensions, generated): (&[&str], _) = match Language::of(project) {
+        Ok(Language::TypeScript) => (
+            &["ts", "js", "json"],
+            [typescript::CODE.into(), "node_modules".into(), project.join(typescript::OUTPUT)],
+        ),
+        _ => (&["rs", "toml"], [CODE, "target", "Cargo.lock"].map(PathBuf::from)),
     };
-    let mut files = files(project);
+    let is_source = |path: &Path| extensions.iter().any(|it| path.extension() == Some(it.as_ref()));
+    let mut files = files(project, &generated);
     files.retain(|(path, _)| path.parent() != Some(project) || is_source(path));
     files
 }
 
-/// Paths and times of all files but generated and hidden ones.
-fn files(directory: &Path) -> Vec<(PathBuf, Option<SystemTime>)> {
-    let generated =
-        |path: &Path| [CODE, "target", "Cargo.lock"].iter().any(|name| path.ends_with(name));
+/// All files but hidden ones, and those whose paths end like a `generated` one.
+fn files(directory: &Path, generated: &[PathBuf]) -> Sources {
+    let is_generated = |path: &Path| generated.iter().any(|end| path.ends_with(end));
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
-        if generated(&path) || entry.file_name().as_encoded_bytes().starts_with(b".") {
+        if is_generated(&path) || entry.file_name().as_encoded_bytes().starts_with(b".") {
             continue;
         }
         if path.is_dir() {
-            found.extend(files(&path));
+            found.extend(files(&path, generated));
         } else {
             let modified = entry.metadata().and_then(|metadata| metadata.modified());
             found.push((path, modified.ok()));

@@ -123,8 +123,10 @@ pub(super) enum Error {
     NotEmpty(PathBuf),
     #[error(transparent)]
     Generate(#[from] balsa_build::Error),
-    #[error("{} has no Cargo.toml; `balsa module new NAME` creates a project", .0.display())]
+    #[error("{} has no Cargo.toml or package.json; `balsa module new NAME` creates a project", .0.display())]
     NoProject(PathBuf),
+    #[error("`node` is not on the PATH; a module in TypeScript needs Node.js 20 or newer")]
+    NoNodeJs,
     #[error("{}: {why}", .path.display())]
     Project { path: PathBuf, why: String },
     #[error("{why}; {remedy}")]

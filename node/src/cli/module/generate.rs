@@ -5,10 +5,13 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+use balsa_build::typescript::Generated;
 use serde_json::json;
 
-use super::project;
+use super::language::Language;
 use super::sdk::with_unix_lines;
+use super::typescript::{self, Package};
+use super::{project, replace};
 use crate::cli::{Error, Exit, Terminal, file_error};
 
 /// Where a project has its generated code.
@@ -30,10 +33,14 @@ pub(crate) struct Args {
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let code = Code::of(&project(&args.path, terminal))?;
+    let (place, settings) = match code.language {
+        Language::Rust => (CODE, "[package.metadata.balsa] in Cargo.toml"),
+        Language::TypeScript => (typescript::CODE, "\"balsa\" in package.json"),
+    };
     for file in &code.overlooked {
         terminal.note(&format!(
             "the services of proto/{} are not served, since files directly in proto/ have some; \
-             to choose, list `protos` under [package.metadata.balsa] in Cargo.toml",
+             to choose, list `protos` under {settings}",
             file.display()
         ));
     }
@@ -42,7 +49,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     }
     let outdated = code.outdated();
     let text = match &outdated[..] {
-        [] => format!("{CODE} is up to date"),
+        [] => format!("{place} is up to date"),
         files => {
             format!("not up to date; run `balsa module generate`:\n  {}", files.join("\n  "))
         }
@@ -53,9 +60,10 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
 
 /// How a project's generated code must change.
 pub(crate) struct Code {
-    folder: PathBuf,
-    /// New contents by name. `None`: its protobuf package is gone.
-    changes: BTreeMap<OsString, Option<Vec<u8>>>,
+    language: Language,
+    project: PathBuf,
+    /// New contents by path in the project. `None`: its protobuf package is gone.
+    changes: BTreeMap<PathBuf, Option<Vec<u8>>>,
     /// The files whose services may have been overlooked.
     overlooked: Vec<PathBuf>,
 }
@@ -63,6 +71,9 @@ pub(crate) struct Code {
 impl Code {
     /// Generates the code, outside the project.
     pub(crate) fn of(project: &Path) -> Result<Self, Error> {
+        if matches!(Language::of(project), Ok(Language::TypeScript)) {
+            return Self::of_typescript(project, &Package::read(project)?.generate()?);
+        }
         let scratch = tempfile::tempdir().map_err(file_error("write", env::temp_dir()))?;
         let overlooked = balsa_build::generate_project(project, scratch.path())?;
         let folder = project.join(CODE);
@@ -77,21 +88,36 @@ impl Code {
         let mut changes: BTreeMap<_, _> = gone.map(|(name, _)| (name.clone(), None)).collect();
         let differ = wanted.into_iter().filter(|(name, text)| found.get(name) != Some(text));
         changes.extend(differ.map(|(name, text)| (name, Some(text))));
-        Ok(Self { folder, changes, overlooked })
+        let changes =
+            changes.into_iter().map(|(name, text)| (Path::new(CODE).join(name), text)).collect();
+        Ok(Self { language: Language::Rust, project: project.into(), changes, overlooked })
+    }
+
+    pub(super) fn of_typescript(project: &Path, generated: &Generated) -> Result<Self, Error> {
+        let path = project.join(typescript::CODE);
+        let found = with_unix_lines(&fs::read(&path).unwrap_or_default());
+        let found = String::from_utf8_lossy(&found);
+        if !found.is_empty() && !found.contains(typescript::MARK) {
+            let why = "the generated code would replace this file; rename it".into();
+            return Err(Error::Project { path, why });
+        }
+        let change = (found.trim_start_matches('\u{feff}') != generated.code)
+            .then(|| (typescript::CODE.into(), Some(generated.code.clone().into())));
+        let (changes, overlooked) = (change.into_iter().collect(), generated.overlooked.clone());
+        Ok(Self { language: Language::TypeScript, project: project.into(), changes, overlooked })
     }
 
     /// The files that change, by their paths in the project.
     pub(super) fn outdated(&self) -> Vec<String> {
-        self.changes.keys().map(|name| format!("{CODE}/{}", name.display())).collect()
+        self.changes.keys().map(|path| path.display().to_string()).collect()
     }
 
     /// Writes only the files that change, so that cargo does not build again.
     pub(crate) fn write(&self) -> Result<(), Error> {
-        fs::create_dir_all(&self.folder).map_err(file_error("write", &self.folder))?;
         self.changes.iter().try_for_each(|(name, text)| {
-            let path = self.folder.join(name);
+            let path = self.project.join(name);
             match text {
-                Some(text) => fs::write(&path, text).map_err(file_error("write", &path)),
+                Some(text) => replace(&path, text),
                 None => fs::remove_file(&path).map_err(file_error("remove", &path)),
             }
         })

@@ -75,7 +75,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
 }
 
 /// An engine that keeps compiled code in the user's cache.
-pub(super) fn engine() -> Result<Engine, Error> {
+pub(crate) fn engine() -> Result<Engine, Error> {
     let path = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let own = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache"))).map(|dir| {
         Cache { dir: dir.join("balsa/compiled"), bytes: CACHE_BYTES, free_bytes: CACHE_BYTES }
@@ -114,23 +114,10 @@ impl<'a> Files<'a> {
                 }
                 found => found?,
             },
-            _ if project.is_dir() => self.build(&project)?,
+            _ if project.is_dir() => build::module(&project, self.is_quiet)?,
             _ => path,
         };
         read(&file, self.terminal)
-    }
-
-    fn build(&self, project: &Path) -> Result<PathBuf, Error> {
-        if !self.is_quiet {
-            return build::run(project);
-        }
-        let built = build::cargo(project)?.arg("--quiet").output();
-        let built = built.map_err(file_error("run", "cargo"))?;
-        if !built.status.success() {
-            let why = format!("the build failed\n{}", String::from_utf8_lossy(&built.stderr));
-            return Err(Error::Project { path: project.into(), why });
-        }
-        build::module_among(&built.stdout)
     }
 }
 

@@ -8,7 +8,8 @@ mod collections;
 mod dry_run;
 mod fuzz;
 pub(super) mod generate;
-mod host;
+pub(super) mod host;
+pub(super) mod language;
 mod list;
 mod manifest;
 mod new;
@@ -17,13 +18,15 @@ mod replay;
 mod rollback;
 mod rows;
 mod sdk;
+mod sdk_files;
 pub(super) mod settings;
 mod try_on;
+pub(super) mod typescript;
 pub(super) mod upgrade;
 mod verdict;
 
 use std::fmt::Write as _;
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use balsa_engine::wasm::{self, Engine, Inspection, Module, Rejection};
@@ -43,6 +46,8 @@ pub(super) enum Command {
     New(new::Args),
     /// Generate src/proto from a project's .proto files, as `balsa dev` does on each save
     Generate(generate::Args),
+    /// Build a project, and print the paths of the module and of its compressed form
+    Build(build::Args),
     /// Replace a project's copy of the SDK by that of this binary; exit code 1 if it is kept
     Upgrade(upgrade::Args),
     /// Print name, version, methods and imports of a module's file
@@ -97,6 +102,7 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
     match command {
         Command::New(args) => new::run(&args, session.terminal),
         Command::Generate(args) => generate::run(&args, session.terminal),
+        Command::Build(args) => build::run(&args, session.terminal),
         Command::Upgrade(args) => upgrade::run(&args, session.terminal),
         Command::Inspect { file } => check::inspect(&file, session.terminal),
         Command::Check(args) => check::run(&args, session).await,
@@ -140,6 +146,20 @@ pub(super) fn on_a_deep_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 /// The directory of a module's project, without the `.` of the default.
 pub(super) fn project(path: &Path, terminal: &Terminal) -> PathBuf {
     terminal.directory.join(path).components().collect()
+}
+
+/// Writes a file as a whole, since tests may build a project in several processes at once.
+fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
+    let draft = path.with_file_name(format!(".draft-{:x}", rand::random::<u64>()));
+    let written = fs::create_dir_all(path.parent().expect("a file is in a folder"))
+        .and_then(|()| fs::write(&draft, bytes))
+        .and_then(|()| fs::rename(&draft, path));
+    written.inspect_err(|_| _ = fs::remove_file(&draft)).map_err(file_error("write", path))
+}
+
+/// A path as the user would type it.
+fn shown(path: &Path, terminal: &Terminal) -> String {
+    path.strip_prefix(&terminal.directory).unwrap_or(path).display().to_string()
 }
 
 /// A module's file as it is, compressed or not.

@@ -9,11 +9,12 @@ use std::process::Command;
 use serde_json::json;
 
 use super::generate::Code;
+use super::language::Language;
 use super::sdk::SdkCopy;
 use crate::cli::{Error, Exit, Terminal, file_error};
 
 /// `{{name}}`, `{{snake}}`, `{{service}}` and `{{module}}` stand for names of the new module.
-const TEMPLATES: [(&str, &str); 8] = [
+const RUST: &[(&str, &str)] = &[
     (".cargo/config.toml", include_str!("project/config.toml.in")),
     (".gitignore", include_str!("project/gitignore.in")),
     (".rustfmt.toml", include_str!("project/rustfmt.toml.in")),
@@ -23,18 +24,32 @@ const TEMPLATES: [(&str, &str); 8] = [
     ("src/lib.rs", include_str!("project/lib.rs.in")),
     ("src/tests.rs", include_str!("project/tests.rs.in")),
 ];
+const TYPESCRIPT: &[(&str, &str)] = &[
+    (".gitignore", include_str!("project/typescript/gitignore.in")),
+    ("README.md", include_str!("project/typescript/README.md.in")),
+    ("package.json", include_str!("project/typescript/package.json.in")),
+    ("proto/{{snake}}.proto", include_str!("project/module.proto.in")),
+    ("src/index.ts", include_str!("project/typescript/index.ts.in")),
+    ("tests/module.test.ts", include_str!("project/typescript/module.test.ts.in")),
+    ("tests/tsconfig.json", include_str!("project/typescript/tsconfig.tests.json.in")),
+    ("tsconfig.json", include_str!("project/typescript/tsconfig.json.in")),
+    ("vitest.config.ts", include_str!("project/typescript/vitest.config.ts.in")),
+];
 
 /// Bytes of a name in `balsa.toml`.
 const NAME_BYTES_MAX: usize = 63;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Name of the module and its crate: lower-case letters, digits, - and _
+    /// Name of the module and its package: lower-case letters, digits, - and _
     #[arg(value_name = "NAME", value_parser = check_name)]
     name: String,
     /// Where to create the project [default: NAME]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Rust, which needs cargo, or TypeScript, which needs Node.js
+    #[arg(long, value_name = "LANGUAGE", default_value = "rust")]
+    lang: Language,
 }
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
@@ -44,18 +59,26 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     if fs::read_dir(&project).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Error::NotEmpty(shown));
     }
-    write(name, &snake, &project).map_err(file_error("write", &shown))?;
-    SdkCopy::at(project.join("balsa-sdk"))?.write().map_err(file_error("write", &shown))?;
+    let (templates, install, test) = match args.lang {
+        Language::Rust => (RUST, "", "cargo test    # test its logic natively"),
+        Language::TypeScript => (TYPESCRIPT, "npm install\n  ", "npm test      # test it"),
+    };
+    write(templates, name, &snake, &project).map_err(file_error("write", &shown))?;
+    SdkCopy::at(project.join("balsa-sdk"), args.lang)?
+        .write()
+        .map_err(file_error("write", &shown))?;
     Code::of(&project)?.write()?;
-    reformat(&project);
+    if args.lang == Language::Rust {
+        reformat(&project);
+    }
     let directory = shown.display();
     terminal.result(
         &json!({ "name": name, "directory": shown }),
         format!(
             "created {directory}\n\n  \
              cd {directory}\n  \
-             balsa dev     # run it, and swap it on each save\n  \
-             cargo test    # test its logic natively"
+             {install}balsa dev     # run it, and swap it on each save\n  \
+             {test}"
         ),
     )?;
     Ok(Exit::Ok)
@@ -68,7 +91,7 @@ fn reformat(project: &Path) {
     drop(rustfmt.output());
 }
 
-fn write(name: &str, snake: &str, project: &Path) -> io::Result<()> {
+fn write(templates: &[(&str, &str)], name: &str, snake: &str, project: &Path) -> io::Result<()> {
     let values = [
         ("{{name}}", name.to_owned()),
         ("{{snake}}", snake.to_owned()),
@@ -78,7 +101,7 @@ fn write(name: &str, snake: &str, project: &Path) -> io::Result<()> {
     let fill = |text: &str| {
         values.iter().fold(text.to_owned(), |text, (key, value)| text.replace(key, value))
     };
-    for (path, text) in TEMPLATES {
+    for (path, text) in templates {
         write_file(&project.join(fill(path)), &fill(text))?;
     }
     Ok(())

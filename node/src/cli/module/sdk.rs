@@ -1,4 +1,4 @@
-//! The SDK in this binary, and a project's copy of it.
+//! A project's copy of the SDK.
 //!
 //! A copy has a stamp, with the hash of each file as it was written. So the author's edits can be
 //! told from an older SDK. Copies of the first two releases have none.
@@ -10,10 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
-use include_dir::{Dir, include_dir};
 use toml::Value;
 
+use super::language::Language;
 use super::manifest::{Manifest, Toml};
+use super::sdk_files::files;
+use super::typescript::Package;
 use crate::cli::{Error, file_error};
 
 /// Orders copies, since the SDK's version number does not: the number of this release of Balsa.
@@ -22,49 +24,8 @@ const STAMP: &str = "copy.toml";
 /// A file while it is written.
 const DRAFT: &str = ".draft";
 
-macro_rules! sdk {
-    ($file:literal) => {
-        include_str!(concat!("../../../../sdk/", $file))
-    };
-}
-
-const BESIDE_SOURCES: [(&str, &str); 10] = [
-    // `cargo fmt --all` follows path dependencies.
-    (".rustfmt.toml", "disable_all_formatting = true\n"),
-    ("ABI.md", sdk!("ABI.md")),
-    ("Cargo.toml", sdk!("Cargo.toml")),
-    ("LICENSE", sdk!("../LICENSE")),
-    ("balsa.h", sdk!("balsa.h")),
-    ("module.proto", sdk!("module.proto")),
-    // For modules that call these.
-    ("modules/kvstore.proto", sdk!("../kvstore-wasm/proto/kvstore.proto")),
-    ("modules/ledger.proto", sdk!("../modules/ledger/proto/ledger.proto")),
-    ("modules/lock.proto", sdk!("../modules/lock/proto/lock.proto")),
-    ("modules/queue.proto", sdk!("../modules/queue/proto/queue.proto")),
-];
-static SOURCES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../sdk/src");
-
 /// Hashes of files, by their paths in the copy.
 type Hashes = BTreeMap<String, String>;
-
-/// The files of this binary's SDK, by their paths in a copy.
-fn files() -> BTreeMap<String, Vec<u8>> {
-    let mut files = BTreeMap::new();
-    for (path, text) in BESIDE_SOURCES {
-        // Outside its workspace, the SDK does without what it inherits.
-        let own = text.lines().filter(|line| !line.ends_with("workspace = true"));
-        files.insert(path.into(), own.flat_map(|line| line.bytes().chain(*b"\n")).collect());
-    }
-    let mut folders = vec![&SOURCES];
-    while let Some(folder) = folders.pop() {
-        folders.extend(folder.dirs());
-        let sources = folder.files();
-        files.extend(
-            sources.map(|it| (format!("src/{}", it.path().display()), it.contents().into())),
-        );
-    }
-    files
-}
 
 /// Git may check files out with CRLF.
 pub(super) fn with_unix_lines(text: &[u8]) -> Vec<u8> {
@@ -103,6 +64,7 @@ impl Stamp {
 /// A folder with the SDK, compared with that of this binary.
 pub(super) struct SdkCopy {
     pub(super) folder: PathBuf,
+    pub(super) language: Language,
     stamp: Option<Stamp>,
     ours: Hashes,
     /// Of the files that belong or belonged to the SDK. Others, such as `target/`, are left alone.
@@ -111,8 +73,11 @@ pub(super) struct SdkCopy {
 
 impl SdkCopy {
     /// The copy that a project depends on. Fails for anything else.
-    pub(super) fn of(manifest: &Manifest) -> Result<Self, Error> {
-        let folder = manifest.sdk_folder()?;
+    pub(super) fn of(project: &Path) -> Result<Self, Error> {
+        if Language::of(project)? == Language::TypeScript {
+            return Self::at(Package::read(project)?.sdk_folder()?, Language::TypeScript);
+        }
+        let folder = Manifest::read(project)?.sdk_folder()?;
         let file = Toml::read(folder.join("Cargo.toml"))?;
         let package = file.get(&["package"]).and_then(Value::as_table);
         let inherits = package.into_iter().flatten().any(|(_, it)| it.get("workspace").is_some());
@@ -125,17 +90,19 @@ impl SdkCopy {
                 remedy: "update it where it comes from, and run `balsa module generate`",
             });
         }
-        Self::at(folder)
+        Self::at(folder, Language::Rust)
     }
 
     /// The folder need not exist.
-    pub(super) fn at(folder: PathBuf) -> Result<Self, Error> {
-        let ours: Hashes = files().into_iter().map(|(path, text)| (path, hash(&text))).collect();
+    pub(super) fn at(folder: PathBuf, language: Language) -> Result<Self, Error> {
+        let ours: Hashes =
+            files(language).into_iter().map(|(path, text)| (path, hash(&text))).collect();
         let (stamp, mut found) = (Stamp::read(&folder), Hashes::new());
         let mut paths: BTreeSet<_> = ours.keys().cloned().collect();
         match &stamp {
             Some(stamp) => paths.extend(stamp.hashes.keys().cloned()),
-            None => list(&folder, "src", &mut paths),
+            None if language == Language::Rust => list(&folder, "src", &mut paths),
+            None => {}
         }
         for path in paths {
             match fs::read(folder.join(&path)) {
@@ -144,7 +111,7 @@ impl SdkCopy {
                 Err(error) => return Err(file_error("read", folder.join(path))(error)),
             }
         }
-        Ok(Self { folder, stamp, ours, found })
+        Ok(Self { folder, language, stamp, ours, found })
     }
 
     /// Whether a later release has written it.
@@ -208,7 +175,7 @@ impl SdkCopy {
 
     /// Makes it a copy of this binary's SDK.
     pub(super) fn write(&self) -> io::Result<()> {
-        let files = files();
+        let files = files(self.language);
         for path in self.added().into_iter().chain(self.changed()) {
             put(&self.folder, path, &files[path])?;
         }

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::generate::{CODE, Code};
+use super::language::Language;
 use super::manifest::Manifest;
-use super::project;
 use super::sdk::SdkCopy;
+use super::{project, shown};
 use crate::cli::{Error, Exit, Terminal, file_error};
 
 #[derive(Debug, clap::Args)]
@@ -23,8 +24,7 @@ pub(crate) struct Args {
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let project = project(&args.path, terminal);
-    let manifest = Manifest::read(&project)?;
-    let copy = SdkCopy::of(&manifest)?;
+    let copy = SdkCopy::of(&project)?;
     let folder = shown(&copy.folder, terminal);
     // Projects of the first release.
     if copy.folder.join("build/Cargo.toml").exists() {
@@ -40,7 +40,8 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     }
     // First, so that a mistake in a .proto file changes nothing. Without the folder, the project
     // generates its code in a build script.
-    let code = project.join(CODE).exists().then(|| Code::of(&project)).transpose()?;
+    let has_code = copy.language == Language::TypeScript || project.join(CODE).exists();
+    let code = has_code.then(|| Code::of(&project)).transpose()?;
     let saved = copy.save_edited().map_err(file_error("write", &copy.folder))?;
     let saved = saved.map(|saved| shown(&saved, terminal));
     copy.write().map_err(file_error("write", &copy.folder))?;
@@ -58,7 +59,10 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         format!("the replaced files are in {saved}; delete it unless you need edits of yours")
     }));
     lines.extend(generated.iter().map(|file| format!("updated {file}")));
-    let warnings = Vec::from_iter(manifest.overflow_warning());
+    if added.iter().chain(&changed).any(|file| file.ends_with("package.json")) {
+        lines.push("now run `npm install`".into());
+    }
+    let warnings = Vec::from_iter(overflow_warning(&project));
     let json = json!({
         "sdk": folder, "added": added, "changed": changed, "removed": removed, "saved": saved,
         "generated": generated, "warnings": warnings,
@@ -87,14 +91,13 @@ fn expect_replaceable(copy: &SdkCopy, folder: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn shown(path: &Path, terminal: &Terminal) -> String {
-    path.strip_prefix(&terminal.directory).unwrap_or(path).display().to_string()
+fn overflow_warning(project: &Path) -> Option<String> {
+    Manifest::read(project).ok()?.overflow_warning()
 }
 
-/// What the author of a project should change. Cargo reports a manifest that cannot be read.
+/// What the author of a project should change. The build reports a manifest that cannot be read.
 pub(crate) fn warnings(project: &Path) -> Vec<String> {
-    let Ok(manifest) = Manifest::read(project) else { return Vec::new() };
-    let sdk = SdkCopy::of(&manifest).ok().and_then(|copy| {
+    let sdk = SdkCopy::of(project).ok().and_then(|copy| {
         let (age, remedy) = match (copy.is_old(), copy.is_newer()) {
             (true, _) => ("older", "run `balsa module upgrade`"),
             (_, true) => ("newer", "upgrade balsa"),
@@ -102,5 +105,5 @@ pub(crate) fn warnings(project: &Path) -> Vec<String> {
         };
         Some(format!("the project's copy of the SDK is {age} than this balsa; {remedy}"))
     });
-    sdk.into_iter().chain(manifest.overflow_warning()).collect()
+    sdk.into_iter().chain(overflow_warning(project)).collect()
 }

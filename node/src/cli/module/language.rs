@@ -1,0 +1,30 @@
+//! The language of a module's project.
+
+use std::path::Path;
+
+use super::typescript;
+use crate::cli::Error;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Language {
+    Rust,
+    #[value(name = "ts", alias = "typescript")]
+    TypeScript,
+}
+
+impl Language {
+    /// A project in Rust may have a `package.json` for its web page.
+    pub(crate) fn of(project: &Path) -> Result<Self, Error> {
+        let found = [Self::Rust, Self::TypeScript]
+            .into_iter()
+            .find(|language| project.join(language.manifest()).exists());
+        found.ok_or_else(|| Error::NoProject(project.into()))
+    }
+
+    fn manifest(self) -> &'static str {
+        match self {
+            Self::Rust => "Cargo.toml",
+            Self::TypeScript => typescript::MANIFEST,
+        }
+    }
+}
