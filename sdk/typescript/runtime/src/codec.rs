@@ -2,29 +2,24 @@
 //!
 //! Values look as protobuf-es makes them. Bytes are those that prost writes, with maps in the order
 //! of their keys, so a module in Rust has the same rows.
-#![allow(unsafe_code)]
 
 mod decode;
 mod descriptors;
 mod encode;
 mod fault;
-mod js;
 mod scalar;
 mod table;
 mod wire;
 
-use rquickjs_sys::{JSContext, JSValue};
-
 use self::fault::Cause;
-use self::js::Js;
-pub(crate) use self::js::Thrown;
 use self::table::Message;
+use crate::js::{Js, Thrown, range_error, type_error};
 
 /// How deep messages may nest. It is prost's limit, so Rust can read all that is written here.
 const DEPTH_MAX: u32 = 100;
 
 /// The types of messages that a module knows.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Schema {
     messages: Vec<Message>,
 }
@@ -44,13 +39,8 @@ pub(crate) enum DecodeError {
 
 impl Schema {
     /// Adds the messages of a `FileDescriptorSet` that are not known yet.
-    ///
-    /// # Safety
-    /// `ctx` is never freed, and is the same in all calls.
-    pub(crate) unsafe fn add(&mut self, ctx: *mut JSContext, set: &[u8]) -> Result<(), String> {
-        // SAFETY: the caller guarantees it.
-        let js = unsafe { Js::new(ctx) };
-        let messages = descriptors::read(js, &self.messages, set);
+    pub(crate) fn add(&mut self, set: &[u8]) -> Result<(), String> {
+        let messages = descriptors::read(&self.messages, set);
         self.messages.extend(messages.map_err(|fault| fault.text("the descriptors"))?);
         Ok(())
     }
@@ -65,49 +55,26 @@ impl Schema {
     }
 
     /// Appends `value` to `out`, or throws an error that names the field. This may run getters.
-    ///
-    /// # Safety
-    /// As for [`add`](Self::add), and `value` is a live value of `ctx`.
-    pub(crate) unsafe fn encode(
-        &self,
-        ctx: *mut JSContext,
-        of: Type,
-        value: JSValue,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Thrown> {
-        // SAFETY: the caller guarantees both.
-        let (js, value) = unsafe { (Js::new(ctx), Js::new(ctx).share(value)) };
-        let message = self.message(js, of)?;
-        encode::encode(js, &self.messages, message, &value, out).map_err(|fault| {
-            match fault.cause() {
-                Cause::Type => js.throw_type_error(&fault.text(&message.name)),
-                Cause::Range => js.throw_range_error(&fault.text(&message.name)),
-                Cause::Thrown => Thrown,
-            }
+    pub(crate) fn encode(&self, of: Type, value: &Js, out: &mut Vec<u8>) -> Result<(), Thrown> {
+        let message = self.message(of)?;
+        encode::encode(&self.messages, message, value, out).map_err(|fault| match fault.cause() {
+            Cause::Type => type_error(&fault.text(&message.name)),
+            Cause::Range => range_error(&fault.text(&message.name)),
+            Cause::Thrown => Thrown,
         })
     }
 
-    /// Returns a new value, which the caller owns. Unknown fields are dropped.
-    ///
-    /// # Safety
-    /// As for [`add`](Self::add).
-    pub(crate) unsafe fn decode(
-        &self,
-        ctx: *mut JSContext,
-        of: Type,
-        bytes: &[u8],
-    ) -> Result<JSValue, DecodeError> {
-        // SAFETY: the caller guarantees it.
-        let js = unsafe { Js::new(ctx) };
-        let message = self.message(js, of).map_err(|Thrown| DecodeError::Thrown)?;
-        match decode::decode(js, &self.messages, message, bytes) {
-            Ok(value) => Ok(value.into_raw()),
+    /// Unknown fields are dropped.
+    pub(crate) fn decode(&self, of: Type, bytes: &[u8]) -> Result<Js, DecodeError> {
+        let message = self.message(of).map_err(|Thrown| DecodeError::Thrown)?;
+        match decode::decode(&self.messages, message, bytes) {
+            Ok(value) => Ok(value),
             Err(fault) if fault.cause() == Cause::Thrown => Err(DecodeError::Thrown),
             Err(fault) => Err(DecodeError::Invalid(fault.text(&message.name))),
         }
     }
 
-    fn message(&self, js: Js, of: Type) -> Result<&Message, Thrown> {
-        self.messages.get(of.0 as usize).ok_or_else(|| js.throw_type_error("not a type of message"))
+    fn message(&self, of: Type) -> Result<&Message, Thrown> {
+        self.messages.get(of.0 as usize).ok_or_else(|| type_error("not a type of message"))
     }
 }

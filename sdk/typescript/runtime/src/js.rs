@@ -9,16 +9,24 @@
 mod convert;
 pub(crate) mod engine;
 mod heap;
+mod properties;
 
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
 
 use rquickjs_sys as q;
 
-pub(crate) use crate::codec::Thrown;
-use crate::codec::{DecodeError, Schema, Type};
-pub(crate) use convert::Integer;
+pub(crate) use convert::{Integer, SAFE_MAX};
 use engine::context;
+pub(crate) use properties::Name;
+
+/// The first two classes of QuickJS.
+const OBJECT: q::JSClassID = 1;
+const ARRAY: q::JSClassID = 2;
+
+/// An exception is pending.
+#[derive(Debug)]
+pub(crate) struct Thrown;
 
 /// With an error, an exception is pending.
 pub(crate) type Result<T = Js, E = Thrown> = std::result::Result<T, E>;
@@ -26,16 +34,6 @@ pub(crate) type Result<T = Js, E = Thrown> = std::result::Result<T, E>;
 /// A value.
 #[repr(transparent)]
 pub(crate) struct Js(q::JSValue, PhantomData<*const ()>);
-
-/// The name of a property, which is found with less fuel than a text.
-#[derive(Clone, Copy)]
-pub(crate) struct Name(q::JSAtom);
-
-impl Name {
-    pub(crate) fn new(text: &str) -> Self {
-        Self(unsafe { q::JS_NewAtomLen(context(), text.as_ptr().cast(), text.len() as _) })
-    }
-}
 
 impl Js {
     pub(crate) const UNDEFINED: Self = Self(q::JS_UNDEFINED, PhantomData);
@@ -65,6 +63,10 @@ impl Js {
         (self.tag() != q::JS_TAG_UNDEFINED).then_some(self)
     }
 
+    pub(crate) fn is_undefined(&self) -> bool {
+        self.tag() == q::JS_TAG_UNDEFINED
+    }
+
     pub(crate) fn is_null(&self) -> bool {
         self.tag() == q::JS_TAG_NULL
     }
@@ -74,7 +76,22 @@ impl Js {
     }
 
     pub(crate) fn is_array(&self) -> bool {
-        unsafe { q::JS_IsArray(self.0) }
+        self.class() == ARRAY
+    }
+
+    /// Whether it is an object whose content is its properties.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.class() == OBJECT
+    }
+
+    /// Its class, or that of its target if it is a proxy.
+    fn class(&self) -> q::JSClassID {
+        let class = unsafe { q::JS_GetClassID(self.0) };
+        if class <= ARRAY || !unsafe { q::JS_IsProxy(self.0) } {
+            return class;
+        }
+        let target = unsafe { Self::own(q::JS_GetProxyTarget(context(), self.0)) };
+        target.map_err(Self::catch).map_or(class, |it| unsafe { q::JS_GetClassID(it.0) })
     }
 
     pub(crate) fn is_promise(&self) -> bool {
@@ -90,24 +107,17 @@ impl Js {
     }
 
     pub(crate) fn object(properties: impl IntoIterator<Item = (&'static str, Self)>) -> Result {
-        let object = unsafe { Self::own(q::JS_NewObject(context())) }?;
+        let object = Self::empty(None)?;
         properties.into_iter().try_for_each(|(name, value)| object.set(name, value))?;
         Ok(object)
     }
 
     pub(crate) fn set(&self, name: &str, value: Self) -> Result<()> {
-        let (name, flags) = (Name::new(name).0, (q::JS_PROP_C_W_E | q::JS_PROP_THROW) as i32);
-        let value = value.into_raw();
-        checked(unsafe { q::JS_DefinePropertyValue(context(), self.0, name, value, flags) })
-            .map(drop)
+        self.define(&Name::new(name), value)
     }
 
     pub(crate) fn get(&self, name: &str) -> Result {
-        self.property(Name::new(name))
-    }
-
-    pub(crate) fn property(&self, name: Name) -> Result {
-        unsafe { Self::own(q::JS_GetProperty(context(), self.0, name.0)) }
+        self.property(&Name::new(name))
     }
 
     /// Reads a property, unless it is `undefined`.
@@ -124,7 +134,10 @@ impl Js {
     }
 
     fn array_of(elements: &mut dyn Iterator<Item = Result>) -> Result {
-        let elements = elements.collect::<Result<Vec<_>>>()?;
+        Self::list(elements.collect::<Result<_>>()?)
+    }
+
+    pub(crate) fn list(elements: Vec<Self>) -> Result {
         let raw: Vec<_> = elements.into_iter().map(Self::into_raw).collect();
         unsafe { Self::own(q::JS_NewArrayFrom(context(), raw.len() as _, raw.as_ptr())) }
     }
@@ -138,10 +151,7 @@ impl Js {
         if !self.is_array() {
             return Err(self.is_not("an array"));
         }
-        let mut len = 0;
-        checked(unsafe { q::JS_GetLength(context(), self.0, &mut len) })?;
-        let element = |at| unsafe { Self::own(q::JS_GetPropertyUint32(context(), self.0, at)) };
-        (0..len as u32).map(element).collect()
+        (0..self.length()?).map(|at| self.element(at)).collect()
     }
 
     /// The elements of an array that has exactly two.
@@ -175,15 +185,6 @@ impl Js {
     pub(crate) fn catch(_: Thrown) -> Self {
         Self(unsafe { q::JS_GetException(context()) }, PhantomData)
     }
-
-    /// Appends this message to `out`.
-    pub(crate) fn encode(&self, schema: &Schema, of: Type, out: &mut Vec<u8>) -> Result<()> {
-        unsafe { schema.encode(context(), of, self.0, out) }
-    }
-
-    pub(crate) fn decode(schema: &Schema, of: Type, bytes: &[u8]) -> Result<Self, DecodeError> {
-        unsafe { schema.decode(context(), of, bytes) }.map(|raw| Self(raw, PhantomData))
-    }
 }
 
 impl Clone for Js {
@@ -198,11 +199,6 @@ impl Drop for Js {
             unsafe { q::JS_FreeValue(context(), self.0) };
         }
     }
-}
-
-/// Adds the messages of an encoded `FileDescriptorSet`.
-pub(crate) fn add_types(schema: &mut Schema, descriptors: &[u8]) -> Result<(), String> {
-    unsafe { schema.add(context(), descriptors) }
 }
 
 fn checked(result: i32) -> Result<bool> {

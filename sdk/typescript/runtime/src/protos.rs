@@ -6,7 +6,7 @@ use balsa_sdk::{Bytes, Code, Status, dynamic};
 use prost::Message;
 
 use crate::codec::{DecodeError, Schema, Type};
-use crate::js::{self, Js, Result, Thrown};
+use crate::js::{Js, Result, Thrown};
 
 /// Of `balsa.module.v1.Kind`.
 const QUERY: i32 = 2;
@@ -44,7 +44,7 @@ pub(crate) fn load(metadata: Bytes) -> Result<(), String> {
     let module = Module::decode(metadata).map_err(|error| error.to_string())?;
     let (mut schema, mut all) = (Schema::default(), Vec::new());
     for descriptors in [module.own, module.callees] {
-        js::add_types(&mut schema, &descriptors)?;
+        schema.add(&descriptors)?;
         for file in Files::decode(descriptors).map_err(|error| error.to_string())?.files {
             file.add_methods(&schema, &mut all)?;
         }
@@ -61,12 +61,12 @@ pub(crate) fn load(metadata: Bytes) -> Result<(), String> {
 
 pub(crate) fn encode(of: Type, message: &Js) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(128);
-    message.encode(&get().schema, of, &mut bytes).map(|()| bytes)
+    get().schema.encode(of, message, &mut bytes).map(|()| bytes)
 }
 
 /// If the bytes are invalid, the status has this code, and says `what` they are.
 pub(crate) fn decode(of: Type, bytes: &[u8], code: Code, what: &str) -> Result<Js, Status> {
-    Js::decode(&get().schema, of, bytes).map_err(|error| match error {
+    get().schema.decode(of, bytes).map_err(|error| match error {
         DecodeError::Invalid(why) => Status::new(code, format!("{what} does not decode: {why}")),
         DecodeError::Thrown => Thrown.into(),
     })

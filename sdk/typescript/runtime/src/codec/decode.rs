@@ -3,40 +3,39 @@
 use std::mem;
 
 use super::fault::{Fault, Result};
-use super::js::{Js, Value};
-use super::table::{Field, Kind, Label, Message};
+use super::table::{Field, Kind, Label, Message, words};
 use super::wire::{self, Raw, Reader};
 use super::{DEPTH_MAX, scalar};
+use crate::js::Js;
 
-pub(super) fn decode(js: Js, all: &[Message], message: &Message, bytes: &[u8]) -> Result<Value> {
-    Decoder { js, all, depth: 0, is_unboxed: false }.message(message, &[bytes])
+pub(super) fn decode(all: &[Message], message: &Message, bytes: &[u8]) -> Result<Js> {
+    Decoder { all, depth: 0, is_unboxed: false }.message(message, &[bytes])
 }
 
 /// What has been read for a member.
 enum Slot<'a> {
     Empty,
-    Scalar(&'a Field, Value),
+    Scalar(&'a Field, Js),
     /// A message that occurs several times is the merger of its parts.
     Message(&'a Field, Vec<&'a [u8]>),
-    List(Vec<Value>),
-    Map(Value),
+    List(Vec<Js>),
+    Map(Js),
 }
 
 /// Decodes the messages at one depth.
 struct Decoder<'a> {
-    js: Js,
     all: &'a [Message],
     depth: u32,
     is_unboxed: bool,
 }
 
 impl<'a> Decoder<'a> {
-    fn message(&self, message: &'a Message, parts: &[&'a [u8]]) -> Result<Value> {
+    fn message(&self, message: &'a Message, parts: &[&'a [u8]]) -> Result<Js> {
         let slots = self.collect(message, parts)?;
         if self.is_unboxed {
             return self.bare(&message.fields[0], slots.into_iter().next());
         }
-        let object = self.js.object(message.prototype.as_ref())?;
+        let object = Js::empty(message.prototype.as_ref())?;
         for (member, slot) in message.members.iter().zip(slots) {
             let field = &message.fields[member.field];
             let value = match (field.label, slot) {
@@ -57,7 +56,7 @@ impl<'a> Decoder<'a> {
         Ok(Self { depth: self.depth + 1, is_unboxed: self.is_unboxed || field.is_unboxed, ..*self })
     }
 
-    fn nested(&self, field: &Field, parts: &[&'a [u8]]) -> Result<Value> {
+    fn nested(&self, field: &Field, parts: &[&'a [u8]]) -> Result<Js> {
         self.enter(field)?.message(&self.all[field.message], parts)
     }
 
@@ -89,9 +88,7 @@ impl<'a> Decoder<'a> {
                 Slot::List(list)
             }
             _ if wire != field.wire => return Err(wrong_type()),
-            _ if field.kind != Kind::Message => {
-                Slot::Scalar(field, scalar::read(self.js, field, raw)?)
-            }
+            _ if field.kind != Kind::Message => Slot::Scalar(field, scalar::read(field, raw)?),
             (Label::Map, Slot::Map(map)) => return self.insert(field, raw.bytes, map),
             (Label::Map, _) => {
                 let map = self.map()?;
@@ -111,7 +108,7 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    fn push(&self, field: &Field, wire: u32, raw: Raw<'a>, list: &mut Vec<Value>) -> Result<()> {
+    fn push(&self, field: &Field, wire: u32, raw: Raw<'a>, list: &mut Vec<Js>) -> Result<()> {
         if wire == field.wire {
             list.push(self.single(field, raw)?);
         } else if wire == wire::DELIMITED && field.kind.is_packable() {
@@ -126,58 +123,56 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    fn single(&self, field: &Field, raw: Raw<'a>) -> Result<Value> {
+    fn single(&self, field: &Field, raw: Raw<'a>) -> Result<Js> {
         match field.kind {
             Kind::Message => self.nested(field, &[raw.bytes]),
-            _ => scalar::read(self.js, field, raw),
+            _ => scalar::read(field, raw),
         }
     }
 
     /// A map has no prototype, so `constructor` and `__proto__` are keys like any other. JSON is
     /// as `JSON.parse` makes it.
-    fn map(&self) -> Result<Value> {
-        Ok(self.js.object((!self.is_unboxed).then_some(&self.js.null()))?)
+    fn map(&self) -> Result<Js> {
+        Ok(Js::empty((!self.is_unboxed).then_some(&Js::NULL))?)
     }
 
-    fn insert(&self, field: &Field, bytes: &'a [u8], map: &Value) -> Result<()> {
+    fn insert(&self, field: &Field, bytes: &'a [u8], map: &Js) -> Result<()> {
         let (inner, entry) = (self.enter(field)?, &self.all[field.message]);
         let mut slots = inner.collect(entry, &[bytes])?.into_iter();
         let key = inner.bare(&entry.fields[0], slots.next())?;
-        Ok(map.define(&key.to_atom()?, inner.bare(&entry.fields[1], slots.next())?)?)
+        Ok(map.define(&key.to_name()?, inner.bare(&entry.fields[1], slots.next())?)?)
     }
 
     /// The value of a member that gets no object around it.
-    fn bare(&self, field: &'a Field, slot: Option<Slot<'a>>) -> Result<Value> {
+    fn bare(&self, field: &'a Field, slot: Option<Slot<'a>>) -> Result<Js> {
         match (field.label, slot.unwrap_or(Slot::Empty)) {
             // Only `google.protobuf.Value` has a oneof here, and its first case is `null`.
-            (Label::Oneof, Slot::Empty | Slot::Scalar(Field { number: 1, .. }, _)) => {
-                Ok(self.js.null())
-            }
+            (Label::Oneof, Slot::Empty | Slot::Scalar(Field { number: 1, .. }, _)) => Ok(Js::NULL),
             (_, slot) => self.finish(field, slot),
         }
     }
 
-    fn oneof(&self, first: &'a Field, slot: Slot<'a>) -> Result<Value> {
-        let (object, words) = (self.js.object(None)?, self.js.words()?);
+    fn oneof(&self, first: &'a Field, slot: Slot<'a>) -> Result<Js> {
+        let (object, words) = (Js::empty(None)?, words());
         if let Slot::Scalar(field, _) | Slot::Message(field, _) = slot {
             object.define(&words.case, field.name.to_value())?;
             object.define(&words.value, self.finish(first, slot)?)?;
         } else {
-            object.define(&words.case, self.js.undefined())?;
+            object.define(&words.case, Js::UNDEFINED)?;
         }
         Ok(object)
     }
 
     /// The value in a slot, or the default of `field`.
-    fn finish(&self, field: &'a Field, slot: Slot<'a>) -> Result<Value> {
+    fn finish(&self, field: &'a Field, slot: Slot<'a>) -> Result<Js> {
         match slot {
             Slot::Scalar(_, value) | Slot::Map(value) => Ok(value),
             Slot::Message(field, parts) => {
                 self.nested(field, &parts).map_err(|fault| fault.in_field(&field.name.to_value()))
             }
-            Slot::List(list) => Ok(self.js.array(list)?),
+            Slot::List(list) => Ok(Js::list(list)?),
             Slot::Empty => match field.label {
-                Label::Repeated | Label::Packed => Ok(self.js.array(Vec::new())?),
+                Label::Repeated | Label::Packed => Ok(Js::list(Vec::new())?),
                 Label::Map => self.map(),
                 _ => self.single(field, field.default()),
             },

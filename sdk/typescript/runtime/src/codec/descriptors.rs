@@ -1,10 +1,10 @@
 //! Makes the tables from a `FileDescriptorSet`. `prost-types` would add its code to each module.
 
 use super::fault::{Fault, Result};
-use super::js::{Js, Value};
 use super::scalar;
-use super::table::{Field, Kind, Label, Member, Message};
+use super::table::{Field, Kind, Label, Member, Message, words};
 use super::wire::{Raw, Reader};
+use crate::js::{Js, Name};
 
 // Numbers in `descriptor.proto`.
 const NAME: u32 = 1;
@@ -39,9 +39,10 @@ const JS_STRING: u64 = 1;
 const SHAPES_MAX: usize = 12;
 
 /// Returns the messages of `set` that `known` lacks. They refer to each other as if appended to it.
-pub(super) fn read(js: Js, known: &[Message], set: &[u8]) -> Result<Vec<Message>> {
-    js.words()?;
-    let mut types = Types { js, known, messages: Vec::new(), enums: Vec::new() };
+pub(super) fn read(known: &[Message], set: &[u8]) -> Result<Vec<Message>> {
+    // Once at the build, and not in each call.
+    words();
+    let mut types = Types { known, messages: Vec::new(), enums: Vec::new() };
     for file in Record::parse(set)?.records(SET_FILE)? {
         let is_proto3 = match file.text(FILE_SYNTAX) {
             "proto3" => true,
@@ -96,7 +97,6 @@ struct Declared<'a> {
 }
 
 struct Types<'a> {
-    js: Js,
     known: &'a [Message],
     messages: Vec<Declared<'a>>,
     enums: Vec<(String, Record<'a>)>,
@@ -145,7 +145,7 @@ impl<'a> Types<'a> {
             let mut field = self.field(declared, record)?;
             let oneof = oneofs.get(record.number(FIELD_ONEOF) as usize);
             let named = oneof.filter(|_| field.label == Label::Oneof).unwrap_or(record);
-            let name = self.js.atom(&property(named.text(NAME)))?;
+            let name = Name::new(&property(named.text(NAME)));
             let twin = members.iter().position(|member| member.name == name);
             field.member = twin.unwrap_or(members.len());
             let is_case = |field: &Field| field.label == Label::Oneof;
@@ -153,7 +153,7 @@ impl<'a> Types<'a> {
                 None => members.push(Member { name, field: fields.len() }),
                 Some(at) if is_case(&field) && is_case(&fields[members[at].field]) => {}
                 Some(_) => {
-                    let name = name.to_value().to_text();
+                    let name = name.shown();
                     let reason = format!("two fields of {} would be named {name}", declared.name);
                     return Err(Fault::invalid(&reason));
                 }
@@ -201,7 +201,7 @@ impl<'a> Types<'a> {
         let (name, default) = (record.text(NAME), record.text(FIELD_DEFAULT));
         let name = if label == Label::Oneof { camel_case(name) } else { property(name) };
         Ok(Field {
-            name: self.js.atom(&name)?,
+            name: Name::new(&name),
             number,
             kind,
             wire,
@@ -235,7 +235,7 @@ impl<'a> Types<'a> {
                 let number = match text {
                     "inf" => f64::INFINITY,
                     "-inf" => f64::NEG_INFINITY,
-                    _ => self.js.string(text)?.to_number()?,
+                    _ => Js::global().get("Number")?.call([&Js::text(text)?])?.to_number()?,
                 };
                 Some(scalar::float_bits(kind, number))
             }
@@ -245,21 +245,21 @@ impl<'a> Types<'a> {
         bits.ok_or_else(|| Fault::invalid(&format!("the default {text} is invalid")))
     }
 
-    fn prototype(&self, fields: &[Field]) -> Result<Option<Value>> {
-        let (prototype, mut is_used) = (self.js.object(None)?, false);
+    fn prototype(&self, fields: &[Field]) -> Result<Option<Js>> {
+        let (prototype, mut is_used) = (Js::empty(None)?, false);
         for field in fields.iter().filter(|field| field.label == Label::Inherited) {
-            prototype.define(&field.name, scalar::read(self.js, field, field.default())?)?;
+            prototype.define(&field.name, scalar::read(field, field.default())?)?;
             is_used = true;
         }
         Ok(is_used.then_some(prototype))
     }
 
-    fn shapes(&self, members: &[Member]) -> Result<Vec<Value>> {
+    fn shapes(&self, members: &[Member]) -> Result<Vec<Js>> {
         let mut shapes = Vec::new();
         for count in 1..=members.len().min(SHAPES_MAX) {
-            let object = self.js.object(None)?;
+            let object = Js::empty(None)?;
             for member in &members[..count] {
-                object.define(&member.name, self.js.undefined())?;
+                object.define(&member.name, Js::UNDEFINED)?;
             }
             shapes.push(object);
         }

@@ -3,35 +3,32 @@
 use std::collections::BinaryHeap;
 
 use super::fault::{Fault, Result};
-use super::js::{Atom, Js, Value};
-use super::table::{Field, Kind, Label, Message};
+use super::table::{Field, Kind, Label, Message, words};
 use super::{DEPTH_MAX, scalar, wire};
+use crate::js::{Js, Name};
 
 pub(super) fn encode(
-    js: Js,
     all: &[Message],
     message: &Message,
-    value: &Value,
+    value: &Js,
     out: &mut Vec<u8>,
 ) -> Result<()> {
     // A method need not return a message that has no fields.
     if value.is_undefined() && message.fields.is_empty() {
         return Ok(());
     }
-    out.reserve(64);
-    Encoder { js, all, depth: 0, is_unboxed: false }.message(message, value, out)
+    Encoder { all, depth: 0, is_unboxed: false }.message(message, value, out)
 }
 
 /// Encodes the messages at one depth.
 struct Encoder<'a> {
-    js: Js,
     all: &'a [Message],
     depth: u32,
     is_unboxed: bool,
 }
 
 impl Encoder<'_> {
-    fn message(&self, message: &Message, object: &Value, out: &mut Vec<u8>) -> Result<()> {
+    fn message(&self, message: &Message, object: &Js, out: &mut Vec<u8>) -> Result<()> {
         if self.is_unboxed {
             return self.member(message, &message.fields[0], object, out);
         }
@@ -45,7 +42,7 @@ impl Encoder<'_> {
             } else if field.label == Label::Inherited {
                 continue;
             }
-            let value = object.get(&member.name)?;
+            let value = object.property(&member.name)?;
             let written = match field.label {
                 _ if !value.is_undefined() => self.member(message, field, &value, out),
                 Label::Required => self.default(field, out),
@@ -67,7 +64,7 @@ impl Encoder<'_> {
     }
 
     #[inline(always)]
-    fn member(&self, of: &Message, field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    fn member(&self, of: &Message, field: &Field, value: &Js, out: &mut Vec<u8>) -> Result<()> {
         match field.label {
             Label::Repeated | Label::Packed => self.list(field, value, out),
             Label::Map => self.map(field, value, out),
@@ -77,7 +74,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn single(&self, field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    fn single(&self, field: &Field, value: &Js, out: &mut Vec<u8>) -> Result<()> {
         let before = out.len();
         let is_default = if field.kind == Kind::Message {
             self.nested(field, value, out)?
@@ -92,7 +89,7 @@ impl Encoder<'_> {
     }
 
     /// Writes a message with its key. Returns whether a map may leave it out.
-    fn nested(&self, field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<bool> {
+    fn nested(&self, field: &Field, value: &Js, out: &mut Vec<u8>) -> Result<bool> {
         let (inner, message) = (self.enter(field)?, &self.all[field.message]);
         if field.wire == wire::GROUP {
             wire::put_key(out, field.number, wire::GROUP);
@@ -113,13 +110,13 @@ impl Encoder<'_> {
                 wire::open(out, field.number);
                 return Ok(());
             }
-            Kind::Message => self.js.object(None)?,
-            _ => scalar::read(self.js, field, field.default())?,
+            Kind::Message => Js::empty(None)?,
+            _ => scalar::read(field, field.default())?,
         };
         self.single(field, &value, out)
     }
 
-    fn list(&self, field: &Field, list: &Value, out: &mut Vec<u8>) -> Result<()> {
+    fn list(&self, field: &Field, list: &Js, out: &mut Vec<u8>) -> Result<()> {
         if !list.is_array() {
             return Err(Fault::expected("an array", list));
         }
@@ -127,12 +124,12 @@ impl Encoder<'_> {
         let is_packed = field.label == Label::Packed && length > 0;
         let start = is_packed.then(|| wire::open(out, field.number));
         for index in 0..length {
-            let item = list.item(index)?;
+            let item = list.element(index)?;
             let written = match start {
                 Some(_) => scalar::write(field, &item, out).map(drop),
                 None => self.single(field, &item, out),
             };
-            written.map_err(|fault| fault.at(&self.js.number(index.into())))?;
+            written.map_err(|fault| fault.at(&Js::from(f64::from(index))))?;
         }
         if let Some(start) = start {
             wire::close(out, start);
@@ -141,17 +138,17 @@ impl Encoder<'_> {
     }
 
     /// Writes the entries in the order of their keys, so that equal maps have equal bytes.
-    fn map(&self, field: &Field, map: &Value, out: &mut Vec<u8>) -> Result<()> {
+    fn map(&self, field: &Field, map: &Js, out: &mut Vec<u8>) -> Result<()> {
         let keys: Vec<_> = plain(map)?.keys()?.iter().collect();
         let is_text = self.all[field.message].fields[0].kind == Kind::String;
         // A heap takes much less code than `sort`.
         let mut order = BinaryHeap::new();
         for (index, key) in keys.iter().enumerate() {
-            let text = key.to_value().utf8()?.to_vec();
+            let text = key.to_value().wtf8()?.to_vec();
             order.push((if is_text { None } else { scalar::digits(&text) }, text, index));
         }
         for (_, text, index) in order.into_sorted_vec() {
-            let (key, value) = (keys[index].to_value(), map.get(&keys[index])?);
+            let (key, value) = (keys[index].to_value(), map.property(&keys[index])?);
             if !value.is_undefined() {
                 self.entry(field, (&key, &text), &value, out).map_err(|fault| fault.at(&key))?;
             }
@@ -162,14 +159,14 @@ impl Encoder<'_> {
     fn entry(
         &self,
         field: &Field,
-        (key, text): (&Value, &[u8]),
-        value: &Value,
+        (key, text): (&Js, &[u8]),
+        value: &Js,
         out: &mut Vec<u8>,
     ) -> Result<()> {
         let (inner, fields) = (self.enter(field)?, &self.all[field.message].fields);
         let start = wire::open(out, field.number);
         if fields[0].kind == Kind::Bool && matches!(text, b"true" | b"false") {
-            inner.single(&fields[0], &self.js.bool(text == b"true"), out)?;
+            inner.single(&fields[0], &Js::from(text == b"true"), out)?;
         } else {
             inner.single(&fields[0], key, out)?;
         }
@@ -178,14 +175,14 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn oneof(&self, of: &Message, member: usize, oneof: &Value, out: &mut Vec<u8>) -> Result<()> {
-        let words = self.js.words()?;
-        let (case, value) = (plain(oneof)?.get(&words.case)?, oneof.get(&words.value)?);
+    fn oneof(&self, of: &Message, member: usize, oneof: &Js, out: &mut Vec<u8>) -> Result<()> {
+        let words = words();
+        let (case, value) = (plain(oneof)?.property(&words.case)?, oneof.property(&words.value)?);
         if case.is_undefined() && value.is_undefined() {
             return refuse_others(oneof, &[&words.case, &words.value]);
         }
         let cases = || of.fields.iter().filter(|field| field.member == member);
-        let name = case.to_atom()?;
+        let name = case.to_name()?;
         let Some(field) = cases().find(|field| field.name == name) else {
             let names = listed(&Vec::from_iter(cases().map(|field| &field.name)));
             return Err(Fault::range(&case, &format!("is not a case; there are: {names}")));
@@ -194,11 +191,11 @@ impl Encoder<'_> {
     }
 
     /// Writes JSON as the cases of `google.protobuf.Value`.
-    fn json(&self, of: &Message, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    fn json(&self, of: &Message, value: &Js, out: &mut Vec<u8>) -> Result<()> {
         let case = match value {
-            _ if value.is_null() => return self.single(&of.fields[0], &self.js.int(0), out),
+            _ if value.is_null() => return self.single(&of.fields[0], &Js::int(0), out),
             _ if value.as_number().is_some() => 1,
-            _ if value.is_string() => 2,
+            _ if value.is_text() => 2,
             _ if value.as_bool().is_some() => 3,
             _ if value.is_plain() => 4,
             _ if value.is_array() => 5,
@@ -210,16 +207,16 @@ impl Encoder<'_> {
 
 /// Refuses a `Map`, a `Date` or a promise, which would pass for an empty message.
 #[inline(always)]
-fn plain(value: &Value) -> Result<&Value> {
+fn plain(value: &Js) -> Result<&Js> {
     if value.is_plain() { Ok(value) } else { Err(Fault::expected("a plain object", value)) }
 }
 
 /// Refuses properties whose values would be lost, apart from the two that protobuf-es adds.
-fn refuse_others(object: &Value, known: &[&Atom]) -> Result<()> {
+fn refuse_others(object: &Js, known: &[&Name]) -> Result<()> {
     for key in object.keys()?.iter().filter(|key| !known.contains(&key)) {
         let name = key.to_value();
-        let is_added = matches!(&*name.utf8()?, b"$typeName" | b"$unknown");
-        if !is_added && !object.get(&key)?.is_undefined() {
+        let is_added = matches!(&*name.wtf8()?, b"$typeName" | b"$unknown");
+        if !is_added && !object.property(&key)?.is_undefined() {
             let reason = format!("no such field; there are: {}", listed(known));
             return Err(Fault::invalid(&reason).in_field(&name));
         }
@@ -227,7 +224,7 @@ fn refuse_others(object: &Value, known: &[&Atom]) -> Result<()> {
     Ok(())
 }
 
-fn listed(names: &[&Atom]) -> String {
-    let names = names.iter().map(|name| name.to_value().to_text());
+fn listed(names: &[&Name]) -> String {
+    let names = names.iter().map(|name| name.shown());
     names.reduce(|all, name| all + ", " + &name).unwrap_or_else(|| "none".to_owned())
 }

@@ -1,7 +1,7 @@
 //! An error, with the way to the field that caused it.
 
 use super::DEPTH_MAX;
-use super::js::{Thrown, Value};
+use crate::js::{Js, Thrown};
 
 pub(super) type Result<T> = std::result::Result<T, Fault>;
 
@@ -14,7 +14,7 @@ const CHARACTERS_MAX: usize = 40;
 pub(super) enum Cause {
     Type,
     Range,
-    /// An exception is pending: a getter threw, or memory ran out.
+    /// An exception is pending, such as that of a getter.
     Thrown,
 }
 
@@ -42,13 +42,13 @@ impl Fault {
     }
 
     #[cold]
-    pub(super) fn expected(what: &str, found: &Value) -> Self {
-        Self::invalid(&format!("expected {what}, not {}", found.describe()))
+    pub(super) fn expected(what: &str, found: &Js) -> Self {
+        Self::invalid(&found.mismatch(what))
     }
 
     /// An error that begins with the value.
     #[cold]
-    pub(super) fn range(value: &Value, reason: &str) -> Self {
+    pub(super) fn range(value: &Js, reason: &str) -> Self {
         Self::new(Cause::Range, &format!("{} {reason}", show(value)))
     }
 
@@ -58,13 +58,13 @@ impl Fault {
     }
 
     #[cold]
-    pub(super) fn in_field(self, name: &Value) -> Self {
+    pub(super) fn in_field(self, name: &Js) -> Self {
         self.within(&format!(".{}", show(name)))
     }
 
     /// Adds an index of a list, or a key of a map.
     #[cold]
-    pub(super) fn at(self, key: &Value) -> Self {
+    pub(super) fn at(self, key: &Js) -> Self {
         self.within(&format!("[{}]", show(key)))
     }
 
@@ -87,12 +87,12 @@ impl Fault {
 
 impl From<Thrown> for Fault {
     fn from(_: Thrown) -> Self {
-        Self::new(Cause::Thrown, "out of memory")
+        Self::new(Cause::Thrown, "an exception was thrown")
     }
 }
 
-fn show(value: &Value) -> String {
-    let mut text = value.to_text();
+fn show(value: &Js) -> String {
+    let mut text = value.shown().unwrap_or_default();
     if let Some((end, _)) = text.char_indices().nth(CHARACTERS_MAX) {
         text.truncate(end);
         text.push_str("...");

@@ -1,42 +1,39 @@
 //! Converts single numbers, strings and bytes. Nothing is coerced, wrapped around or cut.
 
 use super::fault::{Cause, Fault, Result};
-use super::js::{Js, Value};
 use super::table::{Field, Kind};
 use super::wire::{self, Raw};
-
-/// `Number.MAX_SAFE_INTEGER`.
-const SAFE_MAX: f64 = 9_007_199_254_740_991.0;
+use crate::js::{Js, SAFE_MAX};
 
 #[inline(always)]
-pub(super) fn read(js: Js, field: &Field, Raw { bits, bytes }: Raw<'_>) -> Result<Value> {
+pub(super) fn read(field: &Field, Raw { bits, bytes }: Raw<'_>) -> Result<Js> {
     let value = match field.kind {
-        Kind::Double => js.number(f64::from_bits(bits)),
-        Kind::Float => js.number(f32::from_bits(bits as u32).into()),
-        Kind::Int32 => js.int(bits as i32),
-        Kind::Uint32 => js.number((bits as u32).into()),
-        Kind::Sint32 => js.int(unzigzag((bits as u32).into()) as i32),
-        Kind::Int64 => js.bigint(bits as i64)?,
-        Kind::Uint64 => js.biguint(bits)?,
-        Kind::Sint64 => js.bigint(unzigzag(bits))?,
-        Kind::Bool => js.bool(bits != 0),
+        Kind::Double => Js::from(f64::from_bits(bits)),
+        Kind::Float => Js::from(f64::from(f32::from_bits(bits as u32))),
+        Kind::Int32 => Js::int(bits as i32),
+        Kind::Uint32 => Js::from(f64::from(bits as u32)),
+        Kind::Sint32 => Js::int(unzigzag((bits as u32).into()) as i32),
+        Kind::Int64 => Js::signed_big(bits as i64)?,
+        Kind::Uint64 => Js::big(bits)?,
+        Kind::Sint64 => Js::signed_big(unzigzag(bits))?,
+        Kind::Bool => Js::from(bits != 0),
         Kind::String => {
-            js.string(str::from_utf8(bytes).map_err(|_| Fault::invalid("invalid UTF-8"))?)?
+            Js::text(str::from_utf8(bytes).map_err(|_| Fault::invalid("invalid UTF-8"))?)?
         }
-        Kind::Bytes | Kind::Message => js.bytes(bytes)?,
+        Kind::Bytes | Kind::Message => Js::bytes(bytes)?,
     };
-    Ok(if field.is_digits { value.stringified()? } else { value })
+    Ok(if field.is_digits { Js::text(&value.shown()?)? } else { value })
 }
 
 /// Writes a value without a key. Returns whether it is the default of a plain field.
-pub(super) fn write(field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<bool> {
+pub(super) fn write(field: &Field, value: &Js, out: &mut Vec<u8>) -> Result<bool> {
     let expected = |what| Fault::expected(what, value);
     let bits = match field.kind {
         Kind::String => {
-            if !value.is_string() {
+            if !value.is_text() {
                 return Err(expected("a string"));
             }
-            let text = value.utf8()?;
+            let text = value.wtf8()?;
             if str::from_utf8(&text).is_err() {
                 let reason = "the string has half of a character (a lone surrogate), as when \
                               slice() cuts an emoji; cut [...text], or call toWellFormed()";
@@ -46,8 +43,9 @@ pub(super) fn write(field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<b
             return Ok(text.is_empty());
         }
         Kind::Bytes | Kind::Message => {
-            let length = value.put_bytes(out)?.ok_or_else(|| expected("a Uint8Array"))?;
-            return Ok(length == 0);
+            let bytes = value.as_bytes().ok_or_else(|| expected("a Uint8Array"))?;
+            wire::put_bytes(out, &bytes);
+            return Ok(bytes.is_empty());
         }
         Kind::Double | Kind::Float => {
             let number = value.as_number().ok_or_else(|| expected("a number"))?;
@@ -67,16 +65,16 @@ pub(super) fn write(field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<b
 }
 
 #[inline(always)]
-fn integer(field: &Field, value: &Value) -> Result<i128> {
+fn integer(field: &Field, value: &Js) -> Result<i128> {
     if let Some(small) = value.as_int() {
         return Ok(small.into());
     }
     let is_long = field.kind.is_long();
-    if is_long && value.is_bigint() {
-        return Ok(value.to_integer()?.unwrap_or(i128::MAX));
+    if is_long && let Some(big) = value.as_big()? {
+        return Ok(big);
     }
-    if field.is_digits && value.is_string() {
-        return digits(&value.utf8()?).ok_or_else(|| Fault::range(value, "is not an integer"));
+    if field.is_digits && value.is_text() {
+        return digits(&value.wtf8()?).ok_or_else(|| Fault::range(value, "is not an integer"));
     }
     match value.as_number() {
         None if field.is_digits => Err(Fault::expected("a string", value)),

@@ -1,9 +1,8 @@
 //! What the codec knows about a type of message.
 
-use super::js::{Atom, Value};
 use super::wire::{self, Raw};
+use crate::js::{Js, Name};
 
-#[derive(Debug)]
 pub(super) struct Message {
     pub(super) name: String,
     /// In the order of their numbers.
@@ -11,10 +10,10 @@ pub(super) struct Message {
     /// The properties of its objects, in the order in which prost writes them.
     pub(super) members: Vec<Member>,
     /// Holds the defaults of proto2.
-    pub(super) prototype: Option<Value>,
+    pub(super) prototype: Option<Js>,
     /// Objects with the first one, two, ... properties. They keep QuickJS's shapes alive, which it
     /// would otherwise make anew for each object.
-    pub(super) _shapes: Vec<Value>,
+    pub(super) _shapes: Vec<Js>,
 }
 
 impl Message {
@@ -30,17 +29,29 @@ impl Message {
     }
 }
 
+/// The properties of a oneof's object.
+pub(super) struct Words {
+    pub(super) case: Name,
+    pub(super) value: Name,
+}
+
+pub(super) fn words() -> &'static Words {
+    thread_local! {
+        static WORDS: &'static Words =
+            Box::leak(Box::new(Words { case: Name::new("case"), value: Name::new("value") }));
+    }
+    WORDS.with(|words| *words)
+}
+
 /// A property: one field, or a oneof.
-#[derive(Debug)]
 pub(super) struct Member {
-    pub(super) name: Atom,
+    pub(super) name: Name,
     /// The index of its first field.
     pub(super) field: usize,
 }
 
-#[derive(Debug)]
 pub(super) struct Field {
-    pub(super) name: Atom,
+    pub(super) name: Name,
     pub(super) number: u32,
     pub(super) kind: Kind,
     pub(super) wire: u32,

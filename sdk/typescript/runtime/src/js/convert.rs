@@ -1,15 +1,16 @@
 //! Numbers, texts and bytes. Nothing is coerced: a value of another type is an error.
 
 use std::marker::PhantomData;
+use std::ops::Deref;
 use std::slice;
 
 use rquickjs_sys as q;
 
 use super::engine::context;
-use super::{Js, Result, Thrown, checked, range_error, type_error};
+use super::{Js, Name, Result, Thrown, checked, range_error, type_error};
 
 /// `Number.MAX_SAFE_INTEGER`
-const SAFE_MAX: f64 = ((1_u64 << 53) - 1) as f64;
+pub(crate) const SAFE_MAX: f64 = ((1_u64 << 53) - 1) as f64;
 
 /// A type of integers. Its values are passed in two's complement, extended to 128 bits.
 #[derive(Clone, Copy)]
@@ -57,29 +58,39 @@ impl From<usize> for Js {
 }
 
 impl Js {
+    pub(crate) fn int(value: i32) -> Self {
+        Self(q::JS_MKVAL(q::JS_TAG_INT, value), PhantomData)
+    }
+
+    pub(crate) fn as_bool(&self) -> Option<bool> {
+        (self.tag() == q::JS_TAG_BOOL).then_some(self.0 as i32 != 0)
+    }
+
     pub(crate) fn to_bool(&self) -> Result<bool> {
-        if self.tag() == q::JS_TAG_BOOL {
-            Ok(self.is_truthy())
-        } else {
-            Err(self.is_not("a boolean"))
+        self.as_bool().ok_or_else(|| self.is_not("a boolean"))
+    }
+
+    /// A number that QuickJS keeps as an integer, which most small ones are.
+    pub(crate) fn as_int(&self) -> Option<i32> {
+        (self.tag() == q::JS_TAG_INT).then_some(self.0 as i32)
+    }
+
+    pub(crate) fn as_number(&self) -> Option<f64> {
+        match self.as_int() {
+            Some(int) => Some(int.into()),
+            None => unsafe { q::JS_IsNumber(self.0).then(|| q::JS_VALUE_GET_FLOAT64(self.0)) },
         }
     }
 
     pub(crate) fn to_number(&self) -> Result<f64> {
-        match self.tag() {
-            q::JS_TAG_INT => Ok((self.0 as i32).into()),
-            _ if unsafe { q::JS_IsNumber(self.0) } => {
-                Ok(unsafe { q::JS_VALUE_GET_FLOAT64(self.0) })
-            }
-            _ => Err(self.is_not("a number")),
-        }
+        self.as_number().ok_or_else(|| self.is_not("a number"))
     }
 
     /// A `number` up to 32 bits, and otherwise a `bigint`.
     pub(crate) fn integer(of: Integer, value: u128) -> Result {
         let text = match (of.bits, of.is_signed) {
             (..=32, _) => return Ok((value as i64 as f64).into()),
-            (64, true) => return unsafe { Self::own(q::JS_NewBigInt64(context(), value as i64)) },
+            (64, true) => return Self::signed_big(value as i64),
             (64, false) => return Self::big(value as u64),
             (_, true) => (value as i128).to_string(),
             (_, false) => value.to_string(),
@@ -89,6 +100,23 @@ impl Js {
 
     pub(crate) fn big(value: u64) -> Result {
         unsafe { Self::own(q::JS_NewBigUint64(context(), value)) }
+    }
+
+    pub(crate) fn signed_big(value: i64) -> Result {
+        unsafe { Self::own(q::JS_NewBigInt64(context(), value)) }
+    }
+
+    /// The value of a `bigint`, or `i128::MAX` if it fits neither an `i64` nor a `u64`.
+    #[inline]
+    pub(crate) fn as_big(&self) -> Result<Option<i128>> {
+        match self.tag() {
+            q::JS_TAG_SHORT_BIG_INT => Ok(Some((self.0 as i32).into())),
+            q::JS_TAG_BIG_INT => Ok(Some(match self.big_as_i64()? {
+                Some(number) => number.into(),
+                None => self.shown()?.parse::<u64>().map_or(i128::MAX, i128::from),
+            })),
+            _ => Ok(None),
+        }
     }
 
     /// Accepts a `bigint` or a safe integer.
@@ -120,7 +148,7 @@ impl Js {
     fn big_as_i64(&self) -> Result<Option<i64>> {
         let mut low = 0;
         checked(unsafe { q::JS_ToBigInt64(context(), &mut low, self.0) })?;
-        let again = unsafe { Self::own(q::JS_NewBigInt64(context(), low)) }?;
+        let again = Self::signed_big(low)?;
         Ok(unsafe { q::JS_IsStrictEqual(context(), self.0, again.0) }.then_some(low))
     }
 
@@ -153,7 +181,7 @@ impl Js {
         if !self.is_text() {
             return Err(self.is_not("a string"));
         }
-        String::from_utf8(self.wtf8()?)
+        String::from_utf8(self.wtf8()?.to_vec())
             .map_err(|_| type_error("the text has half of a surrogate pair, such as half an emoji"))
     }
 
@@ -163,7 +191,7 @@ impl Js {
 
     /// Any value as text, with U+FFFD for half of a surrogate pair.
     pub(crate) fn shown(&self) -> Result<String> {
-        let bytes = match String::from_utf8(self.wtf8()?) {
+        let bytes = match String::from_utf8(self.wtf8()?.to_vec()) {
             Ok(text) => return Ok(text),
             Err(error) => error.into_bytes(),
         };
@@ -173,30 +201,30 @@ impl Js {
     }
 
     /// UTF-8, in which a lone surrogate is encoded like a character.
-    fn wtf8(&self) -> Result<Vec<u8>> {
+    pub(crate) fn wtf8(&self) -> Result<Wtf8> {
         let mut len = 0;
         let start = unsafe { q::JS_ToCStringLen2(context(), &mut len, self.0, false) };
-        if start.is_null() {
-            return Err(Thrown);
-        }
-        // SAFETY: it has `len` bytes until it is freed.
-        let bytes = unsafe { slice::from_raw_parts(start.cast(), len as usize) }.to_vec();
-        unsafe { q::JS_FreeCString(context(), start) };
-        Ok(bytes)
+        if start.is_null() { Err(Thrown) } else { Ok(Wtf8 { start, len: len as usize }) }
     }
 
     pub(crate) fn bytes(bytes: &[u8]) -> Result {
         unsafe { Self::own(q::JS_NewUint8ArrayCopy(context(), bytes.as_ptr(), bytes.len() as _)) }
     }
 
-    pub(crate) fn to_bytes(&self) -> Result<Vec<u8>> {
+    /// A copy, if it is a `Uint8Array`.
+    pub(crate) fn as_bytes(&self) -> Option<Vec<u8>> {
         let mut len = 0;
         let start = unsafe { q::JS_GetUint8Array(context(), &mut len, self.0) };
         if start.is_null() {
-            return Err(self.is_not("a Uint8Array"));
+            drop(Self::catch(Thrown));
+            return None;
         }
         // SAFETY: no JavaScript, which could resize the array, runs before it is copied.
-        Ok(unsafe { slice::from_raw_parts(start, len as usize) }.to_vec())
+        Some(unsafe { slice::from_raw_parts(start, len as usize) }.to_vec())
+    }
+
+    pub(crate) fn to_bytes(&self) -> Result<Vec<u8>> {
+        self.as_bytes().ok_or_else(|| self.is_not("a Uint8Array"))
     }
 
     pub(crate) fn to_text_or_bytes(&self) -> Result<Vec<u8>> {
@@ -205,6 +233,12 @@ impl Js {
 
     #[cold]
     pub(crate) fn is_not(&self, expected: &str) -> Thrown {
+        type_error(&self.mismatch(expected))
+    }
+
+    /// Says which type it has instead.
+    #[cold]
+    pub(crate) fn mismatch(&self, expected: &str) -> String {
         let found = match self.tag() {
             q::JS_TAG_UNDEFINED => "undefined",
             q::JS_TAG_NULL => "null",
@@ -213,9 +247,31 @@ impl Js {
             q::JS_TAG_BIG_INT | q::JS_TAG_SHORT_BIG_INT => "a bigint",
             _ if self.is_text() => "a string",
             _ if self.is_array() => "an array",
-            q::JS_TAG_OBJECT => "an object",
+            _ if self.is_plain() => "an object",
+            q::JS_TAG_OBJECT => &format!("an instance of {}", Name::of_class(self.class()).shown()),
             _ => "a number",
         };
-        type_error(&format!("expected {expected}, but got {found}"))
+        format!("expected {expected}, but got {found}")
+    }
+}
+
+/// See [`Js::wtf8`].
+pub(crate) struct Wtf8 {
+    start: *const q::c_char,
+    len: usize,
+}
+
+impl Deref for Wtf8 {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        // SAFETY: QuickJS leaves the bytes as they are until they are freed.
+        unsafe { slice::from_raw_parts(self.start.cast(), self.len) }
+    }
+}
+
+impl Drop for Wtf8 {
+    fn drop(&mut self) {
+        unsafe { q::JS_FreeCString(context(), self.start) }
     }
 }

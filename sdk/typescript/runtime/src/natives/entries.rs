@@ -24,8 +24,8 @@ thread_local! {
     /// The iterators of this call, each with the id of its collection. Numbers are not used again.
     static OPEN: RefCell<Vec<Option<(usize, Elements)>>> = const { RefCell::new(Vec::new()) };
     /// The properties of a `Selection`.
-    static NAMES: [Name; 8] =
-        ["prefix", "start", "gte", "gt", "lte", "lt", "reverse", "limit"].map(Name::new);
+    static NAMES: &'static [Name; 8] = balsa_sdk::dynamic::leak(
+        ["prefix", "start", "gte", "gt", "lte", "lt", "reverse", "limit"].map(Name::new));
 }
 
 /// Puts the names into the snapshot.
