@@ -45,7 +45,7 @@ WASM_DIR := $(TARGET_DIR)/wasm
 # The module that is built into the binary, and those for tests. The last three are only for tests.
 DEFAULT_MODULE := kvstore-wasm
 MODULES := booking counter etcd ledger lock queue remit hostile \
-	balsa-sdk-fixture balsa-sdk-declared balsa-sdk-large balsa-sdk-mirror
+	balsa-sdk-fixture balsa-sdk-codec balsa-sdk-declared balsa-sdk-large balsa-sdk-mirror
 # Tests find the modules through these variables.
 export BALSA_MODULES_DIR := $(WASM_DIR)/wasm32-wasip1/wasm
 export BALSA_KVSTORE_WASM := $(BALSA_MODULES_DIR)/kvstore_wasm.wasm

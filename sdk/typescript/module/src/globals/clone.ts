@@ -1,6 +1,7 @@
 // `structuredClone`.
 
 type Copies = Map<unknown, unknown>;
+type Members = Record<string, unknown>;
 type Class = new (...parameters: unknown[]) => object;
 
 const errors = [EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError];
@@ -19,7 +20,10 @@ function clone(value: unknown, copies: Copies): unknown {
   copies.set(value, copy);
   if (kind === "Object" || kind === "Array") {
     for (const key of Object.keys(value)) {
-      define(copy, key, clone(Reflect.get(value, key), copies), true);
+      const member = clone((value as Members)[key], copies);
+      // An assignment is cheaper, but would lose this key.
+      if (key === "__proto__") define(copy, key, member, true);
+      else (copy as Members)[key] = member;
     }
   } else if (copy instanceof Map) {
     for (const [key, item] of value as Copies) copy.set(clone(key, copies), clone(item, copies));
@@ -63,7 +67,6 @@ function shell(value: object, kind: string, copies: Copies): object {
   return new Same(clone(value.buffer, copies), value.byteOffset, length);
 }
 
-/** An assignment would lose the key `__proto__`. */
 function define(object: object, key: string, value: unknown, enumerable: boolean): void {
   Object.defineProperty(object, key, { value, enumerable, writable: true, configurable: true });
 }
