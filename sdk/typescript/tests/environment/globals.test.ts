@@ -207,7 +207,7 @@ describe("the stack", () => {
     "function* f() { yield* f() } f().next()",
     "const p = new Proxy({}, { get: () => p.a }); p.a",
     "JSON.parse('['.repeat(100000))",
-    `${deep} JSON.stringify(deep)`,
+    "const a = { toJSON: () => JSON.stringify(a) }; a.toJSON()",
     `${deep} structuredClone(deep)`,
     `${deep} deep.flat(Infinity)`,
     `${deep} String(deep)`,
