@@ -82,6 +82,17 @@ test("long messages get the lengths of prost", async () => {
   }
 });
 
+test.each([
+  ["an overlong key", "98808080808080800001", "OK"],
+  ["an unknown group", "f3010801f4011801", "OK"],
+  ["a group with another end", "f301fc01", "DATA_LOSS"],
+  ["a number of 65 bits", "20ffffffffffffffffff02", "DATA_LOSS"],
+  ["a length of 33 bits", "728080808010", "DATA_LOSS"],
+  ["a surrogate in UTF-8", "7203eda080", "DATA_LOSS"],
+])("%s is taken as by prost", (name, hex, code) =>
+  expectAsProst(Buffer.from(hex, "hex"), name, code),
+);
+
 test("messages nest as deep as in prost", async () => {
   const nested = (depth: number): Uint8Array =>
     depth ? field(17, nested(depth - 1)) : new Uint8Array();
