@@ -5,7 +5,7 @@ import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Attempt } from "./attempt.ts";
 import { errorFromStatus, linkError, reasonOf } from "./errors.ts";
-import type { Nodes } from "./nodes.ts";
+import { type Nodes, gaveUp } from "./nodes.ts";
 import { LOADING, type Live, type Snapshot, Store } from "./store.ts";
 import { Pacer, isInterruption, open } from "./stream.ts";
 import { Task } from "./task.ts";
@@ -88,6 +88,9 @@ export class LiveQueries {
     this.#reviewSoon();
     try {
       await task.wait(reached);
+    } catch (error) {
+      const snapshot = this.#wanted()[0]?.store.snapshot;
+      throw gaveUp(ConnectError.from(error), snapshot?.isStale ? snapshot.error : undefined);
     } finally {
       this.#waiters.delete(waiter);
     }
@@ -159,6 +162,7 @@ export class LiveQueries {
         const { attempt, messages, queries } = await this.#nodes.retry(call, this.#watch);
         isBegun = true;
         for await (const message of messages) {
+          attempt.signal.throwIfAborted();
           const { index = "0", updates = [] } = message as { index?: string; updates?: Update[] };
           if (!this.#open || this.#waiters.size > 0) this.#reviewSoon();
           this.#open = { attempt, queries, index: BigInt(index) };

@@ -108,7 +108,7 @@ async function tokenOf(token: NonNullable<ClusterOptions["token"]>, isRefused: b
 }
 
 /** Adds the last failure to the error of a deadline or a cancellation. */
-function gaveUp(end: ConnectError, last: ConnectError | undefined): ConnectError {
+export function gaveUp(end: ConnectError, last: ConnectError | undefined): ConnectError {
   if (!last) return end;
   const error = new ConnectError(`${end.rawMessage}: ${last.rawMessage}`, end.code, last.metadata);
   return Object.assign(error, { details: last.details, cause: last });
