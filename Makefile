@@ -45,7 +45,8 @@ WASM_DIR := $(TARGET_DIR)/wasm
 # The module that is built into the binary, and those for tests. The last three are only for tests.
 DEFAULT_MODULE := kvstore-wasm
 MODULES := booking counter etcd ledger lock queue remit hostile \
-	balsa-sdk-fixture balsa-sdk-codec balsa-sdk-declared balsa-sdk-large balsa-sdk-mirror
+	balsa-sdk-fixture balsa-sdk-codec balsa-sdk-declared balsa-sdk-large balsa-sdk-mirror \
+	balsa-sdk-totals
 # Tests find the modules through these variables.
 export BALSA_MODULES_DIR := $(WASM_DIR)/wasm32-wasip1/wasm
 export BALSA_KVSTORE_WASM := $(BALSA_MODULES_DIR)/kvstore_wasm.wasm
@@ -86,6 +87,11 @@ modules: setup-modules ## Build all wasm modules; that in C only with clang
 	$(call say,building the wasm modules (a minute the first time))
 	@$(BUILD_WASM) $(addprefix -p ,$(DEFAULT_MODULE) $(MODULES))
 	@! $(IN_C) compiler >/dev/null 2>&1 || $(IN_C) BUILD="$(WASM_DIR)/counter-c"
+
+.PHONY: booking-page
+booking-page: # Build the page of modules/booking
+	@.ci/setup typescript
+	@modules/booking/web/build
 
 # This file is checked in, because the binary contains it and `kubectl apply -k` needs it.
 .PHONY: shipped-module
@@ -156,6 +162,13 @@ package: $(if $(BALSA_BINARY),,release) ## Build a tarball, a .deb and the Helm 
 
 images: ## Build both container images in Docker
 	@docker/build.sh
+
+.PHONY: npm-packages
+npm-packages: # Pack balsa-client and balsa-sdk
+	@.ci/setup typescript
+	@mkdir -p "$(TARGET_DIR)/packages"
+	@cd sdk/typescript && PATH="$$PATH:$(CURDIR)/target/venv/bin" npm pack --loglevel=warn \
+		-w client -w module --pack-destination "$(TARGET_DIR)/packages"
 
 .PHONY: images-from-binary
 images-from-binary: release # Build both images with the binary of `make release`

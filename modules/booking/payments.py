@@ -29,6 +29,7 @@ from urllib.parse import parse_qsl
 PORT = 6900
 NODE = "127.0.0.1:6100"
 SECRET_FILE = Path(__file__).with_name("payments.key")
+PAGE = Path(__file__).with_name("web") / "dist"
 STATUSES = {"charged": 200, "declined": 402, "cancelled": 410}
 # By id. Each request uses it in one atomic operation.
 charges: dict[str, str] = {}
@@ -117,7 +118,7 @@ class Payments(SimpleHTTPRequestHandler):
 
 
 def main() -> None:
-    handler = functools.partial(Payments, directory=str(Path(__file__).with_name("web")))
+    handler = functools.partial(Payments, directory=str(PAGE))
     try:
         server = ThreadingHTTPServer(("127.0.0.1", PORT), handler)
     except OSError as error:
@@ -126,6 +127,8 @@ def main() -> None:
         secret()
     except (OSError, ValueError) as error:
         print(f"warning: events cannot be signed with {SECRET_FILE}: {error}", file=sys.stderr)
+    if not PAGE.exists():
+        print("warning: the page is not built yet: run `make booking-page`", file=sys.stderr)
     print(f"The page is at http://127.0.0.1:{PORT}", flush=True)
     with server, contextlib.suppress(KeyboardInterrupt):
         server.serve_forever()

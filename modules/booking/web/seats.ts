@@ -1,111 +1,100 @@
-// Shows what Booking/Watch sends. Clicks only call commands: their results arrive by the stream.
+// Shows the live query Booking/GetSeats. Clicks only call commands, and the query shows the results.
 
-// The second node of a local cluster. Browsers refuse the port of the first one.
-const NODE = "http://127.0.0.1:6100";
+import { ConnectError, createClient } from "@connectrpc/connect";
+import { OutcomeUnknownError, type Snapshot, cluster } from "balsa-client";
+import { Booking, type Seat, type SeatMap, State } from "./gen/booking_pb.ts";
 
-/** @typedef {{number: number, state: string, customer: string, expiresMs?: string}} Seat */
+// Two nodes of a local cluster. Browsers refuse the port of the first one.
+const balsa = cluster(["http://127.0.0.1:6100", "http://127.0.0.1:6200"]);
+const booking = createClient(Booking, balsa);
+balsa.live(Booking.method.getSeats, {}).subscribe(update);
 
-const element = (/** @type {string} */ id) =>
-  /** @type {HTMLElement} */ (document.getElementById(id));
-const value = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (element(id)).value;
+const element = (id: string) => document.getElementById(id) as HTMLElement;
+const value = (id: string) => (element(id) as HTMLInputElement).value;
 
-/** @type {{seats: number, taken?: Seat[]}} */
-let map = { seats: 0 };
-const mine = () => (map.taken ?? []).filter((seat) => seat.customer === value("customer"));
-const unpaid = () => mine().filter((seat) => seat.state === "HELD");
+let map: Pick<SeatMap, "seats" | "taken"> = { seats: 0, taken: [] };
+/** The seats with a command that the page does not show yet. */
+const busy = new Set<number>();
+const mine = () => map.taken.filter((seat) => seat.customer === value("customer"));
+const unpaid = () => mine().filter((seat) => seat.state === State.HELD && !busy.has(seat.number));
 
-function watch() {
-  const source = new EventSource(`${NODE}/booking.v1.Booking/Watch`);
-  source.onmessage = ({ data }) => update(JSON.parse(data));
-  // By itself, EventSource would give up after an error status, as during an election.
-  source.onerror = () => {
-    source.close();
-    show("connection", `No connection to ${NODE}. Trying again…`);
-    element("seats").classList.add("stale");
-    setTimeout(watch, 1000);
-  };
-}
-
-/** @param {typeof map} next */
-function update(next) {
+function update({ data, error, isStale }: Snapshot<SeatMap>): void {
   const before = mine();
-  map = next;
+  map = data ?? map;
   const lost = before.filter(({ number }) => !mine().some((seat) => seat.number === number));
   const notices = lost.map(({ number }) => `Seat ${number} was not paid. Its deposit is refunded.`);
   if (lost.length) show("notice", notices.join(" "));
-  show("connection", "Live");
-  element("seats").classList.remove("stale");
+  show("connection", error ? `Error: ${error.rawMessage}` : isStale ? "Reconnecting…" : "Live");
+  element("seats").classList.toggle("stale", isStale || !data);
   render();
 }
 
-function render() {
+function render(): void {
   // Buttons are kept, and never `disabled`, so that the keyboard's focus stays where it is.
   const buttons = element("seats").children;
-  while (buttons.length > map.seats) buttons[map.seats].remove();
+  while (buttons.length > map.seats) buttons[map.seats]?.remove();
   for (let number = 1; number <= map.seats; number++) {
     const button = buttons[number - 1] ?? addSeat(number);
-    const seat = map.taken?.find((seat) => seat.number === number);
-    const state = !seat ? "free" : seat.state === "SOLD" ? "sold" : "held";
+    const seat = map.taken.find((seat) => seat.number === number);
+    const state = !seat ? "free" : seat.state === State.SOLD ? "sold" : "held";
     const isMine = seat?.customer === value("customer");
     button.className = `seat ${state} ${isMine ? "mine" : ""}`;
     button.ariaLabel = `Seat ${number}, ${state}${isMine ? ", yours" : ""}`;
-    button.ariaDisabled = String(Boolean(seat));
+    button.ariaBusy = String(busy.has(number));
+    button.ariaDisabled = String(Boolean(seat) || busy.has(number));
   }
-  const lines = mine().map((seat) => `Seat ${seat.number}: ${describe(seat)}`);
-  show("mine", lines.join("\n") || "Choose a free seat.");
+  const lines = new Map(mine().map((seat) => [seat.number, describe(seat)]));
+  for (const number of busy) lines.set(number, "sending…");
+  const text = Array.from(lines, ([number, line]) => `Seat ${number}: ${line}`).join("\n");
+  show("mine", text || "Choose a free seat.");
   show("pay", unpaid().length ? `Pay €${20 * unpaid().length}` : "Pay");
   element("pay").ariaDisabled = String(!unpaid().length);
 }
 
-/** @param {number} seat */
-function addSeat(seat) {
+function addSeat(seat: number): HTMLElement {
   const button = document.createElement("button");
   button.textContent = String(seat);
-  onClick(button, () => call("Hold", { seat }));
+  onClick(button, () => track(seat, booking.hold({ seat, customer: value("customer") })));
   return element("seats").appendChild(button);
 }
 
-/** @param {Seat} seat */
-function describe({ state, expiresMs }) {
-  if (state === "HELD") return `held until ${new Date(Number(expiresMs)).toLocaleTimeString()}`;
-  return { PAYING: "paying…", CANCELLING: "cancelling the charge…", SOLD: "paid" }[state];
+function describe({ state, expiresMs }: Seat): string {
+  if (state === State.HELD) return `held until ${new Date(Number(expiresMs)).toLocaleTimeString()}`;
+  if (state === State.CANCELLING) return "cancelling the charge…";
+  return state === State.SOLD ? "paid" : "paying…";
 }
 
-/** @type {(method: string, request: object) => Promise<void>} */
-async function call(method, request) {
+/** Keeps a seat busy until the page shows its command. */
+async function track(seat: number, command: Promise<Seat>): Promise<void> {
   show("notice", "");
+  busy.add(seat);
+  render();
   try {
-    const response = await fetch(`${NODE}/booking.v1.Booking/${method}`, {
-      method: "POST",
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify({ ...request, customer: value("customer") }),
-    });
-    if (!response.ok) show("notice", `Error: ${(await response.json()).message}`);
-  } catch {
-    show("notice", "No answer. Check your seats, and try again.");
+    await command;
+    await balsa.synced({ timeoutMs: Infinity });
+  } catch (error) {
+    if (error instanceof OutcomeUnknownError) show("notice", "No answer. Check your seats later.");
+    else show("notice", `Error: ${ConnectError.from(error).rawMessage}`);
   }
+  busy.delete(seat);
+  render();
 }
 
-/**
- * Ignores the second click of a double click.
- * @type {(button: HTMLElement, action: () => void) => void}
- */
-function onClick(button, action) {
+/** Ignores the second click of a double click. */
+function onClick(button: HTMLElement, action: () => void): void {
   button.onclick = ({ detail }) => {
     if (detail < 2 && button.ariaDisabled === "false") action();
   };
 }
 
-/**
- * Leaves an unchanged text alone, which screen readers would announce again.
- * @type {(id: string, text: string) => void}
- */
-function show(id, text) {
+/** Leaves an unchanged text alone, which screen readers would announce again. */
+function show(id: string, text: string): void {
   if (element(id).textContent !== text) element(id).textContent = text;
 }
 
 element("customer").oninput = render;
 onClick(element("pay"), () => {
-  for (const { number } of unpaid()) call("Pay", { seat: number, card: value("card") });
+  for (const { number: seat, customer } of unpaid()) {
+    track(seat, booking.pay({ seat, customer, card: value("card") }));
+  }
 });
-watch();

@@ -1,5 +1,5 @@
 //! `modules/booking` as its readers meet it: the commands and the code of
-//! `docs/modules/calls-and-effects.md`, and its page in a browser.
+//! `docs/modules/calls-and-effects.md`. Its page is tested in `sdk/typescript/client`.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -10,7 +10,6 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::fixtures::browser::Browser;
 use crate::harness::{
     Ran, end_with_this_process, free_ports, program_at, run, show_end, turn, until,
 };
@@ -19,8 +18,7 @@ const CHAPTER: &str = "docs/modules/calls-and-effects.md";
 const CONFIG: &str = "modules/booking/balsa.toml";
 const EXPORT: &str = "export BALSA_DIR=";
 /// The files in `modules/booking` that are needed to run it.
-const FILES: [&str; 5] =
-    ["balsa.toml", "payments.py", "web/index.html", "web/seats.js", "web/style.css"];
+const FILES: [&str; 2] = ["balsa.toml", "payments.py"];
 
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
@@ -76,7 +74,8 @@ impl Example {
         let log = example.dir.path().join("log");
         let file = File::create(&log).unwrap();
         let scripts = blocks(&example.chapter).filter(|(language, _)| *language == "sh");
-        for line in scripts.flat_map(|(_, text)| text.lines()).filter(|it| *it != "make modules") {
+        for line in scripts.flat_map(|(_, text)| text.lines()).filter(|it| !it.starts_with("make"))
+        {
             let mut server = example.shell(&format!("exec {line}"));
             server.stdout(file.try_clone().unwrap()).stderr(file.try_clone().unwrap());
             end_with_this_process(&mut server);
@@ -141,63 +140,13 @@ impl Drop for Example {
 fn the_code_in_the_chapter_is_that_of_the_module() {
     let unindented = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
     let files = ["Cargo.toml", "src/lib.rs", "src/deposit.rs", "src/payment.rs", "src/tests.rs"];
-    let files = files.iter().chain(&FILES).chain(&["proto/events.proto"]);
+    let files = files.iter().chain(&FILES).chain(&["proto/events.proto", "web/seats.ts"]);
     let files = files.map(|file| read(&format!("modules/booking/{file}")));
     let source = unindented(&files.collect::<String>());
     for (language, block) in blocks(&read(CHAPTER)) {
         let is_run = ["sh", "console"].contains(&language) || is_appended(block);
         assert!(is_run || source.contains(&unindented(block)), "not in the module:\n{block}");
     }
-}
-
-/// Waits for a seat that screen readers announce with this label.
-async fn has_seat(browser: &Browser, label: &str) {
-    let script = "return Boolean(document.querySelector(`[aria-label='${arguments[0]}']`))";
-    browser.waits(&format!("the page has {label:?}"), script, &[label]).await;
-}
-
-#[tokio::test]
-async fn the_page_books_seats_and_follows_the_hall() {
-    if balsa_skip::lacks("python3 --version") || balsa_skip::lacks("chromedriver --version") {
-        return;
-    }
-    let _turn = turn().await;
-    let profile = tempfile::tempdir().unwrap();
-    let (example, browser) = tokio::join!(Example::start(), Browser::start(profile.path()));
-    let Some(browser) = browser else { return };
-    let accounts = blocks(&example.chapter).find(|(_, block)| block.contains("OpenAccount"));
-    example.follow(accounts.unwrap().1).await;
-    browser.open(&format!("http://127.0.0.1:{}", example.port)).await;
-
-    for (seat, card, outcome) in [
-        ("7", "visa", "Seat 7: paid"),
-        ("8", "declined", "Seat 8 was not paid"),
-        ("9", "silent", "Seat 9 was not paid"),
-        ("10", "slow", "Seat 10: paid"),
-    ] {
-        browser.clicks(seat).await;
-        browser.types("#card", card).await;
-        browser.clicks("Pay €20").await;
-        browser.shows(outcome).await;
-    }
-    has_seat(&browser, "Seat 7, sold, yours").await;
-    has_seat(&browser, "Seat 9, free").await;
-
-    // Another client's hold appears, and the focus stays.
-    browser.run("document.querySelector('#seats button').focus()", &[]).await;
-    run(example.shell(r#"balsa call Booking/Hold '{"seat":1, "customer":"ann"}'"#)).await.ends(0);
-    has_seat(&browser, "Seat 1, held, yours").await;
-    assert_eq!(browser.run("return document.activeElement.textContent", &[]).await, "1");
-    browser.saves_screenshot("booking").await;
-
-    browser.types("#customer", "<b>bob</b>").await;
-    has_seat(&browser, "Seat 7, sold").await;
-    browser.clicks("2").await;
-    browser.shows("there is no account customers/<b>bob</b>").await;
-
-    // New settings end the stream, and the page opens another one.
-    example.configure(|config| config.replace("seats = 40", "seats = 48"));
-    has_seat(&browser, "Seat 48, free").await;
 }
 
 mod long {
