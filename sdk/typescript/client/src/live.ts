@@ -51,7 +51,7 @@ export class LiveQueries {
   #streams = 0;
   /** The highest index of this client's commands. */
   #written = 0n;
-  #review: ReturnType<typeof setTimeout> | undefined;
+  #isReviewDue = false;
   #quiet: ReturnType<typeof setTimeout> | undefined;
 
   constructor(nodes: Nodes) {
@@ -98,8 +98,10 @@ export class LiveQueries {
 
   /** All subscriptions of one rendering cause one new stream. */
   #reviewSoon(): void {
-    this.#review ??= setTimeout(() => {
-      this.#review = undefined;
+    if (this.#isReviewDue) return;
+    this.#isReviewDue = true;
+    setTimeout(() => {
+      this.#isReviewDue = false;
       this.#reviewQueries();
       this.#reviewWaiters();
     });
