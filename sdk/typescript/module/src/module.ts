@@ -69,6 +69,10 @@ export function defineModule(definition: ModuleDefinition): ModuleDefinition {
     throw new TypeError("calls must list methods, such as [Ledger.transfer]");
   }
   const kept = declared.collections.filter(({ name }) => !rest.deleting?.includes(name));
+  const orphan = kept.find((it) => "map" in it && !kept.some(({ id }) => id === it.map));
+  if (orphan) {
+    throw new TypeError(`remove the ${orphan.kind} "${orphan.name}": its map is in \`deleting\``);
+  }
   declared.isComplete = true;
   native.define({
     ...rest,

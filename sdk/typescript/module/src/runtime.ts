@@ -12,7 +12,7 @@ export const native: Native =
 
 /** What top-level code has made so far. */
 export const declared = {
-  collections: [] as { name: string; id: Id }[],
+  collections: [] as (Declaration & { id: Id })[],
   handlers: [] as Id[],
   targets: new Set<string>(),
   isComplete: false,
@@ -29,7 +29,7 @@ export function declare(declaration: Declaration): Id {
   expectTopLevel(`the ${kind} "${name}"`);
   const id = native.declare(declaration);
   if (kind === "handler") declared.handlers.push(id);
-  else declared.collections.push({ name, id });
+  else declared.collections.push({ ...declaration, id });
   return id;
 }
 

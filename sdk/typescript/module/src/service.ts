@@ -6,10 +6,10 @@ import type { Code } from "./native.d.ts";
 import type { Sender } from "./sender.ts";
 
 interface Signatures<In, Out> {
-  command: (ctx: Context, request: In) => Init<Out> & object & NotAsync;
-  query: (ctx: View, request: In) => Init<Out> & object & NotAsync;
-  commandOfAll: (ctx: Context, requests: In[]) => Init<Out> & object & NotAsync;
-  queryOfAll: (ctx: View, requests: In[]) => Init<Out> & object & NotAsync;
+  command: (ctx: Context, request: In) => Init<Out> & NotAsync;
+  query: (ctx: View, request: In) => Init<Out> & NotAsync;
+  commandOfAll: (ctx: Context, requests: In[]) => Init<Out> & NotAsync;
+  queryOfAll: (ctx: View, requests: In[]) => Init<Out> & NotAsync;
   stream: (ctx: View, request: In, out: Sender<Out>) => Nothing;
   listen: (ctx: View, request: In | undefined, out: Sender<Out>) => Nothing;
 }

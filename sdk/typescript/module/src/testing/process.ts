@@ -3,7 +3,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import { env } from "node:process";
-import { createInterface } from "node:readline";
+import type { Readable } from "node:stream";
 import type { Reply } from "./reply.ts";
 
 interface Started {
@@ -30,10 +30,23 @@ export function start(...parameters: string[]): Started {
   return { child, failure };
 }
 
+/** Only a line feed ends a line. Other separators, such as U+2028, can be in a reply. */
+async function* linesOf(output: Readable): AsyncGenerator<string> {
+  let line = "";
+  for await (const text of output.setEncoding("utf8") as AsyncIterable<string>) {
+    const [first = "", ...others] = text.split("\n");
+    line += first;
+    for (const next of others) {
+      yield line;
+      line = next;
+    }
+  }
+}
+
 /** A host that replies to steps in their order. It ends with Node.js, when its input is closed. */
 export class Process {
   readonly #started = start();
-  readonly #lines = createInterface(this.#started.child.stdout)[Symbol.asyncIterator]();
+  readonly #lines = linesOf(this.#started.child.stdout);
   #waiting = 0;
   #isClosed = false;
 
