@@ -1,0 +1,42 @@
+// Calls and effects.
+
+import { Status, handler, target, value } from "balsa-sdk";
+import { Lock, NotHeld, Order } from "./proto.ts";
+import { type Scripts, caught, note } from "./state.ts";
+
+const payments = target("payments");
+const locks = target("locks");
+
+const charged = handler("charged", Order, (ctx, { id }, { answer, ...rest }) => {
+  const read = answer && [answer.status, answer.isSuccess, answer.header("ETag"), answer.text()];
+  note(ctx, { id, read, json: caught(() => answer?.json()), ...rest });
+});
+const acquired = handler.grpc("acquired", value.string, Lock.acquire, (ctx, tag, { answer }) => {
+  note(ctx, [tag, answer instanceof Status ? [answer.code, answer.message] : answer?.nowMs]);
+});
+
+export const outside: Scripts = {
+  acquire(ctx, owner) {
+    const { lease } = Lock.acquire(ctx, { name: "door", owner, ttlMs: 5000n });
+    if (owner === "nobody") throw Status.aborted("on second thought");
+    return lease?.owner;
+  },
+  holder: (ctx) => Lock.inspect(ctx, { name: "door" }).lease?.owner,
+  renew(ctx, how) {
+    try {
+      return Lock.renew(ctx, { name: "door", token: 999n, ttlMs: 5000n });
+    } catch (error) {
+      if (how !== "catch" || !(error instanceof Status)) throw error;
+      return error.detail(NotHeld)?.holder?.owner;
+    }
+  },
+  unlisted: (ctx) => Lock.list(ctx, {}),
+  charge(ctx, card) {
+    const request = payments.post("/cards").segment(card).path("/charges").query("for", card);
+    request.header("X-Try", "1").header("x-try", "2").form({ card, cents: "5" });
+    return request.send(ctx, charged, { id: 7n });
+  },
+  notify: (ctx, text) => payments.put("/mail").json({ text }).key("mail-1").sendAndForget(ctx),
+  withdraw: (ctx, key) => payments.withdraw(ctx, key),
+  remote: (ctx, name) => locks.grpc(Lock.acquire, { name }).send(ctx, acquired, name),
+};
