@@ -1,3 +1,4 @@
+import { native } from "./runtime.ts";
 import { Status } from "./status.ts";
 
 interface Allowed {
@@ -7,16 +8,8 @@ interface Allowed {
 
 /** A module's settings. One that is unset is `undefined`; a wrong one throws INVALID_ARGUMENT. */
 export class Config {
-  readonly #rows: string[][];
-
-  constructor(rows: string[][]) {
-    this.#rows = rows;
-  }
-
-  get(name: string): string | undefined {
-    for (const row of this.#rows) if (row[0] === name) return row[1];
-    return undefined;
-  }
+  readonly get: (name: string) => string | undefined = native.setting;
+  readonly integer: (name: string, allowed?: Allowed) => number | undefined = native.integerSetting;
 
   number(name: string, allowed?: Allowed): number | undefined {
     const text = this.get(name);
@@ -28,12 +21,6 @@ export class Config {
     return number;
   }
 
-  integer(name: string, allowed?: Allowed): number | undefined {
-    const number = this.number(name, allowed);
-    if (number === undefined || Number.isSafeInteger(number)) return number;
-    throw this.#wrong(name, Number.isInteger(number) ? "between -2^53 and 2^53" : "an integer");
-  }
-
   boolean(name: string): boolean | undefined {
     const text = this.get(name);
     if (text === undefined) return undefined;
@@ -43,7 +30,7 @@ export class Config {
 
   /** Throws if there is a setting with another name than these. */
   expectOnly(names: readonly string[]): void {
-    for (const [name = ""] of this.#rows) {
+    for (const [name = ""] of native.config()) {
       if (!names.includes(name)) {
         throw Status.invalidArgument(`config.${name} is unknown; there are: ${names.join(", ")}`);
       }

@@ -58,6 +58,8 @@ function callerOf(words: string[] | undefined): Caller | undefined {
   return words && { name: words[0] ?? "", hasRole: (role) => words.includes(role, 1) };
 }
 
+const config = new Config();
+
 /** All calls get this one. The runtime knows which of them may write. */
 export const context: Context = {
   nowMs: native.now,
@@ -74,7 +76,7 @@ export const context: Context = {
     return rows && new Named(rows);
   },
   metadata: () => new Named(native.metadata()),
-  config: () => new Config(native.config()),
+  config: () => config,
   addHeader: (name, value) => native.addMetadata(false, name, value),
   addTrailer: (name, value) => native.addMetadata(true, name, value),
 };

@@ -1,7 +1,7 @@
 // The outcomes of effects.
 
 import type { Context, Done } from "./context.ts";
-import type { Answer, Id } from "./native.d.ts";
+import type { HttpAnswer, Id } from "./native.d.ts";
 import { declare, native } from "./runtime.ts";
 import type { Method } from "./service.ts";
 import { Status } from "./status.ts";
@@ -40,21 +40,31 @@ export interface Handler<Tag, A = HttpResponse> {
   readonly shape?: (tag: Tag, answer: A) => [Tag, A];
 }
 
-function responseOf({ status, headers, body }: NonNullable<Answer["http"]>): HttpResponse {
-  return {
-    status,
-    isSuccess: status >= 200 && status < 300,
-    body,
-    header: (name) => headers.find((header) => header[0] === name.toLowerCase())?.[1],
-    text: () => native.utf8Decode(body, false),
-    json(): unknown {
-      try {
-        return JSON.parse(native.utf8Decode(body, true));
-      } catch (error) {
-        throw Status.internal(`the answer with status ${status} is not JSON: ${String(error)}`);
-      }
-    },
-  };
+/** The runtime makes the instances. */
+export class Response implements HttpAnswer, HttpResponse {
+  declare status: number;
+  declare headers: [string, string][];
+  declare body: Uint8Array;
+
+  get isSuccess(): boolean {
+    return this.status >= 200 && this.status < 300;
+  }
+
+  header(name: string): string | undefined {
+    return this.headers.find((header) => header[0] === name.toLowerCase())?.[1];
+  }
+
+  text(): string {
+    return native.utf8Decode(this.body, false);
+  }
+
+  json(): unknown {
+    try {
+      return JSON.parse(native.utf8Decode(this.body, true));
+    } catch (error) {
+      throw Status.internal(`the answer with status ${this.status} is not JSON: ${String(error)}`);
+    }
+  }
 }
 
 type Handle<Tag, A> = (ctx: Context, tag: Tag, outcome: Outcome<A>) => Done;
@@ -66,13 +76,8 @@ function declareHandler<Tag, A>(
   method?: Method,
 ): Handler<Tag, A> {
   if (typeof handle !== "function") throw new TypeError(`the handler "${name}" needs a function`);
-  const run = (ctx: Context, tag: Tag, ended: Answer): Done => {
-    const { http, message, error, reason, isCertain, key } = ended;
-    const answer = (http ? responseOf(http) : (error ?? message)) as A | undefined;
-    return handle(ctx, tag, { answer, reason, isCertain, key });
-  };
   const response = method && native.type(method.output.typeName);
-  return { id: declare({ kind: "handler", name, tag: storedAs(tags), response, run }) };
+  return { id: declare({ kind: "handler", name, tag: storedAs(tags), response, run: handle }) };
 }
 
 /** Declares a handler of HTTP effects. If it throws, the answer waits for an operator. */

@@ -1,4 +1,5 @@
 import { type Context, type Done, type View, context } from "./context.ts";
+import { Response } from "./handler.ts";
 import type { Migration } from "./migration.ts";
 import { declared, expectOptions, native } from "./runtime.ts";
 import { sender } from "./sender.ts";
@@ -79,6 +80,7 @@ export function defineModule(definition: ModuleDefinition): ModuleDefinition {
     status: Status,
     context,
     sender,
+    response: Response.prototype,
     methods: services.flatMap((service) => service.methods),
     calls: calls.map((method) => method.path),
     targets: [...declared.targets],

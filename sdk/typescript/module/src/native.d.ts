@@ -80,26 +80,31 @@ export type Declaration = { name: string } & (
   | Handler
 );
 
-/** It has one of `reason` (the outcome is unknown), `http`, `message` and `error`. */
+/** It has either `reason` (the outcome is unknown) or `answer`. */
 export interface Answer {
   key: string;
   isCertain: boolean;
   reason?: string;
-  http?: { status: number; headers: [string, string][]; body: Uint8Array };
-  message?: unknown;
-  error?: Status;
+  /** An `HttpAnswer`; for gRPC a message or a `Status`. */
+  answer?: unknown;
+}
+
+export interface HttpAnswer {
+  status: number;
+  headers: [string, string][];
+  body: Uint8Array;
 }
 
 export interface Effect {
   target: string;
   method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE" | "GRPC";
-  /** Encoded, with the query. */
+  /** Both are encoded. */
   path: string;
-  headers?: readonly (readonly [string, string])[] | undefined;
+  query?: string | undefined;
+  /** Of those with one name, the last counts. */
+  headers?: [string, string][] | undefined;
   body?: Uint8Array | string | undefined;
   key?: string | undefined;
-  handler?: Id | undefined;
-  tag?: unknown;
 }
 
 export interface Detail {
@@ -117,6 +122,8 @@ export interface Definition {
   status: new (code: never, message: string, details: Detail[]) => Status;
   context: unknown;
   sender: unknown;
+  /** The prototype of each `HttpAnswer`. */
+  response: object;
   /**
    * By gRPC path; the runtime has their types, and reports missing and unknown ones. As in Rust:
    * `run(ctx, request)`, `run(ctx, requests)` for a client's stream with one response, and
@@ -178,6 +185,7 @@ export interface Native {
   utf8Decode: (bytes: Uint8Array, fatal: boolean) => string;
   /** All but the unreserved characters of a URL. */
   percentEncode: (text: string) => string;
+  formEncode: (fields: Readonly<Record<string, string>>) => string;
 
   // Items, maps and timers. The value of a timer is its time. Where there are no keys, `key` is
   // ignored.
@@ -219,12 +227,15 @@ export interface Native {
   claims: () => string[][] | undefined;
   metadata: () => string[][];
   config: () => string[][];
+  setting: (name: string) => string | undefined;
+  /** Throws INVALID_ARGUMENT. */
+  integerSetting: (name: string, allowed?: { min?: number; max?: number }) => number | undefined;
   addMetadata: (isTrailer: boolean, name: string, value: string) => void;
   /** Adds a part to the next response. */
   append: (part: unknown) => void;
   invoke: (path: string, request: unknown) => unknown;
   /** Returns the idempotency key. */
-  sendEffect: (effect: Effect) => string;
+  sendEffect: (effect: Effect, handler?: Id, tag?: unknown) => string;
   withdraw: (target: string, key: string) => void;
 
   // Streaming queries.

@@ -1,3 +1,5 @@
+/* eslint-disable @typescript-eslint/no-unsafe-declaration-merging -- see `Status` */
+
 import { type Init, type MessageType, decode, encode } from "./message.ts";
 
 /** The error codes of gRPC. */
@@ -26,15 +28,25 @@ interface Detail {
   readonly value: Uint8Array;
 }
 
-/** An error for the caller. If a command throws one, all that it has done is undone. */
-export class Status extends Error {
+const { captureStackTrace } = (typeof __balsa === "undefined" ? Error : {}) as {
+  captureStackTrace?: (error: object) => void;
+};
+const NO_DETAILS: readonly Detail[] = Object.freeze([]);
+
+/**
+ * An error for the caller. If a command throws one, all that it has done is undone.
+ *
+ * It is an `Error`, but inside a module it has no trace, which would cost more than most commands.
+ */
+export class Status {
   declare readonly code: Code;
   declare readonly details: readonly Detail[];
 
-  constructor(code: Code, message: string, details: readonly Detail[] = []) {
-    super(message);
+  constructor(code: Code, message: string, details: readonly Detail[] = NO_DETAILS) {
     this.code = code;
-    this.details = details;
+    this.message = message;
+    if (details !== NO_DETAILS) this.details = details;
+    captureStackTrace?.(this);
   }
 
   /** Returns a copy with one more detail, such as one of `google/rpc/error_details.proto`. */
@@ -114,7 +126,10 @@ export class Status extends Error {
     return new Status(Code.Unauthenticated, message);
   }
 }
-Status.prototype.name = "Status";
+// eslint-disable-next-line @typescript-eslint/no-empty-object-type -- the type of the next line
+export interface Status extends Error {}
+Object.setPrototypeOf(Status.prototype, Error.prototype);
+Object.assign(Status.prototype, { name: "Status", details: NO_DETAILS });
 
 export function detailOf(status: Status, type: MessageType<unknown>): Uint8Array | undefined {
   return status.details.find(({ typeUrl }) => typeUrl.endsWith(`/${type.typeName}`))?.value;

@@ -16,13 +16,9 @@ type Constant<Path extends string> =
     ? "a constant path; add other text with segment() or query()"
     : Path;
 
-const field = (name: string, text: string): string =>
-  `${percentEncode(name)}=${percentEncode(text)}`;
-
 /** A request with an answer of type `A`. Its methods change it. Only sending it has an effect. */
 class Request<A> {
-  protected readonly effect: Effect;
-  protected readonly parameters: string[] = [];
+  declare protected readonly effect: Effect;
 
   constructor(effect: Effect) {
     this.effect = effect;
@@ -30,9 +26,7 @@ class Request<A> {
 
   /** Sets a header, or metadata of gRPC. The value must be printable ASCII. */
   header(name: string, value: string): this {
-    const lower = name.toLowerCase();
-    const others = this.effect.headers?.filter((header) => header[0] !== lower) ?? [];
-    this.effect.headers = [...others, [lower, value]];
+    (this.effect.headers ??= []).push([name, value]);
     return this;
   }
 
@@ -45,18 +39,12 @@ class Request<A> {
   /** Has it sent if this command succeeds, and returns its idempotency key. */
   send<Tag>(_ctx: Context, handler: Handler<Tag, A>, tag: NoInfer<Init<Tag>>): string {
     if (handler?.id === undefined) throw new TypeError("send needs a result of handler()");
-    return native.sendEffect({ ...this.effect, path: this.#path(), handler: handler.id, tag });
+    return native.sendEffect(this.effect, handler.id, tag);
   }
 
   /** The same without a handler. Only operators see a failure. */
   sendAndForget(_ctx: Context): string {
-    return native.sendEffect({ ...this.effect, path: this.#path() });
-  }
-
-  #path(): string {
-    const { path } = this.effect;
-    if (this.parameters.length === 0) return path;
-    return path + (path.includes("?") ? "&" : "?") + this.parameters.join("&");
+    return native.sendEffect(this.effect);
   }
 }
 
@@ -76,7 +64,8 @@ export class HttpRequest extends Request<HttpResponse> {
 
   /** Adds a parameter to the query, encoded. */
   query(name: string, text: string): this {
-    this.parameters.push(field(name, text));
+    const before = this.effect.query ? `${this.effect.query}&` : "";
+    this.effect.query = `${before}${percentEncode(name)}=${percentEncode(text)}`;
     return this;
   }
 
@@ -86,8 +75,7 @@ export class HttpRequest extends Request<HttpResponse> {
   }
 
   form(fields: Readonly<Record<string, string>>): this {
-    const encoded = Object.entries(fields).map((entry) => field(entry[0], entry[1]));
-    return this.body("application/x-www-form-urlencoded", encoded.join("&"));
+    return this.body("application/x-www-form-urlencoded", native.formEncode(fields));
   }
 
   json(value: unknown): this {

@@ -15,6 +15,8 @@ use crate::protos::{self, Method};
 pub(crate) struct Definition {
     /// The class `Status`.
     pub(crate) status: Js,
+    /// The prototype of answers of HTTP.
+    pub(crate) response: Js,
     pub(crate) context: Js,
     pub(crate) sender: Js,
     /// In the order of the method table.
@@ -62,6 +64,7 @@ pub(crate) fn define(of: &Js) -> Result<()> {
         all.find(|it| it.path == *path).ok_or_else(|| unknown(path))
     };
     DEFINITION.set(Some(dynamic::leak(Definition {
+        response: of.get("response")?,
         status: of.get("status")?.to_function()?,
         context: of.get("context")?,
         sender: of.get("sender")?,

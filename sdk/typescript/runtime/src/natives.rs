@@ -5,6 +5,7 @@ pub(crate) mod effects;
 mod entries;
 pub(crate) mod methods;
 mod rows;
+mod settings;
 
 use balsa_sdk::{Code, Level, dynamic};
 
@@ -24,6 +25,7 @@ const ALL: &[(&str, Native)] = &[
     ("utf8Encode", |[text, ..]| Js::bytes(text.shown()?.as_bytes())),
     ("utf8Decode", utf8_decode),
     ("percentEncode", effects::percent_encode),
+    ("formEncode", effects::form_encode),
     ("get", rows::get),
     ("has", rows::has),
     ("set", rows::set),
@@ -46,7 +48,9 @@ const ALL: &[(&str, Native)] = &[
     ("origin", |_| context::person(dynamic::origin)),
     ("claims", context::claims),
     ("metadata", context::metadata),
-    ("config", context::config),
+    ("config", |_| context::table(settings::all()?)),
+    ("setting", settings::text),
+    ("integerSetting", settings::integer),
     ("addMetadata", context::add_metadata),
     ("invoke", effects::invoke),
     ("sendEffect", effects::send),

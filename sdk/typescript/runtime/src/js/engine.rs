@@ -101,6 +101,8 @@ pub(crate) unsafe fn run(bytecode: &[u8]) -> Result {
 
 /// Prepares the snapshot, with so many free bytes.
 pub(crate) fn seal(free_bytes: usize) {
+    // Unless QuickJS has a trace already, it makes one for any value that is thrown, like a Status.
+    Js::catch(super::type_error(""));
     unsafe { q::JS_RunGC(runtime()) };
     heap::seal(free_bytes);
     let used_bytes = core::arch::wasm32::memory_size::<0>() << 16;

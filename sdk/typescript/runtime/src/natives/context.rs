@@ -1,4 +1,4 @@
-//! The caller, metadata, settings and randomness of a call.
+//! The caller, metadata and randomness of a call.
 
 use std::cell::RefCell;
 
@@ -45,14 +45,6 @@ pub(super) fn metadata(_: &Arguments) -> Result {
     table(&dynamic::metadata().unwrap_or_default())
 }
 
-pub(super) fn config(_: &Arguments) -> Result {
-    reading()?;
-    if definition::get().configure.is_none() {
-        return Err(undeclared("a function `configure`"));
-    }
-    table(&dynamic::config().unwrap_or_default())
-}
-
 pub(super) fn add_metadata([is_trailer, name, value, _]: &Arguments) -> Result {
     let (view, name, value) = (reading()?, name.to_text()?, value.to_text()?);
     if !definition::get().has_response_metadata {
@@ -65,6 +57,6 @@ pub(super) fn add_metadata([is_trailer, name, value, _]: &Arguments) -> Result {
     Ok(Js::UNDEFINED)
 }
 
-fn table(text: &str) -> Result {
+pub(super) fn table(text: &str) -> Result {
     Js::array(text.split_terminator('\n').map(|line| Js::array(line.split('\t').map(Js::text))))
 }

@@ -31,6 +31,18 @@ pub(super) fn percent_encode([text, ..]: &Arguments) -> Result {
     Js::text(&encoded)
 }
 
+pub(super) fn form_encode([fields, ..]: &Arguments) -> Result {
+    let mut encoded = String::new();
+    for name in fields.keys()?.iter() {
+        dynamic::percent_encode(&mut encoded, &name.to_value().to_text()?);
+        encoded.push('=');
+        dynamic::percent_encode(&mut encoded, &fields.property(&name)?.to_text()?);
+        encoded.push('&');
+    }
+    encoded.pop();
+    Js::text(&encoded)
+}
+
 fn target(name: &Js) -> Result<String> {
     writing()?;
     match name.to_text()? {
@@ -39,7 +51,7 @@ fn target(name: &Js) -> Result<String> {
     }
 }
 
-pub(super) fn send([of, ..]: &Arguments) -> Result {
+pub(super) fn send([of, handler, tag, _]: &Arguments) -> Result {
     let mut effect = Effect {
         target: target(&of.get("target")?)?,
         method: of.get("method")?.to_text()?,
@@ -47,16 +59,20 @@ pub(super) fn send([of, ..]: &Arguments) -> Result {
         body: of.optional("body", Js::to_text_or_bytes)?.unwrap_or_default().into(),
         ..Effect::default()
     };
+    if let Some(query) = of.optional("query", Js::to_text)? {
+        effect.path.push(if effect.path.contains('?') { '&' } else { '?' });
+        effect.path.push_str(&query);
+    }
     for header in of.optional("headers", Js::elements)?.unwrap_or_default() {
         let [name, value] = header.to_pair()?;
         let name = name.to_text()?.to_ascii_lowercase();
         effect.headers.retain(|header| header.name != name);
         effect.headers.push(Header { name, value: value.to_text()? });
     }
-    if let Some((handler, _scope)) = of.optional("handler", declared::enter)? {
+    if let Some((handler, _scope)) = handler.defined().map(declared::enter).transpose()? {
         expect_fit(handler, &effect)?;
         effect.handler = handler.name.into();
-        effect.tag = Stored::new(&of.get("tag")?)?.to_stored().into();
+        effect.tag = Stored::new(tag)?.to_stored().into();
     }
     Js::text(&match of.optional("key", Js::to_text)? {
         Some(key) => dynamic::send_keyed(effect, &key)?,
@@ -93,7 +109,7 @@ pub(crate) fn answer(_: &mut Context, input: Bytes) -> Result<(), Status> {
     let _scope = Scope::of(handler.id);
     let tag = Stored::from_stored(answer.tag).map_err(|it| dynamic::status_at(it, "the tag"))?;
     let outcome = match &answer.response {
-        Some(response) => outcome(handler, response)?,
+        Some(response) => ("answer", outcome(handler, response)?),
         None => ("reason", Js::text(&answer.reason)?),
     };
     let (key, is_certain) = (Js::text(&answer.key)?, answer.is_certain.into());
@@ -102,25 +118,22 @@ pub(crate) fn answer(_: &mut Context, input: Bytes) -> Result<(), Status> {
     Ok(())
 }
 
-/// The property of an `Answer` that has the response.
-fn outcome(handler: &Declared, response: &abi::Response) -> Result<(&'static str, Js), Status> {
+/// The property `answer` of an `Answer`.
+fn outcome(handler: &Declared, response: &abi::Response) -> Result<Js, Status> {
     let abi::Response { status, headers, body } = response;
     match (&handler.kind, *status) {
-        (Kind::Handler(Some(of)), 0) => {
-            Ok(("message", protos::decode(*of, body, Code::Internal, "the answer")?))
-        }
+        (Kind::Handler(Some(of)), 0) => protos::decode(*of, body, Code::Internal, "the answer"),
         (Kind::Handler(Some(_)), code @ ..100) => {
             let message = String::from_utf8_lossy(body).into_owned();
-            Ok(("error", call::status_to_js(&Status::new(dynamic::code(code), message))?))
+            Ok(call::status_to_js(&Status::new(dynamic::code(code), message))?)
         }
         (Kind::Handler(None), status @ 100..) => {
             let header = |it: &Header| Js::pair(Js::text(&it.name)?, Js::text(&it.value)?);
-            let properties = [
-                ("status", f64::from(status).into()),
-                ("headers", Js::array(headers.iter().map(header))?),
-                ("body", Js::bytes(body)?),
-            ];
-            Ok(("http", Js::object(properties)?))
+            let answer = Js::empty(Some(&definition::get().response))?;
+            answer.set("status", f64::from(status).into())?;
+            answer.set("headers", Js::array(headers.iter().map(header))?)?;
+            answer.set("body", Js::bytes(body)?)?;
+            Ok(answer)
         }
         _ => {
             Err(Status::internal("the handler has changed between HTTP and gRPC since the request"))
