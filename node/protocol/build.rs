@@ -25,14 +25,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Reflection serves the operators' API beside the modules'.
     let admin = protox::compile(["proto/admin.proto"], ["proto"])?;
     fs::write(PathBuf::from(env::var("OUT_DIR")?).join("admin.bin"), admin.encode_to_vec())?;
+    let live = protox::compile(["proto/live.proto"], ["proto"])?;
+    fs::write(PathBuf::from(env::var("OUT_DIR")?).join("live.bin"), live.encode_to_vec())?;
     // Calls of the default module are bytes: messages are all that the command line needs.
     let kvstore = protox::compile(["kvstore.proto"], [KVSTORE])?;
     fs::write(PathBuf::from(env::var("OUT_DIR")?).join("kvstore.bin"), kvstore.encode_to_vec())?;
-    tonic_prost_build::configure()
-        .build_client(false)
-        .build_server(false)
-        .bytes(".")
-        .compile_fds_with_config(kvstore, with_names())?;
+    for files in [live, kvstore] {
+        tonic_prost_build::configure()
+            .build_client(false)
+            .build_server(false)
+            .bytes(".")
+            .compile_fds_with_config(files, with_names())?;
+    }
     Ok(())
 }
 

@@ -35,6 +35,18 @@ pub mod kvstore {
     include!(concat!(env!("OUT_DIR"), "/kvstore.v1.rs"));
 }
 
+/// `balsa.live.v1`, the messages of live queries.
+#[allow(missing_docs, missing_debug_implementations, unreachable_pub, clippy::all)]
+pub mod live {
+    include!(concat!(env!("OUT_DIR"), "/balsa.live.v1.rs"));
+}
+
+/// The path of the method for live queries.
+pub const LIVE_WATCH: &str = "/balsa.live.v1.Live/Watch";
+
+/// The file descriptors of [`live`].
+pub const LIVE_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/live.bin"));
+
 /// The file descriptors of `admin.proto`, for reflection.
 pub const ADMIN_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/admin.bin"));
 

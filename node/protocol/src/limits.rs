@@ -142,6 +142,8 @@ pub const LIVE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const LIVE_STREAM_BYTES: usize = 4 * 1024;
 /// Threads that call the queries of live streams again, each with an instance of a module.
 pub const LIVE_CALLS_MAX: u32 = 2;
+/// Live queries of one stream.
+pub const LIVE_QUERIES_MAX: usize = 256;
 /// Ranges of keys that a stream waits for.
 pub const WAIT_RANGES_MAX: usize = 65_536;
 /// Bytes of the bounds of these ranges.

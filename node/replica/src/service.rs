@@ -3,6 +3,7 @@
 //! The traits have two implementations: the node, and a fake for the tests of the services.
 
 use std::any::Any;
+use std::fmt;
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,6 +14,7 @@ pub use balsa_engine::inspect::why_refused;
 use balsa_engine::policy::{Caller, Policy};
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::HostFault;
+use balsa_protocol::live::Update;
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 use balsa_protocol::{admin, command};
@@ -100,6 +102,51 @@ pub struct Query {
     pub deadline: Option<Instant>,
     /// Set if its stream outlasts delays of this node, and changes of its module's settings.
     pub lasting: Option<Lasting>,
+    /// Set if it is a stream of live queries, and no method of a module.
+    pub watch: Option<Box<Watch>>,
+}
+
+/// The live queries of one stream.
+#[derive(Debug, Clone)]
+pub struct Watch {
+    /// Each with the digest of the result that its client has, or an empty one.
+    pub queries: Vec<(LiveQuery, Bytes)>,
+    /// Equal streams share their runs, and then use that of any one of them.
+    pub updates: Arc<dyn Updates>,
+}
+
+/// A unary query that runs again when what it has read changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LiveQuery {
+    /// The encoded request message.
+    pub request: Bytes,
+    /// Full gRPC path.
+    pub method: String,
+    /// As in a [`Query`].
+    pub metadata: String,
+}
+
+impl LiveQuery {
+    /// Its memory, with that of what a stream knows of it.
+    pub fn bytes(&self) -> usize {
+        256 + self.request.len() + self.method.len() + self.metadata.len()
+    }
+}
+
+/// Turns the results of live queries into what clients get, with digests.
+pub trait Updates: Send + Sync {
+    /// The error, if the method at `path` cannot be live.
+    fn refusal(&self, modules: &Registry, path: &str) -> Option<Update>;
+    /// For a result of the method at `path`.
+    fn of(&self, path: &str, result: Result<Executed>) -> Update;
+    /// For a result beyond the limit of its stream.
+    fn too_large(&self, bytes_max: usize) -> Update;
+}
+
+impl fmt::Debug for dyn Updates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Updates")
+    }
 }
 
 /// How a live stream goes on without a leader.

@@ -4,6 +4,8 @@
 //! and the reply into JSON, and tell queries (`idempotency_level = NO_SIDE_EFFECTS`) from commands,
 //! which need an idempotency key.
 
+mod watch;
+
 use std::ffi::{OsStr, OsString};
 use std::io;
 
@@ -44,6 +46,9 @@ pub(super) struct Args {
     /// one, and none for a stream]
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     idempotency_key: Option<String>,
+    /// Print the result of a query as a line of JSON, and again whenever it changes
+    #[arg(long, conflicts_with_all = ["list", "idempotency_key"])]
+    watch: bool,
     #[command(flatten)]
     freshness: Freshness,
 }
@@ -75,7 +80,10 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         return list(&methods, session.terminal).map(|()| Exit::Ok);
     };
     let method = find(wanted, &methods)?;
-    let called = call(&method, args, &client, session.terminal).await;
+    let called = match args.watch {
+        true => watch::run(&method, args, session).await,
+        false => call(&method, args, &client, session.terminal).await,
+    };
     called.map_err(|error| with_pool(error, method.parent_pool().clone())).map(|()| Exit::Ok)
 }
 

@@ -32,7 +32,7 @@ const KEEP_HISTORY: &str = "/kvstore.v1.KvStore/KeepHistory";
 const HISTORY_CHANGES: u64 = 10_000;
 const HISTORY_MIB: u64 = 64;
 /// Before a stream is opened again.
-const WATCH_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const WATCH_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Put {

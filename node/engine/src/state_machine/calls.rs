@@ -35,7 +35,6 @@ pub(super) struct Calls {
     view: View,
     /// No disk is full.
     may_grow: bool,
-    is_stream: bool,
     tally: Mutex<Tally>,
 }
 
@@ -49,7 +48,8 @@ pub(super) struct Tally {
     pub(super) writers: BTreeSet<String>,
     /// The modules that do not share an index, and have used this one.
     pub(super) spent: BTreeSet<String>,
-    /// What each module has read for a stream, also in calls that failed.
+    notes_reads: bool,
+    /// What each module has read, if that is noted, also in calls that failed.
     pub(super) reads: BTreeMap<String, Reads>,
     pub(super) nested: Vec<Nested>,
 }
@@ -73,8 +73,9 @@ impl View {
         may_grow: bool,
     ) -> Option<Arc<Calls>> {
         active.module.invokes().then(|| {
-            let (view, is_stream) = (self.clone(), call.sink.is_some());
-            let calls = Arc::new(Calls { view, may_grow, is_stream, tally: Mutex::default() });
+            let view = self.clone();
+            let tally = Tally { notes_reads: call.sink.is_some(), ..Tally::default() };
+            let calls = Arc::new(Calls { view, may_grow, tally: Mutex::new(tally) });
             call.callees = Some(calls.frame(name, &[]));
             calls
         })
@@ -90,6 +91,11 @@ impl View {
 }
 
 impl Calls {
+    /// Notes what callees read, as for a stream.
+    pub(super) fn note_reads(&self) {
+        self.tally.lock().notes_reads = true;
+    }
+
     /// After the outermost call.
     pub(super) fn finish(self: Arc<Self>) -> Tally {
         std::mem::take(&mut self.tally.lock())
@@ -111,7 +117,7 @@ impl Calls {
         let mut tally = self.tally.lock();
         tally.count += 1;
         let (number, place) = (tally.count, tally.nested.len());
-        state.reads = self.is_stream.then(|| tally.reads.remove(name).unwrap_or_default());
+        state.reads = tally.notes_reads.then(|| tally.reads.remove(name).unwrap_or_default());
         drop(tally);
         let seed = [*b"callee #", number.to_le_bytes()];
         for bytes in [&mut call.context.random].into_iter().chain(call.cause.as_deref_mut()) {

@@ -51,8 +51,8 @@ impl Changes {
                 self.bytes += KEY_BYTES + key.len();
                 self.keys.insert(key.to_vec());
             }
-            // Other code or other rights: all streams look again.
-            Some(Key::Module(_) | Key::Policy) => self.bytes = usize::MAX,
+            // Other code, rights or limits: all streams look again.
+            Some(Key::Module(_) | Key::Policy | Key::Limits) => self.bytes = usize::MAX,
             _ => {}
         }
         if self.bytes > CHANGES_BYTES_MAX {
@@ -67,6 +67,11 @@ impl Changes {
         let bounds =
             (Included(&start[..]), end.as_ref().map_or(Unbounded, |end| Excluded(&end[..])));
         self.all || !is_empty && self.keys.range::<[u8], _>(bounds).next().is_some()
+    }
+
+    /// Whether a call that has read only `ranges` may end in another way now.
+    pub fn touch_any(&self, ranges: &[KeyRange]) -> bool {
+        self.all || ranges.iter().any(|range| self.touch(range))
     }
 
     /// The keys; `None`: all.

@@ -83,7 +83,7 @@ pub use effects::{Departure, EffectEvent, Fate, Outbox, effect_problem};
 pub use machine::{Options, StateMachine, load_membership};
 pub use modules::{ActiveModule, Registry};
 pub use progress::Progress;
-pub use query::{QueryError, Reader, View};
+pub use query::{QueryError, ReadSet, Reader, View};
 pub use sessions::{key_in_stream, quoted_key_ms};
 pub use settings::clamp;
 pub use snapshot::{

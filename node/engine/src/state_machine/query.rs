@@ -32,9 +32,9 @@ use super::{Progress, Registry, Snapshot, history, sessions, tasks, uploads};
 use crate::command::{Executed, Outcome, Refusal};
 use crate::guest_log::{self, GuestLog};
 use crate::policy::{Caller, Policy};
-use crate::storage::{ReadView, Reads, Txn, keys};
+use crate::storage::{ModuleState, ReadView, Reads, Txn, keys};
 use crate::wasm::{
-    Access, Call, CallResult, Context, HostFault, Interrupted, MethodKind, Resumed, Sink,
+    Access, Call, CallResult, Context, HostFault, Interrupted, KeyRange, MethodKind, Resumed, Sink,
     Situation, Surroundings, Waits,
 };
 
@@ -98,6 +98,15 @@ pub enum QueryError {
     Fault(#[from] HostFault),
 }
 
+/// What the result of a query depends on, besides modules, rights and limits.
+#[derive(Debug, Default)]
+pub struct ReadSet {
+    /// Stored keys, also those of its callees.
+    pub ranges: Vec<KeyRange>,
+    /// Whether it has read the time, or something else that changes without a write.
+    pub has_clock: bool,
+}
+
 impl View {
     /// Runs a query of `caller` in this state. Its `random` is the digest at this index:
     /// unpredictable before the entry, and no secret.
@@ -108,7 +117,21 @@ impl View {
         request: Bytes,
         deadline: Option<Instant>,
     ) -> Result<Executed, QueryError> {
-        self.run(method, caller.into(), request, deadline, None).map(|(executed, _)| executed)
+        self.run(method, caller.into(), request, deadline, None, None).map(|(executed, _)| executed)
+    }
+
+    /// The same, and tells what it has read.
+    pub fn query_live(
+        &self,
+        method: &str,
+        caller: Caller<'_>,
+        request: Bytes,
+        deadline: Instant,
+    ) -> Result<(Executed, ReadSet), QueryError> {
+        let mut read = ReadSet::default();
+        let (executed, _) =
+            self.run(method, caller, request, Some(deadline), None, Some(&mut read))?;
+        Ok((executed, read))
     }
 
     /// Runs a query that answers with a stream; `sink` gets its messages, and the outcome has none.
@@ -123,7 +146,7 @@ impl View {
         sink: Sink,
         resumed: Option<Resumed>,
     ) -> Result<(Executed, Option<Waits>), QueryError> {
-        self.run(method, caller.into(), request, deadline, Some((sink, resumed)))
+        self.run(method, caller.into(), request, deadline, Some((sink, resumed)), None)
     }
 
     fn run(
@@ -133,6 +156,7 @@ impl View {
         request: Bytes,
         deadline: Option<Instant>,
         stream: Option<(Sink, Option<Resumed>)>,
+        read: Option<&mut ReadSet>,
     ) -> Result<(Executed, Option<Waits>), QueryError> {
         if self.registry.is_empty() {
             return Err(QueryError::NoModule);
@@ -171,8 +195,20 @@ impl View {
             ..Call::new(method, request, context, &self.limits_of(active))
         };
         let calls = self.connect(name, active, &mut call, false);
-        let result = active.module.call(call, Txn::new(self.state.clone()).give(name))?;
-        let (nested, reads) = calls.map(Calls::finish).map(|it| (it.nested, it.reads)).unzip();
+        let mut state = Txn::new(self.state.clone()).give(name);
+        if read.is_some() {
+            state.reads = Some(Reads::default());
+            calls.iter().for_each(|calls| calls.note_reads());
+        }
+        let mut result = active.module.call(call, state)?;
+        let (nested, mut reads) = calls.map(Calls::finish).map(|it| (it.nested, it.reads)).unzip();
+        if let Some(read) = read {
+            let own = ModuleState::of(&mut *result.state).reads.take().map(|it| (name.into(), it));
+            for (module, reads) in reads.take().into_iter().flatten().chain(own) {
+                read.has_clock |= reads.has_clock;
+                read.ranges.extend(reads.into_ranges(&module));
+            }
+        }
         let nested = nested.unwrap_or_default();
         let (time_ms, is_replicated) = (context.time_ms, false);
         let call = guest_log::Call { module: name, method: path, index, time_ms, is_replicated };

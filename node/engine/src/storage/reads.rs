@@ -1,4 +1,4 @@
-//! What a module has read for a live stream of another one.
+//! What a module has read for a live query, or for a live stream of another one.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +15,8 @@ const RANGE_BYTES: usize = 256;
 pub(crate) struct Reads {
     ranges: BTreeSet<KeyRange>,
     bytes: usize,
+    /// See [`State::note_clock`](crate::wasm::State::note_clock).
+    pub(crate) has_clock: bool,
 }
 
 impl Reads {

@@ -202,6 +202,12 @@ impl ModuleState {
 }
 
 impl State for ModuleState {
+    fn note_clock(&mut self) {
+        if let Some(reads) = &mut self.reads {
+            reads.has_clock = true;
+        }
+    }
+
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, HostFault> {
         let (key, txn) = (self.full(key), &mut self.txn);
         if let Some(reads) = &mut self.reads {

@@ -48,6 +48,8 @@ pub trait State: Any + fmt::Debug + Send {
     /// Visits what is in `range`, in its order, until `visit` breaks. The call's own writes are
     /// seen.
     fn scan(&mut self, range: &ScanRange, visit: Visit<'_>) -> Result<(), HostFault>;
+    /// Notes that the call reads the time, or something else that changes without a write.
+    fn note_clock(&mut self) {}
 }
 
 /// Gets each key and value of a scan, until it breaks.

@@ -13,6 +13,8 @@
 //! A query can also wait for a *signal*: a key whose change is no news to it. The stream waits on
 //! until a thread is free, so however late that is, it knows that its ranges have not changed.
 //!
+//! A stream can also consist of [`watched`] unary queries, and wait for what they have read.
+//!
 //! ```text
 //! apply thread ─▶ recent changes ─▶ threads `live-N`: call queries that wait for them ─▶ clients
 //!                                             ▲                                │
@@ -29,6 +31,7 @@ mod recent;
 #[cfg(test)]
 mod tests;
 mod waiting;
+mod watched;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,8 +57,9 @@ use self::lasting::{Problem, has_same_code};
 use self::output::Output;
 use self::recent::Recent;
 use self::waiting::Waiting;
+use self::watched::Watched;
 use crate::read::refused;
-use crate::service::{Consistency, Memory, Permit, ServiceError};
+use crate::service::{Consistency, Memory, Permit, ServiceError, Updates};
 use crate::stream::Sender;
 
 /// Memory of a range that a stream waits for, besides its bounds.
@@ -104,6 +108,8 @@ pub(super) struct StandingQuery {
     pub(super) inbox: u64,
     /// Compared before the method, which many queries have in common.
     pub(super) request: Bytes,
+    /// The live queries of a stream that has no method and request of its own.
+    pub(super) watched: Vec<Watched>,
     pub(super) method: String,
     pub(super) caller: String,
     pub(super) claims: String,
@@ -124,6 +130,8 @@ pub(super) struct Client {
     deadline: Option<Instant>,
     memory: Memory,
     pub(super) inbox: Option<Inbox>,
+    /// Set for live queries.
+    updates: Option<Arc<dyn Updates>>,
     /// The memory of a stream that waits.
     held: Option<Permit>,
     _listening: Arc<()>,
@@ -175,7 +183,16 @@ impl Live {
         listening: Arc<()>,
     ) -> Client {
         let (sender, open) = (Arc::new(sender), self.open.clone());
-        Client { sender, deadline, memory, inbox, held: None, _listening: listening, _open: open }
+        Client {
+            sender,
+            deadline,
+            memory,
+            inbox,
+            updates: None,
+            held: None,
+            _listening: listening,
+            _open: open,
+        }
     }
 
     /// Receives the further messages of a client.
@@ -212,6 +229,7 @@ impl Live {
     pub(super) fn wait(&self, query: StandingQuery, seen: u64, mut clients: Vec<Client>) {
         let ranges = query.waits.range_bytes() + RANGE_BYTES * query.waits.ranges.len();
         let bytes = query.request.len() + query.metadata.len() + query.waits.kept.len() + ranges;
+        let bytes = bytes + query.watched.iter().map(|it| it.query.bytes()).sum::<usize>();
         clients.retain_mut(|client| client.hold(bytes.max(LIVE_STREAM_BYTES)));
         if clients.is_empty() {
             return;
@@ -355,6 +373,10 @@ impl Live {
         if clients.is_empty() {
             return Ok(());
         }
+        if let Some(updates) = clients[0].updates.clone() {
+            let view = self.recent.lock().view.clone();
+            return self.run_watch(view, query, Some(seen), &*updates, clients);
+        }
         let message = clients[0].inbox.as_mut().and_then(|inbox| inbox.messages.try_recv().ok());
         let (message, is_stale) = match message.transpose() {
             Ok(Some((message, read))) => (Some(message), read != Consistency::Linearizable),
@@ -379,7 +401,7 @@ impl Live {
         let end = match ended {
             Ok((_, Some(waits))) => {
                 let generation = generation.unwrap_or(query.generation);
-                let next = StandingQuery { waits, generation, is_stale, ..(**query).clone() };
+                let next = StandingQuery { generation, is_stale, ..query.with(waits) };
                 self.wait(next, index, clients);
                 return Ok(());
             }
@@ -427,6 +449,20 @@ impl Listener for Live {
 }
 
 impl StandingQuery {
+    /// The same with other `waits`. A clone would copy all the old ranges.
+    fn with(&self, waits: Waits) -> Self {
+        Self {
+            request: self.request.clone(),
+            watched: self.watched.clone(),
+            method: self.method.clone(),
+            caller: self.caller.clone(),
+            claims: self.claims.clone(),
+            metadata: self.metadata.clone(),
+            waits,
+            ..*self
+        }
+    }
+
     /// The activation with which it goes on, if any. Another version of the module may not
     /// understand what this one has kept.
     fn generation_in(&self, view: &View) -> Result<Option<u64>, HostFault> {
@@ -454,7 +490,7 @@ impl StandingQuery {
     }
 
     fn concerns(&self, changes: &Changes) -> bool {
-        self.waits.ranges.iter().any(|range| changes.touch(range))
+        changes.touch_any(&self.waits.ranges)
     }
 }
 

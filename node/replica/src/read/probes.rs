@@ -57,6 +57,7 @@ impl Reads {
             metadata: module.request_metadata().join("\n"),
             client: 0,
             lasting: None,
+            watch: None,
             deadline: Some(deadline),
         };
         let text = match timeout_at(deadline.into(), self.run(query, deadline)).await {

@@ -137,11 +137,16 @@ pub(crate) fn run(
     live: &Live,
     reader: Reader,
     view: Arc<View>,
-    query: Query,
+    mut query: Query,
     deadline: Instant,
     client: Client,
     unread: Permit,
 ) -> Result<(), HostFault> {
+    if let Some(watch) = query.watch.take() {
+        // Its first response takes memory like the later ones.
+        drop(unread);
+        return live.begin_watch(view, query, *watch, client);
+    }
     let is_stale = query.consistency != Consistency::Linearizable;
     let view = view.for_reads(is_stale);
     let Query { method, request, caller, claims, metadata, lasting, .. } = query;
@@ -186,6 +191,7 @@ pub(crate) fn run(
                 request,
                 generation,
                 waits,
+                watched: Vec::new(),
             };
             live.wait(query, seen, vec![client]);
             return Ok(());

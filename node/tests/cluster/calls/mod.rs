@@ -8,6 +8,7 @@ mod conformance;
 mod fairness;
 mod grpc;
 pub(crate) mod languages;
+mod live_queries;
 mod live_streams;
 mod locked_commands;
 mod query_streams;

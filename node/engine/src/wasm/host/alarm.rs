@@ -64,6 +64,7 @@ fn link_number(
     linker.func_wrap(ABI, name, move |mut caller: Caller<'_, Run>| {
         host(&mut caller, |guest| {
             guest.meter.charge(cost::CONTEXT.call)?;
+            guest.run.state.note_clock();
             Ok(field(&guest.run.call.context).cast_signed())
         })
     })?;

@@ -32,6 +32,7 @@ fn tell(
     if let Access::Write { .. } = guest.run.call.access {
         return Err(bad_host_call("only a query can ask about its node: a command runs on all"));
     }
+    guest.run.state.note_clock();
     let to = to.of_mut(guest.memory)?;
     let bytes = facts(&guest.run.call, to.len());
     let fits = to.len().min(bytes.len());

@@ -115,6 +115,7 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
 /// Writes as much as fits, and returns how much there is.
 fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
     guest.meter.charge(cost::CONTEXT.call)?;
+    guest.run.state.note_clock();
     let context = &guest.run.call.context;
     let (index, time) = (context.index.to_le_bytes(), context.time_ms.to_le_bytes());
     let mut bytes = [&index[..], &time, &context.random].concat();

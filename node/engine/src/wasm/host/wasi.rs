@@ -119,6 +119,7 @@ fn no_sizes(guest: &mut Guest<'_>, count: u32, bytes: u32) -> Result<u32, HostEr
 }
 
 fn clock_time_get(guest: &mut Guest<'_>, clock: u32, ptr: u32) -> Result<u32, HostError> {
+    guest.run.state.note_clock();
     let nanos = guest.run.call.context.time_ms.saturating_mul(NANOS_PER_MILLI);
     on_clock(guest, clock, ptr, nanos)
 }

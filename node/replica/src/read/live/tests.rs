@@ -74,6 +74,7 @@ impl Rig {
         let (_, waits) = called.unwrap();
         StandingQuery {
             inbox: 0,
+            watched: Vec::new(),
             is_stale: false,
             is_lasting: false,
             method: FOLLOW.into(),
@@ -105,6 +106,7 @@ impl Rig {
             client: 0,
             deadline: None,
             lasting: None,
+            watch: None,
         };
         let (view, reader) = (self.machine.reader().view(), self.machine.reader());
         let deadline = Instant::now() + Duration::from_secs(20);

@@ -28,8 +28,8 @@ pub(super) struct Waiting {
     keys: Index,
     /// Queries that wait for all keys with a prefix.
     prefixes: Index,
-    /// Queries that wait for other ranges.
-    ranges: BTreeSet<u64>,
+    /// Queries that wait for other ranges, by the [`stem`] of each.
+    ranges: Index,
     /// Queries that wait for a signal that has not come yet, by its key.
     signals: Index,
     /// Queries that wait for a log time, after that time.
@@ -45,10 +45,8 @@ impl Waiting {
         });
         all.extend(clients);
         for range in &query.waits.ranges {
-            match self.index_of(range) {
-                Some(index) => index.entry(range.start.clone()).or_default().insert(number),
-                None => self.ranges.insert(number),
-            };
+            let (index, key) = self.index_of(range);
+            index.entry(key.to_vec()).or_default().insert(number);
         }
         if let Some(until_ms) = query.waits.until_ms {
             self.times.insert((until_ms, number));
@@ -58,16 +56,14 @@ impl Waiting {
     pub(super) fn remove(&mut self, query: &Arc<StandingQuery>) -> Vec<Client> {
         let Some((number, clients)) = self.clients.remove(query) else { return Vec::new() };
         for range in &query.waits.ranges {
-            if let Some(index) = self.index_of(range)
-                && let Some(queries) = index.get_mut(&range.start)
-            {
+            let (index, key) = self.index_of(range);
+            if let Some(queries) = index.get_mut(key) {
                 queries.remove(&number);
                 if queries.is_empty() {
-                    index.remove(&range.start);
+                    index.remove(key);
                 }
             }
         }
-        self.ranges.remove(&number);
         self.queries.remove(&number);
         if let Some(until_ms) = query.waits.until_ms {
             self.times.remove(&(until_ms, number));
@@ -75,12 +71,14 @@ impl Waiting {
         clients
     }
 
-    /// Where queries that wait for a range are kept under its start.
-    fn index_of(&mut self, KeyRange { start, end }: &KeyRange) -> Option<&mut Index> {
+    /// Where queries that wait for a range are kept, and under which key.
+    fn index_of<'a>(&mut self, range: &'a KeyRange) -> (&mut Index, &'a [u8]) {
+        let KeyRange { start, end } = range;
         match end.as_ref().and_then(|end| end.strip_prefix(&start[..])) {
-            Some([]) => Some(&mut self.signals),
-            Some([0]) => Some(&mut self.keys),
-            _ => (*end == after_prefix(start)).then_some(&mut self.prefixes),
+            Some([]) => (&mut self.signals, start),
+            Some([0]) => (&mut self.keys, start),
+            _ if *end == after_prefix(start) => (&mut self.prefixes, start),
+            _ => (&mut self.ranges, stem(range)),
         }
     }
 
@@ -115,8 +113,13 @@ impl Waiting {
         let mut concerned: BTreeSet<u64> = due.map(|(_, number)| *number).collect();
         for changes in changes {
             let Some(keys) = changes.keys() else { return all() };
-            keys.for_each(|key| concerned.extend(self.for_key(key)));
-            concerned.extend(self.ranges.iter().filter(|it| self.queries[*it].concerns(&changes)));
+            let mut stems = BTreeMap::new();
+            for key in keys {
+                concerned.extend(self.for_key(key));
+                stems.extend(prefixes_of(&self.ranges, key));
+            }
+            let near: BTreeSet<_> = stems.into_values().flatten().collect();
+            concerned.extend(near.into_iter().filter(|it| self.queries[*it].concerns(&changes)));
         }
         self.numbered(concerned)
     }
@@ -125,35 +128,20 @@ impl Waiting {
     /// for the answer, so it does not look at each query.
     pub(super) fn may_concern(&self, changes: Option<Vec<Arc<Changes>>>, time_ms: u64) -> bool {
         let is_due = self.times.first().is_some_and(|(until_ms, _)| *until_ms <= time_ms);
-        let has_candidate =
-            |key: &Vec<u8>| self.for_key(key).next().is_some() || self.signals.contains_key(key);
+        let has_candidate = |key: &Vec<u8>| {
+            self.for_key(key).next().is_some()
+                || self.signals.contains_key(key)
+                || prefixes_of(&self.ranges, key).next().is_some()
+        };
         let is_changed =
             |changes: &Arc<Changes>| changes.keys().is_none_or(|mut keys| keys.any(has_candidate));
-        is_due || !self.ranges.is_empty() || changes.is_none_or(|all| all.iter().any(is_changed))
+        is_due || changes.is_none_or(|all| all.iter().any(is_changed))
     }
 
     /// The queries in `keys` and `prefixes` that wait for `key`.
     fn for_key<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a u64> {
-        self.keys.get(key).into_iter().chain(self.prefixes_of(key)).flatten()
-    }
-
-    /// The entries of `prefixes` that begin `key`.
-    fn prefixes_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a BTreeSet<u64>> {
-        let mut rest = Some(key);
-        // Each prefix of `rest` in the map is also a prefix of the last entry up to `rest`. So the
-        // search goes on with what both have in common.
-        iter::from_fn(move || {
-            loop {
-                let up_to_rest = (Unbounded, Included(rest?));
-                let (prefix, queries) = self.prefixes.range::<[u8], _>(up_to_rest).next_back()?;
-                let shared = prefix.iter().zip(rest?).take_while(|(a, b)| a == b).count();
-                if shared == prefix.len() {
-                    rest = shared.checked_sub(1).map(|shorter| &key[..shorter]);
-                    return Some(queries);
-                }
-                rest = Some(&key[..shared]);
-            }
-        })
+        let prefixes = prefixes_of(&self.prefixes, key).map(|(_, queries)| queries);
+        self.keys.get(key).into_iter().chain(prefixes).flatten()
     }
 
     pub(super) fn tidy(&mut self, problem: Option<&Problem>) {
@@ -186,6 +174,37 @@ impl Waiting {
     }
 }
 
+/// A long prefix that all keys in a range have.
+fn stem(KeyRange { start, end }: &KeyRange) -> &[u8] {
+    let Some(end) = end else { return &[] };
+    let shared = start.iter().zip(end).take_while(|(a, b)| a == b).count();
+    // A later page of a prefix ends right after that prefix.
+    let longer = start.get(..=shared).filter(|it| after_prefix(it).as_ref() == Some(end));
+    longer.unwrap_or(&start[..shared])
+}
+
+/// The entries of `index` that begin `key`.
+fn prefixes_of<'a>(
+    index: &'a Index,
+    key: &'a [u8],
+) -> impl Iterator<Item = (&'a Vec<u8>, &'a BTreeSet<u64>)> {
+    let mut rest = Some(key);
+    // Each prefix of `rest` in the map is also a prefix of the last entry up to `rest`. So the
+    // search goes on with what both have in common.
+    iter::from_fn(move || {
+        loop {
+            let up_to_rest = (Unbounded, Included(rest?));
+            let (prefix, queries) = index.range::<[u8], _>(up_to_rest).next_back()?;
+            let shared = prefix.iter().zip(rest?).take_while(|(a, b)| a == b).count();
+            if shared == prefix.len() {
+                rest = shared.checked_sub(1).map(|shorter| &key[..shorter]);
+                return Some((prefix, queries));
+            }
+            rest = Some(&key[..shared]);
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use balsa_engine::wasm::Waits;
@@ -197,8 +216,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_queries_that_wait_for_a_key_are_found(
-            ranges in vec((vec(254u8.., 0..4), 0..4usize, vec(254u8.., 0..4)), 0..20),
-            key in vec(254u8.., 0..5),
+            ranges in vec((vec(253u8.., 0..4), 0..4usize, vec(253u8.., 0..4)), 0..20),
+            key in vec(253u8.., 0..5),
         ) {
             let mut waiting = Waiting::default();
             let queries: Vec<_> = ranges.into_iter().map(|(start, kind, end)| {
@@ -217,7 +236,8 @@ mod tests {
                 *start <= key && end.as_ref().is_none_or(|end| key < *end)
             };
             let indexed = waiting.numbered(waiting.for_key(&key).copied().collect());
-            let others = waiting.numbered(waiting.ranges.clone()).into_iter().filter(waits);
+            let near = prefixes_of(&waiting.ranges, &key).flat_map(|(_, queries)| queries);
+            let others = waiting.numbered(near.copied().collect()).into_iter().filter(waits);
             let found: BTreeSet<_> = others.chain(indexed).collect();
             let expected = queries.iter().filter(|query| waits(query)).cloned();
             prop_assert_eq!(found, expected.collect::<BTreeSet<_>>());

@@ -260,7 +260,7 @@ impl Access {
     /// The caller: `token:NAME`, `user:NAME`, `jwt:SUBJECT`, the URI of a certificate, `cert:NAME`,
     /// or an anonymous one. A token takes precedence over a certificate, and an invalid token is an
     /// error.
-    fn identify(
+    pub(crate) fn identify(
         &self,
         headers: &HeaderMap,
         usage: &Usage,

@@ -187,6 +187,7 @@ impl<B: Backend> Admitted<'_, B> {
             metadata: self.metadata.clone(),
             client: self.charge.caller(),
             lasting: self.lasting(),
+            watch: None,
             deadline: self.deadline.map(Instant::into_std),
         }
     }

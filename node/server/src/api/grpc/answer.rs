@@ -76,23 +76,33 @@ pub(super) fn respond(
     }
     let mut response = Response::new(match content {
         Content::Whole(body) => record.end(Ok(body))?,
-        Content::Streamed(parts) => frames(record, parts),
+        Content::Streamed(parts) => frames(Some(record), parts),
     });
     *response.headers_mut() = headers;
     Ok(response)
 }
 
-fn frames(record: CallRecord, parts: Parts) -> Body {
+/// The response to a stream that belongs to no single method of a module.
+pub(super) fn unrecorded(index: u64, parts: Parts) -> Response<Body> {
+    let mut response = Response::new(frames(None, parts));
+    response
+        .headers_mut()
+        .extend([(http::header::CONTENT_TYPE, GRPC), (BALSA_INDEX, index.into())]);
+    response
+}
+
+fn frames(record: Option<CallRecord>, parts: Parts) -> Body {
     let frames = stream::unfold(Some((record, parts)), async |open| {
         let (mut record, mut parts) = open?;
         let ended = loop {
             match parts.next().await? {
                 Part::Data(data) => return Some((Frame::data(data), Some((record, parts)))),
-                Part::At(index) => record.at(index, false),
+                Part::At(index) => record.iter_mut().for_each(|it| it.at(index, false)),
                 Part::End(ended) => break ended,
             }
         };
-        let end = match record.end(ended) {
+        let ended = if let Some(record) = record { record.end(ended) } else { ended };
+        let end = match ended {
             Ok(trailers) => message::success(&trailers),
             Err(status) => message::trailers(Some(status)),
         };

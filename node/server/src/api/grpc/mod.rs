@@ -9,7 +9,8 @@
 //!
 //! Each shape of call needs the [`Admitted`] that only [`admission`] makes, and returns an
 //! [`Answer`] or an error. Only [`answer`] turns these into a response, and ends the call's
-//! [`record`]. The node's [`own`] services have no route, and tonic serves them.
+//! [`record`]. The node's [`own`] services have no route, and tonic serves them, except for
+//! [`live`] queries.
 //!
 //! For an unknown method, the catalog is refreshed once before the answer is UNIMPLEMENTED, which
 //! clients never retry.
@@ -23,6 +24,7 @@ mod commands;
 mod fallback;
 mod health;
 mod leaderless;
+mod live;
 mod login;
 mod own;
 mod record;
@@ -34,6 +36,7 @@ mod waiting;
 use std::sync::Arc;
 
 use balsa_engine::wasm::MethodKind;
+use balsa_protocol::LIVE_WATCH;
 use balsa_replica::service::{AdminBackend, Backend};
 use balsa_telemetry::metrics::Metrics;
 use balsa_telemetry::traces::Traces;
@@ -103,6 +106,12 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
                     Err(status) => Err(status),
                 };
                 answer::respond(record, answer)
+            }
+            Ok(None) if request.uri().path() == LIVE_WATCH => {
+                let begun = Box::pin(live::watch(core, request, usage)).await;
+                begun
+                    .map(|(index, parts)| answer::unrecorded(index, parts))
+                    .inspect_err(|status| log_refusal(LIVE_WATCH, usage.connection().from, status))
             }
             Ok(None) => Box::pin(self.own.call(core, request, usage)).await,
             Err(status) => Err(status),

@@ -50,6 +50,8 @@ impl<B: Backend> Core<B> {
     ) -> Result<Streaming, Status> {
         let deadline = query.deadline.map(Instant::from_std);
         let bytes = LIVE_STREAM_BYTES + query.request.len() + query.claims.len();
+        let watched = query.watch.iter().flat_map(|it| &it.queries).map(|(it, _)| it.bytes());
+        let bytes = bytes + watched.sum::<usize>();
         let _waiting = usage.take(Share::Live, bytes)?;
         let (waiter, share) = (Arc::clone(usage), Arc::clone(usage));
         let turn = async move {

@@ -141,6 +141,12 @@ pub(crate) fn webhook_of(method: &Method) -> Option<String> {
     Some(option.webhook).filter(|name| !name.is_empty())
 }
 
+/// The option `login` of a method.
+pub(crate) fn is_login(method: &Method) -> bool {
+    let option: MethodOption = read(&method.descriptor.options(), "balsa_v1.method");
+    option.login
+}
+
 impl Options {
     /// Those of each method of a module, and why some cannot work.
     pub(crate) fn of(module: &Module) -> (Vec<Self>, BTreeSet<String>) {

@@ -21,8 +21,9 @@ use crate::api::wire::services::Services;
 use crate::api::wire::split;
 
 /// The node's own services, which clients see beside the modules'.
-pub(crate) const OWN_SERVICES: [&str; 4] = [
+pub(crate) const OWN_SERVICES: [&str; 5] = [
     balsa_protocol::admin::admin_server::SERVICE_NAME,
+    "balsa.live.v1.Live",
     tonic_health::pb::health_server::SERVICE_NAME,
     v1::server_reflection_server::SERVICE_NAME,
     v1alpha::server_reflection_server::SERVICE_NAME,
@@ -32,6 +33,7 @@ static OWN_FILES: LazyLock<DescriptorPool> = LazyLock::new(|| {
     let mut pool = DescriptorPool::new();
     for files in [
         balsa_protocol::ADMIN_DESCRIPTORS,
+        balsa_protocol::LIVE_DESCRIPTORS,
         tonic_health::pb::FILE_DESCRIPTOR_SET,
         v1::FILE_DESCRIPTOR_SET,
         v1alpha::FILE_DESCRIPTOR_SET,

@@ -275,10 +275,11 @@ async fn files_of(channel: &Channel, question: Question) -> Vec<FileDescriptorPr
     }
 }
 
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "late.v1.Test",
     "test.v1.Test",
     "balsa.admin.v1.Admin",
+    "balsa.live.v1.Live",
     "grpc.health.v1.Health",
     "grpc.reflection.v1.ServerReflection",
     "grpc.reflection.v1alpha.ServerReflection",
