@@ -456,6 +456,11 @@ bench-swap: release setup-wasm # Measure how clients are affected when a module 
 		--features $(DEFAULT_MODULE)/rewrite
 	@$(BENCH) --swap "$(WASM_DIR)/rewrite/wasm32-wasip1/wasm" $(BENCH_ARGS)
 
+.PHONY: bench-live
+bench-live: release # Measure what 10 000 idle live queries cost
+	@$(BUILD_BENCH)
+	@$(BENCH) --loads live $(BENCH_ARGS)
+
 .PHONY: bench-fuzz
 bench-fuzz: release # Compare the rate of `balsa module fuzz` with that of the engine alone
 	@$(BUILD_BENCH)

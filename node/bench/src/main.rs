@@ -13,6 +13,7 @@ mod figures;
 mod fill;
 mod fuzz;
 mod keys;
+mod live;
 mod load;
 mod stores;
 mod target;
@@ -37,6 +38,8 @@ enum Command {
     /// Put watched keys, and measure how long the changes take to arrive. Run `balsa watch` first:
     /// it enables the history that this needs
     Watch(watch::Args),
+    /// Open live queries of keys that are never put, and hold them until Ctrl-C
+    Live(live::Args),
     /// Send puts with idempotency keys, and in short turns puts without to another cluster
     Keys(keys::Args),
     /// Transfers of modules/ledger, with idempotency keys; in etcd, by compare-and-swap
@@ -70,6 +73,7 @@ async fn main() -> Result<()> {
         Command::Fill(args) => return fill::run(&args).await,
         Command::Load(args) => load::run(&args).await?,
         Command::Watch(args) => watch::run(&args).await?,
+        Command::Live(args) => return live::run(&args).await,
         Command::Keys(args) => keys::run(&args).await?,
         Command::Transfers(command) => command.run().await?,
         Command::Updates(args) => updates::run(&args).await?,
