@@ -4,6 +4,7 @@ import { type Context, Status, decode, defineModule, encode, key, map, value } f
 import { libraries } from "./libraries.ts";
 import { literal } from "./literal.ts";
 import { All, Environment } from "./proto.ts";
+import { postsService, rows } from "./rows.ts";
 
 const words = map("words", key.string, value.string);
 
@@ -18,6 +19,7 @@ function errorOf(run: () => unknown): string {
 
 const scope = {
   ...libraries,
+  ...rows,
   Status,
   words,
   errorOf,
@@ -40,6 +42,7 @@ export type Scope = typeof scope & { ctx: Context };
 
 export default defineModule({
   services: [
+    postsService,
     Environment.serve({
       run(ctx, { text }) {
         const result = (0, eval)(`"use strict"; ${text}`)({ ...scope, ctx });
