@@ -1,0 +1,30 @@
+import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+import { expect, test } from "vitest";
+import { inside } from "./host.ts";
+
+const path = (relative: string) => fileURLToPath(new URL(relative, import.meta.url));
+
+test("the runtime was built from these sources", () => {
+  const checksum = execFileSync(path("../../runtime/sources"), { encoding: "utf8" });
+  const recorded = readFileSync(path("../../runtime/sources.sha256"), "utf8");
+  expect(checksum, "run `make typescript-runtime`").toBe(recorded);
+});
+
+test("a module lacks the imports of what it does not declare", () => {
+  const command = ["module", "inspect", path("dist/environment.wasm")];
+  const text = execFileSync(process.env["BALSA_BINARY"]!, command, { encoding: "utf8" });
+  expect(text).toContain("balsa_v1.put");
+  expect(text).not.toMatch(
+    /balsa_v1\.(metadata|set_metadata|config|backfill|invoke|send|withdraw)/,
+  );
+});
+
+test.each([
+  ["metadata()", "`metadata`"],
+  ["config()", "`configure`"],
+  ["addHeader('a', 'b')", "`responseMetadata: true`"],
+])("then ctx.%s says what to declare", async (call, option) => {
+  await expect(inside(`({ ctx }) => ctx.${call}`)).rejects.toThrow(`${option} in defineModule`);
+});
