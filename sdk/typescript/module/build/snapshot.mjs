@@ -1,6 +1,7 @@
 // @ts-check
 // A worker that runs the bundle's top-level code in the runtime, and saves the runtime's memory.
 
+import { createHash } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { workerData } from "node:worker_threads";
@@ -52,7 +53,11 @@ class Instance {
       panic: (at, length) => fail(this.memory(at, length).toString()),
       clock_time_get: (_clock, _precision, at) => zero(at, 8),
       environ_sizes_get: (count, size) => zero(count, 4) + zero(size, 4),
-      random_get: zero,
+      // The keys of QuickJS's hash tables. With zeros, numbers and short texts would collide.
+      random_get: (at, outputLength) => {
+        this.memory(at).set(createHash("shake256", { outputLength }).digest());
+        return 0;
+      },
     };
     /** @type {WebAssembly.Imports} */
     const imports = {};

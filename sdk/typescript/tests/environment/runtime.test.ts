@@ -2,7 +2,7 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
-import { inside } from "./host.ts";
+import { host, inside } from "./host.ts";
 
 const path = (relative: string) => fileURLToPath(new URL(relative, import.meta.url));
 
@@ -23,8 +23,16 @@ test("a module lacks the imports of what it does not declare", () => {
 
 test.each([
   ["metadata()", "`metadata`"],
-  ["config()", "`configure`"],
+  ["config().get('a')", "`configure`"],
   ["addHeader('a', 'b')", "`responseMetadata: true`"],
 ])("then ctx.%s says what to declare", async (call, option) => {
   await expect(inside(`({ ctx }) => ctx.${call}`)).rejects.toThrow(`${option} in defineModule`);
+});
+
+test.each(["i", "String(i)", "BigInt(i)", "{}"])("a set of %s takes linear fuel", async (key) => {
+  const fuelOf = async (count: number) => {
+    await inside(`() => new Set(Array.from({ length: ${count} }, (_, i) => (${key}))).size`);
+    return host.fuel;
+  };
+  expect(await fuelOf(1000)).toBeLessThan(10 * (await fuelOf(100)));
 });
