@@ -5,6 +5,7 @@ import { isUtf8 } from "node:buffer";
 import { existsSync, readFileSync } from "node:fs";
 import { isBuiltin } from "node:module";
 import { resolve } from "node:path";
+import { unescape } from "node:querystring";
 import { fileURLToPath } from "node:url";
 import { build, formatMessages } from "esbuild";
 
@@ -46,14 +47,17 @@ export async function bundle() {
   }).catch(async (/** @type {import("esbuild").BuildFailure} */ failure) => {
     if (!failure.errors) throw failure;
     for (const { location } of failure.errors) if (location) expectUtf8(location.file);
-    throw new Error((await formatMessages(failure.errors.map(explain), { kind: "error" })).join(""));
+    const errors = await formatMessages(failure.errors.map(explain), { kind: "error" });
+    throw new Error(errors.join(""));
   });
   Object.keys(built.metafile.inputs).forEach(expectUtf8);
   process.stderr.write((await formatMessages(built.warnings, { kind: "warning" })).join(""));
   const [code = "", map = ""] = [".js", ".map"].map(
     (end) => built.outputFiles.find(({ path }) => path.endsWith(end))?.text,
   );
-  return { code, map: JSON.parse(map) };
+  /** @type {import("./lines.mjs").SourceMap} */
+  const { sources, mappings } = JSON.parse(map);
+  return { code, map: { sources: sources.map((url) => unescape(url)), mappings } };
 }
 
 /**
@@ -79,7 +83,7 @@ function explain(message) {
   const name = /^Could not resolve "([^.].*)"/.exec(message.text)?.[1];
   if (name === undefined) return message;
   const text = isBuiltin(name)
-    ? "A module cannot use the APIs of Node.js. It has collections for data, and effects for requests."
+    ? "A module cannot use the APIs of Node.js. It has collections and effects."
     : "Is the package installed? Run `npm install`.";
   return { ...message, notes: [{ text }] };
 }

@@ -66,7 +66,8 @@ function* numbers(segment) {
  */
 export function mapTrace({ files, rows }, text) {
   /** @type {(row: number, part: number) => number} */
-  const read = (row, part) => parseInt(rows.slice(row * 16 + part * 4, row * 16 + part * 4 + 4), 36);
+  const read = (row, part) =>
+    parseInt(rows.slice(row * 16 + part * 4, row * 16 + part * 4 + 4), 36);
   const [message, ...frames] = text.split("\n    at ");
   const mapped = frames.map((frame) => {
     const [found, name, line, column] = /^(.*?) ?\(?bundle\.js:(\d+):(\d+)\)?/.exec(frame) ?? [];

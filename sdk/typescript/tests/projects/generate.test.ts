@@ -1,0 +1,63 @@
+import { expect, test } from "vitest";
+import { Project, balsa } from "./project.ts";
+
+const PROTO = `syntax = "proto3";
+package shop.v1;
+import "balsa/v1/options.proto";
+import "google/protobuf/empty.proto";
+import "google/protobuf/struct.proto";
+import "google/protobuf/wrappers.proto";
+service Shop {
+  rpc Delete(Account) returns (google.protobuf.Empty) { option (balsa_v1.method).webhook = "bank"; }
+  rpc Get(Account) returns (Account);
+  rpc Watch(Account) returns (stream Account);
+  rpc Load(stream Account) returns (Uint8Array);
+}
+// Ends */ early.
+message Account {
+  enum SeatState { SEAT_STATE_UNSPECIFIED = 0; SEAT_STATE_HELD = 1; }
+  enum Size { SIZE_NONE = 0; SIZE_2 = 1; }
+  optional sint32 line_2b = 1 [json_name = "other"];
+  repeated uint64 ids = 2 [jstype = JS_STRING];
+  map<int32, SeatState> seats = 3;
+  google.protobuf.Int64Value to_string = 4;
+  google.protobuf.Struct extra = 5;
+  oneof paid_by { bytes gift_card = 6; google.protobuf.BoolValue cash = 7; }
+}
+message Uint8Array {}
+`;
+
+const SOURCE = `import { defineModule, encode } from "balsa-sdk";
+import * as p from "./proto";
+const account: p.Account = {
+  line2b: p.Account_Size.SIZE_2, ids: ["1"], seats: { 1: p.Account_SeatState.HELD }, toString$: 1n,
+  extra: { a: [null, { b: 1 }] }, paidBy: { case: "giftCard", value: new Uint8Array(1) },
+};
+encode(p.Account, account);
+encode(p.Account, { paidBy: { case: "cash", value: { value: true } } });
+encode(p.ledger_v1_Account, {});
+encode(p.shop_v1_Uint8Array, {});
+p.Shop.get.kind satisfies "query";
+p.Shop.watch.kind satisfies "stream";
+p.Shop.load.kind satisfies "commandOfAll";
+console.log(p.Shop.delete.webhook);
+export default defineModule({
+  calls: [p.Ledger.transfer],
+  services: [p.Shop.serve({ delete: () => ({}), get: (_, it) => it, watch() {}, load: () => ({}) })],
+});
+`;
+
+test("the compiler and the runtime agree on awkward names and types", async () => {
+  const project = await Project.create();
+  const settings = { clients: ["ledger.proto"], queries: ["Shop/Get", "Shop/Watch"] };
+  project.write("proto/shop.proto", PROTO);
+  project.write("src/index.ts", SOURCE);
+  expect(await project.build(2)).toContain('`queries` under "balsa" in package.json');
+  project.write("proto/ledger.proto", project.read("balsa-sdk/modules/ledger.proto"));
+  project.edit("package.json", '"shop"', `"@acme/shop", "balsa": ${JSON.stringify(settings)}`);
+  expect(await project.run(1, balsa, "module", "generate", "--check")).toContain("src/proto.ts");
+  expect(await project.build()).toContain("bank");
+  await project.run(0, "node_modules/.bin/tsc");
+  const marks = project.read("dist/shop.wasm").toString().match(/<balsa\.calls \/[\w./]+>/g);
+  expect([...new Set(marks)]).toEqual(["<balsa.calls /ledger.v1.Ledger/Transfer>"]);
+});
