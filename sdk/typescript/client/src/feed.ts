@@ -10,7 +10,7 @@ import {
 } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type Call, type Nodes, pathOf } from "./nodes.ts";
-import { type Live, Store } from "./store.ts";
+import { LOADING, type Live, Store } from "./store.ts";
 import { Pacer, isInterruption, open } from "./stream.ts";
 import { Task } from "./task.ts";
 
@@ -68,7 +68,12 @@ export class Feed<I extends DescMessage, O extends DescMessage> {
 
   reduce<T>({ initial, apply, isCurrent }: Reducer<MessageShape<O>, T>): Live<T> {
     const store = new Store<T>();
-    let [data, isComplete] = [initial(), !isCurrent || this.#cursor.length > 0];
+    const start = this.#cursor;
+    const from = (cursor: Uint8Array): [T, boolean] => {
+      this.#cursor = cursor;
+      return [initial(), !isCurrent || cursor.length > 0];
+    };
+    let [data, isComplete] = from(start);
     const show = () => {
       if (isComplete) store.set({ data, error: undefined, isStale: false });
     };
@@ -78,8 +83,14 @@ export class Feed<I extends DescMessage, O extends DescMessage> {
           const call = { signal, onFailure: () => store.setStale() };
           for await (const message of this.follow(call, show)) {
             signal.throwIfAborted();
-            data = apply(data, message);
-            isComplete ||= isCurrent?.(message) ?? true;
+            try {
+              data = apply(data, message);
+              isComplete ||= isCurrent?.(message) ?? true;
+            } catch (error) {
+              // The value may have a part of the message, so it must not get that again.
+              [data, isComplete] = from(start);
+              return store.set({ ...LOADING, error: ConnectError.from(error) });
+            }
             show();
           }
           return;
@@ -88,7 +99,7 @@ export class Feed<I extends DescMessage, O extends DescMessage> {
           const error = ConnectError.from(thrown);
           const isLost = error.code === Code.OutOfRange && this.#cursor.length > 0;
           store.setStale(isLost ? undefined : error);
-          if (isLost) [data, isComplete, this.#cursor] = [initial(), !isCurrent, new Uint8Array()];
+          if (isLost) [data, isComplete] = from(new Uint8Array());
         }
       }
     };

@@ -8,6 +8,9 @@ import { adviceOf, reasonOf } from "./errors.ts";
 import type { ClusterOptions } from "./options.ts";
 import { Task, backoffMs, pause } from "./task.ts";
 
+/** These do not tell whether nodes send their time. */
+const GATEWAY_ERRORS = [502, 503, 504];
+
 export interface Call extends Pick<CallOptions, "signal" | "timeoutMs" | "headers"> {
   /** Hears of each failed attempt. */
   onFailure?: () => void;
@@ -17,6 +20,8 @@ export class Nodes {
   readonly options: ClusterOptions;
   readonly timeoutMs: number;
   readonly clock = new Clock();
+  /** When each command with an unknown outcome was first sent, by its path and key. */
+  readonly unsettled = new Map<string, number | undefined>();
   /** All calls go to this node, until it fails. */
   current: string;
   readonly #urls: string[];
@@ -84,7 +89,9 @@ export class Nodes {
 
   readonly #fetch: typeof fetch = async (url, init) => {
     const response = await (this.options.fetch ?? fetch)(url, init);
-    this.clock.read(response.headers);
+    if (response.headers.has("date") || !GATEWAY_ERRORS.includes(response.status)) {
+      this.clock.read(response.headers);
+    }
     return response;
   };
 }

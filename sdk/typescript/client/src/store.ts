@@ -1,4 +1,4 @@
-import type { ConnectError } from "@connectrpc/connect";
+import { Code, type ConnectError } from "@connectrpc/connect";
 import { reasonOf } from "./errors.ts";
 
 export interface Snapshot<T> {
@@ -19,6 +19,13 @@ export interface Live<T> {
 }
 
 export const LOADING: Snapshot<never> = { data: undefined, error: undefined, isStale: true };
+
+/** Whether the caller has lost its right to the data. */
+function isDenial(error: ConnectError | undefined): boolean {
+  const reason = reasonOf(error);
+  if (!reason) return error?.code === Code.PermissionDenied;
+  return ["NOT_ALLOWED", "LOGIN_REQUIRED", "UNAUTHENTICATED"].includes(reason);
+}
 
 export class Store<T> {
   snapshot: Snapshot<T> = LOADING;
@@ -49,7 +56,7 @@ export class Store<T> {
 
   setStale(error = this.snapshot.error): void {
     if (!this.snapshot.isStale || error?.message !== this.snapshot.error?.message) {
-      const data = reasonOf(error) === "NOT_ALLOWED" ? undefined : this.snapshot.data;
+      const data = isDenial(error) ? undefined : this.snapshot.data;
       this.set({ data, error, isStale: true });
     }
   }

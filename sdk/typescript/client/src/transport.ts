@@ -19,14 +19,15 @@ export function transport(nodes: Nodes, onAnswer: (headers: Headers) => void): T
       try {
         const body = toBinary(method.input, create(method.input, input));
         const call = { path: pathOf(method), body, signal, headers, timeoutMs: limitOf(timeoutMs) };
-        const reply = await (isQuery ? query : command)(nodes, call);
+        const decode = (response: Uint8Array) => fromBinary(method.output, response);
+        const reply = await (isQuery ? query : command)(nodes, { ...call, decode });
         if (!isQuery) onAnswer(reply.headers);
         const [header, trailer] = [new Headers(), new Headers()];
         reply.headers.forEach((value, name) => {
           if (name.startsWith(TRAILER)) trailer.append(name.slice(TRAILER.length), value);
           else header.append(name, value);
         });
-        const message = fromBinary(method.output, reply.body);
+        const { message } = reply;
         return { stream: false, service: method.parent, method, header, message, trailer };
       } catch (thrown) {
         const error = ConnectError.from(thrown, Code.Internal);

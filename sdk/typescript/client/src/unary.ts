@@ -3,39 +3,50 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Attempt } from "./attempt.ts";
 import { Stopwatch } from "./clock.ts";
-import { OutcomeUnknownError, adviceOf, reasonOf } from "./errors.ts";
+import { OutcomeUnknownError, adviceOf, linkError, reasonOf } from "./errors.ts";
 import type { Call, Nodes } from "./nodes.ts";
 
 /** Nodes remember a key for two minutes. Later, one without a time would run again. */
 const RETRY_MS_MAX = 90_000;
+const UNSETTLED_MAX = 10_000;
+const FIRST_SENT = "balsa-first-sent-ms";
 
-export interface Unary extends Call {
+export interface Unary<T> extends Call {
   path: string;
   body: Uint8Array<ArrayBuffer>;
+  decode: (response: Uint8Array) => T;
 }
 
-export interface Reply {
+export interface Reply<T> {
   headers: Headers;
-  body: Uint8Array;
+  message: T;
 }
 
-export function query(nodes: Nodes, call: Unary): Promise<Reply> {
+export async function query<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>> {
   const age = new Stopwatch();
-  return nodes.retry(call, (attempt) => exchange(nodes, attempt, call, age));
+  const { headers, body } = await nodes.retry(call, (it) => exchange(nodes, it, call, age));
+  return { headers, message: call.decode(body) };
 }
 
-export async function command(nodes: Nodes, call: Unary): Promise<Reply> {
+export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>> {
   const age = new Stopwatch();
   const givenKey = new Headers(call.headers).get("idempotency-key");
   let first: { key: string; age: Stopwatch } | undefined;
-  // Whether an attempt may have been applied. A later refusal says nothing about that.
-  let isInDoubt = false;
+  const { unsettled } = nodes;
+  const id = () => `${call.path} ${first?.key ?? givenKey ?? ""}`;
+  // Whether an attempt may have been applied, also one of an earlier call with this key. A later
+  // refusal says nothing about that.
+  let isInDoubt = unsettled.has(id());
+  let sentMs = unsettled.get(id());
 
-  async function send(attempt: Attempt): Promise<Reply> {
+  async function send(attempt: Attempt) {
     if (!first && !nodes.clock.isRead) {
       // This runs nothing and needs no right. Any answer has the time.
       const response = await attempt.request(call.path, { method: "OPTIONS" });
       await attempt.receive(response.arrayBuffer());
+      if (!nodes.clock.isRead) {
+        throw linkError(`${attempt.node} answered with HTTP ${response.status}`, "safe");
+      }
     }
     first ??= { key: givenKey ?? nodes.clock.newKey(), age: new Stopwatch() };
     const leftMs = RETRY_MS_MAX - first.age.ms;
@@ -43,6 +54,11 @@ export async function command(nodes: Nodes, call: Unary): Promise<Reply> {
     // The last attempt can take all the time that the call has.
     attempt.allow(attempt.allowedMs < leftMs ? attempt.allowedMs : Infinity);
     attempt.headers.set("idempotency-key", first.key);
+    // Without a time, an attempt in a frozen node would run again once its key is forgotten.
+    sentMs ??= nodes.clock.nowMs;
+    if (givenKey !== null && sentMs && !attempt.headers.has(FIRST_SENT)) {
+      attempt.headers.set(FIRST_SENT, String(sentMs));
+    }
     const wasInDoubt = isInDoubt;
     isInDoubt = true;
     try {
@@ -51,9 +67,13 @@ export async function command(nodes: Nodes, call: Unary): Promise<Reply> {
       if (attempt.signal.aborted) throw thrown;
       const error = ConnectError.from(thrown);
       const reason = reasonOf(error);
-      if (isOutcome(error)) isInDoubt = false;
-      else if (adviceOf(error) !== "same-key" && reason !== "KEY_FORGOTTEN") isInDoubt = wasInDoubt;
-      if (givenKey === null && (reason === "KEY_FORGOTTEN" || reason === "KEY_INVALID")) {
+      if (isOutcome(error)) {
+        isInDoubt = false;
+        unsettled.delete(id());
+      } else if (adviceOf(error) !== "same-key" && reason !== "KEY_FORGOTTEN") {
+        isInDoubt = wasInDoubt;
+      }
+      if (reason === "KEY_FORGOTTEN" || reason === "KEY_INVALID") {
         // This node's clock may be wrong. The next command asks another one.
         nodes.clock.forget();
         nodes.leave(attempt.node);
@@ -63,9 +83,15 @@ export async function command(nodes: Nodes, call: Unary): Promise<Reply> {
   }
 
   try {
-    return await nodes.retry(call, send);
+    const { headers, body } = await nodes.retry(call, send);
+    unsettled.delete(id());
+    return { headers, message: call.decode(body) };
   } catch (error) {
-    throw first && isInDoubt ? new OutcomeUnknownError(first.key, ConnectError.from(error)) : error;
+    const key = first?.key ?? givenKey;
+    if (!key || !isInDoubt) throw error;
+    const [oldest = ""] = unsettled.set(id(), sentMs).keys();
+    if (unsettled.size > UNSETTLED_MAX) unsettled.delete(oldest);
+    throw new OutcomeUnknownError(key, ConnectError.from(error));
   }
 }
 
@@ -75,7 +101,7 @@ function isOutcome(error: ConnectError): boolean {
   return error.metadata.has("balsa-index") && (!reason || reason === "TRAP");
 }
 
-async function exchange(nodes: Nodes, attempt: Attempt, call: Unary, age: Stopwatch) {
+async function exchange(nodes: Nodes, attempt: Attempt, call: Unary<unknown>, age: Stopwatch) {
   const leftMs = Math.max(Math.ceil((call.timeoutMs ?? nodes.timeoutMs) - age.ms), 1000);
   if (leftMs < 1e10) attempt.headers.set("connect-timeout-ms", String(leftMs));
   const response = await attempt.post(call.path, call.body);

@@ -50,3 +50,23 @@ test("leaving the loop, or a signal, closes a feed's stream", async () => {
   expect((await failure(follow())).code).toBe(Code.Canceled);
   expect(streams().map(({ signal }) => signal.aborted)).toEqual([true, true]);
 });
+
+test("a reducer that throws stops its mirror, which is built anew for the next user", async () => {
+  const { balsa, totals } = user(nodes.urls);
+  await totals.add({ name: "once", amount: 1n });
+  let failures = 1;
+  const mirror = balsa.mirror(Totals.method.watch, {}, {
+    initial: (): string[] => [],
+    apply(names, { name }) {
+      if (name === "once" && names.push(name) && failures-- > 0) throw new Error("half done");
+      return names;
+    },
+    isCurrent: ({ name }) => name === "",
+  });
+  const { seen, stop } = watch(mirror);
+  await expect.poll(() => seen[0]?.error?.rawMessage).toBe("half done");
+  stop();
+  watch(mirror);
+  await expect.poll(() => mirror.get().isStale).toBe(false);
+  expect(mirror.get()).toEqual({ data: ["once"], isStale: false });
+});

@@ -98,3 +98,14 @@ test("commands above a rate wait for their turn", async () => {
   }
   expect(await totals.get({ name: "c" })).toMatchObject({ amount: BigInt(count) });
 });
+
+test("data go when no token is accepted any more", async () => {
+  let token = jwt("ann", 3600);
+  const { balsa } = user(nodes.urls, { token: () => token });
+  const live = watch(balsa.live(Totals.method.now, {}));
+  await expect.poll(() => live.get().data).toBeDefined();
+  token = jwt("ann", -10);
+  watch(balsa.live(Totals.method.get, { name: "opens another stream" }));
+  await expect.poll(() => reasonOf(live.get().error)).toBe("UNAUTHENTICATED");
+  expect(live.get().data).toBeUndefined();
+});

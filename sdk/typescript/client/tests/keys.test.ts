@@ -1,0 +1,76 @@
+// Commands count once, and their errors are true, also when nodes forget keys soon.
+
+import { OutcomeUnknownError, reasonOf } from "balsa-client";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { Nodes, TOTALS } from "./nodes.ts";
+import { failure, loseReply, user } from "./user.ts";
+
+const WINDOW_MS = 5000;
+const nodes = await Nodes.reserve(1);
+const config = `${TOTALS}\n[limits]\nidempotency_window_ms = ${WINDOW_MS}`;
+beforeAll(() => nodes.configure(config).start());
+afterAll(() => nodes.remove());
+
+const one = (name: string) => ({ name, amount: 1n });
+const own = (key: string) => ({ headers: { "idempotency-key": key } });
+const status = (status: number) => async () => new Response("", { status });
+
+test("a caller's own key does not run again after the window", async () => {
+  const { totals, faults } = user(nodes.urls);
+  faults.push(loseReply, status(403));
+  await failure(totals.add(one("retried"), own("retried")));
+  // A frozen node would read this attempt when it thaws.
+  let late: (() => Promise<Response>) | undefined;
+  const thawing = user(nodes.urls, {
+    fetch(url, init) {
+      late = () => fetch(url, { ...init, signal: null });
+      return fetch(url, init);
+    },
+  });
+  await thawing.totals.add(one("thawed"), own("thawed"));
+  await expect.poll(async () => (await late!()).headers.has("balsa-replayed")).toBe(false);
+  expect(await totals.get({ name: "thawed" })).toMatchObject({ amount: 1n });
+
+  const retry = () => failure(totals.add(one("retried"), own("retried")));
+  const end = Date.now() + 1000;
+  const logTime = () => totals.add(one("tick")).then(() => totals.now({}));
+  await expect.poll(async () => (await logTime()).amount).toBeGreaterThan(end);
+  expect(reasonOf((await retry()).cause)).toBe("KEY_FORGOTTEN");
+  expect(await totals.get({ name: "retried" })).toMatchObject({ amount: 1n });
+});
+
+test("an outcome stays unknown if the call that asks for it is refused or cancelled", async () => {
+  const { totals, faults } = user(nodes.urls);
+  faults.push(loseReply, status(403), status(403));
+  const { key } = (await failure(totals.add(one("asked")))) as OutcomeUnknownError;
+  const ask = (signal?: AbortSignal) => totals.add(one("asked"), { ...own(key), signal });
+  expect(await failure(ask())).toBeInstanceOf(OutcomeUnknownError);
+  expect(await failure(ask(AbortSignal.abort()))).toBeInstanceOf(OutcomeUnknownError);
+  expect(await ask()).toMatchObject({ amount: 1n });
+  expect(await failure(ask(AbortSignal.abort()))).not.toBeInstanceOf(OutcomeUnknownError);
+});
+
+test("keys have a time, although a proxy's errors have none", async () => {
+  const errors = [status(502)];
+  const { totals, faults, keys } = user(nodes.urls, {
+    fetch: (url, init) => errors.shift()?.() ?? fetch(url, init),
+  });
+  await totals.add(one("dated"));
+  faults.push(status(403));
+  await failure(totals.now({}));
+  await totals.add(one("dated"));
+  expect(keys().map((key) => key[14])).toEqual(["7", "7"]);
+});
+
+test("a new key is not older than the answer that told the time", async () => {
+  const { totals, keys } = user(nodes.urls);
+  const before = Date.now();
+  await totals.add(one("young"));
+  expect(parseInt(keys()[0]!.replace("-", "").slice(0, 12), 16)).toBeGreaterThanOrEqual(before);
+});
+
+test("a response that cannot be decoded does not count as a refusal", async () => {
+  const { totals, faults } = user(nodes.urls);
+  faults.push(async (send) => new Response(Uint8Array.of(10, 9), await send()));
+  expect(await failure(totals.add(one("garbled")))).toBeInstanceOf(OutcomeUnknownError);
+});
