@@ -16,7 +16,7 @@ use crate::password::PasswordHash;
 const ANN: &[u8] = b"\x12\x03ann\x0a\x05right";
 
 /// It asks for the metadata that has its tokens.
-static DOOR: LazyLock<Module> = LazyLock::new(|| {
+pub(super) static DOOR: LazyLock<Module> = LazyLock::new(|| {
     let proto = r#"syntax = "proto3"; package door;
         import "balsa/v1/options.proto";
         message M { string password = 1; string name = 2; string token = 3; }

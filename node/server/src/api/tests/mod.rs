@@ -11,6 +11,7 @@ mod hostile;
 pub(crate) mod issuers;
 mod lapsed;
 mod layers;
+mod live;
 mod logins;
 mod openapi;
 mod options;

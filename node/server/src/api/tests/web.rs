@@ -627,3 +627,11 @@ async fn a_browser_is_told_what_an_allowed_page_may_send() {
     assert_eq!(curl(&server, "OPTIONS", PUT, &[], "").await.code, 405);
     assert!(server.fake.commands().is_empty());
 }
+
+#[tokio::test]
+async fn responses_over_http_2_have_a_date() {
+    let server = Server::start(Fake::serving(&[&TEST])).await;
+    let request = Request::get("http://127.0.0.1/openapi.json").body(Default::default()).unwrap();
+    let reply = Reply::read(server.client().await.request(request).await.unwrap()).await;
+    assert!(httpdate::parse_http_date(reply.header("date")).is_ok(), "{reply:?}");
+}

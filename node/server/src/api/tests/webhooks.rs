@@ -17,7 +17,7 @@ use crate::config::Scheme;
 
 const SECRET: &str = "sixteen letters!";
 
-static DESK: LazyLock<Module> = LazyLock::new(|| {
+pub(super) static DESK: LazyLock<Module> = LazyLock::new(|| {
     let service = r#"service Desk {
       rpc Hook(M) returns (M) { SIGNED
         option (google.api.http) = {
