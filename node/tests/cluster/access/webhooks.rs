@@ -11,6 +11,7 @@ use tokio::process::Command;
 
 use crate::access::rules::allow;
 use crate::calls::languages::node_js;
+use crate::fixtures::booking::{in_rust, in_typescript};
 use crate::fixtures::operator::audit;
 use crate::fixtures::python::python;
 use crate::harness::{Act, Cluster, File, Node, Setup, Target, balsa, run, until};
@@ -45,10 +46,10 @@ struct Shop {
 }
 
 impl Shop {
-    async fn start(replicas: u16) -> Option<Self> {
+    async fn start(replicas: u16, booking: Vec<u8>) -> Option<Self> {
         let python = python().filter(|python| node_js(python).is_some())?;
         let payments = Target::start(|_| Act::answer_with(202, &[], "")).await;
-        let wasms = ["ledger", "booking"].map(|name| (name, module_wasm(name)));
+        let wasms = [("ledger", module_wasm("ledger")), ("booking", booking)];
         let files = wasms.each_ref().map(|(name, wasm)| File { name, wasm, allow_breaking: false });
         let setup = Setup { replicas, modules: Some(&files), ..Setup::default() };
         let mut cluster = Cluster::stopped(setup).await;
@@ -119,7 +120,11 @@ async fn deliver(node: &Node, headers: &str, body: &str, status: u16) -> String 
 
 #[tokio::test]
 async fn each_scheme_confirms_a_payment_and_rotates_its_secret() {
-    let Some(shop) = Shop::start(2).await else { return };
+    confirms_payments(in_rust()).await;
+}
+
+async fn confirms_payments(booking: Vec<u8>) {
+    let Some(shop) = Shop::start(2, booking).await else { return };
     for name in ["box-office", "customers/ann"] {
         let account = json!({"name": name, "unit": "cent", "limits": {"least": -1500}});
         shop.call("Ledger/OpenAccount", account).await;
@@ -162,7 +167,11 @@ async fn each_scheme_confirms_a_payment_and_rotates_its_secret() {
 
 #[tokio::test]
 async fn nothing_enters_the_log_without_a_secret_a_rule_and_a_signature() {
-    let Some(shop) = Shop::start(1).await else { return };
+    refuses_events(in_rust()).await;
+}
+
+async fn refuses_events(booking: Vec<u8>) {
+    let Some(shop) = Shop::start(1, booking).await else { return };
     let (node, signed) = (&shop.cluster.nodes[0], shop.sign("github", OLD, "{}", 0).await);
     let check = async || {
         let arguments = ["config", "check", node.config().to_str().unwrap()];
@@ -200,4 +209,16 @@ async fn nothing_enters_the_log_without_a_secret_a_rule_and_a_signature() {
         }
     }
     assert!(!node.log().contains(OLD));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn webhooks_work_alike_in_typescript() {
+        let Some(booking) = in_typescript() else { return };
+        confirms_payments(booking.clone()).await;
+        refuses_events(booking).await;
+    }
 }

@@ -44,7 +44,7 @@ struct Example {
 }
 
 impl Example {
-    fn copy() -> Self {
+    fn copy(booking: &[u8]) -> Self {
         let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(4));
         let write = |path: &str, bytes: &[u8]| {
             let path = dir.path().join(path);
@@ -63,14 +63,14 @@ impl Example {
         for path in FILES.map(|file| format!("modules/booking/{file}")) {
             write(&path, adapted(&path).as_bytes());
         }
-        for module in ["booking", "ledger"] {
-            write(&format!("target/wasm/wasm32-wasip1/wasm/{module}.wasm"), &module_wasm(module));
+        for (module, wasm) in [("booking", booking), ("ledger", &module_wasm("ledger"))] {
+            write(&format!("target/wasm/wasm32-wasip1/wasm/{module}.wasm"), wasm);
         }
         Self { servers: Vec::new(), chapter: adapted(CHAPTER), dir, port }
     }
 
-    async fn start() -> Self {
-        let mut example = Self::copy();
+    async fn start(booking: &[u8]) -> Self {
+        let mut example = Self::copy(booking);
         let log = example.dir.path().join("log");
         let file = File::create(&log).unwrap();
         let scripts = blocks(&example.chapter).filter(|(language, _)| *language == "sh");
@@ -151,12 +151,24 @@ fn the_code_in_the_chapter_is_that_of_the_module() {
 
 mod long {
     use super::*;
+    use crate::fixtures::booking::{in_rust, in_typescript};
 
     #[tokio::test]
     #[ignore = "long"]
     async fn the_commands_in_the_chapter_print_what_it_shows() {
+        follow_the_chapter(&in_rust()).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn they_print_the_same_with_typescript() {
+        let Some(booking) = in_typescript() else { return };
+        follow_the_chapter(&booking).await;
+    }
+
+    async fn follow_the_chapter(booking: &[u8]) {
         let _turn = turn().await;
-        let example = Example::start().await;
+        let example = Example::start(booking).await;
         for (language, block) in blocks(&example.chapter) {
             if language == "console" {
                 example.follow(block).await;

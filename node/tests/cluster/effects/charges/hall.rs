@@ -64,11 +64,15 @@ impl Hall {
         (seat, customer)
     }
 
+    pub(super) async fn taken(&self) -> Vec<Value> {
+        let map = self.call("GetSeats", json!({})).await.unwrap();
+        map["taken"].as_array().cloned().unwrap_or_default()
+    }
+
     /// The seats that are taken, once all of them are sold.
     pub(super) async fn sold(&self) -> Vec<Value> {
         until("each seat is sold or free", async || {
-            let map = self.call("GetSeats", json!({})).await.unwrap();
-            let taken = map["taken"].as_array().cloned().unwrap_or_default();
+            let taken = self.taken().await;
             taken.iter().all(|seat| seat["state"] == "SOLD").then_some(taken)
         })
         .await

@@ -18,11 +18,13 @@ use parking_lot::Mutex;
 
 use self::hall::Hall;
 use self::payments::{CARDS, Payments};
-use crate::fixtures::operator::{activated, decided};
+use crate::fixtures::booking::{in_rust, in_typescript};
+use crate::fixtures::operator::{activated, decided, history_of};
 use crate::harness::{Cluster, Setup, Target, until};
 use crate::modules::side_by_side::serve;
 
 const SECRET: &str = "sk-5f1c9a7e3b2d48c6";
+const HOLD_MS: u64 = 3000;
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -43,7 +45,7 @@ struct Sale {
 
 impl Sale {
     /// Starts the service and the nodes.
-    async fn start(cluster: &mut Cluster, give_up_after_ms: u32) -> Self {
+    async fn start(cluster: &mut Cluster, booking: &[u8], give_up_after_ms: u32) -> Self {
         let payments = Arc::new(Mutex::new(Payments::default()));
         let served = payments.clone();
         let target = Target::start(move |request| served.lock().serve(request)).await;
@@ -54,12 +56,11 @@ impl Sale {
              give_up_after_ms = {give_up_after_ms}\n\
              [[module]]\nname = 'ledger'\npath = 'ledger.wasm'\n\
              [[module]]\nname = 'booking'\npath = 'booking.wasm'\n\
-             config = {{ seats = '1000', hold_ms = '3000' }}\n"
+             config = {{ seats = '1000', hold_ms = '{HOLD_MS}' }}\n"
         );
         fs::write(cluster.dir().join("secret"), SECRET).unwrap();
-        for name in ["booking", "ledger"] {
-            put_module(cluster, name, &module_wasm(name));
-        }
+        put_module(cluster, "booking", booking);
+        put_module(cluster, "ledger", &module_wasm("ledger"));
         cluster.configure(Setup { security: &tables, ..Setup::default() });
         cluster.start_all();
         serve(cluster, &["booking", "ledger"]).await;
@@ -112,12 +113,35 @@ impl Sale {
                 // So that the new version gets answers to effects of the old one.
                 cluster.balsa(&["effects", "pause"]).await.ends(0);
                 self.buy_with_each_card().await;
-                let wasm = next_version(name);
+                let wasm = next_version(cluster, name);
                 put_module(cluster, name, &wasm);
                 activated(&decided(cluster, name, &wasm, 0).await);
                 cluster.balsa(&["effects", "resume"]).await.ends(0);
             }
         }
+    }
+
+    /// Replaces booking while customers hold seats. Returns whether the new module has taken over
+    /// both a timer and a charge, which on a slow machine can end too soon.
+    async fn hand_over(&self, cluster: &Cluster, booking: &[u8]) -> bool {
+        let newest = async || history_of(cluster, "booking").await.pop().unwrap();
+        let before = newest().await.index;
+        self.buy_with_each_card().await;
+        cluster.balsa(&["effects", "pause"]).await.ends(0);
+        self.buy_with_each_card().await;
+        put_module(cluster, "booking", booking);
+        let activation = until("booking is replaced", async || {
+            self.hall.hold().await;
+            Some(newest().await).filter(|row| row.index > before)
+        })
+        .await;
+        activated(&activation);
+        let taken = self.hall.taken().await;
+        cluster.balsa(&["effects", "resume"]).await.ends(0);
+        self.hall.sold().await;
+        let mut expiries = taken.iter().filter_map(|seat| seat["expiresMs"].as_str()?.parse().ok());
+        expiries.any(|expires_ms: u64| expires_ms - HOLD_MS < activation.time_ms)
+            && taken.iter().any(|seat| seat["state"] == "PAYING")
     }
 
     async fn check(&self, cluster: &mut Cluster) {
@@ -190,8 +214,8 @@ fn put_module(cluster: &Cluster, name: &str, wasm: &[u8]) {
 }
 
 /// The module with the next major version in its section.
-fn next_version(name: &str) -> Vec<u8> {
-    let mut wasm = module_wasm(name);
+fn next_version(cluster: &Cluster, name: &str) -> Vec<u8> {
+    let mut wasm = fs::read(cluster.dir().join(name).with_extension("wasm")).unwrap();
     let before = [&[0x12, name.len() as u8], name.as_bytes(), &[0x1a]].concat();
     let length =
         memmem::rfind(&wasm, &before).expect("the version follows the name") + before.len();
@@ -209,10 +233,36 @@ fn has(path: &Path, text: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seats_and_money_add_up_though_leaders_are_killed_and_paused() {
+    sell_while_leaders_fail(&in_rust()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seats_and_money_add_up_in_typescript() {
+    let Some(booking) = in_typescript() else { return };
+    sell_while_leaders_fail(&booking).await;
+}
+
+async fn sell_while_leaders_fail(booking: &[u8]) {
     let mut cluster = Cluster::stopped(Setup::default()).await;
-    let sale = Sale::start(&mut cluster, 1500).await;
+    let sale = Sale::start(&mut cluster, booking, 1500).await;
     sale.suffer(&mut cluster, &[Fault::KilledLeader, Fault::PausedLeader]).await;
     sale.check(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rust_and_typescript_take_over_timers_and_charges_from_each_other() {
+    let (rust, Some(typescript)) = (in_rust(), in_typescript()) else { return };
+    let mut cluster = Cluster::stopped(Setup::default()).await;
+    let sale = Sale::start(&mut cluster, &rust, 6000).await;
+    let (mut there, mut back) = (false, false);
+    for _ in 0..5 {
+        there |= sale.hand_over(&cluster, &typescript).await;
+        back |= sale.hand_over(&cluster, &rust).await;
+        if there && back {
+            return sale.check(&mut cluster).await;
+        }
+    }
+    panic!("nothing was in flight: {there} for TypeScript, {back} for Rust");
 }
 
 mod long {
@@ -224,8 +274,19 @@ mod long {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long"]
     async fn seats_and_money_add_up_with_slow_links_and_new_versions() {
+        sell_with_all_faults(&in_rust()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn seats_and_money_add_up_with_all_faults_in_typescript() {
+        let Some(booking) = in_typescript() else { return };
+        sell_with_all_faults(&booking).await;
+    }
+
+    async fn sell_with_all_faults(booking: &[u8]) {
         let Some(mut cluster) = Cluster::with_faults(Setup::default()).await else { return };
-        let sale = Sale::start(&mut cluster, 6000).await;
+        let sale = Sale::start(&mut cluster, booking, 6000).await;
         let delay = |ms| Delay(Duration::from_millis(ms));
         for change in [delay(20), NewVersion("booking"), delay(100), NewVersion("ledger"), delay(0)]
         {
