@@ -449,6 +449,13 @@ bench: release ## Compare Balsa with etcd and PostgreSQL on this machine (90 min
 	@$(BENCH) --ledger "$(LEDGER)" --etcd-module "$(ETCD_WASM)" \
 		--relay "$(BALSA_MODULES_DIR)/relay.wasm" --hostile "$(BALSA_HOSTILE_WASM)" $(BENCH_ARGS)
 
+.PHONY: bench-typescript
+bench-typescript: release setup-test # Compare booking in TypeScript with the one in Rust
+	@$(BUILD_BENCH)
+	@$(BUILD_WASM) -p booking
+	@PATH="$(dir $(RELEASE)):$$PATH:$(CURDIR)/target/venv/bin" \
+		.ci/bench-typescript "$(BALSA_MODULES_DIR)" $(BENCH_ARGS)
+
 .PHONY: bench-swap
 bench-swap: release setup-wasm # Measure how clients are affected when a module changes
 	@$(BUILD_BENCH)

@@ -5,6 +5,7 @@
 //! watchers, effects and the transfers of `modules/ledger`.
 
 mod apply;
+mod bookings;
 mod calls;
 mod effects;
 mod etcd;
@@ -49,6 +50,8 @@ enum Command {
     Updates(updates::Args),
     /// Send commands of node/bench/relay that each have an effect, and serve their target
     Effects(effects::Args),
+    /// Hold and pay seats of modules/booking as the customer ann, and serve its target
+    Bookings(bookings::Args),
     /// Apply puts in this process, as commands and as calls of another module
     Calls {
         /// The .wasm file of node/bench/relay
@@ -78,6 +81,7 @@ async fn main() -> Result<()> {
         Command::Transfers(command) => command.run().await?,
         Command::Updates(args) => updates::run(&args).await?,
         Command::Effects(args) => effects::run(&args).await?,
+        Command::Bookings(args) => bookings::run(&args).await?,
         Command::Calls { relay } => calls::run(&relay)?,
         Command::Failover(target) => failover::run(&target).await?,
         Command::Apply(args) => match &args.ledger {
