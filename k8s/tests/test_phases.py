@@ -29,7 +29,8 @@ esac
 """
 PROGRAMS = """bin/cargo bin/cargo-deny bin/install .ci/setup .ci/features .ci/previous .ci/version
     .ci/cache k8s/test/run target/debug/balsa target/venv/bin/python target/venv/ready
-    target/previous/path .ci/sbom bin/npm sdk/typescript/node_modules/.ready"""
+    target/previous/path .ci/sbom bin/npm sdk/typescript/node_modules/.ready
+    sdk/typescript/runtime/cargo"""
 
 
 def run(checkout, program, *command):
@@ -39,6 +40,8 @@ def run(checkout, program, *command):
         (checkout / name).chmod(0o755)
     for name in "Makefile", ".ci/run", ".ci/report":
         shutil.copy(ROOT / name, checkout / name)
+    (checkout / "modules/counter-c").mkdir(parents=True, exist_ok=True)
+    (checkout / "modules/counter-c/Makefile").write_text("compiler:\n")
     options = {"cwd": checkout, "env": {"PATH": f"{checkout}/bin:{os.defpath}"}}
     return subprocess.run(command, capture_output=True, text=True, check=False, **options)
 
