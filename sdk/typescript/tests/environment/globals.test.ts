@@ -34,6 +34,7 @@ test("dates work as usual", () =>
       [new Day() instanceof Day, new Day(5) instanceof Date, new Date().constructor === Date],
       [+new Date(2026, 6, 1, 12), +new Date("2026-07-01T12:00"), +new Date(undefined as never)],
       [Date.UTC(2026, 0), Date.parse("2026-01-01T00:00+02:00"), Date.name, Date.length],
+      ["2026-00-10", "2026-03-00", "2026-13-01", "2026-01-01"].map(Date.parse),
       JSON.stringify(new Day(0)),
     ];
   }));
