@@ -8,9 +8,14 @@ export interface NotAsync {
   readonly [Symbol.toStringTag]?: never;
 }
 
+/** An error must be thrown. */
+interface NoError {
+  readonly stack?: never;
+}
+
 /** The result of a function that is called for what it does. */
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- plain `void` allows promises
-export type Done = void | boolean | number | bigint | string | (object & NotAsync);
+export type Done = void | boolean | number | bigint | string | (object & NotAsync & NoError);
 
 export interface Caller {
   /** Such as `cert:ann`, `token:web`, `jwt:SUBJECT` or `module:shop`. */

@@ -2,7 +2,7 @@
 
 import type { Context, Done } from "./context.ts";
 import type { HttpAnswer, Id } from "./native.d.ts";
-import { declare, native } from "./runtime.ts";
+import { action, declare, native } from "./runtime.ts";
 import type { Method } from "./service.ts";
 import { Status } from "./status.ts";
 import { type ValueType, storedAs } from "./value.ts";
@@ -75,9 +75,9 @@ function declareHandler<Tag, A>(
   handle: Handle<Tag, A>,
   method?: Method,
 ): Handler<Tag, A> {
-  if (typeof handle !== "function") throw new TypeError(`the handler "${name}" needs a function`);
+  const run = action(`the handler "${name}"`, handle);
   const response = method && native.type(method.output.typeName);
-  return { id: declare({ kind: "handler", name, tag: storedAs(tags), response, run: handle }) };
+  return { id: declare({ kind: "handler", name, tag: storedAs(tags), response, run }) };
 }
 
 /** Declares a handler of HTTP effects. If it throws, the answer waits for an operator. */

@@ -1,9 +1,10 @@
 import type { Context, View } from "./context.ts";
-import { Entries, Ordered, PAIRS, partsOf } from "./entries.ts";
+import { Entries, Ordered, PAIRS } from "./entries.ts";
 import { Feed } from "./feed.ts";
 import type { KeyType } from "./key.ts";
 import type { Init } from "./message.ts";
-import { declare, expectOptions, native } from "./runtime.ts";
+import type { Id } from "./native.d.ts";
+import { declare, expectFunction, expectOptions, native } from "./runtime.ts";
 import { type ValueType, storedAs } from "./value.ts";
 
 const { get, has, set } = native;
@@ -40,12 +41,13 @@ export class StoredMap<K, V> extends Ordered<K, K, V> {
   index<I>(
     name: string,
     type: KeyType<I>,
-    keys: (value: V, key: K) => readonly NoInfer<I>[],
+    keys: NoInfer<(value: V, key: K) => readonly I[]>,
     options: IndexOptions = {},
   ): Index<I, K, V> {
     expectOptions(`the index "${name}"`, options, ["unique", "version"]);
-    const map = this.id;
-    return new Index(declare({ ...options, kind: "index", name, map, key: type.parts, keys }));
+    expectFunction(`the index "${name}"`, keys);
+    const id = declare({ ...options, kind: "index", name, map: this.id, key: type.parts, keys });
+    return new Index(id, name, type);
   }
 
   /** Declares a feed, which keeps so many of the map's last changes. */
@@ -56,9 +58,24 @@ export class StoredMap<K, V> extends Ordered<K, K, V> {
 
 /** Finds the entries of a map by other keys. */
 export class Index<I, K, V> extends Ordered<I, K, V> {
+  readonly #name: string;
+  /** How many a key has, if it is a tuple. */
+  readonly #parts: number | undefined;
+
+  constructor(id: Id, name: string, { parts }: KeyType<I>) {
+    super(id);
+    this.#name = name;
+    this.#parts = Array.isArray(parts) ? parts.length : undefined;
+  }
+
   /** The entries with this key in the index. */
   of(_ctx: View, key: I): Entries<K, V> {
-    return new Entries(this.id, { prefix: partsOf(key) }, PAIRS);
+    if (this.#parts === undefined) return new Entries(this.id, { prefix: [key] }, PAIRS);
+    // Fewer parts would match the entries of other keys.
+    if (!Array.isArray(key) || key.length !== this.#parts) {
+      throw new TypeError(`a key of \`${this.#name}\` is an array of ${this.#parts} parts`);
+    }
+    return new Entries(this.id, { prefix: key }, PAIRS);
   }
 
   /** The first of them. In a unique index, it is the only one. */

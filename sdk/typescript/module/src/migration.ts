@@ -1,15 +1,25 @@
 import type { Context, Done } from "./context.ts";
-import type { Declaration } from "./native.d.ts";
+import type { Migration as Declared } from "./native.d.ts";
+import { action, expectFunction } from "./runtime.ts";
 
 /** A conversion of stored data, for the `migrations` of `defineModule`. It runs once. */
 export interface Migration {
   /** @internal */
-  readonly declaration: Declaration;
+  readonly declaration: Declared & { name: string };
+  /** Says that `migrate` or `backfill` in Rust has made this conversion from `version` on. */
+  performedBy(version: string): Migration;
+}
+
+function create(parts: Omit<Migration["declaration"], "kind">): Migration {
+  return {
+    declaration: { kind: "migration", ...parts },
+    performedBy: (performedBy) => create({ ...parts, performedBy }),
+  };
 }
 
 /** A migration that runs when the new version takes over. If it throws, the old version stays. */
 export function migration(name: string, run: (ctx: Context) => Done): Migration {
-  return { declaration: { kind: "migration", name, action: "once", run } };
+  return create({ name, action: "once", run: action(`the migration "${name}"`, run) });
 }
 
 /** One of any size. Each step returns the token of the next, and an empty one at the end. */
@@ -17,21 +27,18 @@ migration.inSteps = (
   name: string,
   run: (ctx: Context, token: Uint8Array) => Uint8Array,
 ): Migration => {
+  expectFunction(`the migration "${name}"`, run);
   // A forgotten `return` must not end the migration with the data half converted.
   const step = (ctx: Context, token: Uint8Array): Uint8Array => {
     const next = run(ctx, token);
     if (next instanceof Uint8Array) return next;
     throw new TypeError(`a step of the migration "${name}" must return a token, as a Uint8Array`);
   };
-  return { declaration: { kind: "migration", name, action: "steps", run: step } };
+  return create({ name, action: "steps", run: step });
 };
 
 /** Stands for one whose code was removed. A state that still needs it is refused. */
-migration.retired = (name: string): Migration => ({
-  declaration: { kind: "migration", name, action: "retired" },
-});
+migration.retired = (name: string): Migration => create({ name, action: "retired" });
 
 /** Stands for one in steps that will not be finished. */
-migration.abandoned = (name: string): Migration => ({
-  declaration: { kind: "migration", name, action: "abandoned" },
-});
+migration.abandoned = (name: string): Migration => create({ name, action: "abandoned" });

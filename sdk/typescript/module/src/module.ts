@@ -1,7 +1,7 @@
 import { type Context, type Done, type View, context } from "./context.ts";
 import { Response } from "./handler.ts";
 import type { Migration } from "./migration.ts";
-import { declared, expectOptions, native } from "./runtime.ts";
+import { action, declared, expectOptions, native } from "./runtime.ts";
 import { sender } from "./sender.ts";
 import type { Method, Served } from "./service.ts";
 import { Status } from "./status.ts";
@@ -57,12 +57,19 @@ const OPTIONS: (keyof ModuleDefinition)[] = [
   "limits",
 ];
 
+function throwing(invariant: (ctx: View) => unknown): (ctx: View) => void {
+  return (ctx) => {
+    if (invariant(ctx) === undefined) return;
+    throw new TypeError("an invariant must throw if the state is wrong, and return nothing");
+  };
+}
+
 /** Defines the module, with all collections, handlers and targets that were made before. */
 export function defineModule(definition: ModuleDefinition): ModuleDefinition {
   if (declared.isComplete) throw new Error("defineModule() can be called only once");
   expectOptions("defineModule", definition, OPTIONS);
   expectOptions("limits", definition.limits ?? {}, LIMITS);
-  const { services, calls = [], migrations = [], ...rest } = definition;
+  const { services, calls = [], migrations = [], init, configure, invariant, ...rest } = definition;
   if (!services?.every((service) => Array.isArray(service.methods))) {
     throw new TypeError("services must list results of serve(), such as [Shop.serve({ ... })]");
   }
@@ -77,6 +84,9 @@ export function defineModule(definition: ModuleDefinition): ModuleDefinition {
   declared.isComplete = true;
   native.define({
     ...rest,
+    init: init && action("init", init),
+    configure: configure && action("configure", configure),
+    invariant: invariant && throwing(invariant),
     status: Status,
     context,
     sender,

@@ -1,6 +1,6 @@
 // The way to the runtime, and what a module declares to it.
 
-import type { Declaration, Id, Native } from "./native.d.ts";
+import type { Code, Declaration, Id, Native } from "./native.d.ts";
 
 function absent(): never {
   throw new Error("this works only inside a module; in a test, call the module with testHost()");
@@ -27,10 +27,32 @@ export function expectTopLevel(what: string): void {
 export function declare(declaration: Declaration): Id {
   const { kind, name } = declaration;
   expectTopLevel(`the ${kind} "${name}"`);
+  if ("key" in declaration && declaration.key === undefined) {
+    throw new TypeError(`the ${kind} "${name}" needs a type of keys, such as key.u64`);
+  }
   const id = native.declare(declaration);
   if (kind === "handler") declared.handlers.push(id);
   else declared.collections.push({ ...declaration, id });
   return id;
+}
+
+/** In a circle of imports, a constant is `undefined` although the types are right. */
+export function expectFunction(what: string, run: unknown): void {
+  if (typeof run !== "function") {
+    throw new TypeError(`${what} needs a function; is it defined before this line runs?`);
+  }
+}
+
+/** Wraps a function whose result is ignored, so that a returned error is no success. */
+export function action(what: string, run: Code): Code {
+  expectFunction(what, run);
+  return (ctx, first, second) => {
+    const result = run(ctx, first, second);
+    if (typeof result === "object" && result instanceof Error) {
+      throw new TypeError(`${what} must throw its error, not return it: ${String(result)}`);
+    }
+    return result;
+  };
 }
 
 /** Refuses a misspelt option, because a build does not depend on the types being right. */

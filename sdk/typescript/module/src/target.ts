@@ -9,6 +9,8 @@ import type { Method } from "./service.ts";
 import type { Status } from "./status.ts";
 
 const { percentEncode } = native;
+/** Otherwise, a loop would send `/users/ann`, and then `/users/ann/bob`. */
+const SENT = "this request has been sent; begin a new one for another path or query";
 
 /** A literal, so that users' text cannot choose the path. */
 type Constant<Path extends string> =
@@ -19,6 +21,7 @@ type Constant<Path extends string> =
 /** A request with an answer of type `A`. Its methods change it. Only sending it has an effect. */
 class Request<A> {
   declare protected readonly effect: Effect;
+  declare protected isSent?: true;
 
   constructor(effect: Effect) {
     this.effect = effect;
@@ -39,11 +42,13 @@ class Request<A> {
   /** Has it sent if this command succeeds, and returns its idempotency key. */
   send<Tag>(_ctx: Context, handler: Handler<Tag, A>, tag: NoInfer<Init<Tag>>): string {
     if (handler?.id === undefined) throw new TypeError("send needs a result of handler()");
+    this.isSent = true;
     return native.sendEffect(this.effect, handler.id, tag);
   }
 
   /** The same without a handler. Only operators see a failure. */
   sendAndForget(_ctx: Context): string {
+    this.isSent = true;
     return native.sendEffect(this.effect);
   }
 }
@@ -51,6 +56,7 @@ class Request<A> {
 export class HttpRequest extends Request<HttpResponse> {
   /** Appends one segment, encoded. Sending throws if a server could read it as another path. */
   segment(text: string): this {
+    if (this.isSent) throw new TypeError(SENT);
     // The host refuses `/users//`. It accepts `/users/`, which can mean all users.
     this.effect.path += (this.effect.path.endsWith("/") ? "" : "/") + (percentEncode(text) || "/");
     return this;
@@ -58,23 +64,27 @@ export class HttpRequest extends Request<HttpResponse> {
 
   /** Appends a constant to the path as it is. */
   path<Path extends string>(rest: Constant<Path>): this {
+    if (this.isSent) throw new TypeError(SENT);
     this.effect.path += rest;
     return this;
   }
 
   /** Adds a parameter to the query, encoded. */
   query(name: string, text: string): this {
+    if (this.isSent) throw new TypeError(SENT);
     const before = this.effect.query ? `${this.effect.query}&` : "";
     this.effect.query = `${before}${percentEncode(name)}=${percentEncode(text)}`;
     return this;
   }
 
   body(contentType: string, body: string | Uint8Array): this {
+    if (body === undefined) throw new TypeError("the body of the request is undefined");
     this.effect.body = body;
     return this.header("content-type", contentType);
   }
 
   form(fields: Readonly<Record<string, string>>): this {
+    if (Symbol.iterator in fields) throw new TypeError("a form takes a plain object");
     return this.body("application/x-www-form-urlencoded", native.formEncode(fields));
   }
 
@@ -105,8 +115,12 @@ export interface Target {
 export function target(name: string): Target {
   expectTopLevel(`the target "${name}"`);
   declared.targets.add(name);
-  const begin = (method: Effect["method"]) => (path: string) =>
-    new HttpRequest({ target: name, method, path });
+  const begin = (method: Effect["method"]) => (path: string) => {
+    const at = path.indexOf("?");
+    if (at < 0) return new HttpRequest({ target: name, method, path });
+    const query = path.slice(at + 1) || undefined;
+    return new HttpRequest({ target: name, method, path: path.slice(0, at), query });
+  };
   return {
     get: begin("GET"),
     post: begin("POST"),

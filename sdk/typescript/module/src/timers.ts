@@ -1,7 +1,7 @@
 import type { Context, Done, View } from "./context.ts";
 import { PAIRS, Rows } from "./entries.ts";
 import type { KeyType } from "./key.ts";
-import { declare, expectOptions, native } from "./runtime.ts";
+import { action, declare, expectOptions, native } from "./runtime.ts";
 
 interface TimerOptions {
   /** After its time, the timer recurs with this period until it is cancelled. */
@@ -39,8 +39,9 @@ export function timer(
   run: (ctx: Context) => Done,
   options: TimerOptions = {},
 ): Timer {
-  expectOptions(`the timer "${name}"`, options, OPTIONS);
-  const id = declare({ ...options, kind: "timer", name, run });
+  const what = `the timer "${name}"`;
+  expectOptions(what, options, OPTIONS);
+  const id = declare({ ...options, kind: "timer", name, run: action(what, run) });
   return {
     set: (_ctx, timeMs) => native.set(id, undefined, timeMs),
     cancel: () => native.delete(id),
@@ -55,8 +56,9 @@ export function timers<K>(
   run: (ctx: Context, key: NoInfer<K>) => Done,
   options: TimerOptions = {},
 ): Timers<K> {
-  expectOptions(`the timer "${name}"`, options, OPTIONS);
-  const id = declare({ ...options, kind: "timer", name, key: keys.parts, run });
+  const what = `the timer "${name}"`;
+  expectOptions(what, options, OPTIONS);
+  const id = declare({ ...options, kind: "timer", name, key: keys.parts, run: action(what, run) });
   return {
     set: (_ctx, key, timeMs) => native.set(id, key, timeMs),
     cancel: (_ctx, key) => native.delete(id, key),

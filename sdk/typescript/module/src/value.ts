@@ -45,6 +45,7 @@ export const value = {
   /** Messages whose older versions are converted as they are read, and in the background. */
   versioned<V>(type: MessageType<V>, options: NoInfer<Upgrade<V>>): ValueType<V> {
     expectOptions("value.versioned", options, ["version", "upgrade", "newestVersion"]);
+    if (options.version === undefined) throw new TypeError("value.versioned needs a version");
     return { stored: { ...options, type: storedAs(type).type } };
   },
 };

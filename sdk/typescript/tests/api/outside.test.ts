@@ -38,6 +38,11 @@ test("a request encodes users' text", async () => {
   ]);
 });
 
+test("segments come before the query of a constant path", async () => {
+  await run("dropCard", "visa");
+  expect(await host.effects()).toMatchObject([{ path: "/cards/visa/all?v=2&a=b" }]);
+});
+
 test.each(["", "..", "a/b", "a%2Fb", "\n"])("the segment %j is refused", async (card) => {
   await expect(run("charge", card)).rejects.toHaveProperty("code", Code.InvalidArgument);
 });

@@ -66,3 +66,10 @@ test("a feed can follow a prefix", async () => {
   await run("shelve", '[1, "tea"]');
   expect(texts(await stream.next())).toEqual(["tea"]);
 });
+
+test("a query gets all requests of a stream", async () => {
+  const [ann, bob] = [await place("ann"), await place("bob")];
+  const { orders } = await host.call(Shop.find, [{ id: bob.id }, {}, { id: ann.id }]);
+  expect(orders).toEqual([bob, ann]);
+  expect((await host.call(Shop.find, [])).orders).toEqual([]);
+});

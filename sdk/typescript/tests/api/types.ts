@@ -1,12 +1,13 @@
 // Mistakes that the compiler must refuse. tsc checks this file, and nothing runs it.
 
-import type { Context, Sender, View } from "balsa-sdk";
+import type { Context, Sender, Status, View } from "balsa-sdk";
 import { defineModule, handler, key, map, migration, target, timer, value } from "balsa-sdk";
 import type { TestHost } from "balsa-sdk/testing";
 import { Lock, Order, type Orders, Shop } from "./src/proto.ts";
 import { lastId, shelves, totals } from "./src/state.ts";
 
 declare const view: View, ctx: Context, out: Sender<Orders>, host: TestHost, text: string;
+declare const refusal: Status;
 declare const methods: Parameters<typeof Shop.serve>[0];
 const orders = map("orders", key.u64, Order);
 const payments = target("payments");
@@ -50,6 +51,8 @@ Shop.serve({ ...methods, place: () => ({ json: "" }) });
 Shop.serve({ ...methods, watch: () => ({ orders: [] }) });
 // @ts-expect-error an invariant throws
 defineModule({ services: [], invariant: () => false });
+// @ts-expect-error a Status must be thrown
+timer("t", () => refusal);
 // @ts-expect-error a step without a token
 migration.inSteps("m", () => {});
 
@@ -82,3 +85,15 @@ payments.grpc(Lock.acquire, {}).send(ctx, charged, 1);
 Lock.follow(view, {});
 // @ts-expect-error a stream needs `follow`
 await host.call(Shop.watch, {});
+
+// These are right: the results of functions keep their tuples and cases.
+orders.index("i", key.tuple(key.string, key.u32), (it) => (it.price ? [[it.owner, it.price]] : []));
+declare const cases: Sender<{ change: { case: "id"; value: bigint } | { case: undefined } }>;
+orders
+  .feed("f", 1)
+  .follow(view, new Uint8Array(), cases, (_, { key }) =>
+    key === undefined ? undefined : { change: { case: "id", value: key } },
+  );
+orders.feed("f", 1).follow(view, new Uint8Array(), cases, (_, { key = 0n }) => ({
+  change: { case: "id", value: key },
+}));

@@ -37,6 +37,8 @@ export const outside: Scripts = {
     return request.send(ctx, charged, { id: 7n });
   },
   notify: (ctx, text) => payments.put("/mail").json({ text }).key("mail-1").sendAndForget(ctx),
+  dropCard: (ctx, card) =>
+    payments.delete("/cards?v=2").segment(card).path("/all").query("a", "b").sendAndForget(ctx),
   withdraw: (ctx, key) => payments.withdraw(ctx, key),
   remote: (ctx, name) => locks.grpc(Lock.acquire, { name }).send(ctx, acquired, name),
 };

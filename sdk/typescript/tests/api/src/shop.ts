@@ -3,6 +3,7 @@
 import type { Context, ModuleDefinition, Sender, StoredMap, View } from "balsa-sdk";
 import { Status, key, value } from "balsa-sdk";
 import { collections } from "./collections.ts";
+import { mistakes } from "./mistakes.ts";
 import { outside } from "./outside.ts";
 import { Lock, Order, type Orders, type Result, Shop } from "./proto.ts";
 import { type Scripts, caught, lastId, notes, shelves, show, totals } from "./state.ts";
@@ -44,10 +45,12 @@ export function shop(orders: StoredMap<bigint, Order>, more: Scripts = {}): Modu
     ...collections,
     ...timing,
     ...outside,
+    ...mistakes,
     ...more,
     settings,
     notes: (ctx) => Array.from(notes.range(ctx).values(), (text) => JSON.parse(text) as unknown),
     invoice: (ctx, invoice) => byInvoice.get(ctx, invoice)?.[0],
+    parsedInvoice: (ctx, it) => caught(() => byInvoice.get(ctx, JSON.parse(it) as string)?.[0]),
     steal: (ctx, it) => caught(() => orders.set(ctx, 1n, { owner: "eve", invoices: ["0", it] })),
     who(ctx) {
       const [caller, claims] = [ctx.caller(), ctx.claims()];
@@ -65,6 +68,7 @@ export function shop(orders: StoredMap<bigint, Order>, more: Scripts = {}): Modu
   const service = Shop.serve({
     place,
     import: (ctx, all) => ({ orders: all.map((order) => place(ctx, order)) }),
+    find: (ctx, all) => ({ orders: all.flatMap(({ id }) => orders.get(ctx, id) ?? []) }),
     remove(ctx, { id }) {
       if (!orders.delete(ctx, id)) throw Status.notFound(`there is no order ${id}`);
       return {};

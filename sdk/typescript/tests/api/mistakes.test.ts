@@ -1,0 +1,41 @@
+// What Rust refuses to compile must not pass in silence.
+
+import { expect, test } from "vitest";
+import { host, peek, place, run } from "./shop.ts";
+
+test("an index takes only whole keys, also from JSON", async () => {
+  await place("ann", { invoices: ["a"] });
+  await run("pair");
+  expect(await peek("parsedInvoice", '"a"')).toBe("101n");
+  expect(await peek("parsedPair", '[1, "a"]')).toEqual([1]);
+  expect(await peek("parsedInvoice", "[]")).toMatch(/by-invoice.*but got an array/);
+  for (const key of ["[]", "[1]", "1", '"ab"']) {
+    expect(await peek("parsedPair", key)).toMatch(/by-pair.*2 parts/);
+  }
+});
+
+test.each(["timer", "timers", "handler"])("a Status that is returned is a trap: %s", async (kind) => {
+  await run("returning", kind);
+  const [effect] = await host.effects();
+  const step = effect ? host.answer(effect, { status: 200 }) : host.advance(1);
+  await expect(step).rejects.toThrow(/throw.*Status: no/);
+  expect(await peek("notes")).toEqual([]);
+});
+
+test("a request that has been sent cannot grow", async () => {
+  expect(await run("reuse")).toEqual(Array(3).fill(expect.stringContaining("has been sent")));
+});
+
+test("a body is not left empty", async () => {
+  expect(await run("bodies")).toEqual(Array(2).fill(expect.stringContaining("TypeError")));
+});
+
+test("a declaration that lacks a part is refused at the build", async () => {
+  expect(await peek("incomplete")).toEqual([
+    expect.stringContaining('the timer "a" needs a function'),
+    expect.stringContaining('the migration "b" needs a function'),
+    expect.stringContaining('the index "c" needs a function'),
+    expect.stringContaining('the timer "d" needs a type of keys'),
+    expect.stringContaining("needs a version"),
+  ]);
+});
