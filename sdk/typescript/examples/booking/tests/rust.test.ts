@@ -50,7 +50,7 @@ test("random steps give the same replies, effects and rows, while each replaces 
     expect({ ...reply, fuel: 0 }, JSON.stringify(step)).toEqual({ ...expected, fuel: 0 });
     return reply;
   };
-  let seed = 1;
+  let seed = 2;
   const pick = <T>(...all: T[]) => all[(seed = (seed * 48271) % 0x7fffffff) % all.length]!;
 
   for (const name of ["box-office", "customers/ann"]) {
