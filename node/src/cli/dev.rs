@@ -23,6 +23,8 @@ use super::{Error, Exit, Session, file_error};
 
 /// Tells a node to log each effect and its answer.
 pub(super) const SHOWS_EFFECTS: &str = "BALSA_DEV_EFFECTS";
+/// Where the node keeps compiled code, which spares this process the same work.
+const COMPILED: &str = "balsa-0/compiled";
 /// Between two looks at the sources.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -131,7 +133,7 @@ async fn update(
     let mut of_this_state = client.module_verdict(&request).await?.objections;
     if !active.is_empty() {
         // Also without the state, since that of a cluster has other rows.
-        let engine = host::engine()?;
+        let engine = host::engine_in(Some(project.join(DEV_DIRECTORY).join(COMPILED)))?;
         let (old, new) = (check::older(&engine, active)?, load(&engine, "the module", &wasm)?);
         let verdict = inspect::compare(&Change::between(&old, &new))?;
         for objection in &verdict.objections {
@@ -149,7 +151,13 @@ async fn update(
     }
     let request =
         ModulePushRequest { allow_breaking: true, pushed_by: push::pushed_by(), ..request };
-    let pushed = push::push(&client, &request, &|stage| log.say(stage)).await?;
+    let on_stage = |stage: &str| {
+        // It has a line for each part of the module.
+        if !stage.starts_with("uploading") {
+            log.say(stage);
+        }
+    };
+    let pushed = push::push(&client, &request, &on_stage).await?;
     push::describe(&pushed).lines().for_each(|line| log.say(line));
     if !is_refused(&pushed) {
         *active = wasm;
@@ -232,6 +240,21 @@ mod tests {
         let mut names: Vec<_> = sources(root).into_iter().map(|(path, _)| path).collect();
         names.sort();
         let expected = ["Cargo.toml", "proto/m.proto", "src/lib.rs"];
+        assert_eq!(names, expected.map(|file| root.join(file)));
+    }
+
+    #[test]
+    fn packages_and_output_are_no_sources_of_typescript() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        let expected = ["package.json", "src/dist/a.ts", "src/target/a.ts"];
+        let others = ["src/proto.ts", "dist/m.wasm", "web/node_modules/a.js", "dev.log"];
+        for file in expected.iter().chain(&others) {
+            fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
+            fs::write(root.join(file), "").unwrap();
+        }
+        let mut names: Vec<_> = sources(root).into_iter().map(|(path, _)| path).collect();
+        names.sort();
         assert_eq!(names, expected.map(|file| root.join(file)));
     }
 }

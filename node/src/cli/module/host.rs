@@ -75,11 +75,15 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
 }
 
 /// An engine that keeps compiled code in the user's cache.
-pub(crate) fn engine() -> Result<Engine, Error> {
+pub(super) fn engine() -> Result<Engine, Error> {
     let path = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let own = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache"))).map(|dir| {
-        Cache { dir: dir.join("balsa/compiled"), bytes: CACHE_BYTES, free_bytes: CACHE_BYTES }
-    });
+    let cache = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")));
+    engine_in(cache.map(|dir| dir.join("balsa/compiled")))
+}
+
+/// An engine that keeps compiled code in `dir`.
+pub(crate) fn engine_in(dir: Option<PathBuf>) -> Result<Engine, Error> {
+    let own = dir.map(|dir| Cache { dir, bytes: CACHE_BYTES, free_bytes: CACHE_BYTES });
     Ok(Engine::with_cache(1, Cache::of_tests().or(own))?)
 }
 
