@@ -1,10 +1,14 @@
 """Commands, and the documents that they come from."""
 
 import contextlib
+import random
 import re
+import socket
 import subprocess
 import time
 from pathlib import Path
+
+import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 PATIENCE_S = 300
@@ -27,6 +31,18 @@ def until(condition):
                 return
         time.sleep(0.3)
     assert condition()
+
+
+def free_port():
+    """The first port for `balsa up`, below those of outgoing connections."""
+    for port in random.sample(range(20_000, 30_000), 100):
+        try:
+            for offset in 0, 1, 80, 100, 101, 180, 200, 201, 280:
+                socket.create_server(("127.0.0.1", port + offset)).close()
+            return str(port)
+        except OSError:
+            continue
+    pytest.fail("no ports are free")
 
 
 def commands(page):

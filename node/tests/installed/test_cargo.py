@@ -1,26 +1,12 @@
 """`cargo install` and `cargo publish`."""
 
 import json
-import random
 import shlex
-import socket
 import subprocess
 
 import pytest
 from conftest import BUILD_S, TARGET, build_module
-from shell import PATIENCE_S, ROOT, commands, run, until
-
-
-def free_port():
-    """The first port for `balsa up`, below those of outgoing connections."""
-    for port in random.sample(range(20_000, 30_000), 100):
-        try:
-            for offset in 0, 1, 80, 100, 101, 180, 200, 201, 280:
-                socket.create_server(("127.0.0.1", port + offset)).close()
-            return str(port)
-        except OSError:
-            continue
-    pytest.fail("no ports are free")
+from shell import PATIENCE_S, ROOT, commands, free_port, run, until
 
 
 def test_the_documented_command_installs_balsa_from_git(clone, tmp_path):

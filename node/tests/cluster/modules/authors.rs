@@ -123,6 +123,24 @@ async fn a_new_project_passes_rustfmt_and_clippy_whatever_its_name() {
 }
 
 #[tokio::test]
+async fn a_built_module_has_a_compressed_copy() {
+    let _turn = turn().await;
+    let project = new_project("packed").await;
+    // That of its web page.
+    fs::write(project.join("package.json"), "{}").unwrap();
+    let mut build = program();
+    build.args(["module", "build"]).current_dir(&project).kill_on_drop(true);
+    build.env("CARGO_TARGET_DIR", target_dir()).env("CARGO_NET_OFFLINE", "true");
+    let built = tokio::time::timeout(BUILD, build.output()).await.unwrap().unwrap();
+    assert!(built.status.success(), "{built:?}");
+    let paths = String::from_utf8(built.stdout).unwrap();
+    let (plain, compressed) = paths.trim().split_once('\n').unwrap();
+    assert!(compressed.ends_with("/packed.wasm.zst"), "{paths}");
+    let inspect = async |file| balsa(&project, &["module", "inspect", file]).await.ends(0);
+    assert_eq!(inspect(plain).await, inspect(compressed).await);
+}
+
+#[tokio::test]
 async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails() {
     let _turn = turn().await;
     let project = new_project("basket").await;
