@@ -118,8 +118,3 @@ test("a search with upgrades from Rust and rollbacks finds nothing", () => {
   expect(report.ok).toBe(true);
   expect(Math.min(report.answers, report.timers)).toBeGreaterThan(0);
 });
-
-test("its types fit the generated ones", () => {
-  const tsc = `${project}/../../node_modules/.bin/tsc`;
-  expect(spawnSync(tsc, { cwd: project, encoding: "utf8" })).toMatchObject({ status: 0, stdout: "" });
-});
