@@ -106,6 +106,18 @@ def test_a_token_works_everywhere_until_its_password_changes(start):
     assert all(PASSWORD not in node.output() for node in store.running.values())
 
 
+def test_a_live_query_takes_the_token_where_its_service_does(start):
+    store = start(Balsa, toml=ALL_KEYS)
+    store.edit(lambda text: text + RULE + user("root", PASSWORD))
+    token = until(lambda: login(store).get("token"), "the user exists")
+    body = {"queries": [{"method": "/etcdserverpb.KV/Range", "request": "CgFh"}]}
+    for name in "token", "authorization":
+        headers = {name: token, "content-type": "application/json"}
+        with request(store.port(), "/balsa.live.v1.Live/Watch", body, headers) as response:
+            assert response.status == 200
+            assert "response" in json.loads(response.readline())["result"]["updates"][0]
+
+
 def leads(store, token, node):
     status = post(store, "maintenance/status", {}, token, node)
     return status.get("leader") == status["header"]["member_id"]

@@ -123,8 +123,13 @@ fn identify(
     usage: &Usage,
     queries: &[pb::Query],
 ) -> Result<Credential, Status> {
-    let policy = core.backend.policy();
-    let credential = core.access.identify(headers, usage, &policy)?;
+    let (policy, table, mut headers) = (core.backend.policy(), core.table(), headers.clone());
+    // A service can have its own header for tokens.
+    let routes = queries.iter().filter_map(|query| table.routes.get(&query.method));
+    for route in routes.filter(|route| route.options.has_token_metadata()) {
+        route.options.move_token(&mut headers);
+    }
+    let credential = core.access.identify(&headers, usage, &policy)?;
     let may = |it: &pb::Query| policy.may_call(credential.caller(), &it.method, MethodKind::Query);
     if credential.name.is_empty() && !queries.iter().any(may) {
         let why = "an anonymous caller may call none of these queries: it needs a token, or an \
