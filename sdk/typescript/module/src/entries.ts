@@ -78,6 +78,13 @@ export function partsOf(key: unknown): readonly unknown[] {
   return Array.isArray(key) ? key : [key];
 }
 
+/** A range is read later, when the caller may have changed its arrays or bytes. */
+export function copyOf<K>(key: K): K {
+  if (typeof key !== "object") return key;
+  if (Array.isArray(key)) return key.map(copyOf) as K;
+  return key instanceof Uint8Array ? (new Uint8Array(key) as K) : key;
+}
+
 /** Entries in the order of keys of the type `By`. */
 export class Ordered<By, K, V> {
   /** @internal */
@@ -89,20 +96,28 @@ export class Ordered<By, K, V> {
 
   /** All entries, or those within bounds, such as `{ gte: 5, lt: 10 }`. */
   range(_ctx: View, bounds: { gte?: By; gt?: By; lte?: By; lt?: By } = {}): Entries<K, V> {
-    if (typeof bounds !== "object") throw new TypeError("a range takes bounds like { gte, lt }");
+    if (typeof bounds !== "object" || bounds === null) {
+      throw new TypeError("a range takes bounds like { gte, lt }");
+    }
     expectOptions("a range", bounds, BOUNDS);
-    return new Entries(this.id, bounds, PAIRS);
+    const { gte, gt, lte, lt } = bounds;
+    const selection: Selection = {};
+    if (gte !== undefined) selection.gte = copyOf(gte);
+    if (gt !== undefined) selection.gt = copyOf(gt);
+    if (lte !== undefined) selection.lte = copyOf(lte);
+    if (lt !== undefined) selection.lt = copyOf(lt);
+    return new Entries(this.id, selection, PAIRS);
   }
 
   /** The entries whose keys are tuples that begin with these parts. */
   prefix(_ctx: View, prefix: Prefix<By>): Entries<K, V> {
     if (!Array.isArray(prefix)) throw new TypeError("a prefix is an array; see also startsWith");
-    return new Entries(this.id, { prefix }, PAIRS);
+    return new Entries(this.id, { prefix: copyOf(prefix) }, PAIRS);
   }
 
   /** The entries whose keys begin with a text or bytes: `"an"`, or in a tuple `[7, "an"]`. */
   startsWith(_ctx: View, beginning: Start<By>): Entries<K, V> {
-    const prefix = [...partsOf(beginning)];
+    const prefix = partsOf(beginning).map(copyOf);
     const start = prefix.pop() as Selection["start"];
     if (start === undefined) throw new TypeError("startsWith needs a text or bytes");
     return new Entries(this.id, { prefix, start }, PAIRS);

@@ -1,5 +1,5 @@
 import type { Context, View } from "./context.ts";
-import { Entries, Ordered, PAIRS } from "./entries.ts";
+import { Entries, Ordered, PAIRS, copyOf } from "./entries.ts";
 import { Feed } from "./feed.ts";
 import type { KeyType } from "./key.ts";
 import type { Init } from "./message.ts";
@@ -70,12 +70,12 @@ export class Index<I, K, V> extends Ordered<I, K, V> {
 
   /** The entries with this key in the index. */
   of(_ctx: View, key: I): Entries<K, V> {
-    if (this.#parts === undefined) return new Entries(this.id, { prefix: [key] }, PAIRS);
+    if (this.#parts === undefined) return new Entries(this.id, { prefix: [copyOf(key)] }, PAIRS);
     // Fewer parts would match the entries of other keys.
     if (!Array.isArray(key) || key.length !== this.#parts) {
       throw new TypeError(`a key of \`${this.#name}\` is an array of ${this.#parts} parts`);
     }
-    return new Entries(this.id, { prefix: key }, PAIRS);
+    return new Entries(this.id, { prefix: copyOf(key) }, PAIRS);
   }
 
   /** The first of them. In a unique index, it is the only one. */

@@ -43,7 +43,7 @@ export function expectFunction(what: string, run: unknown): void {
   }
 }
 
-/** Wraps a function whose result is ignored, so that a returned error is no success. */
+/** Wraps a function of the module, so that a returned error is no success. */
 export function action(what: string, run: Code): Code {
   expectFunction(what, run);
   return (ctx, first, second) => {

@@ -9,8 +9,8 @@ import type { Method } from "./service.ts";
 import type { Status } from "./status.ts";
 
 const { percentEncode } = native;
-/** Otherwise, a loop would send `/users/ann`, and then `/users/ann/bob`. */
-const SENT = "this request has been sent; begin a new one for another path or query";
+const USED_UP =
+  "this request is used up; go on with the one that its method has returned, or begin a new one";
 
 /** A literal, so that users' text cannot choose the path. */
 type Constant<Path extends string> =
@@ -18,77 +18,95 @@ type Constant<Path extends string> =
     ? "a constant path; add other text with segment() or query()"
     : Path;
 
-/** A request with an answer of type `A`. Its methods change it. Only sending it has an effect. */
+/**
+ * A request with an answer of type `A`. Only sending it has an effect.
+ *
+ * Each method that returns a request uses this one up, like a move in Rust. If it changed this one,
+ * two branches would mix; if it made a copy, a result that is not assigned would be lost.
+ */
 class Request<A> {
-  declare protected readonly effect: Effect;
-  declare protected isSent?: true;
+  declare private effect: Effect | undefined;
 
   constructor(effect: Effect) {
     this.effect = effect;
   }
 
+  protected take(): Effect {
+    const effect = this.effect ?? usedUp();
+    this.effect = undefined;
+    return effect;
+  }
+
   /** Sets a header, or metadata of gRPC. The value must be printable ASCII. */
   header(name: string, value: string): this {
-    (this.effect.headers ??= []).push([name, value]);
-    return this;
+    const effect = this.take();
+    (effect.headers ??= []).push([name, value]);
+    return new (this.constructor as Maker<this>)(effect);
   }
 
   /** Names the idempotency key, so that the target recognizes the request after a restore. */
   key(key: string): this {
-    this.effect.key = key;
-    return this;
+    const effect = this.take();
+    effect.key = key;
+    return new (this.constructor as Maker<this>)(effect);
   }
 
   /** Has it sent if this command succeeds, and returns its idempotency key. */
   send<Tag>(_ctx: Context, handler: Handler<Tag, A>, tag: NoInfer<Init<Tag>>): string {
     if (handler?.id === undefined) throw new TypeError("send needs a result of handler()");
-    this.isSent = true;
-    return native.sendEffect(this.effect, handler.id, tag);
+    return native.sendEffect(this.effect ?? usedUp(), handler.id, tag);
   }
 
   /** The same without a handler. Only operators see a failure. */
   sendAndForget(_ctx: Context): string {
-    this.isSent = true;
-    return native.sendEffect(this.effect);
+    return native.sendEffect(this.effect ?? usedUp());
   }
+}
+
+type Maker<R> = new (effect: Effect) => R;
+
+function usedUp(): never {
+  throw new TypeError(USED_UP);
 }
 
 export class HttpRequest extends Request<HttpResponse> {
   /** Appends one segment, encoded. Sending throws if a server could read it as another path. */
-  segment(text: string): this {
-    if (this.isSent) throw new TypeError(SENT);
+  segment(text: string): HttpRequest {
+    const effect = this.take();
     // The host refuses `/users//`. It accepts `/users/`, which can mean all users.
-    this.effect.path += (this.effect.path.endsWith("/") ? "" : "/") + (percentEncode(text) || "/");
-    return this;
+    effect.path += (effect.path.endsWith("/") ? "" : "/") + (percentEncode(text) || "/");
+    return new HttpRequest(effect);
   }
 
   /** Appends a constant to the path as it is. */
-  path<Path extends string>(rest: Constant<Path>): this {
-    if (this.isSent) throw new TypeError(SENT);
-    this.effect.path += rest;
-    return this;
+  path<Path extends string>(rest: Constant<Path>): HttpRequest {
+    const effect = this.take();
+    effect.path += rest;
+    return new HttpRequest(effect);
   }
 
   /** Adds a parameter to the query, encoded. */
-  query(name: string, text: string): this {
-    if (this.isSent) throw new TypeError(SENT);
-    const before = this.effect.query ? `${this.effect.query}&` : "";
-    this.effect.query = `${before}${percentEncode(name)}=${percentEncode(text)}`;
-    return this;
+  query(name: string, text: string): HttpRequest {
+    const effect = this.take();
+    const before = effect.query ? `${effect.query}&` : "";
+    effect.query = `${before}${percentEncode(name)}=${percentEncode(text)}`;
+    return new HttpRequest(effect);
   }
 
-  body(contentType: string, body: string | Uint8Array): this {
+  body(contentType: string, body: string | Uint8Array): HttpRequest {
     if (body === undefined) throw new TypeError("the body of the request is undefined");
-    this.effect.body = body;
-    return this.header("content-type", contentType);
+    const effect = this.take();
+    effect.body = body;
+    (effect.headers ??= []).push(["content-type", contentType]);
+    return new HttpRequest(effect);
   }
 
-  form(fields: Readonly<Record<string, string>>): this {
+  form(fields: Readonly<Record<string, string>>): HttpRequest {
     if (Symbol.iterator in fields) throw new TypeError("a form takes a plain object");
     return this.body("application/x-www-form-urlencoded", native.formEncode(fields));
   }
 
-  json(value: unknown): this {
+  json(value: unknown): HttpRequest {
     return this.body("application/json", JSON.stringify(value));
   }
 }

@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { host, peek, place, run } from "./shop.ts";
+import { Shop } from "./src/proto.ts";
 
 test("an index takes only whole keys, also from JSON", async () => {
   await place("ann", { invoices: ["a"] });
@@ -22,8 +23,18 @@ test.each(["timer", "timers", "handler"])("a Status that is returned is a trap: 
   expect(await peek("notes")).toEqual([]);
 });
 
-test("a request that has been sent cannot grow", async () => {
-  expect(await run("reuse")).toEqual(Array(3).fill(expect.stringContaining("has been sent")));
+test("a method cannot return a Status, even if its response has such fields", async () => {
+  await expect(host.call(Shop.refuse, {})).rejects.toThrow(/refuse must throw.*Status: no/);
+  expect(await peek("notes")).toEqual([]);
+});
+
+test("a request cannot be used after another was made from it", async () => {
+  expect(await run("reuse")).toEqual(Array(18).fill(expect.stringContaining("is used up")));
+  expect(await host.effects()).toEqual([]);
+});
+
+test("a range keeps the bounds that it was made with", async () => {
+  expect(await run("changedBounds")).toEqual(Array(7).fill([1]));
 });
 
 test("a body is not left empty", async () => {

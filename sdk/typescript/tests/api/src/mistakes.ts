@@ -1,4 +1,4 @@
-import type { Context } from "balsa-sdk";
+import type { Context, HttpRequest } from "balsa-sdk";
 import { Status, handler, key, map, migration, target, timer, timers, value } from "balsa-sdk";
 import { Order } from "./proto.ts";
 import { type Scripts, caught, note } from "./state.ts";
@@ -6,8 +6,10 @@ import { type Scripts, caught, note } from "./state.ts";
 const payments = target("payments");
 const pairs = map("pairs", key.u32, value.string);
 const byPair = pairs.index("by-pair", key.tuple(key.u32, key.string), (it, id) => [[id, it]]);
+const blobs = map("blobs", key.tuple(key.u32, key.bytes), value.u32);
+const byBytes = blobs.index("by-bytes", key.bytes, (_, [, bytes]) => [bytes]);
 
-function refuse(ctx: Context): never {
+export function refuse(ctx: Context): never {
   note(ctx, "half done");
   return Status.aborted("no") as never;
 }
@@ -35,10 +37,40 @@ export const mistakes: Scripts = {
     else payments.get("/").send(ctx, answered, null);
   },
   reuse(ctx) {
-    const [one, other] = [payments.delete("/cards"), payments.delete("/cards")];
-    one.segment("a").sendAndForget(ctx);
-    other.send(ctx, answered, null);
-    return [() => one.segment("b"), () => one.path("/b"), () => other.query("b", "")].map(caught);
+    const steps: ((request: HttpRequest) => unknown)[] = [
+      (it) => it.segment("a"),
+      (it) => it.path("/a"),
+      (it) => it.query("a", "b"),
+      (it) => it.header("a", "b"),
+      (it) => it.key("a"),
+      (it) => it.json(1),
+    ];
+    return steps.flatMap((step) => {
+      const cards = payments.delete("/cards");
+      step(cards);
+      const send = [() => cards.send(ctx, answered, null), () => cards.sendAndForget(ctx)];
+      return [() => step(cards), ...send].map(caught);
+    });
+  },
+  changedBounds(ctx) {
+    for (const id of [1, 2]) {
+      pairs.set(ctx, id, "a");
+      blobs.set(ctx, [id, Uint8Array.of(id)], id);
+    }
+    const bounds = { lte: 1 };
+    const pair: [number, string] = [1, "a"];
+    const bytes = Uint8Array.of(1);
+    const ranges = [
+      pairs.range(ctx, bounds).keys(),
+      byPair.range(ctx, { lte: pair }).keys(),
+      byPair.prefix(ctx, pair).keys(),
+      byPair.of(ctx, pair).keys(),
+      blobs.prefix(ctx, [1, bytes]).values(),
+      blobs.startsWith(ctx, [1, bytes]).values(),
+      byBytes.of(ctx, bytes).values(),
+    ];
+    bounds.lte = pair[0] = bytes[0] = 2;
+    return ranges.map((range) => [...range]);
   },
   bodies: () => [
     caught(() => payments.post("/").json(undefined)),

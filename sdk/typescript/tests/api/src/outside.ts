@@ -32,8 +32,8 @@ export const outside: Scripts = {
   },
   unlisted: (ctx) => Lock.list(ctx, {}),
   charge(ctx, card) {
-    const request = payments.post("/cards").segment(card).path("/charges").query("for", card);
-    request.header("X-Try", "1").header("x-try", "2").form({ card, cents: "5" });
+    let request = payments.post("/cards").segment(card).path("/charges").query("for", card);
+    request = request.header("X-Try", "1").header("x-try", "2").form({ card, cents: "5" });
     return request.send(ctx, charged, { id: 7n });
   },
   notify: (ctx, text) => payments.put("/mail").json({ text }).key("mail-1").sendAndForget(ctx),

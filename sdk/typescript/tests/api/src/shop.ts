@@ -3,7 +3,7 @@
 import type { Context, ModuleDefinition, Sender, StoredMap, View } from "balsa-sdk";
 import { Status, key, value } from "balsa-sdk";
 import { collections } from "./collections.ts";
-import { mistakes } from "./mistakes.ts";
+import { mistakes, refuse } from "./mistakes.ts";
 import { outside } from "./outside.ts";
 import { Lock, Order, type Orders, type Result, Shop } from "./proto.ts";
 import { type Scripts, caught, lastId, notes, shelves, show, totals } from "./state.ts";
@@ -67,6 +67,7 @@ export function shop(orders: StoredMap<bigint, Order>, more: Scripts = {}): Modu
 
   const service = Shop.serve({
     place,
+    refuse,
     import: (ctx, all) => ({ orders: all.map((order) => place(ctx, order)) }),
     find: (ctx, all) => ({ orders: all.flatMap(({ id }) => orders.get(ctx, id) ?? []) }),
     remove(ctx, { id }) {
