@@ -50,7 +50,7 @@ export function cluster(urls: string | readonly string[], options: ClusterOption
   return {
     ...transport(nodes, (headers) => queries.answered(headers)),
     live(method, request) {
-      const body = toBinary(method.input, create(method.input, request));
+      const body = toBinary(inputOf(method), create(method.input, request));
       return queries.live(pathOf(method), body, (bytes) => fromBinary(method.output, bytes));
     },
     synced({ signal, timeoutMs } = {}) {
@@ -58,11 +58,16 @@ export function cluster(urls: string | readonly string[], options: ClusterOption
       return queries.synced(task).finally(() => task.end());
     },
     follow(method, request, { signal, headers } = {}) {
-      const feed = new Feed(nodes, method, create(method.input, request));
+      const feed = new Feed(nodes, method, create(inputOf(method), request));
       return feed.follow({ signal, headers, timeoutMs: Infinity });
     },
     mirror(method, request, reducer) {
-      return new Feed(nodes, method, create(method.input, request)).reduce(reducer);
+      return new Feed(nodes, method, create(inputOf(method), request)).reduce(reducer);
     },
   };
+}
+
+function inputOf<I extends DescMessage>(method: { input: I }): I {
+  if (method?.input) return method.input;
+  throw new TypeError("the method must be one such as Counter.method.get");
 }

@@ -119,6 +119,11 @@ test("mistakes are named, and not retried", async () => {
   expect(() => cluster(nodes.urls, { headers: { "Idempotency-Key": "a" } })).toThrow("one call");
 
   const { balsa, totals, posts } = user(nodes.urls);
+  for (const method of [undefined, totals.get] as never[]) {
+    expect(() => balsa.live(method, {})).toThrow("such as Counter.method.get");
+    expect(() => balsa.follow(method, {})).toThrow("such as Counter.method.get");
+    expect(() => balsa.mirror(method, {}, {} as never)).toThrow("such as Counter.method.get");
+  }
   const lock = createClient(Lock, balsa);
   expect(reasonOf(await failure(lock.acquire({})))).toBe("UNKNOWN_METHOD");
   await expect(all(lock.keepAlive((async function* () {})()))).rejects.toThrow("only gRPC");

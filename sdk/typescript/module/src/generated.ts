@@ -3,7 +3,7 @@
 import type { View } from "./context.ts";
 import type { MessageType } from "./message.ts";
 import type { Code } from "./native.d.ts";
-import { action, native } from "./runtime.ts";
+import { action, expectFunction, native } from "./runtime.ts";
 import type { Client, Kind, Method, Served, Service } from "./service.ts";
 import { Status } from "./status.ts";
 
@@ -48,6 +48,7 @@ export function service<M extends Methods>(typeName: string, methods: M): Servic
     methods: all.map(([name, { path, webhook }]) => {
       const given = functions[name];
       if (typeof given !== "function") throw new TypeError(`${typeName} lacks the method ${name}`);
+      expectFunction(`the method ${name}`, given);
       const run = action(`the method ${name}`, given.bind(functions));
       return [path, webhook ? onlyFor(`webhook:${webhook}`, run) : run];
     }),

@@ -46,7 +46,7 @@ export class StoredMap<K, V> extends Ordered<K, K, V> {
   ): Index<I, K, V> {
     expectOptions(`the index "${name}"`, options, ["unique", "version"]);
     expectFunction(`the index "${name}"`, keys);
-    const id = declare({ ...options, kind: "index", name, map: this.id, key: type.parts, keys });
+    const id = declare({ ...options, kind: "index", name, map: this.id, key: type?.parts, keys });
     return new Index(id, name, type);
   }
 
@@ -91,5 +91,5 @@ export class Index<I, K, V> extends Ordered<I, K, V> {
 
 /** Declares a map. Its name identifies its rows in all versions of the module. */
 export function map<K, V>(name: string, keys: KeyType<K>, values: ValueType<V>): StoredMap<K, V> {
-  return new StoredMap(declare({ kind: "map", name, key: keys.parts, value: storedAs(values) }));
+  return new StoredMap(declare({ kind: "map", name, key: keys?.parts, value: storedAs(values) }));
 }

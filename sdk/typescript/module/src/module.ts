@@ -70,7 +70,7 @@ export function defineModule(definition: ModuleDefinition): ModuleDefinition {
   expectOptions("defineModule", definition, OPTIONS);
   expectOptions("limits", definition.limits ?? {}, LIMITS);
   const { services, calls = [], migrations = [], init, configure, invariant, ...rest } = definition;
-  if (!services?.every((service) => Array.isArray(service.methods))) {
+  if (!services?.every?.((service) => Array.isArray(service.methods))) {
     throw new TypeError("services must list results of serve(), such as [Shop.serve({ ... })]");
   }
   if (!calls.every((method) => typeof method?.path === "string")) {

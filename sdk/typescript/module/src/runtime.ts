@@ -36,10 +36,13 @@ export function declare(declaration: Declaration): Id {
   return id;
 }
 
-/** In a circle of imports, a constant is `undefined` although the types are right. */
 export function expectFunction(what: string, run: unknown): void {
+  // In a circle of imports, a constant is `undefined` although the types are right.
   if (typeof run !== "function") {
     throw new TypeError(`${what} needs a function; is it defined before this line runs?`);
+  }
+  if (run.constructor.name === "AsyncFunction") {
+    throw new TypeError(`${what} is async, but a transaction waits for nothing; remove \`async\``);
   }
 }
 

@@ -58,7 +58,8 @@ export function timers<K>(
 ): Timers<K> {
   const what = `the timer "${name}"`;
   expectOptions(what, options, OPTIONS);
-  const id = declare({ ...options, kind: "timer", name, key: keys.parts, run: action(what, run) });
+  const key = keys?.parts;
+  const id = declare({ ...options, kind: "timer", name, key, run: action(what, run) });
   return {
     set: (_ctx, key, timeMs) => native.set(id, key, timeMs),
     cancel: (_ctx, key) => native.delete(id, key),

@@ -22,8 +22,8 @@ interface Upgrade<V> {
 }
 
 export function storedAs(type: ValueType<unknown>): Stored {
-  if ("typeName" in type) return { type: native.type(type.typeName) };
-  if ("stored" in type) return type.stored;
+  if (type && "typeName" in type) return { type: native.type(type.typeName) };
+  if (type && "stored" in type) return type.stored;
   throw new TypeError("a type of values must be a message, or one such as value.u64");
 }
 

@@ -48,5 +48,9 @@ test("a declaration that lacks a part is refused at the build", async () => {
     expect.stringContaining('the index "c" needs a function'),
     expect.stringContaining('the timer "d" needs a type of keys'),
     expect.stringContaining("needs a version"),
+    expect.stringContaining("such as value.u64"),
+    expect.stringContaining('the map "f" needs a type of keys'),
+    expect.stringContaining("services must list"),
+    expect.stringContaining("the method place is async"),
   ]);
 });

@@ -4,6 +4,9 @@ import { Status, item, value } from "balsa-sdk";
 import { type TestHost, replay, testHost } from "balsa-sdk/testing";
 import { buildSync } from "esbuild";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { Messages } from "../../module/src/testing/messages.ts";
+import { fromBase64 } from "../../module/src/testing/reply.ts";
+import { All, descriptors as kinds } from "../environment/src/proto.ts";
 import { BUILT, FIRST, LOCK, NAME, host, place, run, variant } from "./shop.ts";
 import { Lock, Shop, descriptors } from "./src/proto.ts";
 
@@ -66,6 +69,34 @@ test("without vitest, Node.js waits for replies, but not for an idle host", () =
   const options = { input: outputFiles[0]!.text, env: { ...process.env, VITEST: "" } };
   const printed = execFileSync("node", ["--input-type=module"], { ...options, timeout: 300_000 });
   expect(String(printed)).toBe("2026-01-01T00:00:00.005Z\n");
+});
+
+test("a test cannot send a field that its message lacks", async () => {
+  await expect(place("ann", { prize: 1 })).rejects.toThrow(/Order has no field "prize".*price/);
+  const messages = new Messages(kinds);
+  const encode = (all: object) => messages.request({ ...Shop.place, input: All }, all);
+  const nested = (it: object) => [
+    { child: it },
+    { lists: { children: [it] } },
+    { maps: { children: { a: it } } },
+    { choices: { firstChoice: { case: "child", value: it } } },
+  ];
+  for (const all of nested({ bol: true })) expect(() => encode(all)).toThrow('no field "bol"');
+  for (const all of nested({ bool: true })) expect(encode(all)).not.toBe("");
+  expect(() => encode({ choices: { second: { case: "flg", value: true } } })).toThrow('"flg"');
+  expect(() => encode({ known: { time: new Date() } })).toThrow("plain object");
+  const [json, bytes] = [{ any: 1 }, Uint8Array.of(1)];
+  const known = { json, jsons: [json], jsonMap: { json }, bytes, boxes: [{ value: "a" }] };
+  expect(messages.decode(All, fromBase64(encode({ known })))).toMatchObject({ known });
+});
+
+test("a wrong method, time or option of a test is named", async () => {
+  for (const method of [undefined, "Shop/Place"]) {
+    await expect.soft(host.call(method as never, {} as never)).rejects.toThrow("from proto.ts");
+  }
+  await expect.soft(host.advance("1h" as never)).rejects.toThrow("milliseconds");
+  const options = { descriptors, modules: [], setting: {} };
+  await expect(testHost(options)).rejects.toThrow('no option "setting"');
 });
 
 test("mistakes in a test name their cause", async () => {

@@ -1,5 +1,6 @@
 import { env } from "node:process";
 import type { Init, MessageType } from "../message.ts";
+import { expectOptions } from "../runtime.ts";
 import type { Method } from "../service.ts";
 import { Status, detailOf } from "../status.ts";
 import { Messages } from "./messages.ts";
@@ -113,6 +114,7 @@ export class TestHost {
 
   /** Lets time pass. Each timer runs at its time. */
   async advance(ms: number): Promise<void> {
+    if (typeof ms !== "number") throw new TypeError("advance takes a number of milliseconds");
     await this.run({ advance: `${ms}ms` });
   }
 
@@ -179,6 +181,9 @@ export class TestHost {
   }
 
   #call(method: Method, request: unknown, options?: CallOptions): Promise<Reply> {
+    if (typeof method?.path !== "string") {
+      throw new TypeError("a call needs a method from proto.ts, such as Shop.add");
+    }
     const encoded = this.#messages.request(method, request);
     return this.run({ call: method.path, request_base64: encoded, ...options });
   }
@@ -214,6 +219,7 @@ export async function testHost(options: HostOptions): Promise<TestHost> {
   if (typeof options?.descriptors !== "string") {
     throw new TypeError("testHost needs { descriptors }, which proto.ts exports");
   }
+  expectOptions("testHost", options, ["descriptors", "modules", "settings"]);
   const { descriptors, modules = ["."], settings = {} } = options;
   const host = new TestHost(descriptors);
   try {

@@ -6,6 +6,7 @@ import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { FileDescriptorSetSchema } from "@bufbuild/protobuf/wkt";
 import type { MessageType } from "../message.ts";
 import type { Method } from "../service.ts";
+import { expectFields } from "./fields.ts";
 import { fromBase64, toBase64 } from "./reply.ts";
 
 export class Messages {
@@ -57,5 +58,6 @@ export class Messages {
 }
 
 function encode(type: DescMessage, message: unknown): Uint8Array {
+  expectFields(type, message);
   return toBinary(type, create(type, message as Record<string, unknown>));
 }

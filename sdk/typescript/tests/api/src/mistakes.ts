@@ -1,6 +1,7 @@
 import type { Context, HttpRequest } from "balsa-sdk";
-import { Status, handler, key, map, migration, target, timer, timers, value } from "balsa-sdk";
-import { Order } from "./proto.ts";
+import { Status, defineModule, handler, key, map, migration } from "balsa-sdk";
+import { target, timer, timers, value } from "balsa-sdk";
+import { Order, Shop } from "./proto.ts";
 import { type Scripts, caught, note } from "./state.ts";
 
 const payments = target("payments");
@@ -25,6 +26,10 @@ const incomplete = [
   () => map("unused", key.u32, value.u32).index("c", key.u32, missing),
   () => timers("d", value.u32 as never, () => {}),
   () => value.versioned(Order, { version: missing, upgrade: () => ({}) }),
+  () => map("e", key.u32, missing),
+  () => map("f", missing, value.u32),
+  () => defineModule({ services: {} as never }),
+  () => Shop.serve({ place: async () => await Promise.resolve({}) } as never),
 ].map(caught);
 
 export const mistakes: Scripts = {
