@@ -128,6 +128,9 @@ async fn update(
     if wasm == *active {
         return Ok(());
     }
+    if active.is_empty() {
+        log.say("compiling the module; it does not serve yet");
+    }
     let client = session.operator(push::TIMEOUT).await?;
     let request = ModulePushRequest { wasm: wasm.clone().into(), ..ModulePushRequest::default() };
     let mut of_this_state = client.module_verdict(&request).await?.objections;

@@ -135,7 +135,7 @@ impl Report {
                  `balsa module upgrade`",
             )?;
         } else if !self.has_invariant {
-            terminal.warn("the module has no invariant; add `invariant = f` to its export!")?;
+            terminal.warn("the module has no invariant; add one to its export! or defineModule")?;
         }
         for (was_tried, what) in [
             (true, "never succeeded; --examples can show valid calls"),

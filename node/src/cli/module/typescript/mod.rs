@@ -148,10 +148,11 @@ impl Build {
             let path = scratch.path().join(name);
             fs::read(&path).map_err(file_error("read", &path))
         };
+        let edits = read("edits")?;
         let snapshot = link::Snapshot {
             memory: &read("memory")?,
             metadata: &[read("metadata")?, read("declaration")?].concat(),
-            edits: &String::from_utf8_lossy(&read("edits")?).into_owned(),
+            edits: &String::from_utf8_lossy(&edits),
             marks: &read("marks")?,
         };
         let wasm = link::module(&read("runtime")?, &snapshot).map_err(|why| Error::Project {
