@@ -110,7 +110,7 @@ async fn runner(package: &Path) -> Option<Command> {
         loader.arg("--library-path").arg(libraries).arg(program);
         return Some(loader);
     }
-    match Command::new(&program).output().await {
+    match Command::new(&program).arg("--help").output().await {
         Ok(ran) if String::from_utf8_lossy(&ran.stderr).contains("Usage:") => {
             Some(Command::new(program))
         }
