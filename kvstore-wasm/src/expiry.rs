@@ -88,6 +88,10 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     pub(crate) fn read(ctx: &View) -> Self {
+        // A live query that reads the time runs again each second.
+        if ctx.scan(&Range::prefix(ENTRIES).limit(1)).is_empty() {
+            return Self { keys: Some(Vec::new()) };
+        }
         let end = [ENTRIES, &(ctx.now_ms() + 1).to_be_bytes()].concat();
         let page = ctx.scan(&Range::between(ENTRIES, end).limit(BACKLOG_ENTRIES));
         if page.has_more() {

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::access::rules::{allow, token};
 use crate::harness::{Access, Cluster, Setup, TIMEOUT, program, until};
-use crate::modules::side_by_side::file;
+use crate::modules::side_by_side::{file, serve};
 
 /// The client of one stream.
 struct Page {
@@ -90,10 +90,10 @@ async fn start(replicas: u16) -> Cluster {
     cluster
 }
 
-/// How often the first node has run the query of `B`.
-async fn runs_of_b(cluster: &Cluster) -> u64 {
+/// How often the first node has run a method.
+async fn runs_of(cluster: &Cluster, method: &str) -> u64 {
     let metrics = cluster.nodes[0].tells("/metrics").await;
-    let is_it = |it: &&str| it.starts_with("balsa_run_fuel_count") && it.contains("relay.v1.B/Q");
+    let is_it = |it: &&str| it.starts_with("balsa_run_fuel_count") && it.contains(method);
     metrics.lines().find(is_it).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
@@ -108,12 +108,12 @@ async fn a_page_gets_the_changed_results_of_one_state() {
     assert_eq!(page.next().await, "0=2 2=2");
     assert!(page.index >= index);
 
-    let runs = runs_of_b(&cluster).await;
+    let runs = runs_of(&cluster, "B/Q").await;
     for script in ["AC+k2", "BC+j1", "AC+j1"] {
         run(&client, script).await;
     }
     assert_eq!(page.next().await, "1=2");
-    assert_eq!(runs_of_b(&cluster).await, runs, "nothing that it has read was written");
+    assert_eq!(runs_of(&cluster, "B/Q").await, runs, "nothing that it has read was written");
     run(&client, "BC-k").await;
     assert_eq!(page.next().await, "2=");
 
@@ -141,6 +141,21 @@ async fn a_page_gets_the_changed_results_of_one_state() {
     let mut page = Page::of(&client, &["AQ?k", "AQ(BQx)"]).await;
     page.next().await;
     assert!(page.next().await.starts_with("1="));
+}
+
+#[tokio::test]
+async fn time_alone_does_not_run_a_list_of_the_store_again() {
+    let (clock, store) =
+        (relay::wasm("a", "A", ""), balsa_engine::testing::module_wasm("kvstore_wasm"));
+    let modules = [file("a", &clock), file("kvstore", &store)];
+    let setup = Setup { replicas: 1, modules: Some(&modules), ..Setup::default() };
+    let cluster = Cluster::start(setup).await;
+    serve(&cluster, &["a", "kvstore"]).await;
+    let list = Query { method: "/kvstore.v1.KvStore/List".into(), ..Query::default() };
+    let mut page = Page::open(&cluster.client(), vec![list, query("AQx")]).await.unwrap();
+    assert!(page.next().await.starts_with("0= 1="));
+    assert!(page.next().await.starts_with("1="));
+    assert_eq!(runs_of(&cluster, "KvStore/List").await, 1);
 }
 
 #[tokio::test]
