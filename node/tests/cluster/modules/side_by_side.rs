@@ -6,7 +6,7 @@ use balsa_protocol::command::activation::Outcome;
 
 use crate::fixtures::abacus::{Abacus, Migrate, add, amount, path, total};
 use crate::fixtures::operator::{activated, decided, drop_module, history_of, push, refused};
-use crate::harness::{Cluster, File, Setup, until};
+use crate::harness::{Cluster, File, Setup, TIMEOUT, until, until_within};
 use crate::modules::swaps::{LIMITS, files};
 
 /// A module of this name, with a package of the same name.
@@ -28,7 +28,9 @@ fn serves(status: &StatusResponse) -> Vec<Vec<&str>> {
 
 /// Until all nodes serve these modules.
 pub(crate) async fn serve(cluster: &Cluster, modules: &[&str]) {
-    until(&format!("all nodes serve {modules:?}"), async || {
+    // The first test that uses a module waits for a debug build to compile it.
+    let timeout = TIMEOUT * (1 + modules.len() as u32);
+    until_within(timeout, &format!("all nodes serve {modules:?}"), async || {
         serves(&cluster.status().await).iter().all(|served| served == modules).then_some(())
     })
     .await;
