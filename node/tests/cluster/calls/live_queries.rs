@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use balsa_client::{Client, Code, Error, Read, Stream};
-use balsa_engine::testing::relay;
+use balsa_engine::testing::{module_wasm, relay};
 use balsa_protocol::LIVE_WATCH;
 use balsa_protocol::kvstore::{GetRequest, PutRequest};
 use balsa_protocol::limits::LIVE_QUERIES_MAX;
@@ -145,12 +145,11 @@ async fn a_page_gets_the_changed_results_of_one_state() {
 
 #[tokio::test]
 async fn time_alone_does_not_run_a_list_of_the_store_again() {
-    let (clock, store) =
-        (relay::wasm("a", "A", ""), balsa_engine::testing::module_wasm("kvstore_wasm"));
-    let modules = [file("a", &clock), file("kvstore", &store)];
+    let (clock, store) = (relay::wasm("a", "A", ""), module_wasm("kvstore-wasm"));
+    let modules = [file("a", &clock), file("kvstore-wasm", &store)];
     let setup = Setup { replicas: 1, modules: Some(&modules), ..Setup::default() };
     let cluster = Cluster::start(setup).await;
-    serve(&cluster, &["a", "kvstore"]).await;
+    serve(&cluster, &["a", "kvstore-wasm"]).await;
     let list = Query { method: "/kvstore.v1.KvStore/List".into(), ..Query::default() };
     let mut page = Page::open(&cluster.client(), vec![list, query("AQx")]).await.unwrap();
     assert!(page.next().await.starts_with("0= 1="));
