@@ -115,7 +115,7 @@ async fn members_are_added_and_removed_under_load_as_replicas_changes() {
     voters(&cluster, &THREE).await;
     if leads {
         cluster.nodes[4]
-            .says(said, "transferred leadership, since this node is to be removed")
+            .says(said, "transferring leadership from this node: it is to be removed")
             .await;
     }
     for at in [3, 4] {
