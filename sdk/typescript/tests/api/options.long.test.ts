@@ -64,7 +64,7 @@ test("only with newestVersion can a module follow one with newer values", async 
 
 test("a module gets the limits that it declares", async () => {
   const declaring = (limits: string) =>
-    variant(`const blobs = map("blobs", key.u32, value.bytes);
+    variant(`const blobs = map("large", key.u32, value.bytes);
       const repeat = (count, run) => void Array.from({ length: count }, (_, at) => run(at));
       const limits = { commandFuel: 1e9, ${limits} };
       defineModule({ ...usual({
