@@ -22,7 +22,8 @@ use crate::figures::{Length, Period, arrived, figures};
 use crate::target::{Target, ask};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(20);
+/// Long, so that the nodes spend little time on refusals. A full hall has more work waiting.
+const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
