@@ -6,6 +6,7 @@ mod entries;
 pub(crate) mod methods;
 mod rows;
 mod settings;
+mod written;
 
 use balsa_sdk::{Code, Level, dynamic};
 

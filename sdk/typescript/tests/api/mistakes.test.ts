@@ -37,6 +37,19 @@ test("a range keeps the bounds that it was made with", async () => {
   expect(await run("changedBounds")).toEqual(Array(7).fill([1]));
 });
 
+test("a loop never gets an entry as it was before the loop wrote it", async () => {
+  expect(await run("writesAhead")).toEqual({
+    changed: "1,1 2,2 3,30",
+    deleted: "1 3",
+    behind: "1,1 2,2 3,3",
+    unlisted: "1,1 3,3",
+    moved: expect.stringMatching(/TypeError: .*by-price.*set since it began/),
+    cancelled: "1,4000000000001 3,4000000000003",
+    taken: "1,4000000000001 3,4000000000003",
+    postponed: expect.stringMatching(/TypeError: .*returning-each.*set since it began/),
+  });
+});
+
 test("a body is not left empty", async () => {
   expect(await run("bodies")).toEqual(Array(2).fill(expect.stringContaining("TypeError")));
 });

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use balsa_sdk::Entries;
 use balsa_sdk::dynamic::Scope;
 
+use super::written::{Since, note};
 use crate::call::{reading, writing};
 use crate::declared::{self, Declared, Kind};
 use crate::js::engine::Arguments;
@@ -80,32 +81,69 @@ fn element(of: &'static Declared, shape: u32, key: &RawKey, value: Js) -> Result
     }
 }
 
-fn elements(of: &'static Declared, selection: &Js, shape: u32) -> Result<Elements> {
+/// `since` is set for a loop, whose body can write.
+fn elements(
+    of: &'static Declared,
+    selection: &Js,
+    shape: u32,
+    since: Option<Since>,
+) -> Result<Elements> {
+    let is_outdated = move |key: &RawKey| since.is_some_and(|it| it.has_write(of.map(), key));
+    let anew = move |key: &RawKey| read_again(of, shape, key).transpose();
     if let Kind::Timers(timers) = &of.kind {
         let limit = selection.optional("limit", count)?.unwrap_or(usize::MAX);
-        return Ok(Box::new(timers.entries(&*reading()?).take(limit).map(move |entry| {
-            let (key, time_ms) = entry?;
-            element(of, shape, &key, Js::time(Some(time_ms)))
+        let entries = timers.entries(&*reading()?).take(limit);
+        return Ok(Box::new(entries.filter_map(move |entry| match entry {
+            Ok((key, _)) if is_outdated(&key) => anew(&key),
+            Ok((key, time_ms)) => Some(element(of, shape, &key, Js::time(Some(time_ms)))),
+            Err(status) => Some(Err(status.into())),
         })));
     }
     let entries = select(of, selection)?;
     if shape == KEYS {
-        return Ok(Box::new(entries.keys().map(|key| of.map().key.decode(&key?))));
+        return Ok(Box::new(entries.keys().filter_map(move |key| match key {
+            Ok(key) if is_outdated(&key) => anew(&key),
+            Ok(key) => Some(of.map().key.decode(&key)),
+            Err(status) => Some(Err(status.into())),
+        })));
     }
-    Ok(Box::new(entries.map(move |entry| {
-        let (key, stored) = entry?;
-        element(of, shape, &key, stored.value()?)
+    Ok(Box::new(entries.filter_map(move |entry| match entry {
+        Ok((key, _)) if is_outdated(&key) => anew(&key),
+        Ok((key, stored)) => Some(stored.value().and_then(|it| element(of, shape, &key, it))),
+        Err(status) => Some(Err(status.into())),
     })))
+}
+
+/// What a loop gets in place of an entry that it has written: nothing if that is gone.
+fn read_again(of: &'static Declared, shape: u32, key: &RawKey) -> Result<Option<Js>> {
+    let view = &reading()?;
+    let is_there = match (&of.kind, &of.map().kind) {
+        (Kind::Map(map, _), _) => {
+            return map.get(view, key)?.map(|it| element(of, shape, key, it.value()?)).transpose();
+        }
+        (_, Kind::Map(map, _)) => map.contains(view, key),
+        (_, Kind::Timers(timers)) => timers.get(view, key)?.is_some(),
+        _ => return Err(of.unfit()),
+    };
+    if !is_there {
+        return Ok(None);
+    }
+    // It may have left the range, or have moved ahead of the loop and come a second time.
+    Err(type_error(&format!(
+        "a loop over `{}` has reached an entry that was set since it began; take \
+         `.keys().toArray()` first, and get each entry in the loop",
+        of.name
+    )))
 }
 
 pub(super) fn list([id, selection, shape, _]: &Arguments) -> Result {
     let (of, _scope) = declared::enter(id)?;
-    Js::array(elements(of, selection, shape.to_u32()?)?)
+    Js::array(elements(of, selection, shape.to_u32()?, None)?)
 }
 
 pub(super) fn open([id, selection, shape, _]: &Arguments) -> Result {
     let (of, _scope) = declared::enter(id)?;
-    let elements = elements(of, selection, shape.to_u32()?)?;
+    let elements = elements(of, selection, shape.to_u32()?, Some(Since::now()))?;
     OPEN.with_borrow_mut(|open| {
         open.push(Some((of.id, elements)));
         Ok((open.len() - 1).into())
@@ -152,7 +190,9 @@ pub(super) fn take([id, limit, ..]: &Arguments) -> Result {
     let (ctx, of, limit) = (&mut writing()?, declared::find(id)?, count(limit)?);
     let Kind::Timers(timers) = &of.kind else { return Err(of.unfit()) };
     // Decoded first, so that an error removes nothing.
-    let taken = Js::array(elements(of, &Js::object([("limit", limit.into())])?, PAIRS)?)?;
-    timers.take(ctx, limit)?;
+    let taken = Js::array(elements(of, &Js::object([("limit", limit.into())])?, PAIRS, None)?)?;
+    for (key, _) in timers.take(ctx, limit)? {
+        note(of, key);
+    }
     Ok(taken)
 }

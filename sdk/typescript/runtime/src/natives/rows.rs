@@ -3,6 +3,7 @@
 //! Arguments are encoded before the SDK gets them. So a getter that throws, or that writes, does so
 //! before anything is read or written.
 
+use super::written::note;
 use crate::call::{reading, writing};
 use crate::declared::{self, Kind};
 use crate::js::engine::Arguments;
@@ -37,13 +38,17 @@ pub(super) fn set([id, key, value, _]: &Arguments) -> Result {
         Kind::Item(item) => item.set(ctx, &Stored::new(value)?)?,
         Kind::Map(map, indexed) => {
             let (key, value) = (of.key.encode(key)?, Stored::new(value)?);
+            let key = note(of, key);
             match indexed.get() {
                 Some(indexed) => indexed.insert(ctx, &key, &value)?,
                 None => map.insert(ctx, &key, &value)?,
             }
         }
         Kind::Timer(timer) => timer.set(ctx, time()?)?,
-        Kind::Timers(timers) => timers.set(ctx, &of.key.encode(key)?, time()?)?,
+        Kind::Timers(timers) => {
+            let (key, time_ms) = (of.key.encode(key)?, time()?);
+            timers.set(ctx, &note(of, key), time_ms)?;
+        }
         _ => return Err(of.unfit()),
     }
     Ok(Js::UNDEFINED)
@@ -53,12 +58,12 @@ pub(super) fn delete([id, key, ..]: &Arguments) -> Result {
     let (ctx, (of, _scope)) = (&mut writing()?, declared::enter(id)?);
     Ok(Js::from(match &of.kind {
         Kind::Item(item) => item.delete(ctx),
-        Kind::Map(map, indexed) => match (indexed.get(), of.key.encode(key)?) {
+        Kind::Map(map, indexed) => match (indexed.get(), note(of, of.key.encode(key)?)) {
             (Some(indexed), key) => indexed.remove(ctx, &key)?.is_some(),
             (None, key) => map.remove(ctx, &key),
         },
         Kind::Timer(timer) => timer.cancel(ctx)?,
-        Kind::Timers(timers) => timers.cancel(ctx, &of.key.encode(key)?)?,
+        Kind::Timers(timers) => timers.cancel(ctx, &note(of, of.key.encode(key)?))?,
         _ => return Err(of.unfit()),
     }))
 }

@@ -10,6 +10,9 @@ const byPair = pairs.index("by-pair", key.tuple(key.u32, key.string), (it, id) =
 const blobs = map("blobs", key.tuple(key.u32, key.bytes), value.u32);
 const byBytes = blobs.index("by-bytes", key.bytes, (_, [, bytes]) => [bytes]);
 
+const prices = map("prices", key.u32, value.u32);
+const byPrice = prices.index("by-price", key.u32, (price) => [price]);
+
 export function refuse(ctx: Context): never {
   note(ctx, "half done");
   return Status.aborted("no") as never;
@@ -76,6 +79,29 @@ export const mistakes: Scripts = {
     ];
     bounds.lte = pair[0] = bytes[0] = 2;
     return ranges.map((range) => [...range]);
+  },
+  writesAhead(ctx) {
+    const loop = <T>(rows: Iterable<T>, write: () => unknown): unknown => {
+      for (const id of [1, 2, 3]) {
+        prices.set(ctx, id, id);
+        each.set(ctx, id, 4e12 + id);
+      }
+      const seen: T[] = [];
+      return caught(() => {
+        for (const row of rows) if (seen.push(row) === 1) write();
+        return seen.join(" ");
+      });
+    };
+    return {
+      changed: loop(prices.range(ctx), () => prices.set(ctx, 3, 30)),
+      deleted: loop(prices.range(ctx).keys(), () => prices.delete(ctx, 2)),
+      behind: loop(byPrice.range(ctx), () => prices.set(ctx, 1, 0)),
+      unlisted: loop(byPrice.range(ctx), () => prices.delete(ctx, 2)),
+      moved: loop(byPrice.range(ctx), () => prices.set(ctx, 2, 20)),
+      cancelled: loop(each.entries(ctx), () => each.cancel(ctx, 2)),
+      taken: loop(each.entries(ctx), () => each.take(ctx, 2)),
+      postponed: loop(each.entries(ctx), () => each.set(ctx, 2, 5e12)),
+    };
   },
   bodies: () => [
     caught(() => payments.post("/").json(undefined)),
