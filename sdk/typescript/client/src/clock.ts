@@ -35,19 +35,18 @@ export class Clock {
     return this.#last !== undefined && this.#last.age.isExact && this.#last.age.ms < TRUSTED_MS;
   }
 
-  /** The cluster's time, if nodes tell it. */
-  get nowMs(): number | undefined {
-    return this.#last?.time ? Math.floor(this.#last.time + this.#last.age.ms) : undefined;
-  }
-
-  /** A UUIDv7, which nodes never run twice. Without their time, it is a UUIDv4. */
+  /** A UUIDv7. If nodes tell no time, it has the device's, and is refused if that is far off. */
   newKey(): string {
+    const now = this.#last?.time ? Math.floor(this.#last.time + this.#last.age.ms) : Date.now();
     // Pages without TLS have no crypto.randomUUID.
-    const bytes = crypto.getRandomValues(new Uint8Array(15));
+    const bytes = crypto.getRandomValues(new Uint8Array(9));
     const random = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
-    const now = this.nowMs;
-    const start = now ? `${now.toString(16).padStart(12, "0")}7` : `${random.slice(18)}4`;
-    const digits = `${start}${random.slice(0, 3)}8${random.slice(3, 18)}`;
+    const digits = `${now.toString(16).padStart(12, "0")}7${random.slice(0, 3)}8${random.slice(3)}`;
     return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   }
+}
+
+/** Whether nodes can tell the age of this key. Any other runs again once they have forgotten it. */
+export function hasTime(key: string): boolean {
+  return /^[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[89ab][\da-f]{3}-[\da-f]{12}$/i.test(key);
 }

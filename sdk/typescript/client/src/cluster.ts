@@ -16,9 +16,13 @@ import type { ClusterOptions } from "./options.ts";
 import type { Live } from "./store.ts";
 import { Task } from "./task.ts";
 import { limitOf, transport } from "./transport.ts";
+import { newKey } from "./unary.ts";
 
 /** A transport for `createClient` of connect-es, and the live queries of one user. */
 export interface Cluster extends Transport {
+  /** An `idempotency-key` with the cluster's time, to store before its command is sent. */
+  newKey(options?: Pick<CallOptions, "signal" | "timeoutMs">): Promise<string>;
+
   /** The result of a query, kept up to date. All results are from one state of the cluster. */
   live<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
@@ -49,6 +53,9 @@ export function cluster(urls: string | readonly string[], options: ClusterOption
   const queries = new LiveQueries(nodes);
   return {
     ...transport(nodes, (headers) => queries.answered(headers)),
+    newKey({ signal, timeoutMs } = {}) {
+      return newKey(nodes, { signal, timeoutMs: limitOf(timeoutMs) });
+    },
     live(method, request) {
       const body = toBinary(inputOf(method), create(method.input, request));
       return queries.live(pathOf(method), body, (bytes) => fromBinary(method.output, bytes));

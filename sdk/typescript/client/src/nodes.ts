@@ -20,8 +20,6 @@ export class Nodes {
   readonly options: ClusterOptions;
   readonly timeoutMs: number;
   readonly clock = new Clock();
-  /** When each command with an unknown outcome was first sent, by its path and key. */
-  readonly unsettled = new Map<string, number | undefined>();
   /** All calls go to this node, until it fails. */
   current: string;
   readonly #urls: string[];

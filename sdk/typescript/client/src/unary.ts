@@ -2,14 +2,12 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Attempt } from "./attempt.ts";
-import { Stopwatch } from "./clock.ts";
+import { Stopwatch, hasTime } from "./clock.ts";
 import { OutcomeUnknownError, adviceOf, linkError, reasonOf } from "./errors.ts";
 import type { Call, Nodes } from "./nodes.ts";
 
-/** Nodes remember a key for two minutes. Later, one without a time would run again. */
+/** Nodes remember a key for two minutes, and refuse it later. */
 const RETRY_MS_MAX = 90_000;
-const UNSETTLED_MAX = 10_000;
-const FIRST_SENT = "balsa-first-sent-ms";
 
 export interface Unary<T> extends Call {
   path: string;
@@ -31,34 +29,24 @@ export async function query<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>> 
 export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>> {
   const age = new Stopwatch();
   const givenKey = new Headers(call.headers).get("idempotency-key");
+  if (givenKey !== null && !hasTime(givenKey)) {
+    const why = `the idempotency-key ${JSON.stringify(givenKey)} is not a UUIDv7`;
+    const advice = "so a late retry would run again; take one from newKey() of the cluster";
+    throw new ConnectError(`${why}, ${advice}`, Code.InvalidArgument);
+  }
   let first: { key: string; age: Stopwatch } | undefined;
-  const { unsettled } = nodes;
-  const id = () => `${call.path} ${first?.key ?? givenKey ?? ""}`;
-  // Whether an attempt may have been applied, also one of an earlier call with this key. A later
-  // refusal says nothing about that.
-  let isInDoubt = unsettled.has(id());
-  let sentMs = unsettled.get(id());
+  // Whether an attempt may have been applied. A later refusal says nothing about that. A caller's
+  // key may have been sent before, also by another process.
+  let isInDoubt = givenKey !== null;
 
   async function send(attempt: Attempt) {
-    if (!first && !nodes.clock.isRead) {
-      // This runs nothing and needs no right. Any answer has the time.
-      const response = await attempt.request(call.path, { method: "OPTIONS" });
-      await attempt.receive(response.arrayBuffer());
-      if (!nodes.clock.isRead) {
-        throw linkError(`${attempt.node} answered with HTTP ${response.status}`, "safe");
-      }
-    }
+    if (!first) await readClock(nodes, attempt, call.path);
     first ??= { key: givenKey ?? nodes.clock.newKey(), age: new Stopwatch() };
     const leftMs = RETRY_MS_MAX - first.age.ms;
     if (leftMs <= 0) throw new ConnectError("it is too late for a retry", Code.DeadlineExceeded);
     // The last attempt can take all the time that the call has.
     attempt.allow(attempt.allowedMs < leftMs ? attempt.allowedMs : Infinity);
     attempt.headers.set("idempotency-key", first.key);
-    // Without a time, an attempt in a frozen node would run again once its key is forgotten.
-    sentMs ??= nodes.clock.nowMs;
-    if (givenKey !== null && sentMs && !attempt.headers.has(FIRST_SENT)) {
-      attempt.headers.set(FIRST_SENT, String(sentMs));
-    }
     const wasInDoubt = isInDoubt;
     isInDoubt = true;
     try {
@@ -67,9 +55,8 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
       if (attempt.signal.aborted) throw thrown;
       const error = ConnectError.from(thrown);
       const reason = reasonOf(error);
-      if (isOutcome(error)) {
+      if (isOutcome(error) || reason === "KEY_REUSED") {
         isInDoubt = false;
-        unsettled.delete(id());
       } else if (adviceOf(error) !== "same-key" && reason !== "KEY_FORGOTTEN") {
         isInDoubt = wasInDoubt;
       }
@@ -84,14 +71,29 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
 
   try {
     const { headers, body } = await nodes.retry(call, send);
-    unsettled.delete(id());
     return { headers, message: call.decode(body) };
   } catch (error) {
     const key = first?.key ?? givenKey;
     if (!key || !isInDoubt) throw error;
-    const [oldest = ""] = unsettled.set(id(), sentMs).keys();
-    if (unsettled.size > UNSETTLED_MAX) unsettled.delete(oldest);
     throw new OutcomeUnknownError(key, ConnectError.from(error));
+  }
+}
+
+export function newKey(nodes: Nodes, call: Call): Promise<string> {
+  return nodes.retry(call, async (attempt) => {
+    await readClock(nodes, attempt, "/");
+    attempt.end();
+    return nodes.clock.newKey();
+  });
+}
+
+async function readClock(nodes: Nodes, attempt: Attempt, path: string): Promise<void> {
+  if (nodes.clock.isRead) return;
+  // This runs nothing and needs no right. Any answer has the time.
+  const response = await attempt.request(path, { method: "OPTIONS" });
+  await attempt.receive(response.arrayBuffer());
+  if (!nodes.clock.isRead) {
+    throw linkError(`${attempt.node} answered with HTTP ${response.status}`, "safe");
   }
 }
 

@@ -80,7 +80,7 @@ test.each([HOUR, -HOUR])("keys have the cluster's time if the clock is off by %i
   for (const key of keys()) expect(key).toMatch(/^\w{8}-\w{4}-7\w{3}-8\w{3}-\w{12}$/);
 });
 
-test("without the header date, keys have no time", async () => {
+test("without the header date, keys have the device's time, or are refused", async () => {
   const { totals, faults, keys } = user(nodes.urls, {
     async fetch(url, init) {
       const response = await fetch(url, init);
@@ -89,10 +89,11 @@ test("without the header date, keys have no time", async () => {
       return copy;
     },
   });
-  shiftClock(HOUR);
   faults.push(loseReply);
   expect(await totals.add(one("undated"))).toMatchObject({ amount: 1n });
-  expect(keys()[0]).toMatch(/^\w{8}-\w{4}-4\w{3}-8\w{3}-\w{12}$/);
+  expect(keys()[0]).toMatch(/^\w{8}-\w{4}-7\w{3}-8\w{3}-\w{12}$/);
+  shiftClock(HOUR);
+  expect(reasonOf(await failure(totals.add(one("undated"))))).toBe("KEY_INVALID");
 });
 
 test("a stream is retried until it begins, and is not mistaken for whole if cut", async () => {

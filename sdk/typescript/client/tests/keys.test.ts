@@ -1,5 +1,6 @@
 // Commands count once, and their errors are true, also when nodes forget keys soon.
 
+import { Code } from "@connectrpc/connect";
 import { OutcomeUnknownError, reasonOf } from "balsa-client";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { Nodes, TOTALS } from "./nodes.ts";
@@ -15,29 +16,26 @@ const one = (name: string) => ({ name, amount: 1n });
 const own = (key: string) => ({ headers: { "idempotency-key": key } });
 const status = (status: number) => async () => new Response("", { status });
 
-test("a caller's own key does not run again after the window", async () => {
-  const { totals, faults } = user(nodes.urls);
-  faults.push(loseReply, status(403));
-  await failure(totals.add(one("retried"), own("retried")));
-  // A frozen node would read this attempt when it thaws.
-  let late: (() => Promise<Response>) | undefined;
-  const thawing = user(nodes.urls, {
-    fetch(url, init) {
-      late = () => fetch(url, { ...init, signal: null });
-      return fetch(url, init);
-    },
-  });
-  await thawing.totals.add(one("thawed"), own("thawed"));
-  await expect.poll(async () => (await late!()).headers.has("balsa-replayed")).toBe(false);
-  expect(await totals.get({ name: "thawed" })).toMatchObject({ amount: 1n });
-
-  const retry = () => failure(totals.add(one("retried"), own("retried")));
-  const end = Date.now() + 1000;
-  const logTime = () => totals.add(one("tick")).then(() => totals.now({}));
-  await expect.poll(async () => (await logTime()).amount).toBeGreaterThan(end);
-  expect(reasonOf((await retry()).cause)).toBe("KEY_FORGOTTEN");
+test("a stored key does not run again after the window, also in another process", async () => {
+  const { balsa, totals } = user(nodes.urls);
+  const key = await balsa.newKey();
+  await totals.add(one("retried"), own(key));
+  // Each attempt is made by a client that knows nothing of the others.
+  const retry = () => user(nodes.urls).totals.add(one("retried"), own(key));
+  const refusal = () => retry().then(() => "replayed", (error: Error) => reasonOf(error.cause));
+  await expect.poll(refusal).toBe("KEY_FORGOTTEN");
   expect(await totals.get({ name: "retried" })).toMatchObject({ amount: 1n });
 });
+
+test.each(["order-17", "", crypto.randomUUID(), '"01900000-0000-7000-8000-000000000000"'])(
+  "a key without a time is refused before it is sent: %#",
+  async (key) => {
+    const { totals, posts } = user(nodes.urls);
+    const error = await failure(totals.add(one("timeless"), own(key)));
+    expect([error.code, posts]).toEqual([Code.InvalidArgument, []]);
+    expect(error.message).toMatch(/not a UUIDv7.*newKey/);
+  },
+);
 
 test("an outcome stays unknown if the call that asks for it is refused or cancelled", async () => {
   const { totals, faults } = user(nodes.urls);
@@ -46,8 +44,11 @@ test("an outcome stays unknown if the call that asks for it is refused or cancel
   const ask = (signal?: AbortSignal) => totals.add(one("asked"), { ...own(key), signal });
   expect(await failure(ask())).toBeInstanceOf(OutcomeUnknownError);
   expect(await failure(ask(AbortSignal.abort()))).toBeInstanceOf(OutcomeUnknownError);
+  const other = user(nodes.urls);
+  other.faults.push(status(403));
+  const refused = await failure(other.totals.add(one("asked"), own(key)));
+  expect(refused).toBeInstanceOf(OutcomeUnknownError);
   expect(await ask()).toMatchObject({ amount: 1n });
-  expect(await failure(ask(AbortSignal.abort()))).not.toBeInstanceOf(OutcomeUnknownError);
 });
 
 test("keys have a time, although a proxy's errors have none", async () => {
