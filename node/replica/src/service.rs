@@ -102,6 +102,8 @@ pub struct Query {
     pub deadline: Option<Instant>,
     /// Set if its stream outlasts delays of this node, and changes of its module's settings.
     pub lasting: Option<Lasting>,
+    /// Whether its live stream says when it has caught up.
+    pub wants_marks: bool,
     /// Set if it is a stream of live queries, and no method of a module.
     pub watch: Option<Box<Watch>>,
 }
@@ -161,6 +163,8 @@ pub struct Lasting {
 pub struct Streaming {
     /// The index it reads at.
     pub index: u64,
+    /// The activation of its module; 0 for live queries.
+    pub generation: u64,
     /// Its messages, and how it ends.
     pub messages: Messages,
 }

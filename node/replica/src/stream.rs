@@ -30,6 +30,9 @@ pub enum Event {
     Message(Bytes),
     /// The stream waits for changes. Comes once, after the messages of the first call.
     Idle,
+    /// The messages so far are all that the query has for one state. Comes only if it is
+    /// [asked for](crate::service::Query::wants_marks).
+    Mark,
     /// No more messages.
     End(Result<Executed>),
 }
@@ -106,6 +109,11 @@ impl Sender {
     pub fn pause(&self) {
         drop(self.permit.lock().take());
         let _ = self.events.send((Event::Idle, None));
+    }
+
+    /// Queues [`Event::Mark`], behind all messages.
+    pub fn mark(&self) {
+        self.deliver((Event::Mark, None));
     }
 
     /// Whether the client has taken all messages.

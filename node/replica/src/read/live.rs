@@ -134,6 +134,8 @@ pub(super) struct Client {
     updates: Option<Arc<dyn Updates>>,
     /// The memory of a stream that waits.
     held: Option<Permit>,
+    /// Set if it wants marks: whether one is due once it has caught up.
+    lacks_mark: Option<bool>,
     _listening: Arc<()>,
     _open: Arc<()>,
 }
@@ -190,6 +192,7 @@ impl Live {
             inbox,
             updates: None,
             held: None,
+            lacks_mark: None,
             _listening: listening,
             _open: open,
         }
@@ -400,6 +403,7 @@ impl Live {
         clients.retain(|client| client.send(&messages, room));
         let end = match ended {
             Ok((_, Some(waits))) => {
+                clients.iter_mut().for_each(|client| client.mark(&waits, !messages.is_empty()));
                 let generation = generation.unwrap_or(query.generation);
                 let next = StandingQuery { generation, is_stale, ..query.with(waits) };
                 self.wait(next, index, clients);
@@ -495,6 +499,22 @@ impl StandingQuery {
 }
 
 impl Client {
+    /// Ends the first call, which has left the stream with these `waits`.
+    pub(super) fn pause(&mut self, waits: &Waits, wants_marks: bool) {
+        self.sender.pause();
+        self.lacks_mark = wants_marks.then_some(true);
+        self.mark(waits, false);
+    }
+
+    /// Marks the end of a call, unless it goes on at once, or has nothing new to close.
+    fn mark(&mut self, waits: &Waits, has_sent: bool) {
+        let Some(lacks_mark) = &mut self.lacks_mark else { return };
+        *lacks_mark |= has_sent;
+        if waits.until_ms != Some(0) && std::mem::take(lacks_mark) {
+            self.sender.mark();
+        }
+    }
+
     /// Takes memory while it waits. Returns whether the stream goes on.
     fn hold(&mut self, bytes: usize) -> bool {
         self.held = None;

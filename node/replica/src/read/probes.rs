@@ -57,6 +57,7 @@ impl Reads {
             metadata: module.request_metadata().join("\n"),
             client: 0,
             lasting: None,
+            wants_marks: false,
             watch: None,
             deadline: Some(deadline),
         };

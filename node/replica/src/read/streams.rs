@@ -57,7 +57,7 @@ impl Reads {
         let (live, reader, fatal) =
             (self.live.clone(), self.applied.reader().clone(), self.fatal.clone());
         let (view, listening) = live.listen();
-        let index = view.index();
+        let (index, generation) = (view.index(), generation(&view, &query.method).unwrap_or(0));
         let inbox = requests.map(|requests| live.inbox(requests));
         let client = live.client(sender, query.deadline, memory, inbox, listening);
         let run = move || {
@@ -66,7 +66,7 @@ impl Reads {
             }
         };
         match wasm::spawn("stream", run) {
-            Ok(_) => Ok(Streaming { index, messages }),
+            Ok(_) => Ok(Streaming { index, generation, messages }),
             Err(_) => Err(ServiceError::Overloaded("no thread is available for another stream")),
         }
     }
@@ -139,7 +139,7 @@ pub(crate) fn run(
     view: Arc<View>,
     mut query: Query,
     deadline: Instant,
-    client: Client,
+    mut client: Client,
     unread: Permit,
 ) -> Result<(), HostFault> {
     if let Some(watch) = query.watch.take() {
@@ -149,7 +149,7 @@ pub(crate) fn run(
     }
     let is_stale = query.consistency != Consistency::Linearizable;
     let view = view.for_reads(is_stale);
-    let Query { method, request, caller, claims, metadata, lasting, .. } = query;
+    let Query { method, request, caller, claims, metadata, lasting, wants_marks, .. } = query;
     let is_allowed = {
         let (method, name, claims) = (method.clone(), caller.clone(), claims.clone());
         move || {
@@ -179,7 +179,7 @@ pub(crate) fn run(
             // A copy, because the original keeps a larger buffer alive. A query with an inbox does
             // not get its first message again.
             let request = if inbox == 0 { Bytes::copy_from_slice(&request) } else { Bytes::new() };
-            client.sender.pause();
+            client.pause(&waits, wants_marks);
             let query = StandingQuery {
                 inbox,
                 is_stale,

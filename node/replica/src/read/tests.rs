@@ -113,6 +113,7 @@ fn get(consistency: Consistency) -> Query {
         client: 0,
         deadline: None,
         lasting: None,
+        wants_marks: false,
         watch: None,
     }
 }

@@ -106,6 +106,7 @@ impl Rig {
             client: 0,
             deadline: None,
             lasting: None,
+            wants_marks: false,
             watch: None,
         };
         let (view, reader) = (self.machine.reader().view(), self.machine.reader());

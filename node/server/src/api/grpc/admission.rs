@@ -22,7 +22,7 @@ use crate::api::auth::credential::{Credential, Lease};
 use crate::api::auth::{logins, senders};
 use crate::api::schema::canonical;
 use crate::api::schema::routes::Route;
-use crate::api::wire::message::{self, ClientBody, RECEIVE_TIMEOUT, late};
+use crate::api::wire::message::{self, ClientBody, RECEIVE_TIMEOUT, WantsMarks, late};
 use crate::api::wire::metadata;
 use crate::api::wire::requests::Requests;
 use crate::api::wire::services::within;
@@ -45,6 +45,8 @@ pub(super) struct Admitted<'a, B> {
     /// Whether it gets the text of a trap.
     pub(super) shows_traps: bool,
     pub(super) leaderless: Leaderless,
+    /// Whether its request has [`WantsMarks`].
+    pub(super) wants_marks: bool,
 }
 
 /// Who reads a stream.
@@ -120,6 +122,7 @@ pub(super) async fn admit<'a, B: Backend>(
         caller,
         shows_traps,
         leaderless,
+        wants_marks: extensions.get::<WantsMarks>().is_some(),
     })
 }
 
@@ -187,6 +190,7 @@ impl<B: Backend> Admitted<'_, B> {
             metadata: self.metadata.clone(),
             client: self.charge.caller(),
             lasting: self.lasting(),
+            wants_marks: self.wants_marks,
             watch: None,
             deadline: self.deadline.map(Instant::into_std),
         }
@@ -194,7 +198,8 @@ impl<B: Backend> Admitted<'_, B> {
 
     fn lasting(&self) -> Option<Lasting> {
         let options = &self.record.route.options;
-        options.has_lasting_streams().then(|| Lasting {
+        // On a node that is cut off, the last mark would stand for ever.
+        (options.has_lasting_streams() && !self.wants_marks).then(|| Lasting {
             is_stale_without_leader: options.is_stale_without_leader
                 && !self.headers.contains_key("balsa-consistency")
                 && !self.headers.contains_key("balsa-min-index"),
@@ -205,7 +210,7 @@ impl<B: Backend> Admitted<'_, B> {
     pub(super) fn consistency(&mut self) -> Result<Consistency, Status> {
         let Route { method, options, .. } = &*self.record.route;
         // The replica decides for each message of such a stream: a leader may come back.
-        let lasts = method.streaming && options.has_lasting_streams();
+        let lasts = method.streaming && self.lasting().is_some();
         if options.is_stale_without_leader && !lasts && self.core.backend.is_leaderless() {
             self.prefer_stale();
         }

@@ -49,7 +49,7 @@ pub(super) async fn watch<B: Backend>(
 ) -> Result<(u64, Parts), Status> {
     let (query, caller) = admit(core, request, usage).await?;
     let _running = usage.running();
-    let Streaming { index, messages } = core.query_stream(query, None, usage).await?;
+    let Streaming { index, messages, .. } = core.query_stream(query, None, usage).await?;
     let lease = Lease::new(caller, &core.access, usage, &core.backend);
     let client = Client { lease, shows_traps: false, usage: Arc::clone(usage) };
     let stream = Stream::begin(messages, core.stopping.clone(), pending().boxed(), client).await?;
@@ -90,6 +90,7 @@ async fn admit<B: Backend>(
         client: charge.caller(),
         deadline: deadline.map(Instant::into_std),
         lasting: None,
+        wants_marks: false,
         watch: Some(Box::new(Watch { queries: queries.collect::<Result<_, _>>()?, updates })),
     };
     Ok((query, caller))

@@ -38,11 +38,16 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer
     // Thousands of streams may wait for their turn, so they are charged as live ones.
     call.release();
     let begun = Box::pin(core.query_stream(query, None, call.usage));
-    let Streaming { index, messages } = call.leaderless.ends(begun, &core.backend).await?;
+    let Streaming { index, generation, messages } =
+        call.leaderless.ends(begun, &core.backend).await?;
     call.record.at(index, false);
     let (failure, client) = (call.leaderless.or(pending().boxed(), &core.backend), call.client());
     let stream = Stream::begin(messages, core.stopping.clone(), failure, client).await?;
-    Ok(Answer::streamed(Some(index), stream.parts()))
+    let mut answer = Answer::streamed(Some(index), stream.parts());
+    if call.wants_marks {
+        answer.headers.insert("balsa-activation", generation.into());
+    }
+    Ok(answer)
 }
 
 /// A stream that has begun.
@@ -83,22 +88,15 @@ impl Stream {
 
     /// The first message. The query ends with it.
     pub(super) async fn first(mut self) -> Result<Bytes, Status> {
-        match self.next().await? {
-            Event::Message(message) => self.client.lease.check().map(|()| message),
-            Event::End(end) => {
-                outcome_for(end.map_err(of_error)?, self.client.shows_traps)?;
-                Err(Status::internal("the query that this call waits for has sent no message"))
-            }
-            Event::Idle => unreachable!("`next` skips it"),
-        }
-    }
-
-    /// The next message, or the end.
-    async fn next(&mut self) -> Result<Event, Status> {
         loop {
             match self.receive().await? {
-                Event::Idle => {}
-                event => return Ok(event),
+                Event::Message(message) => return self.client.lease.check().map(|()| message),
+                Event::End(end) => {
+                    outcome_for(end.map_err(of_error)?, self.client.shows_traps)?;
+                    let why = "the query that this call waits for has sent no message";
+                    return Err(Status::internal(why));
+                }
+                Event::Idle | Event::Mark => {}
             }
         }
     }
@@ -131,13 +129,17 @@ impl Stream {
         if let Some(message) = self.begun.take() {
             return Ok(Part::Data(message));
         }
-        match self.next().await? {
-            Event::Message(message) => self.batch(message).map(Part::Data),
-            Event::End(end) => {
-                let (_, trailers) = outcome_for(end.map_err(of_error)?, self.client.shows_traps)?;
-                Ok(Part::End(Ok(trailers)))
+        loop {
+            match self.receive().await? {
+                Event::Message(message) => return self.batch(message).map(Part::Data),
+                Event::End(end) => {
+                    let shows_traps = self.client.shows_traps;
+                    let (_, trailers) = outcome_for(end.map_err(of_error)?, shows_traps)?;
+                    return Ok(Part::End(Ok(trailers)));
+                }
+                Event::Mark => return Ok(Part::Data(Bytes::new())),
+                Event::Idle => {}
             }
-            Event::Idle => unreachable!("`next` skips it"),
         }
     }
 

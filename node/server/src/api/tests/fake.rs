@@ -259,7 +259,7 @@ impl Backend for Fake {
             tokio::spawn(echo(requests, sender.clone()));
         }
         self.0.streams.send_modify(|streams| streams.push_back(sender));
-        Ok(Streaming { index: 7, messages })
+        Ok(Streaming { index: 7, generation: 3, messages })
     }
 
     fn catalog(&self) -> Arc<Registry> {

@@ -127,6 +127,20 @@ async fn each_kind_of_call_fails_in_the_words_of_its_service() {
 }
 
 #[tokio::test]
+async fn a_stream_with_marks_does_not_outlast_its_leader() {
+    let module = desk(
+        "option (balsa_v1.services) = { lasting_streams: true };
+        service Desk { rpc Await(M) returns (stream M) { READS } }",
+    );
+    let (server, path) = (Server::start(Fake::serving(&[&module])).await, path("Await"));
+    for (accepted, lasts) in [("*/*", true), ("application/x-ndjson;mark=caught-up", false)] {
+        server.fake.answer(Err(ServiceError::NoLeader));
+        curl(&server, "GET", &path, &[("accept", accepted)], "").await;
+        assert_eq!(server.fake.queries().pop().unwrap().lasting.is_some(), lasts, "{accepted}");
+    }
+}
+
+#[tokio::test]
 async fn calls_that_require_a_leader_fail_and_end_without_one() {
     const LED: Headers<'_> = &[("led", "true")];
     let server = server().await;

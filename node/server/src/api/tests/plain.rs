@@ -156,6 +156,32 @@ async fn a_stream_can_be_json_lines_or_events() {
 }
 
 #[tokio::test]
+async fn json_lines_have_marks_if_the_client_asks() {
+    let server = server().await;
+    let (marked, plain) = ("application/x-ndjson;mark=caught-up", "application/x-ndjson");
+    for (accepted, content_type) in
+        [("application/x-ndjson; mark=caught-up", marked), (plain, plain)]
+    {
+        let headers = [("accept", accepted)];
+        let (response, sender) = tokio::join!(send(&server, "GET", WATCH, &headers, ""), async {
+            let sender = server.fake.next_stream().await;
+            sender.pause();
+            sender
+        });
+        let wants_marks = server.fake.queries().pop().unwrap().wants_marks;
+        assert_eq!(response.headers()["content-type"], content_type);
+        assert_eq!(wants_marks, content_type == marked);
+        assert_eq!(response.headers().contains_key("balsa-activation"), wants_marks);
+        if wants_marks {
+            sender.resume(&[text("a").into()], Box::new(()));
+            sender.mark();
+            let lines = until_it_has(&mut response.into_body(), "true}\n").await;
+            assert_eq!(lines, "{\"result\":{\"text\":\"a\"}}\n{\"caughtUp\":true}\n");
+        }
+    }
+}
+
+#[tokio::test]
 async fn other_host_names_need_a_setting_or_a_valid_token() {
     let config = Source::default().parse("[web]\nhosts = [\"Balsa.example.com\"]").unwrap();
     let with_config = |options: &mut super::Options| options.access.origins.set(&config);

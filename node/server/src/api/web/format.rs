@@ -38,6 +38,8 @@ use crate::transport::{Share, Usage};
 /// that is silent for 30 or 60 seconds.
 const QUIET_MAX: Duration = Duration::from_secs(15);
 
+const MARK: &str = "{\"caughtUp\":true}\n";
+
 /// The encoding of a request and of its response.
 #[derive(Debug)]
 pub(super) struct Format {
@@ -71,6 +73,8 @@ pub(super) static GATEWAY: Format = Format { is_gateway: true, ..JSON };
 static GATEWAY_LINES: Format = Format { protocol: Protocol::Lines, ..GATEWAY };
 static PROTO: Format = format("application/proto", Protocol::Connect, false);
 static LINES: Format = format("application/x-ndjson", Protocol::Lines, true);
+/// With [`MARK`], whenever a live stream has caught up.
+static MARKED_LINES: Format = format("application/x-ndjson;mark=caught-up", Protocol::Lines, true);
 static EVENTS: Format = format("text/event-stream", Protocol::Events, true);
 static OTHERS: [Format; 7] = [
     format("application/connect+json", Protocol::ConnectStream, true),
@@ -130,13 +134,21 @@ impl Format {
 
     /// The format of a stream of responses to a request with this format and these headers.
     pub(super) fn of_stream(&'static self, headers: &HeaderMap) -> &'static Self {
-        let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
+        let accepts = |format: &Self| {
+            let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
+            accepted.any(|it| it.replace(' ', "").contains(format.content_type))
+        };
         match self.is_plain_json() {
             true if self.is_gateway => &GATEWAY_LINES,
-            true if accepted.any(|it| it.contains(EVENTS.content_type)) => &EVENTS,
+            true if accepts(&EVENTS) => &EVENTS,
+            true if accepts(&MARKED_LINES) => &MARKED_LINES,
             true => &LINES,
             false => self,
         }
+    }
+
+    pub(super) fn has_marks(&self) -> bool {
+        self.content_type == MARKED_LINES.content_type
     }
 
     pub(super) fn has_streams(&self) -> bool {
@@ -247,6 +259,9 @@ impl Format {
             };
             let frame = frame.unwrap_or_else(|status| message::trailers(Some(status)));
             let trailers = match frame.into_data() {
+                Ok(data) if data.is_empty() && self.has_marks() => {
+                    return Some((Ok(Frame::data(MARK.into())), Some((body, output))));
+                }
                 Ok(data) => match self.messages(data, &output).await {
                     Ok(data) => return Some((Ok(Frame::data(data)), Some((body, output)))),
                     Err(status) => message::trailers(Some(status)),

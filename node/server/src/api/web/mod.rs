@@ -199,6 +199,9 @@ impl<B: Backend + AdminBackend> WebApi<B> {
             return Ok(refusal);
         }
         let answer = if is_stream { format.of_stream(headers) } else { format };
+        if answer.has_marks() {
+            request.extensions_mut().insert(message::WantsMarks);
+        }
         if let Source::Rest(call, _) = &source {
             *request.uri_mut() = call.method.parse().expect("`Binding::new` has parsed it");
         }

@@ -49,6 +49,10 @@ pub(crate) const ENCODING: &str = "grpc-encoding";
 /// The body of a gRPC request, as received or as translated by `web`.
 pub(crate) type ClientBody = Either<Incoming, UnsyncBoxBody<Bytes, Status>>;
 
+/// An extension of a request. Its live stream has an empty frame whenever it has caught up.
+#[derive(Clone)]
+pub(crate) struct WantsMarks;
+
 /// The value of a header that may be sent once, by its name in lower case. Other text than ASCII
 /// becomes an invalid value.
 pub(crate) fn once<'a>(
