@@ -9,8 +9,9 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import type { CallOptions, Transport } from "@connectrpc/connect";
-import { Feed, type Reducer } from "./feed.ts";
+import { Feed } from "./feed.ts";
 import { LiveQueries } from "./live.ts";
+import { type Reducer, mirror } from "./mirror.ts";
 import { Nodes, pathOf } from "./nodes.ts";
 import type { ClusterOptions } from "./options.ts";
 import type { Live } from "./store.ts";
@@ -39,7 +40,7 @@ export interface Cluster extends Transport {
     options?: Pick<CallOptions, "signal" | "headers">,
   ): AsyncIterable<MessageShape<O>>;
 
-  /** A value that is built from a feed, and built again if its cursor is too old. */
+  /** A value that is built from a feed, and again if its cursor is too old or its module new. */
   mirror<I extends DescMessage, O extends DescMessage, T>(
     method: DescMethodServerStreaming<I, O>,
     request: MessageInitShape<I>,
@@ -69,7 +70,7 @@ export function cluster(urls: string | readonly string[], options: ClusterOption
       return feed.follow({ signal, headers, timeoutMs: Infinity });
     },
     mirror(method, request, reducer) {
-      return new Feed(nodes, method, create(inputOf(method), request)).reduce(reducer);
+      return mirror(new Feed(nodes, method, create(inputOf(method), request)), reducer);
     },
   };
 }

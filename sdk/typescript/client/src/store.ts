@@ -6,7 +6,7 @@ export interface Snapshot<T> {
   readonly data: T | undefined;
   /** The query's error; or with `isStale`, why the stream cannot be opened. */
   readonly error: ConnectError | undefined;
-  /** There is no stream, so `data` may be old. */
+  /** There is no stream, or it has not caught up, so `data` may be old. */
   readonly isStale: boolean;
 }
 

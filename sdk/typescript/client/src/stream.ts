@@ -1,7 +1,7 @@
 // Streams of responses. They use JSON lines, whose filler tells a quiet node from a frozen one.
 
 import type { JsonValue } from "@bufbuild/protobuf";
-import { ConnectError } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
 import type { Attempt } from "./attempt.ts";
 import { type JsonError, adviceOf, errorFromJson, linkError } from "./errors.ts";
 import { type Nodes, isTokenRefused } from "./nodes.ts";
@@ -10,11 +10,22 @@ import { backoffMs, pause } from "./task.ts";
 /** Nodes send a space after this long without a message. */
 const FILLER_MS = 15_000;
 const REOPEN_MS_MAX = 5000;
+/** Lines of this type say when a live stream has sent all that it has. */
+const MARKED = "application/x-ndjson;mark=caught-up";
 
 interface Line {
   result?: JsonValue;
+  caughtUp?: boolean;
   error?: JsonError;
   metadata?: Record<string, string[]>;
+}
+
+/** Hears when the messages of a live stream are complete. */
+export interface Marks {
+  /** Gets what identifies the module's version and settings. It can throw, to refuse the stream. */
+  onOpen: (activation: string) => void;
+  /** The messages so far are all that the module has for one state. */
+  onCaughtUp: () => void;
 }
 
 export interface Stream {
@@ -30,8 +41,23 @@ export async function open(
   attempt: Attempt,
   path: string,
   request: JsonValue,
+  marks?: Marks,
 ): Promise<Stream> {
+  if (marks) {
+    attempt.headers.set("accept", MARKED);
+    // A stale stream would catch up only with its node. The method's default may be stale too.
+    attempt.headers.set("balsa-consistency", "linearizable");
+  }
   const response = await attempt.post(path, JSON.stringify(request));
+  if (marks) {
+    const activation = response.headers.get("balsa-activation");
+    if (activation === null) {
+      nodes.leave(attempt.node);
+      const message = `${attempt.node} has no mirrors: they need Balsa 0.2.0`;
+      throw new ConnectError(message, Code.Unimplemented);
+    }
+    marks.onOpen(activation);
+  }
   const silenceMs = FILLER_MS + attempt.allowedMs;
   attempt.allow(Infinity);
   const trailer = new Headers();
@@ -40,7 +66,11 @@ export async function open(
     try {
       for await (const line of lines(attempt, response, silenceMs)) {
         attempt.signal.throwIfAborted();
-        const { result, error, metadata = {} } = JSON.parse(line) as Line;
+        const { result, caughtUp, error, metadata = {} } = JSON.parse(line) as Line;
+        if (caughtUp) {
+          marks?.onCaughtUp();
+          continue;
+        }
         if (result !== undefined) {
           yield result;
           continue;
