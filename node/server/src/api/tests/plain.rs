@@ -160,7 +160,7 @@ async fn json_lines_have_marks_if_the_client_asks() {
     let server = server().await;
     let (marked, plain) = ("application/x-ndjson;mark=caught-up", "application/x-ndjson");
     for (accepted, content_type) in
-        [("application/x-ndjson; mark=caught-up", marked), (plain, plain)]
+        [("application/x-ndjson; mark=\"caught-up\"", marked), (plain, plain)]
     {
         let headers = [("accept", accepted)];
         let (response, sender) = tokio::join!(send(&server, "GET", WATCH, &headers, ""), async {

@@ -136,7 +136,7 @@ impl Format {
     pub(super) fn of_stream(&'static self, headers: &HeaderMap) -> &'static Self {
         let accepts = |format: &Self| {
             let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
-            accepted.any(|it| it.replace(' ', "").contains(format.content_type))
+            accepted.any(|it| it.replace([' ', '"'], "").contains(format.content_type))
         };
         match self.is_plain_json() {
             true if self.is_gateway => &GATEWAY_LINES,
