@@ -115,7 +115,9 @@ async function tokenOf(token: NonNullable<ClusterOptions["token"]>, isRefused: b
 /** Adds the last failure to the error of a deadline or a cancellation. */
 export function gaveUp(end: ConnectError, last: ConnectError | undefined): ConnectError {
   if (!last) return end;
-  const error = new ConnectError(`${end.rawMessage}: ${last.rawMessage}`, end.code, last.metadata);
+  // The last failure can itself be such a deadline.
+  const why = last.rawMessage.replace(`${end.rawMessage}: `, "");
+  const error = new ConnectError(`${end.rawMessage}: ${why}`, end.code, last.metadata);
   return Object.assign(error, { details: last.details, cause: last });
 }
 

@@ -119,6 +119,7 @@ test("an outage keeps the data, and says why they are stale", async () => {
   await expect.poll(() => kept.get().error?.message).toContain("ECONNREFUSED");
   expect(kept.get()).toMatchObject({ data, isStale: true });
   await expect(balsa.synced({ timeoutMs: 10 })).rejects.toThrow(/timed out after 10 ms: .+/);
+  await expect(balsa.synced()).rejects.toThrow(/^\S+ timed out after 1000 ms: no answer/);
   await nodes.start();
   await expect.poll(kept.get).toEqual({ data, isStale: false });
 });
