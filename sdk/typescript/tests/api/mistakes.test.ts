@@ -43,7 +43,7 @@ test("a loop never gets an entry as it was before the loop wrote it", async () =
     deleted: "1 3",
     behind: "1,1 2,2 3,3",
     unlisted: "1,1 3,3",
-    moved: expect.stringMatching(/TypeError: .*by-price.*set since it began/),
+    moved: expect.stringMatching(/TypeError: .*by-weight.*set since it began/),
     cancelled: "1,4000000000001 3,4000000000003",
     taken: "1,4000000000001 3,4000000000003",
     postponed: expect.stringMatching(/TypeError: .*returning-each.*set since it began/),

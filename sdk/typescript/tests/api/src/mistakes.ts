@@ -10,8 +10,8 @@ const byPair = pairs.index("by-pair", key.tuple(key.u32, key.string), (it, id) =
 const blobs = map("blobs", key.tuple(key.u32, key.bytes), value.u32);
 const byBytes = blobs.index("by-bytes", key.bytes, (_, [, bytes]) => [bytes]);
 
-const prices = map("prices", key.u32, value.u32);
-const byPrice = prices.index("by-price", key.u32, (price) => [price]);
+const weights = map("weights", key.u32, value.u32);
+const byWeight = weights.index("by-weight", key.u32, (weight) => [weight]);
 
 export function refuse(ctx: Context): never {
   note(ctx, "half done");
@@ -83,7 +83,7 @@ export const mistakes: Scripts = {
   writesAhead(ctx) {
     const loop = <T>(rows: Iterable<T>, write: () => unknown): unknown => {
       for (const id of [1, 2, 3]) {
-        prices.set(ctx, id, id);
+        weights.set(ctx, id, id);
         each.set(ctx, id, 4e12 + id);
       }
       const seen: T[] = [];
@@ -93,11 +93,11 @@ export const mistakes: Scripts = {
       });
     };
     return {
-      changed: loop(prices.range(ctx), () => prices.set(ctx, 3, 30)),
-      deleted: loop(prices.range(ctx).keys(), () => prices.delete(ctx, 2)),
-      behind: loop(byPrice.range(ctx), () => prices.set(ctx, 1, 0)),
-      unlisted: loop(byPrice.range(ctx), () => prices.delete(ctx, 2)),
-      moved: loop(byPrice.range(ctx), () => prices.set(ctx, 2, 20)),
+      changed: loop(weights.range(ctx), () => weights.set(ctx, 3, 30)),
+      deleted: loop(weights.range(ctx).keys(), () => weights.delete(ctx, 2)),
+      behind: loop(byWeight.range(ctx), () => weights.set(ctx, 1, 0)),
+      unlisted: loop(byWeight.range(ctx), () => weights.delete(ctx, 2)),
+      moved: loop(byWeight.range(ctx), () => weights.set(ctx, 2, 20)),
       cancelled: loop(each.entries(ctx), () => each.cancel(ctx, 2)),
       taken: loop(each.entries(ctx), () => each.take(ctx, 2)),
       postponed: loop(each.entries(ctx), () => each.set(ctx, 2, 5e12)),
