@@ -116,6 +116,7 @@ case_source() {
     OVERLAY=$CHECKOUT/target/kind
     git clone . "$CHECKOUT" 2>"$scratch/log" || fail_with "$scratch/log" "git clone fails"
     unset BALSA_KIND_BINARY BALSA_COMMIT
+    check_builder
     timeout --kill-after=60 3h "$SCRIPTS/start.sh" >"$scratch/log" 2>&1 ||
         fail_with "$scratch/log" "start.sh fails"
     ! grep '^warning: balsa:' "$scratch/log" || fail "the image is too large"
@@ -143,6 +144,15 @@ case_source() {
     grep -q 'error: an older file was compiled' "$scratch/log" ||
         fail_with "$scratch/log" "the image of one checkout has the code of another one"
     step "a checkout with older files is compiled again"
+}
+
+# Runs the last step of the build first: it compiles nothing, and reads the most crates.
+check_builder() {
+    printf 'FROM %s\nCOPY . /balsa\nRUN /balsa/.ci/sbom /tmp\n' \
+        "$(sed -n 's/^ARG RUST=//p' docker/Dockerfile)" |
+        DOCKER_BUILDKIT=1 docker build --file - "$CHECKOUT" >"$scratch/log" 2>&1 ||
+        fail_with "$scratch/log" "the SBOM cannot be written in the image with Rust"
+    step "the image with Rust has all crates"
 }
 
 # Sets `commit` to the one that the binary names.
