@@ -22,7 +22,11 @@ def built_from(sources, *variables, **options):
 def repository(clone):
     for name, text in {
         ".gitignore": "target",
+        # build.rs watches these folders, and a missing one causes a new build each time.
         "sdk/src/lib.rs": "",
+        "sdk/typescript/client/src/index.ts": "",
+        "sdk/typescript/module/build/main.mjs": "",
+        "sdk/typescript/module/src/index.ts": "",
         "node/.gitattributes": (ROOT / "node/.gitattributes").read_text(),
         "node/build.rs": (ROOT / "node/build.rs").read_text(),
         "node/Cargo.toml": '[package]\nname = "tiny"\nedition = "2024"',
