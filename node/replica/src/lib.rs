@@ -219,7 +219,11 @@ impl Replica {
         let close = async {
             self.0.archiving.finish().await;
             cluster.stop().await?;
-            volume.applier().stop().await.map_err(|error| Error::Fault(error.to_string()))
+            match volume.applier().stop().await {
+                Ok(()) => Ok(()),
+                // Only a fault ends the thread otherwise, and it may be raised a moment later.
+                Err(_) => Err(Error::Fault(fatal.raised().await)),
+            }
         };
         let closed = timeout(CLOSE_TIMEOUT, close).await;
         traces.stop().await;
