@@ -56,6 +56,10 @@ pub(crate) fn was_not_applied(world: &World, error: &Error) -> bool {
     let is_explained = |reason: Option<&str>| match reason {
         Some("DISK_FULL" | "REPLY_TOO_LARGE") => world.scenario.has(faults::Kind::FullDisk),
         Some("KEY_INVALID") => world.history.borrow().may_lag,
+        // A new cluster can have the shop before the books.
+        Some("UNKNOWN_METHOD") => {
+            world.scenario.has_effects && world.history.borrow().acknowledged() == 0
+        }
         _ => reason == Some("NO_MODULE"),
     };
     match error {
