@@ -94,6 +94,8 @@ pub struct Position {
     pub last_index: u64,
     /// The cluster's commit index, as far as replication has told.
     pub committed: Option<u64>,
+    /// Up to this index, it may apply its own log.
+    pub applicable: Option<u64>,
 }
 
 /// What a node does in Raft.
@@ -250,6 +252,7 @@ impl Cluster {
             term: metrics.current_term,
             last_index: metrics.last_log_index.unwrap_or(0),
             committed: metrics.cluster_committed.map(|id| id.index()),
+            applicable: metrics.local_committed.map(|id| id.index()),
         }
     }
 

@@ -72,7 +72,8 @@ pub(super) struct Seen {
 /// How this node holds the cluster back.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Stall {
-    /// The last index that is synced and applied here, and how long another voter has been further.
+    /// The last index that is synced and applied here, and how long another voter has been further
+    /// although this node could have followed.
     pub(super) progress: u64,
     pub(super) behind: Duration,
     /// Its disk does not answer, and another one does.

@@ -46,7 +46,10 @@ impl Drag {
 /// What is kept from one tick to the next.
 #[derive(Default)]
 pub(super) struct Stalls {
+    /// Behind the furthest voter.
     lag: Lag,
+    /// The same, but only for entries that this node may apply.
+    own_lag: Lag,
     was_stalled: bool,
     drag: Drag,
     /// While this leader has entries to commit: its term, a number that grows when one is committed
@@ -68,7 +71,11 @@ impl Stalls {
         let progress = applied.max(base.applied.published()).min(synced);
         let furthest = peers.fresh(&voters).map(|(_, view)| view.status.applied_index).max();
         self.lag.update(furthest, progress, now);
-        let behind = self.lag.behind(progress, now);
+        let is_left_behind = self.lag.behind(progress, now) >= BEHIND_MAX;
+        // A new leader may have missed the last commits. It catches up with its own first one,
+        // sooner than a successor could.
+        self.own_lag.update(furthest.min(cluster.position().applicable), progress, now);
+        let behind = self.own_lag.behind(progress, now);
 
         let stalled = volume.disks().check_log().err();
         match (&stalled, std::mem::replace(&mut self.was_stalled, stalled.is_some())) {
@@ -81,7 +88,7 @@ impl Stalls {
         }
         // Without this node's sync, an entry may never be committed, and so never applied.
         let indexes = || matched.values().flatten().map(|id| id.index);
-        let stuck = stalled.filter(|_| behind >= BEHIND_MAX || indexes().any(|it| it > synced));
+        let stuck = stalled.filter(|_| is_left_behind || indexes().any(|it| it > synced));
         let hangs = stuck.is_some();
         base.lifecycle.set_stuck(stuck);
         if !cluster.is_leader() || FailPoint::HungLeader.is_on() {

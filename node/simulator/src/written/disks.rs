@@ -18,6 +18,7 @@ super::scenarios! {
     a_command_waits_for_its_sync,
     a_leader_whose_disk_hangs_hands_over_and_is_not_ready,
     a_leader_whose_disk_hangs_hands_over_although_nothing_is_committed,
+    a_leader_that_cannot_apply_hands_over,
     a_slow_leader_of_a_bare_majority_hands_over,
     a_leader_that_crashes_with_a_full_disk_does_not_win_again,
     only_a_disk_that_hangs_for_a_minute_fails_the_liveness_probe,
@@ -60,6 +61,17 @@ async fn a_leader_whose_disk_hangs_hands_over_although_nothing_is_committed() ->
     world.trouble(old, HUNG);
     world.serves(near).await;
     world.reaches(old, Mark::StuckLeader).await;
+    world
+}
+
+async fn a_leader_that_cannot_apply_hands_over() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [old, follower, _] = world.roles();
+    world.trouble(old, OnNode::Hung(Part::State, Hang::Everything));
+    let _writers = world.keep_writing(follower, 8);
+    world.reaches(old, Mark::StuckLeader).await;
+    world.hands_over(old, "behind").await;
+    world.serves(follower).await;
     world
 }
 

@@ -26,6 +26,7 @@ super::scenarios! {
     a_leader_that_accepts_no_connections_hands_over,
     a_leader_whose_large_packets_are_lost_hands_over,
     a_leader_whose_round_trips_exceed_its_lease_hands_over,
+    a_new_leader_that_has_only_missed_a_commit_stays,
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -185,5 +186,39 @@ async fn a_leader_whose_round_trips_exceed_its_lease_hands_over() -> Rc<World> {
     }
     world.replaces(old).await;
     world.hands_over(old, "late_answers").await;
+    world
+}
+
+async fn a_new_leader_that_has_only_missed_a_commit_stays() -> Rc<World> {
+    let world = World::serving(Scenario::plain(5)).await;
+    let [old, new, informed, third, down] = world.roles();
+    world.crash(third);
+    world.crash(down);
+    // The entry reaches both followers at once, and is committed when one is cut off already.
+    world.suffer(&[Fault::Link(informed, old, OnLink::Delay(300_000))]);
+    let cut = async {
+        sleep(SECOND / 5).await;
+        world.cut(&[old], &[new]);
+    };
+    assert!(tokio::join!(world.put(old, SECOND), cut).0);
+    let has_applied = async |node| {
+        let read = Read::Stale { min_index: world.history.borrow().acknowledged() };
+        let client = World::client_of([node], CLIENT_PORT, SECOND);
+        clients::last(&world, &client, SINGLE[1], read).await.is_some()
+    };
+    assert!(has_applied(informed).await);
+    world.crash(old);
+    // Longer than a leader may be behind a follower.
+    sleep(5 * SECOND).await;
+    assert!(!has_applied(new).await);
+
+    // Only one can win, and its first commit takes several round trips.
+    world.revive(&[third]);
+    world.cut(&[third], &[informed]);
+    world.suffer(&between(&[new], &[informed, third], OnLink::Delay(130_000)));
+    assert_eq!(world.replaces(old).await, new);
+    let term = observer::term();
+    world.serves(new).await;
+    assert_eq!((observer::term(), observer::reached(new, Mark::StuckLeader)), (term, None));
     world
 }
