@@ -35,9 +35,10 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
     throw new ConnectError(`${why}, ${advice}`, Code.InvalidArgument);
   }
   let first: { key: string; age: Stopwatch } | undefined;
-  // Whether an attempt may have been applied. A later refusal says nothing about that. A caller's
-  // key may have been sent before, also by another process.
-  let isInDoubt = givenKey !== null;
+  // Whether an attempt may have been applied. A later refusal says nothing about that.
+  let isInDoubt = false;
+  // The same for an earlier call with the caller's key, also one of another process.
+  let mayBeRepeated = givenKey !== null;
 
   async function send(attempt: Attempt) {
     if (!first) await readClock(nodes, attempt, call.path);
@@ -55,7 +56,8 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
       if (attempt.signal.aborted) throw thrown;
       const error = ConnectError.from(thrown);
       const reason = reasonOf(error);
-      if (isOutcome(error) || reason === "KEY_REUSED") {
+      if (isOutcome(error) || reason === "KEY_REUSED") mayBeRepeated = false;
+      if (isOutcome(error)) {
         isInDoubt = false;
       } else if (adviceOf(error) !== "same-key" && reason !== "KEY_FORGOTTEN") {
         isInDoubt = wasInDoubt;
@@ -74,7 +76,7 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
     return { headers, message: call.decode(body) };
   } catch (error) {
     const key = first?.key ?? givenKey;
-    if (!key || !isInDoubt) throw error;
+    if (!key || !(isInDoubt || mayBeRepeated)) throw error;
     throw new OutcomeUnknownError(key, ConnectError.from(error));
   }
 }

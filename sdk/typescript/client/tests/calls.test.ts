@@ -53,6 +53,19 @@ test.each(["cancelled", "asleep", "refused"])("unknown outcomes have a key: %s",
   expect(reasonOf(await failure(totals.add(one("other"), { headers })))).toBe("KEY_REUSED");
 });
 
+test("a retry that is refused as another call leaves the outcome unknown", async () => {
+  const { totals, faults, posts } = user(nodes.urls);
+  // As after a change of the caller, the node takes the retry for another call with the same key.
+  faults.push(loseReply, () => {
+    const { url, headers } = posts[1]!;
+    return fetch(url, { method: "POST", headers, body: new Uint8Array() });
+  });
+  const error = await failure(totals.add(one("retried")));
+  expect(error).toBeInstanceOf(OutcomeUnknownError);
+  expect(reasonOf(error.cause)).toBe("KEY_REUSED");
+  expect(await totals.get({ name: "retried" })).toMatchObject({ amount: 1n });
+});
+
 test("a key that the nodes have forgotten leaves the outcome unknown", async () => {
   const headers = { "idempotency-key": "01900000-0000-7000-8000-000000000000" };
   const error = await failure(user(nodes.urls).totals.add(one("old"), { headers }));
