@@ -22,6 +22,8 @@ interface Built<Message, T> {
   pending: Message[];
   /** That of the module which has sent the messages. */
   activation?: string;
+  /** Whether the feed has served it up to some point without an error. */
+  wasWhole: boolean;
 }
 
 export function mirror<I extends DescMessage, O extends DescMessage, T>(
@@ -32,7 +34,7 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
   const start = feed.cursor;
   const from = (cursor: Uint8Array): Built<MessageShape<O>, T> => {
     feed.cursor = cursor;
-    return { data: initial(), pending: [] };
+    return { data: initial(), pending: [], wasWhole: cursor.length > 0 };
   };
   let built = from(start);
 
@@ -50,6 +52,7 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
       onCaughtUp() {
         try {
           for (const message of built.pending.splice(0)) built.data = apply(built.data, message);
+          built.wasWhole = true;
           store.set({ data: built.data, error: undefined, isStale: false });
         } catch (error) {
           // The value may have a part of the message, so it must not get that again.
@@ -74,7 +77,8 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
         // A new version that follows another feed or prefix refuses the cursor as invalid.
         const isForeign = error.code === Code.InvalidArgument && feed.cursor !== start;
         const isLost = feed.cursor.length > 0 && (error.code === Code.OutOfRange || isForeign);
-        store.setStale(isLost ? undefined : error);
+        // The same codes can be a module's own error, which each new start would meet again.
+        store.setStale(isLost && built.wasWhole ? undefined : error);
         if (isLost) built = from(new Uint8Array());
       }
     }

@@ -125,6 +125,21 @@ test("a mirror is built anew for its module's next version", async () => {
   await totals.add({ name: "version", amount: -2n });
 });
 
+test.each(["invalid_argument", "out_of_range"])("a mirror shows its feed's %s", async (code) => {
+  const { balsa } = user(nodes.urls, {
+    // The module fails after the first message.
+    async fetch(url, init) {
+      const response = await fetch(url, init);
+      await response.body?.cancel();
+      const lines = [{ result: { cursor: "AQ==" } }, { error: { code, message: "a bad row" } }];
+      return new Response(lines.map((it) => `${JSON.stringify(it)}\n`).join(""), response);
+    },
+  });
+  const { get } = watch(balsa.mirror(Totals.method.watch, {}, { initial: () => 0, apply: () => 1 }));
+  await expect.poll(() => get().error?.rawMessage, { timeout: 10_000 }).toBe("a bad row");
+  expect(get()).toMatchObject({ data: undefined, isStale: true });
+});
+
 test("a mirror never reads a stale state", async () => {
   const { balsa, streams } = user(nodes.urls, { headers: { "balsa-consistency": "stale" } });
   const reducer = { initial: () => 0, apply: () => 1 };
