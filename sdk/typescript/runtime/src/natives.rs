@@ -3,10 +3,10 @@
 mod context;
 pub(crate) mod effects;
 mod entries;
+mod loops;
 pub(crate) mod methods;
 mod rows;
 mod settings;
-mod written;
 
 use balsa_sdk::{Code, Level, dynamic};
 
@@ -31,9 +31,9 @@ const ALL: &[(&str, Native)] = &[
     ("has", rows::has),
     ("set", rows::set),
     ("delete", rows::delete),
-    ("open", entries::open),
-    ("next", entries::next),
-    ("close", entries::close),
+    ("open", loops::open),
+    ("next", loops::next),
+    ("close", loops::close),
     ("list", entries::list),
     ("page", entries::page),
     ("isReady", entries::is_ready),

@@ -50,6 +50,21 @@ test("a loop never gets an entry as it was before the loop wrote it", async () =
   });
 });
 
+// The larger number takes several pages.
+test.each([5, 4000])("a loop over %i moving entries gets each once, or fails", async (size) => {
+  const step = (name: string) => run("movesEntries", JSON.stringify([name, size]));
+  const error = /TypeError: .*set since it began/;
+  for (const [fill, fine, refused] of [
+    ["fill", ["outside", "own"], ["closer", "added"]],
+    ["fillTimers", ["ownTimer"], ["closerTimer"]],
+  ] as const) {
+    await step(fill);
+    for (const name of fine) expect.soft(await step(name), name).toBe(size);
+    await step(fill);
+    for (const name of refused) expect.soft(`${await step(name)}`, name).toMatch(error);
+  }
+});
+
 test("a body is not left empty", async () => {
   expect(await run("bodies")).toEqual(Array(2).fill(expect.stringContaining("TypeError")));
 });

@@ -3,7 +3,7 @@
 //! Arguments are encoded before the SDK gets them. So a getter that throws, or that writes, does so
 //! before anything is read or written.
 
-use super::written::note;
+use super::loops::note;
 use crate::call::{reading, writing};
 use crate::declared::{self, Kind};
 use crate::js::engine::Arguments;

@@ -103,6 +103,35 @@ export const mistakes: Scripts = {
       postponed: loop(each.entries(ctx), () => each.set(ctx, 2, 5e12)),
     };
   },
+  movesEntries(ctx, text) {
+    const [step, last] = JSON.parse(text) as [string, number];
+    const loop = (rows: Iterable<[number, number]>, write: (id: number) => unknown): unknown =>
+      caught(() => {
+        let visits = 0;
+        for (const [id] of rows) {
+          write(id);
+          visits++;
+        }
+        return visits;
+      });
+    const once = (write: () => unknown) => (id: number) => id === 1 && write();
+    const fill = (write: (id: number) => unknown): number => {
+      for (let id = 1; id <= last; id++) write(id);
+      return last;
+    };
+    const [light, times] = [byWeight.range(ctx, { lt: 1e6 }), each.entries(ctx)];
+    const steps: Record<string, () => unknown> = {
+      fill: () => fill((id) => weights.set(ctx, id, 10 * id)),
+      own: () => loop(light, (id) => id < 10 && weights.set(ctx, id, 1e5 + id)),
+      outside: () => loop(light, once(() => weights.set(ctx, 0, 1e6))),
+      closer: () => loop(light, once(() => weights.set(ctx, last, 15))),
+      added: () => loop(light, once(() => weights.set(ctx, last + 1, 9e5))),
+      fillTimers: () => fill((id) => each.set(ctx, id, 4e12 + 10 * id)),
+      ownTimer: () => loop(times, (id) => id < 10 && each.set(ctx, id, 5e12 + id)),
+      closerTimer: () => loop(times, once(() => each.set(ctx, last, 4e12 + 15))),
+    };
+    return steps[step]!();
+  },
   bodies: () => [
     caught(() => payments.post("/").json(undefined)),
     caught(() => payments.post("/").form(new Map([["a", "b"]]) as never)),
