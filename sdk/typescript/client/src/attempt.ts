@@ -58,6 +58,19 @@ export class Attempt extends Task {
     throw REFUSALS[status] ? new ConnectError(message, REFUSALS[status]) : linkError(message);
   }
 
+  /** Reads a body. The node has `silenceMs` for each part, so a slow link is no frozen node. */
+  async *chunks(response: Response, silenceMs: number): AsyncGenerator<Uint8Array, void> {
+    const reader = response.body?.getReader();
+    while (reader) {
+      // The time that the consumer takes does not count.
+      this.allow(silenceMs);
+      const { done, value } = await this.receive(reader.read());
+      this.allow(Infinity);
+      if (done) return;
+      yield value;
+    }
+  }
+
   /** Waits for the network, and explains its errors. */
   async receive<T>(promise: Promise<T>): Promise<T> {
     try {

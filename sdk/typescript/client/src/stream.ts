@@ -92,16 +92,10 @@ export async function open(
 }
 
 async function* lines(attempt: Attempt, response: Response, silenceMs: number) {
-  const reader = response.body?.getReader();
   const decoder = new TextDecoder();
   let begun = "";
-  while (reader) {
-    // The time that the consumer takes does not count.
-    attempt.allow(silenceMs);
-    const { done, value } = await attempt.receive(reader.read());
-    attempt.allow(Infinity);
-    if (done) return;
-    const [first = "", ...others] = decoder.decode(value, { stream: true }).split("\n");
+  for await (const chunk of attempt.chunks(response, silenceMs)) {
+    const [first = "", ...others] = decoder.decode(chunk, { stream: true }).split("\n");
     begun += first;
     for (const next of others) {
       yield begun;

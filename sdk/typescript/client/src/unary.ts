@@ -1,5 +1,6 @@
 // Queries, and commands that count once.
 
+import { BinaryWriter } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Attempt } from "./attempt.ts";
 import { Stopwatch, hasTime } from "./clock.ts";
@@ -109,7 +110,8 @@ async function exchange(nodes: Nodes, attempt: Attempt, call: Unary<unknown>, ag
   const leftMs = Math.max(Math.ceil((call.timeoutMs ?? nodes.timeoutMs) - age.ms), 1000);
   if (leftMs < 1e10) attempt.headers.set("connect-timeout-ms", String(leftMs));
   const response = await attempt.post(call.path, call.body);
-  const body = new Uint8Array(await attempt.receive(response.arrayBuffer()));
+  const body = new BinaryWriter();
+  for await (const chunk of attempt.chunks(response, attempt.allowedMs)) body.raw(chunk);
   attempt.end();
-  return { headers: response.headers, body };
+  return { headers: response.headers, body: body.finish() };
 }

@@ -1,3 +1,4 @@
+import { setTimeout } from "node:timers/promises";
 import { Code, createClient } from "@connectrpc/connect";
 import { OutcomeUnknownError, cluster, reasonOf } from "balsa-client";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
@@ -64,6 +65,23 @@ test("a retry that is refused as another call leaves the outcome unknown", async
   expect(error).toBeInstanceOf(OutcomeUnknownError);
   expect(reasonOf(error.cause)).toBe("KEY_REUSED");
   expect(await totals.get({ name: "retried" })).toMatchObject({ amount: 1n });
+});
+
+test("a response that keeps arriving may take longer than an attempt", async () => {
+  const { totals, faults, posts } = user(nodes.urls, { attemptMs: 2000 });
+  const name = "trickling".padEnd(40);
+  await user(nodes.urls).totals.add(one(name));
+  faults.push(async (send) => {
+    const slowLink = new TransformStream<Uint8Array, Uint8Array>({
+      async transform(bytes, out) {
+        for (const byte of bytes) out.enqueue(await setTimeout(100, Uint8Array.of(byte)));
+      },
+    });
+    const response = await send();
+    return new Response(response.body!.pipeThrough(slowLink, posts[0]), response);
+  });
+  expect(await totals.get({ name })).toMatchObject({ name, amount: 1n });
+  expect(posts).toHaveLength(1);
 });
 
 test("a key that the nodes have forgotten leaves the outcome unknown", async () => {
