@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from client import Client
-from stores import Balsa, probe, request, until
+from client import Client, pb
+from stores import PATIENCE, Balsa, probe, request, until
 
 HAS_LEADER = [("hasleader", "true")]
 only_balsa = pytest.mark.skipif("config.getoption('baseline')")
@@ -154,21 +154,27 @@ def test_streams_outlast_a_changed_setting_but_not_their_rights(start):
 @pytest.mark.long
 def test_streams_outlast_slow_commands(start):
     store = start(Balsa)
-    with Session(store, metadata=HAS_LEADER) as session, ThreadPoolExecutor(64) as threads:
+    with Session(store, metadata=HAS_LEADER) as session:
         for part in range(100):
             puts = [{"request_put": {"key": b"k/%d/%d" % (part, n)}} for n in range(100)]
             session.Txn(success=puts)
         count = {"request_range": {"key": b"k", "range_end": b"l", "count_only": True}}
+        # It writes, so it is never answered as a query.
+        slow = pb.TxnRequest(success=[*[count] * 15, {"request_put": {"key": b"slow"}}])
         unready, calls = [], []
 
         def has_lagged():
             unready.append(not probe(store.port() + 2, "/readyz"))
             # Twice as many each time, so that any machine falls behind, but not far.
             if all(call.done() for call in calls):
-                for _ in range(len(calls) + 1):
-                    calls.append(threads.submit(session.Txn, success=[count] * 128))
+                # Commands take turns. Only a burst after light ones gets into the log at once.
+                for _ in range(50):
+                    session.Txn()
+                with frozen(store, 0):
+                    for _ in range(len(calls) + 1):
+                        calls.append(session.methods["Txn"].future(slow, timeout=PATIENCE))
             return sum(unready) >= 10
 
         until(has_lagged, "the node was often behind")
-        threads.shutdown()
+        assert all(call.result().succeeded for call in calls)
         session.goes_on()
