@@ -7,14 +7,13 @@ import type { Attempt } from "./attempt.ts";
 import { errorFromStatus, linkError, reasonOf } from "./errors.ts";
 import { type Nodes, gaveUp } from "./nodes.ts";
 import { LOADING, type Live, type Snapshot, Store } from "./store.ts";
-import { Pacer, isInterruption, open } from "./stream.ts";
+import { Pacer, REPLACED, isInterruption, open } from "./stream.ts";
 import { Task } from "./task.ts";
 
 const WATCH = "/balsa.live.v1.Live/Watch";
 const QUERIES_MAX = 256;
 /** If a command has caused no response for this long, it has probably changed no result. */
 const QUIET_MS = 100;
-const REPLACED = new ConnectError("the stream is replaced", Code.Canceled);
 
 interface Query {
   method: string;
@@ -102,9 +101,13 @@ export class LiveQueries {
     this.#isReviewDue = true;
     setTimeout(() => {
       this.#isReviewDue = false;
-      this.#reviewQueries();
-      this.#reviewWaiters();
+      this.#review();
     });
+  }
+
+  #review(): void {
+    this.#reviewQueries();
+    this.#reviewWaiters();
   }
 
   #reviewQueries(): void {
@@ -161,7 +164,7 @@ export class LiveQueries {
       let isBegun = false;
       try {
         const call = { signal, onFailure: setStale };
-        const { attempt, messages, queries } = await this.#nodes.retry(call, this.#watch);
+        const { attempt, messages, mayLag, queries } = await this.#nodes.retry(call, this.#watch);
         isBegun = true;
         for await (const message of messages) {
           attempt.signal.throwIfAborted();
@@ -169,6 +172,11 @@ export class LiveQueries {
           if (!this.#open || this.#waiters.size > 0) this.#reviewSoon();
           this.#open = { attempt, queries, index: BigInt(index) };
           show(queries, updates);
+          if (mayLag()) {
+            // If each first response is this slow, later ones would never release a waiter.
+            this.#review();
+            this.#reopen();
+          }
         }
         throw linkError(`${attempt.node} has ended the live queries`);
       } catch (thrown) {

@@ -4,8 +4,11 @@ import type { DescMessage, MessageShape } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Feed } from "./feed.ts";
 import { LOADING, type Live, Store } from "./store.ts";
-import { type Marks, Pacer } from "./stream.ts";
+import { type Marks, Pacer, REPLACED } from "./stream.ts";
 import { Task } from "./task.ts";
+
+/** A mirror that replaces its stream stays current, unless catching up takes longer. */
+const RENEWAL_MS = 2000;
 
 /** Builds a value from the messages of a feed. */
 export interface Reducer<Message, T> {
@@ -41,6 +44,7 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
   async function run(task: Task): Promise<void> {
     const { signal } = task;
     const call = { signal, onFailure: () => store.setStale() };
+    let renewal: ReturnType<typeof setTimeout> | undefined;
     const marks: Marks = {
       onOpen(activation) {
         // Another version may select other entries, or give them other fields.
@@ -49,7 +53,8 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
         }
         built.activation = activation;
       },
-      onCaughtUp() {
+      onCaughtUp(mayLag) {
+        clearTimeout(renewal);
         try {
           for (const message of built.pending.splice(0)) built.data = apply(built.data, message);
           built.wasWhole = true;
@@ -60,6 +65,9 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
           store.set({ ...LOADING, error: ConnectError.from(error) });
           task.end();
         }
+        if (!mayLag) return;
+        renewal = setTimeout(() => signal.aborted || store.setStale(), RENEWAL_MS);
+        throw REPLACED;
       },
     };
     for (const pacer = new Pacer(); !signal.aborted; await pacer.pause(signal)) {
@@ -69,10 +77,12 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
           built.pending.push(message);
         }
         // The module has ended the stream, so nothing keeps the value up to date.
-        marks.onCaughtUp();
+        marks.onCaughtUp(false);
         return store.setStale();
       } catch (thrown) {
         if (signal.aborted) return;
+        if (thrown === REPLACED) continue;
+        clearTimeout(renewal);
         const error = ConnectError.from(thrown);
         // A new version that follows another feed or prefix refuses the cursor as invalid.
         const isForeign = error.code === Code.InvalidArgument && feed.cursor !== start;

@@ -3,6 +3,7 @@
 import type { JsonValue } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Attempt } from "./attempt.ts";
+import { Stopwatch } from "./clock.ts";
 import { type JsonError, adviceOf, errorFromJson, linkError } from "./errors.ts";
 import { type Nodes, isTokenRefused } from "./nodes.ts";
 import { backoffMs, pause } from "./task.ts";
@@ -10,6 +11,11 @@ import { backoffMs, pause } from "./task.ts";
 /** Nodes send a space after this long without a message. */
 const FILLER_MS = 15_000;
 const REOPEN_MS_MAX = 5000;
+/** A stream that is this old, and has carried this much, may have a backlog on a slow link. */
+const BUSY_MS = 10_000;
+const BUSY_CHARACTERS = 64 * 1024;
+/** Ends a stream that its reader opens again at once. */
+export const REPLACED = new ConnectError("the stream is replaced", Code.Canceled);
 /** Lines of this type say when a live stream has sent all that it has. */
 const MARKED = "application/x-ndjson;mark=caught-up";
 
@@ -25,7 +31,7 @@ export interface Marks {
   /** Gets what identifies the module's version and settings. It can throw, to refuse the stream. */
   onOpen: (activation: string) => void;
   /** The messages so far are all that the module has for one state. */
-  onCaughtUp: () => void;
+  onCaughtUp: (mayLag: boolean) => void;
 }
 
 export interface Stream {
@@ -34,6 +40,8 @@ export interface Stream {
   /** Is filled at the end. */
   trailer: Headers;
   messages: AsyncGenerator<JsonValue, void>;
+  /** Messages do not tell their age, so only a new stream is known to be current. */
+  mayLag: () => boolean;
 }
 
 export async function open(
@@ -60,15 +68,18 @@ export async function open(
   }
   const silenceMs = FILLER_MS + attempt.allowedMs;
   attempt.allow(Infinity);
-  const trailer = new Headers();
+  const [trailer, age] = [new Headers(), new Stopwatch()];
+  let characters = 0;
+  const mayLag = () => characters >= BUSY_CHARACTERS && age.ms >= BUSY_MS;
 
   async function* messages(): AsyncGenerator<JsonValue, void> {
     try {
       for await (const line of lines(attempt, response, silenceMs)) {
         attempt.signal.throwIfAborted();
+        characters += line.length;
         const { result, caughtUp, error, metadata = {} } = JSON.parse(line) as Line;
         if (caughtUp) {
-          marks?.onCaughtUp();
+          marks?.onCaughtUp(mayLag());
           continue;
         }
         if (result !== undefined) {
@@ -88,7 +99,7 @@ export async function open(
       attempt.end();
     }
   }
-  return { attempt, header: response.headers, trailer, messages: messages() };
+  return { attempt, header: response.headers, trailer, messages: messages(), mayLag };
 }
 
 async function* lines(attempt: Attempt, response: Response, silenceMs: number) {
