@@ -10,7 +10,7 @@ export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 CARGO ?= cargo
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
-# Arguments of `cargo test` and `.ci/bench`. LOCKED=--locked fails instead of changing Cargo.lock.
+# Arguments of tests and benchmarks. LOCKED=--locked fails instead of changing Cargo.lock.
 TEST_ARGS ?=
 BENCH_ARGS ?=
 LOCKED ?=
@@ -440,7 +440,8 @@ checks: setup-check setup-modules
 audit: ## Check the dependencies for known vulnerabilities; needs a network
 	@.ci/audit
 
-BENCH = PATH="$(dir $(RELEASE)):$$PATH" .ci/bench --build "release, $(if $(PGO),with,without) PGO"
+BENCH = PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/bench \
+	--build "release, $(if $(PGO),with,without) PGO"
 # One command for both, so that dependencies have the same features and are compiled once.
 BUILD_BENCH = $(BUILD_RELEASE) -p balsa -p balsa-etcd-import -p balsa-bench
 bench: release ## Compare Balsa with etcd and PostgreSQL on this machine (90 minutes)
@@ -454,7 +455,7 @@ bench-typescript: release setup-test # Compare booking in TypeScript with the on
 	@$(BUILD_BENCH)
 	@$(BUILD_WASM) -p booking
 	@PATH="$(dir $(RELEASE)):$$PATH:$(CURDIR)/target/venv/bin" \
-		.ci/bench-typescript "$(BALSA_MODULES_DIR)" $(BENCH_ARGS)
+		node/bench/scripts/bench-typescript "$(BALSA_MODULES_DIR)" $(BENCH_ARGS)
 
 .PHONY: bench-swap
 bench-swap: release setup-wasm # Measure how clients are affected when a module changes
@@ -476,12 +477,13 @@ bench-fuzz: release # Compare the rate of `balsa module fuzz` with that of the e
 			|| exit; \
 	done
 
-# SOAK_ARGS are those of `.ci/soak`.
+# SOAK_ARGS are those of `node/bench/scripts/soak`.
 .PHONY: soak
 soak: release ## Look for leaks and losses in three nodes under load and kills (two hours)
 	@$(BUILD_BENCH)
 	@$(BUILD_WASM) -p relay
-	@PATH="$(dir $(RELEASE)):$$PATH" .ci/soak --modules "$(BALSA_MODULES_DIR)" $(SOAK_ARGS)
+	@PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/soak \
+		--modules "$(BALSA_MODULES_DIR)" $(SOAK_ARGS)
 
 clean: ## Delete everything that was built; the data of local clusters (.balsa) stays
 	@$(CARGO) clean

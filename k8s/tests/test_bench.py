@@ -1,4 +1,4 @@
-"""What `.ci/bench` computes from its measurements."""
+"""What `node/bench/scripts/bench` computes from its measurements."""
 
 import sys
 from argparse import Namespace
@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 import pytest
 from conftest import ROOT
 
-sys.path.append(str(ROOT / ".ci"))
+sys.path.append(str(ROOT / "node/bench/scripts"))
 
 from benchmarks import (  # noqa: E402
     grown,

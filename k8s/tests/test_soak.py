@@ -1,4 +1,4 @@
-"""How `.ci/soak` judges the samples of a run."""
+"""How `node/bench/scripts/soak` judges the samples of a run."""
 
 import json
 import subprocess
@@ -27,7 +27,7 @@ def samples():
 
 
 def failures(samples):
-    command = [sys.executable, ROOT / ".ci/soak", "--judge", "/dev/stdin"]
+    command = [sys.executable, ROOT / "node/bench/scripts/soak", "--judge", "/dev/stdin"]
     lines = "\n".join(map(json.dumps, samples))
     done = subprocess.run(command, input=lines, capture_output=True, text=True)
     failed = [line for line in done.stdout.splitlines() if line.startswith("FAILED")]

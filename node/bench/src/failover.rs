@@ -21,7 +21,7 @@ pub(crate) async fn run(target: &Target) -> Result<Value> {
     for at in 0..connections.len() {
         put(at).await?;
     }
-    // `.ci/bench` waits for this line.
+    // `node/bench/scripts/bench` waits for this line.
     println!("connected");
     tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await??;
 

@@ -47,7 +47,7 @@ impl Period {
     /// Waits for the end, or for Ctrl-C. Returns the time without the warm-up.
     pub(crate) async fn end(&self) -> Result<Range<Instant>> {
         sleep_until(self.from.into()).await;
-        // `.ci/bench` waits for this line.
+        // `node/bench/scripts/bench` waits for this line.
         println!("measuring");
         tokio::select! {
             () = sleep_until((self.from + self.duration).into()) => {}

@@ -39,7 +39,7 @@ pub(crate) async fn run(args: &Args) -> Result<Value> {
     let (keyed, plain) = (Load { idempotency_keys: true, ..target.puts() }, target.puts());
     turn(&keyed, &cluster, WARMUP).await?;
     turn(&plain, &baseline, WARMUP).await?;
-    // `.ci/bench` waits for this line.
+    // `node/bench/scripts/bench` waits for this line.
     println!("measuring");
     let (start, mut at, mut pairs) = (Instant::now(), Duration::ZERO, Vec::new());
     while at < args.duration {

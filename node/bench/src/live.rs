@@ -33,7 +33,7 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     let places = (0..args.queries).zip(connections.iter().cycle());
     let opening = stream::iter(places.map(|(at, connection)| open(connection, at)));
     let mut streams: Vec<_> = opening.buffered(OPENING).try_collect().await?;
-    // `.ci/bench` waits for this line.
+    // `node/bench/scripts/bench` waits for this line.
     println!("open");
     let mut news: FuturesUnordered<_> = streams.iter_mut().map(next::<WatchResponse>).collect();
     bail!("a live query was not idle: {:?}", news.try_next().await?)

@@ -16,7 +16,7 @@ from benchmarks.report import Figures
 
 from .verdict import MEMORY_MIB
 
-BASE = Path(__file__).resolve().parents[2] / "k8s/base"
+BASE = Path(__file__).resolve().parents[4] / "k8s/base"
 # For any one step. Speed is not what is tested.
 PATIENCE_SECONDS = 600
 

@@ -50,7 +50,7 @@ def load(path: Path) -> Figures:
     except (OSError, ValueError) as error:
         sys.exit(f"error: cannot read {path}: {error}")
     if not isinstance(record, dict) or "parts" not in record:
-        sys.exit(f"error: {path} is not from this version of .ci/bench")
+        sys.exit(f"error: {path} is not from this version of node/bench/scripts/bench")
     return record
 
 
