@@ -407,9 +407,19 @@ test-manifests: setup-manifests default-module # Test manifests and scripts with
 check: ## Check formatting, dependencies, lints and documentation; changes nothing
 	@.ci/report $(SUBMAKE) checks
 
+# $(call is_current,SCRIPT,CHECKSUM,TARGET)
+is_current = $(1) | cmp -s - $(2) || \
+	{ echo "error: a committed module is stale; run 'make $(3)'"; status=1; };
+.PHONY: check-built
+check-built:
+	$(call say,committed modules)
+	@status=0; $(call is_current,k8s/tests/sources,k8s/tests/kvstore.sources,shipped-module) \
+		$(call is_current,$(RUNTIME)/sources,$(RUNTIME)/sources.sha256,typescript-runtime) \
+		exit $$status
+
 .PHONY: checks
 checks: export PATH := $(CURDIR)/target/tools/cargo-deny/bin:$(PATH)
-checks: setup-check setup-modules
+checks: check-built setup-check setup-modules
 	$(call say,formatting)
 	@$(call with,$(CARGO) fmt --version,rustfmt,formatting) $(CARGO) fmt --all --check
 	$(call say,version and features)

@@ -2,11 +2,9 @@
 
 import os
 import pathlib
-import subprocess
 
 from conftest import ROOT
 
-HERE = pathlib.Path(__file__).parent
 CHECKED_IN = (ROOT / "k8s/base/kvstore.wasm").read_bytes()
 UPDATE = "k8s/base/kvstore.wasm is not up to date; run `make shipped-module`"
 
@@ -42,11 +40,6 @@ def test_the_module_has_the_metadata_of_a_new_build():
     built = pathlib.Path(path).read_bytes()
     metadata = custom_section(built, b"balsa.module")
     assert custom_section(CHECKED_IN, b"balsa.module") == metadata, UPDATE
-
-
-def test_the_module_was_built_from_these_sources():
-    checksum = subprocess.run([HERE / "sources"], check=True, capture_output=True, text=True).stdout
-    assert checksum == (HERE / "kvstore.sources").read_text(), UPDATE
 
 
 def test_the_module_is_small_enough_for_kubectl_apply():

@@ -1,16 +1,9 @@
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { host, inside } from "./host.ts";
 
 const path = (relative: string) => fileURLToPath(new URL(relative, import.meta.url));
-
-test("the runtime was built from these sources", () => {
-  const checksum = execFileSync(path("../../runtime/sources"), { encoding: "utf8" });
-  const recorded = readFileSync(path("../../runtime/sources.sha256"), "utf8");
-  expect(checksum, "run `make typescript-runtime`").toBe(recorded);
-});
 
 test("a module lacks the imports of what it does not declare", () => {
   const command = ["module", "inspect", path("dist/environment.wasm")];
