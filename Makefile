@@ -110,9 +110,15 @@ typescript-runtime: setup-modules setup-quick # Update sdk/typescript/module/run
 
 # --- The binary -----------------------------------------------------------------------------------
 
+# With the features that tests enable, so that both use one build. They add helpers for tests, which
+# the binary does not call.
+BALSA := -p balsa --features balsa-client/testing,balsa-consensus/testing
+print-%:
+	@echo $($*)
+
 build: setup ## Build the binary, target/debug/balsa
 	$(call say,building balsa (several minutes the first time))
-	@$(CARGO) build $(LOCKED) -p balsa
+	@$(CARGO) build $(LOCKED) $(BALSA)
 
 run: build ## Start and check three nodes on this host; Ctrl-C stops them
 	$(call say,starting a local cluster in $(RUN_DIR))
@@ -174,12 +180,11 @@ npm-packages: # Pack balsa-client and balsa-sdk
 images-from-binary: release # Build both images with the binary of `make release`
 	@docker/build.sh --binary "$(RELEASE)"
 
-# The flag applies only to the last step, and the features are those of `cargo test`, so that the
-# node's crates are compiled once for both.
+# The flag applies only to the last step, so that no library is compiled again.
 .PHONY: static
 static: setup-sbom installed-modules # Link the debug binary statically, for images
 	$(call say,building a static balsa (several minutes the first time))
-	@$(CARGO) rustc $(LOCKED) -p balsa --bin balsa --features testing -- -C target-feature=+crt-static
+	@$(CARGO) rustc $(LOCKED) $(BALSA) --bin balsa -- -C target-feature=+crt-static
 	@mkdir -p "$(TARGET_DIR)/static"
 	@cp "$(TARGET_DIR)/debug/balsa" "$(TARGET_DIR)/static/balsa.new"
 	@mv "$(TARGET_DIR)/static/balsa.new" "$(TARGET_DIR)/static/balsa"
@@ -424,7 +429,7 @@ checks: check-built setup-check setup-modules
 	@$(call with,$(CARGO) fmt --version,rustfmt,formatting) $(CARGO) fmt --all --check
 	$(call say,version and features)
 	@.ci/version --check
-	@.ci/features
+	@$(call with_python,features) target/venv/bin/python .ci/features
 	$(call say,licences and duplicates)
 	@$(call with,cargo-deny --version,cargo-deny,licences and duplicates) \
 		cargo-deny $(LOCKED) check -c .ci/deny.toml licenses bans sources
