@@ -50,14 +50,9 @@ MODULES := booking counter etcd ledger lock queue remit hostile \
 # Tests find the modules through these variables.
 export BALSA_MODULES_DIR := $(WASM_DIR)/wasm32-wasip1/wasm
 export BALSA_KVSTORE_WASM := $(BALSA_MODULES_DIR)/kvstore_wasm.wasm
-export BALSA_HOSTILE_WASM := $(BALSA_MODULES_DIR)/hostile.wasm
 
-# Panic messages of modules contain no paths of this machine.
-BUILD_WASM_IN = CARGO_ENCODED_RUSTFLAGS="$$(printf '%s\037%s' \
-	--remap-path-prefix=$(CURDIR)=/balsa \
-	--remap-path-prefix=$(or $(CARGO_HOME),$(HOME)/.cargo)=/cargo)" \
-	$(CARGO) build $(LOCKED) --profile wasm --target wasm32-wasip1 --target-dir
-BUILD_WASM = $(BUILD_WASM_IN) "$(WASM_DIR)"
+build_wasm_in = CARGO="$(CARGO)" WASM_DIR="$(1)" modules/build >/dev/null $(LOCKED)
+BUILD_WASM = $(call build_wasm_in,$(WASM_DIR))
 
 .PHONY: default-module
 default-module: setup-wasm
@@ -463,7 +458,8 @@ bench: release ## Compare Balsa with etcd and PostgreSQL on this machine (90 min
 	@$(BUILD_BENCH)
 	@$(BUILD_WASM) -p relay -p hostile
 	@$(BENCH) --ledger "$(LEDGER)" --etcd-module "$(ETCD_WASM)" \
-		--relay "$(BALSA_MODULES_DIR)/relay.wasm" --hostile "$(BALSA_HOSTILE_WASM)" $(BENCH_ARGS)
+		--relay "$(BALSA_MODULES_DIR)/relay.wasm" --hostile "$(BALSA_MODULES_DIR)/hostile.wasm" \
+		$(BENCH_ARGS)
 
 .PHONY: bench-typescript
 bench-typescript: release setup-test # Compare booking in TypeScript with the one in Rust
@@ -475,7 +471,7 @@ bench-typescript: release setup-test # Compare booking in TypeScript with the on
 .PHONY: bench-swap
 bench-swap: release setup-wasm # Measure how clients are affected when a module changes
 	@$(BUILD_BENCH)
-	@$(BUILD_WASM_IN) "$(WASM_DIR)/rewrite" -p $(DEFAULT_MODULE) -p hostile \
+	@$(call build_wasm_in,$(WASM_DIR)/rewrite) -p $(DEFAULT_MODULE) -p hostile \
 		--features $(DEFAULT_MODULE)/rewrite
 	@$(BENCH) --swap "$(WASM_DIR)/rewrite/wasm32-wasip1/wasm" $(BENCH_ARGS)
 

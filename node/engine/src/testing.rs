@@ -3,6 +3,7 @@
 
 pub mod almanac;
 mod board;
+mod built;
 pub mod clerk;
 pub mod courier;
 pub mod relay;
@@ -12,8 +13,7 @@ pub mod shelf;
 pub mod sim_disk;
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::OnceLock;
 
 use balsa_protocol::command as pb;
@@ -21,6 +21,9 @@ use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
 
 pub use self::board::{FOLLOW, HEAR, PUT, board};
+#[cfg(test)]
+pub use self::built::counter_in_c;
+pub use self::built::{hostile_wasm, module_path, module_wasm};
 pub use self::rows::{Rows, broken, map, rows_of};
 pub use self::section::{
     COMMAND, MethodRow, ModuleSection, QUERY, Text, append_section, text_message,
@@ -79,85 +82,6 @@ pub fn install(name: &str, wasm: &[u8], expected_generation: u64) -> impl Iterat
 /// The entries that upload `wasm`.
 pub fn uploads(wasm: &[u8]) -> impl Iterator<Item = Kind> {
     upload_parts(ModuleHash::of(wasm), wasm.to_vec().into()).map(Kind::Upload)
-}
-
-/// The module that misbehaves on purpose, from `$BALSA_HOSTILE_WASM` if that is set, else built
-/// once.
-pub fn hostile_wasm() -> Vec<u8> {
-    static WASM: OnceLock<Vec<u8>> = OnceLock::new();
-    let path = || {
-        std::env::var_os("BALSA_HOSTILE_WASM")
-            .map_or_else(|| build_module("hostile"), PathBuf::from)
-    };
-    WASM.get_or_init(|| read(&path())).clone()
-}
-
-/// A module of this workspace, from the directory `$BALSA_MODULES_DIR` if that is set, else built.
-pub fn module_wasm(package: &str) -> Vec<u8> {
-    match std::env::var_os("BALSA_MODULES_DIR") {
-        Some(directory) => read(&PathBuf::from(directory).join(file_name(package))),
-        None => read(&build_module(package)),
-    }
-}
-
-/// The counter in C. Without the tools that build it, the test is skipped.
-#[cfg(test)]
-pub fn counter_in_c() -> Option<Vec<u8>> {
-    static WASM: OnceLock<Option<Vec<u8>>> = OnceLock::new();
-    let wasm = WASM.get_or_init(|| {
-        let build = tempfile::tempdir().unwrap();
-        let make = |target: &str| {
-            let mut make = Command::new("make");
-            make.arg(target).arg(format!("BUILD={}", build.path().display()));
-            make.current_dir(root().join("modules/counter-c")).output()
-        };
-        make("compiler").ok().filter(|probe| probe.status.success())?;
-        let made = make("module").unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        Some(read(&build.path().join("counter.wasm")))
-    });
-    if wasm.is_none() {
-        balsa_skip::skipped("clang for wasm, and protoc");
-    }
-    wasm.clone()
-}
-
-fn read(path: &Path) -> Vec<u8> {
-    fs::read(path).unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
-fn build_module(package: &str) -> PathBuf {
-    // A directory of its own: the cargo that runs this test may hold the lock of the other.
-    let target = root().join("target/test-wasm");
-    let built = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
-        .current_dir(root())
-        .args([
-            "build",
-            "--locked",
-            "--profile",
-            "wasm",
-            "--target",
-            "wasm32-wasip1",
-            "--package",
-            package,
-        ])
-        .arg("--target-dir")
-        .arg(&target)
-        .status();
-    assert!(
-        built.is_ok_and(|status| status.success()),
-        "the module {package} cannot be built; see `make modules`"
-    );
-    target.join("wasm32-wasip1/wasm").join(file_name(package))
-}
-
-/// As cargo names what it builds of a package.
-fn file_name(package: &str) -> String {
-    format!("{}.wasm", package.replace('-', "_"))
 }
 
 /// Methods of [`tape`], in the order of its method table.

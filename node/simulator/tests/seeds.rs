@@ -183,7 +183,7 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn the_etcd_module_keeps_one_history() {
-        let module = format!("--etcd={}/etcd.wasm", std::env::var("BALSA_MODULES_DIR").unwrap());
+        let module = format!("--etcd={}", balsa_engine::testing::module_path("etcd").display());
         let (printed, has_passed) = simulate(&["1-6", &module]);
         assert!(has_passed && printed.contains(" 6  etcd's history"), "{printed}");
         for call in ["KV/Compact", "KV/DeleteRange", "Lease/LeaseGrant"] {

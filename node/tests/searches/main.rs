@@ -10,9 +10,10 @@ mod builds;
 mod long;
 
 use std::env::var_os;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
+use balsa_engine::testing::module_path as built;
 use serde_json::Value;
 
 use crate::builds::scratch;
@@ -21,12 +22,6 @@ const MODULES: [&str; 4] = ["ledger", "lock", "queue", "booking"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
-}
-
-/// The module as `make modules` has built it.
-fn built(module: &str) -> PathBuf {
-    let default = root().join("target/wasm/wasm32-wasip1/wasm");
-    var_os("BALSA_MODULES_DIR").map_or(default, PathBuf::from).join(format!("{module}.wasm"))
 }
 
 fn balsa() -> Command {

@@ -420,7 +420,7 @@ fn toml(dir: &Path, base: u16, setup: Setup<'_>) -> String {
     let modules: String = match setup.hostile {
         true => format!(
             "[[module]]\nname = \"hostile\"\npath = {:?}\n",
-            crate::fixtures::hostile::wasm()
+            balsa_engine::testing::module_path("hostile")
         ),
         false => setup.modules.unwrap_or_default().iter().map(module).collect(),
     };
