@@ -7,6 +7,7 @@ mod code;
 pub mod ids;
 pub mod limits;
 mod log;
+mod opaque;
 #[cfg(feature = "grpc")]
 mod reason;
 pub mod socket;
@@ -19,6 +20,7 @@ pub use code::code_name;
 pub use generated::balsa::{
     admin::v1 as admin, command::v1 as command, peer::v1 as peer, raft::v1 as raft,
 };
+pub use opaque::Opaque;
 #[cfg(feature = "grpc")]
 pub use reason::{DOMAIN, FIRST_SENT_HEADER, KEY_FORGOTTEN_HEADER, Reason, Retry};
 #[cfg(feature = "grpc")]

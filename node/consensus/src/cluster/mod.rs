@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use balsa_protocol::Opaque;
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer::IdentifyResponse;
 use openraft::async_runtime::WatchReceiver;
@@ -53,7 +54,7 @@ pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Raft, and the connections to the other members.
 pub struct Cluster {
-    raft: Raft,
+    raft: Opaque<Raft>,
     log: LogHandle,
     peers: Peers,
     network: Network,
@@ -151,7 +152,7 @@ impl Cluster {
         let (raft_timeouts, ms) = (&config.raft, Duration::from_millis);
         let cluster = Self {
             server: raft.server_metrics(),
-            raft,
+            raft: Opaque::new(raft),
             log,
             peers: network.peers.clone(),
             network,

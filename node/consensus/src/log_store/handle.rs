@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use balsa_engine::marks::Mark;
+use balsa_protocol::Opaque;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::SetOnce;
 
@@ -20,7 +21,7 @@ use balsa_telemetry::log::LogMeter;
 
 /// Reads and watches the log. Clones are cheap, and see appended entries at once.
 #[derive(Debug, Clone)]
-pub struct LogHandle(pub(super) Arc<Shared>);
+pub struct LogHandle(pub(super) Opaque<Shared>);
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -44,7 +45,7 @@ pub type Pin = Arc<u64>;
 
 impl LogHandle {
     pub(super) fn new(dir: Dir, options: Options, salt: u32, view: View) -> Self {
-        Self(Arc::new(Shared {
+        Self(Opaque::new(Shared {
             options,
             dir,
             salt,

@@ -10,9 +10,9 @@
 //! for others.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use balsa_protocol::Opaque;
 use balsa_protocol::ids::{ClusterId, NodeId};
 use balsa_protocol::peer::peer_client::PeerClient;
 use balsa_tls::Identity;
@@ -54,7 +54,7 @@ const TO_KEY: &str = "balsa-to";
 
 /// Calls the other nodes. Clones share their connections.
 #[derive(Debug, Clone)]
-pub struct Peers(Arc<Inner>);
+pub struct Peers(Opaque<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -105,7 +105,7 @@ impl Peers {
             moves: Moves::new(own),
             meter: ReplicationMeter::default(),
         };
-        Self(Arc::new(inner))
+        Self(Opaque::new(inner))
     }
 
     /// The id of this node.

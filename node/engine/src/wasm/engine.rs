@@ -13,6 +13,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use balsa_protocol::Opaque;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::{LIVE_CALLS_MAX, MEMORY_BYTES_MAX, STREAMS_MAX};
 use parking_lot::{Condvar, Mutex};
@@ -61,7 +62,7 @@ pub(super) const FEATURES: WasmFeatures = WasmFeatures::LIME1
 /// The wasm engine of a node. Cheap to clone; one is enough for a process.
 #[derive(Clone)]
 pub struct Engine {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Opaque<Shared>,
 }
 
 pub(super) struct Shared {
@@ -132,7 +133,7 @@ impl Engine {
             cache: OnceLock::new(),
             compiled: Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared) })
+        Ok(Self { shared: Opaque::new(shared) })
     }
 
     /// Whether modules can import `name`, such as `balsa_v1.get`.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use balsa_protocol::Opaque;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::RESPONSE_BYTES_MAX;
 use parking_lot::Mutex;
@@ -139,7 +140,7 @@ pub(super) struct Compiled {
     pub(super) tasks: Vec<Arc<super::Task>>,
     pub(super) paths: BTreeMap<String, usize>,
     pub(super) descriptors: DescriptorPool,
-    pub(super) instance: InstancePre<Run>,
+    pub(super) instance: Opaque<InstancePre<Run>>,
     pub(super) initial_memory: InitialMemory,
     /// What a new instance costs, without the code of its start function.
     pub(super) instance_fuel: u64,
@@ -456,7 +457,7 @@ impl Compiled {
             meters,
             paths,
             descriptors,
-            instance,
+            instance: Opaque::new(instance),
             initial_memory,
             instance_fuel,
             imports: Imports {

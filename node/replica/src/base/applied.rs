@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use balsa_engine::state_machine::{Reader, View};
+use balsa_protocol::Opaque;
 use balsa_protocol::admin;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,7 +20,7 @@ pub(super) struct Announced {
 
 /// Reads the state, and waits for it to reach an index.
 pub(crate) struct Applied {
-    reader: Reader,
+    reader: Opaque<Reader>,
     /// The index as of which the state can be read.
     published: watch::Receiver<u64>,
     /// The log time of the next alarm; 0: none is set.
@@ -34,7 +35,7 @@ impl Applied {
     pub(super) fn new(reader: Reader, announced: Announced) -> Arc<Self> {
         let Announced { published, next_alarm, effects } = announced;
         let answered = Mutex::new((0, Instant::now()));
-        Arc::new(Self { reader, published, next_alarm, effects, answered })
+        Arc::new(Self { reader: Opaque::new(reader), published, next_alarm, effects, answered })
     }
 
     pub(crate) fn reader(&self) -> &Reader {
