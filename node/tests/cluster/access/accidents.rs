@@ -10,7 +10,7 @@ use crate::access::rules::{allow, token};
 use crate::access::tls::{refuses_plaintext, tls};
 use crate::backups::restores::restore;
 use crate::fixtures::hostile::{self, TOTAL};
-use crate::fixtures::volume::Volume;
+use crate::harness::volume::Volume;
 use crate::harness::{Access, Ca, Cluster, File, Node, Setup, balsa, turn, until, until_at_once};
 
 /// The result of one query, which reads whatever state the node has.

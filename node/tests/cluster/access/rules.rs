@@ -19,7 +19,7 @@ use crate::calls::languages::clients_use_tls_and_a_token;
 use crate::fixtures::hostile::{ADD, STREAM, StreamRequest, TOTAL, number};
 use crate::fixtures::load::{Load, pause};
 use crate::fixtures::operator::audit;
-use crate::fixtures::volume::Volume;
+use crate::harness::volume::Volume;
 use crate::harness::{Access, Ca, Cluster, Setup, balsa, program, run, until};
 
 const VALUE_BYTES: usize = 100;

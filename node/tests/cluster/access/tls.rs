@@ -18,7 +18,7 @@ use tonic::{Code, Request, Status};
 use crate::access::listeners::{IDENTIFY, STATUS, answer};
 use crate::fixtures::hostile::{ADD, number, total};
 use crate::fixtures::load::{Load, Tally};
-use crate::fixtures::volume::Volume;
+use crate::harness::volume::Volume;
 use crate::harness::{Access, Ca, Cluster, Node, SLOW_ELECTIONS, Setup, balsa, run, until};
 
 const CLIENTS: usize = 4;

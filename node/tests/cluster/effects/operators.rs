@@ -174,8 +174,9 @@ mod long {
     use futures::{StreamExt, stream};
 
     use super::*;
+    use crate::harness::projects::new_project;
     use crate::harness::{TIMEOUT, turn};
-    use crate::modules::authors::{Dev, new_project};
+    use crate::modules::authors::Dev;
 
     #[tokio::test]
     #[ignore = "long"]

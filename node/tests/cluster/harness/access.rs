@@ -8,7 +8,7 @@ use balsa_client::{Endpoint, Options};
 use balsa_tls::ClientTls;
 use balsa_tls::create::Authority;
 
-use crate::fixtures::volume::Volume;
+use super::volume::Volume;
 
 /// How a client connects.
 #[derive(Debug, Clone, Default)]

@@ -6,9 +6,11 @@ mod network;
 mod node;
 mod ports;
 mod programs;
+pub(crate) mod projects;
 mod shim;
 mod target;
 mod turns;
+pub(crate) mod volume;
 mod waiting;
 
 use std::io::Write;

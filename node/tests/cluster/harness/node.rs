@@ -17,9 +17,9 @@ use tokio::process::Child;
 use super::access::Access;
 use super::programs::{end_with_this_process, program, program_at};
 use super::shim::{Disk, LIBRARY, Shim};
+use super::volume::Volume;
 use super::waiting::until_at_once;
 use super::{TIMEOUT, until};
-use crate::fixtures::volume::Volume;
 
 /// Lines of each node's log that a failed test shows.
 const LINES_SHOWN: usize = 60;

@@ -6,8 +6,8 @@
 use std::fs;
 
 use super::{files, read, root};
+use crate::harness::projects::{cargo, new_project};
 use crate::harness::{balsa, turn};
-use crate::modules::authors::{cargo, new_project};
 
 fn blocks(language: &str) -> Vec<String> {
     let mut pages = files(&root().join("docs/modules"));

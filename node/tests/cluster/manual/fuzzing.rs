@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use super::read;
+use crate::harness::projects::{BUILD, new_project, target_dir};
 use crate::harness::{program_at, turn};
-use crate::modules::authors::{BUILD, new_project, target_dir};
 
 /// Applies a part of a diff to the one file that it fits.
 fn edit(project: &Path, hunk: &str) {

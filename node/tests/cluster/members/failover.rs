@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::fixtures::load::Load;
-use crate::fixtures::volume::Volume;
+use crate::harness::volume::Volume;
 use crate::harness::{Ca, Cluster, Setup, stays, until};
 
 /// Longer than any test waits.

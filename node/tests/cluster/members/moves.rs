@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::fixtures::volume::Volume;
+use crate::harness::volume::Volume;
 use crate::harness::{Ca, Cluster, Node, Setup, balsa, stays, until};
 
 const LOGGED: &str = "a member's addresses have changed";

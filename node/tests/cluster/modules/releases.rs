@@ -7,8 +7,8 @@ use balsa_engine::command::ROLLBACK_APPLY_VERSION;
 use serde_json::Value;
 
 use crate::fixtures::operator::{activated, decided, history_of};
+use crate::harness::projects::{cargo, new_project, target_dir};
 use crate::harness::{Cluster, File, balsa, until};
-use crate::modules::authors::{cargo, new_project, target_dir};
 use crate::modules::swaps::files;
 
 /// Lines with `+` are only in the second version.

@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::{Release, balsa_at};
+use crate::harness::projects::{cargo, target_dir};
 use crate::harness::{Cluster, Setup, balsa, turn};
-use crate::modules::authors::{cargo, target_dir};
 
 const TO_CENTS: &str = r#"
 fn to_cents(ctx: &mut Context) -> Result<(), Status> {

@@ -8,8 +8,9 @@ use tokio::process::Command;
 use super::traffic::Traffic;
 use super::{Release, balsa_at, root};
 use crate::fixtures::operator::{activated, decided};
+use crate::harness::projects::{BUILD, cargo_test, target_dir};
 use crate::harness::{Cluster, Setup, balsa, turn};
-use crate::modules::authors::{BUILD, Dev, cargo_test, target_dir};
+use crate::modules::authors::Dev;
 use crate::modules::side_by_side::file;
 
 /// Runs a program that may take minutes.

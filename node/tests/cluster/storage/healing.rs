@@ -8,7 +8,7 @@ use balsa_client::Read;
 use balsa_protocol::kvstore::GetRequest;
 use prost::Message;
 
-use crate::fixtures::volume::Volume;
+use crate::harness::volume::Volume;
 use crate::harness::{Ca, Cluster, ELSEWHERE, Node, Setup, balsa, until};
 
 /// For [`Setup::raft`].

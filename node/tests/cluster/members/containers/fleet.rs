@@ -14,7 +14,7 @@ use tokio::process::Command;
 use super::engine::{Engine, clear_away};
 use crate::fixtures::hostile;
 use crate::fixtures::load::{Load, Tally};
-use crate::fixtures::volume::Volume;
+use crate::harness::volume::Volume;
 use crate::harness::{Ran, TIMEOUT, agreed_leader, get, run, show_end, until};
 
 /// Where a node's volume is mounted.
