@@ -117,7 +117,7 @@ def test_alerts_md_describes_all_alerts_in_order():
     assert re.findall(r"^## (Balsa\w+)$", text, re.MULTILINE) == list(ALERTS)
 
 
-@pytest.mark.parametrize("release", ["dc83a70", "0670b9a", "c2421df8"])
+@pytest.mark.parametrize("release", ["dc83a70", "0670b9a", "c2421df8", "f2c971ea"])
 def test_the_runbook_links_of_released_alerts_lead_on(release):
     rules = f"{release}:k8s/overlays/monitoring/prometheusrule.yaml"
     shown = subprocess.run(["git", "show", rules], cwd=ROOT, capture_output=True, text=True)
@@ -127,7 +127,8 @@ def test_the_runbook_links_of_released_alerts_lead_on(release):
     assert links
     for page, anchor in links:
         section = (ROOT / page).read_text().lower().partition(f"## {anchor}\n")[2]
-        assert f"(operating/alerts.md#{anchor})" in section
+        is_current = section and page == "docs/operating/alerts.md"
+        assert is_current or f"(operating/alerts.md#{anchor})" in section
         assert anchor in map(str.lower, ALERTS)
 
 
