@@ -175,8 +175,8 @@ async fn each_query_has_its_own_error_and_follows_modules_and_settings() {
         (vec![query("AQ"), Query::default()], "query 1: its method"),
         (vec![Query { digest: "x".into(), ..query("AQ") }], "query 0: its digest"),
     ] {
-        let error = Page::open(&client, queries).await.err().unwrap().to_string();
-        assert!(error.contains(why), "{error}");
+        let error = Page::open(&client, queries).await.err().unwrap();
+        assert!(matches!(&error, Error::Refused(it) if it.message.contains(why)), "{error}");
     }
 }
 

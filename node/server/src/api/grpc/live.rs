@@ -97,11 +97,13 @@ async fn admit<B: Backend>(
 }
 
 fn decode(request: Bytes) -> Result<Vec<pb::Query>, Status> {
-    let wrong = |error| Status::invalid_argument(format!("this is not a WatchRequest: {error}"));
+    // Clients retry a status without a reason, because it may be that of a proxy.
+    let invalid = |why: String| failure(Reason::InvalidMessage, &why);
+    let wrong = |error| invalid(format!("this is not a WatchRequest: {error}"));
     let count = Counted::decode(request.clone()).map_err(wrong)?.queries.len();
     if !(1..=LIVE_QUERIES_MAX).contains(&count) {
         let why = format!("a stream has from 1 to {LIVE_QUERIES_MAX} live queries, not {count}");
-        return Err(Status::invalid_argument(why));
+        return Err(invalid(why));
     }
     let queries = WatchRequest::decode(request).map_err(wrong)?.queries;
     for (position, pb::Query { method, digest, .. }) in queries.iter().enumerate() {
@@ -112,7 +114,7 @@ fn decode(request: Bytes) -> Result<Vec<pb::Query>, Status> {
         } else {
             continue;
         };
-        return Err(Status::invalid_argument(format!("query {position}: {why}")));
+        return Err(invalid(format!("query {position}: {why}")));
     }
     Ok(queries)
 }
