@@ -213,7 +213,7 @@ impl Inode {
                 overwrite(&mut self.durable, from, &self.now[from..end]);
             }
         }
-        self.durable.resize(self.now.len(), 0);
+        resize(&mut self.durable, self.now.len());
     }
 
     /// Marks the dirty pages clean without writing them.
@@ -227,7 +227,7 @@ impl Inode {
         for change in &self.unsynced {
             let tenths = dice.pick(odds);
             match change {
-                Change::Resize(size) if dice.below(10) < tenths => content.resize(*size, 0),
+                Change::Resize(size) if dice.below(10) < tenths => resize(&mut content, *size),
                 Change::Resize(_) => {}
                 Change::Write(at, bytes) => {
                     let end = at + bytes.len();
@@ -245,8 +245,14 @@ impl Inode {
     }
 }
 
+/// In a debug build, `Vec::resize` writes byte by byte.
+fn resize(content: &mut Vec<u8>, len: usize) {
+    content.truncate(len);
+    content.extend_from_slice(&vec![0; len - content.len()]);
+}
+
 fn overwrite(content: &mut Vec<u8>, at: usize, bytes: &[u8]) {
-    content.resize(content.len().max(at + bytes.len()), 0);
+    resize(content, content.len().max(at + bytes.len()));
     content[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
@@ -313,7 +319,7 @@ impl File for SimFile {
         let mut state = self.disk.0.lock();
         state.operation(true)?;
         let inode = &mut state.inodes[self.inode];
-        inode.now.resize(size as usize, 0);
+        resize(&mut inode.now, size as usize);
         inode.unsynced.push(Change::Resize(size as usize));
         Ok(())
     }

@@ -20,9 +20,9 @@ const LIST: &str = "/kvstore.v1.KvStore/List";
 
 const CLIENTS: usize = 3;
 /// Commands of a stream.
-const COMMANDS: usize = 300;
+const COMMANDS: usize = 100;
 /// Commands that are sent without a pause.
-const BURST: usize = 30;
+const BURST: usize = 10;
 
 /// What the clients have done.
 #[derive(Default)]

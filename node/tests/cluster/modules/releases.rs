@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::fixtures::operator::{activated, decided, history_of};
 use crate::harness::projects::{cargo, new_project, target_dir};
-use crate::harness::{Cluster, File, balsa, until};
+use crate::harness::{Cluster, File, Setup, balsa, until};
 use crate::modules::swaps::files;
 
 /// Lines with `+` are only in the second version.
@@ -69,7 +69,8 @@ async fn going_back_and_forth_loses_nothing_or_says_what_it_would_lose() {
     let (first, second) =
         (build(&project, "0.1.0", "//").await, build(&project, "0.2.0", "").await);
     let modules = [File { name: "billing", wasm: &first, allow_breaking: false }];
-    let cluster = Cluster::start(files(&modules)).await;
+    let setup = Setup { replicas: 1, ..files(&modules) };
+    let cluster = Cluster::start(setup).await;
     until("the cluster keeps replaced code", async || {
         (cluster.status().await.apply_version >= ROLLBACK_APPLY_VERSION).then_some(())
     })
@@ -108,7 +109,7 @@ async fn going_back_and_forth_loses_nothing_or_says_what_it_would_lose() {
     cluster.put_all("billing.wasm", &first);
     cluster.one_says(&said, "it is in 2 of 3 rows").await;
     let refused = history_of(&cluster, "billing").await.pop().unwrap().index;
-    let toml = cluster.toml(files(&modules));
+    let toml = cluster.toml(setup);
     let toml = toml.replace("allow_breaking = false", &format!("allow = [{field:?}]"));
     cluster.put_all("balsa.toml", toml.as_bytes());
     activated(&decided(&cluster, "billing", &first, refused).await);

@@ -107,7 +107,7 @@ async fn the_example_modules_compile_with_this_sdk() {
     let archive = Release::git(&[&["archive", release.commit], &modules[..]].concat());
     fs::write(workspace.join("modules.tar"), archive).unwrap();
     let unpack = "tar -xmf modules.tar; cp \"$0/Cargo.lock\" .; \
-                  tar -c -C \"$0\" --exclude sdk/fixture sdk | tar -xm";
+                  tar -c -C \"$0\" --exclude sdk/fixture --exclude sdk/typescript sdk | tar -xm";
     succeeds(Command::new("sh").args(["-ec", unpack]).arg(root()).current_dir(&workspace)).await;
 
     let mut manifest: toml::Table =

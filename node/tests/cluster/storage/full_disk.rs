@@ -16,7 +16,8 @@ async fn a_full_disk_refuses_growth_until_there_is_room() {
     cluster.nodes[full].start();
     cluster.ready().await;
     let refused = until("growth is refused", async || {
-        let put = cluster.balsa(&["put", "tree", "oak"]).await;
+        // A second put of the same key would hardly grow the state.
+        let put = cluster.balsa(&["put", &uuid::Uuid::now_v7().to_string(), "oak"]).await;
         (put.code != 0).then_some(put.err)
     })
     .await;
