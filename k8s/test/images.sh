@@ -95,16 +95,21 @@ case_context() {
     files_in "$copied" | grep -vx ./k8s/base/kvstore.wasm >"$scratch/files"
     ! grep -E '^./(\.git|README|docs/|k8s/|target/|node/tests/|node/package/)' "$scratch/files" ||
         fail "a change of these files would cause a new build"
-    (
-        cd "$copied"
-        # Dependencies are those that `make check` has compiled: --examples selects their features.
-        # The name of a wrapper keeps Balsa's own crates apart from those of the checkout.
-        export CARGO_BUILD_BUILD_DIR="$TARGET" RUSTC_WORKSPACE_WRAPPER=env
-        make setup-wasm && make --dry-run release PGO= && .ci/sbom "$scratch" &&
-            cargo check --locked --workspace --lib --bins --examples
-    ) >"$scratch/log" 2>&1 || fail_with "$scratch/log" "the context does not compile"
-    step "cargo check passes on Docker's copy, after $(grep -cE '^ +(Checking|Compiling)' \
-        "$scratch/log") crates"
+    (cd "$copied" && make setup-wasm && make --dry-run release PGO= && .ci/sbom "$scratch") \
+        >"$scratch/log" 2>&1 || fail_with "$scratch/log" "the context lacks a manifest or a script"
+    [ -e "$BINARY.d" ] || { echo "==> SKIPPED: without balsa.d: the case context"; return; }
+    # Cargo's lists of all that the compiler and build scripts have read. The long case `source`
+    # compiles the context.
+    cat "$BINARY.d" "$TARGET"/wasm/wasm32-wasip1/wasm/*.d | xargs realpath -m --relative-base=. |
+        grep -vE '^(/|target/|\.git/)' >"$scratch/read"
+    find modules/build modules/etcd/import -type f >>"$scratch/read"
+    for file in node/src/main.rs modules/etcd/src/lib.rs; do
+        grep -qx $file "$scratch/read" || fail "no build of this checkout has read $file"
+    done
+    while read -r file; do
+        [ ! -e "$file" ] || [ -e "$copied/$file" ] || fail "the context lacks $file"
+    done <"$scratch/read"
+    step "Docker's copy has the $(sort -u "$scratch/read" | wc -l) files that the build reads"
 }
 
 # With the manifests as they are shipped, and no binary but the one that Docker compiles.
