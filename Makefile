@@ -42,7 +42,7 @@ $(SETUPS): setup-%:
 # --- Modules --------------------------------------------------------------------------------------
 
 WASM_DIR := $(TARGET_DIR)/wasm
-# The module that is built into the binary, and those for tests. The last three are only for tests.
+# The module that is built into the binary, and those for tests.
 DEFAULT_MODULE := kvstore-wasm
 MODULES := booking counter etcd ledger lock queue remit hostile \
 	balsa-sdk-fixture balsa-sdk-codec balsa-sdk-declared balsa-sdk-large balsa-sdk-mirror \
@@ -77,10 +77,13 @@ INSTALLED_WASM = $(foreach name,etcd $(PARTS),"$(BALSA_MODULES_DIR)/$(name).wasm
 installed-modules: setup-wasm
 	@$(BUILD_WASM) $(addprefix -p ,etcd $(PARTS))
 
-IN_C = $(SUBMAKE) -C modules/counter-c
-modules: setup-modules ## Build all wasm modules; that in C only with clang
-	$(call say,building the wasm modules (a minute the first time))
+.PHONY: rust-modules
+rust-modules: setup-wasm
+	$(call say,building the wasm modules (minutes the first time))
 	@$(BUILD_WASM) $(addprefix -p ,$(DEFAULT_MODULE) $(MODULES))
+
+IN_C = $(SUBMAKE) -C modules/counter-c
+modules: setup-modules rust-modules ## Build all wasm modules; that in C only with clang
 	@! $(IN_C) compiler >/dev/null 2>&1 || $(IN_C) BUILD="$(WASM_DIR)/counter-c"
 
 .PHONY: booking-page
@@ -108,6 +111,7 @@ typescript-runtime: setup-modules setup-quick # Update sdk/typescript/module/run
 # With the features that tests enable, so that both use one build. They add helpers for tests, which
 # the binary does not call.
 BALSA := -p balsa --features balsa-client/testing,balsa-consensus/testing
+ETCD_IMPORT := -p balsa-etcd-import --features balsa-features/testing
 print-%:
 	@echo $($*)
 
@@ -183,30 +187,35 @@ static: setup-sbom installed-modules # Link the debug binary statically, for ima
 	@mkdir -p "$(TARGET_DIR)/static"
 	@cp "$(TARGET_DIR)/debug/balsa" "$(TARGET_DIR)/static/balsa.new"
 	@mv "$(TARGET_DIR)/static/balsa.new" "$(TARGET_DIR)/static/balsa"
-	@install -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/static/"
+	@install -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/debug/balsa.d" "$(TARGET_DIR)/static/"
 	@.ci/sbom "$(TARGET_DIR)/static" etcd $(PARTS)
 
 .PHONY: static-etcd
 static-etcd: static # Put etcd's tool beside that binary
-	@$(CARGO) rustc $(LOCKED) -p balsa-etcd-import --bin balsa-etcd-import -- \
+	@$(CARGO) rustc $(LOCKED) $(ETCD_IMPORT) --bin balsa-etcd-import -- \
 		-C target-feature=+crt-static
 	@install -s "$(TARGET_DIR)/debug/balsa-etcd-import" "$(TARGET_DIR)/static/"
 
 # --- Tests ----------------------------------------------------------------------------------------
 
-# docs/internals/testing.md explains the order of the phases. ALL=1 adds the tests on Kubernetes,
-# the comparison with the newest release, and the simulator. With TEST_ARGS, only cargo's tests run.
+# docs/internals/testing.md explains the tiers and their phases. With TEST_ARGS, which are those of
+# `cargo test`, only those tests run.
 ALL ?= $(KUBERNETES)
-test: ## Run the tests; ALL=1 adds Kubernetes, the last release and the simulator
-	@.ci/report $(SUBMAKE) $(if $(TEST_ARGS),test-cargo,test-phases)
+WIDER = wider tiers: 'make test ALL=1' as in CI, which installs its tools, and 'make test-long'
+test: ## Run the unit and smoke tests; ALL=1 runs all tests of CI, and installs tools
+	@$(if $(ALL)$(TEST_ARGS),,CI= BALSA_NOTE="$(WIDER)") .ci/report $(SUBMAKE) \
+		$(if $(TEST_ARGS),test-cargo,$(if $(ALL),test-phases,test-basics))
+
+test-basics: setup-wasm
+	@$(call together,phase-rust-modules phase-test-build)
+	@$(SUBMAKE) phase-test-units
 
 # Without a compiler, all other gaps are named too. With one, tools are installed during the build.
 TEST_TOOLS := build modules test etcd manifests
 test-phases:
 	@.ci/setup build wasm || .ci/setup $(TEST_TOOLS)
-	@$(call together,phase-test-tools phase-$(if $(ALL),static,test-build))
-	@$(call in_turn,test-first phase-test-etcd-built phase-test-clusters \
-		phase-test-typescript-built test-last)
+	@$(call together,phase-test-tools phase-static)
+	@$(call in_turn,test-first test-second test-last)
 
 # $(call with,PROBE,TOOL,WHAT) COMMAND: skips the command if the probe fails.
 with = $(1) >/dev/null 2>&1 || { echo "==> SKIPPED: without $(2): $(3)"; exit; };
@@ -227,59 +236,71 @@ phase-%: always
 # These take only the processor time that the tests beside them leave.
 $(addprefix phase-,test-manifests test-seeds $(if $(ALL),test-build previous)): NICE = nice -n 19
 
-.PHONY: $(addprefix test-,phases first patient last tools build units clusters alone seeds)
-.PHONY: test-cargo test-beside
+.PHONY: $(addprefix test-,basics phases first patient second clients last tools build units)
+.PHONY: $(addprefix test-,clusters alone seeds cargo beside)
 test-first:
-	@$(call together,test-patient $(if $(ALL),phase-test-beside))
+	@$(call together,test-patient phase-test-beside)
 test-patient:
-	@$(call in_turn,$(if $(ALL),phase-test-build phase-previous) phase-test-units)
+	@$(call in_turn,phase-test-build phase-previous phase-test-units)
+test-second:
+	@$(call together,phase-test-clusters test-clients)
+test-clients:
+	@$(call in_turn,phase-test-etcd-built phase-test-typescript-built)
 test-last:
-	@$(call together,phase-test-alone phase-test-manifests $(if $(ALL),phase-test-seeds))
+	@$(call together,phase-test-alone phase-test-manifests phase-test-seeds)
 
 test-tools:
 	@.ci/setup $(TEST_TOOLS)
 	@$(SUBMAKE) phase-modules $(if $(ALL),kubernetes)
 
+# Packages with `test = false`, which `--lib` and `--bins` would ignore.
+UNTESTED = $(shell grep -h -m 1 '^name = ' /dev/null \
+	$$(grep -lsx 'test = false' */*/Cargo.toml */*/*/Cargo.toml | grep -E '^(modules|node|sdk)/') | \
+	cut -d '"' -f 2)
+UNITS = --lib --bins $(addprefix --exclude ,$(UNTESTED))
+BASICS = $(UNITS) --test host --test smoke
+# These need nginx or S3.
+WITHOUT_SERVERS := --skip proxied:: --skip buckets::
+
 test-build:
 	$(call say,building the tests (several minutes the first time))
-	@$(CARGO) test $(LOCKED) --workspace --no-run
+	@$(CARGO) test $(LOCKED) --workspace --no-run $(if $(ALL),,$(BASICS))
 
 # Unit tests share compiled modules, as the nodes of other tests do.
-test-units test-cargo test-quick: export BALSA_TEST_COMPILED := $(TARGET_DIR)/tmp/compiled
-CARGO_TEST = $(CARGO) test $(LOCKED) --workspace --no-fail-fast
-# Tests often wait for nodes, so one more than there are processors runs at a time.
-MORE_THREADS = RUST_TEST_THREADS=$$(($$(nproc) + 1))
+TEST_RUST = CARGO="$(CARGO)" BALSA_TEST_COMPILED="$(TARGET_DIR)/tmp/compiled" \
+	.ci/test-rust $(LOCKED)
 
 test-units:
-	$(call say,running the unit tests)
-	@$(CARGO_TEST) --lib --bins; status=$$?; $(CARGO_TEST) --doc && exit $$status
+	$(call say,running the unit $(if $(ALL),,and smoke )tests)
+	@$(TEST_RUST) $(if $(ALL),$(UNITS),$(BASICS) -- $(WITHOUT_SERVERS)); status=$$?; \
+		$(TEST_RUST) --doc $(addprefix --exclude ,$(UNTESTED)) && exit $$status
 
 test-clusters:
 	$(call say,running the tests with real clusters)
-	@$(MORE_THREADS) $(if $(ALL),$(WITH_PREVIOUS)) $(CARGO_TEST) --test '*' -- \
+	@$(if $(ALL),$(WITH_PREVIOUS)) $(TEST_RUST) --test '*' -- \
 		--skip alone:: --skip fixed:: $(if $(ALL),,--skip released::)
 
 test-alone:
 	$(call say,running the tests that need the whole machine)
-	@$(CARGO_TEST) --test '*' alone::
+	@$(TEST_RUST) --test cluster alone::
 
-# With `--test seeds`, cargo would compile the node's crates again, with other features.
 test-seeds:
 	$(call say,simulating the fixed seeds)
-	@$(CARGO_TEST) --test '*' fixed::
+	@$(TEST_RUST) --test seeds fixed::
 
-test-cargo: test-tools
-	@$(MORE_THREADS) $(CARGO) test $(LOCKED) --workspace $(TEST_ARGS)
+test-cargo: $(if $(ALL),test-tools,rust-modules)
+	@$(TEST_RUST) $(TEST_ARGS)
 
-# Without the tests that need nginx or S3, and those that repeat a run with many inputs or faults.
-# TEST_ARGS are those of the test programs, such as a part of a test's path.
-test-quick: setup-quick modules ## Run the unit tests, without clusters or a browser
+# Without the tests that repeat a run with many inputs or faults. TEST_ARGS are those of the test
+# programs, such as a part of a test's path.
+test-quick: rust-modules ## Run most unit tests, and no nodes
 	$(call say,running the unit tests)
-	@.ci/report $(CARGO_TEST) --lib --bins -- \
-		$(patsubst %,--skip %::,proxied buckets fuzz garbage crash) $(TEST_ARGS)
+	@CI= .ci/report env $(TEST_RUST) $(UNITS) -- $(WITHOUT_SERVERS) \
+		$(patsubst %,--skip %::,fuzz garbage crash) $(TEST_ARGS)
 
 # With TEST_ARGS, which are those of the test programs, only the first part runs.
-LONG := rust-long typescript-long format-2 kubernetes-long etcd-long package platforms bare
+LONG := rust-long typescript-long rustdoc format-2 format-3 kubernetes-long etcd-long package \
+	platforms bare
 test-long: ## Run the long tests that `make test ALL=1` leaves out
 	@.ci/report $(call in_turn,$(addprefix phase-test-,$(if $(TEST_ARGS),rust-long,$(LONG))))
 
@@ -288,7 +309,7 @@ test-long: ## Run the long tests that `make test ALL=1` leaves out
 test-rust-long: setup-test setup-long modules previous simulator
 	$(call say,running the long tests)
 	@$(WITH_PREVIOUS) BALSA_SIMULATOR="$(SIMULATOR)" \
-		$(CARGO_TEST) --tests -- --ignored long:: $(TEST_ARGS)
+		$(TEST_RUST) --tests -- --ignored long:: $(TEST_ARGS)
 
 .PHONY: test-bare
 test-bare: setup # Run `make test` and `make check` in a bare Debian, without root
@@ -328,13 +349,16 @@ previous: setup # Build the newest release's binary, for the tests that compare 
 	$(call say,building a release's binary (minutes the first time))
 	@CARGO="$(CARGO)" CARGO_TARGET_DIR="$(TARGET_DIR)" .ci/previous "$(PREVIOUS)" $(RELEASED)
 
-.PHONY: test-released test-format-2
+.PHONY: test-released test-format-2 test-format-3
 test-released: previous modules # Compare with the newest release, or with the commit RELEASED
-	@$(WITH_PREVIOUS) $(CARGO_TEST) --test cluster -- released:: $(TEST_ARGS)
+	@$(WITH_PREVIOUS) $(TEST_RUST) --test cluster -- released:: $(TEST_ARGS)
 
 # Only this release needs a conversion of its data, and lacks an apply version.
 test-format-2: # Compare with the release of data format 2
 	@$(SUBMAKE) test-released RELEASED=0670b9a TEST_ARGS="--include-ignored stream_keys::"
+
+test-format-3: # Compare with the first release of data format 3
+	@$(SUBMAKE) test-released RELEASED=c2421df8
 
 .PHONY: kubernetes
 kubernetes: # Install kind, and build the image of its nodes
@@ -360,22 +384,27 @@ test-helm: $(if $(BALSA_BINARY),,static) # Install and upgrade the Helm chart on
 test-kind-on-balsa: $(if $(BALSA_BINARY),,static-etcd) # Run a kind cluster with Balsa as its etcd
 	@$(TEST_ON_KUBERNETES) etcd || [ $$? = 77 ]
 
+# $(call pytest,SECONDS): with that limit for each test. It prints the times from 5 ms on.
+pytest = target/venv/bin/python -B -m pytest -q -ra --durations=0 --timeout=$(1) \
+	-p no:cacheprovider -p no:asyncio
+
 # BALSA_BINARY=FILE tests another binary. TEST_ETCD_ARGS are those of pytest.
-TEST_ETCD = target/venv/bin/python -B -m pytest -q -ra modules/etcd/tests
 .PHONY: test-etcd test-etcd-built test-etcd-long etcd-import
 test-etcd: setup-etcd modules etcd-import $(if $(BALSA_BINARY),,build) # Test the module etcd
 test-etcd test-etcd-built:
 	$(call say,testing the module etcd)
-	@$(call with_python,the module etcd) $(TEST_ETCD) -m "not long" $(TEST_ETCD_ARGS)
+	@$(call with_python,the module etcd) \
+		$(call pytest,900) modules/etcd/tests -m "not long" $(TEST_ETCD_ARGS)
 
 # A debug build is too slow for the timeouts in etcd's tests.
-test-etcd-long: setup-etcd-long modules etcd-import previous $(if $(BALSA_BINARY),,release)
+test-etcd-long: setup-etcd-long modules etcd-import $(if $(BALSA_BINARY),,release)
+	@$(SUBMAKE) previous RELEASED=c2421df8
 	$(call say,running the long tests of the module etcd)
 	@$(WITH_PREVIOUS) BALSA_BINARY="$(or $(BALSA_BINARY),$(RELEASE))" \
-		$(TEST_ETCD) -m long $(TEST_ETCD_ARGS)
+		$(call pytest,14400) modules/etcd/tests -m long $(TEST_ETCD_ARGS)
 
 etcd-import: setup
-	@$(CARGO) build $(LOCKED) -p balsa-etcd-import
+	@$(CARGO) build $(LOCKED) $(ETCD_IMPORT)
 
 # BALSA_BINARY=FILE tests another binary. TEST_TYPESCRIPT_ARGS are those of vitest.
 .PHONY: test-typescript test-typescript-built test-typescript-long
@@ -392,8 +421,8 @@ test-typescript-long:
 .PHONY: test-package
 test-package: setup-package $(if $(BALSA_BINARY),,static-etcd) # Test the ways to install Balsa
 	$(call say,testing the packages)
-	@PYTHONDONTWRITEBYTECODE=1 target/venv/bin/python -m pytest -q -ra -p no:cacheprovider \
-		-p no:asyncio -o tmp_path_retention_policy=failed node/tests/installed $(TEST_PACKAGE_ARGS)
+	@PYTHONDONTWRITEBYTECODE=1 $(call pytest,14400) \
+		-o tmp_path_retention_policy=failed node/tests/installed $(TEST_PACKAGE_ARGS)
 
 # TEST_MANIFESTS_ARGS are those of pytest.
 .PHONY: test-manifests
@@ -401,8 +430,7 @@ test-manifests: setup-manifests default-module # Test manifests and scripts with
 	$(call say,testing the manifests)
 	@$(call with_python,manifests and scripts) \
 		PYTHONDONTWRITEBYTECODE=1 PATH="$(CURDIR)/target/venv/bin:$$PATH" \
-		target/venv/bin/python -m pytest -q -ra -p no:cacheprovider -p no:asyncio k8s/tests \
-		$(TEST_MANIFESTS_ARGS)
+		$(call pytest,900) k8s/tests $(TEST_MANIFESTS_ARGS)
 
 check: ## Check formatting, dependencies, lints and documentation; changes nothing
 	@.ci/report $(SUBMAKE) checks
@@ -417,21 +445,29 @@ check-built:
 		$(call is_current,$(RUNTIME)/sources,$(RUNTIME)/sources.sha256,typescript-runtime) \
 		exit $$status
 
-.PHONY: checks
-checks: export PATH := $(CURDIR)/target/tools/cargo-deny/bin:$(PATH)
-checks: check-built setup-check setup-modules
-	$(call say,formatting)
-	@$(call with,$(CARGO) fmt --version,rustfmt,formatting) $(CARGO) fmt --all --check
+.PHONY: checks check-sources check-scripts check-rust test-rustdoc
+checks:
+	@$(call in_turn,check-built check-sources)
+
+check-sources: setup-check setup-modules
+	@$(call together,phase-check-scripts phase-check-rust)
+
+check-scripts:
 	$(call say,version and features)
 	@.ci/version --check
 	@$(call with_python,features) target/venv/bin/python .ci/features
-	$(call say,licences and duplicates)
-	@$(call with,cargo-deny --version,cargo-deny,licences and duplicates) \
-		cargo-deny $(LOCKED) check -c .ci/deny.toml licenses bans sources
 	$(call say,Python and JavaScript)
 	@$(call with_python,the lints of Python and JavaScript) target/venv/bin/python .ci/lint
 	$(call say,TypeScript)
 	@$(call npm_run,the lints of TypeScript) check
+
+check-rust: export PATH := $(CURDIR)/target/tools/cargo-deny/bin:$(PATH)
+check-rust:
+	$(call say,formatting)
+	@$(call with,$(CARGO) fmt --version,rustfmt,formatting) $(CARGO) fmt --all --check
+	$(call say,licences and duplicates)
+	@$(call with,cargo-deny --version,cargo-deny,licences and duplicates) \
+		cargo-deny $(LOCKED) check -c .ci/deny.toml licenses bans sources
 	$(call say,lints)
 	@$(call with,$(CARGO) clippy --version,clippy,the lints of Rust) \
 		$(CARGO) clippy $(LOCKED) --workspace --all-targets -- -D warnings
@@ -442,9 +478,13 @@ checks: check-built setup-check setup-modules
 		--manifest-path $(RUNTIME)/Cargo.toml check -c .ci/deny.toml licenses bans sources
 	@$(call with,{ $(CARGO) clippy --version && $(IN_C) compiler; },clippy or clang,its lints) \
 		$(RUNTIME)/cargo clippy $(LOCKED) -- -D warnings
-	$(call say,documentation)
-	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" \
-		$(CARGO) doc $(LOCKED) --workspace --no-deps --document-private-items
+	$(call say,documentation of the SDK)
+	@$(CHECK_DOCS) -p balsa-sdk -p balsa-build -p balsa-features --features balsa-features/testing
+
+CHECK_DOCS = RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" \
+	$(CARGO) doc $(LOCKED) --no-deps --document-private-items
+test-rustdoc: setup # Check the documentation of all crates
+	@$(CHECK_DOCS) --workspace
 
 .PHONY: audit
 audit: ## Check the dependencies for known vulnerabilities; needs a network

@@ -8,7 +8,7 @@ import pytest
 from conftest import OVERLAYS, ROOT, pod_of, rendered, rendered_text
 
 SHELLS = (b"#!/bin/sh\n", b"#!/bin/bash\n", b"#!/bin/busybox sh\n")
-SCRIPTS = sorted(
+SCRIPTS = [ROOT / "modules/build"] + sorted(
     path
     for directory in [".ci", "docker", "k8s", "node/package", "node/tests/installed"]
     for path in (ROOT / directory).rglob("*")

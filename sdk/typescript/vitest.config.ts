@@ -14,6 +14,8 @@ const long = `${tests}/*.long.test.ts`;
 export default defineConfig({
   test: {
     exclude: ["**/node_modules", "**/target", "**/template"],
+    // It prints the time of each test.
+    reporters: ["verbose"],
     // These only end a test that hangs.
     testTimeout: 600_000,
     hookTimeout: 600_000,

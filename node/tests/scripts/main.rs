@@ -14,9 +14,10 @@ use serde_json::Value;
 const TMP: &str = env!("CARGO_TARGET_TMPDIR");
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");
 
-/// A directory with the program, and modules that are installed beside it.
+/// A directory with the program, and modules that are installed beside it. Tests may run in
+/// processes of their own, so it is named after the first test of this one.
 static INSTALLED: LazyLock<PathBuf> = LazyLock::new(|| {
-    let dir = Path::new(TMP).join("scripts");
+    let dir = Path::new(TMP).join("scripts").join(std::thread::current().name().unwrap());
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir_all(&dir).unwrap();
     fs::hard_link(env!("CARGO_BIN_EXE_balsa"), dir.join("balsa")).unwrap();

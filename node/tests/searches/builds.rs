@@ -1,9 +1,8 @@
 //! Builds the example modules from other sources than the checkout's.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::bugs::Bug;
 use crate::{MODULES, root};
@@ -11,7 +10,7 @@ use crate::{MODULES, root};
 /// A copy of the SDK and the modules. All copies share one directory, one after the other.
 pub(crate) struct Sources {
     dir: PathBuf,
-    _turn: MutexGuard<'static, ()>,
+    _turn: File,
 }
 
 impl Sources {
@@ -31,8 +30,9 @@ impl Sources {
     }
 
     fn unpacked(pack: &str) -> Self {
-        static TURN: Mutex<()> = Mutex::new(());
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        fs::create_dir_all(scratch()).unwrap();
+        let turn = File::create(scratch().join("sources.lock")).unwrap();
+        turn.lock().unwrap();
         let dir = scratch().join("sources");
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).unwrap();

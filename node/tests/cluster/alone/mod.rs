@@ -1,5 +1,5 @@
-//! Tests that need the whole machine, because they measure time or use full load. `make test` runs
-//! them after all others.
+//! Tests that need the whole machine, because they measure time or use full load. They run
+//! after all others.
 
 mod amplified;
 mod bounded;
