@@ -29,7 +29,7 @@ help: ## List the targets
 	@echo "Balsa. The targets:"
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/\1|\2/p' Makefile | \
 		awk -F'|' '{ printf "  make %-10s %s\n", $$1, $$2 }'
-	@echo "To start: make run"
+	@echo "To start: make run [RUN_DIR=.balsa] [PORT=6000]"
 
 setup: ## Install missing dependencies (compiler, Rust)
 	@.ci/setup build

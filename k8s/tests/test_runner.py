@@ -53,6 +53,11 @@ def test_each_test_has_a_time_and_counts_once(run):
     assert (status, printed.splitlines()[-1]) == (0, "total: 1 passed, 0 failed, 1 skipped")
 
 
+def test_a_filter_that_selects_nothing_fails(run):
+    status, printed = run("misspelt")
+    assert status != 0 and "no tests to run" in printed
+
+
 def test_a_test_that_hangs_is_ended(run, tmp_path):
     settings = tmp_path / ".config/nextest.toml"
     settings.write_text(settings.read_text().replace('"3m"', '"100ms"'))
