@@ -104,6 +104,8 @@ impl Port {
             .http1()
             .timer(TokioTimer::new())
             .header_read_timeout(HTTP1_HEAD_TIMEOUT)
+            // Otherwise responses are copied into a buffer that never shrinks, outside all budgets.
+            .writev(true)
             .max_buf_size(HTTP1_HEAD_BYTES_MAX);
         settings
             .http2()

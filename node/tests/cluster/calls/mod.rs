@@ -7,6 +7,7 @@ mod conformance;
 #[cfg(target_os = "linux")]
 mod fairness;
 mod grpc;
+mod idle_connections;
 pub(crate) mod languages;
 mod live_queries;
 mod live_streams;
