@@ -42,3 +42,8 @@ spec:
       appProtocol: kubernetes.io/h2c
       port: 6000
       targetPort: client
+    # The same for HTTP/1.1 and `fetch`, which refuses port 6000.
+    - name: web
+      appProtocol: http
+      port: 6100
+      targetPort: client

@@ -148,7 +148,7 @@ def check_services(o, statefulset, server):
         name, spec = service["metadata"]["name"], service["spec"]
         o.expect(spec["selector"] == SERVER, f"Service {name}: the selector is not the servers'")
         for port in spec["ports"]:
-            same = ports.get(port["targetPort"]) == port["port"]
+            same = ports.get(port["targetPort"]) == port["port"] or port["name"] == "web"
             o.expect(same, f"Service {name}: {port['port']} is not the servers' port")
     headless = o.get("Service", statefulset["spec"]["serviceName"])
     if headless:
@@ -161,8 +161,8 @@ def check_services(o, statefulset, server):
     if clients:
         spec = clients["spec"]
         o.expect(not spec.get("publishNotReadyAddresses"), "clients get servers that are not ready")
-        targets = [port["targetPort"] for port in spec["ports"]]
-        o.expect(targets == ["client"], "the Service balsa has other ports")
+        targets = {port["port"]: port["targetPort"] for port in spec["ports"]}
+        o.expect(targets == {6000: "client", 6100: "client"}, "the Service balsa has other ports")
 
 
 def check_network(o, server):

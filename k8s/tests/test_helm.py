@@ -175,7 +175,7 @@ def test_replicas_and_required_tls_reach_all_objects(render):
     objects = render(replicas=5, tls={"secretName": "mine"}, config=config)
     assert problems(list(objects.values())) == []
     assert toml_of(objects)["cluster"] == {"replicas": 5}
-    assert objects["Service/balsa"]["spec"]["ports"][0]["appProtocol"] == "https"
+    assert {it["appProtocol"] for it in objects["Service/balsa"]["spec"]["ports"]} == {"https"}
     assert '"balsa-tls"' not in json.dumps(objects)
 
 

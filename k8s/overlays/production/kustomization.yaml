@@ -31,6 +31,9 @@ patches:
       - op: replace
         path: /spec/ports/0/appProtocol
         value: https
+      - op: replace
+        path: /spec/ports/1/appProtocol
+        value: https
 
 # To set the registry:
 #   kustomize edit set image balsa=REGISTRY/balsa:TAG balsa-client=REGISTRY/balsa-client:TAG

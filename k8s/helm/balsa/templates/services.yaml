@@ -54,3 +54,7 @@ spec:
       appProtocol: {{ eq $tls.clients "required" | ternary "https" "kubernetes.io/h2c" }}
       port: 6000
       targetPort: client
+    - name: web
+      appProtocol: {{ eq $tls.clients "required" | ternary "https" "http" }}
+      port: 6100
+      targetPort: client
