@@ -14,7 +14,7 @@ use std::fs;
 use crate::error::file_error;
 use crate::head::Head;
 use crate::seal::Keys;
-use crate::store::{Kind, Place, Store, block_on};
+use crate::store::{Kind, OnOutage, Place, Store, block_on};
 use crate::{Backup, Error, Folder, History, Input, Lock, Name};
 
 #[derive(Debug)]
@@ -31,14 +31,14 @@ pub struct Archive {
 
 impl Archive {
     /// Whether a place has files below it, rather than being one.
-    pub fn is_at(place: &Place) -> Result<bool, Error> {
+    pub fn is_at(place: &Place, on_outage: OnOutage) -> Result<bool, Error> {
         if let Some(path) = place.path() {
             return Ok(path.is_dir());
         }
         if place.split().is_none() {
             return Ok(true);
         }
-        match Store::open(place)?.blocking().list("") {
+        match Store::open_to_read(place, on_outage)?.blocking().list("") {
             Ok(found) => Ok(!found.files.is_empty() || !found.folders.is_empty()),
             // One backup needs no right to list.
             Err(error) if matches!(error.kind, Kind::Denied) => Ok(false),
@@ -47,14 +47,14 @@ impl Archive {
     }
 
     /// Lists an archive, or the folder of one history. A directory is not pruned while this lives.
-    pub fn open(place: &Place, keys: Keys) -> Result<Self, Error> {
+    pub fn open(place: &Place, keys: Keys, on_outage: OnOutage) -> Result<Self, Error> {
         let real = match place.path() {
             Some(dir) => Place::Directory(fs::canonicalize(dir).map_err(file_error("open", dir))?),
             None => place.clone(),
         };
         let one = real.split().and_then(|(top, name)| Some((top, Folder::parse(&name)?)));
         let (top, folder) = one.unzip();
-        let store = Store::open(top.as_ref().unwrap_or(place))?;
+        let store = Store::open_to_read(top.as_ref().unwrap_or(place), on_outage)?;
         let _reading = store.place().path().and_then(Lock::shared);
         let histories = match folder {
             _ if real.path().is_some_and(|path| !path.is_dir()) => Vec::new(),
@@ -99,6 +99,9 @@ fn history(store: &Store, folder: Folder) -> Result<History, Error> {
     // First, so that the listing has all files that it tells of.
     let head = block_on(Head::read(store, &folder))?;
     let found = store.blocking().list(&folder.to_string())?;
-    let names = found.files.into_iter().map(|file| file.name).chain(found.folders);
-    Ok(History { head, ..History::new(store.show(&folder.to_string()), folder, names) })
+    let place = store.show(&folder.to_string());
+    let mut history = History::new(place, folder, found.folders);
+    history.head = head;
+    history.add(found.files);
+    Ok(history.sorted())
 }

@@ -7,13 +7,16 @@
 //!
 //! It is written after the files that it tells of. So it stays true if a slow writer replaces it
 //! with an older one.
+//!
+//! Where no file may be replaced, each head is added to the folder `.heads` instead. The names
+//! there count down, so a listing begins with the newest.
 
 use balsa_protocol::admin::LogPosition;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::Folder;
 use crate::store::{self, Kind, Store};
+use crate::{Folder, Name};
 
 /// The number is that of the format.
 const MAGIC: &[u8; 13] = b"balsa head 1\n";
@@ -38,6 +41,9 @@ pub(crate) struct Head {
     /// The name of the newest backup, if any, so that the next writer notices its loss.
     #[prost(string, tag = "6")]
     pub(crate) backup: String,
+    /// Its stored size; 0 if that is not known.
+    #[prost(uint64, tag = "7")]
+    pub(crate) backup_bytes: u64,
 }
 
 /// A stretch of log time that cannot be restored.
@@ -46,12 +52,31 @@ pub struct Gap {
     /// The last time before it.
     #[prost(uint64, tag = "1")]
     pub from_ms: u64,
-    /// When it was noticed. The backup that ends it begins then.
+    /// The time of the backup that has ended it. While it is open, when it was noticed.
     #[prost(uint64, tag = "2")]
     pub to_ms: u64,
     /// The cause, in words.
     #[prost(string, tag = "3")]
     pub why: String,
+    /// No backup has ended it yet, so it still grows.
+    #[prost(bool, tag = "4")]
+    pub is_open: bool,
+}
+
+impl Gap {
+    /// A gap that was just noticed. If the `last` one is still open, this continues it.
+    pub(crate) fn open(from_ms: u64, now_ms: u64, why: String, last: Option<&Self>) -> Self {
+        let from_ms = last.filter(|it| it.is_open).map_or(from_ms, |it| it.from_ms.min(from_ms));
+        Self { from_ms, to_ms: now_ms, why, is_open: true }
+    }
+
+    /// Ends an open gap with the first of these backups that was made since it was noticed.
+    pub(crate) fn close(&mut self, backups: &[Name]) {
+        if std::mem::take(&mut self.is_open) {
+            let first = backups.iter().find(|backup| backup.time_ms >= self.to_ms);
+            self.to_ms = first.map_or(self.to_ms, |backup| backup.time_ms);
+        }
+    }
 }
 
 impl Head {
@@ -59,9 +84,39 @@ impl Head {
         format!("{folder}/.head")
     }
 
-    /// `None` if it is missing or damaged.
+    /// The folder of the heads that are added.
+    pub(crate) fn added_in(folder: &Folder) -> String {
+        format!("{folder}/.heads")
+    }
+
+    pub(crate) fn key_to_add(&self, folder: &Folder) -> String {
+        format!("{}/{:020}-{:020}", Self::added_in(folder), !self.idle_index, !self.end.index)
+    }
+
+    /// The `idle_index` of the added head with this name.
+    pub(crate) fn index_in(name: &str) -> Option<u64> {
+        Some(!name.split_once('-')?.0.parse::<u64>().ok()?)
+    }
+
+    pub(crate) fn sized_backup(&self) -> Option<(Name, u64)> {
+        Some((Name::parse(&self.backup)?, self.backup_bytes))
+    }
+
+    /// The newest head, replaced or added. `None` if it is missing or damaged.
     pub(crate) async fn read(store: &Store, folder: &Folder) -> Result<Option<Self>, store::Error> {
-        match store.get(&Self::key(folder)).await {
+        let replaced = Self::read_at(store, folder, &Self::key(folder)).await?;
+        let heads = Self::added_in(folder);
+        let Some(name) = store.first(&heads).await? else { return Ok(replaced) };
+        let added = Self::read_at(store, folder, &format!("{heads}/{name}")).await?;
+        Ok(replaced.into_iter().chain(added).max_by_key(|it| (it.idle_index, it.end.index)))
+    }
+
+    pub(crate) async fn read_at(
+        store: &Store,
+        folder: &Folder,
+        key: &str,
+    ) -> Result<Option<Self>, store::Error> {
+        match store.get(key).await {
             Ok(file) => Ok(Self::of(&file).filter(|it| it.end.cluster_id == folder.cluster_id)),
             Err(error) if matches!(error.kind, Kind::Missing) => Ok(None),
             Err(error) => Err(error),

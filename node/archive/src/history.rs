@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use crate::head::Head;
+use crate::store::Entry;
 use crate::{Error, Folder, Name, Point, precise};
 
 #[derive(Debug)]
@@ -18,22 +19,32 @@ pub struct History {
     /// Other files, except hidden ones.
     pub strangers: Vec<String>,
     pub(crate) head: Option<Head>,
+    backup_sizes: Vec<(Name, u64)>,
+    /// The last index and the stored bytes of each file of the log.
+    log_sizes: Vec<(u64, u64)>,
 }
 
 impl History {
     pub fn new(place: String, folder: Folder, names: impl IntoIterator<Item = String>) -> Self {
-        let (backups, logs, strangers) = Default::default();
-        let mut history = Self { place, folder, backups, logs, strangers, head: None };
-        history.add(names);
+        let (backups, logs, strangers, backup_sizes, log_sizes) = Default::default();
+        let mut history =
+            Self { place, folder, backups, logs, strangers, head: None, backup_sizes, log_sizes };
+        history.add(names.into_iter().map(|name| Entry { name, size: 0 }));
         history.sorted()
     }
 
     /// It must be [`sorted`](Self::sorted) afterwards.
-    pub(crate) fn add(&mut self, names: impl IntoIterator<Item = String>) {
-        for text in names {
+    pub(crate) fn add(&mut self, files: impl IntoIterator<Item = Entry>) {
+        for Entry { name: text, size } in files {
             match Name::parse(&text) {
-                Some(name) if name.first.is_none() => self.backups.push(name),
-                Some(name) => self.logs.push(name),
+                Some(name) if name.first.is_none() => {
+                    self.backups.push(name);
+                    self.backup_sizes.push((name, size));
+                }
+                Some(name) => {
+                    self.logs.push(name);
+                    self.log_sizes.push((name.last, size));
+                }
                 None if text.starts_with('.') => {}
                 None => self.strangers.push(text),
             }
@@ -45,6 +56,22 @@ impl History {
             names.sort_unstable_by_key(|it| (it.last, Reverse(it.first), it.time_ms, it.suffix));
         }
         self
+    }
+
+    /// The stored size of a backup, if it is there.
+    pub(crate) fn bytes_of(&self, backup: &Name) -> Option<u64> {
+        self.backup_sizes.iter().find(|(name, _)| name == backup).map(|(_, bytes)| *bytes)
+    }
+
+    /// The stored size of the log that a restore replays after a backup.
+    pub(crate) fn log_bytes_after(&self, backup: &Name) -> u64 {
+        self.log_sizes.iter().filter(|(last, _)| *last > backup.last).map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Says so if a backup is shorter than it was.
+    pub(crate) fn cut_short(&self, (backup, whole): (Name, u64)) -> Option<String> {
+        let left = self.bytes_of(&backup).filter(|left| *left < whole)?;
+        Some(format!("the backup {backup} is cut short: it has {left} of its {whole} bytes"))
     }
 
     /// The file that reaches furthest.
@@ -113,9 +140,12 @@ impl History {
         })
     }
 
-    /// The last backup before a point, or the first if there is none.
+    /// The last backup before a point that is not known to be cut short, or the first if there is none.
     pub(crate) fn backup_before(&self, point: Option<Point>) -> Option<&Name> {
-        let before = self.backups.iter().rfind(|it| point.is_none_or(|point| is_before(it, point)));
+        let newest = self.head.as_ref().and_then(Head::sized_backup);
+        let cut = newest.filter(|it| self.cut_short(*it).is_some()).map(|(name, _)| name);
+        let mut whole = self.backups.iter().filter(|it| Some(**it) != cut);
+        let before = whole.rfind(|it| point.is_none_or(|point| is_before(it, point)));
         before.or(self.backups.first())
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::Error;
 use crate::error::file_error;
 use crate::seal::{self, Keys, Opened};
-use crate::store::{Place, Store};
+use crate::store::{OnOutage, Place, Store};
 
 pub struct Input {
     pub(crate) place: String,
@@ -20,12 +20,12 @@ pub struct Input {
 
 impl Input {
     /// A plain file, a named pipe or an object.
-    pub fn open(place: &Place, keys: &Keys) -> Result<Self, Error> {
+    pub fn open(place: &Place, keys: &Keys, on_outage: OnOutage) -> Result<Self, Error> {
         if let Some(path) = place.path() {
             return Self::of_file(path, File::open(path).map_err(file_error("open", path))?, keys);
         }
         let (parent, name) = place.split().ok_or_else(|| Error::NotABackup(place.to_string()))?;
-        Self::stored(&Store::open(&parent)?, &name, keys)
+        Self::stored(&Store::open_to_read(&parent, on_outage)?, &name, keys)
     }
 
     pub fn of_file(path: &Path, file: File, keys: &Keys) -> Result<Self, Error> {

@@ -105,6 +105,11 @@ impl Check<'_> {
             Some(contents)
         });
         let backups: Vec<_> = backups.collect();
+        // Without the key, only its size can show that.
+        if self.report.problems.len() == problems {
+            let cut = history.head.as_ref().and_then(|it| history.cut_short(it.sized_backup()?));
+            self.report.problems.extend(cut.map(|why| format!("{folder}: {why}")));
+        }
         let Some((first, last)) = history.span() else {
             return self.report.warnings.push(format!("{folder} has no backup"));
         };

@@ -102,6 +102,15 @@ impl Drop for Progress {
     }
 }
 
+/// Writes a line to standard error from any thread. A bar is drawn again below it.
+pub(super) fn interject(text: &str) {
+    let terminal = console::Term::stderr();
+    if terminal.is_term() {
+        let _ = terminal.clear_line();
+    }
+    let _ = terminal.write_line(&super::output::printable(text));
+}
+
 /// Shows how far the reading of a backup or an archive has come.
 pub(super) struct Reading<'a> {
     terminal: &'a mut Terminal,

@@ -46,7 +46,8 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     if let Some(why) = config.no_tls_mode() {
         return Err(balsa_server::config::Error::Invalid(why).into());
     }
-    let is_archive = args.until.is_some() || Archive::is_at(&place::resolve(&args.file, terminal))?;
+    let is_archive =
+        args.until.is_some() || Archive::is_at(&place::resolve(&args.file, terminal), place::WAIT)?;
     let archive = is_archive.then(|| args.decrypt.archive(&args.file, terminal)).transpose()?;
     let origin = match &archive {
         Some(archive) => {

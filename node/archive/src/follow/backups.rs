@@ -1,4 +1,4 @@
-//! Lists a history from time to time, and adds a backup if one is due or a file is missing.
+//! Lists a history from time to time, and adds a backup if one is due or a file is damaged.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,6 +10,10 @@ use super::state::{Job, Known};
 use super::{Archiver, Gap, Stopped, whole_ms};
 use crate::{Error, Folder, History, Name};
 
+/// A backup is early once the log after the last one is so many times its size. That bounds the
+/// time of a restore, and such backups add at most a quarter to the archive.
+const LOG_FACTOR: u64 = 4;
+
 impl Archiver {
     pub(super) async fn keep_backups(&self, folder: &Folder) -> Result<Infallible, Stopped> {
         // The last backup of this writer, and the log time when it was whole.
@@ -18,11 +22,13 @@ impl Archiver {
             let before = self.report.known();
             let histories = self.retry(Job::Check, || self.histories(&folder.cluster_id)).await?;
             let own = histories.iter().find(|it| it.folder == *folder);
-            let due_ms = self.check(own, &before).map_or(0, |base| {
+            let base = self.check(own, &before);
+            let light = base.filter(|base| !own.is_some_and(|it| self.is_outweighed(it, base)));
+            let due_ms = light.map_or(0, |base| {
                 let made_ms = made.filter(|it| it.0 == base).map_or(0, |it| it.1);
                 made_ms.max(base.time_ms).saturating_add(whole_ms(self.options.every))
             });
-            if due_ms > 0 {
+            if base.is_some() {
                 self.outcome(Job::Prune, self.prune(&histories).await)?;
             } else if made.is_some() {
                 // A store that loses all it gets must not keep the cluster busy.
@@ -40,6 +46,11 @@ impl Archiver {
         }
     }
 
+    fn is_outweighed(&self, history: &History, backup: &Name) -> bool {
+        let limit = LOG_FACTOR * history.bytes_of(backup).unwrap_or(0);
+        history.log_bytes_after(backup) > limit.max(self.options.early_log_bytes)
+    }
+
     /// From half a minute for a small archive, to ten minutes for a large one.
     fn between_checks(&self, files: usize) -> Duration {
         (self.options.interval * (files / 200).clamp(8, 150) as u32).min(self.options.keep)
@@ -50,12 +61,13 @@ impl Archiver {
     fn check(&self, history: Option<&History>, before: &Known) -> Option<Name> {
         let (backups, logs) = history.map(|it| (&it.backups[..], &it.logs[..])).unwrap_or_default();
         let newest = backups.last();
+        let open_gap = |from_ms, why| Gap::open(from_ms, before.now_ms, why, before.gap.as_ref());
         let expected = before.base.or(before.inherited);
         if let Some(lost) = expected.filter(|it| newest.is_none_or(|new| new.last < it.last)) {
             let why = format!("the backup {lost} is missing");
             match newest {
                 Some(_) => self.report.warn(&why),
-                None => self.note_gap(Gap { from_ms: lost.time_ms, to_ms: before.now_ms, why }),
+                None => self.note_gap(open_gap(lost.time_ms, why)),
             }
         }
         let Some(newest) = newest else {
@@ -65,6 +77,13 @@ impl Archiver {
             }
             return None;
         };
+        let sized = before.sized_backup.filter(|(name, _)| name == newest);
+        if let Some(why) = sized.and_then(|sized| history?.cut_short(sized)) {
+            self.note_gap(open_gap(newest.time_ms, why));
+            self.report.update(|known| known.is_cut_short = true);
+            self.report.fall_back(None, None);
+            return None;
+        }
         let mut logs: Vec<_> = logs.iter().collect();
         logs.sort_by_key(|log| log.first);
         let (mut logs, mut end, mut gap) = (logs.into_iter().peekable(), &backups[0], None);
@@ -76,8 +95,11 @@ impl Archiver {
             let next = backups.get(at + 1);
             if end.last < before.written && next.is_none_or(|next| end.last < next.last) {
                 let why = format!("the file with entry {} is missing", end.last + 1);
-                let to_ms = next.map_or(before.now_ms, |next| next.time_ms);
-                gap = Some(Gap { from_ms: end.time_ms, to_ms, why });
+                let from_ms = end.time_ms;
+                gap = Some(match next {
+                    Some(next) => Gap { from_ms, to_ms: next.time_ms, why, is_open: false },
+                    None => open_gap(from_ms, why),
+                });
             }
         }
         if let Some(gap) = gap {
@@ -87,7 +109,8 @@ impl Archiver {
             self.report.fall_back(Some(newest), Some(end));
             return None;
         }
-        self.report.update(|known| (known.base, known.lacks_backup) = (Some(*newest), false));
+        let bytes = history?.bytes_of(newest)?;
+        self.report.update(|known| known.rest_on(backups, bytes));
         Some(*newest)
     }
 
@@ -118,14 +141,20 @@ impl Archiver {
             }
         };
         let (spool, name) = (&spool, spool.name);
+        let known = self.report.known();
+        if known.is_cut_short && known.sized_backup.is_some_and(|(cut, _)| cut == name) {
+            // The damaged file has this name, so the log must move on first.
+            sleep(self.options.interval).await;
+            return Ok(None);
+        }
         let upload = || async move {
             self.report.update(|known| known.is_uploading = true);
             let uploaded = spool.upload(&self.store, &folder.key_of(&name)).await;
             self.report.update(|known| known.is_uploading = false);
             uploaded
         };
-        self.retry(Job::Backup, upload).await?;
-        self.report.update(|known| (known.base, known.lacks_backup) = (Some(name), false));
+        let bytes = self.retry(Job::Backup, upload).await?;
+        self.report.update(|known| known.rest_on(&[name], bytes));
         self.report.say(&format!("wrote the backup {name}, {} bytes", spool.bytes));
         Ok(Some(name))
     }

@@ -82,6 +82,8 @@ pub enum Stopped {
 pub struct Options {
     /// Between two backups.
     pub every: Duration,
+    /// With less log than this since the last backup, the next one is never early.
+    pub early_log_bytes: u64,
     /// How far back the archive reaches.
     pub keep: Duration,
     /// Another one than last time begins a new history.
@@ -107,6 +109,7 @@ impl Options {
     pub fn new(seal: Seal, scratch: PathBuf) -> Self {
         Self {
             every: 24 * HOUR,
+            early_log_bytes: 256 << 20,
             keep: 7 * 24 * HOUR,
             seal,
             scratch,

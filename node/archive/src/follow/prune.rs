@@ -7,7 +7,8 @@ use futures::future::try_join_all;
 
 use super::{Archiver, blocking, whole_ms};
 use crate::head::Head;
-use crate::{Error, History, Lock};
+use crate::store::Kind;
+use crate::{Error, Folder, History, Lock};
 
 /// Files that are deleted at once.
 const DELETES: usize = 8;
@@ -29,24 +30,67 @@ impl Archiver {
             return Ok(());
         }
         let mut count = 0;
-        for (History { folder, backups, logs, .. }, first) in histories.iter().zip(firsts) {
-            // Backups come first, so that an interruption leaves none without its log.
-            for names in [backups, logs] {
-                for names in names[..names.partition_point(|it| it.last < first)].chunks(DELETES) {
-                    let keys: Vec<_> = names.iter().map(|name| folder.key_of(name)).collect();
-                    count += try_join_all(keys.iter().map(|it| self.store.delete(it))).await?.len();
-                }
-            }
-            if first == ALL {
-                self.store.delete(&Head::key(folder)).await?;
-                // It stays if it has other files.
-                let _ = self.store.delete_folder(&folder.to_string()).await;
-            }
+        for (history, first) in histories.iter().zip(firsts) {
+            count += self.delete_before(history, first).await?;
         }
         if count > 0 {
             self.report.say(&format!("deleted {count} old files"));
         }
         Ok(())
+    }
+
+    /// Deletes what ends before the index `first`, and counts the backups and files of the log.
+    async fn delete_before(&self, history: &History, mut first: u64) -> Result<usize, Error> {
+        let History { folder, backups, logs, .. } = history;
+        let mut count = 0;
+        // Backups come first, so that an interruption leaves none without its log.
+        for backup in &backups[..backups.partition_point(|it| it.last < first)] {
+            if self.delete([folder.key_of(backup)].into_iter()).await? == 0 {
+                first = backup.last;
+                break;
+            }
+            count += 1;
+        }
+        // The heads take long to list, so that is done once for each backup.
+        let has_fewer_backups = count > 0;
+        let old_logs = &logs[..logs.partition_point(|it| it.last < first)];
+        count += self.delete((0..old_logs.len()).map(|at| folder.key_of(&old_logs[at]))).await?;
+        let is_empty = first == ALL && count == backups.len() + logs.len();
+        if has_fewer_backups || is_empty {
+            self.delete_added_heads(folder, first).await?;
+        }
+        if is_empty {
+            self.delete([Head::key(folder)].into_iter()).await?;
+            // They stay if they have other files.
+            let _ = self.store.delete_folder(&Head::added_in(folder)).await;
+            let _ = self.store.delete_folder(&folder.to_string()).await;
+        }
+        Ok(count)
+    }
+
+    async fn delete_added_heads(&self, folder: &Folder, first: u64) -> Result<(), Error> {
+        let heads = Head::added_in(folder);
+        let found = self.store.fold(&heads, (first, Vec::new()), |(first, old), page| {
+            let names = page.files.into_iter().map(|file| file.name);
+            old.extend(names.filter(|name| Head::index_in(name).is_some_and(|it| it < *first)));
+        });
+        let (_, mut old) = found.await?;
+        old.sort_unstable();
+        self.delete(old.into_iter().rev().map(|name| format!("{heads}/{name}"))).await.map(drop)
+    }
+
+    /// Deletes files, oldest first, until the store retains one. Returns how many are gone.
+    async fn delete(&self, mut keys: impl Iterator<Item = String>) -> Result<usize, Error> {
+        let mut count = 0;
+        loop {
+            let next: Vec<_> = keys.by_ref().take(DELETES).collect();
+            match try_join_all(next.iter().map(|key| self.store.delete(key))).await {
+                Ok(deleted) if deleted.is_empty() => return Ok(count),
+                Ok(deleted) => count += deleted.len(),
+                Err(error) if error.kind == Kind::Retained => return Ok(count),
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
 }
 
@@ -71,7 +115,7 @@ fn first_needed(histories: &[History], keep_ms: u64, now_ms: u64) -> Vec<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Folder, Name};
+    use crate::Name;
 
     /// Entry `i` has the log time `1000 + i`.
     fn history(backups: &[u64], end: u64) -> History {

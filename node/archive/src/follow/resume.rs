@@ -46,12 +46,13 @@ impl Archiver {
         };
         let others = self.retry(Job::Log, || self.folders()).await?;
         let start = self.now().await?;
+        let last_gap = ended.as_ref().and_then(|(last, _)| last.gap.clone());
         if let Some((last, cause)) = ended {
             let is_own = last.end.cluster_id == start.cluster_id;
             (why, end_ms) = (Some(cause), is_own.then_some(last.idle_ms));
         }
-        let to_ms = start.time_ms;
-        let gap = end_ms.zip(why.clone()).map(|(from_ms, why)| Gap { from_ms, to_ms, why });
+        let open = |(from_ms, why)| Gap::open(from_ms, start.time_ms, why, last_gap.as_ref());
+        let gap = end_ms.zip(why.clone()).map(open);
         if let Some(why) = why {
             self.report.warn(&format!("{why}; the archive begins anew with a backup"));
         }
@@ -88,6 +89,7 @@ impl Archiver {
                 written: head.end.index,
                 reach: Restorable { index: head.idle_index, time_ms: head.idle_ms },
                 inherited: Name::parse(&head.backup),
+                sized_backup: head.sized_backup(),
                 lacks_backup: is_new,
                 gap: head.gap.clone(),
                 ..Known::default()
@@ -115,7 +117,8 @@ impl Archiver {
             None => Found::Nothing,
             Some((_, Some(head))) if head.seal != fingerprint(&self.options.seal) => {
                 let why = "the recipients or the compression have changed".into();
-                Found::Closed { why, end_ms: Some(head.idle_ms) }
+                let open_since = head.gap.filter(|gap| gap.is_open).map(|gap| gap.from_ms);
+                Found::Closed { why, end_ms: open_since.or(Some(head.idle_ms)) }
             }
             Some((folder, head)) if matches!(self.options.seal, Seal::Plain) => {
                 self.read_end(folder, head).await?
@@ -170,7 +173,7 @@ impl Archiver {
         let empty = History::new(self.store.show(&name), folder, []);
         // A busy week has 150 000 files, which take far less memory once they are parsed.
         let history = self.store.fold(&name, empty, |history, page| {
-            history.add(page.files.into_iter().map(|it| it.name));
+            history.add(page.files);
         });
         let history = history.await?;
         Ok(blocking(|| history.sorted()).await)

@@ -61,12 +61,14 @@ impl Spool {
         Ok(Self { name, bytes, file: Arc::new(file), dir })
     }
 
-    pub(super) async fn upload(&self, store: &Store, key: &str) -> Result<(), Error> {
+    /// Returns the size of the stored file, or 0 if another writer was first.
+    pub(super) async fn upload(&self, store: &Store, key: &str) -> Result<u64, Error> {
+        let unless_taken = |error| added(Err(error)).map(|()| 0);
         let failed =
             |error| Error::File { action: "read a file in", path: self.dir.clone(), error };
         let mut upload = match store.create(key).await {
             Ok(upload) => upload,
-            Err(error) => return added(Err(error)),
+            Err(error) => return unless_taken(error),
         };
         for at in (0..self.bytes).step_by(PIECE_BYTES as usize) {
             let mut piece = vec![0; PIECE_BYTES.min(self.bytes - at) as usize];
@@ -74,7 +76,7 @@ impl Spool {
             let read = blocking(move || file.read_exact_at(&mut piece, at).map(|()| piece));
             upload.write(read.await.map_err(failed)?.into()).await?;
         }
-        added(upload.finish().await)
+        upload.finish().await.map(|()| self.bytes).or_else(unless_taken)
     }
 }
 

@@ -72,10 +72,25 @@ pub(super) struct Known {
     pub(super) lacks_backup: bool,
     /// The newest backup according to the last writer.
     pub(super) inherited: Option<Name>,
+    /// The last backup that was known to be the newest, and its stored size then.
+    pub(super) sized_backup: Option<(Name, u64)>,
+    /// Whether that has become shorter.
+    pub(super) is_cut_short: bool,
     /// How often the head has vanished. Other files may have gone with it.
     pub(super) lost_heads: u64,
     pub(super) is_uploading: bool,
     pub(super) gap: Option<Gap>,
+}
+
+impl Known {
+    /// Notes that the last of these backups has `bytes`, and that the log after it is whole.
+    pub(super) fn rest_on(&mut self, backups: &[Name], bytes: u64) {
+        self.base = backups.last().copied();
+        self.sized_backup = self.base.map(|base| (base, bytes));
+        self.lacks_backup = false;
+        self.is_cut_short = false;
+        self.gap.iter_mut().for_each(|gap| gap.close(backups));
+    }
 }
 
 pub(super) struct Report {
@@ -115,7 +130,8 @@ impl Report {
         self.known.send_modify(change);
         let Known { now_ms, reach, base, gap, .. } = self.known();
         self.publish(|state| {
-            state.gap = gap.filter(|gap| now_ms.saturating_sub(gap.to_ms) <= self.keep_ms);
+            state.gap =
+                gap.filter(|gap| gap.is_open || now_ms.saturating_sub(gap.to_ms) <= self.keep_ms);
             if let Some(base) = &base {
                 state.restorable = Some(reach.max(base.into()));
                 state.backup_ms = Some(base.time_ms);

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::state::{Job, Restorable};
 use super::{Archiver, SourceError, Stopped, Stream, added, blocking, whole_ms};
 use crate::head::Head;
-use crate::{Error, Folder, LogFile};
+use crate::{Error, Folder, LogFile, store};
 
 /// The end of a history.
 pub(super) struct Tail<'a> {
@@ -22,6 +22,8 @@ pub(super) struct Tail<'a> {
     pub(super) head: Head,
     /// Whether this writer has stored the head.
     is_noted: bool,
+    /// Whether the store refuses to replace the head, and takes added ones.
+    adds_heads: bool,
     stream: Option<Stream<FollowLogResponse>>,
     /// The entries that are in no file yet.
     pending: LogFile,
@@ -42,6 +44,7 @@ impl<'a> Tail<'a> {
             folder,
             head,
             is_noted: false,
+            adds_heads: false,
             stream,
             pending,
             is_idle,
@@ -137,29 +140,52 @@ impl<'a> Tail<'a> {
 
     /// Only ticks may be pending. It is tried once, since the log matters more.
     async fn write_head(&mut self) -> Result<(), Error> {
-        let Archiver { store, report, .. } = self.archiver;
+        let report = &self.archiver.report;
         let (head, end) = (&mut self.head, self.pending.end());
         head.idle_index = head.idle_index.max(end.index);
         head.idle_ms = head.idle_ms.max(end.time_ms);
         let known = report.known();
-        head.backup = known.base.or(known.inherited).map(|it| it.to_string()).unwrap_or_default();
+        let backup = known.sized_backup.filter(|_| !known.lacks_backup || known.is_cut_short);
+        head.backup = backup.map(|(name, _)| name.to_string()).unwrap_or_default();
+        head.backup_bytes = backup.map_or(0, |(_, bytes)| bytes);
         head.gap = known.gap;
-        let found = Head::read(store, &self.folder).await;
+        let reach = Restorable { index: head.idle_index, time_ms: head.idle_ms };
+        let stored = self.store_head().await;
+        if self.archiver.outcome(Job::Head, stored)?.is_some() {
+            self.has_news = false;
+            report.update(|known| known.reach = reach);
+        }
+        Ok(())
+    }
+
+    async fn store_head(&mut self) -> Result<(), Error> {
+        use store::Kind::{Denied, Exists, Retained};
+        if !self.adds_heads {
+            match self.replace_head().await {
+                // Stores differ in how they refuse it.
+                Err(store::Error { kind: Denied | Exists | Retained, .. }) => {}
+                replaced => return Ok(replaced?),
+            }
+        }
+        let key = self.head.key_to_add(&self.folder);
+        added(self.archiver.store.put(&key, self.head.to_file()).await)?;
+        self.adds_heads = true;
+        Ok(())
+    }
+
+    async fn replace_head(&mut self) -> Result<(), store::Error> {
+        let Archiver { store, report, .. } = self.archiver;
+        let key = Head::key(&self.folder);
+        let found = Head::read_at(store, &self.folder, &key).await;
         if self.is_noted && matches!(found, Ok(None)) {
             report.update(|known| known.lost_heads += 1);
             self.is_noted = false;
         }
         // Another writer may have taken over.
-        let is_overtaken = matches!(found, Ok(Some(other)) if other.idle_index > head.idle_index);
-        if !is_overtaken {
-            let stored = store.replace(&Head::key(&self.folder), head.to_file()).await;
-            if self.archiver.outcome(Job::Head, stored.map_err(Error::from))?.is_none() {
-                return Ok(());
-            }
+        if !matches!(found, Ok(Some(other)) if other.idle_index > self.head.idle_index) {
+            store.replace(&key, self.head.to_file()).await?;
             self.is_noted = true;
         }
-        self.has_news = false;
-        report.update(|it| it.reach = Restorable { index: head.idle_index, time_ms: head.idle_ms });
         Ok(())
     }
 }

@@ -19,6 +19,8 @@ pub enum Kind {
     /// Another file has this name.
     Exists,
     Denied,
+    /// A retention policy forbids to replace or delete the file for now.
+    Retained,
     /// The URL, the settings or the place itself must change.
     Unusable,
     /// This may pass. A write may have taken effect, or may do so later.
@@ -72,7 +74,7 @@ impl From<Error> for io::Error {
         let kind = match error.kind {
             Kind::Missing => io::ErrorKind::NotFound,
             Kind::Exists => io::ErrorKind::AlreadyExists,
-            Kind::Denied => io::ErrorKind::PermissionDenied,
+            Kind::Denied | Kind::Retained => io::ErrorKind::PermissionDenied,
             Kind::Unusable | Kind::Failed => io::ErrorKind::Other,
         };
         Self::new(kind, error)

@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{Backend, Chunks, Draft, Entry, Error, Listing, OnPage, Place, Result, Store};
+use super::{Backend, Chunks, Draft, Entry, Error, Kind, Listing, OnPage, Place, Result, Store};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const CHUNK_BYTES: usize = 64 << 10;
@@ -31,6 +31,7 @@ pub enum Operation {
     Write,
     /// A file gets its name.
     Finish,
+    Replace,
     Delete,
 }
 
@@ -42,6 +43,8 @@ pub enum Fault {
     Delay(Duration),
     /// The step fails after a timeout.
     Hang,
+    /// A retention policy refuses the step.
+    Retained,
 }
 
 impl Memory {
@@ -87,6 +90,7 @@ impl Faulty {
             None => {}
             Some(Fault::Delay(delay)) => sleep(delay).await,
             Some(Fault::Fail) => return Err(Error::failed("an injected fault")),
+            Some(Fault::Retained) => return Err(Error::new(Kind::Retained, "it is retained")),
             Some(Fault::LoseAnswer) => {
                 effect(&mut self.memory.0.lock());
                 return Err(Error::failed("the answer was lost"));
@@ -147,7 +151,7 @@ impl Backend for Faulty {
     }
 
     async fn replace(self: Arc<Self>, name: String, bytes: Bytes) -> Result<()> {
-        self.step(Operation::Finish, &name, |files| drop(files.insert(name.clone(), bytes))).await
+        self.step(Operation::Replace, &name, |files| drop(files.insert(name.clone(), bytes))).await
     }
 
     async fn delete(self: Arc<Self>, name: String) -> Result<()> {

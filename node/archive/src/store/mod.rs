@@ -25,6 +25,7 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 
 pub use blocking::{Blocking, BlockingReader, BlockingWriter, block_on};
+pub use bucket::OnOutage;
 pub use error::{Error, Kind};
 pub use memory::{Fault, Memory, Operation};
 pub use place::{Bucket, Place};
@@ -60,6 +61,10 @@ trait Backend: Send + Sync {
     fn patience(&self) -> Option<Duration>;
     async fn prepare(self: Arc<Self>) -> Result<()>;
     async fn list(self: Arc<Self>, folder: String, on_page: OnPage) -> Result<()>;
+    /// May end once it has listed the file whose name sorts first.
+    async fn list_first(self: Arc<Self>, folder: String, on_page: OnPage) -> Result<()> {
+        self.list(folder, on_page).await
+    }
     async fn size(self: Arc<Self>, name: String) -> Result<u64>;
     async fn read(self: Arc<Self>, name: String) -> Result<(u64, Chunks)>;
     async fn draft(self: Arc<Self>, name: String) -> Result<Box<dyn Draft>>;
@@ -89,9 +94,14 @@ pub struct Store {
 impl Store {
     /// Reads the settings of a bucket from the environment. Nothing is sent yet.
     pub fn open(place: &Place) -> Result<Self> {
+        Self::open_to_read(place, OnOutage::default())
+    }
+
+    /// The same for a reader that waits through outages of a bucket.
+    pub fn open_to_read(place: &Place, on_outage: OnOutage) -> Result<Self> {
         let variables = env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        Self::open_with(place, variables)
+        Self::new(place, bucket::Variables::new(variables), on_outage)
     }
 
     /// With these variables in place of the environment.
@@ -99,10 +109,14 @@ impl Store {
         place: &Place,
         variables: impl IntoIterator<Item = (impl Into<String>, String)>,
     ) -> Result<Self> {
+        Self::new(place, bucket::Variables::new(variables), OnOutage::default())
+    }
+
+    fn new(place: &Place, variables: bucket::Variables, on_outage: OnOutage) -> Result<Self> {
         let backend: Arc<dyn Backend> = match place {
             Place::Directory(path) => Arc::new(directory::Directory::new(path.clone())),
             Place::Bucket(bucket) => {
-                let opened = bucket::Objects::open(bucket, bucket::Variables::new(variables));
+                let opened = bucket::Objects::open(bucket, variables, on_outage);
                 Arc::new(opened.map_err(|error| error.during("use", place))?)
             }
         };
@@ -152,6 +166,18 @@ impl Store {
         });
         self.step("list", folder, self.backend().list(folder.into(), on_page)).await?;
         Ok(Arc::into_inner(sum).expect("the listing has ended").into_inner())
+    }
+
+    /// The first name among the visible files of a folder. A bucket needs one request for that.
+    pub(crate) async fn first(&self, folder: &str) -> Result<Option<String>> {
+        let firsts = Arc::new(Mutex::new(Vec::new()));
+        let shared = Arc::clone(&firsts);
+        let on_page = Box::new(move |page: Listing| {
+            let names = page.files.into_iter().map(|file| file.name);
+            shared.lock().extend(names.filter(|name| !name.starts_with('.')).min());
+        });
+        self.step("list", folder, self.backend().list_first(folder.into(), on_page)).await?;
+        Ok(firsts.lock().drain(..).min())
     }
 
     pub async fn size(&self, name: &str) -> Result<u64> {

@@ -5,17 +5,21 @@ use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use balsa_archive::seal::Keys;
-use balsa_archive::store::Place;
+use balsa_archive::store::{OnOutage, Place};
 use balsa_archive::{Archive, Backup, Input};
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 
-use crate::cli::{Error, Terminal};
+use crate::cli::{Error, Terminal, progress};
 
 /// What `-` stands for, where a backup is read.
 const STDIN: &str = "/dev/stdin";
+/// What commands that read do in an outage of a bucket.
+pub(crate) const WAIT: OnOutage =
+    OnOutage { timeout: Duration::from_secs(600), note: Some(progress::interject) };
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Decrypt {
@@ -40,7 +44,7 @@ impl Decrypt {
     }
 
     pub(crate) fn archive(&self, place: &Place, terminal: &Terminal) -> Result<Archive, Error> {
-        Ok(Archive::open(&resolve(place, terminal), self.keys(terminal)?)?)
+        Ok(Archive::open(&resolve(place, terminal), self.keys(terminal)?, WAIT)?)
     }
 }
 
@@ -93,7 +97,7 @@ pub(crate) fn resolve(place: &Place, terminal: &Terminal) -> Place {
 
 pub(super) fn open(place: &Place, keys: &Keys) -> Result<Input, balsa_archive::Error> {
     use balsa_archive::Error;
-    let Some(path) = place.path() else { return Input::open(place, keys) };
+    let Some(path) = place.path() else { return Input::open(place, keys, WAIT) };
     // A socket, or the pipe of another user, cannot be opened by that name.
     let file = match path == Path::new(STDIN) {
         true => io::stdin().as_fd().try_clone_to_owned().map(File::from),

@@ -79,7 +79,8 @@ impl Target {
     fn in_bucket(place: &Place, seal: Seal) -> Result<Self, Error> {
         let path = PathBuf::from(place.to_string());
         let refuse = |why: &str| Error::Unusable { path: path.clone(), why: why.into() };
-        let (Some((parent, name)), false) = (place.split(), Archive::is_at(place)?) else {
+        let (Some((parent, name)), false) = (place.split(), Archive::is_at(place, <_>::default())?)
+        else {
             return Err(refuse(
                 "it is a folder; name a file in it, or use --follow for an archive",
             ));

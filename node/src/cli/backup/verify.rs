@@ -16,8 +16,8 @@ pub(super) fn run(place: &Place, args: &Args, terminal: &mut Terminal) -> Result
     let (place, keys) = (&place::resolve(place, terminal), args.decrypt.keys(terminal)?);
     place.path().map(|path| path.metadata().map_err(file_error("open", path))).transpose()?;
     let engine = args.deep.then(engine).transpose()?;
-    let ((found, lines), report): ((Vec<_>, Vec<_>), _) = if Archive::is_at(place)? {
-        let archive = Archive::open(place, keys)?;
+    let ((found, lines), report): ((Vec<_>, Vec<_>), _) = if Archive::is_at(place, place::WAIT)? {
+        let archive = Archive::open(place, keys, place::WAIT)?;
         let check = || verify::archive(&archive, engine, &mut Reading::on(terminal));
         (archive.histories.iter().filter_map(of_history).unzip(), on_a_deep_stack(check))
     } else {

@@ -1,6 +1,8 @@
 //! Archivers under faults. What they call restorable is restored.
 
+mod backups;
 mod cluster;
+mod retention;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -80,6 +82,10 @@ fn failing(memory: &Memory, chosen: fn(Operation, &str) -> bool) -> (Store, Arc<
     (memory.store_with(fault), switch)
 }
 
+fn lists_history(step: Operation, name: &str) -> bool {
+    step == Operation::List && !name.is_empty() && !name.ends_with(".heads")
+}
+
 fn named(memory: &Memory, part: &str) -> Vec<String> {
     memory.files().into_keys().filter(|name| name.contains(part)).collect()
 }
@@ -139,8 +145,7 @@ async fn a_successor_needs_no_key_and_no_listing_and_other_recipients_get_a_back
         running.kill().await;
         assert_eq!(named(&memory, ".backup").len(), backups);
     }
-    let (store, fails) =
-        failing(&memory, |step, name| matches!(step, Operation::List) && !name.is_empty());
+    let (store, fails) = failing(&memory, lists_history);
     fails.store(true, Relaxed);
     let end = cluster.command();
     start(store, &cluster, to(vec![cay])).stop().await;
@@ -227,7 +232,12 @@ async fn a_dead_store_stops_the_reading_and_ends_in_a_gap_that_a_successor_knows
     cluster.0.lock().trimmed = end.index;
     is_dead.store(false, Relaxed);
     running.reaches(end).await;
-    let gap = Some(Gap { from_ms: held.time_ms, to_ms: end.time_ms, why: "trimmed".into() });
+    let gap = Some(Gap {
+        from_ms: held.time_ms,
+        to_ms: end.time_ms,
+        why: "trimmed".into(),
+        is_open: false,
+    });
     assert_eq!(running.until(|it| it.error.is_none()).await.gap, gap);
     running.kill().await;
     let at = |it: Restorable| restore(&archive(&memory), Some(Point::Index(it.index))).is_ok();
@@ -242,7 +252,8 @@ async fn a_dead_store_stops_the_reading_and_ends_in_a_gap_that_a_successor_knows
 #[tokio::test]
 async fn a_writer_that_was_cut_off_goes_on_where_another_has_ended() {
     let (memory, cluster) = (Memory::default(), Cluster::new("a"));
-    let (store, is_dead) = failing(&memory, |step, _| matches!(step, Operation::Finish));
+    let (store, is_dead) =
+        failing(&memory, |step, _| matches!(step, Operation::Finish | Operation::Replace));
     let old = start(store, &cluster, options());
     old.reaches(cluster.command()).await;
     is_dead.store(true, Relaxed);
@@ -311,9 +322,7 @@ async fn an_archive_that_vanishes_is_noticed_with_the_next_write() {
     let (memory, cluster) = (Memory::default(), Cluster::new("a"));
     let (count, mut checks) = watch::channel(0);
     let store = memory.store_with(move |step, name: &str| {
-        count.send_modify(|it| {
-            *it += u32::from(matches!(step, Operation::List) && !name.is_empty())
-        });
+        count.send_modify(|it| *it += u32::from(lists_history(step, name)));
         None
     });
     let running = start(store, &cluster, Options { interval: HOUR, ..options() });
@@ -358,7 +367,7 @@ async fn a_plain_directory_goes_on_without_a_head_and_is_not_pruned_while_it_is_
         (Place::Directory(dir.path().into()), mpsc::unbounded_channel());
     let plain = Options { seal: Seal::Plain, gives_up: true, notes: Some(notes), ..options() };
     let follow = || start(Store::open(&place).unwrap(), &cluster, plain.clone());
-    let open = || Archive::open(&place, Keys::default()).unwrap();
+    let open = || Archive::open(&place, Keys::default(), <_>::default()).unwrap();
     let mut says = async |text| {
         while !timeout(PATIENCE, said.recv()).await.unwrap().unwrap().contains(text) {}
     };

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use object_store::{GetOptions, GetRange, GetResult, ObjectMeta};
+use tokio::time::Instant;
 
 use super::{Objects, SILENCE};
 use crate::store::background::within;
 use crate::store::{Chunks, Error, Result};
 
-/// How often in a row a download is continued without getting anything.
+/// How often in a row a download is continued without getting anything, before that is an outage.
 const ATTEMPTS: usize = 2;
 
 struct Download {
@@ -31,13 +32,20 @@ pub(super) fn chunks(objects: Arc<Objects>, found: GetResult) -> Chunks {
 
 impl Download {
     async fn next(&mut self) -> Result<Option<Bytes>> {
+        let begun = Instant::now();
         for _ in 0..ATTEMPTS {
             match self.receive().await {
                 Ok(chunk) => return Ok(chunk),
                 Err(_) => self.resume().await?,
             }
         }
-        self.receive().await
+        loop {
+            match self.receive().await {
+                Ok(chunk) => return Ok(chunk),
+                Err(error) => self.objects.wait_after(error, begun).await?,
+            }
+            self.resume().await?;
+        }
     }
 
     async fn receive(&mut self) -> Result<Option<Bytes>> {
@@ -50,8 +58,9 @@ impl Download {
     async fn resume(&mut self) -> Result<()> {
         let range = Some(GetRange::Offset(self.offset));
         let options = GetOptions { range, ..GetOptions::default() };
-        let rest = self.objects.client.get_opts(&self.object.location, options).await;
-        let rest = self.objects.explain(rest)?;
+        let Self { objects, object, .. } = self;
+        let get = || async { objects.client().get_opts(&object.location, options.clone()).await };
+        let rest = objects.through_outages(get).await?;
         if (&rest.meta.e_tag, rest.meta.size) != (&self.object.e_tag, self.object.size) {
             return Err(Error::failed("it was replaced while it was being read"));
         }

@@ -15,6 +15,7 @@ use object_store::{ClientOptions, HeaderValue};
 use reqwest::header::{AUTHORIZATION, IF_NONE_MATCH};
 use reqwest::{Client, Method, redirect};
 
+use super::checksum::Checksums;
 use super::explain::root_cause;
 use super::{PATIENCE, SILENCE};
 use crate::store::place::Service;
@@ -33,6 +34,9 @@ pub(super) struct Http {
     local: Client,
     /// The account and its key. Such a signature also covers the condition.
     pub(super) azure_key: Option<Arc<(String, AzureCredential)>>,
+    pub(super) checksums: Checksums,
+    /// Whether the request that joins parts takes the condition that their name is free.
+    pub(super) joins_on_condition: bool,
 }
 
 impl Http {
@@ -50,7 +54,9 @@ impl Http {
         let unusable = |error: reqwest::Error| Error::unusable(root_cause(&error));
         let remote = builder(10).build().map_err(unusable)?;
         let local = builder(1).no_proxy().build().map_err(unusable)?;
-        Ok(Self { service, remote, local, azure_key: None })
+        let joins_on_condition = service != Service::Google;
+        let checksums = Checksums::default();
+        Ok(Self { service, remote, local, azure_key: None, checksums, joins_on_condition })
     }
 
     fn forbid_overwriting(&self, request: &mut HttpRequest) -> object_store::Result<()> {
@@ -102,10 +108,12 @@ impl HttpConnector for Http {
 impl HttpService for Http {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let joins = joins_parts(&request);
-        if joins && self.service != Service::Google {
+        if joins && self.joins_on_condition {
             self.forbid_overwriting(&mut request)
                 .map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
         }
+        let added = self.checksums.add(&mut request).await;
+        added.map_err(|error| for_object_store(Error::failed(root_cause(&*error))))?;
         let sending = request.body().content_length() as u64 / SLOWEST_BYTES_PER_SECOND;
         let patience = match joins || request.headers().contains_key("x-goog-copy-source") {
             true => PATIENCE / 2,

@@ -30,6 +30,7 @@ const RETRIES: RetryConfig = RetryConfig {
 /// Shorter values would match ordinary words.
 const SHORTEST_SECRET: usize = 12;
 
+#[derive(Clone)]
 pub(in crate::store) struct Variables(BTreeMap<String, String>);
 
 impl Variables {
@@ -53,6 +54,11 @@ impl Variables {
         if let Some(value) = value {
             self.0.entry(name.into()).or_insert_with(|| value.into());
         }
+    }
+
+    /// Whether the operator accepts a server of S3 without conditional writes.
+    pub(super) fn disables_conditions(&self) -> bool {
+        self.get("AWS_CONDITIONAL_PUT") == Some("disabled")
     }
 
     fn alias(&mut self, name: &str, other: &str) {
@@ -111,11 +117,15 @@ fn s3(bucket: &str, variables: &mut Variables) -> Result<Box<dyn Client>> {
     profile::apply(variables)?;
     check_aws_credentials(variables)?;
     let known = variables.known("AWS_")?.into_iter();
+    let mut http = Http::new(Service::S3, variables.get("AWS_CA_BUNDLE"))?;
+    http.joins_on_condition = !variables.disables_conditions();
     let builder = known
         .fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value))
         .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
-        .with_http_connector(Http::new(Service::S3, variables.get("AWS_CA_BUNDLE"))?);
-    Ok(Box::new(builder.with_bucket_name(bucket).with_retry(RETRIES).build().map_err(unusable)?))
+        .with_http_connector(http.clone());
+    let client = builder.with_bucket_name(bucket).with_retry(RETRIES).build().map_err(unusable)?;
+    http.checksums.sign_with(client.credentials());
+    Ok(Box::new(client))
 }
 
 /// With half of a pair, `object_store` would act as the machine instead.

@@ -15,7 +15,7 @@ use object_store::{MultipartUpload, ObjectStoreExt};
 use super::{Objects, PATIENCE};
 use crate::store::background::RUNTIME;
 use crate::store::place::Service;
-use crate::store::{Draft, Error, Kind, PARTIAL, Result};
+use crate::store::{Draft, Error, PARTIAL, Result};
 
 /// One part is in memory at a time. Some stores demand that all but the last have the same size.
 const PART_BYTES: usize = 8 << 20;
@@ -63,7 +63,7 @@ impl Upload {
         let objects = &self.objects;
         let parts = match self.parts.take() {
             Some(parts) => parts,
-            None => objects.explain(objects.client.put_multipart(&self.joined_at).await)?,
+            None => objects.explain(objects.client().put_multipart(&self.joined_at).await)?,
         };
         self.sent += 1;
         objects.explain(self.parts.insert(parts).put_part(mem::take(&mut self.buffer).into()).await)
@@ -73,24 +73,20 @@ impl Upload {
         self.send_part().await?;
         let objects = &self.objects;
         // Some servers heed the condition only for uploads in one request.
-        match objects.explain(objects.client.head(&self.key).await) {
-            Ok(_) => return Err(Error::exists()),
-            Err(Error { kind: Kind::Missing | Kind::Denied, .. }) => {}
-            Err(error) => return Err(error),
-        }
+        objects.expect_free(&self.key).await?;
         let mut result = self.parts.as_mut().expect("a part was sent").complete().await.map(drop);
         if result.is_ok() {
             self.parts = None;
         }
         if self.joined_at != self.key {
             if result.is_ok() {
-                result = objects.client.copy_if_not_exists(&self.joined_at, &self.key).await;
+                result = objects.client().copy_if_not_exists(&self.joined_at, &self.key).await;
             }
             // If this fails, the next writer deletes it.
-            let _ = objects.client.delete(&self.joined_at).await;
+            let _ = objects.client().delete(&self.joined_at).await;
         }
         // Servers differ in how they refuse a request that is repeated after a lost answer.
-        if result.is_err() && objects.client.head(&self.key).await.is_ok() {
+        if result.is_err() && objects.client().head(&self.key).await.is_ok() {
             return Err(Error::exists());
         }
         objects.explain(result)

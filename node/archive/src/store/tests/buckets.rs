@@ -1,11 +1,14 @@
 use std::collections::HashSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 
 use super::s3::{Fault, Proxy, S3};
 use super::{LARGE, keeps_the_promises, noise, wait_until};
-use crate::store::{Kind, Store};
+use crate::store::bucket::Variables;
+use crate::store::{Kind, OnOutage, Store};
 
 fn start() -> Option<(S3, Store)> {
     let s3 = S3::start()?;
@@ -25,6 +28,43 @@ async fn s3_keeps_the_promises() {
     keeps_the_promises(&store).await;
     assert!(s3.get("top/large").unwrap() == noise(1, LARGE));
     assert_eq!(s3.unfinished_uploads(), 0);
+    // Object Lock demands a signed checksum. The server has verified both.
+    for upload in s3.proxy.requests().iter().filter(|it| it.starts_with("PUT")) {
+        assert!(upload.contains("content-md5: ") && upload.contains("content-md5;"), "{upload}");
+    }
+}
+
+#[tokio::test]
+async fn without_conditions_a_name_is_checked_before_it_is_taken() {
+    let Some((s3, store)) = start() else { return };
+    let variables = s3.variables().into_iter().chain([("AWS_CONDITIONAL_PUT", "disabled".into())]);
+    let store = Store::open_with(store.place(), variables).unwrap();
+    store.prepare().await.unwrap();
+    for (name, size) in [("small", 1000), ("large", LARGE)] {
+        store.put(name, noise(1, size)).await.unwrap();
+        assert_eq!(store.put(name, noise(2, size)).await.unwrap_err().kind, Kind::Exists);
+        assert!(store.get(name).await.unwrap() == noise(1, size));
+    }
+    assert!(!s3.proxy.requests().concat().contains("if-none-match"));
+}
+
+#[tokio::test]
+async fn a_reader_waits_through_outages_and_says_so() {
+    static NOTES: Mutex<String> = Mutex::new(String::new());
+    let Some((s3, store)) = start() else { return };
+    store.put("file", noise(1, 100_000)).await.unwrap();
+    let note: fn(&str) = |line| NOTES.lock().push_str(line);
+    let on_outage = OnOutage { timeout: Duration::from_secs(600), note: Some(note) };
+    let store = Store::new(store.place(), Variables::new(s3.variables()), on_outage).unwrap();
+    // More than the library's own retries: before the download, and in the middle of it.
+    let outage = [Fault::Throttle; 8];
+    let mut faults =
+        [&outage[..], &[Fault::CutAnswer(40_000)], &outage, &outage].concat().into_iter();
+    s3.inject(move |_| faults.next());
+    assert!(store.get("file").await.unwrap() == noise(1, 100_000));
+    assert!(NOTES.lock().contains("of at most 600 s: the server answers 503"));
+    s3.inject(|_| Some(Fault::Status(400)));
+    assert_eq!(store.get("file").await.unwrap_err().kind, Kind::Failed, "that will not pass");
 }
 
 #[tokio::test]

@@ -51,6 +51,37 @@ fn credentials_come_from_variables_then_profiles_then_the_machine() {
 }
 
 #[test]
+fn renewed_keys_are_used_at_once_and_a_half_written_file_is_not() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let keys = |id| format!("[default]\naws_access_key_id={id}\naws_secret_access_key=a\n");
+    fs::write(&file, keys("OLD")).unwrap();
+    let server = Proxy::start(None);
+    let variable = format!("AWS_SHARED_CREDENTIALS_FILE={}", file.path().display());
+    let store = open("s3://b", &server, &variable).unwrap().blocking();
+    let new = keys("RENEWED");
+    for (text, used) in [("", "=OLD/"), (&new[..32], "=OLD/"), (&new, "=RENEWED/")] {
+        fs::write(&file, text).unwrap();
+        assert_eq!(store.get("a").unwrap_err().kind, Kind::Missing);
+        assert!(server.requests().pop().unwrap().contains(used), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_retained_file_is_told_from_a_lack_of_rights() {
+    let server = Proxy::start(None);
+    let store = open("s3://b", &server, KEYS).unwrap();
+    for (status, body, kind) in [
+        (403, "<Code>RetentionPolicyNotMet</Code>", Kind::Retained),
+        (409, "<Code>BlobImmutableDueToPolicy</Code>", Kind::Retained),
+        (403, "<Code>AccessDenied</Code>", Kind::Denied),
+    ] {
+        server.inject(move |_| Some(Fault::Answer(status, body)));
+        assert_eq!(store.replace("a", "text".into()).await.unwrap_err().kind, kind);
+        assert_eq!(store.delete("a").await.unwrap_err().kind, kind);
+    }
+}
+
+#[test]
 fn wrong_settings_are_named_without_their_secrets() {
     let server = Proxy::start(None);
     for (url, variables, cause) in [

@@ -48,8 +48,9 @@ impl Report {
                 state.restorable.as_ref().map_or((0, 0), |it| (it.time_ms, it.index));
             own.backup_ms = state.backup_ms.unwrap_or(0);
         }
-        let Some(Gap { from_ms, to_ms, why }) = &state.gap else { return };
-        let gap = format!("from {} to {}, because {why}", precise(*from_ms), precise(*to_ms));
+        let Some(Gap { from_ms, to_ms, why, is_open }) = &state.gap else { return };
+        let end = if *is_open { "the next backup".into() } else { precise(*to_ms) };
+        let gap = format!("from {} to {end}, because {why}", precise(*from_ms));
         if gap != own.gap {
             // One that an earlier turn has stored is no news, but the loss of an old file is.
             let noticed_ms = if is_known { self.applied.view().progress().time_ms } else { *to_ms };
