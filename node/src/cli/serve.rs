@@ -77,6 +77,7 @@ impl Args {
 pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
     super::up::die_with_parent();
     super::keep_private();
+    reload_on_hangups();
     let config = load_to_run(&args.source(), |config| vec![config.node.data_dir.clone()])?;
     let writer = diagnostics::start(io::stderr(), |dropped| tracing::error!("{dropped}"))?;
     let level = start_log(&config.log);
@@ -210,6 +211,17 @@ fn targets(level: tracing::Level) -> Targets {
         return targets;
     }
     targets.with_targets(OPENRAFT.map(|(target, most)| (target, most.min(level.into()))))
+}
+
+/// Hooks for renewed certificates and rotated logs send SIGHUP.
+fn reload_on_hangups() {
+    let mut hangups = signal(SignalKind::hangup()).expect("a process may handle its signals");
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("SIGHUP received");
+            balsa_server::files::reload();
+        }
+    });
 }
 
 /// SIGTERM stops the node after the drain wait, SIGINT at once.

@@ -25,6 +25,7 @@ mod webhooks;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -55,6 +56,13 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const UNSETTLED_MAX: u32 = 3;
 
 static EMBEDDED: LazyLock<Held> = LazyLock::new(|| Held::of(Bytes::from_static(embedded::KVSTORE)));
+
+static IS_RELOAD_WANTED: AtomicBool = AtomicBool::new(false);
+
+/// Has the node of this process read its files at its next poll, even if none seems changed.
+pub fn reload() {
+    IS_RELOAD_WANTED.store(true, Ordering::Relaxed);
+}
 
 /// Identifies a file's version: device, inode, size and time of the last change, which cannot be
 /// set back.
@@ -99,6 +107,10 @@ pub(crate) fn watch(
         while !sender.is_closed() {
             thread::sleep(POLL_INTERVAL);
             let level = watcher.state.level;
+            if IS_RELOAD_WANTED.swap(false, Ordering::Relaxed) {
+                tracing::info!("files: reading all of them again");
+                watcher.read_at = Some(Instant::now());
+            }
             if watcher.poll() {
                 sender.send_replace(Arc::new(watcher.state.clone()));
             }

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
+
 use crate::harness::{Cluster, Setup, until};
 
 /// What docs/operating/operations.md says, with the usual time for load balancers.
@@ -78,4 +80,13 @@ async fn a_node_stops_without_applying_all_pending_commands() {
     cluster.ready().await;
     let logged = cluster.nodes[0].metric("balsa_raft_last_index").await.unwrap();
     assert!(logged < SPINS / 2, "{logged}: commands that wait for their turn are not logged");
+}
+
+#[tokio::test]
+async fn a_hangup_reloads_the_files_and_stops_nothing() {
+    let mut cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
+    cluster.nodes[0].signal(Signal::HUP);
+    cluster.nodes[0].says(0, "files: reading all of them again").await;
+    cluster.balsa(&["put", "fruit", "apple"]).await.ends(0);
+    assert!(cluster.nodes[0].terminate().await.success());
 }
