@@ -126,6 +126,9 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     if args.value_size > VALUE_BYTES_MAX {
         return Err(Error::ValueSize(args.value_size).into());
     }
+    if args.swap.is_some() {
+        session.uses(&["socket", "peers"]);
+    }
     let client = session.client()?;
     let client = if args.leader { leader(&client).await? } else { client };
     let swap = match &args.swap {

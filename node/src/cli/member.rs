@@ -58,7 +58,9 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
 }
 
 async fn list(session: &mut Session<'_>) -> Result<Exit, Error> {
-    let known = session.client()?.members().await?;
+    let has_socket = session.global.unused.contains(&"socket");
+    let client = if has_socket { session.operator(TIMEOUT).await? } else { session.client()? };
+    let known = client.members().await?;
     let terminal = &mut *session.terminal;
     if terminal.is_json() {
         return terminal.line(to_json(&known).to_string()).map(|()| Exit::Ok);

@@ -31,6 +31,7 @@ mod serve;
 mod skip;
 mod status;
 mod token;
+mod unused;
 mod up;
 mod user;
 mod value;
@@ -121,6 +122,9 @@ struct Global {
     /// Whether `status` asks at the socket: it is an argument, or there are no endpoints.
     #[arg(skip)]
     prefers_socket: bool,
+    /// The flags on the command line that have had no effect so far.
+    #[arg(skip)]
+    unused: Vec<&'static str>,
     /// Peer ports of one or several nodes, for operators' commands
     #[arg(
         long,
@@ -256,7 +260,12 @@ fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal) -
         .build()
         .expect("a new process may open a few files");
     let mut session = Session { global, terminal, endpoints: None };
+    session.expect_flags_of(&command);
     let result = runtime.block_on(dispatch(command, &mut session));
+    // One that has failed may not have come to its flags.
+    if result.is_ok() {
+        session.warn_of_unused_flags("this command calls no node");
+    }
     // A thread may still look up a host's name.
     runtime.shutdown_background();
     let Session { terminal, endpoints, .. } = session;
@@ -332,9 +341,10 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Args, clap::Er
     let mut matches = command.try_get_matches_from_mut(arguments)?;
     let prefers_socket = matches.value_source("socket") > matches.value_source("endpoints")
         || matches.value_source("socket") == Some(ValueSource::CommandLine);
+    let unused = unused::given(&matches);
     let args = Args::from_arg_matches_mut(&mut matches);
     let Args { global, command } = args.map_err(|error| error.format(&mut command))?;
-    Ok(Args { global: Global { prefers_socket, ..global }, command })
+    Ok(Args { global: Global { prefers_socket, unused, ..global }, command })
 }
 
 /// Ignores empty variables: scripts and manifests set them for values that they do not have.
@@ -369,6 +379,7 @@ impl Session<'_> {
     fn client_within(&mut self, timeout: Duration) -> Result<Client, Error> {
         let (given, dir) = (&self.global.endpoints, self.global.local_dir.as_deref());
         let endpoints = Endpoints::find(given, dir, &self.terminal.directory)?;
+        self.uses(&[if given.is_empty() { "dir" } else { "endpoints" }]);
         Ok(self.connect(endpoints, timeout))
     }
 
@@ -384,6 +395,9 @@ impl Session<'_> {
     }
 
     fn connect(&mut self, mut endpoints: Endpoints, timeout: Duration) -> Client {
+        self.uses(&["ca", "cert", "key", "token-file", "timeout"]);
+        let nodes: Vec<_> = endpoints.list.iter().map(ToString::to_string).collect();
+        self.warn_of_unused_flags(&format!("this command calls {}", nodes.join(", ")));
         let tls = self.tls(&endpoints);
         // In the file of a local cluster, the endpoints themselves show whether they use TLS.
         let is_file = matches!(endpoints.source, Source::File(_));
@@ -422,6 +436,7 @@ impl Session<'_> {
     }
 
     async fn operators_endpoints(&mut self) -> Result<Endpoints, Error> {
+        self.uses(&["socket", "peers"]);
         let directory = self.terminal.directory.clone();
         if let Some(socket) = &self.global.socket {
             let list = vec![Endpoint::Socket(directory.join(socket))];
@@ -436,6 +451,7 @@ impl Session<'_> {
             let found = Endpoints { list, source: Source::Peers };
             return if found.list.is_empty() { Err(Error::NoPeers) } else { Ok(found) };
         }
+        self.uses(&["dir"]);
         if let Some(local) =
             Endpoints::in_file(SOCKETS_FILE_NAME, self.global.local_dir.as_deref(), &directory)?
         {

@@ -212,3 +212,22 @@ fn a_check_of_a_configuration_fails_for_what_would_stop_a_node() {
         assert!(format!("{}{}", ran.text(), ran.err).contains(says), "{} {}", ran.text(), ran.err);
     }
 }
+
+#[test]
+fn a_flag_without_effect_gets_a_warning() {
+    let cluster = FakeCluster::of(1);
+    for (flag, value) in [("--socket", "a.sock"), ("--peers", "127.0.0.1:1"), ("--dir", "a")] {
+        let ran = Shell::on(&cluster, &["put", "a", "b", flag, value, "--timeout", "9s"]).run();
+        let warning =
+            format!("warning: {flag} is ignored: this command calls {}\n", cluster.endpoints());
+        assert_eq!(ran.exits(Exit::Ok).err, warning);
+    }
+    let ran = Shell::new(&["completions", "bash", "--ca", "ca.crt"]).run().exits(Exit::Ok);
+    assert_eq!(ran.err, "warning: --ca is ignored: this command calls no node\n");
+    let ran = Shell::on(&cluster, &["health", "--http", "127.0.0.1:1"]).run();
+    assert!(
+        ran.err.starts_with("warning: --endpoints is ignored: this command asks"),
+        "{}",
+        ran.err
+    );
+}
