@@ -88,7 +88,7 @@ impl std::fmt::Debug for Replica {
     }
 }
 
-/// Timeout for closing, after the node has stopped serving. In total, a stop takes less than 30 s
+/// Timeout for closing, after the node has stopped serving. Without effects, a stop takes under 30 s
 /// (docs/operating/operations.md): 7 s for load balancers, 5 s for calls, 5 s for commands
 /// forwarded by other nodes, 2 s for the last spans, and a few for leadership. Closing only
 /// completes the archive, and makes the next start faster.
@@ -186,15 +186,19 @@ impl Replica {
     }
 
     /// Makes the node unready, and transfers leadership. Returns whether clients may have been sent
-    /// here.
-    pub async fn leave(&self) -> bool {
+    /// here. `hurry` ends the wait for effects.
+    pub async fn leave(&self, hurry: impl Future) -> bool {
         let Parts { base, health, seat, .. } = &*self.0;
         // Clients may come to a node that is ready without a probe.
         health.fitness.check_readiness();
         health.elections.linger();
         base.lifecycle.stop();
         if let Some(leading) = seat.leading() {
-            leading.effects().settle().await;
+            tokio::select! {
+                biased;
+                () = leading.effects().settle() => {}
+                _ = hurry => {}
+            }
         }
         health.elections.give_up_leadership().await;
         health.fitness.was_ready()

@@ -202,12 +202,13 @@ pub async fn serve(
 async fn leave(node: &Replica, wait: Duration, stops: &mut mpsc::Receiver<Stop>) {
     tracing::info!("stopping: not ready any more, transferring leadership");
     let noticed = Instant::now() + wait;
+    let hurry = stops.recv().shared();
     // A node that has never been ready was sent no clients.
-    if node.leave().await && !wait.is_zero() {
+    if node.leave(hurry.clone()).await && !wait.is_zero() {
         tracing::info!(
             "clients are served for another {wait:?} at most, until load balancers have noticed"
         );
-        let _ = timeout_at(noticed, stops.recv()).await;
+        let _ = timeout_at(noticed, hurry).await;
     }
     tracing::info!("no new calls");
 }

@@ -14,6 +14,9 @@ use super::{Error, Exit, Session};
 /// A change may wait for an election, and for another change.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A leader first waits for the effects under way, for up to 35 s.
+const HAND_OVER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
+
 const HEADER: [&str; 6] = ["NAME", "ID", "MEMBER", "STATE", "PEERS", "CLIENTS"];
 
 #[derive(Debug, clap::Subcommand)]
@@ -43,7 +46,9 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::Promote { name } => (Kind::Promote, name, false),
         Command::TransferLeader { name } => (Kind::TransferLeader, name.unwrap_or_default(), false),
     };
-    let operator = session.operator(TIMEOUT).await?;
+    let may_hand_over = matches!(kind, Kind::TransferLeader | Kind::Remove);
+    let operator =
+        session.operator(if may_hand_over { HAND_OVER_TIMEOUT } else { TIMEOUT }).await?;
     let mut change = MemberChange { kind: kind.into(), name, yes, ..MemberChange::default() };
     // If an answer is lost, the next node does not know the name of a removed member any more.
     if kind == Kind::Remove

@@ -83,11 +83,15 @@ async fn run(
         () = stop.cancelled() => None,
     };
     if status.is_none() {
-        if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id as i32)) {
-            // After SIGTERM it would wait for load balancers. It may have ended by itself.
-            let _ = kill_process(pid, Signal::INT);
+        // After SIGTERM it would wait for load balancers. A second signal ends its wait for effects.
+        for _ in 0..2 {
+            // It has no id once it has ended.
+            if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id as i32)) {
+                let _ = kill_process(pid, Signal::INT);
+                let _ = timeout(grace / 2, child.wait()).await;
+            }
         }
-        if timeout(grace, child.wait()).await.is_err() {
+        if child.id().is_some() {
             log.say(&format!("did not stop within {} s; killing it", grace.as_secs()));
             let _ = child.kill().await;
         }

@@ -231,6 +231,10 @@ async fn a_planned_hand_over_waits_for_answers_but_not_for_ever() {
             leader.says(said, "waiting for the effects under way").await;
             if !is_answered {
                 request = next_request(&listener).await;
+            } else {
+                // A slow target, beyond the usual timeout of an operator's command.
+                let waits = async || !leader.log()[said..].contains("from this node");
+                crate::harness::stays("it waits", std::time::Duration::from_secs(11), waits).await;
             }
             request.write_all(NO_CONTENT).await.unwrap();
         };

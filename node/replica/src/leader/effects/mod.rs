@@ -33,7 +33,7 @@ use futures::future::{join_all, select};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{sleep, sleep_until, timeout};
 
 use self::lane::{Lane, Remote};
 use crate::base::Base;
@@ -44,8 +44,10 @@ use crate::write::Writes;
 
 /// How often the term, the policy, the files and a pause are looked at. New rows are announced.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// How long a planned hand-over waits for answers.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much longer than an attempt a planned hand-over waits, for the answer to be logged.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most that it waits. The rest of a stop needs up to 25 s of a pod's 60 s.
+const SETTLE_TIMEOUT_MAX: Duration = Duration::from_secs(35);
 /// If this node still leads so long after that, the hand-over has failed, and it sends again.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -123,19 +125,40 @@ impl Effects {
         }
     }
 
-    /// Prepares a hand-over: begins no more attempts, and waits a while for the answers of those
+    /// Prepares a hand-over: begins no more attempts, and waits for the answers of those
     /// under way, which the next leader would repeat. A repeated call does not prolong the wait.
     pub(crate) async fn settle(&self) {
         let now = Instant::now();
-        let deadline = self.settling(now).unwrap_or(now + SETTLE_TIMEOUT);
+        let deadline = self.settling(now).unwrap_or(now + self.settle_timeout());
         *self.settles_until.lock() = Some(deadline);
+        let mut pause = Pause { effects: self, goes_on_until: None };
         let lanes: Vec<_> = self.lanes.lock().values().map(|lane| lane.when_idle()).collect();
         if self.lanes.lock().values().any(|lane| lane.schedule.lock().in_flight() > 0) {
             tracing::info!("waiting for the effects under way");
         }
-        if self.leads() && timeout_at(deadline.into(), join_all(lanes)).await.is_err() {
-            tracing::warn!("handing over while effects are under way");
+        // Without a majority, as when all nodes stop, no answer can be logged.
+        let while_it_leads = async {
+            while self.leads() {
+                sleep(LOG_TIMEOUT).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = join_all(lanes) => {}
+            () = while_it_leads => {}
+            () = sleep_until(deadline.into()) => {
+                tracing::warn!("handing over while effects are under way");
+            }
         }
+        pause.goes_on_until = Some(deadline.min(Instant::now() + LOG_TIMEOUT));
+        drop(pause);
+    }
+
+    fn settle_timeout(&self) -> Duration {
+        let view = self.base.applied.view();
+        let timeout_ms = |name: &String| Some(view.target(name)?.timeout_ms);
+        let longest_ms = self.lanes.lock().keys().filter_map(timeout_ms).max().unwrap_or(0);
+        (Duration::from_millis(longest_ms) + LOG_TIMEOUT).min(SETTLE_TIMEOUT_MAX)
     }
 
     /// `settles_until`, while that hand-over is under way.
@@ -230,6 +253,18 @@ impl Effects {
                 return;
             }
         }
+    }
+}
+
+/// Lets attempts begin again if a hand-over is given up while it waits.
+struct Pause<'a> {
+    effects: &'a Effects,
+    goes_on_until: Option<Instant>,
+}
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        *self.effects.settles_until.lock() = self.goes_on_until;
     }
 }
 

@@ -147,8 +147,7 @@ impl Members {
             MemberView { answers: false, .. } => "does not answer",
             MemberView { caught_up: false, .. } => "has not caught up with the log",
             _ => {
-                self.effects.settle().await;
-                self.elections.transfer(to.id, Reason::Operator).await?;
+                self.hand_over(to.id, Reason::Operator).await?;
                 return Ok(format!("{} leads now", to.name));
             }
         };

@@ -171,8 +171,7 @@ impl Members {
                 tracing::info!(name = name(&id), %id, "removed; it was a learner");
             }
             Step::TransferLeadership { to } => {
-                self.effects.settle().await;
-                self.elections.transfer(to, Reason::Removed).await?;
+                self.hand_over(to, Reason::Removed).await?;
                 tracing::info!(
                     to = name(&to),
                     "transferred leadership, since this node is to be removed"
@@ -180,6 +179,16 @@ impl Members {
             }
         }
         Ok(())
+    }
+
+    /// Waits for the effects under way, and transfers leadership unless `to` has gone meanwhile.
+    pub(super) async fn hand_over(&self, to: NodeId, why: Reason) -> Result<()> {
+        self.effects.settle().await;
+        let limit = 2 * self.cluster.election_timeout() + self.cluster.patience().slack();
+        if self.cluster.heartbeat_ages().get(&to).is_none_or(|age| *age > limit) {
+            return Err(Busy(format!("{to} does not answer any more")));
+        }
+        self.elections.transfer(to, why).await
     }
 
     /// Confirms that this node leads and a majority follows it.
