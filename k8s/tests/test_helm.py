@@ -345,3 +345,11 @@ def test_binary_values_are_refused_because_helm_would_damage_them(helm, chart, k
     # Helm 3.17 refuses this file before the chart sees it.
     assert ran.returncode == 1
     assert message in ran.stderr or "control characters" in ran.stderr
+
+
+def test_the_hook_for_argo_cd_runs_beside_an_unready_server_and_ends(render):
+    for objects in [render(rollout={"enabled": True}), by_name(rendered("overlays/argocd"))]:
+        job = objects["Job/balsa-rollout"]
+        assert job["metadata"]["annotations"]["argocd.argoproj.io/hook"] == "Sync"
+        assert job["spec"]["backoffLimit"] <= 2
+        assert "ttlSecondsAfterFinished" not in job["spec"]

@@ -10,6 +10,7 @@ from references import CLIENT, SERVER, problems
 
 # Overlays without a cluster of their own, and those that have the objects that they refer to.
 BESIDE = {
+    "overlays/argocd": ["base"],
     "overlays/backup": ["base"],
     "overlays/cert-manager": ["base"],
     "overlays/monitoring": ["base"],

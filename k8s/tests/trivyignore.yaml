@@ -12,11 +12,11 @@ misconfigurations:
     paths: ["overlays-kind.yaml"]
     statement: The registry for kind is on this machine; trivy trusts only those of large clouds.
   - id: KSV-0125
-    paths: ["overlays-rollout.yaml"]
+    paths: ["overlays-rollout.yaml", "overlays-argocd.yaml"]
     statement: Kubernetes' own image of kubectl has no shell.
   - id: KSV-0048
-    paths: ["overlays-rollout.yaml"]
+    paths: ["overlays-rollout.yaml", "overlays-argocd.yaml"]
     statement: The Job restarts the servers. Its Role names them.
   - id: KSV-0053
-    paths: ["overlays-rollout.yaml"]
+    paths: ["overlays-rollout.yaml", "overlays-argocd.yaml"]
     statement: The Job runs `balsa status` in the servers.

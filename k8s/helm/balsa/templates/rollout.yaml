@@ -76,6 +76,8 @@ metadata:
   annotations:
     helm.sh/hook: post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- /* k8s/overlays/argocd explains this. */}}
+    argocd.argoproj.io/hook: Sync
 spec:
   backoffLimit: 2
   template:
