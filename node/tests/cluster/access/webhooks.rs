@@ -144,6 +144,11 @@ async fn confirms_payments(booking: Vec<u8>) {
         let seats = shop.call("Booking/GetSeats", json!({})).await;
         assert_eq!(seats["taken"][seat - 1_usize]["state"], "SOLD", "{scheme}");
         assert!(deliver(node, &new, &body, 200).await.contains("ignored"));
+        if scheme == "standard" {
+            let svix = new.replace("webhook-", "Svix-");
+            deliver(node, &format!("webhook-id: unsigned\n{svix}"), &body, 200).await;
+            deliver(node, &svix.replace("msg_1", "msg_2"), &body, 401).await;
+        }
 
         assert!(deliver(node, &new, body.trim(), 401).await.contains("no signature matches"));
         assert!(deliver(node, "", &body, 401).await.contains("lacks the header"));

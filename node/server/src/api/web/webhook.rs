@@ -24,10 +24,29 @@ pub(super) async fn verify(
     usage: &Arc<Usage>,
 ) -> Request<Sent> {
     let (mut head, body) = request.into_parts();
+    copy_svix_headers(&mut head.headers);
     let body =
         signed_body(head.headers.clone(), body, sender.clone(), senders.clone(), usage).await;
     head.extensions.insert(Signed(body.clone().map(|_| sender)));
     Request::from_parts(head, Sent::of(body.unwrap_or_default()))
+}
+
+/// Svix sends Standard Webhooks under other names. All three standard ones are replaced, so that a
+/// module finds the signed id under `webhook-id`, and never an unsigned one.
+fn copy_svix_headers(headers: &mut HeaderMap) {
+    if headers.contains_key("webhook-signature") || !headers.contains_key("svix-signature") {
+        return;
+    }
+    for (svix, standard) in [
+        ("svix-id", "webhook-id"),
+        ("svix-timestamp", "webhook-timestamp"),
+        ("svix-signature", "webhook-signature"),
+    ] {
+        headers.remove(standard);
+        for value in Vec::from_iter(headers.get_all(svix).iter().cloned()) {
+            headers.append(standard, value);
+        }
+    }
 }
 
 async fn signed_body(
