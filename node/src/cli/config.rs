@@ -89,16 +89,18 @@ fn check(config: &Config) -> Result<Vec<String>, Error> {
                 let unusable = |error| config::Error::Module { path: path.clone(), error };
                 (path.display().to_string(), binary::read(path).map_err(unusable)?)
             }
-            Some((url, sha256)) => match download::module(url, sha256) {
-                Ok(wasm) => (download::shown(url), wasm),
-                Err(download::Error::Wrong(why)) => return Err(invalid(why)),
-                // The nodes may reach it, or have the module already.
-                Err(download::Error::Unavailable(why)) => {
-                    problems.push(format!("module {name} is not checked: {why}"));
-                    has_all = false;
-                    continue;
+            Some((url, sha256)) => {
+                match download::module(url, sha256, entry.bearer_file.as_deref()) {
+                    Ok(wasm) => (download::shown(url), wasm),
+                    Err(download::Error::Wrong(why)) => return Err(invalid(why)),
+                    // The nodes may reach it, or have the module already.
+                    Err(download::Error::Unavailable(why)) => {
+                        problems.push(format!("module {name} is not checked: {why}"));
+                        has_all = false;
+                        continue;
+                    }
                 }
-            },
+            }
         };
         let engine = module::engine()?;
         let module = module::load(&engine, &path, &wasm);

@@ -5,6 +5,7 @@
 //! which file has which code, and no later leader needs to fetch it again.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use balsa_protocol::admin::ModuleSpec;
 use balsa_protocol::command::Decided;
@@ -23,21 +24,25 @@ pub struct Download {
     pub url: String,
     /// Of the file, compressed if it is.
     pub sha256: Bytes,
+    /// Has the token for the server. Each fetch reads it anew.
+    pub bearer_file: Option<PathBuf>,
     /// Fetches, verifies and decompresses the file. It blocks, for a bounded time.
-    pub fetch: fn(&str, &[u8]) -> Result<Bytes, String>,
+    pub fetch: fn(&Self) -> Result<Bytes, String>,
 }
 
 impl Download {
     /// The uncompressed module.
     pub(crate) async fn run(self) -> Result<Bytes, String> {
-        let fetched = tokio::task::spawn_blocking(move || (self.fetch)(&self.url, &self.sha256));
+        let fetched = tokio::task::spawn_blocking(move || (self.fetch)(&self));
         fetched.await.map_err(|error| error.to_string())?
     }
 }
 
 impl PartialEq for Download {
     fn eq(&self, other: &Self) -> bool {
-        self.url == other.url && self.sha256 == other.sha256
+        self.url == other.url
+            && self.sha256 == other.sha256
+            && self.bearer_file == other.bearer_file
     }
 }
 

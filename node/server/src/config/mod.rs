@@ -158,6 +158,8 @@ pub struct Module {
     url: Option<String>,
     #[serde(default, deserialize_with = "value::sha256")]
     sha256: Option<Vec<u8>>,
+    /// Has a token for the origin of its URL.
+    pub bearer_file: Option<PathBuf>,
     /// Whether it may be incompatible with clients of the active version.
     #[serde(default)]
     pub allow_breaking: bool,

@@ -112,6 +112,9 @@ impl File {
     pub(super) fn build(mut self, settings: Settings) -> Result<Config, String> {
         self.check()?;
         let source = &settings.source;
+        for file in self.modules.iter_mut().filter_map(|module| module.bearer_file.as_mut()) {
+            *file = beside(source.path.as_deref(), file);
+        }
         for module in self.modules.iter_mut().filter(|module| module.url.is_none()) {
             module.path = beside(source.path.as_deref(), &module.path);
         }
@@ -248,10 +251,18 @@ impl File {
                 return Err(format!("raft.{high} ({value}) must be above raft.{low} ({least})"));
             }
         }
-        for (at, Module { name, path, url, sha256, .. }) in self.modules.iter().enumerate() {
+        for (at, Module { name, path, url, sha256, bearer_file, .. }) in
+            self.modules.iter().enumerate()
+        {
             if path.as_os_str().is_empty() != url.is_some() || url.is_some() != sha256.is_some() {
                 return Err(format!(
                     "the [[module]] {name:?} needs either `path`, or `url` and `sha256`"
+                ));
+            }
+            if bearer_file.is_some() && !url.as_deref().is_some_and(takes_token) {
+                return Err(format!(
+                    "`bearer_file` of the [[module]] {name:?} needs a `url` with https, or on this \
+                     machine, and without a user"
                 ));
             }
             let is_same = |other: &Module| other.name == *name || other.file() == Some(path);
@@ -366,4 +377,10 @@ fn check_nodes(nodes: &[Node]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Whether a token would be the only credential for this URL, and not cross a network in plaintext.
+fn takes_token(url: &str) -> bool {
+    let has_user = url.split('/').nth(2).is_some_and(|authority| authority.contains('@'));
+    super::Transport::of(url).is_some() && !has_user
 }

@@ -3,18 +3,22 @@
 //! The digest protects the file, so plaintext and redirects are allowed. Errors have neither the
 //! credentials nor the query of a URL.
 
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use balsa_protocol::ids::hex;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use http::{StatusCode, Uri};
+use http::header::{AUTHORIZATION, LOCATION};
+use http::{HeaderValue, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use ring::digest::{SHA256, digest};
 use ureq::config::RedirectAuthHeaders;
+use ureq::{Agent, Body};
+use url::Url;
 
-use super::binary;
+use super::{binary, targets};
 use crate::http_client;
 
 /// For a whole fetch: 32 MiB at 2.3 Mbit/s.
@@ -34,10 +38,12 @@ pub enum Error {
 }
 
 /// The uncompressed module in the file at `url`, which must have this SHA-256.
-pub fn module(url: &str, sha256: &[u8]) -> Result<Bytes, Error> {
+pub fn module(url: &str, sha256: &[u8], bearer_file: Option<&Path>) -> Result<Bytes, Error> {
     let place = shown(url);
     let wrong = |why: binary::Error| Error::Wrong(format!("{place} {why}"));
-    let file = get(url, TIMEOUT);
+    let token = bearer_file.map(targets::bearer).transpose();
+    let token = token.map_err(|why| format!("its `bearer_file` {why}"));
+    let file = token.and_then(|token| get(url, token, TIMEOUT));
     let file = file.map_err(|why| Error::Unavailable(format!("cannot fetch {place}: {why}")))?;
     let file = file.ok_or_else(|| wrong(binary::Error::TooLarge))?;
     let (found, expected) = (hex(digest(&SHA256, &file).as_ref()), hex(sha256));
@@ -62,21 +68,55 @@ pub fn shown(url: &str) -> String {
 }
 
 /// `None`: the file is too large.
-fn get(url: &str, timeout: Duration) -> Result<Option<Vec<u8>>, String> {
+fn get(
+    url: &str,
+    token: Option<HeaderValue>,
+    timeout: Duration,
+) -> Result<Option<Vec<u8>>, String> {
     let agent = http_client::for_url(url, None)?
         .timeout_global(Some(timeout))
         .timeout_connect(Some(CONNECT_TIMEOUT))
         .max_redirects(REDIRECTS_MAX)
         .redirect_auth_headers(RedirectAuthHeaders::SameHost);
-    let mut request = agent.build().new_agent().get(url);
-    if let Some(credentials) = basic(url) {
-        request = request.header("authorization", credentials);
-    }
-    let mut response = request.call().map_err(in_words)?;
+    let agent = agent.build().new_agent();
+    let response = match (token, basic(url)) {
+        (Some(token), _) => get_with_token(&agent, url, &token, Instant::now() + timeout),
+        (None, Some(credentials)) => agent.get(url).header(AUTHORIZATION, credentials).call(),
+        (None, None) => agent.get(url).call(),
+    };
+    let mut response = response.map_err(in_words)?;
     if response.status() != StatusCode::OK {
         return Err(format!("the server answers {}", response.status()));
     }
     binary::bounded(response.body_mut().as_reader()).map_err(|error| in_words(error.into()))
+}
+
+/// Follows redirects itself, since the client would also give the token to other ports of the host.
+fn get_with_token(
+    agent: &Agent,
+    url: &str,
+    token: &HeaderValue,
+    deadline: Instant,
+) -> Result<Response<Body>, ureq::Error> {
+    let invalid = |error: url::ParseError| ureq::Error::BadUri(error.to_string());
+    let mut url = Url::parse(url).map_err(invalid)?;
+    let mut token = Some(token);
+    for _ in 0..=REDIRECTS_MAX {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let request = agent.get(url.as_str()).config().max_redirects(0).timeout_global(Some(left));
+        let response = match token {
+            Some(token) => request.build().header(AUTHORIZATION, token).call()?,
+            None => request.build().call()?,
+        };
+        let location = response.headers().get(LOCATION).and_then(|it| it.to_str().ok());
+        let Some(location) = location.filter(|_| response.status().is_redirection()) else {
+            return Ok(response);
+        };
+        let next = url.join(location).map_err(invalid)?;
+        token = token.filter(|_| next.origin() == url.origin());
+        url = next;
+    }
+    Err(ureq::Error::TooManyRedirects)
 }
 
 /// The header for the credentials in a URL. The client would send them percent-encoded.
@@ -118,6 +158,6 @@ mod tests {
     fn a_silent_server_is_given_up() {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/", server.local_addr().unwrap());
-        assert!(get(&url, Duration::from_millis(50)).unwrap_err().starts_with("timeout"));
+        assert!(get(&url, None, Duration::from_millis(50)).unwrap_err().starts_with("timeout"));
     }
 }

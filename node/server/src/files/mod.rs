@@ -274,12 +274,19 @@ fn specs(config: &Config, files: &[Held]) -> Vec<ModuleSpec> {
 }
 
 fn downloads(config: &Config) -> Vec<Download> {
-    let of = |(url, sha256): (&str, &[u8])| Download {
-        url: url.to_owned(),
-        sha256: Bytes::copy_from_slice(sha256),
-        fetch: |url, sha256| download::module(url, sha256).map_err(|error| error.to_string()),
+    let of = |module: &Module| {
+        let (url, sha256) = module.remote()?;
+        Some(Download {
+            url: url.to_owned(),
+            sha256: Bytes::copy_from_slice(sha256),
+            bearer_file: module.bearer_file.clone(),
+            fetch: |it| {
+                let fetched = download::module(&it.url, &it.sha256, it.bearer_file.as_deref());
+                fetched.map_err(|error| error.to_string())
+            },
+        })
     };
-    config.modules.iter().filter_map(Module::remote).map(of).collect()
+    config.modules.iter().filter_map(of).collect()
 }
 
 /// The desired state with these modules, except for `replicas`. Nodes compare it by hash, which

@@ -171,7 +171,7 @@ fn url(target: &Target) -> Result<Url, String> {
         .map_err(|why| format!("its `url_file` {why}"))
 }
 
-fn bearer(path: &Path) -> Result<HeaderValue, String> {
+pub(super) fn bearer(path: &Path) -> Result<HeaderValue, String> {
     let text = header(&AUTHORIZATION, path)?;
     let token = without(&text, "bearer ");
     let is_variable = token
@@ -179,7 +179,10 @@ fn bearer(path: &Path) -> Result<HeaderValue, String> {
         .split_once('=')
         .is_some_and(|(name, _)| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'));
     if is_variable || token.contains([' ', '"']) || token.eq_ignore_ascii_case("bearer") {
-        return Err("must have only the token; `header_files` can set any `authorization`".into());
+        return Err(
+            "must have only the token; a target's `header_files` can set any `authorization`"
+                .into(),
+        );
     }
     value(&format!("Bearer {token}"))
 }

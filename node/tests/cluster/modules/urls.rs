@@ -158,3 +158,31 @@ async fn config_check_fetches_and_verifies_the_file() {
     }
     assert_eq!(mirror.received()[0].header("authorization"), None);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_is_read_for_each_fetch_and_stays_with_its_origin() {
+    let wasm = almanac::wasm("1.0.0");
+    let storage = serving(file(&wasm)).await;
+    let elsewhere = redirect(storage.url());
+    let mut redirects = [redirect("/moved"), elsewhere].into_iter().cycle();
+    let server = Target::start(move |request| match request.header("authorization") {
+        Some("Bearer hush-new") => redirects.next().unwrap(),
+        _ => Act::answer(401, ""),
+    })
+    .await;
+    let with_user = section(&server, &wasm) + "bearer_file = 'token'\n";
+    let sections = with_user.replace("ann:hush%21@", "");
+    let mut cluster = Cluster::stopped(Setup { replicas: 1, ..setup(&sections) }).await;
+    cluster.start_all();
+    status_says(&cluster, "its `bearer_file` cannot be read").await;
+    fs::write(cluster.nodes[0].config().with_file_name("token"), "hush-new\r\n").unwrap();
+    cluster.ready().await;
+    assert_eq!(storage.received()[0].header("authorization"), None);
+    assert!(!cluster.nodes[0].log().contains("hush"));
+
+    for wrong in [with_user, sections.replace("127.0.0.1", "files.invalid")] {
+        fs::write(cluster.dir().join("wrong.toml"), wrong).unwrap();
+        let ran = balsa(cluster.dir(), &["config", "check", "wrong.toml"]).await;
+        assert!(ran.code == 2 && ran.err.contains("needs a `url` with https"), "{ran:?}");
+    }
+}
