@@ -62,6 +62,8 @@ marks! {
     SnapshotReceived "snapshot received",
     NoSnapshotSource "no member gives a snapshot",
     StateHealed "state healed",
+    UncommittedEntriesKept "uncommitted entries kept beyond a snapshot",
+    EntryContradicted "entry contradicted by a snapshot",
     StateCompacted "state compacted",
     BallastFreed "ballast freed",
 
@@ -78,6 +80,7 @@ marks! {
     LearnerAdmitted "learner admitted",
     LearnerPromoted "learner promoted",
     VoterRemoved "voter removed",
+    RemovalUnconfirmed "removal not confirmed by a majority",
     JointCompleted "joint membership completed",
 }
 

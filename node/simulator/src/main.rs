@@ -9,6 +9,7 @@
 mod archive;
 mod clients;
 mod cluster;
+mod corners;
 mod damage;
 mod effects;
 mod etcd;

@@ -66,6 +66,7 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     for _ in 0..SIEGES {
         world.siege(&mut Dice::from_rng(&mut dice)).await;
     }
+    world.visit_a_corner(&mut Dice::seed_from_u64((seed % SCENARIOS) << 32)).await;
     auditor.iter_mut().for_each(Auditor::heal);
     world.settle().await;
     world.demand("the newest version is used", async || versions::applied() == APPLY_VERSION).await;

@@ -14,6 +14,7 @@
 
 use std::io;
 
+use balsa_engine::marks::Mark;
 use balsa_protocol::ids::NodeId;
 use openraft::storage::RaftLogStorage;
 
@@ -32,9 +33,16 @@ pub async fn prepare(log: &mut LogStore, node: NodeId, last: LogId) -> io::Resul
     }
     let purged = log.get_log_state().await?.last_purged_log_id;
     if [purged, handle.log_id(last.index)].contains(&Some(last)) {
+        let committed = handle.committed().map_or(0, |id| id.index).max(last.index);
+        if handle.range().end > committed + 1 {
+            Mark::UncommittedEntriesKept.note();
+        }
         return Ok(());
     }
     let range = handle.range();
+    if range.contains(&last.index) {
+        Mark::EntryContradicted.note();
+    }
     let before = (range.start..range.end.min(last.index)).rev();
     let kept = before.filter_map(|index| handle.log_id(index)).find(|id| *id < last).or(purged);
     if kept < handle.committed() || kept > Some(last) {

@@ -8,10 +8,11 @@ use std::time::Duration;
 use balsa_consensus::config::LogSizes;
 use balsa_consensus::heal::state_file;
 use balsa_engine::marks::Mark;
+use rand::SeedableRng;
 
 use crate::cluster::data_dir;
 use crate::damage::{Harm, last_frame, receipt, segments};
-use crate::scenario::Scenario;
+use crate::scenario::{Dice, Scenario};
 use crate::world::{RECOVERY, World};
 use crate::{kernel, observer};
 
@@ -24,6 +25,7 @@ super::scenarios! {
     a_leader_that_reads_damage_for_a_follower_repairs_it,
     a_log_and_a_state_are_repaired_together,
     a_node_that_finds_no_member_to_heal_from_stops_and_heals_later,
+    a_deposed_leader_heals_from_a_snapshot_that_contradicts_its_log,
     two_nodes_fill_each_others_holes,
     three_nodes_fill_each_others_holes,
     a_hole_that_only_a_members_state_covers_is_filled_without_a_leader,
@@ -208,5 +210,13 @@ async fn a_node_that_finds_no_member_to_heal_from_stops_and_heals_later() -> Rc<
     world.within(Duration::from_secs(330), "it gives up", has_given_up).await;
     world.heal();
     world.reaches(0, Mark::StateHealed).await;
+    world
+}
+
+async fn a_deposed_leader_heals_from_a_snapshot_that_contradicts_its_log() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [leader, followers @ ..] = world.roles::<3>();
+    world.damage_a_deposed_leader(leader, &followers, &mut Dice::from_rng(&mut rand::rng())).await;
+    world.reaches(leader, Mark::EntryContradicted).await;
     world
 }

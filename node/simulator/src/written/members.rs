@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use balsa_engine::command::APPLY_VERSION;
+use balsa_engine::marks::Mark;
 
 use crate::cluster::PEER_PORT;
 use crate::faults::{Fault, OnLink};
@@ -15,6 +16,7 @@ super::scenarios! {
     an_old_directory_elects_no_member_that_lacks_a_write,
     members_move_at_once_and_back_and_a_leader_retires_an_old_directory,
     each_version_waits_for_the_last_member_that_holds_it_back,
+    a_leader_that_is_cut_off_retires_no_member_that_it_does_not_know,
 }
 
 async fn is_known(world: &World, left: &LeftBehind) {
@@ -70,5 +72,13 @@ async fn each_version_waits_for_the_last_member_that_holds_it_back() -> Rc<World
         world.within(RECOVERY, "the version rises", async || versions::applied() == next).await;
         world.serves(node).await;
     }
+    world
+}
+
+async fn a_leader_that_is_cut_off_retires_no_member_that_it_does_not_know() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [leader, followers @ ..] = world.roles::<3>();
+    world.grow_behind_the_leader(leader, &followers).await;
+    world.reaches(leader, Mark::RemovalUnconfirmed).await;
     world
 }

@@ -31,7 +31,7 @@ impl World {
         std::array::from_fn(|at| (observer::leader() + at) % NODES)
     }
 
-    pub(super) fn suffer(&self, faults: &[Fault]) {
+    pub(crate) fn suffer(&self, faults: &[Fault]) {
         self.faults.borrow_mut().add(faults, Duration::MAX);
     }
 
@@ -68,7 +68,7 @@ impl World {
     }
 
     /// Whether a node answers a linearizable query in time.
-    pub(super) async fn get(&self, node: usize, limit: Duration) -> bool {
+    pub(crate) async fn get(&self, node: usize, limit: Duration) -> bool {
         let client = Self::client_of([node], CLIENT_PORT, limit);
         clients::last(self, &client, SINGLE[1], Read::Linearizable).await.is_some()
     }

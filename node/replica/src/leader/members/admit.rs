@@ -122,6 +122,9 @@ impl Members {
     /// Whether a node belongs to the cluster. Only a leader that a majority follows denies it.
     pub(crate) async fn answer_check_member(&self, id: NodeId) -> pb::CheckMemberResponse {
         if self.ensure_leader().await.is_err() {
+            if self.cluster.is_stranger(id) {
+                Mark::RemovalUnconfirmed.note();
+            }
             return pb::CheckMemberResponse::default();
         }
         // Read after the majority has confirmed: later leaders know at least this membership.
