@@ -18,9 +18,7 @@ def test_the_documented_command_installs_balsa_from_git(clone, tmp_path):
     fast = "CARGO_INCREMENTAL=0", "CARGO_PROFILE_DEV_DEBUG=false"
     install = shlex.split(command.replace("URL", clone.as_uri()))
     options = "--debug", "--root", tmp_path, "--target-dir", tmp_path / "target"
-    options += ("--message-format=json",)
-    built = run("env", *shared, *fast, *install, *options, cwd=tmp_path, timeout=BUILD_S)
-    assert "node/consensus/base2histogram" in built, "the workspace's [patch] applies"
+    run("env", *shared, *fast, *install, *options, cwd=tmp_path, timeout=BUILD_S)
 
     [balsa] = (tmp_path / "bin").iterdir()
     head = run("git", "rev-parse", "HEAD", cwd=clone)

@@ -18,7 +18,7 @@ use crate::raft::codec::{ToPb, ToRaft};
 use crate::raft::invariants::ballot;
 use crate::raft::plausible::{check, check_append};
 use crate::raft::snapshot::SnapshotData;
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{TypeConfig, Vote};
 
 impl Cluster {
     /// Refuses Raft's messages from now on, because this node's state is not the cluster's.
@@ -68,6 +68,17 @@ impl Cluster {
                 Event::Acknowledged(last.pb()).note();
             }
         });
+        // Raft answers heartbeats without the disk. A leader must not count on one that hangs.
+        let log = self.log.clone();
+        let answers = answers.then(move |answer| {
+            let log = log.clone();
+            async move {
+                if matches!(answer, Ok(Ok(_))) {
+                    log.backlog().moves().await;
+                }
+                answer
+            }
+        });
         Ok(answers.map(|answer| Ok(answer.map_err(unavailable)?.pb())).boxed())
     }
 
@@ -77,9 +88,12 @@ impl Cluster {
         from: NodeId,
         message: pb::VoteRequest,
     ) -> Result<pb::VoteResponse, Status> {
-        let request = self.checked_vote(from, message)?;
+        let mut request = self.checked_vote(from, message)?;
         if self.lacks_lost_entries(&request) {
             return self.refuse_vote().await;
+        }
+        if message.transfer {
+            request.leadership_transfer_from = self.predecessor_of(&request.vote).await?;
         }
         let ballot = ballot(&request);
         let response = self.raft.vote(request).await.map_err(unavailable)?;
@@ -87,6 +101,14 @@ impl Cluster {
             Event::Voted(ballot).note();
         }
         Ok(response.pb())
+    }
+
+    /// The leader that has handed over to `candidate`, if this node follows it. A successor stands
+    /// in the next term, and a term has one leader, so the message need not name it.
+    async fn predecessor_of(&self, candidate: &Vote) -> Result<Option<Vote>, Status> {
+        let own = self.raft.with_raft_state(|it| *it.vote_ref()).await.map_err(unavailable)?;
+        let is_previous_term = candidate.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+        Ok((own.is_committed() && is_previous_term).then_some(own))
     }
 
     /// Answers a node that asks whether it could win.

@@ -1,5 +1,6 @@
 //! The cluster as this node's Raft knows it: its leader, voters and members.
 
+mod changes;
 mod commit_time;
 pub(crate) mod copy;
 mod failover;
@@ -22,10 +23,11 @@ use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer::IdentifyResponse;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
-use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{ReadPolicy, ServerState};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
+use self::changes::{ServerMetrics, changes_of};
 use self::failover::Streams;
 use self::settings::{identity, raft_config};
 use crate::config::Config;
@@ -59,10 +61,16 @@ pub struct Cluster {
     peers: Peers,
     network: Network,
     identity: Identity,
-    server: WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>,
+    server: ServerMetrics,
+    /// Signals a change of `server` that concerns the leader or the members.
+    changes: watch::Receiver<()>,
+    /// [`Self::stop`] was called.
+    is_stopping: AtomicBool,
     leader_changes: AtomicU64,
     /// The last term in which this node has [resigned](Self::resign).
     resigned: AtomicU64,
+    /// The term and the time of its last attempt to hand over.
+    handed_over: Mutex<Option<(u64, Instant)>>,
     /// When the leader last changed.
     leader_since: Mutex<Instant>,
     /// The shortest and the longest.
@@ -152,6 +160,8 @@ impl Cluster {
         let (raft_timeouts, ms) = (&config.raft, Duration::from_millis);
         let cluster = Self {
             server: raft.server_metrics(),
+            changes: changes_of(raft.server_metrics()),
+            is_stopping: AtomicBool::new(false),
             raft: Opaque::new(raft),
             log,
             peers: network.peers.clone(),
@@ -160,6 +170,7 @@ impl Cluster {
             leader_changes: AtomicU64::new(0),
             commit_time: commit_time::CommitTime::default(),
             resigned: AtomicU64::new(u64::MAX),
+            handed_over: Mutex::default(),
             leader_since: Mutex::new(Instant::now()),
             election_timeout: (
                 ms(raft_timeouts.election_timeout_min_ms),
@@ -176,13 +187,18 @@ impl Cluster {
 
     /// Stops Raft for good.
     pub async fn stop(&self) -> Result<(), Error> {
+        self.is_stopping.store(true, Ordering::Relaxed);
         self.raft.shutdown().await.map_err(|error| Error::Raft(error.to_string()))
     }
 
     /// Why Raft has stopped, if it has done so by itself.
     pub async fn failure(&self) -> Option<String> {
         match self.raft.with_raft_state(|_| ()).await {
-            Ok(()) | Err(openraft::errors::Fatal::Stopped) => None,
+            Ok(()) => None,
+            // Raft gives the same error when one of its own tasks has panicked.
+            Err(openraft::errors::Fatal::Stopped) if self.is_stopping.load(Ordering::Relaxed) => {
+                None
+            }
             Err(error) => Some(format!("Raft stopped: {error}")),
         }
     }
@@ -199,7 +215,12 @@ impl Cluster {
     pub fn elect(&self, stands: bool) {
         let stands = stands && self.lost().is_none();
         self.stands.store(stands, Ordering::Relaxed);
-        self.raft.runtime_config().elect(stands);
+        // Raft would stand soon after a hand-over that is slow, and win with its longer log.
+        let for_others = 3 * self.election_timeout() + self.patience().slack();
+        let is_recent =
+            |(term, at): (u64, Instant)| term == self.term() && at.elapsed() < for_others;
+        let hands_over = self.handed_over.lock().is_some_and(is_recent);
+        self.raft.runtime_config().elect(stands && !hands_over);
     }
 
     /// The entries that this node's disk has lost, until a leader has made up for them.
@@ -314,10 +335,10 @@ impl Cluster {
 
     /// Waits until the leader is not `known` any more, for `timeout` at most.
     pub async fn leader_change(&self, known: &Leader, timeout: Duration) {
-        let mut server = self.server.clone();
+        let mut changes = self.changes.clone();
         let change = async {
             while self.leader() == *known {
-                if server.changed().await.is_err() {
+                if changes.changed().await.is_err() {
                     // Raft has stopped, and callers that try again must not do so at once.
                     std::future::pending::<()>().await;
                 }
@@ -346,9 +367,9 @@ impl Cluster {
 
     /// Waits until a leader of another term is known.
     async fn replaced(&self, term: u64) {
-        let mut server = self.server.clone();
+        let mut changes = self.changes.clone();
         while self.term() == term || self.leader() == Leader::Unknown {
-            if server.changed().await.is_err() {
+            if changes.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
         }
@@ -362,10 +383,11 @@ impl Cluster {
 
     /// Calls `on_change` with the term whenever the leader changes, until Raft stops.
     pub async fn watch_leader(&self, on_change: impl Fn(u64)) {
-        let (mut server, mut known) = (self.server.clone(), None);
-        while server.changed().await.is_ok() {
+        let mut changes = self.changes.clone();
+        let mut known = None;
+        while changes.changed().await.is_ok() {
             let (leader, term) = {
-                let metrics = server.borrow_watched();
+                let metrics = self.server.borrow_watched();
                 // A new member can get a heartbeat before the entry that names its sender.
                 let is_named = |id: &NodeId| {
                     *id == self.own_id() || metrics.membership_config.get_node(id).is_some()
@@ -412,6 +434,8 @@ impl Cluster {
 
     /// Transfers leadership to the voter `to`.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<()> {
+        *self.handed_over.lock() = Some((self.term(), Instant::now()));
+        self.elect(self.stands.load(Ordering::Relaxed));
         let stopped = self.raft.trigger().transfer_leader(to).await;
         stopped.map_err(|_| ServiceError::ShuttingDown)?;
         // The voter has that long to complete its log and stand. A second one would split the votes.

@@ -30,7 +30,7 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         election_timeout_min: config.raft.election_timeout_min_ms,
         election_timeout_max: config.raft.election_timeout_max_ms,
         max_payload_entries: 1024,
-        api_batch_linger_ms: 0,
+        api_batch_linger_ms: Some(0),
         purge_batch_size: 1024,
         // Snapshots and purges depend on the log's size, not on a number of entries:
         // 10 000 entries can be a tenth of a second at full load, or 10 GB.
@@ -44,14 +44,13 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // Until the node knows that it may stand.
         enable_elect: false,
         enable_pre_vote: Some(true),
-        // A leader without a majority pauses its heartbeats, long enough for an election on slow
+        // A leader without a majority pauses all it sends, long enough for an election on slow
         // links. Otherwise the followers that it still reaches would vote for nobody else.
         quorum_loss_probe_interval: Some(3 * config.raft.election_timeout_max_ms)
             .filter(|_| !FailPoint::NoStepDown.is_on()),
         // A follower whose disk has lost the end of its log gets those entries again.
         allow_log_reversion: Some(true),
-        // A restarted leader that leads on in its old term may answer reads from before its
-        // restart.
+        // A restarted leader would stand at once, even if it is fenced or has lost entries.
         enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };

@@ -39,7 +39,7 @@ impl Cluster {
             entries: entries.map(|(at, it)| Entry::new(at, EntryPayload::Membership(it))).into(),
             leader_commit: Some(next),
         };
-        assert!(self.raft.append_entries(request).await.unwrap().is_success());
+        assert!(self.raft.append_entries(request).await.unwrap().is_ok());
     }
 
     pub async fn make_raft_panic(&self) {

@@ -3,18 +3,43 @@
 //! Raft commits an entry without the leader's own disk, and a follower takes entries while earlier
 //! ones are being synced. Without a limit, a disk that hangs would fill the memory.
 
+use std::time::{Duration, Instant};
+
 use balsa_protocol::limits::UNSYNCED_BYTES_MAX;
 use tokio::sync::watch;
 
+/// A writer that syncs nothing for so long has stalled.
+const STALL: Duration = Duration::from_millis(250);
+
 /// The bytes that wait for the writer. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Backlog(watch::Sender<usize>);
+pub struct Backlog(watch::Sender<Waiting>);
+
+#[derive(Debug, Default)]
+struct Waiting {
+    bytes: usize,
+    /// Since when none of them was synced.
+    since: Option<Instant>,
+}
+
+impl Waiting {
+    fn is_full(&self) -> bool {
+        self.bytes >= UNSYNCED_BYTES_MAX
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.bytes > 0 && self.since.is_some_and(|since| since.elapsed() >= STALL)
+    }
+}
 
 impl Backlog {
     /// Counts bytes that were queued.
     pub fn add(&self, bytes: usize) {
         self.0.send_if_modified(|all| {
-            *all += bytes;
+            if all.bytes == 0 {
+                all.since = Some(Instant::now());
+            }
+            all.bytes += bytes;
             false
         });
     }
@@ -22,22 +47,50 @@ impl Backlog {
     /// Stops counting bytes that were synced.
     pub fn remove(&self, bytes: usize) {
         self.0.send_if_modified(|all| {
-            let was_full = *all >= UNSYNCED_BYTES_MAX;
-            *all -= bytes;
-            was_full
+            let is_awaited = all.is_full() || all.is_stalled();
+            all.bytes -= bytes;
+            all.since = Some(Instant::now());
+            is_awaited
         });
     }
 
     /// The bytes, with what each record needs in memory besides.
     pub fn bytes(&self) -> usize {
-        *self.0.borrow()
+        self.0.borrow().bytes
     }
 
     /// Waits until more entries may be appended.
     pub async fn has_room(&self) {
-        if self.bytes() >= UNSYNCED_BYTES_MAX {
-            let mut bytes = self.0.subscribe();
-            bytes.wait_for(|bytes| *bytes < UNSYNCED_BYTES_MAX).await.expect("the sender exists");
+        self.wait_while(Waiting::is_full).await;
+    }
+
+    /// Waits while the writer has stalled.
+    pub async fn moves(&self) {
+        self.wait_while(Waiting::is_stalled).await;
+    }
+
+    async fn wait_while(&self, holds: fn(&Waiting) -> bool) {
+        if holds(&self.0.borrow()) {
+            self.0.subscribe().wait_for(|all| !holds(all)).await.expect("the sender exists");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_stall_lasts_until_the_next_sync() {
+        let backlog = Backlog::default();
+        backlog.add(2);
+        backlog.0.send_modify(|all| all.since = Instant::now().checked_sub(STALL));
+        backlog.add(1);
+        let mut moves = backlog.moves().boxed();
+        assert!((&mut moves).now_or_never().is_none());
+        backlog.remove(3);
+        assert!(moves.now_or_never().is_some());
     }
 }

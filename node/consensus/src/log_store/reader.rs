@@ -10,8 +10,8 @@ use std::ops::{Bound, Range, RangeBounds};
 
 use balsa_protocol::raft as pb;
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt, future, stream};
-use openraft::{OptionalSend, RaftLogReader};
+use futures::{Stream, StreamExt, TryStreamExt, future, stream};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use prost::Message;
 
 use super::error::{Damage, Error};
@@ -20,7 +20,7 @@ use super::index::Stretch;
 use super::record::{ENTRY, Frame, Key};
 use super::state::next;
 use crate::raft::codec::ToRaft;
-use crate::raft::types::{Entry, TypeConfig, Vote};
+use crate::raft::types::{Command, Entry, TypeConfig, Vote, command_of};
 
 impl LogHandle {
     /// The first entries of `range`, about as many as fit into one message. None if the first one
@@ -54,13 +54,34 @@ impl LogHandle {
         Ok(entries)
     }
 
-    /// The entries of `range`, read as they are taken: a restart may have to apply a gigabyte.
-    fn entries(&self, mut range: Range<u64>) -> impl Stream<Item = io::Result<Entry>> + use<> {
+    /// The entries of `range`, in parts that are read as they are taken.
+    fn parts(&self, mut range: Range<u64>) -> impl Stream<Item = io::Result<Vec<Entry>>> + use<> {
         range.start = range.start.max(self.range().start);
         let log = self.clone();
         stream::try_unfold(range, move |range| future::ready(log.take_entries(range)))
-            .map_ok(|entries| stream::iter(entries.into_iter().map(Ok::<_, io::Error>)))
-            .try_flatten()
+    }
+
+    /// Gives entries from `entries_stream` their commands back, which are read as they are taken.
+    pub(crate) fn with_commands<T>(
+        &self,
+        entries: Vec<(Entry, T)>,
+    ) -> impl Iterator<Item = io::Result<(Entry, T)>> {
+        let end = entries.last().map_or(0, |(last, _)| last.log_id.index + 1);
+        let mut part = Vec::new().into_iter();
+        entries.into_iter().map(move |(entry, attached)| {
+            let mut whole = part.next();
+            if command_of(&entry).is_none_or(|command| !command.bytes.is_empty()) {
+                return Ok((entry, attached));
+            }
+            let index = entry.log_id.index;
+            if whole.is_none() {
+                part = self.read(index..end)?.into_iter();
+                whole = part.next();
+            }
+            let whole = whole.ok_or_else(|| self.0.view.lock().missing(index))?;
+            assert_eq!(whole.log_id, entry.log_id, "a committed entry is never replaced");
+            Ok((whole, attached))
+        })
     }
 
     /// The first entries of `range`, and the rest of it. `None` if there are no more.
@@ -108,6 +129,13 @@ fn entry(frame: &Frame, bytes: &Bytes, expected: u64) -> Result<Entry, Damage> {
     if found == expected { Ok(entry) } else { Err(Damage::NotContiguous { expected, found }) }
 }
 
+fn without_command(mut entry: Entry) -> Entry {
+    if let EntryPayload::Normal(command) = &mut entry.payload {
+        *command = Command::encoded(Bytes::new());
+    }
+    entry
+}
+
 fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -127,9 +155,11 @@ impl RaftLogReader<TypeConfig> for LogHandle {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.entries(half_open(&range)).try_collect().await
+        self.parts(half_open(&range)).try_concat().await
     }
 
+    /// The entries to apply, with empty commands. openraft holds thousands of them in memory,
+    /// which could be gigabytes on a node that is behind. See [`LogHandle::with_commands`].
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -137,7 +167,14 @@ impl RaftLogReader<TypeConfig> for LogHandle {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.entries(half_open(&range))
+        let parts = self.parts(half_open(&range)).enumerate().then(|(number, part)| async move {
+            // Raft runs on the same thread.
+            if number > 0 {
+                tokio::task::yield_now().await;
+            }
+            part
+        });
+        parts.map_ok(|part| stream::iter(part).map(without_command).map(Ok)).try_flatten()
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -1,7 +1,7 @@
 //! Which members have accepted this leader, and since when.
 //!
 //! An answer proves only that the member followed this leader at some time after the request was
-//! *sent*. openraft credits a late answer to newer requests on the same stream, so a deposed leader
+//! *sent*. Our heartbeats give openraft a late answer for a newer request, so a deposed leader
 //! could confirm a read with answers from before its deposition. Here each answer counts for
 //! exactly the request that it answers. Reads rely on this record, not on openraft's.
 
@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use balsa_engine::fail_point::FailPoint;
 use balsa_protocol::ids::NodeId;
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 use tokio::sync::watch;
 
 use super::types::TypeConfig;
@@ -30,10 +30,10 @@ pub struct Acks(watch::Sender<BTreeMap<NodeId, Sent>>);
 
 impl Acks {
     /// Records the answer of `member` to a request. A conflict accepts the leader too.
-    pub fn note(&self, member: NodeId, sent: Sent, answer: &StreamAppendResult<TypeConfig>) {
+    pub fn note(&self, member: NodeId, sent: Sent, answer: &AppendResult<TypeConfig>) {
         let at = if FailPoint::StaleRead.is_on() { Instant::now() } else { sent.at };
         let sent = Sent { at, ..sent };
-        if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+        if !matches!(answer, Err(AppendError::HigherVote(_))) {
             self.0.send_modify(|acks| {
                 let newest = acks.entry(member).or_insert(sent);
                 *newest = sent.max(*newest);
@@ -103,8 +103,12 @@ mod tests {
     #[test]
     fn a_conflict_accepts_the_leader_and_a_higher_vote_does_not() {
         let (acks, sent) = (Acks::default(), Sent { term: 2, at: Instant::now() });
-        acks.note(NodeId(2), sent, &Err(StreamAppendError::Conflict(log_id(1, 1))));
-        acks.note(NodeId(3), sent, &Err(StreamAppendError::HigherVote(Vote::new(3, NodeId(3)))));
+        acks.note(
+            NodeId(2),
+            sent,
+            &Err(AppendError::Conflict { log_id: log_id(1, 1), hint: None }),
+        );
+        acks.note(NodeId(3), sent, &Err(AppendError::HigherVote(Vote::new(3, NodeId(3)))));
         assert_eq!(acks.in_term(2), BTreeMap::from([(NodeId(2), sent.at)]));
     }
 }

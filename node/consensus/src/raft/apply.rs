@@ -30,7 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::codec::{ToPb, ToRaft};
 use super::invariants::assert_membership_follows;
 use super::snapshot::SnapshotData;
-use super::types::{LogId, StoredMembership, TypeConfig, trace_of};
+use super::types::{LogId, StoredMembership, TypeConfig, command_of, trace_of};
 use crate::deliver::{Deliver, Group};
 use crate::fatal::Fatal;
 use crate::log_store::LogHandle;
@@ -64,6 +64,7 @@ enum Job {
 #[derive(Debug, Clone)]
 pub struct Applier {
     jobs: mpsc::Sender<Job>,
+    log: LogHandle,
     /// The state of the last checkpoint, from which openraft continues after a restart.
     at_start: Arc<(Option<LogId>, StoredMembership)>,
     meter: ApplyMeter,
@@ -98,7 +99,7 @@ impl Applier {
         spawned.expect("a thread can be started");
         let mut thread = ApplyThread {
             state_machine,
-            log,
+            log: log.clone(),
             jobs: jobs.downgrade(),
             checkpoints,
             traces,
@@ -122,7 +123,7 @@ impl Applier {
             }
         };
         wasm::spawn("apply", run).expect("a thread can be started");
-        Self { jobs, at_start, meter }
+        Self { jobs, log, at_start, meter }
     }
 
     async fn send(&self, job: Job) -> io::Result<()> {
@@ -217,22 +218,15 @@ impl RaftStateMachine<TypeConfig> for Applier {
         Ok((*self.at_start).clone())
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let (mut batch, mut bytes) = (Batch::new(), 0);
-        while let Some((entry, responder)) = entries.try_next().await? {
-            if let EntryPayload::Normal(command) = &entry.payload {
-                bytes += command.bytes.len();
-            }
-            batch.push((entry, responder));
-            if batch.len() == JOB_ENTRIES_MAX || bytes >= JOB_BYTES_MAX {
-                self.send(Job::Apply(std::mem::take(&mut batch))).await?;
-                bytes = 0;
-            }
+        let mut entries = self.log.with_commands(entries.try_collect().await?);
+        while let Some(batch) = next_job(&mut entries)? {
+            self.send(Job::Apply(batch)).await?;
         }
-        self.send(Job::Apply(batch)).await
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -261,6 +255,20 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
         let snapshot = self.snapshot().await?;
         snapshot.ok_or_else(|| io::Error::other("nothing was applied yet"))
     }
+}
+
+/// Takes as many entries as fit into a job, if any are left.
+fn next_job(
+    entries: &mut impl Iterator<Item = io::Result<EntryResponder<TypeConfig>>>,
+) -> io::Result<Option<Batch>> {
+    let mut batch = Batch::new();
+    let mut bytes = 0;
+    while batch.len() < JOB_ENTRIES_MAX && bytes < JOB_BYTES_MAX {
+        let Some((entry, responder)) = entries.next().transpose()? else { break };
+        bytes += command_of(&entry).map_or(0, |command| command.bytes.len());
+        batch.push((entry, responder));
+    }
+    Ok((!batch.is_empty()).then_some(batch))
 }
 
 fn membership(stored: &pb::StoredMembership) -> StoredMembership {
@@ -456,30 +464,22 @@ impl ApplyThread {
 
 #[cfg(test)]
 mod tests {
-    use futures::stream;
     use openraft::entry::RaftEntry;
 
     use super::*;
     use crate::raft::codec::log_id;
     use crate::raft::types::{Command, Entry};
 
-    #[tokio::test]
-    async fn a_job_has_limited_entries_and_bytes() {
+    #[test]
+    fn a_job_has_limited_entries_and_bytes() {
         for (count, bytes, expected) in [(1500, 10, [1024, 476]), (5, 1 << 20, [4, 1])] {
-            let (jobs, mut queue) = mpsc::channel(QUEUE);
-            let at_start = Arc::new((None, StoredMembership::default()));
-            let mut applier = Applier { jobs, at_start, meter: ApplyMeter::default() };
             let entry = |index| {
                 let command = EntryPayload::Normal(Command::encoded(vec![0_u8; bytes]));
                 Ok((Entry::new(log_id(1, index), command), None))
             };
-            applier.apply(stream::iter((0..count).map(entry))).await.unwrap();
-            drop(applier);
-            for entries in expected {
-                assert!(
-                    matches!(queue.recv().await, Some(Job::Apply(job)) if job.len() == entries)
-                );
-            }
+            let mut entries = (0..count).map(entry);
+            let jobs = std::iter::from_fn(|| next_job(&mut entries).unwrap());
+            assert_eq!(jobs.map(|job| job.len()).collect::<Vec<_>>(), expected);
         }
     }
 }

@@ -26,8 +26,8 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
@@ -170,11 +170,10 @@ pub struct Link {
     _guard: PanicGuard,
 }
 
-type AppendResults<'s> =
-    BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 impl Link {
-    /// The peer's current address. openraft keeps its links when the address of a member changes.
+    /// The peer's current address, which may not be in the log yet.
     fn addr(&self) -> String {
         let (peers, id) = (&self.network.peers, self.target);
         peers.addr_of(id).unwrap_or_else(|| peers.route(id, &self.member.peer_addr))
@@ -217,9 +216,6 @@ impl Link {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        // After an error, openraft waits (see `backoff`) before it yields the next request. So the
-        // request must be awaited before the call; else failed calls would be repeated without
-        // delay.
         let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
         let vote = first.vote;
         let sent_at = Arc::new(Mutex::new(VecDeque::new()));
@@ -281,7 +277,7 @@ impl NetStreamAppend<TypeConfig> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        _: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -295,8 +291,9 @@ impl NetStreamAppend<TypeConfig> for Link {
                 if self.heartbeat_failed_at.is_some_and(|at| at.elapsed() < HEARTBEAT_BACKOFF) {
                     Err(Unreachable::from_string("the last heartbeat failed").into())
                 } else {
-                    // openraft cancels this after a heartbeat interval.
-                    let result = self.heartbeat(&request).await;
+                    // Then the next heartbeat is due. It gets the answer to this one.
+                    let in_time = timeout(option.hard_ttl(), self.heartbeat(&request)).await;
+                    let Ok(result) = in_time else { return Ok(stream::empty().boxed()) };
                     self.heartbeat_failed_at = result.is_err().then(Instant::now);
                     result.map_err(|status| self.unreachable(&status).into())
                 };
@@ -449,14 +446,14 @@ impl ToRaft<Result<AppendEntriesRequest<TypeConfig>, Malformed>> for pb::AppendR
     }
 }
 
-impl ToPb<pb::AppendResponse> for StreamAppendResult<TypeConfig> {
+impl ToPb<pb::AppendResponse> for AppendResult<TypeConfig> {
     fn pb(&self) -> pb::AppendResponse {
         use pb::append_response::Result as Pb;
         let result = match self {
             Ok(Some(matched)) => Pb::Matched(matched.pb()),
             Ok(None) => Pb::MatchedNone(true),
-            Err(StreamAppendError::Conflict(at)) => Pb::Conflict(at.pb()),
-            Err(StreamAppendError::HigherVote(vote)) => Pb::HigherVote(vote.pb()),
+            Err(AppendError::Conflict { log_id: at, hint: _ }) => Pb::Conflict(at.pb()),
+            Err(AppendError::HigherVote(vote)) => Pb::HigherVote(vote.pb()),
         };
         pb::AppendResponse { result: Some(result), commit_may_wait: false }
     }
@@ -472,15 +469,13 @@ fn checked(vote: Vote, own: &Vote) -> Result<Vote, NetworkError<TypeConfig>> {
 fn append_result(
     response: pb::AppendResponse,
     own: &Vote,
-) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     use pb::append_response::Result as Pb;
     Ok(match response.result {
         Some(Pb::Matched(id)) => Ok(Some(id.raft())),
         Some(Pb::MatchedNone(_)) => Ok(None),
-        Some(Pb::Conflict(at)) => Err(StreamAppendError::Conflict(at.raft())),
-        Some(Pb::HigherVote(vote)) => {
-            Err(StreamAppendError::HigherVote(checked(vote.raft(), own)?))
-        }
+        Some(Pb::Conflict(at)) => Err(AppendError::Conflict { log_id: at.raft(), hint: None }),
+        Some(Pb::HigherVote(vote)) => Err(AppendError::HigherVote(checked(vote.raft(), own)?)),
         None => return Err(NetworkError::from_string("unknown response to an append").into()),
     })
 }
@@ -500,17 +495,15 @@ impl ToPb<pb::VoteRequest> for VoteRequest<TypeConfig> {
         pb::VoteRequest {
             vote: Some(self.vote.pb()),
             last: self.last_log_id.as_ref().map(ToPb::pb),
-            transfer: self.leadership_transfer,
+            transfer: self.leadership_transfer_from.is_some(),
         }
     }
 }
 
+/// Without the leader that has handed over, which only the voter can name.
 impl ToRaft<VoteRequest<TypeConfig>> for pb::VoteRequest {
     fn raft(self) -> VoteRequest<TypeConfig> {
-        let (vote, last) = (self.vote.unwrap_or_default().raft(), self.last.map(ToRaft::raft));
-        let mut request = VoteRequest::new(vote, last);
-        request.leadership_transfer = self.transfer;
-        request
+        VoteRequest::new(self.vote.unwrap_or_default().raft(), self.last.map(ToRaft::raft))
     }
 }
 

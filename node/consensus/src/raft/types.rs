@@ -81,7 +81,6 @@ openraft::declare_raft_types!(
         NodeId = NodeId,
         Node = Member,
         LeaderId = leader_id_std::LeaderId<u64, NodeId>,
-        AsyncRuntime = super::patience::Runtime,
 );
 
 /// (term, index).

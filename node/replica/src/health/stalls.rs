@@ -118,9 +118,8 @@ impl Stalls {
         Stall { progress, behind, hangs, drags, uncommitted, is_late }
     }
 
-    /// Raft would lead on with late answers: it credits them to newer requests, and its entries keep
-    /// the followers from an election. A leader without any answers commits nothing, and pauses its
-    /// heartbeats by itself.
+    /// Raft leads on with late answers while slow syncs stretch its lease, and its entries keep the
+    /// followers from an election. Otherwise it pauses by itself, and commits nothing.
     fn is_late(&mut self, hears_majority: bool, committed: u64, now: Instant) -> bool {
         if hears_majority {
             self.late = None;

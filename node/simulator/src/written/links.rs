@@ -25,7 +25,7 @@ super::scenarios! {
     calls_that_wait_for_a_silent_leader_go_to_the_new_one_at_once,
     a_leader_that_accepts_no_connections_hands_over,
     a_leader_whose_large_packets_are_lost_hands_over,
-    a_leader_whose_round_trips_exceed_its_lease_hands_over,
+    a_leader_whose_round_trips_exceed_its_lease_is_replaced,
     a_new_leader_that_has_only_missed_a_commit_stays,
 }
 
@@ -175,17 +175,16 @@ async fn a_leader_whose_large_packets_are_lost_hands_over() -> Rc<World> {
     world
 }
 
-async fn a_leader_whose_round_trips_exceed_its_lease_hands_over() -> Rc<World> {
+async fn a_leader_whose_round_trips_exceed_its_lease_is_replaced() -> Rc<World> {
     let world = World::serving(Scenario::plain(3)).await;
     let [old, followers @ ..] = world.roles::<3>();
-    // Their entries keep the followers from an election.
+    // Their entries must not keep the followers from an election.
     let _writers = world.keep_writing(old, 8);
     for delay in [200_000, 400_000, 520_000] {
         world.serves(old).await;
         world.suffer(&between(&[old], &followers, OnLink::Delay(delay)));
     }
-    world.replaces(old).await;
-    world.hands_over(old, "late_answers").await;
+    world.serves(world.replaces(old).await).await;
     world
 }
 

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::faults::OnNode;
 use crate::scenario::Scenario;
 use crate::world::World;
-use crate::{kernel, observer};
+use crate::{faults, kernel, observer};
 
 super::scenarios! {
     a_new_leader_learns_the_time_after_an_outage,
@@ -27,12 +27,15 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Cuts the power of three nodes, and starts two, until one of them leads before it knows the
 /// time. Returns it, while a command waits there.
 async fn leader_without_the_time(world: &Rc<World>) -> usize {
-    for _ in 0..10 {
+    for _ in 0..20 {
         let ([old, one, other], term) = (world.roles(), observer::term());
         [old, one, other].into_iter().for_each(|node| world.cut_power(node));
         sleep(OUTAGE).await;
         let begun = kernel::now();
         world.revive(&[one, other]);
+        // Otherwise they would compare their clocks while the old leader's lease runs out.
+        let apart = Duration::from_millis(rand::random_range(2000..3000));
+        world.faults.borrow_mut().add(&faults::rejections(one, &[other]), apart);
         while observer::term() == term {
             assert!(kernel::now() < begun + PATIENCE, "no leader is elected");
             sleep(MOMENT).await;

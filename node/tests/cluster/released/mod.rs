@@ -5,6 +5,7 @@
 //! it comes from that binary and from git, so a new release needs only its line in that file.
 
 mod command_line;
+mod elections;
 mod migrations;
 mod modules;
 mod moved;

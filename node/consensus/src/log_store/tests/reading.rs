@@ -12,7 +12,7 @@ use super::rig::{Rig, small};
 use crate::log_store::segment::segment_name;
 use crate::log_store::{Damage, Error, LogHandle, Options};
 use crate::raft::codec::log_id;
-use crate::raft::types::Entry;
+use crate::raft::types::{Entry, command_of};
 use balsa_telemetry::log::LogMeter;
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -115,15 +115,18 @@ fn new_segments_are_counted_and_so_are_waits_for_their_files() {
     assert_eq!(segment_waits.get(), begun, "the next file was ready");
 }
 
-#[test]
-fn a_stream_reads_entries_as_they_are_taken() {
-    let mut rig = rig();
-    rig.append(1, 10, 100);
-    let mut reader = rig.store.handle();
-    let mut stream = Box::pin(block_on(reader.entries_stream(0..20)));
-    assert!(block_on(stream.next()).is_some());
-    rig.append(1, 10, 100);
-    assert_eq!(block_on(stream.count()), 19);
+#[tokio::test]
+async fn raft_holds_entries_without_their_commands_until_they_are_applied() {
+    let (_rig, mut reader) = written(100);
+    let held: Vec<_> =
+        reader.entries_stream(0..100).await.map(|it| (it.unwrap(), ())).collect().await;
+    assert!(held.iter().all(|(entry, ())| command_of(entry).unwrap().bytes.is_empty()));
+
+    let reads = || reader.metrics().disk_reads.get() + reader.metrics().memory_reads.get();
+    let before = reads();
+    let mut whole = reader.with_commands(held).map(|it| it.unwrap().0).peekable();
+    assert!(whole.peek().is_some() && reads() < before + 50);
+    assert_eq!(whole.collect::<Vec<_>>(), all(&reader, 0..100).unwrap());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The stream of heartbeats to one peer.
 //!
-//! openraft waits for the answer to a heartbeat for one heartbeat interval, which is less than a
-//! round trip between regions. So heartbeats do not wait for each other: a task reads the answers
+//! openraft sends the next heartbeat only when the last one has ended, which is too late between
+//! regions. So heartbeats do not wait for each other: a task reads the answers
 //! whenever they come, and openraft gets the newest one as the answer to its present heartbeat.
 //! That extends its lease by up to a round trip. The lease only decides when a leader stops taking
 //! commands; reads are confirmed by [`Acks`](crate::raft::acks::Acks).
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use balsa_engine::fail_point::FailPoint;
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -27,7 +27,7 @@ use crate::raft::types::{LogId, TypeConfig, Vote};
 /// A stream with so many unanswered heartbeats is replaced. That takes several seconds.
 const UNANSWERED_MAX: usize = 64;
 
-type Answer = StreamAppendResult<TypeConfig>;
+type Answer = AppendResult<TypeConfig>;
 
 /// An open stream. A unary call for each heartbeat would take twice the processor time.
 #[derive(Debug)]
@@ -128,9 +128,9 @@ impl Heartbeats {
                 Err(status) => return newest.ok_or(status),
             };
             match answer {
-                Err(StreamAppendError::HigherVote(_)) => return Ok(answer),
+                Err(AppendError::HigherVote(_)) => return Ok(answer),
                 // openraft takes a conflict for one with the entry that `request` names.
-                Err(StreamAppendError::Conflict(_)) if heartbeat.prev == prev => return Ok(answer),
+                Err(AppendError::Conflict { .. }) if heartbeat.prev == prev => return Ok(answer),
                 Ok(_) if heartbeat.at.elapsed() < lease || FailPoint::StaleRead.is_on() => {
                     newest = Some(answer)
                 }

@@ -168,7 +168,7 @@ fn response(
 
 #[tokio::test]
 async fn the_last_answer_decides_whether_a_commit_index_waits() {
-    let accepted = Ok::<_, StreamAppendError<_>>(None).pb();
+    let accepted = Ok::<_, AppendError<_>>(None).pb();
     let answers =
         [true, false].map(|commit_may_wait| pb::AppendResponse { commit_may_wait, ..accepted });
     let addr = peer(move |_| ready(response(stream::iter(answers)))).await;
@@ -192,10 +192,8 @@ async fn ends_every_stream(at_once: bool) -> std::net::SocketAddr {
 }
 
 /// A link to a peer that gives the answers which are sent to the channel.
-async fn scripted(
-    purpose: Purpose,
-) -> (Link, mpsc::UnboundedSender<StreamAppendResult<TypeConfig>>) {
-    let (answer, answers) = mpsc::unbounded_channel::<StreamAppendResult<TypeConfig>>();
+async fn scripted(purpose: Purpose) -> (Link, mpsc::UnboundedSender<AppendResult<TypeConfig>>) {
+    let (answer, answers) = mpsc::unbounded_channel::<AppendResult<TypeConfig>>();
     let answers = Arc::new(Mutex::new(Some(UnboundedReceiverStream::new(answers))));
     let addr = peer(move |request| {
         tokio::spawn(read(request.into_body()));
@@ -212,7 +210,7 @@ fn acked(network: &Network) -> Instant {
 #[tokio::test]
 async fn a_late_answer_to_a_heartbeat_keeps_the_lease_but_confirms_no_later_read() {
     let (mut link, answer) = scripted(Purpose::Heartbeat).await;
-    assert!(link.heartbeat(&request()).now_or_never().is_none(), "openraft has given up");
+    assert!(link.heartbeat(&request()).now_or_never().is_none(), "the next one is due");
     let read_begins = Instant::now();
     answer.send(Ok(None)).unwrap();
     assert_eq!(link.heartbeat(&request()).await.unwrap(), Ok(None));
@@ -220,6 +218,17 @@ async fn a_late_answer_to_a_heartbeat_keeps_the_lease_but_confirms_no_later_read
     answer.send(Ok(None)).unwrap();
     assert_eq!(link.heartbeat(&request()).await.unwrap(), Ok(None));
     assert!(acked(&link.network) > read_begins);
+}
+
+#[tokio::test]
+async fn an_unanswered_heartbeat_makes_way_for_the_next_one() {
+    let (mut link, answer) = scripted(Purpose::Heartbeat).await;
+    let interval = RPCOption::new(Duration::from_millis(1));
+    let answers = link.stream_append(stream::iter([request()]), interval).await.unwrap();
+    assert_eq!(answers.count().await, 0);
+    answer.send(Ok(None)).unwrap();
+    let mut answers = link.stream_append(stream::iter([request()]), OPTION()).await.unwrap();
+    assert_eq!(answers.next().await.unwrap().unwrap(), Ok(None));
 }
 
 #[tokio::test]
@@ -250,7 +259,7 @@ async fn heartbeats_that_are_later_than_the_lease_do_not_extend_it() {
     let (mut link, answer) = scripted(Purpose::Heartbeat).await;
     link.network.lease = Duration::ZERO;
     assert!(link.heartbeat(&request()).now_or_never().is_none());
-    let deposed = Err(StreamAppendError::HigherVote(Vote::new(2, NodeId(2))));
+    let deposed = Err(AppendError::HigherVote(Vote::new(2, NodeId(2))));
     answer.send(Ok(None)).unwrap();
     answer.send(deposed.clone()).unwrap();
     assert_eq!(link.heartbeat(&request()).await.unwrap(), deposed);
@@ -261,7 +270,7 @@ async fn a_late_conflict_is_not_taken_for_one_with_another_entry() {
     let (mut link, answer) = scripted(Purpose::Heartbeat).await;
     let earlier = AppendEntriesRequest { prev_log_id: Some(log_id(1, 5)), ..request() };
     assert!(link.heartbeat(&earlier).now_or_never().is_none());
-    answer.send(Err(StreamAppendError::Conflict(log_id(1, 5)))).unwrap();
+    answer.send(Err(AppendError::Conflict { log_id: log_id(1, 5), hint: None })).unwrap();
     answer.send(Ok(None)).unwrap();
     assert_eq!(link.heartbeat(&request()).await.unwrap(), Ok(None));
 }
@@ -272,7 +281,7 @@ async fn heartbeats_replace_a_stream_that_has_ended() {
     // Each stream gets one answer, with the number of the stream.
     let addr = peer(move |_| {
         let call = calls.fetch_add(1, Ordering::Relaxed) + 1;
-        let answer = Ok::<_, StreamAppendError<_>>(Some(log_id(1, call.into()))).pb();
+        let answer = Ok::<_, AppendError<_>>(Some(log_id(1, call.into()))).pb();
         ready(response(stream::iter([answer])))
     });
     let mut link = link(addr.await, Purpose::Heartbeat);
