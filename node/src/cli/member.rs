@@ -63,8 +63,8 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
 }
 
 async fn list(session: &mut Session<'_>) -> Result<Exit, Error> {
-    let has_socket = session.global.unused.contains(&"socket");
-    let client = if has_socket { session.operator(TIMEOUT).await? } else { session.client()? };
+    let is_operator = session.global.unused.iter().any(|flag| ["socket", "peers"].contains(flag));
+    let client = if is_operator { session.operator(TIMEOUT).await? } else { session.client()? };
     let known = client.members().await?;
     let terminal = &mut *session.terminal;
     if terminal.is_json() {

@@ -108,6 +108,10 @@ fn get_with_token(
             Some(token) => request.build().header(AUTHORIZATION, token).call()?,
             None => request.build().call()?,
         };
+        if token.is_none() && response.status() == StatusCode::UNAUTHORIZED {
+            let why = "it redirects to another origin, which gets no token, and answers 401";
+            return Err(std::io::Error::other(why).into());
+        }
         let location = response.headers().get(LOCATION).and_then(|it| it.to_str().ok());
         let Some(location) = location.filter(|_| response.status().is_redirection()) else {
             return Ok(response);

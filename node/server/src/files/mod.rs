@@ -107,11 +107,14 @@ pub(crate) fn watch(
         while !sender.is_closed() {
             thread::sleep(POLL_INTERVAL);
             let level = watcher.state.level;
-            if IS_RELOAD_WANTED.swap(false, Ordering::Relaxed) {
+            let reloads = IS_RELOAD_WANTED.swap(false, Ordering::Relaxed);
+            if reloads {
                 tracing::info!("files: reading all of them again");
                 watcher.read_at = Some(Instant::now());
+                // So those that remain are logged again.
+                watcher.state.problems.clear();
             }
-            if watcher.poll() {
+            if watcher.poll() || reloads {
                 sender.send_replace(Arc::new(watcher.state.clone()));
             }
             if watcher.state.level != level {

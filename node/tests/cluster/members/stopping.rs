@@ -85,8 +85,12 @@ async fn a_node_stops_without_applying_all_pending_commands() {
 #[tokio::test]
 async fn a_hangup_reloads_the_files_and_stops_nothing() {
     let mut cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
-    cluster.nodes[0].signal(Signal::HUP);
-    cluster.nodes[0].says(0, "files: reading all of them again").await;
+    std::fs::write(cluster.nodes[0].config(), "junk =").unwrap();
+    for _ in 0..2 {
+        let said = cluster.nodes[0].log().len();
+        cluster.nodes[0].signal(Signal::HUP);
+        cluster.nodes[0].says(said, "junk").await;
+    }
     cluster.balsa(&["put", "fruit", "apple"]).await.ends(0);
     assert!(cluster.nodes[0].terminate().await.success());
 }

@@ -116,6 +116,9 @@ fn s3(bucket: &str, variables: &mut Variables) -> Result<Box<dyn Client>> {
     variables.alias("AWS_METADATA_ENDPOINT", "AWS_EC2_METADATA_SERVICE_ENDPOINT");
     profile::apply(variables)?;
     check_aws_credentials(variables)?;
+    if !matches!(variables.get("AWS_CONDITIONAL_PUT"), None | Some("etag" | "disabled")) {
+        return Err(Error::unusable("AWS_CONDITIONAL_PUT must be `disabled`, `etag` or unset"));
+    }
     let known = variables.known("AWS_")?.into_iter();
     let mut http = Http::new(Service::S3, variables.get("AWS_CA_BUNDLE"))?;
     http.joins_on_condition = !variables.disables_conditions();

@@ -91,6 +91,7 @@ fn wrong_settings_are_named_without_their_secrets() {
         ("s3://b", "AWS_ENDPOINT_URL=localhost:9000", "AWS_ENDPOINT_URL must be"),
         ("s3://b", "AWS_ENDPOINT_URL=http://me:hunter2@localhost", "AWS_ENDPOINT_URL must be"),
         ("s3://b", "AWS_SESSION_TOKEN=hunter2\nhunter2", "single line"),
+        ("s3://b", "AWS_CONDITIONAL_PUT=false", "must be `disabled`"),
         ("s3://b", "AWS_CA_BUNDLE=/nonexistent", "/nonexistent"),
         ("gs://b", r#"GOOGLE_APPLICATION_CREDENTIALS={"key":"hunter2"}"#, "$GOOGLE_APPLICATION"),
         ("az://b", "", "AZURE_STORAGE_ACCOUNT"),
