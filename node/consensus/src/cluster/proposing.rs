@@ -1,6 +1,6 @@
 //! Changes of the log: commands, memberships, and trimming.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,13 +11,13 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::{ClientWriteResult, Precondition};
 use openraft::type_config::alias::CommittedLeaderIdOf;
-use openraft::{ChangeMembers, RaftMetrics};
+use openraft::{ChangeMembers, EntryPayload, RaftMetrics};
 use tokio::sync::oneshot;
 
 use crate::client_thread;
 use crate::cluster::{Cluster, not_leader};
 use crate::error::{Result, ServiceError};
-use crate::raft::types::{Command, Member, StoredMembership, TypeConfig};
+use crate::raft::types::{Command, Member, Membership, StoredMembership, TypeConfig};
 
 /// How long a change of membership may take to be committed before the next step takes it up.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,24 +113,33 @@ impl Cluster {
         change: MemberChange,
         decided_for: &StoredMembership,
     ) -> Result<()> {
-        let (changes, retain) = match change {
+        let finish = || ChangeMembers::AddVoterIds(BTreeSet::new());
+        let (voters, changes) = match change {
             MemberChange::Admit(id, member, stale) => {
                 let add = ChangeMembers::AddNodes([(id, member)].into());
-                (ChangeMembers::Batch(vec![ChangeMembers::RemoveNodes(stale), add]), true)
+                (None, ChangeMembers::Batch(vec![ChangeMembers::RemoveNodes(stale), add]))
             }
-            MemberChange::SetVoters(voters) => (ChangeMembers::ReplaceAllVoters(voters), false),
-            MemberChange::RemoveVoter(id) => (ChangeMembers::RemoveVoters([id].into()), false),
-            MemberChange::RemoveLearner(id) => (ChangeMembers::RemoveNodes([id].into()), true),
+            MemberChange::SetVoters(voters) => (Some(voters), finish()),
+            MemberChange::RemoveVoter(id) => {
+                (Some(decided_for.voter_ids().filter(|voter| *voter != id).collect()), finish())
+            }
+            MemberChange::RemoveLearner(id) => (None, ChangeMembers::RemoveNodes([id].into())),
             MemberChange::Update(id, member) => {
-                (ChangeMembers::SetNodes([(id, member)].into()), true)
+                (None, ChangeMembers::SetNodes([(id, member)].into()))
             }
-            MemberChange::Finish => (ChangeMembers::AddVoterIds(BTreeSet::new()), false),
+            MemberChange::Finish => (None, finish()),
         };
-        let (raft, last_membership_log_id) = (self.raft.clone(), *decided_for.log_id());
+        let joint = voters.map(|voters| joint(decided_for.membership(), voters)).transpose()?;
+        let raft = self.raft.clone();
+        let mut last = *decided_for.log_id();
         // In a task of its own: a change that was begun goes on when its caller gives up.
         let change = tokio::spawn(async move {
-            let same = [Precondition::LastMembershipLogId { last_membership_log_id }];
-            raft.change_membership_if(changes, retain, same).await
+            let is_last = |id| [Precondition::LastMembershipLogId { last_membership_log_id: id }];
+            if let Some(joint) = joint {
+                let appended = raft.append_membership(joint, EntryPayload::Blank, is_last(last));
+                last = Some(appended.await?.log_id);
+            }
+            raft.change_membership_if(changes, false, is_last(last)).await
         });
         let why = match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
             Ok(Ok(Ok(_))) => return Ok(()),
@@ -160,4 +169,12 @@ impl Cluster {
             tracing::warn!(%error, "cannot trim the log");
         }
     }
+}
+
+/// The step towards other voters. openraft would add or remove a single one without it, which stops
+/// nodes of 0.2.0: they check that voters change only through a joint membership.
+fn joint(present: &Membership, voters: BTreeSet<NodeId>) -> Result<Membership> {
+    let sets = present.get_joint_config().last().cloned().into_iter().chain([voters]);
+    let nodes: BTreeMap<_, _> = present.nodes().map(|(id, member)| (*id, member.clone())).collect();
+    Membership::new(sets.collect(), nodes).map_err(|error| ServiceError::Member(error.to_string()))
 }

@@ -1,8 +1,8 @@
-//! Nodes of the release and of this version elect each other without waiting for a timeout.
+//! Nodes of the release and of this version elect each other, and change their voters.
 
 use super::Release;
 use super::traffic::Traffic;
-use crate::harness::Setup;
+use crate::harness::{Setup, until};
 
 /// Longer than any test waits, so a vote counts only if its voter sets the leader's lease aside.
 const NO_TIMEOUT: &str = "heartbeat_interval_ms = 100\n\
@@ -40,4 +40,22 @@ async fn hand_overs_and_quick_failovers_work_in_both_directions() {
         }
         assert_eq!(cluster.term().await, term + 3);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_of_the_release_follow_when_this_version_adds_and_removes_a_voter() {
+    let Some(release) = Release::newest() else { return };
+    let setup = Setup { spare: 1, raft: Some(NO_TIMEOUT), ..Setup::default() };
+    let mut cluster = release.cluster(setup).await;
+    cluster.nodes[0].program = None;
+    cluster.start_all();
+    cluster.ready().await;
+    cluster.lead(0).await;
+    cluster.nodes[3].start();
+    for step in ["add", "promote", "remove"] {
+        let succeeds = async || cluster.balsa(&["member", step, "balsa-3"]).await.code == 0;
+        until(step, async || succeeds().await.then_some(())).await;
+    }
+    cluster.nodes[3].exited().await;
+    cluster.assert_same_state().await;
 }
