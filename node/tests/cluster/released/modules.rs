@@ -104,17 +104,18 @@ async fn the_example_modules_compile_with_this_sdk() {
         |member: &&str| release.text(&format!("{member}/Cargo.toml")).contains("\nbalsa-sdk = {");
     let modules: Vec<_> = modules.into_iter().filter(uses_sdk).collect();
     assert!(modules.contains(&"modules/counter"), "{modules:?}");
-    let archive = Release::git(&[&["archive", release.commit], &modules[..]].concat());
+    // Modules also import the messages of other directories.
+    let archive = Release::git(&[&["archive", release.commit, "*.proto"], &modules[..]].concat());
     fs::write(workspace.join("modules.tar"), archive).unwrap();
-    let unpack = "tar -xmf modules.tar; cp \"$0/Cargo.lock\" .; \
+    let unpack = "tar -xmf modules.tar --exclude sdk/build; cp \"$0/Cargo.lock\" .; \
                   tar -c -C \"$0\" --exclude sdk/fixture --exclude sdk/typescript sdk | tar -xm";
     succeeds(Command::new("sh").args(["-ec", unpack]).arg(root()).current_dir(&workspace)).await;
 
     let mut manifest: toml::Table =
         fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
-    manifest.remove("patch");
     let table = manifest["workspace"].as_table_mut().unwrap();
-    table.remove("default-members");
+    // Helpers of their tests become members too, and do not compile for wasm.
+    table["default-members"] = modules.clone().into();
     table["members"] = modules.into();
     fs::write(workspace.join("Cargo.toml"), manifest.to_string()).unwrap();
 

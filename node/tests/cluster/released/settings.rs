@@ -3,20 +3,26 @@
 use std::fs;
 use std::path::Path;
 
+use balsa_archive::seal::Keys;
 use serde_json::Value;
 
 use super::{Release, Surface, assert_none_is_gone, current};
 use crate::harness::{program_at, run};
 
+const PASSWORD_HASH: &str = "pbkdf2-sha256:600000:852ccf01edf7c1c2dde99e927d86035e:0db74d65f6ae78348370b28b098d1761abc6bc758e5b43502daec6c161284164";
 /// Some keys exclude each other. Each of these lists is left out of one file, and no key of all.
 const LEFT_OUT: [&str; 3] = [
     "allow.issuer allow.subjects allow.claim allow.values allow.roles_from issuer.discovery \
      issuer.jwks_url issuer.ca issuer.bearer_file issuer.refresh_ms issuer.keep_ms \
-     target.url_file module.url module.sha256",
+     target.url_file target.oauth2 module.url module.sha256 allow.scopes",
     "allow.who allow.claim allow.values issuer.jwks issuer.jwks_url target.url module.url \
-     module.sha256",
-    "allow.who allow.subjects issuer.jwks issuer.discovery target.url module.path",
+     module.sha256 target.bearer_file allow.scopes",
+    "allow.who allow.subjects issuer.jwks issuer.discovery target.url target.oauth2 module.path \
+     allow.scopes",
 ];
+/// One more such list, for releases that have `allow.scopes`.
+const BESIDE_SCOPES: &str = "allow.who allow.subjects allow.claim allow.values issuer.jwks \
+    issuer.discovery target.url target.oauth2 module.path";
 
 /// The reference as a file that sets every key, including those that it shows in comments.
 fn every_key(release: &Release) -> toml::Table {
@@ -29,6 +35,8 @@ fn every_key(release: &Release) -> toml::Table {
     let reference = reference.replace(",\n#  ", ",");
     let lines = reference.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
     let text: String = lines.filter(is_toml).map(|line| format!("{line}\n")).collect();
+    let text = text.replace("age1...", &Keys::generate().1.to_string());
+    let text = text.replace("pbkdf2-sha256:...", PASSWORD_HASH);
     // It abbreviates a hash of 64 digits to four.
     text.replace("...\"", &format!("{}\"", "0".repeat(60))).parse().unwrap()
 }
@@ -66,7 +74,8 @@ async fn shown(binary: &Path, dir: &Path, file: &str, variables: &[(String, Stri
 async fn no_setting_is_gone() {
     let Some(release) = Release::newest() else { return };
     let (dir, all) = (tempfile::tempdir().unwrap(), every_key(&release));
-    for file in LEFT_OUT.map(|keys| without(keys, &all)) {
+    let for_scopes = all["allow"][0].get("scopes").map(|_| BESIDE_SCOPES);
+    for file in LEFT_OUT.into_iter().chain(for_scopes).map(|keys| without(keys, &all)) {
         let released = shown(&release.binary, dir.path(), &file, &[]).await;
         let present = shown(current(), dir.path(), &file, &[]).await;
         assert_none_is_gone(&released, &present, "module.allow_breaking = false");
