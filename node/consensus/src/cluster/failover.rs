@@ -165,8 +165,10 @@ impl Cluster {
                 deadline = deadline.min(Instant::now() + begun.elapsed() + grace);
             }
         }
+        // Raft would wait until the dead leader had sent the last entry, which may be an older one.
+        let awaited = None;
         (successor(term, voters, &answers) == Some(self.own_id()) && self.stands())
-            .then(|| TransferLeaderRequest::new(own.vote, self.own_id(), own.last))
+            .then(|| TransferLeaderRequest::new(own.vote, self.own_id(), awaited))
     }
 
     async fn ask(&self, id: NodeId, addr: &str, term: u64) -> Result<Answer, Status> {

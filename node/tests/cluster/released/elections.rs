@@ -22,6 +22,8 @@ async fn hand_overs_and_quick_failovers_work_in_both_directions() {
         let traffic = Traffic::start(&cluster).await;
         // After its restart, a leader that was killed votes, but does not stand for a long time.
         cluster.lead(voter).await;
+        // A node of 0.2.0 stands early only if it has an entry of that leader.
+        traffic.goes_on().await;
         cluster.nodes[voter].kill().await;
         traffic.goes_on().await;
         cluster.nodes[voter].start();
