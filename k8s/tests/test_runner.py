@@ -53,6 +53,14 @@ def test_each_test_has_a_time_and_counts_once(run):
     assert (status, printed.splitlines()[-1]) == (0, "total: 1 passed, 0 failed, 1 skipped")
 
 
+def test_tests_that_fail_at_the_same_time_keep_their_reasons(run, tmp_path):
+    tests = [f'#[test] fn t{n}() {{ panic!("reason {n}") }}' for n in range(12)]
+    (tmp_path / "src/lib.rs").write_text("\n".join(tests))
+    _, printed = run(TEST_JOBS="12")
+    reasons = re.findall(r"FAILED t(\d+) at \S+ reason (\d+)", printed)
+    assert sorted(reasons) == sorted((str(n), str(n)) for n in range(12))
+
+
 def test_a_filter_that_selects_nothing_fails(run):
     status, printed = run("misspelt")
     assert status != 0 and "no tests to run" in printed
