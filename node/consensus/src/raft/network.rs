@@ -6,9 +6,9 @@
 //! [`RETRY_DELAY`]. [`heartbeats`] have a stream of their own.
 
 mod heartbeats;
+mod snapshots;
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -20,14 +20,13 @@ use balsa_protocol::peer::peer_client::PeerClient;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use futures::{FutureExt, Stream, stream};
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::network::{
-    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
-    RaftNetworkFactory,
+    Backoff, NetBackoff, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
@@ -36,13 +35,13 @@ use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
 use self::heartbeats::Heartbeats;
+use self::snapshots::Transfer;
 use super::acks::{Acks, Sent};
 use super::codec::{Malformed, ToPb, ToRaft};
 use super::invariants::ballot;
 use super::patience::{Patience, SLACK_MAX};
 use super::peers::{Client, Peers, Purpose};
 use super::plausible::check_term;
-use super::snapshot::SnapshotData;
 use super::types::{Entry, Member, TypeConfig, Vote, trace_of};
 use crate::config;
 use crate::fatal::{Fatal, PanicGuard};
@@ -124,6 +123,7 @@ impl Network {
             heartbeats: None,
             heartbeat_failed_at: None,
             commit_delay: Arc::default(),
+            transfer: None,
             kept_log: None,
             rejections: Arc::default(),
             _guard: self.fatal.guard("replication"),
@@ -161,8 +161,10 @@ pub struct Link {
     heartbeat_failed_at: Option<Instant>,
     /// How long a new commit index may wait for entries, according to the peer's last answer.
     commit_delay: Arc<Mutex<Option<Duration>>>,
-    /// Keeps the log after the snapshot that is being sent. openraft drops the link when it knows
-    /// the peer's position, which keeps the log from then on.
+    /// The snapshot that is being sent.
+    transfer: Option<Transfer>,
+    /// Keeps the log after that snapshot. openraft drops the link when it knows the peer's
+    /// position, which keeps the log from then on.
     kept_log: Option<Pin>,
     /// Snapshots that the peer has rejected in a row.
     rejections: Arc<AtomicU32>,
@@ -356,52 +358,6 @@ impl NetBackoff<TypeConfig> for Link {
             let doubled = rejections.load(Ordering::Relaxed).min(9);
             (RETRY_DELAY * 2_u32.pow(doubled)).min(SNAPSHOT_DELAY_MAX)
         })))
-    }
-}
-
-impl NetSnapshot<TypeConfig> for Link {
-    type SnapshotData = SnapshotData;
-
-    async fn full_snapshot(
-        &mut self,
-        vote: Vote,
-        snapshot: openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>,
-        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let header = pb::SnapshotHeader {
-            vote: Some(vote.pb()),
-            last: snapshot.meta.last_log_id.as_ref().map(ToPb::pb),
-            membership: Some(snapshot.meta.last_membership.pb()),
-        };
-        let (target, last) = (self.target, snapshot.meta.last_log_id.map(|last| last.index));
-        let (outbound, pin) =
-            snapshot.snapshot.into_chunks(header, self.network.peers.meter().clone());
-        self.kept_log = pin;
-        // Logged when the first chunk is sent, and not at each attempt to connect.
-        let outbound = outbound.enumerate().map(move |(at, chunk)| {
-            if at == 0 {
-                Mark::SnapshotSent.note();
-                tracing::info!(%target, last, "sending a snapshot");
-            }
-            chunk
-        });
-        // Without a timeout, since the state may be large. HTTP/2 keepalive detects a peer that is
-        // gone.
-        let (addr, request) = (self.addr(), self.network.peers.addressed(self.target, outbound));
-        let sending = self.network.peers.send(
-            &addr,
-            self.purpose,
-            Duration::MAX,
-            request,
-            PeerClient::snapshot,
-        );
-        let response = tokio::select! {
-            response = sending => response,
-            closed = cancel => return Err(closed.into()),
-        };
-        let response = response.map_err(|status| self.snapshot_failed(&status))?;
-        Ok(SnapshotResponse::new(checked(response.vote.unwrap_or_default().raft(), &vote)?))
     }
 }
 

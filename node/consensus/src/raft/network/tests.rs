@@ -1,22 +1,27 @@
 //! A link to a simulated peer.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 
+use balsa_engine::state_machine::{Options, StateMachine};
+use balsa_engine::testing;
 use balsa_tls::create::Authority;
 use balsa_tls::{Certificates, Identity, Mode};
 use futures::future::ready;
 use hyper::body::{Frame, Incoming};
 use openraft::entry::RaftEntry;
+use openraft::network::NetSnapshot;
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use prost::Message;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::codegen::Body;
 
 use super::*;
 use crate::raft::codec::log_id;
-use crate::raft::types::Command;
+use crate::raft::snapshot::SnapshotData;
+use crate::raft::types::{Command, Membership};
 
 fn request() -> AppendEntriesRequest<TypeConfig> {
     let vote = Vote::new_committed(1, NodeId(1));
@@ -107,7 +112,7 @@ async fn a_commit_index_waits_for_entries_only_with_a_delay_and_until_its_end() 
     let soon = || stream::iter(0..10).for_each(|_| yield_now());
     assert_eq!(entries_sent(soon(), None).await, 0);
     assert_eq!(entries_sent(soon(), Some(Duration::from_secs(60))).await, 1);
-    assert_eq!(entries_sent(std::future::pending(), Some(COMMIT_DELAY)).await, 0);
+    assert_eq!(entries_sent(pending(), Some(COMMIT_DELAY)).await, 0);
 }
 
 #[tokio::test]
@@ -155,13 +160,15 @@ where
 
 /// A gRPC response with these messages.
 fn response(
-    answers: impl Stream<Item = pb::AppendResponse> + Send + 'static,
+    answers: impl Stream<Item = impl Message> + Send + 'static,
 ) -> http::Response<tonic::body::Body> {
     let frames = answers.map(|answer| {
         let mut message = vec![0, 0, 0, 0, answer.encoded_len() as u8];
         answer.encode(&mut message).unwrap();
         Ok::<_, Status>(Frame::data(bytes::Bytes::from(message)))
     });
+    let trailers = Status::ok("").into_http::<()>().headers().clone();
+    let frames = frames.chain(stream::iter([Ok(Frame::trailers(trailers))]));
     let body = tonic::body::Body::new(http_body_util::StreamBody::new(frames));
     http::Response::builder().header("content-type", "application/grpc").body(body).unwrap()
 }
@@ -334,4 +341,49 @@ fn rejected_snapshots_are_retried_with_increasing_delays() {
     let last = (0..20).map(|_| after(Status::data_loss("cannot write"))).last();
     assert_eq!(last, Some(SNAPSHOT_DELAY_MAX));
     assert_eq!(after(Status::unavailable("it is gone")), RETRY_DELAY);
+}
+
+/// An empty state whose last entry has this index.
+fn snapshot(index: u64) -> SnapshotOf<TypeConfig, SnapshotData> {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = StateMachine::open(testing::engine(), Options::new(dir.path())).unwrap();
+    machine.begin_anew(log_id(1, index).pb(), Membership::default().pb()).unwrap();
+    let bytes = machine.reader().snapshot().unwrap().reader().next_chunk().unwrap().unwrap();
+    let mut writer = machine.receiver().begin().unwrap();
+    writer.write(&bytes).unwrap();
+    let last_log_id = Some(log_id(1, index));
+    SnapshotOf::<TypeConfig, SnapshotData> {
+        meta: SnapshotMetaOf::<TypeConfig> { last_log_id, last_membership: Default::default() },
+        snapshot: SnapshotData::Incoming(Box::new(writer.finish().unwrap())),
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_outlasts_a_lapse_of_the_lease_but_confirms_no_newer_one() {
+    let vote = request().vote;
+    let (arrived, mut transfers) = mpsc::unbounded_channel();
+    let addr = peer(move |_| {
+        let (install, installed) = oneshot::channel();
+        arrived.send(install).unwrap();
+        let answer = pb::SnapshotResponse { vote: Some(vote.pb()) };
+        installed.map(move |_| response(stream::iter([answer])))
+    });
+    let mut link = link(addr.await, Purpose::Snapshot);
+    // Drops the call, as openraft does, if it begins a transfer. Then the peer installs that.
+    let mut begins_transfer = async |index| {
+        let install = tokio::select! {
+            sent = link.full_snapshot(vote, snapshot(index), pending(), OPTION()) => {
+                assert_eq!(sent.unwrap().vote, vote);
+                return false;
+            }
+            install = transfers.recv() => install.unwrap(),
+        };
+        let _ = install.send(());
+        true
+    };
+    assert!(begins_transfer(5).await);
+    assert!(!begins_transfer(5).await);
+    assert!(begins_transfer(5).await, "a response counts once");
+    assert!(begins_transfer(6).await);
+    assert!(!begins_transfer(6).await);
 }
