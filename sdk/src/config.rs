@@ -11,22 +11,26 @@ use crate::status::Status;
 /// The table `config` in the module's `[[module]]` of `balsa.toml`. All values are text.
 ///
 /// ```
-/// use balsa_sdk::{Context, Status};
+/// use balsa_sdk::collections::Collections;
+/// use balsa_sdk::{Context, Status, Timer, collections};
 ///
-/// // In a module: export!(ShopServer<MyShop>, configure = configure, alarm = report);
+/// const REPORT: Timer = Timer::new("report", report);
+/// static COLLECTIONS: Collections = collections![REPORT];
+/// # fn report(_: &mut Context) -> Result<(), Status> { Ok(()) }
+///
+/// // In a module: export!(ShopServer<MyShop>, collections = COLLECTIONS, configure = configure);
 /// fn configure(ctx: &mut Context) -> Result<(), Status> {
 ///     let config = ctx.config();
 ///     config.expect_only(&["report_ms"])?;
 ///     match config.parse::<u32>("report_ms")? {
-///         Some(ms) => ctx.alarm_at(ctx.now_ms() + u64::from(ms)),
-///         None => ctx.no_alarm(),
+///         Some(ms) => REPORT.set(ctx, ctx.now_ms() + u64::from(ms)),
+///         None => REPORT.cancel(ctx).map(drop),
 ///     }
-///     Ok(())
 /// }
 ///
-/// let mut host = balsa_sdk::testing::Host::new();
+/// let mut host = balsa_sdk::testing::Host::with(&COLLECTIONS);
 /// host.configure(&[("report_ms", "500")], configure).unwrap();
-/// assert_eq!(host.alarm().unwrap().as_millis(), 500);
+/// assert_eq!(host.read(|ctx| REPORT.get(ctx)), Ok(Some(500)));
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config(String);

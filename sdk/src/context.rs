@@ -145,6 +145,8 @@ impl Context {
         existed
     }
 
+    /// Superseded by [`Timer::set`](crate::Timer::set).
+    ///
     /// Sets the module's alarm: at this log time, in milliseconds since 1970, the function that
     /// [`export!`](crate::export!) gets as `alarm = ..` runs once, as a command. If the time has
     /// passed, it runs at once.
@@ -163,6 +165,8 @@ impl Context {
         }
     }
 
+    /// Superseded by [`Timer::cancel`](crate::Timer::cancel).
+    ///
     /// Cancels the module's alarm.
     pub fn no_alarm(&mut self) {
         match local::DECLARED.get() {
@@ -171,8 +175,9 @@ impl Context {
         }
     }
 
+    /// Superseded by [`Migration::in_steps`](crate::collections::Migration::in_steps).
+    ///
     /// Begins a backfill: a migration in steps, for changes that exceed the limits of `migrate`.
-    /// New code uses [`Migration::in_steps`](crate::collections::Migration::in_steps).
     ///
     /// Call it in `migrate`. Then the function that [`export!`](crate::export!) gets as
     /// `backfill = ..` runs repeatedly, each time as a command of its own. The first step gets an

@@ -13,24 +13,14 @@ macro_rules! include_proto {
 /// `export!(KvStoreServer<Kv>, AdminServer<Kv>, collections = COLLECTIONS)`.
 ///
 /// List every service of the module's `.proto` files once, in any order. The compiler reports
-/// missing ones. Six functions are optional:
+/// missing ones. These functions are optional:
 ///
 /// - `init = f` with `fn f(ctx: &mut Context) -> Result<(), Status>` runs when the module's name is
 ///   activated for the first time, with an empty state.
-/// - `migrate = g` with `fn g(ctx: &mut Context, from: Version) -> Result<(), Status>` runs when
-///   this module takes over the state of another one. `from` is that module's
-///   [`Version`](crate::Version), which can be newer than this one's. It runs again for each
-///   build, so convert data in a [`Migration`](crate::collections::Migration) instead.
 ///
-/// - `alarm = h` with `fn h(ctx: &mut Context) -> Result<(), Status>` runs at the time that the
-///   module has set with [`Context::alarm_at`](crate::Context::alarm_at) or a
-///   [`Schedule`](crate::Schedule). Nodes refuse a module that sets alarms without this function.
-///
-/// - `backfill = k` with `fn k(ctx: &mut Context, token: Bytes) -> Result<Bytes, Status>` is a step
-///   of a long migration: see [`Context::start_backfill`](crate::Context::start_backfill).
-///
-/// - `configure = c` with `fn c(ctx: &mut Context) -> Result<(), Status>` runs after `init` or
-///   `migrate`, and whenever the module's [`Config`](crate::Config) changes. An error refuses that.
+/// - `configure = c` with `fn c(ctx: &mut Context) -> Result<(), Status>` runs whenever a
+///   version is activated, after `init` or `migrate`, and whenever the module's
+///   [`Config`](crate::Config) changes. An error refuses that activation or change.
 ///
 /// - `invariant = i` with `fn i(ctx: &View) -> Result<(), Status>` returns an error if the state is
 ///   wrong. `balsa module fuzz` searches for calls that lead to one. Only tests run it, so it can
@@ -54,6 +44,23 @@ macro_rules! include_proto {
 ///
 /// In native builds, the macro exports no symbol. It defines `pub const BALSA_EXPORTS`, for
 /// [`Host::of`](crate::testing::Host::of).
+///
+/// # Superseded functions
+///
+/// - `migrate = g` is superseded by a [`Migration`](crate::collections::Migration), which runs only
+///   once. `fn g(ctx: &mut Context, from: Version) -> Result<(), Status>` runs whenever this module
+///   takes over the state of another one, so it runs again for each build. `from` is that module's
+///   [`Version`](crate::Version), which can be newer than this one's.
+///
+/// - `backfill = k` is superseded by
+///   [`Migration::in_steps`](crate::collections::Migration::in_steps).
+///   `fn k(ctx: &mut Context, token: Bytes) -> Result<Bytes, Status>` is a step of a long
+///   migration: see [`Context::start_backfill`](crate::Context::start_backfill).
+///
+/// - `alarm = h` is superseded by a [`Timer`](crate::Timer).
+///   `fn h(ctx: &mut Context) -> Result<(), Status>` runs at the time that the module has set with
+///   [`Context::alarm_at`](crate::Context::alarm_at) or a [`Schedule`](crate::Schedule). Nodes
+///   refuse a module that sets alarms without this function.
 #[macro_export]
 macro_rules! export {
     ($($part:tt)+) => {

@@ -38,11 +38,7 @@
 //!
 //! Store one value in an [`Item`], and many, ordered by typed keys, in a [`Map`]. An [`IndexedMap`]
 //! also finds them by other keys, and [`Versions`] keeps earlier values. [`View::get`] and
-//! [`Context::put`] access raw keys. A new version of a module converts the stored state in a
-//! [`Migration`](collections::Migration), at once or in steps.
-//!
-//! A [`Timer`], or [`Timers`] with keys, call the module when their time has come. A streaming
-//! query can stay open, and send what changes (see [`Sender`]).
+//! [`Context::put`] access raw keys.
 //!
 //! A module that declares its [`collections`](mod@collections) cannot be replaced by a version that
 //! would misread them. It gets its indexes built and its values converted, and can have timers and
@@ -53,6 +49,30 @@
 //!
 //! [`testing`] is an in-memory host for native tests. `ABI.md` specifies the interface to the host,
 //! for modules in other languages.
+//!
+//! # What to use
+//!
+//! | To run code later | use |
+//! |---|---|
+//! | for each key, such as the expiry of each order | [`Timers`] |
+//! | for the whole module, such as a daily report | a [`Timer`] |
+//!
+//! | To convert stored data in a new version | use |
+//! |---|---|
+//! | in one transaction | [`Migration::new`](collections::Migration::new) |
+//! | if it is too much for that | [`Migration::in_steps`](collections::Migration::in_steps) |
+//! | if only values change, and the module must serve meanwhile | [`Versioned`] values |
+//!
+//! | To send clients | use |
+//! |---|---|
+//! | the newest result of a query | a live query (`balsa call --watch`), which needs no code |
+//! | every change of a map | a [`Feed`](collections::Feed) |
+//! | every event that your commands record | a [`Journal`] |
+//! | the newest state, from a streaming method of your own | [`Sender::wait_for`] |
+//!
+//! Items whose description begins with "Superseded" keep working, and cause no compiler warning.
+//! The manual's page "Superseded APIs" (`docs/reference/conversions.md`) says how to move from each
+//! to its replacement.
 
 #![deny(missing_docs)]
 

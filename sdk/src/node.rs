@@ -64,7 +64,8 @@ impl View {
     }
 
     /// How much is stored. Only for queries, too: commands have [`room`](crate::Context::room).
-    /// `None` if a command has called the query, and on nodes before 0.2.0.
+    /// `None` if a command has called the query, or if the node does not report it (see
+    /// `docs/operating/upgrades.md`).
     pub fn usage(&self) -> Option<Usage> {
         imports::usage()
     }

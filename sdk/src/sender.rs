@@ -64,8 +64,9 @@ const RANGE_BYTES: usize = 256;
 /// ```
 ///
 /// Between two calls, a stream takes neither a thread nor an instance. If several changes come
-/// while a client is slow, there is one call for all of them. To send each change, keep them in a
-/// [`Journal`](crate::Journal). A method that waits for nothing ends the stream.
+/// while a client is slow, there is one call for all of them. To send each change of a map, use a
+/// [`Feed`](crate::collections::Feed), and for events of your own a [`Journal`](crate::Journal).
+/// A method that waits for nothing ends the stream.
 ///
 /// The first call can send as much as any stream. Each later call can send 1 MiB, or one larger
 /// message; if there is more, it calls [`continue_soon`](Self::continue_soon). In a module that

@@ -66,8 +66,8 @@ impl Context {
     /// module's quota, or 0 while a disk is full. The command's own writes do not change it. A
     /// module can delete what it does not need, instead of being refused.
     ///
-    /// `None` if there is no such limit, in `init` and `migrate`, and until the cluster uses apply
-    /// version 4.
+    /// `None` if there is no such limit, in `init` and `migrate`, and if the cluster does not
+    /// report it (see `docs/operating/upgrades.md`).
     pub fn room(&self) -> Option<u64> {
         imports::situation().room
     }

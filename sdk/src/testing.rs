@@ -33,8 +33,8 @@
 //! ```
 //!
 //! Like the real host, it undoes the writes of a command that fails or panics, and gives each
-//! command its own index and random bytes. Time changes only when the test sets it, and alarms run
-//! then ([`Host::on_alarm`]). Where the real host traps, this one panics: for writes in a query,
+//! command its own index and random bytes. Time changes only when the test sets it, and timers run
+//! then ([`Host::advance`]). Where the real host traps, this one panics: for writes in a query,
 //! and for keys, values and responses above their limits. Memory is not limited.
 //!
 //! Fuel is not limited either, but a test prints a warning if a call would probably use half of its
@@ -226,6 +226,8 @@ impl Host {
         self.transition(None, MIGRATION, init)
     }
 
+    /// Superseded by [`activate`](Self::activate), which also runs migrations.
+    ///
     /// Runs the `migrate` of a module, at the next index, with `from` as the previous module's
     /// version. [`writes`](Self::writes) then returns the number of writes, which is limited.
     pub fn migrate(
@@ -238,6 +240,9 @@ impl Host {
         self.transition(next, MIGRATION, |context| migrate(context, Version::read(from)))
     }
 
+    /// Superseded by [`advance`](Self::advance), which runs the steps of a
+    /// [`Migration`](crate::collections::Migration).
+    ///
     /// Runs all steps of a [backfill](Context::start_backfill), if `migrate` has begun one, each at
     /// the next index. Returns their number. If a step fails, the next call repeats it.
     pub fn backfill(
@@ -370,6 +375,8 @@ impl Host {
         self.set_now(self.now());
     }
 
+    /// Superseded by [`with`](Self::with), whose host runs the module's [timers](crate::Timer).
+    ///
     /// Sets the function that runs at the time of an alarm: what `export!` gets as `alarm`. Without
     /// one, alarms do not run. [`set_now`](Self::set_now) and [`advance`](Self::advance) panic if
     /// it fails; to look at its error, run it with [`change`](Self::change).

@@ -2,7 +2,7 @@
 //! a version.
 //!
 //! Adding a field to a message does not affect stored values. Other changes, such as a new meaning
-//! of a field, need a conversion. `migrate` converts all values at once, within its limits.
+//! of a field, need a conversion. A migration converts all values before the module serves again.
 //! [`Versioned`] converts each value when it is read, so it works for a state of any size.
 //!
 //! The version is stored as a field of the message, with a number that `.proto` files cannot use:

@@ -91,21 +91,21 @@ impl Timer {
     }
 
     /// Makes the timer recur, from the time that is set until it is cancelled. A late run does not
-    /// shift the later ones, and stands for all that were missed. The next time is set before the
-    /// handler runs, which can move or cancel it.
+    /// shift the later ones, and if several times were missed, the handler runs only once. The next
+    /// time is set before the handler runs, which can move or cancel it.
     pub const fn every(self, period_ms: u64) -> Self {
         Self { clock: self.clock.every(period_ms), ..self }
     }
 
-    /// Makes the timer take over the time that an earlier version, which declared no collections,
-    /// has given to [`Context::alarm_at`].
+    /// Makes the timer take over the time that an earlier version of the module, which declared no
+    /// collections, has given to [`Context::alarm_at`].
     pub const fn replacing_alarm(self) -> Self {
         assert!(!self.clock.is_running, "the alarm has a log time, so use Timer::new");
         Self { replaces_alarm: true, ..self }
     }
 
     /// Sets the time, in milliseconds since 1970, in place of an earlier one. If it has passed,
-    /// the present is set. For long work, do a part of it and set the timer to the present.
+    /// the timer is set to now instead. For long work, do a part of it and set the timer to now.
     pub fn set(&self, ctx: &mut Context, time_ms: u64) -> Result<(), Status> {
         let declared = expect_listed(&name::map_prefix(self.name))?;
         // With a time in the past, a handler that sets its timer again would always be the first.

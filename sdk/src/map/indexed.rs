@@ -223,6 +223,9 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         Ok(Some(value))
     }
 
+    /// Superseded by listing the map and its indexes in [`collections!`](crate::collections!): new
+    /// and changed indexes are then built in the background.
+    ///
     /// Brings the indexes up to date with the map. A module without a declaration calls it in
     /// `migrate` when a version adds or changes an index:
     ///

@@ -92,7 +92,8 @@ impl<T> Journal<T> {
     }
 
     /// Where changes after a log index are stored, for
-    /// [`Sender::wait_for`](crate::Sender::wait_for).
+    /// [`Sender::wait_for`](crate::Sender::wait_for). A stream that uses
+    /// [`follow`](Self::follow) does not need it.
     pub fn range_after(&self, index: u64) -> Range {
         let first = self.rows.stored_key(&first_after(index));
         name::map_range(self.rows.name()).starting_at(&first)

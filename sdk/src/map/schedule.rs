@@ -11,9 +11,9 @@ use crate::key::{AsKey, Key};
 use crate::status::Status;
 use crate::{alarm, local, name};
 
-/// Entries that become due: `const EXPIRIES: Schedule<String> = Schedule::new("expiries").on(f);`
+/// Superseded by [`Timers`](crate::Timers), which are moved and cancelled by their key alone.
 ///
-/// Prefer [`Timers`](crate::Timers), which are moved and cancelled by their key alone.
+/// Entries that become due: `const EXPIRIES: Schedule<String> = Schedule::new("expiries").on(f);`
 ///
 /// An entry is a key and a time. Then the schedule's handler gets the key, as a command:
 ///

@@ -13,6 +13,8 @@ use crate::name;
 use crate::status::Status;
 use crate::value::{Upgrade, Value, Versioned, take_version};
 
+/// Superseded by [`collections!`](crate::collections!), like the two methods that return it.
+///
 /// The result of one [`Map::upgrade`] or [`IndexedMap::reindex`](crate::IndexedMap::reindex).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upgraded {
@@ -23,6 +25,9 @@ pub struct Upgraded {
 }
 
 impl<K: Key, T: Upgrade> Map<K, Versioned<T>> {
+    /// Superseded by listing the map in [`collections!`](crate::collections!): its values are then
+    /// rewritten in the background.
+    ///
     /// Reads up to `entries` entries, and rewrites those with an older version. `token` is empty
     /// for the first call, and [`next`](Upgraded::next) of the previous one for the others. Call it
     /// from a command, and repeat that until `next` is empty, as a

@@ -56,7 +56,7 @@ const ENDS: u8 = 2;
 /// let history = host.read(|ctx| PRICES.history(ctx, "tea").collect::<Result<Vec<_>, _>>());
 /// assert_eq!(history, Ok(vec![(3, Some(220)), (2, Some(200))]));
 ///
-/// // A module does this again and again, for example in its alarm.
+/// // A module does this again and again, for example in a timer.
 /// host.change(|ctx| PRICES.forget(ctx, 3, 1000)).unwrap();
 /// let forgotten = host.read(|ctx| PRICES.get_at(ctx, "tea", 2)).unwrap_err();
 /// assert_eq!(forgotten.code(), Code::OutOfRange);
