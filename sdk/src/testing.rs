@@ -226,7 +226,7 @@ impl Host {
         self.transition(None, MIGRATION, init)
     }
 
-    /// Superseded by [`activate`](Self::activate), which also runs migrations.
+    /// Superseded by [`upgrade`](Self::upgrade), which also runs migrations.
     ///
     /// Runs the `migrate` of a module, at the next index, with `from` as the previous module's
     /// version. [`writes`](Self::writes) then returns the number of writes, which is limited.
@@ -375,7 +375,7 @@ impl Host {
         self.set_now(self.now());
     }
 
-    /// Superseded by [`with`](Self::with), whose host runs the module's [timers](crate::Timer).
+    /// Superseded by [`Host::of`], whose host runs the module's [timers](crate::Timer).
     ///
     /// Sets the function that runs at the time of an alarm: what `export!` gets as `alarm`. Without
     /// one, alarms do not run. [`set_now`](Self::set_now) and [`advance`](Self::advance) panic if
