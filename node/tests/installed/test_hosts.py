@@ -122,6 +122,10 @@ def test_the_confined_service_runs_a_new_module_and_survives_a_kill(host, basket
     assert "memfd:" in host.sh(f"sudo ls -l {process}/fd || true"), "no fallback was needed"
     print(host.sh("systemd-analyze security --threshold=20 balsa | tail -n 1"))
 
+    host.sh("sudo systemctl reload balsa")
+    until(lambda: "SIGHUP" in host.sh("sudo journalctl --unit balsa"))
+    assert process == f"/proc/{host.unit('MainPID')}"
+
     host.sh("sudo systemctl kill --signal KILL balsa")
     until(lambda: host.unit("NRestarts") == "1")
     host.becomes_ready()

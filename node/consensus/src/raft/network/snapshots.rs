@@ -3,6 +3,9 @@
 //! openraft drops its call when the leader's lease lapses, and calls again later. The transfer goes
 //! on meanwhile. Otherwise a leader that needs this peer for its quorum would begin anew at each
 //! lapse, and on a congested link never end.
+//!
+//! openraft counts the response towards its lease from the later call on. Reads do not rely on that
+//! lease, but on [`Acks`](crate::raft::acks::Acks).
 
 use std::future::Future;
 use std::time::Duration;
