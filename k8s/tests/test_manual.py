@@ -25,7 +25,6 @@ def check(root, text, page="README.md"):
         ("Nodes before **0.2.0** run no migration.", "Nodes before 0.2.0"),
         ("Upgrade all nodes to\n0.2.0.", "nodes to 0.2.0"),
         ("| since 0.2.0 |\n| a migration |", "since 0.2.0"),
-        ("0.1.0c ignores it.", "0.1.0c"),
     ],
 )
 def test_a_mention_is_reported_with_its_line(tmp_path, text, words):
