@@ -34,7 +34,8 @@ help: ## List the targets
 setup: ## Install missing dependencies (compiler, Rust)
 	@.ci/setup build
 
-SETUPS := $(addprefix setup-,wasm modules profile sbom quick test long etcd etcd-long package manifests check)
+SETUPS := $(addprefix setup-,wasm modules profile sbom quick test long etcd etcd-long package manifests check \
+	docs)
 .PHONY: $(SETUPS)
 $(SETUPS): setup-%:
 	@.ci/setup build $*
@@ -196,6 +197,16 @@ static-etcd: static # Put etcd's tool beside that binary
 		-C target-feature=+crt-static
 	@install -s "$(TARGET_DIR)/debug/balsa-etcd-import" "$(TARGET_DIR)/static/"
 
+# --- The site -------------------------------------------------------------------------------------
+
+# Apart from target/doc, which also has the private items and other crates.
+RUSTDOC_DIR := $(TARGET_DIR)/rustdoc
+.PHONY: docs
+docs: setup-docs ## Build the manual as a site with search, in target/site
+	$(call say,building the site (minutes the first time))
+	@$(CARGO) doc $(LOCKED) --no-deps --target-dir "$(RUSTDOC_DIR)" -p balsa-sdk -p balsa-build
+	@.ci/site "$(RUSTDOC_DIR)/doc" "$(TARGET_DIR)/site"
+
 # --- Tests ----------------------------------------------------------------------------------------
 
 # docs/internals/testing.md explains the tiers and their phases. With TEST_ARGS, which are those of
@@ -245,7 +256,7 @@ test-patient:
 test-second:
 	@$(call together,phase-test-clusters test-clients)
 test-clients:
-	@$(call in_turn,phase-test-etcd-built phase-test-typescript-built)
+	@$(call in_turn,phase-test-etcd-built phase-test-typescript-built phase-test-docs-built)
 test-last:
 	@$(call together,phase-test-alone phase-test-manifests phase-test-seeds)
 
@@ -423,6 +434,17 @@ test-package: setup-package $(if $(BALSA_BINARY),,static-etcd) # Test the ways t
 	$(call say,testing the packages)
 	@PYTHONDONTWRITEBYTECODE=1 $(call pytest,14400) \
 		-o tmp_path_retention_policy=failed node/tests/installed $(TEST_PACKAGE_ARGS)
+
+.PHONY: test-dist
+test-dist: setup-package # Take the tour with the tarball that `make dist` has written
+	@BALSA_PACKAGES="$(TARGET_DIR)/packages" $(call pytest,3600) node/tests/installed/test_tour.py
+
+.PHONY: test-docs test-docs-built
+test-docs: setup-test
+test-docs test-docs-built: # Search the site in a browser
+	@$(call with_python,the site) $(SUBMAKE) docs
+	$(call say,testing the site)
+	@$(call with_python,the site) PYTHONDONTWRITEBYTECODE=1 $(call pytest,900) node/tests/site
 
 # TEST_MANIFESTS_ARGS are those of pytest.
 .PHONY: test-manifests

@@ -32,7 +32,7 @@ esac
 """
 PROGRAMS = """bin/cargo bin/cargo-deny bin/install .ci/setup .ci/features .ci/previous .ci/version
     .ci/cache k8s/test/run target/debug/balsa target/venv/bin/python target/venv/ready
-    target/previous/path .ci/sbom bin/npm sdk/typescript/node_modules/.ready
+    target/previous/path .ci/sbom .ci/site bin/npm sdk/typescript/node_modules/.ready
     sdk/typescript/runtime/cargo modules/build k8s/tests/sources sdk/typescript/runtime/sources"""
 
 

@@ -201,7 +201,7 @@ pub fn probe<C: Stores>(_: &C) -> Probe<C::Value> {
     Probe(PhantomData)
 }
 
-/// A constant cannot call the methods of a [`Probe`], but it can know the type that they return.
+/// A constant cannot call the methods of a `Probe`, but it can know the type that they return.
 pub const fn name_of<V: Named>(_: &impl Fn() -> PhantomData<V>) -> MessageName {
     V::MESSAGE
 }
