@@ -90,6 +90,6 @@ case_tour() {
     up=$!
     trap 'kill $up; wait $up' EXIT
     eventually "balsa up has checked its nodes" grep -qx OK "$scratch/up"
-    page README.md 'A tour in five minutes' "$scratch/tour"
+    page docs/start/tour.md '--without=Write it in TypeScript' "$scratch/tour"
     grep -q 'SIGKILL.*restarting' "$scratch/up" || fail_with "$scratch/up" "no node was killed"
 }

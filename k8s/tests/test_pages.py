@@ -1,7 +1,9 @@
 """k8s/test/page, with which the cases on kind run the commands of documents."""
 
+import re
 import runpy
 import subprocess
+import textwrap
 
 import pytest
 from conftest import ROOT
@@ -18,7 +20,17 @@ def test_a_case_runs_each_section_that_has_commands(page):
     assert sections
     # .ci/bare runs these, which include the tests themselves.
     sections.pop("Quick start", None)
+    # The tour has the README's example.
+    sections.pop("Balsa", None)
     assert [each for each in sections if f"page {page} '{each}'" not in cases] == []
+
+
+def test_the_example_of_the_readme_is_a_part_of_the_tour():
+    opening = (ROOT / "README.md").read_text().split("\n## ")[0]
+    code, calls = re.findall(r"^```\w+\n(.*?)^```", opening, re.M | re.S)
+    state, command = code.split("\n\n")
+    tour = (ROOT / "docs/start/tour.md").read_text()
+    assert state in tour and textwrap.indent(command, "    ") in tour and calls in tour
 
 
 @pytest.mark.parametrize(
@@ -27,6 +39,9 @@ def test_a_case_runs_each_section_that_has_commands(page):
         ("console\n$ a=1 # set\n$ echo $a at \\\n  index 2\n1 at index 3", True),
         ("console\n$ echo 1\n2", False),
         ("console\n$ false && true\n$ true", False),
+        ("console\n$ echo error: no >&2; false\nerror: no", True),
+        ("console\n$ echo error: no >&2\nerror: no", False),
+        ("console\n$ echo error: other >&2; false\nerror: no", False),
         ("sh\nfalse | cat\ntrue", False),
     ],
 )

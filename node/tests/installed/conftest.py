@@ -10,6 +10,7 @@ from shell import ROOT, run
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 BINARY = ROOT / os.environ.get("BALSA_BINARY", TARGET / "static/balsa")
+PACKAGES = os.environ.get("BALSA_PACKAGES")
 BUILD_S = 3600
 
 
@@ -42,9 +43,11 @@ def binary(tmp_path_factory):
 
 
 @pytest.fixture(scope="session")
-def packages(binary, tmp_path_factory):
+def packages(request, tmp_path_factory):
+    if PACKAGES:
+        return Path(PACKAGES).resolve()
     target = tmp_path_factory.mktemp("target")
-    make_package(binary, target)
+    make_package(request.getfixturevalue("binary"), target)
     return target / "packages"
 
 

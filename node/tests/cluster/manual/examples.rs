@@ -14,7 +14,7 @@ fn blocks(language: &str) -> Vec<String> {
     // `box_office` compares this one with its module.
     pages.retain(|page| !page.ends_with("calls-and-effects.md"));
     pages.push(root().join("docs/reference/feeds.md"));
-    let text = pages.iter().map(read).collect::<String>() + &read("README.md");
+    let text: String = pages.iter().map(read).collect();
     let fence = format!("```{language}\n");
     text.split(&fence).skip(1).map(|rest| rest.split_once("```").unwrap().0.into()).collect()
 }

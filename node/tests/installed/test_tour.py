@@ -1,0 +1,37 @@
+"""Takes the tour with the tarball and Node.js, and without Rust."""
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+from conftest import BUILD_S, TARGET
+from shell import PATIENCE_S, ROOT, free_port, run, until
+
+PROGRAMS = "awk bash cat curl diff mktemp mv node npm rm sed sh".split()
+
+
+def test_the_tour_needs_only_the_tarball_and_node(packages, tmp_path):
+    run("sha256sum", "--check", "SHA256SUMS", cwd=packages)
+    run("tar", "-xf", *packages.glob("*-linux.tar.gz"), "--strip-components=1", cwd=tmp_path)
+    for name in PROGRAMS:
+        found = shutil.which(name) or shutil.which(name, path=TARGET / "venv/bin")
+        (tmp_path / "bin" / name).symlink_to(found or pytest.skip(f"without {name}"))
+    port = free_port()
+    tour = tmp_path / "share/doc/balsa/docs/start/tour.md"
+    tour.write_text(tour.read_text().replace(":6000/", f":{port}/"))
+    home = tmp_path / "home"
+    home.mkdir()
+    variables = {"PATH": str(tmp_path / "bin"), "XDG_CACHE_HOME": str(home / ".cache")}
+    user = {"cwd": home, "env": os.environ | variables}
+    run("sh", "-c", "cargo", status=127, **user)
+
+    with subprocess.Popen(["balsa", "up", "--port", port], **user) as cluster:
+        try:
+            until((home / ".balsa/endpoints").exists)
+            page = sys.executable, ROOT / "k8s/test/page", tour, "--without=Write it in Rust"
+            assert "seats.v1.Seats/Book" in run(*page, timeout=BUILD_S, **user)
+        finally:
+            cluster.terminate()
+            cluster.wait(PATIENCE_S)
