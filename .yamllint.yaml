@@ -1,4 +1,4 @@
-# For the manifests and docker/compose.yaml, in `make test-manifests`.
+# For the manifests, the workflows and docker/compose.yaml, in `make test-manifests`.
 extends: default
 # Not YAML until Helm has rendered them.
 ignore: [k8s/helm/balsa/templates]
@@ -9,3 +9,5 @@ rules:
   line-length: {max: 140}
   # {like: this}
   braces: {max-spaces-inside: 1}
+  # Workflows have the key `on`.
+  truthy: {check-keys: false}

@@ -176,6 +176,18 @@ npm-packages: # Pack balsa-client and balsa-sdk
 	@cd sdk/typescript && PATH="$$PATH:$(CURDIR)/target/venv/bin" npm pack --loglevel=warn \
 		-w client -w module --pack-destination "$(TARGET_DIR)/packages"
 
+VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+.PHONY: dist
+dist: docs package ## Build all files of a release, in target/packages
+	@$(SUBMAKE) npm-packages
+	@tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner \
+		--file "$(TARGET_DIR)/packages/balsa-site-$(VERSION).tar.gz" -C "$(TARGET_DIR)" site
+	@cd "$(TARGET_DIR)/packages" && sha256sum balsa* >SHA256SUMS && cat SHA256SUMS
+
+# .ci/publish lists the parts. PUBLISH_ARGS are its options.
+publish-%: always
+	@.ci/publish $* $(PUBLISH_ARGS)
+
 .PHONY: images-from-binary
 images-from-binary: release # Build both images with the binary of `make release`
 	@docker/build.sh --binary "$(RELEASE)"

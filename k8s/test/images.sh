@@ -25,6 +25,20 @@ case_images() {
     check_images .
 }
 
+case_publish() {
+    registry=$(docker run --detach --publish 127.0.0.1:5050:5000 registry:2)
+    eventually "the registry listens" quietly curl --fail http://127.0.0.1:5050/v2/
+    limited make package publish-images BALSA_BINARY="$BINARY" DPKG_DEB_COMPRESSOR_LEVEL=0 \
+        CARGO_TARGET_DIR="$scratch/release" BALSA_IMAGE=localhost:5050/Team/store \
+        >"$scratch/log" 2>&1 || fail_with "$scratch/log" "the images are not published"
+    for suffix in '' -client; do
+        docker pull --quiet "localhost:5050/team/store$suffix:$VERSION" >/dev/null
+        docker tag "localhost:5050/team/store$suffix:$VERSION" "balsa$suffix:test"
+    done
+    docker rm --force "$registry" >/dev/null
+    check_images .
+}
+
 # check_images CHECKOUT: those with the tag `test`.
 check_images() {
     revision=$(git -C "$1" rev-parse HEAD 2>/dev/null || echo unknown)

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import shutil
 import subprocess
 import tomllib
@@ -353,3 +354,10 @@ def test_the_hook_for_argo_cd_runs_beside_an_unready_server_and_ends(render):
         assert job["metadata"]["annotations"]["argocd.argoproj.io/hook"] == "Sync"
         assert job["spec"]["backoffLimit"] <= 2
         assert "ttlSecondsAfterFinished" not in job["spec"]
+
+
+def test_a_published_chart_names_the_published_images(helm, tmp_path, monkeypatch):
+    monkeypatch.setenv("BALSA_IMAGE", "registry.example.com/Team/store")
+    text = subprocess.check_output(["helm", "template", package(tmp_path)], text=True)
+    images = set(re.findall(r'image: "?([^:]+)', text))
+    assert images == {"registry.example.com/team/store", "registry.example.com/team/store-client"}

@@ -26,7 +26,7 @@ def reports_nothing(*arguments):
 
 
 def test_yamllint():
-    reports_nothing("yamllint", "--strict", "k8s", "docker", ".yamllint.yaml")
+    reports_nothing("yamllint", "--strict", "k8s", "docker", ".github", ".yamllint.yaml")
     assert run("yamllint", "-", input="a: 1\na: 2\n").returncode == 1
 
 

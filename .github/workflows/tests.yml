@@ -1,0 +1,26 @@
+# What .ci/run does, as parallel jobs.
+name: tests
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+permissions:
+  contents: read
+
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        targets:
+          - check
+          - test-manifests test-docs
+          - test-tools test-units test-seeds
+          - test-tools previous test-clusters test-alone
+          - test-etcd test-typescript
+          - test-kubernetes
+    name: ${{ matrix.targets }}
+    uses: ./.github/workflows/make.yml
+    with:
+      targets: ${{ matrix.targets }}
