@@ -76,4 +76,6 @@ def tables(figures: Figures) -> dict[str, str]:
         ratio = figures["Balsa"]["per_second"]["median"] / row["per_second"]["median"]
         cells = [with_range(row["behind"]), with_range(row["per_second"], 1)]
         rows.append([name, *cells, "" if name == "Balsa" else number(ratio, 2)])
+    if len(figures) == 1:
+        rows = [row[1:-1] for row in rows]
     return {"fairness": markdown(rows)}

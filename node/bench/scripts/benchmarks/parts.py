@@ -72,7 +72,7 @@ REMOTE = [*rates.MAIN, "threads", *rates.OTHERS, *rates.MILLION]
 PAGE = [
     *rates.MAIN,
     *transfers.LOADS,
-    *("threads", "grown", "fairness", archive.RATE, archive.MEMORY),
-    *("get-1", "put-1", "stream-3", "failover"),
+    *("threads", "grown", "fairness", archive.RATE),
+    *("get-1", "put-1", "stream-3", "put-watched", "live", "failover"),
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
 ]

@@ -36,9 +36,10 @@ def machine(hosts: list[str] | None) -> str:
 
 
 def identity(args: argparse.Namespace) -> Figures:
+    commit = run("balsa", "--version").split()[-1].strip("()")
     return {
         "binary": hashlib.sha256(Path(shutil.which("balsa") or "").read_bytes()).hexdigest(),
-        "build": ", ".join(filter(None, [run("balsa", "--version").strip(), args.build])),
+        "build": ", ".join(filter(None, [f"commit {commit}", args.build])),
         "machine": machine(args.hosts),
         "date": time.strftime("%Y-%m-%d"),
     }
