@@ -490,6 +490,8 @@ check-scripts:
 	$(call say,version and features)
 	@.ci/version --check
 	@$(call with_python,features) target/venv/bin/python .ci/features
+	$(call say,the manual)
+	@$(call with_python,the manual) target/venv/bin/python .ci/manual
 	$(call say,Python and JavaScript)
 	@$(call with_python,the lints of Python and JavaScript) target/venv/bin/python .ci/lint
 	$(call say,TypeScript)
