@@ -25,6 +25,14 @@ def test_the_tarball_has_modules_and_the_tool_for_etcd(packages, tmp_path):
     assert "--from" in run(tmp_path / "bin/balsa-etcd-import", "--help")
 
 
+def test_the_tarball_has_each_page_that_its_manual_links_to(packages, tmp_path):
+    run("tar", "-xf", *packages.glob("*.tar.gz"), cwd=tmp_path)
+    link = re.compile(r"\]\(([\w./-]+\.md)")
+    pages = tmp_path.rglob("*.md")
+    linked = {page.parent / path for page in pages for path in link.findall(page.read_text())}
+    assert linked and [page for page in linked if not page.exists()] == []
+
+
 def test_both_packages_name_each_crate_that_the_binary_mentions(binary, packages, tmp_path):
     run("tar", "-xf", *packages.glob("*.tar.gz"), "--strip-components=1", cwd=tmp_path)
     run("dpkg-deb", "--extract", *packages.glob("*.deb"), tmp_path)

@@ -7,23 +7,23 @@ import sys
 
 import pytest
 from conftest import BUILD_S, TARGET
-from shell import PATIENCE_S, ROOT, free_port, run, until
+from shell import PATIENCE_S, ROOT, commands, free_port, run, until
 
-PROGRAMS = "awk bash cat curl diff mktemp mv node npm rm sed sh".split()
+PROGRAMS = ["awk", "bash", "cat", "curl", "diff", "mktemp", "mv", "node", "npm", "rm", "sed", "sh"]
 
 
 def test_the_tour_needs_only_the_tarball_and_node(packages, tmp_path):
-    run("sha256sum", "--check", "SHA256SUMS", cwd=packages)
-    run("tar", "-xf", *packages.glob("*-linux.tar.gz"), "--strip-components=1", cwd=tmp_path)
+    shutil.copytree(packages, tmp_path, dirs_exist_ok=True)
+    run("sh", "-ec", commands("docs/start/install.md")["From a release"], cwd=tmp_path)
     for name in PROGRAMS:
         found = shutil.which(name) or shutil.which(name, path=TARGET / "venv/bin")
-        (tmp_path / "bin" / name).symlink_to(found or pytest.skip(f"without {name}"))
+        (tmp_path / "balsa/bin" / name).symlink_to(found or pytest.skip(f"without {name}"))
     port = free_port()
-    tour = tmp_path / "share/doc/balsa/docs/start/tour.md"
+    tour = tmp_path / "balsa/share/doc/balsa/docs/start/tour.md"
     tour.write_text(tour.read_text().replace(":6000/", f":{port}/"))
     home = tmp_path / "home"
     home.mkdir()
-    variables = {"PATH": str(tmp_path / "bin"), "XDG_CACHE_HOME": str(home / ".cache")}
+    variables = {"PATH": str(tmp_path / "balsa/bin"), "XDG_CACHE_HOME": str(home / ".cache")}
     user = {"cwd": home, "env": os.environ | variables}
     run("sh", "-c", "cargo", status=127, **user)
 
