@@ -25,6 +25,8 @@ use crate::world::World;
 const PORTS: u16 = 3;
 /// How long a move waits for each step. Other faults may prevent it.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// A call that has begun may still wait for its connection, and then travel.
+const UNDER_WAY: Duration = Duration::from_secs(1);
 
 static OFFSETS: [AtomicU16; NODES_MAX] = [const { AtomicU16::new(0) }; NODES_MAX];
 
@@ -66,6 +68,7 @@ pub(crate) async fn cause(world: &World, node: usize, dice: &mut Dice) -> bool {
     // Removed members learn of no move.
     let may_return = dice.random() && !world.cluster.borrow().was_resized;
     if may_return && world.waits_for(PATIENCE, async || world.all_know_of(&left)).await {
+        observer::excuse_old(node, UNDER_WAY);
         world.start_old(left).await;
     }
     true

@@ -46,6 +46,8 @@ struct Node {
     is_ambushed: bool,
     /// Its process has the directory from before a move.
     is_old: bool,
+    /// Until then, it may answer calls that began before their senders knew of the move.
+    excused_until: Duration,
 }
 
 static KNOWN: Mutex<Option<Known>> = Mutex::new(None);
@@ -126,12 +128,19 @@ pub(crate) fn take_ambushed(node: usize) -> bool {
     with(|known| std::mem::take(&mut known.nodes[node].is_ambushed))
 }
 
+/// Lets the node's old directory answer for this long. Its callers must not go on using it.
+pub(crate) fn excuse_old(node: usize, time: Duration) {
+    with(|known| known.nodes[node].excused_until = kernel::now() + time);
+}
+
 impl Known {
     fn take(&mut self, host: usize, event: Event<'_>) -> Checked {
         let node = &mut self.nodes[host];
         let id = || node.opened.expect("it runs Raft").0;
         match event {
-            Event::Voted(_) | Event::Acknowledged(_) if node.is_old => {
+            Event::Voted(_) | Event::Acknowledged(_)
+                if node.is_old && kernel::now() >= node.excused_until =>
+            {
                 return Err(format!("the old directory of a member takes part: {event:?}"));
             }
             Event::Reached(mark) if node.is_old => count("paths", mark.name()),

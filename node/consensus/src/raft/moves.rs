@@ -134,6 +134,14 @@ impl Moves {
         }
     }
 
+    /// Whether this node has learned that `to` has left `addr` only after a call was `sent` there.
+    /// The call then does not name that move, so an old directory admits it.
+    pub(super) fn has_outdated(&self, sent: &MetadataMap, to: NodeId, addr: &str) -> bool {
+        let places = self.places.lock();
+        let Some(known) = places.get(&to).filter(|known| known.addr != addr) else { return false };
+        known.moves > told(sent).get(&to).map_or(0, |place| place.moves)
+    }
+
     /// Refuses a call from or to an old directory.
     pub(super) fn admit(&self, from: NodeId, metadata: &MetadataMap) -> Result<(), String> {
         self.learn(metadata);

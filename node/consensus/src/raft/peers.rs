@@ -224,6 +224,7 @@ impl Peers {
         rpc: impl AsyncFnOnce(&mut Client, Request<M>) -> Result<Response<R>, Status>,
     ) -> Result<R, Status> {
         let mut client = self.client(addr, purpose)?;
+        let sent = request.metadata().clone();
         let answer = tokio::time::timeout(timeout, rpc(&mut client, request)).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")));
         let is_rejected = |status: &Status| {
@@ -233,7 +234,13 @@ impl Peers {
             self.0.moves.learn(status.metadata());
             self.forget(addr);
         }
-        answer.map(Response::into_inner)
+        let answer = answer?;
+        let to = text(&sent, TO_KEY).parse();
+        if to.is_ok_and(|to| self.0.moves.has_outdated(&sent, to, addr)) {
+            // Like a lost answer, since the call may have had its effect.
+            return Err(Status::deadline_exceeded("the member has moved during the call"));
+        }
+        Ok(answer.into_inner())
     }
 
     /// Closes the connections to `addr`, so that the name is resolved again. Connections younger
@@ -331,6 +338,27 @@ mod tests {
 
     fn refusal(receiver: &Peers, request: &Request<()>) -> String {
         receiver.admit(request.metadata()).unwrap_err().message().to_owned()
+    }
+
+    #[tokio::test]
+    async fn an_answer_from_the_old_address_is_dropped_if_a_move_became_known_meanwhile() {
+        let logged = [(NodeId(1), "a:1"), (NodeId(2), "old:1")].into();
+        let start = |id, addr| {
+            let node = peers(id, Some(ClusterId([7; 16])));
+            node.moves().open(tempfile::tempdir().unwrap().path(), addr, &logged).unwrap();
+            node
+        };
+        let moved = start(2, "new:1");
+        for (addr, is_taken) in [("old:1", false), ("new:1", true)] {
+            let caller = start(1, "a:1");
+            let rpc = async |_: &mut Client, _: Request<()>| {
+                caller.admit(moved.addressed(NodeId(1), ()).metadata()).unwrap();
+                Ok(Response::new(()))
+            };
+            let call = async || caller.call(NodeId(2), addr, Duration::MAX, (), rpc).await;
+            assert_eq!(call().await.is_ok(), is_taken, "{addr}");
+            assert!(call().await.is_ok(), "the next call names the move, so its receiver decides");
+        }
     }
 
     #[test]
