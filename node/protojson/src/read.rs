@@ -70,6 +70,10 @@ fn message(descriptor: &MessageDescriptor, json: &Json) -> Encoded {
         Some(WellKnown::ListValue) => Ok(list_value(list(json)?)),
         Some(WellKnown::Value) => Ok(any_value(json)),
         Some(WellKnown::Wrapper(kind)) => Field::plain(1, kind).encode(json),
+        // A mask's text cannot have all paths, such as `line_1`.
+        Some(WellKnown::FieldMask) if matches!(json, Json::Object(_)) => {
+            fields(descriptor, object(json)?.iter())
+        }
         Some(WellKnown::Timestamp | WellKnown::Duration | WellKnown::FieldMask) => {
             let from = StrDeserializer::<value::Error>::new(text(json)?);
             let message = DynamicMessage::deserialize(descriptor.clone(), from);

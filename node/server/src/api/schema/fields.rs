@@ -3,6 +3,8 @@
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value};
 
+use super::masks;
+
 /// Levels of nested messages whose fields a URL can set.
 const DEPTH_MAX: usize = 16;
 
@@ -102,6 +104,7 @@ fn value(kind: &Kind, text: &str) -> Value {
         Kind::Enum(_) => text.parse::<i32>().map_or_else(|_| text.into(), Value::from),
         // A `+` of base64 that was not percent-encoded.
         Kind::Bytes => text.replace(' ', "+").into(),
+        Kind::Message(message) if masks::is_mask(message) => masks::of_text(text),
         Kind::Message(message) => match wrapped(message) {
             Some(inner) => value(&inner.kind(), text),
             None => text.into(),

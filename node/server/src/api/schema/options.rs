@@ -33,6 +33,8 @@ struct ServiceOption {
     token_metadata: String,
     #[prost(bool, tag = "6")]
     lasting_streams: bool,
+    #[prost(bool, tag = "7")]
+    patch_masks: bool,
 }
 
 /// `balsa_v1.RequireLeader`
@@ -107,11 +109,18 @@ pub(crate) struct Options {
 struct Service {
     /// Code and text by the name of a reason.
     errors: HashMap<&'static str, (Option<Code>, Option<Arc<str>>)>,
-    is_gateway: bool,
+    rest: RestOptions,
     has_lasting_streams: bool,
     /// The metadata with which a call requires a leader, and its error without one.
     require_leader: Option<(HeaderName, Arc<Status>)>,
     token_metadata: Option<HeaderName>,
+}
+
+/// What a service says about its REST paths.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RestOptions {
+    pub(super) is_gateway: bool,
+    pub(super) has_patch_masks: bool,
 }
 
 /// When a query is a stale read.
@@ -216,8 +225,8 @@ impl Options {
         self.service.has_lasting_streams
     }
 
-    pub(crate) fn is_gateway(&self) -> bool {
-        self.service.is_gateway
+    pub(crate) fn rest(&self) -> RestOptions {
+        self.service.rest
     }
 
     /// The error of a call with these headers on a node without a leader, if it asks for one.
@@ -272,7 +281,8 @@ impl Options {
 impl Service {
     fn with(mut self, option: ServiceOption, mut note: impl FnMut(&str)) -> Self {
         self.has_lasting_streams |= option.lasting_streams;
-        self.is_gateway |= option.gateway;
+        self.rest.is_gateway |= option.gateway;
+        self.rest.has_patch_masks |= option.patch_masks;
         if let Some(LeaderOption { metadata, message }) = option.require_leader {
             let message = Some(&*message).filter(|text| !text.is_empty());
             let error = reworded(&of_error(ServiceError::NoLeader), None, message);

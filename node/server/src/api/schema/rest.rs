@@ -13,9 +13,9 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value};
 use tonic::Status;
 
-use super::options::{Options, webhook_of};
+use super::options::{Options, RestOptions, webhook_of};
 use super::template::Template;
-use super::{OPENAPI, fields, raw};
+use super::{OPENAPI, fields, masks, raw};
 use crate::api::wire::status::failure;
 use crate::console;
 
@@ -78,8 +78,8 @@ pub struct RestPaths {
 impl RestPaths {
     /// Those of a module by itself. Another module can have the same paths.
     pub fn of(module: &Module) -> Self {
-        let gateways = Options::of(module).0.into_iter().map(|options| options.is_gateway());
-        let (mut bindings, problems) = bindings(module.methods().iter().zip(gateways));
+        let options = Options::of(module).0.into_iter().map(|options| options.rest());
+        let (mut bindings, problems) = bindings(module.methods().iter().zip(options));
         bindings.retain(|binding| binding.flaw.is_none());
         bindings.sort_by_key(|binding| (binding.method.index, binding.number));
         let line = |binding: &Binding| format!("{}  {}", binding.pattern, name(&binding.method));
@@ -87,8 +87,8 @@ impl RestPaths {
     }
 }
 
-/// A method, and whether its service has the option `gateway`.
-type Served<'a> = (&'a Method, bool);
+/// A method, and the options of its service.
+type Served<'a> = (&'a Method, RestOptions);
 
 /// A REST path of a method.
 #[derive(Debug)]
@@ -104,6 +104,7 @@ pub(crate) struct Binding {
     pub(super) response: Option<FieldDescriptor>,
     pub(super) method: Method,
     pub(super) is_gateway: bool,
+    mask: Option<masks::Derived>,
     /// Its position among the rules of the method, from 1.
     pub(super) number: usize,
     /// Why it does not do what its rule says. It is still served, because some requests may work.
@@ -119,6 +120,7 @@ pub(crate) struct Call {
     pub(crate) response: Option<FieldDescriptor>,
     fields: Vec<(String, String)>,
     pub(crate) is_gateway: bool,
+    mask: Option<masks::Derived>,
     /// Whether the body has any number of requests.
     pub(crate) is_stream: bool,
 }
@@ -132,7 +134,8 @@ impl Binding {
         all
     }
 
-    fn new((method, is_gateway): Served<'_>, number: usize, rule: &Rule) -> Result<Self, String> {
+    fn new((method, options): Served<'_>, number: usize, rule: &Rule) -> Result<Self, String> {
+        let RestOptions { is_gateway, has_patch_masks } = options;
         let (name, path) = rule.pattern().ok_or("it has no path")?;
         let verb = (name != "*").then(|| name.to_ascii_uppercase().parse::<http::Method>());
         let verb = verb.transpose().map_err(|_| format!("{name:?} is not a method of HTTP"))?;
@@ -149,11 +152,14 @@ impl Binding {
         if verb.as_ref().is_some_and(|verb| !may_call(verb, method)) {
             return Err(format!(
                 "any web page can send {name}, so it cannot call a command; use `post`, or if the \
-                 method only reads, add: option idempotency_level = NO_SIDE_EFFECTS;"
+                 method only reads, list \"GET\" in the project's `queries`, or add: option \
+                 idempotency_level = NO_SIDE_EFFECTS;"
             ));
         }
         let output = method.descriptor.output();
         let response = fields::find(&output, &rule.response_body).ok();
+        let mask = masks::Derived::new(&method.descriptor.input(), &rule.body)
+            .filter(|_| has_patch_masks && verb == Some(http::Method::PATCH));
         let mut binding = Self {
             verb,
             pattern: format!("{name} {path}"),
@@ -162,6 +168,7 @@ impl Binding {
             response: response.filter(|_| !fields::is_well_known(&output)),
             method: method.clone(),
             is_gateway,
+            mask,
             number,
             flaw: None,
         };
@@ -215,6 +222,7 @@ impl Binding {
             response: self.response.clone(),
             fields,
             is_gateway: self.is_gateway,
+            mask: self.mask.clone(),
             is_stream: self.method.client_streaming,
         })
     }
@@ -232,10 +240,10 @@ fn bindings<'a>(methods: impl Iterator<Item = Served<'a>>) -> (Vec<Binding>, Vec
         format!("{}: the REST rule `{pattern}` cannot work: {why}", name(method))
     };
     let (mut all, mut problems) = (Vec::new(), Vec::new());
-    for (method, is_gateway) in methods {
+    for (method, options) in methods {
         for (number, rule) in (1..).zip(rules(&method.descriptor)) {
             let (verb, path) = rule.pattern().unwrap_or_default();
-            match Binding::new((method, is_gateway), number, &rule) {
+            match Binding::new((method, options), number, &rule) {
                 Ok(binding) => all.push(binding),
                 Err(why) => problems.push(problem(method, format!("{verb} {path}").trim(), &why)),
             }
@@ -325,12 +333,18 @@ impl Call {
                 field => _ = message.insert(self.body.clone(), field),
             }
         }
+        masks::allow_snake_case(&mut message, input);
+        // Before the URL adds fields to those of the body.
+        let derived = self.mask.as_ref().map(|mask| (mask, mask.paths(message.get(&self.body))));
         if self.is_gateway {
             fields::drop_unknown(&mut message, input);
         }
         let is_used = |name: &str| !self.is_gateway || fields::resolve(input, name).is_ok();
         for (name, value) in query.iter().filter(|(name, _)| is_used(name)).chain(&self.fields) {
             fields::set(&mut message, input, name, value).map_err(invalid)?;
+        }
+        if let Some((mask, paths)) = derived.filter(|(mask, _)| !mask.is_in(&message)) {
+            mask.set(&mut message, &paths.map_err(invalid)?);
         }
         let json = match fields::wrapped(input).and_then(|value| message.get(value.json_name())) {
             Some(value) => serde_json::to_vec(value),

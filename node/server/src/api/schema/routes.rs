@@ -66,7 +66,7 @@ impl Table {
             let (options, problems) = Options::of(module);
             problems.iter().for_each(|problem| tracing::warn!("{problem}"));
             for (method, options) in module.methods().iter().zip(options) {
-                methods.push((method, options.is_gateway()));
+                methods.push((method, options.rest()));
                 let Some((service, name)) = split(&method.path) else { continue };
                 services.entry(service.to_owned()).or_default().push(name.to_owned());
                 let meter = metrics.calls(module.name(), method);

@@ -13,6 +13,7 @@ mod lapsed;
 mod layers;
 mod live;
 mod logins;
+mod masks;
 mod openapi;
 mod options;
 mod plain;
