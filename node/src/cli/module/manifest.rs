@@ -36,7 +36,7 @@ impl Toml {
         self.get(keys)?.as_str()
     }
 
-    fn list(&self, keys: &[&str]) -> impl Iterator<Item = &str> + use<'_> {
+    pub(super) fn list(&self, keys: &[&str]) -> impl Iterator<Item = &str> + use<'_> {
         self.get(keys).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
     }
 

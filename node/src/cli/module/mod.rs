@@ -24,6 +24,7 @@ mod try_on;
 pub(super) mod typescript;
 pub(super) mod upgrade;
 mod verdict;
+mod workspace;
 
 use std::fmt::Write as _;
 use std::fs::{self, File};

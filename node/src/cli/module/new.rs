@@ -11,6 +11,7 @@ use serde_json::json;
 use super::generate::Code;
 use super::language::Language;
 use super::sdk::SdkCopy;
+use super::workspace::Exclusion;
 use crate::cli::{Error, Exit, Terminal, file_error};
 
 /// `{{name}}`, `{{snake}}`, `{{service}}` and `{{module}}` stand for names of the new module.
@@ -58,6 +59,14 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let project = terminal.directory.join(&shown);
     if fs::read_dir(&project).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Error::NotEmpty(shown));
+    }
+    for exclusion in Exclusion::all(&project)? {
+        exclusion.write()?;
+        terminal.note(&format!(
+            "added the project to `exclude` of the workspace in {}: a module has its own build \
+             settings, so build and test it in its folder",
+            exclusion.manifest.display()
+        ));
     }
     let (templates, install, test) = match args.lang {
         Language::Rust => (RUST, "", "cargo test    # test its logic natively"),

@@ -13,6 +13,7 @@ mod project;
 mod recover;
 mod rollback;
 mod store;
+mod workspace;
 
 use std::io::{self, Cursor, Write};
 use std::process::ExitCode;
