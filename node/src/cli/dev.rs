@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use balsa_client::endpoint::DEV_DIRECTORY;
 use balsa_engine::inspect::{self, Change, Kind};
+use balsa_engine::wasm::Inspection;
 use balsa_protocol::admin::ModulePushRequest;
 use tokio::process::Command;
 use tokio::time::sleep;
@@ -17,7 +18,9 @@ use tokio::time::sleep;
 use super::module::build::Build;
 use super::module::generate::CODE;
 use super::module::language::Language;
-use super::module::{check, host, is_refused, load, project, push, typescript, upgrade};
+use super::module::{
+    check, host, is_refused, load, project, push, typescript, upgrade, validation,
+};
 use super::up::{self, Log};
 use super::{Error, Exit, Session, file_error};
 
@@ -78,7 +81,10 @@ pub(super) async fn follow(
             error.to_string().lines().for_each(|line| log.say(line));
         }
         // After the build, so that they do not scroll away. Each is said once.
-        let warnings = upgrade::warnings(project);
+        let mut warnings = upgrade::warnings(project);
+        if let Ok(module) = Inspection::of(&active) {
+            warnings.extend(validation::warning_of_module(&module.methods));
+        }
         let new = warnings.iter().filter(|warning| !warned.contains(*warning));
         new.for_each(|warning| log.say(&format!("warning: {warning}")));
         warned = warnings;

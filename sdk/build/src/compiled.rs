@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use prost_types::FileDescriptorSet;
 use protox::Compiler;
 use protox::file::{ChainFileResolver, GoogleFileResolver};
-use protox::prost_reflect::DescriptorPool;
+use protox::prost_reflect::{DescriptorPool, MethodDescriptor};
 
 use crate::descriptors::Descriptors;
 use crate::error::Error;
@@ -14,6 +14,9 @@ use crate::project::Settings;
 use crate::sources::Directory;
 use crate::table::Table;
 use crate::{client, google, metadata};
+
+/// In `queries`: all served methods with a REST path for GET.
+const ALL_GETS: &str = "GET";
 
 pub(crate) struct Compiled {
     /// All files, as they are written.
@@ -25,6 +28,8 @@ pub(crate) struct Compiled {
     /// The names of the files of the module's own API.
     pub(crate) described: BTreeSet<String>,
     pub(crate) table: Table,
+    /// The served methods, as they are written.
+    pub(crate) methods: Vec<MethodDescriptor>,
     /// The full names of the services that the module calls.
     pub(crate) called: Vec<String>,
     /// The section `balsa.module`, without name and version.
@@ -56,9 +61,21 @@ impl Compiled {
         let described: BTreeSet<_> = compiler.files().map(|file| file.name().to_owned()).collect();
         let called = client::open(&mut compiler, &settings.clients)?;
         let with_methods = served.iter().chain(&settings.clients).cloned().collect();
-        let mut all = Descriptors::new(&compiler.encode_file_descriptor_set());
+        let pool = compiler.descriptor_pool();
+        let mut methods = Vec::new();
+        for service in pool.services().filter(|it| served.contains(it.parent_file().name())) {
+            methods.extend(service.methods());
+        }
+        let mut all = Descriptors::new(&compiler);
         for query in &settings.queries {
-            all.mark_query(query, &with_methods)?;
+            if query != ALL_GETS {
+                all.mark_query(query, &with_methods)?;
+                continue;
+            }
+            for method in methods.iter().filter(|method| google::has_get_path(method)) {
+                let name = format!("{}/{}", method.parent_service().full_name(), method.name());
+                all.mark_query(&name, &[method.parent_file().name().to_owned()].into())?;
+            }
         }
         let mut descriptors = all.typed();
         let mut of_callees = all.clone();
@@ -81,7 +98,6 @@ impl Compiled {
         });
         let metadata =
             metadata::encode(&table, of_module.encode(&own), of_callees.encode(&BTreeSet::new()));
-        let pool = compiler.descriptor_pool();
-        Ok(Self { pool, all, descriptors, described, table, called, metadata, read })
+        Ok(Self { pool, all, descriptors, described, table, methods, called, metadata, read })
     }
 }

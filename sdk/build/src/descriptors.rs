@@ -7,9 +7,11 @@ use prost::Message;
 use prost_types::method_options::IdempotencyLevel;
 use prost_types::source_code_info::Location;
 use prost_types::{FileDescriptorSet, SourceCodeInfo};
+use protox::Compiler;
 use protox::prost_reflect::{DynamicMessage, ReflectMessage, Value};
 
 use crate::error::{Error, mistake};
+use crate::maps;
 
 /// Nodes refuse larger descriptors.
 const BYTES_MAX: usize = 1024 * 1024;
@@ -19,9 +21,14 @@ const BYTES_MAX: usize = 1024 * 1024;
 pub(crate) struct Descriptors(DynamicMessage);
 
 impl Descriptors {
-    pub(crate) fn new(encoded: &[u8]) -> Self {
+    pub(crate) fn new(compiler: &Compiler) -> Self {
+        let mut encoded = compiler.encode_file_descriptor_set();
         let descriptor = FileDescriptorSet::default().descriptor();
-        Self(DynamicMessage::decode(descriptor, encoded).expect("the compiler has encoded it"))
+        // Only files that import this type can define options.
+        if let Some(set) = compiler.descriptor_pool().get_message_by_name(descriptor.full_name()) {
+            encoded = maps::sorted(&encoded, &set);
+        }
+        Self(DynamicMessage::decode(descriptor, &*encoded).expect("the compiler has encoded it"))
     }
 
     pub(crate) fn typed(&self) -> FileDescriptorSet {
@@ -49,7 +56,7 @@ impl Descriptors {
             let count = if found.is_empty() { "no method" } else { "several methods" };
             let why = format!(
                 "`queries` in Cargo.toml lists {wanted}, which names {count} of the module; write \
-                 package.Service/Method"
+                 package.Service/Method, or GET for all with a `get:` path"
             );
             return Err(mistake(why).into());
         };

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use protox::Error;
 use protox::file::{File, FileResolver};
-use protox::prost_reflect::{DescriptorPool, FileDescriptor, Kind, MessageDescriptor};
+use protox::prost_reflect::{
+    DescriptorPool, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor, Value,
+};
 
 const OPTIONS: &str = "balsa/v1/options.proto";
 
@@ -56,6 +58,19 @@ impl FileResolver for Common {
         let (name, source) = file.ok_or_else(|| Error::file_not_found(name))?;
         File::from_source(name, source)
     }
+}
+
+/// Whether one of the method's REST rules is a `get:`.
+pub(crate) fn has_get_path(method: &MethodDescriptor) -> bool {
+    let options = method.options();
+    options.extensions().any(|(of, rule)| of.full_name() == "google.api.http" && has_get(rule))
+}
+
+fn has_get(rule: &Value) -> bool {
+    let Some(rule) = rule.as_message() else { return false };
+    let others = rule.get_field_by_name("additional_bindings");
+    let others = others.as_deref().and_then(Value::as_list).unwrap_or_default();
+    rule.has_field_by_name("get") || others.iter().any(has_get)
 }
 
 /// The files that are imported only for their options, which the node reads. The module needs no

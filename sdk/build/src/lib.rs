@@ -33,6 +33,7 @@ mod descriptors;
 mod error;
 mod generator;
 mod google;
+mod maps;
 mod metadata;
 mod project;
 mod sources;
@@ -49,6 +50,7 @@ use compiled::Compiled;
 pub use error::Error;
 use generator::Generator;
 use project::{Files, Settings};
+use protox::prost_reflect::MethodDescriptor;
 
 /// Stack of the module in linear memory. Each call pays for the memory that it touches. With Rust's
 /// default of 1 MiB, that costs more than a put.
@@ -59,7 +61,8 @@ pub fn compile(protos: &[impl AsRef<Path>], includes: &[impl AsRef<Path>]) -> Re
     let out_dir = env::var_os("OUT_DIR").ok_or(Error::NotABuildScript)?;
     // A build script runs in the directory of its package.
     let manifest = PathBuf::from("Cargo.toml");
-    let read = generate_with(&Settings::read(&manifest)?, protos, includes, Path::new(&out_dir))?;
+    let settings = Settings::read(&manifest)?;
+    let read = write(&settings, Compiled::new(&settings, protos, includes)?, Path::new(&out_dir))?;
     for path in read.into_iter().chain([manifest]) {
         println!("cargo:rerun-if-changed={}", path.display());
     }
@@ -76,27 +79,41 @@ pub fn generate(
     includes: &[impl AsRef<Path>],
     out_dir: &Path,
 ) -> Result<Vec<PathBuf>, Error> {
-    generate_with(&Settings::default(), protos, includes, out_dir)
+    let settings = Settings::default();
+    write(&settings, Compiled::new(&settings, protos, includes)?, out_dir)
 }
 
 /// Generates code for the folder `proto` of a project, with the settings in its `Cargo.toml`.
 /// Returns the files whose services are not served, unless the settings say so.
 pub fn generate_project(project: &Path, out_dir: &Path) -> Result<Vec<PathBuf>, Error> {
+    generate_api(project, out_dir).map(|api| api.overlooked)
+}
+
+/// What a project serves.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Api {
+    /// The methods, as they are written.
+    pub methods: Vec<MethodDescriptor>,
+    /// The files whose services are not served, though no setting says so.
+    pub overlooked: Vec<PathBuf>,
+}
+
+/// [`generate_project`] for the command line.
+#[doc(hidden)]
+pub fn generate_api(project: &Path, out_dir: &Path) -> Result<Api, Error> {
     let (settings, folder) = (Settings::read(&project.join("Cargo.toml"))?, project.join("proto"));
     let Files { served, overlooked } = Files::find(&folder, &settings)?;
     let served: Vec<_> = served.iter().map(|file| folder.join(file)).collect();
-    generate_with(&settings, &served, &[folder], out_dir)?;
-    Ok(overlooked)
+    let compiled = Compiled::new(&settings, &served, &[folder])?;
+    let methods = compiled.methods.clone();
+    write(&settings, compiled, out_dir)?;
+    Ok(Api { methods, overlooked })
 }
 
-fn generate_with(
-    settings: &Settings,
-    protos: &[impl AsRef<Path>],
-    includes: &[impl AsRef<Path>],
-    out_dir: &Path,
-) -> Result<Vec<PathBuf>, Error> {
-    let Compiled { pool, descriptors, described, table, called, metadata, read, .. } =
-        Compiled::new(settings, protos, includes)?;
+/// Returns the files read.
+fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<PathBuf>, Error> {
+    let Compiled { pool, descriptors, described, table, called, metadata, read, .. } = compiled;
     fs::create_dir_all(out_dir).map_err(Error::Generate)?;
     let mut config = prost_build::Config::new();
     let is_called = |name: &String| !described.contains(name) || settings.clients.contains(name);

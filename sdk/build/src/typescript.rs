@@ -30,6 +30,8 @@ pub struct Generated {
     pub metadata: Vec<u8>,
     /// The files whose services are not served, though no setting says so.
     pub overlooked: Vec<PathBuf>,
+    /// The served methods, as they are written.
+    pub methods: Vec<MethodDescriptor>,
 }
 
 /// Compiles the folder `proto` of a project. The other arguments are from its `package.json`.
@@ -49,10 +51,10 @@ pub fn generate(
         mistake(text.replace("Cargo.toml", "package.json"))
     })?;
     let code = Code { names: Names::of(&compiled), compiled: &compiled }.to_string();
-    let Compiled { mut metadata, all, .. } = compiled;
+    let Compiled { mut metadata, all, methods, .. } = compiled;
     string::encode(2, name, &mut metadata);
     string::encode(3, version, &mut metadata);
-    Ok(Generated { code, descriptors: all.encode(&BTreeSet::new()), metadata, overlooked })
+    Ok(Generated { code, descriptors: all.encode(&BTreeSet::new()), metadata, overlooked, methods })
 }
 
 struct Code<'a> {

@@ -18,7 +18,7 @@ use serde_json::json;
 use super::dry_run::refused;
 use super::manifest::Manifest;
 use super::verdict::{Compared, Overrides};
-use super::{collections, engine, load, push, read};
+use super::{collections, engine, load, push, read, validation};
 use crate::cli::output::BAD;
 use crate::cli::{Error, Exit, Session, Terminal};
 
@@ -163,8 +163,8 @@ pub(crate) fn older(engine: &Engine, wasm: &[u8]) -> Result<Module, Error> {
         .map_err(|why| Error::Module { name: "the other version".into(), why: why.into() })
 }
 
-/// What the author may not have meant: commands that sound like queries, and REST rules that cannot
-/// work.
+/// What the author may not have meant: commands that sound like queries, REST rules that cannot
+/// work, and validation rules.
 pub(super) fn warnings(module: &Module) -> Vec<String> {
     let commands = module.methods().iter().filter(|method| method.kind == MethodKind::Command);
     let suspects = commands.filter(|method| {
@@ -179,5 +179,6 @@ pub(super) fn warnings(module: &Module) -> Vec<String> {
         )
     };
     let problems = RestPaths::of(module).problems.into_iter().chain(problems_of_options(module));
+    let problems = problems.chain(validation::warning_of_module(module.methods()));
     suspects.map(|method| warn(&method.path)).chain(problems).collect()
 }

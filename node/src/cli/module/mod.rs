@@ -23,6 +23,7 @@ pub(super) mod settings;
 mod try_on;
 pub(super) mod typescript;
 pub(super) mod upgrade;
+pub(super) mod validation;
 mod verdict;
 mod workspace;
 

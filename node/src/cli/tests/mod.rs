@@ -13,6 +13,7 @@ mod project;
 mod recover;
 mod rollback;
 mod store;
+mod validation;
 mod workspace;
 
 use std::io::{self, Cursor, Write};

@@ -74,6 +74,41 @@ fn listed_methods_are_queries_in_the_table_and_in_the_descriptors() {
 }
 
 #[test]
+fn all_methods_with_a_get_path_can_be_listed_at_once() {
+    let text = r#"syntax = "proto3"; package shop.v1; import "google/api/annotations.proto";
+        message M {}
+        service Shop {
+          rpc Get(M) returns (M) { option (google.api.http).get = "/a"; }
+          rpc Put(M) returns (M) { option (google.api.http).post = "/a"; }
+          rpc Find(M) returns (M) {
+            option (google.api.http) = { post: "/b" additional_bindings { get: "/b" } };
+          }
+          rpc Count(M) returns (M);
+        }"#;
+    for (settings, kinds) in [("", [1, 1, 1, 1]), ("queries = ['GET', 'Shop/Count']", [2, 1, 2, 2])]
+    {
+        let methods = shop(settings, text).unwrap().module("shop.v1").methods;
+        assert_eq!(methods.iter().map(|method| method.kind).collect::<Vec<_>>(), kinds);
+    }
+}
+
+#[test]
+fn maps_in_options_give_the_same_code_each_time() {
+    let entries = (0..20).map(|key| format!("parts {{ key: 'k{key}' value {{}} }}"));
+    let entries = entries.collect::<Vec<_>>().join(" ");
+    let text = format!(
+        "{SHOP} import 'google/protobuf/descriptor.proto';
+        message Page {{ map<string, Page> parts = 1; repeated string tags = 2; }}
+        extend google.protobuf.FileOptions {{ Page page = 50000; }}
+        option (page) = {{ {entries} parts {{ key: 'in' value {{ {entries} }} }} tags: ['z', 'a'] }};"
+    );
+    let set = || shop("", &text).unwrap().module("shop.v1").file_descriptor_set;
+    let first = set();
+    assert!(first == set());
+    assert!(first.windows(6).any(|bytes| bytes == b"\x12\x01z\x12\x01a"), "lists keep their order");
+}
+
+#[test]
 fn a_wrong_setting_is_named() {
     for (settings, why) in [
         ("queries = ['Shop/Gte']", "lists Shop/Gte, which names no method"),
