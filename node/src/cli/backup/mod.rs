@@ -34,7 +34,7 @@ use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
 #[command(override_usage = "\
 balsa backup [--stale | --data-dir DIR] <FILE>
        balsa backup --follow <DIR> [--every <DURATION>] [--keep <DURATION>]
-       balsa backup verify [--deep] <PATH>")]
+       balsa backup verify [--deep] [--max-age <DURATION>] <PATH>")]
 pub(super) struct Args {
     /// A file, which is replaced once the new one is whole; a pipe, - for standard output, or a URL
     #[arg(value_name = "FILE", required_unless_present = "follow", value_parser = place::output())]
@@ -45,6 +45,10 @@ pub(super) struct Args {
     /// With `verify`: also replay the archive, and compare its digests and backups
     #[arg(long, requires = "verified", conflicts_with_all = ["stale", "data_dir", "follow"])]
     deep: bool,
+    /// With `verify`: fail if the newest state is older than this, such as 10m
+    #[arg(long, value_name = "DURATION", value_parser = period)]
+    #[arg(requires = "verified", conflicts_with_all = ["stale", "data_dir", "follow"])]
+    max_age: Option<Duration>,
     /// Without a majority, from the node that is furthest on; it may be old
     #[arg(long, group = "mode")]
     stale: bool,

@@ -1,8 +1,11 @@
 //! `balsa backup verify PATH`: checks a backup or an archive, without a cluster.
 
+use std::time::Duration;
+
 use balsa_archive::store::Place;
 use balsa_archive::verify::{self, Found, Report};
 use balsa_archive::{Archive, History};
+use balsa_engine::clock::wall_clock_ms;
 use balsa_protocol::ids::hex;
 use serde_json::{Value, json};
 
@@ -12,11 +15,17 @@ use crate::cli::output::{BAD, WARNING, time};
 use crate::cli::progress::Reading;
 use crate::cli::{Error, Exit, Terminal, file_error};
 
+/// An archive that ends longer ago gets a warning. Even an idle cluster extends it twice a minute.
+const STALLED: Duration = Duration::from_secs(600);
+
 pub(super) fn run(place: &Place, args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (place, keys) = (&place::resolve(place, terminal), args.decrypt.keys(terminal)?);
     place.path().map(|path| path.metadata().map_err(file_error("open", path))).transpose()?;
     let engine = args.deep.then(engine).transpose()?;
-    let ((found, lines), report): ((Vec<_>, Vec<_>), _) = if Archive::is_at(place, place::WAIT)? {
+    // Before the files are listed, since their check can take hours.
+    let now_ms = wall_clock_ms();
+    let is_archive = Archive::is_at(place, place::WAIT)?;
+    let ((found, lines), report): ((Vec<_>, Vec<_>), _) = if is_archive {
         let archive = Archive::open(place, keys, place::WAIT)?;
         let check = || verify::archive(&archive, engine, &mut Reading::on(terminal));
         (archive.histories.iter().filter_map(of_history).unzip(), on_a_deep_stack(check))
@@ -28,7 +37,19 @@ pub(super) fn run(place: &Place, args: &Args, terminal: &mut Terminal) -> Result
         let (found, report) = verify::file(opened, engine, &mut Reading::on(terminal));
         (found.into_iter().map(|found| of_file(place, found)).unzip(), report)
     };
-    let Report { problems, mut warnings, unchecked } = report;
+    let Report { mut problems, mut warnings, unchecked } = report;
+    let end_ms = found.iter().filter_map(|it| it["time_ms"].as_u64()).max();
+    let older_than = |limit| too_old(end_ms?, now_ms, limit);
+    match args.max_age {
+        Some(_) if end_ms.is_none() && problems.is_empty() => {
+            problems.push("the age of an encrypted file is unknown without --decrypt-with".into());
+        }
+        Some(limit) => problems.extend(older_than(limit)),
+        None if is_archive => warnings.extend(older_than(STALLED).map(|age| {
+            format!("{age}: archiving has stopped, or this is an old copy; --max-age fails on that")
+        })),
+        None => {}
+    }
     if unchecked > 0 {
         warnings.push(format!(
             "encrypted files whose content was not checked: {unchecked}; --decrypt-with checks it"
@@ -51,6 +72,12 @@ pub(super) fn run(place: &Place, args: &Args, terminal: &mut Terminal) -> Result
         }
     }
     Ok(if ok { Exit::Ok } else { Exit::No })
+}
+
+fn too_old(end_ms: u64, now_ms: u64, limit: Duration) -> Option<String> {
+    let is_old = Duration::from_millis(now_ms.saturating_sub(end_ms)) > limit;
+    let limit = humantime::format_duration(limit);
+    is_old.then(|| format!("it ends at {}, more than {limit} ago", time(end_ms)))
 }
 
 /// What can be restored, for programs and for people.

@@ -196,6 +196,22 @@ fn a_damaged_foreign_or_missing_file_is_named_with_the_cause() {
 }
 
 #[test]
+fn a_stalled_archive_gets_a_warning_and_fails_a_maximum_age() {
+    let dir = tempfile::tempdir().unwrap();
+    let [.., backup] = Recorder::begin(dir.path(), "a").puts("a");
+    let verify = |path: &Path, more: &str, exit| {
+        on(path, &format!("backup verify @{more}")).run().exits(exit).text().to_owned()
+    };
+    let stalled = "it ends at 1970-01-01T00:00:01Z, more than 10m ago: archiving has stopped";
+    assert!(verify(dir.path(), "", Exit::Ok).contains(stalled));
+    assert!(!verify(&backup, "", Exit::Ok).contains("it ends at"));
+    for path in [dir.path(), &backup] {
+        assert!(verify(path, " --max-age 1h", Exit::No).contains("more than 1h ago"));
+        assert!(!verify(path, " --max-age 1000y", Exit::Ok).contains("it ends at"));
+    }
+}
+
+#[test]
 fn the_files_of_two_writers_may_overlap() {
     let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (dir, files) = (dir.path(), Recorder::begin(dir.path(), "a").puts("a"));
@@ -234,6 +250,8 @@ fn an_encrypted_archive_needs_its_key_for_all_but_its_names() {
         on(dir, &format!("backup verify {more}")).run().exits(exit).text().to_owned()
     };
     assert!(verify("@", Exit::Ok).contains("content was not checked: 5"));
+    verify("@ --max-age 1000y", Exit::Ok);
+    assert!(verify(&format!("{} --max-age 1000y", files[3]), Exit::No).contains("is unknown"));
     assert_eq!(verify("@ --deep", Exit::No).matches("it is encrypted").count(), 1);
     assert!(verify(&format!("@ --deep {right}"), Exit::Ok).ends_with("\nOK\n"));
     assert_eq!(restore(dir, &right).exits(Exit::Ok).json()["index"], 8);
