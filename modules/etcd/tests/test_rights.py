@@ -172,6 +172,40 @@ def test_a_watcher_ends_when_the_settings_take_its_right(closed):
     until(lambda: "header" in app.call("kv/range", **key), "the right is back")
 
 
+def token(name):
+    """Its headers, and its sections of balsa.toml, with a role of the same name."""
+    new = json.loads(run(BALSA, "token", "new", name, "-o", "json"))
+    toml = f"""
+        [[token]]
+        name = "{name}"
+        hash = "{new["hash"]}"
+        [[allow]]
+        who = ["token:{name}"]
+        call = ["*"]
+        role = "{name}"
+    """
+    return {"authorization": f"Bearer {new['token']}"}, toml
+
+
+def test_a_new_caller_gets_no_keys_while_its_rights_are_misspelt(start):
+    root, root_toml = token("root")
+    app, app_toml = token("app")
+    store = start(Closed, toml=f"# rights{root_toml}")
+
+    def reads(headers, key):
+        return probe(store.port(), "/v3/kv/range", {"key": text(key)}, headers=headers)
+
+    misspelt = 'config.rigths = "root readwrite *, app read a"'
+    store.edit(lambda toml: toml.replace("# rights", misspelt) + app_toml)
+    until(lambda: "refused" in store.operate("module", "history", "etcd"), "it is refused")
+    assert reads(root, "secret")
+    assert not reads(app, "secret")
+    assert "new callers in [[allow]] are refused" in store.operate("status")
+    store.edit(lambda toml: toml.replace("rigths", "rights"))
+    until(lambda: reads(app, "a"), "the caller is admitted")
+    assert not reads(app, "secret")
+
+
 @pytest.mark.long
 def test_a_check_accepts_the_example_of_the_manual_and_finds_a_typo(tmp_path):
     manual = (ROOT / "docs/operating/etcd.md").read_text()

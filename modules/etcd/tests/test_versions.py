@@ -190,7 +190,6 @@ def test_the_data_outlasts_an_upgrade_in_which_the_file_changes_under_an_old_lea
     until(lambda: "Authenticate" in store.operate("module", "history", "etcd"), "it is refused")
     for node in store.nodes:
         store.upgrade_node(node)
-    store.operate("module", "retry")
     until(store.is_new, "the new module serves")
     with Client(store) as client:
         assert (client.Range(**ALL).kvs, events_of(client, 2)[:128]) == (kept, events[:128])

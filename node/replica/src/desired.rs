@@ -2,6 +2,7 @@
 //!
 //! Files only propose changes. The leader carries out what more than half of the voters agree on.
 
+pub(crate) mod roles;
 mod targets;
 pub mod urls;
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod desired_modules;
 mod layers;
 
 use std::convert::Infallible;

@@ -1,8 +1,8 @@
 //! The access rules that the voters' files ask for, and whether they are in force.
 //!
-//! They do not depend on modules or limits, so no broken module delays a revocation. No missing
-//! line widens access: a cluster that has had rules keeps one, for nobody, when its files have
-//! none.
+//! No broken module or limit delays a revocation; only new callers can wait for a module
+//! ([`roles`]). No missing line widens access: a cluster that has had rules keeps one, for nobody,
+//! when its files have none.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use balsa_engine::policy::has_scopes;
 use balsa_protocol::command::{People, Policy, Rule};
 
 use crate::base::{Applied, Base, Files, Lifecycle};
-use crate::desired::next_policy;
+use crate::desired::{next_policy, roles};
 use crate::health::Agreement;
 use crate::service::{Result, ServiceError};
 
@@ -55,9 +55,37 @@ impl Rules {
     /// The policy that should replace `in_force`, which may be the same. `None` if too few voters
     /// have answered.
     pub(crate) fn wanted_policy(&self, in_force: &Policy) -> Option<Policy> {
+        self.plan(in_force).map(|(policy, _)| policy)
+    }
+
+    /// The same, and the modules for whose settings new callers wait.
+    fn plan(&self, in_force: &Policy) -> Option<(Policy, Vec<String>)> {
         let (states, voters) = self.agreement.desired_states();
-        let files: Vec<_> = states.into_values().map(|it| it.policy.unwrap_or_default()).collect();
-        next_policy(in_force, &files, voters, self.applied.apply_version())
+        let files: Vec<_> =
+            states.values().map(|it| it.policy.clone().unwrap_or_default()).collect();
+        let mut next = next_policy(in_force, &files, voters, self.applied.apply_version())?;
+        let registry = self.applied.reader().registry();
+        let mut awaited = Vec::new();
+        // Those of any voter, since files can agree on rules and differ in modules.
+        for spec in states.values().flat_map(|state| &state.modules) {
+            if let Some(active) = registry.get(&spec.name).and(registry.row(&spec.name))
+                && roles::hold_back(&mut next, in_force, &active.config, &spec.config)
+            {
+                awaited.push(spec.name.clone());
+            }
+        }
+        Some((next, awaited))
+    }
+
+    /// A warning for each module for whose settings new callers wait.
+    pub(crate) fn waiting_callers(&self) -> impl Iterator<Item = String> {
+        let (_, awaited) = self.plan(self.applied.reader().policy().pb()).unwrap_or_default();
+        awaited.into_iter().map(|name| {
+            format!(
+                "new callers in [[allow]] are refused until the `config` of module {name}, which \
+                 names their role, has taken effect"
+            )
+        })
     }
 
     /// Fails from the node's start until the rules in force are those of its own file, or of a

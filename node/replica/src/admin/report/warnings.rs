@@ -53,6 +53,9 @@ impl Report {
         warnings.extend(self.losses(nodes));
         warnings.extend(super::archive::warnings(nodes, wall_clock_ms()));
         warnings.extend(self.rules.rules_warning());
+        warnings.extend(self.rules.waiting_callers());
+        let specs = self.agreement.agreed_state().map(|state| state.modules).unwrap_or_default();
+        warnings.extend(specs.iter().filter_map(unchecked_in_words));
         warnings.extend(open_in_words(nodes));
         warnings.extend(versions::held(nodes, self.applied.apply_version()));
         warnings.extend(versions::outdated(nodes, self.applied.apply_version()));
@@ -111,6 +114,17 @@ fn open_in_words(nodes: &[admin::NodeStatus]) -> Option<String> {
             "the cluster is open: anyone who can reach {} may call all modules; add an [[allow]] \
              to balsa.toml, with who = [\"*\"] if that is intended",
             open.join(", ")
+        )
+    })
+}
+
+/// A warning if the files switch off the checks of a module's versions.
+fn unchecked_in_words(spec: &admin::ModuleSpec) -> Option<String> {
+    spec.allow_breaking.then(|| {
+        format!(
+            "module {}: `allow_breaking` lets every later version break clients or lose data; \
+             remove it from balsa.toml once the version that needs it is active",
+            spec.name
         )
     })
 }

@@ -201,7 +201,6 @@ impl Change {
                 // this node is not recorded.
                 let name = name.filter(|_| !why.is_of_this_node());
                 let name = name.ok_or_else(|| ServiceError::Module(why.to_string()))?;
-                self.modules.notes.loaded.lock().insert(self.spec.spec_hash.clone());
                 return self.refuse(&row(&view, name, ""), why.to_string()).await;
             }
         };
@@ -227,7 +226,7 @@ impl Change {
         if !verdict.unchecked.is_empty() {
             self.stage(&format!("unchecked: {}", verdict.unchecked.join("; ")));
         }
-        if !self.spec.config.is_empty() && !module.reads_config() {
+        if self.has_unread_config(&module) {
             let why = "its [[module]] has a `config`, but the module reads no settings";
             return self.refuse(&row, why.into()).await;
         }
@@ -271,6 +270,17 @@ impl Change {
         }
         problems.lock().remove(&self.number);
         Undecided::Outdated
+    }
+
+    fn has_unread_config(&self, module: &Module) -> bool {
+        !self.spec.config.is_empty() && !module.reads_config()
+    }
+
+    /// Whether the check accepts the module, and not just because some rows are absent right now.
+    pub(super) async fn fits_any_rows(&self, module: &Module) -> Result<bool> {
+        let view = self.modules.applied.view();
+        let (verdict, refusal) = self.compare(&self.spec.name, module, &view).await?;
+        Ok(refusal.is_none() && !verdict.depends_on_rows && !self.has_unread_config(module))
     }
 
     fn allowed(&self) -> Allowed {
@@ -346,6 +356,7 @@ impl Change {
         row: &pb::ActiveModule,
         mut why: String,
     ) -> Result<pb::Activation, Undecided> {
+        self.modules.notes.checked.lock().insert(self.spec.spec_hash.clone());
         why.truncate(why.floor_char_boundary(REASON_BYTES_MAX));
         let refuse = pb::Refuse {
             name: row.name.clone(),

@@ -107,8 +107,8 @@ pub(super) struct Notes {
     failures: Mutex<BTreeMap<String, String>>,
     /// By name of a module: the entry of the files whose change does not wait for these nodes.
     excused: Mutex<BTreeMap<String, (Bytes, Vec<String>)>>,
-    /// The refused entries of the files that this process has tried to load, by their hashes.
-    loaded: Mutex<BTreeSet<Bytes>>,
+    /// The refused entries of the files that this process has checked, by their hashes.
+    checked: Mutex<BTreeSet<Bytes>>,
 }
 
 impl Notes {

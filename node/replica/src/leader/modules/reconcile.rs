@@ -10,6 +10,7 @@ use balsa_engine::wasm::{Engine, Module, embedded};
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command as pb;
 use balsa_protocol::command::Decided;
+use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::Replicated;
@@ -37,13 +38,18 @@ pub(super) fn is_undecided(spec: &ModuleSpec, decided: &BTreeMap<String, Decided
     decided.get(&spec.name).is_none_or(|last| !last.spec_hash.starts_with(&spec.spec_hash))
 }
 
-/// Whether this entry of the files was refused as no valid module. Then its version is not known.
-fn did_not_load(spec: &ModuleSpec, decided: &BTreeMap<String, Decided>, view: &View) -> bool {
-    let last = decided.get(&spec.name).filter(|last| last.refused && !is_undecided(spec, decided));
-    last.is_some_and(|last| {
-        let history = view.history(Some(&spec.name)).unwrap_or_default();
-        history.iter().any(|row| row.index == last.index && row.version.is_empty())
-    })
+/// The row of the history in which a leader's check has refused this entry of the files. A module's
+/// own refusal does not count, since it is the same in all releases.
+fn refusal_by_check(
+    spec: &ModuleSpec,
+    decided: &BTreeMap<String, Decided>,
+    view: &View,
+) -> Option<pb::Activation> {
+    let last = decided.get(&spec.name).filter(|it| it.refused && !is_undecided(spec, decided))?;
+    let history = view.history(Some(&spec.name)).ok()?;
+    let row = history.into_iter().find(|row| row.index == last.index)?;
+    let has_reason = matches!(&row.outcome, Some(Outcome::Refused(it)) if !it.reason.is_empty());
+    (has_reason || row.version.is_empty()).then_some(row)
 }
 
 /// The differences between the `desired` modules and the log, in order of their names.
@@ -78,10 +84,12 @@ impl Modules {
             Err(fault) => return self.fatal.raise(fault),
         };
         self.notes.remember_fetched(&decided);
-        for spec in desired.modules.iter().filter(|spec| did_not_load(spec, &decided, &view)) {
-            if self.notes.loaded.lock().insert(spec.spec_hash.clone()) {
-                self.fatal
-                    .spawn("change_module", self.change_from_files(spec.clone()).load_again());
+        for spec in &desired.modules {
+            if let Some(refusal) = refusal_by_check(spec, &decided, &view)
+                && self.notes.checked.lock().insert(spec.spec_hash.clone())
+            {
+                let check = self.change_from_files(spec.clone()).check_again(refusal);
+                self.fatal.spawn("change_module", check);
             }
         }
         for step in steps(&desired, &decided) {
@@ -233,14 +241,18 @@ impl Change {
         Ok(())
     }
 
-    /// Has a refused entry decided again if this release can load its module: during an upgrade, a
+    /// Has a refused entry decided again if this release accepts its module: during an upgrade, a
     /// file can change before the leader is restarted.
-    async fn load_again(mut self) {
+    async fn check_again(mut self, refusal: pb::Activation) {
         let tried = async {
             self.find_code().await?;
             let (wasm, name) = (self.wasm.clone(), self.spec.name.clone());
             let load = move |engine: &Engine| Module::load_new(engine, &wasm);
-            if self.modules.checks.compiler().compile(load).await.is_ok() {
+            let Ok(module) = self.modules.checks.compiler().compile(load).await else {
+                return Ok(());
+            };
+            let did_not_load = refusal.version.is_empty();
+            if did_not_load || self.fits_any_rows(&module).await? {
                 tracing::info!(module = name, "trying again: this release can run it");
                 self.modules.log_change(Kind::Retry(pb::Retry { name })).await?;
             }
@@ -248,7 +260,7 @@ impl Change {
         };
         if let Err(error) = tried.await {
             tracing::debug!(%error, "the retry of a module was not logged");
-            self.modules.notes.loaded.lock().remove(&self.spec.spec_hash);
+            self.modules.notes.checked.lock().remove(&self.spec.spec_hash);
         }
     }
 
