@@ -7,7 +7,7 @@ use std::process::Command;
 use std::{env, fs};
 
 /// `git archive` replaces this with the commit (.gitattributes).
-const ARCHIVED: &str = "0891426b6972d7dd30a7f62e91ae0947c7387b33";
+const ARCHIVED: &str = "$Format:%H$";
 /// Named explicitly, because git would also find a repository that only contains these sources.
 const GIT_DIR: &str = "../.git";
 
