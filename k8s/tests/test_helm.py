@@ -110,6 +110,11 @@ def test_helm_lint_reports_nothing(helm):
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
+def test_a_module_may_begin_with_a_skippable_frame(render):
+    packed = b"\x50\x2a\x4d\x18\0\0\0\0" + ZSTD
+    assert modules_of(render(modules={"packed": encoded(packed)}))["packed"] == packed
+
+
 def test_modules_keep_their_bytes_and_change_only_the_configmap(render, tmp_path):
     (tmp_path / "a").write_text(encoded(WASM), encoding="utf-8-sig", newline="\r\n")
     before = render()

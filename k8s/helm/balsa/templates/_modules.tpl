@@ -17,7 +17,8 @@ of balsa.toml, and otherwise the number of one in modules.d.
   {{- range $name, $text := .Values.modules }}
     {{- if not $text }}{{ continue }}{{ end }}
     {{- $bytes := regexReplaceAll "[\\s\ufeff]" $text "" | b64dec }}
-    {{- $isCompressed := hasPrefix "\x28\xb5\x2f\xfd" $bytes }}
+    {{- /* A file of pzstd begins with a skippable frame. */}}
+    {{- $isCompressed := or (hasPrefix "\x28\xb5\x2f\xfd" $bytes) (regexMatch "^[P-_][*]M\x18" $bytes) }}
     {{- /* Helm stores values as JSON. A binary one would install, and be damaged in an upgrade. */}}
     {{- if not (or $isCompressed (hasPrefix "\x00asm" $bytes)) }}
       {{- fail (print "modules." $name " is not a .wasm or .wasm.zst in base64; run `base64 <FILE >"

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 pub(crate) use keys::has_private_key;
 pub use keys::{Keys, Recipient};
-pub use opening::{Opened, open};
+pub use opening::{Opened, is_zstd, open};
 
 /// Nodes compress beside their other work. This level needs about 1 MiB.
 const LEVEL: i32 = 1;
@@ -29,6 +29,8 @@ pub enum Error {
     WrongKey,
     #[error("it is damaged: {0}")]
     Damaged(String),
+    #[error("it is compressed with a zstd dictionary; open it with `zstd -d -D DICTIONARY`")]
+    Dictionary,
     /// A key or a recipient cannot be used.
     #[error("{0}")]
     Key(String),

@@ -8,7 +8,8 @@ use age::{DecryptError, Decryptor};
 use super::{Error, Keys};
 
 pub(super) const AGE: &str = "age-encryption.org/";
-const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// That of `zstd --long=31`. Only the part of a window that a file fills takes memory.
+const WINDOW_LOG_MAX: u32 = 31;
 
 type Input<'a> = Box<dyn Read + Send + 'a>;
 
@@ -21,21 +22,31 @@ pub struct Opened<'a> {
 
 /// A file that is neither encrypted nor compressed is read as it is.
 pub fn open<'a>(from: impl Read + Send + 'a, keys: &Keys) -> Result<Opened<'a>, Error> {
-    let (is_encrypted, mut input) = begins_with(Box::new(Source(from)), AGE.as_bytes())?;
+    let (first, mut input) = peek(Box::new(Source(from)), AGE.len())?;
+    let is_encrypted = first == AGE.as_bytes();
     if is_encrypted {
         input = decrypt(input, keys)?;
     }
-    let (is_compressed, mut plain) = begins_with(input, &ZSTD)?;
+    let (first, mut plain) = peek(input, 4)?;
+    let is_compressed = is_zstd(&first);
     if is_compressed {
-        plain = Box::new(zstd::Decoder::new(plain)?);
+        let mut decoder = zstd::Decoder::new(plain)?;
+        decoder.window_log_max(WINDOW_LOG_MAX)?;
+        plain = Box::new(decoder);
     }
     Ok(Opened { plain, is_sealed: is_encrypted || is_compressed })
 }
 
-fn begins_with<'a>(mut input: Input<'a>, magic: &[u8]) -> Result<(bool, Input<'a>), Error> {
+/// Whether these bytes begin with a zstd frame, or with a skippable one as those of `pzstd` do.
+pub fn is_zstd(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..])
+}
+
+/// The first bytes, which stay to be read.
+fn peek(mut input: Input<'_>, count: usize) -> Result<(Vec<u8>, Input<'_>), Error> {
     let mut first = Vec::new();
-    input.by_ref().take(magic.len() as u64).read_to_end(&mut first).map_err(blame)?;
-    Ok((first == magic, Box::new(Cursor::new(first).chain(input))))
+    input.by_ref().take(count as u64).read_to_end(&mut first).map_err(blame)?;
+    Ok((first.clone(), Box::new(Cursor::new(first).chain(input))))
 }
 
 fn decrypt<'a>(input: Input<'a>, keys: &Keys) -> Result<Input<'a>, Error> {
@@ -100,6 +111,8 @@ fn blame(error: io::Error) -> Error {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
             Error::Damaged("its end is missing".into())
         }
+        // The library gives only the name of an error.
+        Err(error) if error.to_string() == "Dictionary mismatch" => Error::Dictionary,
         Err(error) => Error::Damaged(error.to_string()),
     }
 }

@@ -45,10 +45,25 @@ fn the_tools_and_balsa_open_each_others_files() {
     assert!(sh("age -d -i key file | zstd -d >plain && cat plain") == content());
 
     let keys = Keys::read(&dir.path().join("key")).unwrap();
-    for script in ["zstd <plain | age -e -i key", "age -e -i key plain", "zstd <plain", "cat plain"]
-    {
+    for script in [
+        "zstd <plain | age -e -i key",
+        "age -e -i key plain",
+        "zstd <plain",
+        "cat plain",
+        "cat plain | zstd --long=31",
+    ] {
         assert!(read(&sh(script)[..], &keys).unwrap() == content(), "{script}");
     }
+}
+
+#[test]
+fn skippable_frames_are_skipped_and_a_dictionary_is_named() {
+    let skippable = b"\x50\x2a\x4d\x18\x01\0\0\0x";
+    let frame = Seal::Compressed.whole(b"text").unwrap();
+    let file = [skippable, &frame[..], skippable, &frame[..], skippable].concat();
+    assert_eq!(read(&file[..], &Keys::default()).unwrap(), b"texttext");
+    let with_dictionary = b"\x28\xb5\x2f\xfd\x01\0\x07\x09\0\0x";
+    assert!(matches!(read(&with_dictionary[..], &Keys::default()), Err(Error::Dictionary)));
 }
 
 #[test]

@@ -7,13 +7,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use balsa_archive::seal::is_zstd;
 use balsa_engine::wasm::{Inspection, Rejection};
 use balsa_protocol::limits::MODULE_BYTES_MAX;
 use bytes::Bytes;
-use ruzstd::decoding::StreamingDecoder;
-
-/// The first bytes of a zstd frame.
-const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 /// Why a file is not a module. The message follows the file's name.
 #[derive(Debug, thiserror::Error)]
@@ -27,9 +26,15 @@ pub enum Error {
     /// Before or after decompression.
     #[error("has more than {MODULE_BYTES_MAX} bytes, the limit for modules")]
     TooLarge,
-    /// It cannot be decompressed.
+    /// It ends within a frame.
     #[error("is not a complete zstd file")]
-    Zstd,
+    Truncated,
+    /// It cannot be decompressed.
+    #[error("is a damaged zstd file: {0}")]
+    Damaged(&'static str),
+    /// It is valid, but not by itself.
+    #[error("is compressed with a zstd dictionary; compress it without -D")]
+    Dictionary,
     /// It is truncated, or not WebAssembly.
     #[error("is not a module: {0}")]
     NotAModule(#[from] Rejection),
@@ -53,25 +58,52 @@ pub fn module(bytes: Vec<u8>) -> Result<Bytes, Error> {
 
 /// Decompresses zstd, to at most [`MODULE_BYTES_MAX`] bytes.
 pub fn expand(bytes: Vec<u8>) -> Result<Vec<u8>, Error> {
-    if !bytes.starts_with(&ZSTD) {
+    if !is_zstd(&bytes) {
         return if bytes.len() > MODULE_BYTES_MAX { Err(Error::TooLarge) } else { Ok(bytes) };
     }
     let (mut rest, mut expanded) = (&bytes[..], Vec::new());
     while !rest.is_empty() {
-        let frame = StreamingDecoder::new_with_max_window_size(&mut rest, MODULE_BYTES_MAX as u64);
-        let mut frame = frame.map_err(|_| Error::Zstd)?;
-        let left = (MODULE_BYTES_MAX - expanded.len()) as u64;
-        (&mut frame).take(left + 1).read_to_end(&mut expanded).map_err(|_| Error::Zstd)?;
-        if expanded.len() > MODULE_BYTES_MAX {
-            return Err(Error::TooLarge);
-        }
-        let frame = frame.into_frame_decoder();
-        let stated = frame.get_checksum_from_data();
-        if stated.is_some() && stated != frame.get_calculated_checksum() {
-            return Err(Error::Zstd);
-        }
+        expanded.extend(frame(&mut rest, MODULE_BYTES_MAX - expanded.len())?);
     }
     Ok(expanded)
+}
+
+/// Takes a frame from `rest`, and returns its content.
+fn frame(rest: &mut &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
+    if !is_zstd(rest) {
+        return Err(Error::Damaged("other bytes follow its last frame"));
+    }
+    let blame = |rest: &[u8]| match rest {
+        [] => Error::Truncated,
+        _ => Error::Damaged("a frame is not valid"),
+    };
+    // The buffer of a new decoder grows with the content, whatever window the frame declares.
+    let mut decoder = FrameDecoder::new();
+    decoder.set_max_window_size(u64::MAX);
+    match decoder.init(&mut *rest) {
+        Ok(()) => {}
+        Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
+            length,
+            ..
+        })) => {
+            *rest = rest.get(length as usize..).ok_or(Error::Truncated)?;
+            return Ok(Vec::new());
+        }
+        Err(FrameDecoderError::DictNotProvided { .. }) => return Err(Error::Dictionary),
+        Err(_) => return Err(blame(rest)),
+    }
+    let decoded =
+        decoder.decode_blocks(&mut *rest, BlockDecodingStrategy::UptoBytes(bytes_max + 1));
+    let is_finished = decoded.map_err(|_| blame(rest))?;
+    if !is_finished || decoder.can_collect() > bytes_max {
+        return Err(Error::TooLarge);
+    }
+    let content = decoder.collect().unwrap_or_default();
+    let stated = decoder.get_checksum_from_data();
+    if stated.is_some() && stated != decoder.get_calculated_checksum() {
+        return Err(Error::Damaged("its checksum is wrong"));
+    }
+    Ok(content)
 }
 
 /// At most [`MODULE_BYTES_MAX`] bytes; `None`: there are more.
@@ -109,8 +141,28 @@ mod tests {
         let mut flipped = packed;
         let middle = flipped.len() / 2;
         flipped[middle] ^= 0x10;
-        assert!(matches!(module(flipped), Err(Error::Zstd)));
+        assert!(matches!(module(flipped), Err(Error::Damaged(_))));
         assert!(matches!(module(Vec::new()), Err(Error::NotAModule(Rejection::Module(_)))));
+    }
+
+    #[test]
+    fn frames_may_be_skippable_and_have_any_window() {
+        let skippable = &b"\x5e\x2a\x4d\x18\x01\0\0\0x"[..];
+        // `printf a | zstd --long=31 --no-check`
+        let long = &b"\x28\xb5\x2f\xfd\0\xa8\x09\0\0a"[..];
+        assert_eq!(expand([skippable, long, skippable, long, skippable].concat()).unwrap(), b"aa");
+        // Blocks of 128 KiB, without an end.
+        let bomb = [&long[..6], &b"\x02\0\x10a".repeat(1000)].concat();
+        for (file, cause) in [
+            (&bomb[..], "the limit for modules"),
+            (&skippable[..8], "not a complete"),
+            (&long[..9], "not a complete"),
+            (&[long, b"\n"].concat(), "other bytes follow"),
+            (b"\x28\xb5\x2f\xfd\x01\0\x07\x09\0\0a", "dictionary"),
+        ] {
+            let error = expand(file.to_vec()).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
     }
 
     #[test]
