@@ -6,7 +6,9 @@
 use balsa_sdk::effects::{Handler, Outcome, Target};
 use balsa_sdk::{Context, Map, Status, Timers};
 
-use crate::{BoxOffice, Event, Events, Receipt, SEATS, State, find, release, settings, store};
+use crate::{
+    BoxOffice, Event, Events, Receipt, SEATS, Seat, State, find, release, settings, store,
+};
 
 const PAYMENTS: Target = Target::new("payments");
 pub(crate) const CHARGED: Handler<u32> = Handler::new("charged", charged);
@@ -28,15 +30,17 @@ const ACCEPTED: u16 = 202;
 const DECLINED: u16 = 402;
 
 /// Charges a card once this command is committed. Returns the id of the charge.
-pub(crate) fn charge(ctx: &mut Context, number: u32, card: &str) -> Result<String, Status> {
+pub(crate) fn charge(ctx: &mut Context, seat: &Seat, card: &str) -> Result<String, Status> {
     if !(1..=CARD_BYTES_MAX).contains(&card.len()) {
         return Err(Status::invalid_argument(format!(
             "card must have 1 to {CARD_BYTES_MAX} bytes"
         )));
     }
-    let seat = number.to_string();
-    let form = [("seat", seat.as_str()), ("card", card), ("cents", REST_CENTS)];
-    PAYMENTS.post("/charges").form(&form).send(ctx, &CHARGED, &number)
+    let number = seat.number.to_string();
+    let form = [("seat", number.as_str()), ("card", card), ("cents", REST_CENTS)];
+    // A hold is charged once, even if a restore lets its customer pay again.
+    let key = format!("seat-{number}-{}", seat.expires_ms);
+    PAYMENTS.post("/charges").form(&form).key(&key).send(ctx, &CHARGED, &seat.number)
 }
 
 fn charged(ctx: &mut Context, number: u32, outcome: Outcome) -> Result<(), Status> {

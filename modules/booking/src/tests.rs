@@ -150,6 +150,17 @@ fn a_payment_outlasts_the_hold_and_is_made_once() {
 }
 
 #[test]
+fn a_hold_that_is_paid_again_after_a_restore_has_the_same_key() {
+    let lost = Hall::paying().effect();
+    let mut restored = Hall::new();
+    restored.hold(7, "ann").unwrap();
+    restored.0.restore_at(1000);
+    restored.0.advance(HOLD / 2);
+    restored.pay(7, "ann", "visa").unwrap();
+    assert_eq!(restored.effect().key, lost.key);
+}
+
+#[test]
 fn a_declined_card_frees_the_seat_for_a_whole_new_hold() {
     let mut hall = Hall::paying();
     hall.answer(Some(402)).unwrap();

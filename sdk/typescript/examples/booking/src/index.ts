@@ -34,8 +34,8 @@ const booking = Booking.serve({
       throw Status.failedPrecondition("the customer does not hold this seat");
     }
     expiries.cancel(ctx, number);
+    seat.charge = charge(ctx, seat, card);
     seat.expiresMs = 0n;
-    seat.charge = charge(ctx, number, card);
     return store(ctx, seat, State.PAYING);
   },
 

@@ -4,7 +4,7 @@
 // answer may have arrived, or may still arrive, so such a charge is cancelled first.
 
 import { type Context, Status, handler, key, map, target, timers, value } from "balsa-sdk";
-import { Events, State } from "./proto.ts";
+import { Events, type Seat, State } from "./proto.ts";
 import { find, release, seats, store } from "./seats.ts";
 import { confirmMs } from "./settings.ts";
 
@@ -26,12 +26,14 @@ export const deadlines = timers("deadlines", key.u32, abandon);
 const overtaken = map("overtaken", key.u32, value.empty);
 
 /** Charges a card once this command is committed. Returns the id of the charge. */
-export function charge(ctx: Context, number: number, card: string): string {
+export function charge(ctx: Context, { number, expiresMs }: Seat, card: string): string {
   if (card === "" || utf8.encode(card).length > CARD_BYTES_MAX) {
     throw Status.invalidArgument(`card must have 1 to ${CARD_BYTES_MAX} bytes`);
   }
   const form = { seat: String(number), card, cents: REST_CENTS };
-  return payments.post("/charges").form(form).send(ctx, charged, number);
+  // A hold is charged once, even if a restore lets its customer pay again.
+  const id = `seat-${number}-${expiresMs}`;
+  return payments.post("/charges").form(form).key(id).send(ctx, charged, number);
 }
 
 const charged = handler("charged", value.u32, (ctx, number, { answer, isCertain }) => {
