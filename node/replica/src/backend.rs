@@ -87,13 +87,12 @@ impl Backend for Replica {
 
 impl AdminBackend for Replica {
     async fn status(&self) -> admin::StatusResponse {
-        let admin = self.0.admin.clone();
-        on_raft(move || async move { admin.status(Audience::Operators).await }).await
+        self.status_for(Audience::Operators).await
     }
 
-    async fn public_status(&self) -> admin::StatusResponse {
+    async fn status_for(&self, audience: Audience) -> admin::StatusResponse {
         let admin = self.0.admin.clone();
-        on_raft(move || async move { admin.status(Audience::Anyone).await }).await
+        on_raft(move || async move { admin.status(audience).await }).await
     }
 
     async fn members(&self) -> admin::MembersResponse {

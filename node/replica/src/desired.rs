@@ -2,6 +2,7 @@
 //!
 //! Files only propose changes. The leader carries out what more than half of the voters agree on.
 
+mod mask;
 pub(crate) mod roles;
 mod targets;
 pub mod urls;
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use prost::Message;
 use tracing::Level;
 
+pub use self::mask::{Mask, is_plain_key};
 use self::urls::Download;
 use crate::target::Endpoint;
 
@@ -45,6 +47,8 @@ pub struct FileState {
     pub problems: Vec<String>,
     /// Changed keys that need a restart: `raft.heartbeat_interval_ms: 125 -> 250`.
     pub restart_for: Vec<String>,
+    /// For all texts about the files, while there are no rules that tell operators from clients.
+    pub mask: Arc<Mask>,
     /// The issuers whose keys come from a URL.
     pub issuers: Vec<IssuerState>,
     /// The URLs and secrets of the targets.
@@ -131,6 +135,7 @@ impl FileState {
             desired: DesiredState { boot: rand::random(), ..DesiredState::default() },
             problems: Vec::new(),
             restart_for: Vec::new(),
+            mask: Arc::default(),
             issuers: Vec::new(),
             targets: Endpoints::new(),
             clients: Mode::Off,

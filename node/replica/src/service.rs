@@ -22,6 +22,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
+pub use crate::admin::Audience;
 use crate::stream::Messages;
 use balsa_telemetry::traces::Parent;
 
@@ -208,20 +209,6 @@ pub type PushPermit = tokio::sync::OwnedSemaphorePermit;
 pub(crate) const FOR_OPERATORS: &str =
     "the details are for operators: use --socket, or an operator's token or certificate";
 
-/// Removes a module's own words from a refusal. They may quote its settings or its data.
-pub fn withhold_words(refused: &mut command::Refused) {
-    if let Some(status) = &mut refused.status {
-        *status = command::Status {
-            code: status.code,
-            message: FOR_OPERATORS.into(),
-            ..Default::default()
-        };
-        // The history repeats them here.
-        refused.reason.clear();
-        refused.reason = why_refused(refused);
-    }
-}
-
 /// Who answers a call, as in a [`Node`](balsa_engine::wasm::Node).
 #[derive(Debug, Clone, Copy)]
 pub struct Responder {
@@ -274,8 +261,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
 pub trait AdminBackend: Clone + Send + Sync + 'static {
     /// The cluster as this node sees it.
     fn status(&self) -> impl Future<Output = admin::StatusResponse> + Send;
-    /// The same without texts that quote files, if this backend has any.
-    fn public_status(&self) -> impl Future<Output = admin::StatusResponse> + Send {
+    /// The same without what this audience must not read, if this backend has any of that.
+    fn status_for(&self, _: Audience) -> impl Future<Output = admin::StatusResponse> + Send {
         self.status()
     }
     /// The members of the cluster.

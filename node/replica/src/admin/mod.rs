@@ -10,7 +10,8 @@ mod report;
 pub(crate) use self::archiving::Archiving;
 pub use self::archiving::OpenStore;
 pub use self::audit::of_command as audit_entry;
-pub(crate) use self::report::{Audience, Report};
+pub use self::report::Audience;
+pub(crate) use self::report::Report;
 
 use std::future::Future;
 use std::sync::Arc;

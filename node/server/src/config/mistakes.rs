@@ -29,10 +29,6 @@ impl Config {
                         nobody may call one that has had rules";
             warnings.push(text.into());
         }
-        for module in self.modules.iter().filter(|it| it.hide_config && policy.rules.is_empty()) {
-            let name = &module.name;
-            warnings.push(format!("without an [[allow]], `hide_config` of {name} hides nothing"));
-        }
         let is_for_all = |rule: &Rule| rule.who.iter().any(|who| who == "*");
         if policy.rules.iter().any(|rule| is_for_all(rule) && !rule.operate.is_empty()) {
             warnings.push("an [[allow]] lets anyone operate the cluster, even anonymously".into());

@@ -35,6 +35,7 @@ pub use self::issuer::Issuer;
 pub(crate) use self::issuer::{Transport, is_loopback, one_or_more};
 pub(crate) use self::policy::RIGHTS;
 pub use self::secrets::without_secrets;
+pub(crate) use self::settings::DEFAULTS;
 pub use self::settings::{Effect, Error, Settings, Source};
 pub use self::target::Target;
 pub(crate) use self::webhook::{Scheme, Webhook};
@@ -175,7 +176,7 @@ pub struct Module {
     /// Its settings, as in `sdk/ABI.md`.
     #[serde(default, deserialize_with = "value::settings")]
     pub config: String,
-    /// Whether only operators see its settings, where there are rules.
+    /// Whether only operators see its settings.
     #[serde(default)]
     pub hide_config: bool,
 }

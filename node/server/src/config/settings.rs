@@ -20,7 +20,7 @@ use super::{Config, beside, target};
 use crate::files::binary;
 
 /// Every key with its default; `docs/reference/configuration.md` is generated from it.
-pub(super) const DEFAULTS: &str = include_str!("defaults.toml");
+pub(crate) const DEFAULTS: &str = include_str!("defaults.toml");
 
 /// The origin of a key that is not set.
 pub(super) const DEFAULT: &str = "default";
@@ -54,7 +54,7 @@ pub struct Settings {
     /// By `section.key`: `default`, the file, a variable or an argument.
     origins: BTreeMap<String, String>,
     /// Of the file.
-    text: String,
+    pub(crate) text: String,
 }
 
 /// When a changed key takes effect.
@@ -86,6 +86,8 @@ pub enum Error {
     Value {
         /// `balsa.toml:7: level = "loud"`, or the variable or argument.
         place: String,
+        /// Its line in the file, from 1.
+        line: Option<usize>,
         /// What is wrong, and what would be right.
         problem: String,
     },
@@ -133,6 +135,7 @@ impl Source {
             let place = format!("{path}:{}: {line}", at + 1);
             Error::Value {
                 place: without_secrets(&place),
+                line: Some(at + 1),
                 problem: without_secrets(error.message()),
             }
         };
@@ -157,6 +160,7 @@ impl Source {
         for (name, line) in &overrides {
             let wrong = |error: toml::de::Error| Error::Value {
                 place: name.clone(),
+                line: None,
                 problem: without_secrets(error.message()),
             };
             file = layers.add(name, DeTable::parse(line)).map_err(wrong)?;
@@ -212,6 +216,7 @@ impl Source {
         let line = |(name, key, value): (&str, String, &String)| match &**value {
             "" => Err(Error::Value {
                 place: name.to_owned(),
+                line: None,
                 problem: "empty; leave it out or set a value".to_owned(),
             }),
             value => Ok((name.to_owned(), format!("{key} = {}", Value::from(value)))),

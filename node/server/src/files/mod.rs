@@ -16,6 +16,7 @@
 mod accidents;
 pub mod binary;
 pub mod download;
+mod masking;
 mod secret;
 mod security;
 mod targets;
@@ -34,6 +35,7 @@ use balsa_consensus::fatal::Fatal;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command::{ModuleLimits, Policy};
+use balsa_protocol::text;
 use balsa_replica::desired::urls::Download;
 use balsa_replica::desired::{FileState, Held, spec_hash};
 use balsa_tls::{FILES, Mode};
@@ -134,6 +136,10 @@ impl Watcher {
         let mut state = FileState::new(config.log.level);
         // The first read may be given up, and the node must know its rules.
         state.desired = DesiredState { boot: state.desired.boot, ..desired(&config, Vec::new()) };
+        if let Some(path) = &config.settings.source.path {
+            let file = masking::Text { path, text: &config.settings.text };
+            file.mask_values(Arc::make_mut(&mut state.mask));
+        }
         let (started, seen) = (config.settings.clone(), stamps(&config));
         let read_at = Some(Instant::now());
         let (node, problems) = (config.node.clone(), Vec::new());
@@ -177,7 +183,14 @@ impl Watcher {
     /// `None` if files changed meanwhile.
     fn read(&mut self) -> Option<FileState> {
         let (mut problems, mut retry) = (Vec::new(), false);
+        let path = self.config.settings.source.path.clone().unwrap_or_default();
+        let text = text::read(&path).unwrap_or_default();
+        let file = masking::Text { path: &path, text: &text };
+        // Earlier values stay masked, since the node may still use them.
+        let mut mask = (*self.state.mask).clone();
+        file.mask_values(&mut mask);
         let config = self.config.settings.source.load().unwrap_or_else(|error| {
+            file.mask_error(&error, &mut mask);
             retry |= matches!(error, config::Error::Unreadable { .. });
             let guarded = self.config.with_new_guards();
             problems.push(match guarded {
@@ -206,6 +219,7 @@ impl Watcher {
         }
         let mut state = FileState {
             restart_for: self.started.restart_for(&config.settings),
+            mask: Arc::new(mask),
             level: config.log.level,
             archive: config.archive.clone(),
             rates: config.rates.clone(),

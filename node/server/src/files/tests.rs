@@ -341,3 +341,44 @@ fn a_secret_is_reloaded_and_a_half_edited_file_changes_no_target() {
     fs::remove_file(world.dir.path().join("token")).unwrap();
     assert!(check(&world.watcher.config).unwrap()[0].contains("`bearer_file` cannot be read"));
 }
+
+#[test]
+fn masked_problems_name_file_line_and_key_and_no_value() {
+    let issuer = "[[issuer]]\nurl = 'http://127.0.0.1:1'\naudience = 'a'\n";
+    let cases = [
+        ("SECRET", "balsa.toml:1"),
+        ("SECRET = 1", "balsa.toml:1: "),
+        ("[SECRET]", "balsa.toml:1: "),
+        ("[log]\nlevel = SECRET", "balsa.toml:2: level: not valid"),
+        ("[log]\nformat = 'SECRET", "balsa.toml:2: format: not valid"),
+        ("[log]\nformat = 'SECRET'", "balsa.toml:2: format: not valid"),
+        ("[log]\nformat = 1 # SECRET", "balsa.toml:2: format: "),
+        ("[web]\nhosts = 'SECRET'", "balsa.toml:2: hosts: invalid type"),
+        ("[web]\norigins = [\n'SECRET']", "balsa.toml:2: origins: not valid"),
+        ("[tls]\nkey_password = 'SECRET'", "balsa.toml:2: key_password: unknown field"),
+        ("[tls]\ndir = 'SECRET'\npeers = 'required'", "<balsa.toml:2: dir>"),
+        ("[node]\nclient_addr = 'SECRET'", "<balsa.toml:2: client_addr>"),
+        ("[node]\ndata_dir = 'SECRET'", "<balsa.toml:2: data_dir>"),
+        ("[otlp]\nendpoint = '''SECRET\nSECRET'''", "<balsa.toml:2: endpoint>"),
+        ("[otlp]\nendpoint = 'http://127.0.0.1:1/SECRET'", "<balsa.toml:2: endpoint>"),
+        ("[otlp]\nendpoint = 'http://me:SECRET@127.0.0.1:1'", "<balsa.toml:2: endpoint>"),
+        ("[archive]\nurl = 's3://me:SECRET@bucket'", "balsa.toml:2: url: not valid"),
+        ("[[module]]\nname = 'a'\npath = 'SECRET'", "<balsa.toml:3: path> does not exist"),
+        (&format!("{ONE}config = 'SECRET'"), "balsa.toml:4: config: invalid type"),
+        (&format!("{issuer}jwks = 'SECRET'"), "<balsa.toml:4: jwks>"),
+        (&format!("{issuer}jwks = 'token'"), "token is not a JSON Web Key Set"),
+        ("[[allow]]\nwho = ['token:SECRET']", "<balsa.toml:2: who>"),
+        (ONE, "a.wasm does not exist"),
+    ];
+    for secret in ["Zq8vHUSH", "Zq8v/HUSH+Lp4Rt7KwY1mBc5==", "a \"HUSH\" \\ phrase ü"] {
+        for (lines, expected) in cases {
+            let mut world = World::new(&[("balsa.toml", b""), ("token", b"\"HUSH\"")]);
+            world.put("balsa.toml", lines.replace("SECRET", secret));
+            world.watcher.poll();
+            world.watcher.poll();
+            let FileState { problems, restart_for, mask, .. } = world.watcher.state;
+            let shown = mask.apply(&[problems, restart_for].concat().join("\n"));
+            assert!(shown.contains(expected) && !shown.contains("HUSH"), "{lines}: {shown}");
+        }
+    }
+}

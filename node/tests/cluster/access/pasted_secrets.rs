@@ -1,4 +1,5 @@
-//! Where there are rules, errors that quote files are for operators alone.
+//! Where there are rules, errors that quote files are for operators alone. Elsewhere, they lack the
+//! values.
 
 use std::path::Path;
 
@@ -89,14 +90,40 @@ async fn only_operators_read_errors_that_quote_a_file() {
 }
 
 #[tokio::test]
+async fn without_rules_clients_read_the_place_of_a_mistake_and_no_value() {
+    let wasm = balsa_engine::testing::module_wasm("balsa-sdk-large");
+    let files = [File { name: "balsa-sdk-large", wasm: &wasm, allow_breaking: false }];
+    let setup = Setup { replicas: 1, modules: Some(&files), ..Setup::default() };
+    let cluster = Cluster::start(setup).await;
+    let node = &cluster.nodes[0];
+    let issuer = format!(
+        "[[issuer]]\nurl = 'http://a:SECRET2@{}'\naudience = 'a'\ndiscovery = true\n\
+         bearer_file = 'SECRET'",
+        node.http_address()
+    );
+    for (lines, told) in [
+        ("config = { api_key = 'SECRET' }", "config.api_key is unknown"),
+        (&issuer, ": bearer_file>"),
+        ("config = { greeting = 'SECRET' }\nhide_config = true", "hidden_configs: [\"balsa"),
+    ] {
+        let toml = cluster.toml(setup) + &lines.replace("SECRET", SECRET);
+        cluster.put_all("balsa.toml", toml.as_bytes());
+        until(told, async || format!("{:?}", node.status().await?).contains(told).then_some(()))
+            .await;
+        assert_eq!(public(&cluster).await.lines().find(|line| line.contains(SECRET)), None);
+    }
+    assert!(printed(&cluster, "--socket", &node.socket()).await.contains(SECRET));
+}
+
+#[tokio::test]
 async fn only_operators_read_hidden_settings() {
-    let wasm = balsa_engine::testing::almanac::wasm("1");
-    let files = [File { name: "almanac", wasm: &wasm, allow_breaking: false }];
+    let wasm = balsa_engine::testing::module_wasm("balsa-sdk-large");
+    let files = [File { name: "balsa-sdk-large", wasm: &wasm, allow_breaking: false }];
     let security = allow(&["*"], "*");
     let setup =
         Setup { replicas: 2, modules: Some(&files), security: &security, ..Setup::default() };
     let cluster = Cluster::start(setup).await;
-    let toml = format!("{}config = {{ a = '{SECRET}' }}\n", cluster.toml(setup));
+    let toml = format!("{}config = {{ greeting = '{SECRET}' }}\n", cluster.toml(setup));
     let all_say = async |text: &str| {
         for node in &cluster.nodes {
             until(text, async || {
@@ -109,13 +136,15 @@ async fn only_operators_read_hidden_settings() {
     let node = &cluster.nodes[0];
     cluster.put_all("balsa.toml", toml.as_bytes());
     all_say(SECRET).await;
-    let shown = node.tells_own_status().await.desired.unwrap();
-    assert!(shown.modules[0].config.contains(SECRET));
+    let shown = until("the settings are accepted", async || {
+        node.own_status().await?.desired.filter(|it| it.modules[0].config.contains(SECRET))
+    })
+    .await;
 
     // The second file is not carried out, so the settings of the first stay.
     for (toml, said) in [
-        (toml + "hide_config = true", "hidden_configs: [\"almanac\"]"),
-        (cluster.toml(setup).replace("almanac.wasm", "missing.wasm"), "missing.wasm"),
+        (toml + "hide_config = true", "hidden_configs: [\"balsa-sdk-large\"]"),
+        (cluster.toml(setup).replace("balsa-sdk-large.wasm", "missing.wasm"), "missing.wasm"),
     ] {
         cluster.put_all("balsa.toml", toml.as_bytes());
         all_say(said).await;

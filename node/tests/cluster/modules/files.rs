@@ -85,7 +85,7 @@ async fn settings_are_reloaded_or_named(cluster: &Cluster) {
     }
     edit(cluster, |toml| toml.replace("level = \"debug\"", "level = \"loud\""));
     all_say(cluster, "says where the error is", |status| {
-        let error = |one: &String| one.contains("balsa.toml:") && one.contains("parsing level");
+        let error = |one: &String| one.contains("balsa.toml:") && one.contains("level: not valid");
         status.problems.iter().any(error)
     })
     .await;

@@ -50,7 +50,7 @@ async fn the_log_carries_a_fetched_module() {
     let first = section(&server, &packed);
     let mut cluster = Cluster::stopped(setup(&first)).await;
     cluster.start_all();
-    status_says(&cluster, "/a: the server answers 503").await;
+    status_says(&cluster, "url>: the server answers 503").await;
     server.script(move |_| file(&packed));
     cluster.ready().await;
     server.script(|_| Act::answer(404, ""));
@@ -114,7 +114,7 @@ async fn a_failing_server_delays_only_its_own_module() {
         cluster.put_all("balsa.toml", toml.as_bytes());
     };
     give(&section(&server, &new));
-    status_says(&cluster, "/a has the SHA-256").await;
+    status_says(&cluster, "url> has the SHA-256").await;
     let node = &cluster.nodes[0];
     assert_eq!(node.tells_own_status().await.modules[0].version, "1.0.0");
     assert!(node.tells("/metrics").await.contains("\nbalsa_files_problems 1\n"));

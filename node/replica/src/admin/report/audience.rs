@@ -2,19 +2,56 @@
 //! pasted there, and no pattern finds them all.
 
 use balsa_consensus::log_store::Lost;
-use balsa_protocol::admin::NodeStatus;
+use balsa_engine::state_machine::Registry;
+use balsa_protocol::admin::{ModuleSpec, NodeStatus};
+use balsa_protocol::command::{Refused, Status};
 
 use super::warnings::EXPIRING;
-use crate::service::FOR_OPERATORS;
+use crate::desired::is_plain_key;
+use crate::service::{FOR_OPERATORS, why_refused};
 
 /// How the problems begin that quote no file. Other nodes send theirs only as text.
 const PUBLIC: [&str; 2] = [EXPIRING, Lost::WORDS];
 
 /// Who reads a status.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Audience {
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Audience {
+    /// Those with a right, or on a node's socket.
     Operators,
+    /// Others, in a cluster without rules. They read all but the values in files.
+    Open,
+    /// Others, in a cluster with rules.
+    #[default]
     Anyone,
+}
+
+impl Audience {
+    /// Removes a module's own words from a refusal. They may quote its settings or its data.
+    pub fn withhold_words(self, refused: &mut Refused) {
+        let Some(status) = &mut refused.status else { return };
+        let message = match self {
+            Self::Anyone => FOR_OPERATORS.into(),
+            Self::Open if refused.by_configure || status.message.contains("config.") => {
+                without_values(&status.message)
+            }
+            Self::Open | Self::Operators => return,
+        };
+        *status = Status { code: status.code, message, ..Status::default() };
+        // The history repeats them here.
+        refused.reason.clear();
+        refused.reason = why_refused(refused);
+    }
+}
+
+/// Keeps the name of the setting, if a module's words begin with it as those of the SDKs do.
+fn without_values(words: &str) -> String {
+    const DETAILS: &str = "for the details, use --socket or `balsa config check`";
+    let named = words.strip_prefix("config.").and_then(|rest| rest.split_once([' ', ':']));
+    match named.filter(|(name, _)| is_plain_key(name)) {
+        Some((_, why)) if why.starts_with("is unknown; there are: ") => words.into(),
+        Some((name, _)) => format!("config.{name} is not valid; {DETAILS}"),
+        None => DETAILS.into(),
+    }
 }
 
 /// Leaves that there are problems, and which keys need a restart.
@@ -35,12 +72,17 @@ pub(super) fn withhold_files(node: &mut NodeStatus) {
     }
 }
 
-/// Removes the settings that any node's file hides, and the hashes that would confirm a guess.
-pub(super) fn withhold_settings(nodes: &mut [NodeStatus]) {
+/// Removes the settings that any node's file hides or that their module has not accepted, and the
+/// hashes that would confirm a guess.
+pub(super) fn withhold_settings(nodes: &mut [NodeStatus], active: &Registry) {
     let states = nodes.iter().filter_map(|node| node.desired.as_ref());
     let hidden: Vec<_> = states.flat_map(|state| state.hidden_configs.clone()).collect();
+    let is_public = |spec: &ModuleSpec| {
+        let is_accepted = active.get(&spec.name).is_some_and(|it| it.config == spec.config);
+        !hidden.contains(&spec.name) && (is_accepted || spec.config.is_empty())
+    };
     for state in nodes.iter_mut().filter_map(|node| node.desired.as_mut()) {
-        for spec in state.modules.iter_mut().filter(|spec| hidden.contains(&spec.name)) {
+        for spec in state.modules.iter_mut().filter(|spec| !is_public(spec)) {
             spec.config.clear();
             spec.spec_hash.clear();
             state.hash.clear();
@@ -51,6 +93,19 @@ pub(super) fn withhold_settings(nodes: &mut [NodeStatus]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_of_settings_keeps_only_their_name() {
+        for (words, start) in [
+            ("config.seats is \"HUSH\": invalid digit", "config.seats is not valid; "),
+            ("config.seets is unknown; there are: seats", "config.seets is unknown; there"),
+            ("config.HUSH is unknown; there are: seats", "for the details"),
+            ("HUSH is no colour", "for the details"),
+        ] {
+            let shown = without_values(words);
+            assert!(shown.starts_with(start) && !shown.contains("HUSH"), "{shown}");
+        }
+    }
 
     #[test]
     fn anyone_learns_of_a_lost_log_and_of_an_expiring_certificate() {

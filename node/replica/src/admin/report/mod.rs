@@ -23,7 +23,7 @@ use balsa_telemetry::metrics::Meters;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-pub(crate) use self::audience::Audience;
+pub use self::audience::Audience;
 use self::warnings::expires_soon;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
 use crate::desired::urls;
@@ -175,10 +175,10 @@ impl Report {
         let (tasks, view) = (self.tasks.all(), self.applied.view());
         let is_active = |name: &str| view.registry().get(name).is_some();
         let names = names::notes(view.policy().pb(), is_active).into_iter();
-        let names = names.filter(|_| audience == Audience::Operators);
+        let names = names.filter(|_| audience != Audience::Anyone);
         let warnings = self.warnings(&nodes, &tasks, audience);
-        if audience == Audience::Anyone {
-            audience::withhold_settings(&mut nodes);
+        if audience != Audience::Operators {
+            audience::withhold_settings(&mut nodes, view.registry());
         }
         admin::StatusResponse {
             cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
@@ -207,6 +207,8 @@ impl Report {
         let expiry = certificates.and_then(|own| expires_soon(&own, wall_clock_ms()));
         let archive = self.archive.lock().clone();
         let lost = self.cluster.lost().map(|lost| lost.advice());
+        let has_rules = self.applied.reader().policy().has_rules();
+        let masked = |text: String| if has_rules { text } else { files.mask.apply(&text) };
         admin::NodeStatus {
             name: member.name.clone(),
             id: self.cluster.own_id().0,
@@ -232,10 +234,11 @@ impl Report {
                 .file_problems()
                 .into_iter()
                 .chain(issuers)
+                .map(masked)
                 .chain(expiry)
                 .chain(lost)
                 .collect(),
-            restart_for: files.restart_for.clone(),
+            restart_for: files.restart_for.iter().cloned().map(masked).collect(),
             changes: self.seat.leading().map(|it| it.modules().running()).unwrap_or_default(),
             waiting: self.waiting(),
             candidates: self.candidates(),
@@ -252,9 +255,7 @@ impl Report {
             archive,
             tls_clients: files.clients.to_string(),
             tls_peers: self.volume.config().tls.mode().to_string(),
-            open: files.is_reachable
-                && self.applied.has_module()
-                && !self.applied.reader().policy().has_rules(),
+            open: files.is_reachable && self.applied.has_module() && !has_rules,
         }
     }
 

@@ -12,7 +12,7 @@ use balsa_tls::Certificates;
 use crate::admin::{Audience, Report};
 use crate::health::tasks;
 use crate::leader::versions;
-use crate::service::{why_refused, withhold_words};
+use crate::service::why_refused;
 
 /// How the warning about an expiring certificate begins.
 pub(super) const EXPIRING: &str = "a certificate in tls.crt or ca.crt";
@@ -28,9 +28,7 @@ impl Report {
         warnings.extend(self.quorum.expect_led().err());
         warnings.extend(self.rivals.warning());
         let mut refusals = self.refused_modules();
-        if audience == Audience::Anyone {
-            refusals.iter_mut().for_each(|(_, refused)| withhold_words(refused));
-        }
+        refusals.iter_mut().for_each(|(_, refused)| audience.withhold_words(refused));
         warnings.extend(refusals.iter().map(refused_in_words));
         let view = self.applied.view();
         let serves = |alarm: &&command::NextAlarm| view.registry().get(&alarm.module).is_some();

@@ -21,9 +21,7 @@ use balsa_protocol::limits::{MODULE_BYTES_MAX, PUSHED_BY_BYTES_MAX, SERVICE_REQU
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::peer_server::PeerServer;
 use balsa_replica::Replica;
-use balsa_replica::service::{
-    AdminBackend, Backend, Consistency, PushPermit, ServiceError, withhold_words,
-};
+use balsa_replica::service::{AdminBackend, Backend, Consistency, PushPermit, ServiceError};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::{HeaderValue, Method, StatusCode, Version};
@@ -227,10 +225,7 @@ impl<B: Backend + AdminBackend> Admin for AdminService<B> {
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
         let shown = shown(&request);
-        let mut status = match shown.files {
-            true => self.backend.status().await,
-            false => self.backend.public_status().await,
-        };
+        let mut status = self.backend.status_for(shown.files).await;
         if !shown.data {
             status.tasks.iter_mut().for_each(|task| task.detail.clear());
         }
@@ -253,9 +248,9 @@ impl<B: Backend + AdminBackend> Admin for AdminService<B> {
         let shown = shown(&request);
         let name = Some(request.into_inner().name).filter(|name| !name.is_empty());
         let mut activations = self.backend.module_history(name).await.map_err(of_error)?;
-        for row in activations.iter_mut().filter(|_| !shown.files) {
+        for row in &mut activations {
             if let Some(Outcome::Refused(refused)) = &mut row.outcome {
-                withhold_words(refused);
+                shown.files.withhold_words(refused);
             }
         }
         Ok(Response::new(pb::ModuleHistoryResponse { activations }))

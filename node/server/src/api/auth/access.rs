@@ -12,7 +12,7 @@ use balsa_protocol::admin::operator_server;
 use balsa_protocol::limits::METHOD_BYTES_MAX;
 use balsa_protocol::peer::peer_server;
 use balsa_protocol::{DOMAIN, Reason};
-use balsa_replica::service::ServiceError;
+use balsa_replica::service::{Audience, ServiceError};
 use balsa_tls::{Identity, Mode, Presented};
 use http::HeaderMap;
 use tonic::metadata::MetadataValue;
@@ -58,7 +58,7 @@ pub(crate) struct Shown {
     /// Keys and errors of modules' tasks, which are data of clients.
     pub(crate) data: bool,
     /// Errors that quote files, in which there may be a pasted secret.
-    pub(crate) files: bool,
+    pub(crate) files: Audience,
 }
 
 impl Access {
@@ -203,7 +203,9 @@ impl Access {
     /// What the status and the history show to a caller, or to a console's session.
     pub(crate) fn shows(&self, headers: &HeaderMap, usage: &Usage, policy: &Arc<Policy>) -> Shown {
         if !policy.has_rules() {
-            return Shown { data: true, files: true };
+            let is_local = usage.connection().is_local;
+            let files = if is_local { Audience::Operators } else { Audience::Open };
+            return Shown { data: true, files };
         }
         let caller = {
             let token = bearer(headers).ok().flatten();
@@ -213,7 +215,9 @@ impl Access {
             }
         };
         let may = |right: &str| caller.as_ref().is_ok_and(|it| self.may_operate(it, right, policy));
-        Shown { data: may("backup"), files: RIGHTS.into_iter().any(may) }
+        let is_operator = RIGHTS.into_iter().any(may);
+        let files = if is_operator { Audience::Operators } else { Audience::Anyone };
+        Shown { data: may("backup"), files }
     }
 
     /// Fails if a credential that was valid is not any more.

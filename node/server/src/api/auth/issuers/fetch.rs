@@ -102,7 +102,8 @@ impl Fetcher {
         };
         let say = |why| format!("cannot get the keys of {url}, so {effect}: {why}");
         let problem = held.error.as_ref().map(say);
-        IssuerState { url, keys_expire_ms, problem }
+        // The URL is a label of metrics.
+        IssuerState { url: crate::config::without_secrets(&url), keys_expire_ms, problem }
     }
 
     /// Asks the provider, unless a client has caused that lately, and waits for its answer.

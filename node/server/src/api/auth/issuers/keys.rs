@@ -61,8 +61,15 @@ impl KeySet {
         }
         // It is installed already if this fails.
         let _ = RING.install_default();
-        let set: Set = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-            .map_err(|error| format!("is not a JSON Web Key Set: {error}"))?;
+        let set: Set = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(
+            |error| match error.to_string() {
+                // This one quotes the value, and the file may be that of a secret.
+                why if why.starts_with("invalid type") => {
+                    format!("is not a JSON Web Key Set: invalid type at line {}", error.line())
+                }
+                why => format!("is not a JSON Web Key Set: {why}"),
+            },
+        )?;
         Ok(Self(set.keys.iter().filter_map(|key| WebKey::deserialize(key).ok()?.key()).collect()))
     }
 
