@@ -37,6 +37,7 @@ pub struct LogMeter {
     pub disk_reads: Counter,
     flushes: Arc<Mutex<VecDeque<Flush>>>,
     last_sync: Arc<Mutex<Option<(Instant, Duration)>>>,
+    voted_at: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Batches that are remembered for traces, which need them when their entries are applied.
@@ -59,6 +60,7 @@ impl Default for LogMeter {
             disk_reads,
             flushes: Arc::default(),
             last_sync: Arc::default(),
+            voted_at: Arc::default(),
         }
     }
 }
@@ -87,6 +89,16 @@ impl LogMeter {
     /// When the last batch became durable, and how long that took.
     pub fn last_sync(&self) -> Option<(Instant, Duration)> {
         *self.last_sync.lock()
+    }
+
+    /// Notes that a vote, or the result of an election, has become durable.
+    pub fn voted(&self) {
+        *self.voted_at.lock() = Some(Instant::now());
+    }
+
+    /// When [`Self::voted`] was last called.
+    pub fn voted_at(&self) -> Option<Instant> {
+        *self.voted_at.lock()
     }
 
     /// When the entry at `index` was written and synced, and the number of entries in its batch, if

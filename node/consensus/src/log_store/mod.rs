@@ -276,7 +276,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         assert_vote_advances(vote, self.log.vote());
-        self.write_durably(Record::Vote(*vote)).await
+        self.write_durably(Record::Vote(*vote)).await?;
+        self.log.metrics().voted();
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

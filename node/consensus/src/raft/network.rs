@@ -323,7 +323,7 @@ impl NetVote<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         // Each election after a timeout begins here. Raft tries again after the next one.
-        if self.network.patience.postpones_election() {
+        if self.network.patience.postpones_election(self.network.lease) {
             Mark::ElectionPostponed.note();
             return Err(Unreachable::from_string("the last sync was slow").into());
         }

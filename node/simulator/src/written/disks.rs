@@ -25,6 +25,7 @@ super::scenarios! {
     three_slow_nodes_serve_after_a_hand_over,
     three_slow_nodes_replace_a_dead_leader,
     five_slow_nodes_replace_a_silent_leader,
+    slow_voters_wait_for_the_winner,
     timeouts_have_a_cap_and_fall_back,
 }
 
@@ -174,6 +175,21 @@ async fn five_slow_nodes_replace_a_silent_leader() -> Rc<World> {
     world.trouble(old, OnNode::Paused);
     assert_one_successor(&world, old).await;
     assert!((0..5).any(|node| observer::reached(node, Mark::ElectionPostponed).is_some()));
+    world
+}
+
+/// The winner's lease lapses before the first answers come.
+async fn slow_voters_wait_for_the_winner() -> Rc<World> {
+    let world = slow_cluster(5, 700_000).await;
+    for _ in 0..2 {
+        let old = observer::leader();
+        world.crash(old);
+        world.within(3 * RECOVERY, "a node wins", async || observer::leader() != old).await;
+        let term = observer::term();
+        let serves = async || world.put(observer::leader(), RECOVERY).await;
+        world.within(3 * RECOVERY, "the winner serves", serves).await;
+        assert_eq!(observer::term(), term, "the winner has not stayed");
+    }
     world
 }
 
