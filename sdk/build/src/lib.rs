@@ -33,6 +33,7 @@ mod descriptors;
 mod error;
 mod generator;
 mod google;
+mod map_fields;
 mod maps;
 mod metadata;
 mod project;
@@ -43,6 +44,7 @@ mod tests;
 #[doc(hidden)]
 pub mod typescript;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
@@ -73,7 +75,7 @@ pub fn compile(protos: &[impl AsRef<Path>], includes: &[impl AsRef<Path>]) -> Re
 }
 
 /// Generates code for `protos`, which may import from each other and from `includes`, in `out_dir`.
-/// Writes only files that change. Returns the files read.
+/// Writes only files that change, or have maps. Returns the files read.
 pub fn generate(
     protos: &[impl AsRef<Path>],
     includes: &[impl AsRef<Path>],
@@ -120,6 +122,7 @@ fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<
     for file in pool.files().filter(|it| is_called(&it.name().into())) {
         client::allow_unused(&mut config, &file);
     }
+    let packages: BTreeSet<_> = pool.files().map(|file| file.package_name().to_owned()).collect();
     config
         .out_dir(out_dir)
         .include_file("mod.rs")
@@ -130,6 +133,10 @@ fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<
         .service_generator(Box::new(Generator { table, called, metadata, pool }))
         .compile_fds(descriptors)
         .map_err(Error::Generate)?;
+    for package in packages {
+        let file = prost_build::Module::from_protobuf_package_name(&package).to_file_name_or("_");
+        map_fields::sort_in(&out_dir.join(file)).map_err(Error::Generate)?;
+    }
     Ok(read)
 }
 

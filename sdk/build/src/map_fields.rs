@@ -1,0 +1,42 @@
+//! Makes equal messages give equal bytes.
+//!
+//! prost encodes a `HashMap` in its random order. So a message with a map derives its code from a
+//! stand-in for prost that sorts the entries. The stand-in is generated with the message, because a
+//! project can have the SDK of an earlier release.
+
+use std::path::Path;
+use std::{fs, io};
+
+const STAND_IN: &str = include_str!("map_fields/sorted.rs.in");
+const PROST_PATH: &str = r#"#[prost(prost_path = "::balsa_sdk::prost")]"#;
+/// Spaces for each level of nested modules.
+const INDENT: usize = 4;
+
+/// Changes the generated file of a package, if there is one and it has maps.
+pub(crate) fn sort_in(file: &Path) -> io::Result<()> {
+    let code = match fs::read_to_string(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        code => code?,
+    };
+    let mut lines: Vec<String> = code.lines().map(String::from).collect();
+    let mut attribute = None;
+    let mut has_maps = false;
+    for (number, line) in code.lines().enumerate() {
+        let text = line.trim_start();
+        if text == PROST_PATH {
+            attribute = Some((number, line.len() - text.len()));
+        }
+        // A long attribute has a line for each argument.
+        let is_map = text.trim_start_matches("#[prost(").starts_with("map = ");
+        if let Some((number, indent)) = attribute.take_if(|_| is_map) {
+            let path = "super::".repeat(indent / INDENT) + "balsa_sorted";
+            lines[number] = lines[number].replace("::balsa_sdk::prost", &path);
+            has_maps = true;
+        }
+    }
+    if has_maps {
+        lines.push(STAND_IN.into());
+        fs::write(file, lines.join("\n"))?;
+    }
+    Ok(())
+}
