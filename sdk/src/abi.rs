@@ -20,6 +20,8 @@ pub const RECORD: &str = "balsa.record";
 pub const MIGRATIONS: &str = "balsa.migrations";
 /// The map with the [`Work`] on each collection, by its name.
 pub const WORK: &str = "balsa.work";
+/// Follows the name of an index in the key of its check. An SDK without checks drops that work.
+pub const CHECK: &str = "?";
 /// The map with a [`Failure`] for each entry of a schedule that waits for a retry. Its key is the
 /// name of the schedule, and then the entry's key in it: the time, and the module's own key.
 pub const FAILED: &str = "balsa.failed";
@@ -32,6 +34,9 @@ pub const TIMES: &str = "balsa.times";
 pub const YIELDING: &str = "balsa.yielding";
 /// The timer of [`Context::alarm_at`](crate::Context::alarm_at).
 pub const ALARM: &str = "balsa.alarm";
+
+/// The token of a backfill's step that may share an entry of the log with others.
+pub const SMALL_STEP: &[u8] = b"balsa.small-step";
 
 /// The type of a detail of UNAVAILABLE: the call needs an index that is being built.
 pub const BUILDING: &str = "type.googleapis.com/balsa.module.v1.Building";
@@ -87,6 +92,9 @@ pub struct Collection {
     /// Of a schedule: its entries have rows in [`TIMES`].
     #[prost(bool, tag = "10")]
     pub keyed: bool,
+    /// Of a timer: each activation sets it, so a version without it loses nothing.
+    #[prost(bool, tag = "11")]
+    pub job: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
@@ -133,6 +141,15 @@ pub struct Record {
     /// Only with `migrate_wrote`; see [`Record::last_unnamed`].
     #[prost(string, tag = "9")]
     pub unnamed_by: String,
+    /// The seed of the timers whose rows have none.
+    #[prost(bytes = "vec", tag = "10")]
+    pub seed: Vec<u8>,
+    /// The recurring timers that this version has added, and that must be set before they run.
+    #[prost(string, repeated, tag = "11")]
+    pub new_recurring: Vec<String>,
+    /// The log index of this version's activation, until a step of its migrations has changed data.
+    #[prost(uint64, tag = "12")]
+    pub unconverted_since: u64,
 }
 
 impl Record {
@@ -158,6 +175,12 @@ pub struct Migrated {
     /// For its next step; empty before the first one.
     #[prost(bytes = "bytes", tag = "4")]
     pub token: Bytes,
+    /// Its steps so far have changed no data.
+    #[prost(bool, tag = "5")]
+    pub is_untouched: bool,
+    /// Of a migration of each row: the map of which the token is a key.
+    #[prost(string, tag = "6")]
+    pub map: String,
 }
 
 /// A backfill whose last step has not run.
@@ -206,6 +229,12 @@ pub struct Work {
     /// The state keys of two rows of a unique index that have the same key in it.
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub duplicates: Vec<Bytes>,
+    /// The index serves, and is compared with its map. Without a phase, this is the result.
+    #[prost(bool, tag = "10")]
+    pub is_check: bool,
+    /// Rows of the index that were deleted or added.
+    #[prost(uint64, tag = "11")]
+    pub repaired: u64,
 }
 
 /// An index is built in the first three phases, and only a unique one needs the third.
@@ -236,6 +265,9 @@ pub struct Failure {
     /// Of the last one.
     #[prost(string, tag = "3")]
     pub error: String,
+    /// The value of the entry's row.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub seed: Bytes,
 }
 
 /// A change of a map, in its feed.
@@ -252,7 +284,7 @@ pub struct Change {
 impl Migrated {
     /// Whether some or all of the data has its form.
     pub fn has_begun(&self) -> bool {
-        !self.is_pending || !self.token.is_empty()
+        !self.is_pending || !(self.token.is_empty() || self.is_untouched)
     }
 }
 

@@ -29,6 +29,7 @@
 //! - Each [`Migration`] runs once.
 //! - [`Versioned`](crate::Versioned) values of maps and items are rewritten with a new version.
 //! - A [`Timer`], or [`Timers`] with keys, call the module at the times that it sets.
+//! - A [`Job`] runs at its interval, or its time of day.
 //! - A [`Feed`] records the changes of a map.
 //! - `balsa module rows` shows keys, and values with the field names of their `.proto`.
 
@@ -37,12 +38,15 @@ mod audit;
 mod backfill;
 mod building;
 mod describe;
+pub(crate) mod each_row;
 mod feed;
+mod job;
 mod migration;
 #[cfg(test)]
 mod model;
 pub(crate) mod pending;
 mod section;
+pub(crate) mod seed;
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) mod succession;
 mod tasks;
@@ -67,6 +71,7 @@ pub(crate) use backfill::{end_backfill, resume_backfill};
 pub(crate) use describe::Code;
 pub use describe::Collection;
 pub use feed::{Event, Feed};
+pub use job::Job;
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use migration::MIGRATED;
 pub use migration::Migration;
@@ -147,6 +152,11 @@ impl Collections {
         Self { understands: version, ..self }
     }
 
+    #[cfg(not(target_arch = "wasm32"))]
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.listed.iter().any(|it| it.job)
+    }
+
     /// The collection with this name that is not an item.
     fn get(&self, name: &[u8]) -> Option<&'static Collection> {
         self.listed.iter().find(|it| it.name.as_bytes() == name && !matches!(it.kind, Kind::Item))
@@ -212,6 +222,9 @@ const fn is_reserved(name: &str) -> bool {
 
 impl Declared for Collections {
     fn admit(&self, stored_key: &[u8], keeps_indexes: bool) -> Result<(), Status> {
+        if local::IS_MIGRATING.get() {
+            each_row::admit(stored_key)?;
+        }
         let found = self.listed.iter().find(|collection| collection.has(stored_key));
         match found {
             Some(map) if !keeps_indexes => self.pass_indexes_by(map),
@@ -227,6 +240,9 @@ impl Declared for Collections {
     }
 
     fn written(&self, ctx: &mut Context, stored_key: &[u8], value: Option<&[u8]>) {
+        if local::IS_MIGRATING.get() && !stored_key.starts_with(abi::RESERVED.as_bytes()) {
+            local::HAS_CHANGED.set(true);
+        }
         if local::MIGRATION.get().is_some() {
             let is_timed =
                 |it: &Collection| matches!(it.code, Code::Handler(_)) && it.has(stored_key);
@@ -257,9 +273,11 @@ impl Declared for Collections {
     }
 
     fn set_alarm(&self, ctx: &mut Context, time_ms: Option<u64>) {
-        let time_ms = time_ms.map(|time_ms| time_ms.max(ctx.now_ms()));
-        let set = timer::replace(ctx, abi::ALARM, time_ms).and_then(|_| self.arm(ctx));
-        set.unwrap_or_else(|error| give_up(&error));
+        let set = match time_ms {
+            Some(time_ms) => timer::set(ctx, abi::ALARM, time_ms, ctx.now_ms()),
+            None => timer::cancel(ctx, abi::ALARM).map(drop),
+        };
+        set.and_then(|()| self.arm(ctx)).unwrap_or_else(|error| give_up(&error));
     }
 
     fn cancel_failed(&self, ctx: &mut Context, stored_key: &[u8]) -> bool {

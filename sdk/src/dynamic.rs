@@ -61,6 +61,10 @@ impl Due for Owned<&dyn Due> {
         self.with(|it| it.run(ctx, stored_key))
     }
 
+    fn activate(&self, ctx: &mut Context) -> Result<(), Status> {
+        self.1.activate(ctx)
+    }
+
     fn index(&self, ctx: &mut Context, work: Option<Work>) -> Result<(), Status> {
         self.with(|it| it.index(ctx, work))
     }

@@ -11,7 +11,8 @@
 //! const CHARGED: Handler<u64> = Handler::new("charged", charged);
 //!
 //! fn pay(ctx: &mut Context, order: u64, card: &str) -> Result<(), Status> {
-//!     PAYMENTS.post("/charges").form(&[("card", card)]).send(ctx, &CHARGED, &order)?;
+//!     let charge = PAYMENTS.post("/charges").form(&[("card", card)]);
+//!     charge.key(&format!("order-{order}")).send(ctx, &CHARGED, &order)?;
 //!     STATES.insert(ctx, &order, &"charging".to_owned())
 //! }
 //!

@@ -55,12 +55,14 @@
 //! | To run code later | use |
 //! |---|---|
 //! | for each key, such as the expiry of each order | [`Timers`] |
-//! | for the whole module, such as a daily report | a [`Timer`] |
+//! | at one time for the whole module | a [`Timer`] |
+//! | again and again, such as a daily report | a [`Job`](collections::Job) |
 //!
 //! | To convert stored data in a new version | use |
 //! |---|---|
 //! | in one transaction | [`Migration::new`](collections::Migration::new) |
-//! | if it is too much for that | [`Migration::in_steps`](collections::Migration::in_steps) |
+//! | in a map of any size | [`Migration::each_row`](collections::Migration::each_row) |
+//! | in steps of your own | [`Migration::in_steps`](collections::Migration::in_steps) |
 //! | if only values change, and the module must serve meanwhile | [`Versioned`] values |
 //!
 //! | To send clients | use |

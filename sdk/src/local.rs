@@ -1,6 +1,6 @@
 //! What the SDK remembers during one call. On a node, each call begins with the initial values.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use crate::alarm::Scheduled;
 use crate::context::Context;
@@ -55,6 +55,10 @@ thread_local! {
     /// Only while the `migrate` of a module with a declaration runs.
     pub(crate) static MIGRATION: Cell<Option<Migration>> = const { Cell::new(None) };
     pub(crate) static BACKFILL: Cell<Backfill> = const { Cell::new(Backfill::Unknown) };
+    /// The call has changed a row that is not the SDK's own. Only kept while [`IS_MIGRATING`].
+    pub(crate) static HAS_CHANGED: Cell<bool> = const { Cell::new(false) };
+    /// The state key of the row that a migration of each row is converting. Empty: none.
+    pub(crate) static CONVERTED_ROW: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// The last index without a declaration that was seen to have its first rows.
     pub(crate) static FILLED_INDEX: Cell<&'static str> = const { Cell::new("") };
     /// Why an iterator had no entries. The call fails with it, because `count` or `flatten` would
@@ -100,6 +104,8 @@ pub(crate) fn reset(declared: Option<&'static dyn Declared>, handlers: Handlers)
     IS_MIGRATING.set(false);
     MIGRATION.set(None);
     BACKFILL.set(Backfill::Unknown);
+    HAS_CHANGED.set(false);
+    CONVERTED_ROW.take();
     FILLED_INDEX.set("");
     UNREAD.set(None);
     REMOVAL_BYTES.set(0);

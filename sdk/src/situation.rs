@@ -13,6 +13,8 @@ pub(crate) struct Situation {
     pub(crate) is_stale: bool,
     /// `migrate` after a version without a declaration.
     pub(crate) follows_undeclared: bool,
+    /// The host derives the keys of timers' effects from seeds, and the module can have effects.
+    pub(crate) has_seeds: bool,
     /// See [`Context::room`].
     pub(crate) room: Option<u64>,
     /// The time of the alarm before this command, or `u64::MAX`. `None`: the host does not say.

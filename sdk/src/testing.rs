@@ -82,6 +82,7 @@ mod modules;
 pub mod scripted;
 mod settings;
 mod situation;
+mod targets;
 
 pub(crate) use calls::{World, invoke};
 pub use effects::Effect;
@@ -357,7 +358,16 @@ impl Host {
     }
 
     /// Sets the log time, since 1970, in whole milliseconds. Alarms up to then run at their time.
+    ///
+    /// A new host is in 1970. Its [jobs](crate::collections::Job) run only once for the leap.
     pub fn set_now(&mut self, now: Duration) {
+        if self.time_ms == 0 && self.declared.as_ref().is_some_and(|(all, _)| all.has_jobs()) {
+            self.time_ms = now.as_millis() as u64;
+        }
+        self.run_until(now);
+    }
+
+    fn run_until(&mut self, now: Duration) {
         let now_ms = now.as_millis() as u64;
         self.run_tasks(now_ms, |status| panic!("a timer or a step of work failed: {status}"));
         self.time_ms = now_ms;
@@ -365,7 +375,7 @@ impl Host {
 
     /// Advances the log time.
     pub fn advance(&mut self, by: Duration) {
-        self.set_now(self.now() + by);
+        self.run_until(self.now() + by);
     }
 
     /// Advances the log time, but not [`View::running_ms`], as when no node has run for so long.

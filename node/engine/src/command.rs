@@ -16,7 +16,7 @@ use crate::state_machine::EffectEvent;
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Raised with any
 /// change of that meaning. A cluster uses it once all of its members know it.
-pub const APPLY_VERSION: u32 = 10;
+pub const APPLY_VERSION: u32 = 11;
 
 /// The version that every member knows without saying so, and that needs no agreement.
 pub const BASE_APPLY_VERSION: u32 = 3;
@@ -75,6 +75,16 @@ pub const ONCE_APPLY_VERSION: u32 = 9;
 /// The version from which a module has the stack that it declares.
 pub const STACK_APPLY_VERSION: u32 = 10;
 
+/// The version from which timers have seeds for the keys of their effects.
+pub const SEEDS_APPLY_VERSION: u32 = 11;
+
+/// The version from which an activation tries the first steps of its backfill, small steps share
+/// an entry, and a check can rely on [rows](pb::CheckedRow).
+pub const STEPS_APPLY_VERSION: u32 = 11;
+
+/// The version from which a module can have files in a package below `grpc`.
+pub const PACKAGES_APPLY_VERSION: u32 = 11;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
@@ -109,6 +119,9 @@ pub fn apply_version(kind: &Kind) -> u32 {
         }
         Kind::SetLimits(set) if set.has_fixed_keys => PACKS_APPLY_VERSION,
         Kind::SetPolicy(_) | Kind::Alarm(_) => 2,
+        Kind::Activate(activate) if activate.checked.iter().any(|it| !it.rows.is_empty()) => {
+            activate.apply_version.max(STEPS_APPLY_VERSION)
+        }
         Kind::Activate(activate) if activate.checked.is_some() => {
             activate.apply_version.max(CHECKED_APPLY_VERSION)
         }

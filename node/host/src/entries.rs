@@ -1,7 +1,7 @@
 //! The entries that a leader would log, and what their replies mean. Dry runs use this too.
 
 use balsa_engine::command::{Outcome, Reply, apply_version};
-use balsa_engine::inspect::{warn_of_repetition, why_refused};
+use balsa_engine::inspect::{add_warnings, why_refused};
 use balsa_engine::state_machine::{StateMachine, View};
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command::activation::Outcome as Recorded;
@@ -75,7 +75,7 @@ pub fn activated(
     outcome: &Outcome,
 ) -> Result<Result<pb::Activated, String>, HostFault> {
     let mut recorded = view.history(Some(name))?.pop().filter(|row| row.index == view.index());
-    recorded.iter_mut().try_for_each(|row| warn_of_repetition(view, row))?;
+    recorded.iter_mut().try_for_each(|row| add_warnings(view, row))?;
     Ok(match recorded.and_then(|row| row.outcome) {
         Some(Recorded::Refused(why)) => Err(why_refused(&why)),
         Some(Recorded::Activated(activated)) => Ok(activated),

@@ -67,7 +67,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let mut methods = Vec::new();
     for name in client.services().await? {
         // The node's own are not called with JSON.
-        let is_own = name.starts_with("grpc.") || name.starts_with("balsa.");
+        let is_own = balsa_engine::wasm::is_reserved(&name);
         let may_have_it = service.as_ref().is_none_or(|end| format!(".{name}").ends_with(end));
         if !is_own
             && may_have_it

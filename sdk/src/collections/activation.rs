@@ -4,8 +4,10 @@
 
 use prost::bytes::Bytes;
 
-use super::migration::Takeover;
-use super::{Code, Collection, Collections, building, end_backfill, resume_backfill, tasks, timer};
+use super::migration::{Progress, Takeover};
+use super::{
+    Code, Collection, Collections, building, end_backfill, resume_backfill, seed, tasks, timer,
+};
 use crate::abi::{self, Kind, Phase, Record};
 use crate::context::Context;
 use crate::item::Item;
@@ -224,10 +226,20 @@ impl Exported<'_> {
         };
         let added = collections.listed.iter().zip(&declared).filter(is_new);
         let added: Vec<&Collection> = added.map(|(collection, _)| collection).collect();
+        let recurring = collections.listed.iter().filter(|it| it.recurs).map(|it| it.name);
+        let recurring = recurring.filter(|name| !stored.iter().any(|old| old.name == *name));
+        record.new_recurring = recurring.map(String::from).collect();
+        if collections.listed.iter().any(|it| matches!(it.code, Code::Handler(_)))
+            || self.alarm.is_some()
+        {
+            seed::draw_common(&mut record);
+        }
         let is_lost = |old: &abi::Collection| !declared.iter().any(|new| new.is_stored_like(old));
         for lost in stored.into_iter().filter(is_lost) {
             if matches!(lost.kind(), Kind::Index | Kind::Feed) {
                 building::begin(ctx, &lost.name, Phase::Delete)?;
+            } else if lost.job {
+                timer::cancel(ctx, &lost.name)?;
             } else if building::is_stored(collections, ctx, &lost.name) {
                 // A later version must not read them as something else.
                 record.collections.push(abi::Collection { keyed: false, ..lost });
@@ -250,15 +262,20 @@ impl Exported<'_> {
         record.unnamed_by = if has_converted { self.version } else { record.last_unnamed() }.into();
         record.migrate_wrote = Some(from.is_some() && done == Some(Migration::Converted));
         let running = std::mem::take(&mut record.migrating);
-        let migrates = collections.runner.map_or(Ok(false), |runner| {
+        let migrates = collections.runner.map_or(Ok(Progress::Unneeded), |runner| {
             let running = if is_current { running } else { Vec::new() };
             let new = Takeover { version: self.version, data: from.map(|_| data), running };
             runner.begin(collections.migrations, &new, &mut record)
         })?;
         self.plan_backfill(ctx, &mut record, &added)?;
         let deletes = self.plan_deletions(ctx, &mut record, &added)?;
-        if has_converted || (migrates || deletes) && !goes_back {
+        let converts = (migrates != Progress::Unneeded || deletes) && !goes_back;
+        record.unconverted_since = 0;
+        // Deletions wait for the migrations.
+        if has_converted || converts && migrates != Progress::Planned {
             (record.migrated_by, record.migrated_index) = (self.version.to_owned(), ctx.index());
+        } else if converts {
+            record.unconverted_since = ctx.index();
         }
         for item in collections.listed.iter().filter(|it| it.kind == Kind::Item) {
             building::rewrite(item, &ctx.scan(&item.range()))?;
@@ -311,7 +328,10 @@ impl Exported<'_> {
         let time_ms = imports::situation().alarm_ms.ok_or_else(|| {
             Status::failed_precondition("collections need apply version 4: upgrade all nodes")
         })?;
-        timer::replace(ctx, heir, Some(time_ms).filter(|it| *it != alarm::NEVER)).map(drop)
+        match time_ms {
+            alarm::NEVER => timer::cancel(ctx, heir).map(drop),
+            _ => timer::set(ctx, heir, time_ms, 0),
+        }
     }
 }
 
@@ -355,11 +375,18 @@ fn plan(ctx: &mut Context, collection: &Collection, is_unchanged: bool) -> Resul
     if collection.kind == Kind::Item {
         return Ok(());
     }
-    let unfinished = building::WORK.take(ctx, name)?.map(|work| work.phase());
+    let mut work = building::WORK.take(ctx, name)?;
+    let mut check = work.take_if(|work| work.is_check);
+    if collection.kind == Kind::Index {
+        check = building::WORK.take(ctx, &building::check_of(name))?.or(check);
+    }
+    let unfinished = work.map(|work| work.phase());
     let is_done = is_unchanged && unfinished.is_none();
     match collection.code {
-        // The function of an index can change without any sign, so some of its rows are compared.
-        Code::Index(index) if is_done && building::agrees(ctx, collection, index) => Ok(()),
+        // If its function has evidently changed, lookups wait for a build.
+        Code::Index(index) if is_done && building::agrees(ctx, collection, index) => {
+            building::begin_check(ctx, collection, check)
+        }
         Code::Index(_) => {
             let rows = [collection.range(), crate::name::map_range(collection.map)];
             let has_rows = rows.into_iter().any(|range| building::has_rows(ctx, range));
@@ -370,6 +397,7 @@ fn plan(ctx: &mut Context, collection: &Collection, is_unchanged: bool) -> Resul
         _ if unfinished == Some(Phase::Delete) => Err(Status::failed_precondition(format!(
             "the rows of an earlier `{name}` are still being deleted; try again when that is done"
         ))),
+        Code::Handler(job) if collection.job => job.activate(ctx),
         Code::Handler(timers) if !is_done => timers.index(ctx, None),
         Code::Rewrite(_) if !is_done && building::has_rows(ctx, collection.range()) => {
             building::begin(ctx, name, Phase::Rewrite)

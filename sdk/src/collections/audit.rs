@@ -1,6 +1,6 @@
 //! What `balsa_check` runs in tests: compares all indexes with their rows, and then the invariant.
 
-use super::building::WORK;
+use super::building::{WORK, check_of};
 use super::{Code, Collection, Collections, pending, times};
 use crate::context::View;
 use crate::map::Rebuild;
@@ -10,15 +10,18 @@ use crate::scan::Range;
 use crate::status::Status;
 
 impl Collections {
-    /// An index that is being built is left out. So is the invariant then, which may read it.
+    /// An index that is being built or checked is left out. So is the invariant during a build.
     #[cold]
     pub(crate) fn audit(&self, view: &View, invariant: Option<Invariant>) -> Result<(), Status> {
         let mut is_complete = true;
         for collection in self.listed {
+            let work = WORK.get(view, collection.name)?;
+            let is_being_built = work.is_some_and(|work| !work.is_check);
             match collection.code {
-                Code::Index(_) | Code::Handler(_) if WORK.contains(view, collection.name) => {
+                Code::Index(_) | Code::Handler(_) if is_being_built => {
                     is_complete = false;
                 }
+                Code::Index(_) if WORK.contains(view, &check_of(collection.name)) => {}
                 Code::Index(index) => audit_index(view, collection, index)?,
                 Code::Handler(_) if collection.keyed => audit_timers(view, collection.name)?,
                 _ => {}

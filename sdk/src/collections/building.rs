@@ -2,6 +2,9 @@
 //!
 //! Commands keep an index up to date from the activation on. So a row that a phase has passed stays
 //! right, and the index is complete after the last phase.
+//!
+//! The function of an index can change without any sign. So each activation begins a *check*, which
+//! has the phases of a build, but lets lookups serve.
 
 use prost::bytes::Bytes;
 use prost_types::Any;
@@ -15,12 +18,14 @@ use crate::map::{Map, Rebuild};
 use crate::scan::{Page, Range};
 use crate::status::Status;
 use crate::value::take_version;
-use crate::{imports, local, name};
+use crate::{alarm, imports, local, name};
 
 pub(super) const WORK: Map<String, Work> = Map::new(abi::WORK);
 
 /// Rows of a step. With a few indexes on small values, that is a tenth of a command's fuel.
 const STEP_ROWS: u32 = if cfg!(test) { 2 } else { 400 };
+/// The same for a check. It follows each activation, so its steps should not run out of fuel.
+const CHECK_ROWS: u32 = if cfg!(test) { 2 } else { 32 };
 /// Bytes of these rows.
 const STEP_BYTES: usize = 256 * 1024;
 /// Rows at either end of an index and of its map that an activation compares.
@@ -36,20 +41,55 @@ pub(super) fn begin(ctx: &mut Context, name: &str, phase: Phase) -> Result<(), S
     WORK.insert(ctx, name, &Work { time_ms: now_ms, progress_ms: now_ms, ..work })
 }
 
+/// The key of an index's check in [`WORK`].
+pub(super) fn check_of(index: &str) -> String {
+    [index, abi::CHECK].concat()
+}
+
+/// Begins the check of an index, unless [`agrees`] has seen all of its rows. `earlier` is that of
+/// the previous version.
+#[cold]
+pub(super) fn begin_check(
+    ctx: &mut Context,
+    index: &Collection,
+    earlier: Option<Work>,
+) -> Result<(), Status> {
+    let is_large =
+        |name| ctx.scan(&name::map_range(name).keys_only().limit(SAMPLE_ROWS)).has_more();
+    if earlier.is_none() && !is_large(index.map) && !is_large(index.name) {
+        return Ok(());
+    }
+    let phase = Phase::Sweep.into();
+    go_on(
+        ctx,
+        &check_of(index.name),
+        Work { phase, step: CHECK_ROWS, is_check: true, ..Work::default() },
+    )
+}
+
+/// Notes the repairs of a check, for the status. An SDK without checks takes that row for an
+/// unfinished build, so a rollback to it gets its own index again.
+fn report(ctx: &mut Context, name: &str, repaired: u64) -> Result<(), Status> {
+    let report = Work { time_ms: alarm::NEVER, is_check: true, repaired, ..Work::default() };
+    WORK.insert(ctx, name, &report)
+}
+
 /// Has an index built from the start, after a write that has passed it by.
 #[cold]
 pub(super) fn begin_again(collections: &Collections, index: &str) -> Result<(), Status> {
     let ctx = &mut Context::new();
     // No step runs before the end of a migration, so one that is planned has not begun.
-    if WORK.contains(ctx, index) {
+    if WORK.get(ctx, index)?.is_some_and(|work| !work.is_check) {
         return Ok(());
     }
+    WORK.remove(ctx, &check_of(index));
     begin(ctx, index, Phase::Sweep)?;
     tasks::arm(collections, ctx)
 }
 
 pub(super) fn expect_index(name: &str, is_write: bool) -> Result<(), Status> {
-    let Some(work) = WORK.get(&Context::new(), name)? else { return Ok(()) };
+    let build = WORK.get(&Context::new(), name)?.filter(|work| !work.is_check);
+    let Some(work) = build else { return Ok(()) };
     // Once the index has all rows, writes are checked, and can remove its duplicates. Those of a
     // migration come before the build, which waits for them.
     if is_write && (work.phase() == Phase::Verify || local::IS_MIGRATING.get()) {
@@ -68,9 +108,10 @@ pub(super) fn expect_index(name: &str, is_write: bool) -> Result<(), Status> {
 pub(super) fn step(
     collections: &Collections,
     ctx: &mut Context,
-    name: &str,
+    key: &str,
     mut work: Work,
 ) -> Result<(), Status> {
+    let name = key.strip_suffix(abi::CHECK).unwrap_or(key);
     let (collection, phase) = (collections.get(name.as_bytes()), work.phase());
     if let Some(Collection { code: Code::Handler(timers), keyed: true, .. }) = collection {
         return timers.index(ctx, Some(work));
@@ -78,7 +119,7 @@ pub(super) fn step(
     if phase == Phase::Delete
         && let rows @ 1.. = pending::delete_apart(ctx, name, work.step.max(1) as usize)
     {
-        return go_on(ctx, name, Work { rows: work.rows + rows as u64, ..work });
+        return go_on(ctx, key, Work { rows: work.rows + rows as u64, ..work });
     }
     let range = match (phase, collection) {
         (Phase::Delete, _) => all_rows(collections, name).keys_only(),
@@ -94,6 +135,7 @@ pub(super) fn step(
             for (row, _) in &page {
                 if !index.has_entry(ctx, row)? {
                     imports::delete(row);
+                    work.repaired += u64::from(work.is_check);
                 }
             }
             next = Some(Phase::Fill);
@@ -104,6 +146,7 @@ pub(super) fn step(
                     check_size(&row, &[])?;
                     if ctx.get_head(&row, 0).is_none() {
                         imports::put(&row, &[]);
+                        work.repaired += u64::from(work.is_check);
                     }
                 }
             }
@@ -112,20 +155,23 @@ pub(super) fn step(
         (Phase::Verify, Some((_, Code::Index(index)))) => {
             if let Some(duplicates) = duplicates(ctx, index, &work.after, &page) {
                 let error = "two entries have the same key".to_owned();
-                return postpone(ctx, name, Work { duplicates, error, ..work });
+                return postpone(ctx, key, Work { duplicates, error, ..work });
             }
         }
         // Of a collection that a version without its declaration has left.
-        _ => return finish(ctx, name),
+        _ => return finish(ctx, key),
+    }
+    if work.repaired > 0 {
+        report(ctx, name, work.repaired)?;
     }
     work.rows += page.len() as u64;
     match (page.last_key().filter(|_| page.has_more()), next) {
         (Some(last), _) => work.after = page.slice(last),
         (None, Some(next)) => (work.phase, work.after, work.rows) = (next.into(), Bytes::new(), 0),
         (None, None) if phase == Phase::Delete => return free_name(collections, ctx, name),
-        (None, None) => return finish(ctx, name),
+        (None, None) => return finish(ctx, key),
     }
-    go_on(ctx, name, work)
+    go_on(ctx, key, work)
 }
 
 /// The rows of a step.
@@ -138,9 +184,10 @@ pub(super) fn next_page(view: &View, mut range: Range, work: &Work) -> Page {
 
 /// Plans the next step after one that has succeeded.
 pub(super) fn go_on(ctx: &mut Context, name: &str, work: Work) -> Result<(), Status> {
-    let (now_ms, step) = (ctx.now_ms(), (work.step * 2).min(STEP_ROWS));
-    let Work { phase, after, rows, .. } = work;
-    let work = Work { phase, after, rows, step, ..Work::default() };
+    let now_ms = ctx.now_ms();
+    let Work { phase, after, rows, step, is_check, repaired, .. } = work;
+    let step = (step * 2).min(if is_check { CHECK_ROWS } else { STEP_ROWS });
+    let work = Work { phase, after, rows, step, is_check, repaired, ..Work::default() };
     WORK.insert(ctx, name, &Work { time_ms: now_ms, progress_ms: now_ms, ..work })
 }
 

@@ -34,6 +34,9 @@ pub struct Collection {
     pub(crate) unique: bool,
     pub(crate) running: bool,
     pub(crate) keyed: bool,
+    pub(crate) job: bool,
+    /// Of a single timer: it recurs once it is set.
+    pub(crate) recurs: bool,
     /// Of a map: how many it keeps up to date.
     pub(crate) indexes: usize,
     pub(crate) code: Code,
@@ -72,6 +75,8 @@ impl Collection {
             unique: false,
             running: false,
             keyed: false,
+            job: false,
+            recurs: false,
             indexes: 0,
             code: Code::None,
             #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
@@ -152,6 +157,7 @@ stores! {
     [K, V] super::Feed<K, V> => NoName;
     [K] super::Timers<K> => NoName;
     [] super::Timer => NoName;
+    [] super::Job => NoName;
 }
 
 impl<C: Stores> Stores for &C {

@@ -6,12 +6,16 @@
 use prost::bytes::Bytes;
 
 use super::Collections;
+use super::activation::RECORD;
+use super::each_row::{EachRow, MapOf};
 use crate::abi::{self, Migrated, Record};
 use crate::context::Context;
+use crate::key::Key;
 use crate::map::Map;
 use crate::private::{Backfill, Init};
 use crate::service::equal;
 use crate::status::Status;
+use crate::value::Value;
 use crate::version::Version;
 use crate::{imports, local};
 
@@ -47,9 +51,25 @@ pub struct Migration {
 enum Action {
     Once(Init),
     /// With the import that asks for a step: nodes tell by it whether a module has steps.
-    Steps(Backfill, fn(&[u8])),
+    Steps(Step, fn(&[u8])),
     Retired,
     Abandoned,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Own(Backfill),
+    Row(EachRow),
+}
+
+/// How far an activation has got with the migrations that are new to the data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// There are none.
+    Unneeded,
+    /// They wait for a step, and no migration has changed the data yet.
+    Planned,
+    Begun,
 }
 
 /// A version that takes over a state.
@@ -63,10 +83,13 @@ pub(super) struct Takeover<'a> {
 
 /// Through a trait, a module without migrations contains none of their code.
 pub(super) trait Runner: Sync {
-    /// Records the migrations, and runs those before the first one with steps. Returns whether any
-    /// was new to the data.
-    fn begin(&self, all: &[Migration], new: &Takeover, record: &mut Record)
-    -> Result<bool, Status>;
+    /// Records the migrations, and runs those before the first one with steps.
+    fn begin(
+        &self,
+        all: &[Migration],
+        new: &Takeover,
+        record: &mut Record,
+    ) -> Result<Progress, Status>;
     /// Runs the next step.
     fn step(&self, all: &[Migration], ctx: &mut Context) -> Result<(), Status>;
 }
@@ -111,17 +134,44 @@ impl Migration {
         Self::named(name, Action::Once(convert))
     }
 
+    /// Runs `convert` for each entry of a [`Map`] or an [`IndexedMap`](crate::IndexedMap), in the
+    /// order of their keys, and with the limits of a command for each. It stores what it changes:
+    ///
+    /// ```
+    /// use balsa_sdk::collections::{Collections, Migration};
+    /// use balsa_sdk::{Context, Map, Status, collections};
+    ///
+    /// const PRICES: Map<String, u64> = Map::new("prices");
+    /// static COLLECTIONS: Collections =
+    ///     collections![PRICES].migrations(&[Migration::each_row("cents", &PRICES, to_cents)]);
+    ///
+    /// fn to_cents(ctx: &mut Context, name: String, euros: u64) -> Result<(), Status> {
+    ///     PRICES.insert(ctx, &name, &(euros * 100))
+    /// }
+    /// ```
+    ///
+    /// Otherwise it is like a migration [in steps](Self::in_steps). It cannot write a later entry
+    /// of the same map. Several entries can have the same log index.
+    pub const fn each_row<K: Key, V: Value>(
+        name: &'static str,
+        map: &'static impl MapOf<K, V>,
+        convert: fn(&mut Context, K, V) -> Result<(), Status>,
+    ) -> Self {
+        Self::named(name, Action::Steps(Step::Row(EachRow::new(map, convert)), imports::backfill))
+    }
+
     /// Runs `step` after the activation, first with an empty token and then with the one that it
     /// has returned, until that is empty. Meanwhile, calls of this module fail with UNAVAILABLE,
     /// which clients retry, and its timers wait.
     ///
     /// A step has the limits of a command. If it fails, its writes are undone, and it runs again
-    /// later. A version that takes over before the end continues with the same token.
+    /// later. A version that takes over before the end continues with the same token. Nodes refuse
+    /// a version whose first step fails.
     pub const fn in_steps(
         name: &'static str,
         step: fn(&mut Context, Bytes) -> Result<Bytes, Status>,
     ) -> Self {
-        Self::named(name, Action::Steps(step, imports::backfill))
+        Self::named(name, Action::Steps(Step::Own(step), imports::backfill))
     }
 
     /// Stands for a migration whose code was removed. A state that still needs it is refused.
@@ -191,6 +241,9 @@ impl Migration {
             }
             _ if !row.has_begun() => None,
             Action::Once(_) => Some("is half done, and must go on in steps"),
+            Action::Steps(..) if row.map != self.map() => {
+                Some("is half done, and must go on with the same kind of steps, on the same map")
+            }
             Action::Steps(..) if is_running => None,
             Action::Steps(..) => Some(
                 "is half done, and a version without it has served since: restore a backup, or \
@@ -199,18 +252,33 @@ impl Migration {
         }
     }
 
-    /// Runs it, or its next step.
-    fn advance(&self, ctx: &mut Context, row: Migrated) -> Result<(), Status> {
+    /// The map of a migration of each row. Otherwise empty.
+    fn map(&self) -> &'static str {
+        if let Action::Steps(Step::Row(each), _) = self.action { each.map() } else { "" }
+    }
+
+    /// The token with which the host is asked for its next step.
+    fn host_token(&self) -> &'static [u8] {
+        if self.map().is_empty() { &[] } else { abi::SMALL_STEP }
+    }
+
+    /// Runs it, or its next step. Returns whether the data has only now begun to have its form.
+    fn advance(&self, ctx: &mut Context, row: Migrated) -> Result<bool, Status> {
+        let had_begun = row.has_begun();
         #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
         let _scope = crate::dynamic::Scope::of(self.owner);
         let ran = match self.action {
             Action::Once(convert) => convert(ctx).map(|()| Bytes::new()),
-            Action::Steps(step, _) => step(ctx, row.token),
-            Action::Retired | Action::Abandoned => return Ok(()),
+            Action::Steps(Step::Own(step), _) => step(ctx, row.token),
+            Action::Steps(Step::Row(each), _) => each.step(ctx, row.token),
+            Action::Retired | Action::Abandoned => return Ok(false),
         };
         let place = format!("migration `{}`", self.name);
         let token = local::checked(ran).map_err(|error| error.at(&place))?;
-        MIGRATED.insert(ctx, self.name, &Migrated { is_pending: !token.is_empty(), token, ..row })
+        let is_pending = !token.is_empty();
+        let is_untouched = is_pending && !had_begun && !local::HAS_CHANGED.get();
+        MIGRATED.insert(ctx, self.name, &Migrated { is_pending, token, is_untouched, ..row })?;
+        Ok(!had_begun && !is_untouched)
     }
 }
 
@@ -223,11 +291,17 @@ impl Runner for InOrder {
         all: &[Migration],
         new: &Takeover,
         record: &mut Record,
-    ) -> Result<bool, Status> {
+    ) -> Result<Progress, Status> {
         let (ctx, mut converts) = (&mut Context::new(), false);
         for migration in all {
             let is_abandoned = matches!(migration.action, Action::Abandoned);
-            let mut row = match MIGRATED.get(ctx, migration.name)? {
+            // One that was only planned may have been performed by a `migrate` since.
+            let holds = |row: &Migrated| {
+                row.has_begun()
+                    || row.performed_by == migration.performed_by
+                    || new.running.iter().any(|name| name == migration.name)
+            };
+            let mut row = match MIGRATED.get(ctx, migration.name)?.filter(holds) {
                 Some(row) => row,
                 None if is_abandoned => continue,
                 None => Migrated {
@@ -239,11 +313,16 @@ impl Runner for InOrder {
             if let Some(why) = migration.obstacle(&row, new) {
                 return Err(migration.refusal(why));
             }
-            if row.version.is_empty() {
+            // One that has changed nothing begins anew: another version may have served since.
+            if row.version.is_empty() || !(row.has_begun() || is_abandoned) {
+                row.token.clear();
+                row.map = migration.map().into();
                 row.version = new.version.into();
                 converts |= row.is_pending;
                 // That version's `migrate` must not convert a new state, should it ever take over.
-                if Version::read(&record.migrated_by) < Version::read(&row.performed_by) {
+                let is_later =
+                    Version::read(&record.migrated_by) < Version::read(&row.performed_by);
+                if is_later && !row.is_pending {
                     record.migrated_by.clone_from(&row.performed_by);
                 }
                 MIGRATED.insert(ctx, migration.name, &row)?;
@@ -255,29 +334,48 @@ impl Runner for InOrder {
         if let Some((first, _)) = next(all, ctx)? {
             expect_known_data(all, ctx, first, record)?;
         }
+        let mut has_begun = false;
         while let Some((migration, row)) = next(all, ctx)? {
             if let Action::Steps(_, ask) = migration.action {
-                ask(&[]);
+                has_begun |= row.has_begun();
+                ask(migration.host_token());
                 break;
             }
-            migration.advance(ctx, row)?;
+            has_begun |= migration.advance(ctx, row)?;
         }
-        Ok(converts)
+        Ok(match (converts, has_begun) {
+            (false, _) => Progress::Unneeded,
+            (true, false) => Progress::Planned,
+            (true, true) => Progress::Begun,
+        })
     }
 
     #[cold]
     fn step(&self, all: &[Migration], ctx: &mut Context) -> Result<(), Status> {
         let Some((migration, row)) = next(all, ctx)? else { return Ok(()) };
-        migration.advance(ctx, row)?;
+        if migration.advance(ctx, row)? {
+            note_conversion(ctx)?;
+        }
         let ask = all.iter().find_map(|it| match it.action {
             Action::Steps(_, ask) => Some(ask),
             _ => None,
         });
-        if let Some((ask, _)) = ask.zip(next(all, ctx)?) {
-            ask(&[]);
+        if let Some((ask, (migration, _))) = ask.zip(next(all, ctx)?) {
+            ask(migration.host_token());
         }
         Ok(())
     }
+}
+
+/// Records that this version has converted data, which ends the way back.
+fn note_conversion(ctx: &mut Context) -> Result<(), Status> {
+    let mut record = RECORD.get_or_default(ctx)?;
+    if record.unconverted_since == 0 {
+        return Ok(());
+    }
+    record.migrated_index = std::mem::take(&mut record.unconverted_since);
+    record.migrated_by.clone_from(&record.version);
+    RECORD.set(ctx, &record)
 }
 
 /// The first migration that has something to do.

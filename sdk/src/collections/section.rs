@@ -103,6 +103,7 @@ impl Writer<'_> {
         self.number_field(8, collection.unique as u32);
         self.number_field(9, collection.running as u32);
         self.number_field(10, collection.keyed as u32);
+        self.number_field(11, collection.job as u32);
         self.end(start);
     }
 

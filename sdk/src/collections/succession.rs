@@ -81,7 +81,7 @@ impl Successor<'_> {
         }
         for lost in &old.collections {
             let is_kept = new.collections.iter().any(|new| new.is_stored_like(lost));
-            let is_derived = matches!(lost.kind(), Kind::Index | Kind::Feed);
+            let is_derived = lost.job || matches!(lost.kind(), Kind::Index | Kind::Feed);
             if is_kept || is_derived {
                 continue;
             }

@@ -8,7 +8,7 @@
 //! yields to all that is due by then. So many failing entries delay others like a single one, and
 //! still get their turn beside a timer that is always due.
 
-use super::{Code, Collections, building, mistake, pending};
+use super::{Code, Collections, building, mistake, pending, seed};
 use crate::abi::{self, Failure, Work};
 use crate::context::{Context, View};
 use crate::item::{check_size, store};
@@ -64,7 +64,8 @@ fn first(collections: &Collections, view: &View) -> Result<Option<(u64, Task)>, 
         let entry = &key[abi::RETRIES.len() + 1 + TIME_BYTES..];
         offer(*time_ms, Some(abi::RETRIES), Task::Entry(with_separator(entry, name::MAP)));
     }
-    for (name, work) in works {
+    // Without a time, it is the report of a check.
+    for (name, work) in works.into_iter().filter(|(_, work)| work.time_ms != alarm::NEVER) {
         offer(work.time_ms, None, Task::Work(name, work));
     }
     Ok(first.map(|((time_ms, _), task)| (time_ms, task)))
@@ -128,7 +129,8 @@ pub(super) fn run(
             building::step(collections, ctx, &name, work)?;
         }
         Some(Task::Entry(key)) => {
-            take(ctx, &key);
+            seed::name_cause(ctx, &key)?;
+            let failure = take(ctx, &key);
             let name = name::of(&key);
             local::DUE_MS.set(key[name.len() + 1..].first_chunk().copied().map(u64::from_be_bytes));
             match collections.get(name).map(|schedule| schedule.code) {
@@ -137,7 +139,7 @@ pub(super) fn run(
                     alarm.ok_or_else(|| mistake(b"alarm", "is set, but not in export!"))?(ctx)?;
                 }
                 // A retry of a schedule that this version lacks. It waits with the other entries.
-                _ => ctx.put(&key, &[]),
+                _ => ctx.put(&key, &failure.seed),
             }
         }
     }
@@ -156,13 +158,14 @@ pub(super) fn set_aside(
         None => return Err(Status::internal("no task is due")),
         Some(Task::Work(name, work)) => building::fail(ctx, &name, work, error)?,
         Some(Task::Entry(key)) => {
-            let failures = take(ctx, &key);
+            let seed = seed::pending(ctx, &key).unwrap_or_default();
+            let failures = take(ctx, &key).failures;
             let queue = if failures == 0 { name::of(&key) } else { abi::RETRIES.as_bytes() };
             let prefix = yielding_prefix(queue);
             forget_failures(ctx, &prefix);
             ctx.put(&[prefix, ctx.now_ms().to_be_bytes().into()].concat(), &[]);
             let retry_ms = retry_ms(ctx, failures);
-            let failure = Failure { failures: failures.saturating_add(1), retry_ms, error };
+            let failure = Failure { failures: failures.saturating_add(1), retry_ms, error, seed };
             store(ctx, &failed_key(&key), &failure.to_stored())?;
             store(ctx, &retry_key(retry_ms, &key), &[])?;
         }
@@ -175,17 +178,22 @@ pub(super) fn retry_ms(view: &View, failures: u32) -> u64 {
     view.now_ms().saturating_add((RETRY_MS << failures.min(6)).min(RETRY_MS_MAX))
 }
 
-/// Removes an entry, and returns how often it has failed.
-fn take(ctx: &mut Context, key: &[u8]) -> u32 {
+/// Removes an entry, and returns its failures so far.
+fn take(ctx: &mut Context, key: &[u8]) -> Failure {
     ctx.delete(key);
-    take_failed(ctx, key).map_or(0, |failure| failure.failures)
+    take_failed(ctx, key).unwrap_or_default()
+}
+
+/// That of an entry which waits for a retry.
+pub(super) fn failure(view: &View, key: &[u8]) -> Option<Failure> {
+    Some(Failure::from_stored(view.get(&failed_key(key))?).unwrap_or_default())
 }
 
 /// Removes an entry that waits for a retry.
 pub(super) fn take_failed(ctx: &mut Context, key: &[u8]) -> Option<Failure> {
-    let failed_key = failed_key(key);
-    let failure = Failure::from_stored(ctx.get(&failed_key)?).unwrap_or_default();
-    ctx.delete(&failed_key);
+    let failure = failure(ctx, key)?;
+    ctx.delete(&failed_key(key));
+    local::HAS_CHANGED.set(true);
     ctx.delete(&retry_key(failure.retry_ms, key));
     if !building::has_rows(ctx, name::map_range(abi::RETRIES)) {
         forget_failures(ctx, &name::map_prefix(abi::YIELDING));

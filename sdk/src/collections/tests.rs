@@ -1,6 +1,8 @@
 mod audits;
 mod going_back;
+mod jobs;
 mod migrations;
+mod repairs;
 mod streams;
 mod timers;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Code, Collection, expect_listed, tasks};
+use super::{Code, Collection, expect_listed, seed, tasks, times};
 use crate::abi::Kind;
 use crate::context::{Context, View};
 use crate::key::KeyType;
@@ -93,6 +93,8 @@ impl Timer {
     /// Makes the timer recur, from the time that is set until it is cancelled. A late run does not
     /// shift the later ones, and if several times were missed, the handler runs only once. The next
     /// time is set before the handler runs, which can move or cancel it.
+    ///
+    /// It does not run until it is set. A [`Job`](super::Job) starts by itself.
     pub const fn every(self, period_ms: u64) -> Self {
         Self { clock: self.clock.every(period_ms), ..self }
     }
@@ -108,14 +110,13 @@ impl Timer {
     /// the timer is set to now instead. For long work, do a part of it and set the timer to now.
     pub fn set(&self, ctx: &mut Context, time_ms: u64) -> Result<(), Status> {
         let declared = expect_listed(&name::map_prefix(self.name))?;
-        // With a time in the past, a handler that sets its timer again would always be the first.
-        replace(ctx, self.name, Some(time_ms.max(self.clock.now_ms(ctx))))?;
+        set(ctx, self.name, time_ms, self.clock.now_ms(ctx))?;
         declared.arm(ctx)
     }
 
     /// Cancels the timer. Returns whether it was set.
     pub fn cancel(&self, ctx: &mut Context) -> Result<bool, Status> {
-        let was_set = replace(ctx, self.name, None)?;
+        let was_set = cancel(ctx, self.name)?;
         if let Some(declared) = local::DECLARED.get().filter(|_| was_set) {
             declared.arm(ctx)?;
         }
@@ -124,40 +125,58 @@ impl Timer {
 
     /// The time that is set, until the handler has succeeded.
     pub fn get(&self, view: &View) -> Result<Option<u64>, Status> {
-        let time = |key: Vec<u8>| key.last_chunk().copied().map(u64::from_be_bytes);
-        match tasks::first_row(view, self.name)? {
-            Some((time_ms, _)) => Ok(Some(time_ms)),
-            None => Ok(tasks::first_failed(view, self.name).and_then(time)),
-        }
+        time_of(view, self.name)
     }
 
     #[doc(hidden)]
     pub const fn declare(&'static self, _: (&str, &str)) -> Collection {
         let (running, code) = (self.clock.is_running, Code::Handler(self));
-        Collection { running, code, ..Collection::new(self.name, Kind::Timer, KeyType::NONE) }
+        let recurs = self.clock.period_ms > 0;
+        Collection {
+            running,
+            recurs,
+            code,
+            ..Collection::new(self.name, Kind::Timer, KeyType::NONE)
+        }
     }
 }
 
-/// Sets or cancels the timer with this name. Returns whether it was set.
+/// The time of the timer with this name.
+pub(super) fn time_of(view: &View, name: &str) -> Result<Option<u64>, Status> {
+    let time = |key: Vec<u8>| key.last_chunk().copied().map(u64::from_be_bytes);
+    match tasks::first_row(view, name)? {
+        Some((time_ms, _)) => Ok(Some(time_ms)),
+        None => Ok(tasks::first_failed(view, name).and_then(time)),
+    }
+}
+
+/// Sets the timer with this name, but to no time before `now_ms`. With a time in the past, a handler
+/// that sets its timer again would always be the first.
 #[inline(never)]
-pub(super) fn replace(ctx: &mut Context, name: &str, time_ms: Option<u64>) -> Result<bool, Status> {
-    let was_set = match tasks::first_row(ctx, name)? {
+pub(super) fn set(ctx: &mut Context, name: &str, time_ms: u64, now_ms: u64) -> Result<(), Status> {
+    let entry = times::entry(name, &[], time_ms.max(now_ms));
+    let seed = seed::of_entry(ctx, &entry, seed::occurrence(ctx, time_ms, now_ms));
+    cancel(ctx, name)?;
+    ctx.put(&entry, &seed);
+    Ok(())
+}
+
+/// Cancels the timer with this name. Returns whether it was set.
+#[inline(never)]
+pub(super) fn cancel(ctx: &mut Context, name: &str) -> Result<bool, Status> {
+    Ok(match tasks::first_row(ctx, name)? {
         Some((_, key)) => ctx.delete(&key),
         None => {
             let failed = tasks::first_failed(ctx, name);
             failed.and_then(|key| tasks::take_failed(ctx, &key)).is_some()
         }
-    };
-    if let Some(time_ms) = time_ms {
-        ctx.put(&[name::map_prefix(name), time_ms.to_be_bytes().into()].concat(), &[]);
-    }
-    Ok(was_set)
+    })
 }
 
 impl Due for Timer {
     fn run(&self, ctx: &mut Context, _: &[u8]) -> Result<(), Status> {
         if let Some(next_ms) = self.clock.next_ms(ctx) {
-            replace(ctx, self.name, Some(next_ms))?;
+            set(ctx, self.name, next_ms, self.clock.now_ms(ctx))?;
         }
         (self.handler)(ctx)
     }

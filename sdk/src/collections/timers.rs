@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::timer::Clock;
-use super::{Code, Collection, expect_listed, pending, tasks, times};
+use super::{Code, Collection, expect_listed, pending, seed, tasks, times};
 use crate::abi::{Kind, Work};
 use crate::context::{Context, View};
 use crate::key::{AsKey, Key};
@@ -135,15 +135,17 @@ fn set(
     name: &str,
     clock: Clock,
     key: &[u8],
-    time_ms: u64,
+    asked_ms: u64,
 ) -> Result<(), Status> {
+    let now_ms = clock.now_ms(ctx);
     // A handler that sets the same time again would always be the first.
-    let repeats = ctx.due_ms().is_some_and(|due_ms| time_ms <= due_ms);
-    let time_ms = if repeats { time_ms.max(clock.now_ms(ctx)) } else { time_ms };
+    let repeats = ctx.due_ms().is_some_and(|due_ms| asked_ms <= due_ms);
+    let time_ms = if repeats { asked_ms.max(now_ms) } else { asked_ms };
     let entry = times::entry(name, key, time_ms);
     tasks::check_entry(&entry)?;
+    let seed = seed::of_entry(ctx, &entry, seed::occurrence(ctx, asked_ms, now_ms));
     cancel(ctx, name, key)?;
-    times::insert(ctx, &entry);
+    times::insert(ctx, &entry, &seed);
     let is_first = tasks::first_row(ctx, name)?.is_some_and(|(first_ms, _)| first_ms == time_ms);
     if is_first { expect_listed(&entry)?.arm(ctx) } else { Ok(()) }
 }

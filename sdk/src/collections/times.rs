@@ -46,8 +46,8 @@ pub(super) fn has_entry(view: &View, schedule: &str, row: &[u8]) -> bool {
     })
 }
 
-pub(super) fn insert(ctx: &mut Context, entry: &[u8]) {
-    ctx.put(entry, &[]);
+pub(super) fn insert(ctx: &mut Context, entry: &[u8], seed: &[u8]) {
+    ctx.put(entry, seed);
     ctx.put(&row_of(entry), &[]);
 }
 

@@ -23,6 +23,7 @@ use crate::value::Value;
 /// [`Request::segment`] and [`Request::query`].
 ///
 /// A target that is a constant is declared to the nodes, which warn if `balsa.toml` lacks it.
+/// Tests and `balsa status` report the use of any other.
 #[derive(Clone, Copy)]
 pub struct Target {
     name: &'static str,

@@ -322,6 +322,7 @@ pub(crate) fn situation() -> Situation {
         // Older hosts do not say.
         is_stale: flags & 1 != 0 || len <= 48,
         follows_undeclared: flags & 4 != 0,
+        has_seeds: flags & 8 != 0,
         room: (len > 48 && room != u64::MAX).then_some(room),
         alarm_ms: (flags & 2 != 0).then_some(alarm_ms),
         gaps: gaps.map(|[start, end]| *start..*end).collect(),

@@ -12,6 +12,7 @@ use prost::bytes::Bytes;
 use super::entries::{behind_token, next_token, read_key};
 use super::{Entries, Map, Upgraded, bounded, clip, get, remove};
 use crate::abi::Kind;
+use crate::collections::each_row::{AnyMap, MapOf};
 use crate::collections::{Code, Collection, Feed};
 use crate::context::{Context, View};
 use crate::item::{admit, check_size};
@@ -430,8 +431,8 @@ impl<I, K, V> Index<I, K, V> {
     }
 
     /// Sets the version of an index in a [declaration](mod@crate::collections); at first it is 0.
-    /// Raise it when `keys` changes, so that the index is built again. An activation also notices
-    /// such a change by itself, but only if it affects one of the first or last 32 rows.
+    /// Raise it when `keys` changes, so that lookups wait until the index is built again. Otherwise
+    /// it is repaired while they serve.
     pub const fn version(self, version: u32) -> Self {
         Self { version, ..self }
     }
@@ -565,6 +566,14 @@ impl<I: Key, K: Key, V: Value> Rebuild for Index<I, K, V> {
         I::read(&mut rest).map_or(row, |_| &row[..row.len() - rest.len()])
     }
 }
+
+impl<K, V> AnyMap for IndexedMap<K, V> {
+    fn map_name(&self) -> &'static str {
+        self.entries.name
+    }
+}
+
+impl<K, V> MapOf<K, V> for IndexedMap<K, V> {}
 
 impl<K, V> fmt::Debug for IndexedMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

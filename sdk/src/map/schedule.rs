@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use prost::bytes::Bytes;
+
 use super::{Map, read_key};
 use crate::abi::{Kind, Work};
-use crate::collections::{Code, Collection, check_entry, expect_listed, pending};
+use crate::collections::{Code, Collection, check_entry, expect_listed, pending, seed};
 use crate::context::{Context, View};
 use crate::item::store;
 use crate::key::{AsKey, Key};
@@ -76,6 +78,11 @@ pub(crate) trait Due: Sync {
         Ok(())
     }
 
+    /// Called whenever a version with it takes over.
+    fn activate(&self, _: &mut Context) -> Result<(), Status> {
+        Ok(())
+    }
+
     /// Whether it takes over the alarm of a version without a declaration.
     fn replaces_alarm(&self) -> bool {
         false
@@ -114,11 +121,13 @@ impl<K: Key> Schedule<K> {
         time_ms: u64,
     ) -> Result<(), Status> {
         let stored_key = self.entries.stored_key(&(time_ms, key));
+        let mut seed = Bytes::new();
         if self.handler.is_some() {
             check_entry(&stored_key)?;
+            seed = seed::of_entry(ctx, &stored_key, time_ms);
             expect_listed(&stored_key)?.cancel_failed(ctx, &stored_key);
         }
-        store(ctx, &stored_key, &[])?;
+        store(ctx, &stored_key, &seed)?;
         // The alarm is set for an earlier one already, or has failed and waits.
         if self.first(ctx)? == Some(time_ms) { self.arm(ctx) } else { Ok(()) }
     }

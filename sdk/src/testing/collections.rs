@@ -51,9 +51,9 @@ impl Host {
             });
             let mut objections: Vec<_> = standing.map(|finding| finding.text).collect();
             let rows: Vec<_> = self.read(|view| MIGRATED.range(view, ..).collect())?;
-            objections.extend(
-                rows.iter().filter_map(|(name, row)| new.lacks(name, row, record.as_ref())),
-            );
+            // Going back, a migration counts only once it has changed data.
+            let record = record.as_ref().filter(|_| !new.precedes(&from));
+            objections.extend(rows.iter().filter_map(|(name, row)| new.lacks(name, row, record)));
             if !objections.is_empty() {
                 return Err(Status::failed_precondition(objections.join("; ")));
             }
@@ -82,8 +82,13 @@ impl Host {
         let from =
             self.declared.as_ref().map_or(own.unwrap_or(NO_VERSION), |(_, from)| from).to_owned();
         let exported = Exported { collections, version, alarm: self.on_alarm };
+        let had_migrations = self.declared.as_ref().is_some_and(|(old, _)| old.has_migrations());
         let mut migrate = Some(migrate);
         self.migrate(&from, |ctx, from| {
+            if had_migrations && !collections.has_migrations() {
+                // Their steps end.
+                crate::imports::with(|call| call.backfill = Some(None));
+            }
             exported.activate(ctx, Some(from.text()), &mut |ctx, from| {
                 migrate.take().expect("it runs once")(ctx, from)
             })?;
@@ -135,7 +140,7 @@ impl Host {
     pub fn try_advance(&mut self, by: Duration) -> Vec<Status> {
         let (mut errors, now_ms) = (Vec::new(), self.time_ms + by.as_millis() as u64);
         self.run_tasks(now_ms, |error| errors.push(error));
-        self.set_now(Duration::from_millis(now_ms));
+        self.run_until(Duration::from_millis(now_ms));
         errors
     }
 

@@ -179,6 +179,7 @@ fn store(effect: abi::Effect, named: Option<&str>) -> Result<String, Status> {
         let named = named.map(|key| abi::Effect::named_key(key.as_bytes()));
         let named = named.transpose().map_err(Status::invalid_argument)?;
         let abi::Effect { target, method, path, headers, body, handler, tag } = effect;
+        super::targets::warn_if_undeclared(&target);
         let headers = headers.into_iter().map(|header| (header.name, header.value)).collect();
         let (module, world) = (call.world.running().name().into(), &mut call.world);
         world.effect_count += 1;

@@ -33,6 +33,7 @@ impl Host {
     pub(super) fn situation(&self, is_command: bool) -> Situation {
         let used = || self.state.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
         Situation {
+            has_seeds: false,
             is_stale: !self.is_linearizable && !is_command,
             follows_undeclared: self.declared.is_none(),
             alarm_ms: is_command.then_some(self.alarm_ms.unwrap_or(u64::MAX)),

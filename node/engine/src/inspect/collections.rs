@@ -30,6 +30,8 @@ const TEXT_MAX: usize = 300;
 pub mod kind {
     /// An index is built.
     pub const INDEX: &str = "index";
+    /// An index serves while it is compared with its map, or was repaired by that.
+    pub const CHECK: &str = "check";
     /// Values get another version.
     pub const REWRITE: &str = "rewrite";
     /// The rows of a collection are deleted.
@@ -43,6 +45,9 @@ pub mod kind {
     /// Entries of schedules whose handler has failed.
     pub const RETRY: &str = "retry";
 }
+
+/// The [`Task::phase`] of a check that has ended, and has repaired rows.
+pub const DONE: &str = "done";
 
 /// The rows of a module that declares its collections.
 struct Declared<'a> {
@@ -124,18 +129,32 @@ impl Declared<'_> {
         let mut tasks = Vec::new();
         self.each(abi::WORK, COLLECTIONS_MAX, |_, mut key, value| {
             let read = String::read(&mut key).zip(Work::decode(value).ok());
-            tasks.extend(read.and_then(|(name, work)| self.of_work(&name, &work)));
+            let Some((key, work)) = read else { return };
+            let name = key.strip_suffix(abi::CHECK).unwrap_or(&key);
+            // The report of a check comes first, and counts only once that has ended.
+            tasks.retain(|it: &Task| it.phase != DONE || it.collection != name);
+            tasks.extend(self.of_work(name, &work));
         })?;
         Ok(tasks)
     }
 
     fn of_work(&self, name: &str, work: &Work) -> Option<Task> {
+        let index = if work.is_check { kind::CHECK } else { kind::INDEX };
         let (kind, phase) = match work.phase() {
-            Phase::Sweep => (kind::INDEX, "sweep"),
-            Phase::Fill => (kind::INDEX, "fill"),
-            Phase::Verify => (kind::INDEX, "verify"),
+            Phase::Sweep => (index, "sweep"),
+            Phase::Fill => (index, "fill"),
+            Phase::Verify => (index, "verify"),
             Phase::Rewrite => (kind::REWRITE, ""),
             Phase::Delete => (kind::DELETE, ""),
+            Phase::Unspecified if work.is_check => {
+                let task = self.view.task_at(kind::CHECK, name, 0);
+                return Some(Task {
+                    phase: DONE.into(),
+                    repaired: work.repaired,
+                    late_ms: 0,
+                    ..task
+                });
+            }
             Phase::Unspecified => return None,
         };
         let duplicates = match &work.duplicates[..] {
@@ -149,6 +168,7 @@ impl Declared<'_> {
         Some(Task {
             phase: phase.into(),
             count: work.rows,
+            repaired: work.repaired,
             late_ms: self.view.progress().time_ms.saturating_sub(work.progress_ms),
             failures: work.failures,
             stalled: duplicates.is_some(),

@@ -2,13 +2,14 @@
 //! may have run before.
 
 use balsa_protocol::command as pb;
-use balsa_sdk::abi::{self, Migrated, Record, Successor};
-use balsa_sdk::{Key, Version};
+use balsa_sdk::abi::{self, Migrated, Successor};
+use balsa_sdk::{Key, Map, Version};
 use prost::Message;
 
 use super::rows::Rows;
 use super::{Change, Kind, Verdict};
-use crate::state_machine::View;
+use crate::command::STEPS_APPLY_VERSION;
+use crate::storage::keys;
 use crate::wasm::{HostFault, Module};
 
 /// Migrations that a refusal names. A module can have stored any number.
@@ -44,10 +45,16 @@ pub(super) fn compare(
         None => "",
     };
     let mut suspects = may_repeat(declaration, unnamed);
+    // Whether each migration of the last version that is said to have converted data has begun.
+    let mut have_begun = Vec::new();
+    let converter = record.as_ref().map_or("", |record| &record.migrated_by);
     rows.each(&[abi::MIGRATIONS.as_bytes(), &[1]].concat(), |mut key, value| {
         let Some((name, row)) = String::read(&mut key).zip(Migrated::decode(value).ok()) else {
             return;
         };
+        if row.version == converter {
+            have_begun.push(row.has_begun());
+        }
         // The question is put once, to the first version with migrations after that `migrate`.
         let is_settled = Version::read(&row.version) > Version::read(unnamed);
         suspects.retain(|it| !is_settled && **it != name);
@@ -58,6 +65,11 @@ pub(super) fn compare(
             lacking += 1;
         }
     })?;
+    // It was rolled back in time, but an earlier SDK had recorded the conversion already.
+    let was_only_planned = !have_begun.is_empty() && !have_begun.contains(&true);
+    if was_only_planned && ![from, unnamed].contains(&converter) {
+        verdict.objections.retain(|it| it.kind != Kind::Converted || it.place != converter);
+    }
     for name in suspects {
         let why = format!(
             "migration `{}` would run on data that the `migrate` of {} may have converted",
@@ -81,33 +93,41 @@ fn may_repeat<'a>(declaration: &'a abi::Declaration, unnamed: &str) -> Vec<&'a S
         .collect()
 }
 
-/// Adds a warning to an activation whose `migrate` has written without a new version number. A
-/// pre-release has the number of its release. `view` is the state after the activation.
-pub fn warn_of_repetition(view: &View, row: &mut pb::Activation) -> Result<(), HostFault> {
-    let Some(pb::activation::Outcome::Activated(done)) = &mut row.outcome else { return Ok(()) };
-    let [from, to] = [&done.from_version, &row.version].map(|text| match text.parse::<Version>() {
-        Ok(it) => Version::new(it.major(), it.minor(), it.patch()),
-        Err(_) => Version::read(text),
-    });
-    if done.from_hash.is_empty() || from != to || done.writes == 0 {
+/// Lets a change go back while no step of the active version's migrations has changed data.
+pub(super) fn excuse_untouched(
+    change: &Change<'_>,
+    old: &Module,
+    verdict: &mut Verdict,
+) -> Result<(), HostFault> {
+    let Some((view, declaration)) = change.view.zip(change.new.declaration()) else {
+        return Ok(());
+    };
+    let previous = view.registry().row(change.name).and_then(|row| row.previous.as_ref());
+    let is_previous = previous.is_some_and(|it| it.hash == change.new.hash().0[..]);
+    let is_earlier = Version::read(change.new.version()) < Version::read(old.version());
+    // The host would begin that one anew.
+    let has_unnamed_backfill = change.new.has_backfill() && declaration.migrations.is_empty();
+    let can_rely_on_rows = view.progress().apply_version() >= STEPS_APPLY_VERSION;
+    if !(is_previous || is_earlier) || has_unnamed_backfill || !can_rely_on_rows {
         return Ok(());
     }
-    let active = view.registry().get(&row.name);
-    let is_declared = active.is_some_and(|it| it.module.declaration().is_some());
-    let record = Rows { view, module: &row.name }.record()?.filter(|_| is_declared);
-    // An SDK that does not say writes its record, and a row for each deletion.
-    let wrote = |record: Record| {
-        let own_writes = 1 + record.deleting.len() as u64;
-        record
-            .migrate_wrote
-            .unwrap_or(record.migrated_index == row.index && done.writes > own_writes)
-    };
-    if record.is_none_or(wrote) {
-        done.warning = Some(format!(
-            "`migrate` has written without a new version number ({} after {}), so it may convert \
-             the same data twice; a Migration runs once: see docs/reference/conversions.md",
-            row.version, done.from_version
-        ));
-    }
+    let record = Rows { view, module: change.name }.record()?;
+    let Some(record) = record.filter(|_| old.declaration().is_some()) else { return Ok(()) };
+    // They run in their order.
+    let Some(first) = record.migrating.first() else { return Ok(()) };
+    let key = Map::<String, Migrated>::new(abi::MIGRATIONS).stored_key(first);
+    let value = view.state().get(&keys::Key::State { module: change.name, key: &key }.encode())?;
+    let is_untouched = |row: &[u8]| Migrated::decode(row).is_ok_and(|it| !it.has_begun());
+    let Some(value) = value.filter(|row| is_untouched(row)) else { return Ok(()) };
+    verdict.rows.push(pb::CheckedRow { key: key.into(), value: value.to_vec().into() });
+    // Earlier SDKs record a conversion before its first step.
+    let is_premature =
+        is_previous && record.unconverted_since == 0 && record.last_unnamed() != old.version();
+    verdict.objections.retain(|it| match it.kind {
+        Kind::Backfill => false,
+        Kind::Converted if it.place == old.version() => !is_premature,
+        Kind::Converted => !record.migrating.contains(&it.place),
+        _ => true,
+    });
     Ok(())
 }

@@ -12,6 +12,7 @@
 //! | `leftovers` | the same for what a rolled back version has left |
 //! | `messages` | how one message type reads the bytes of another |
 //! | `migrations` | whether data is converted exactly once |
+//! | `warnings` | what an author should know, before and after an activation |
 //! | `rows` | how many rows an objection is about |
 //! | `effects` | whether effects in flight can be answered |
 //! | `needs` | whether modules have their callees and targets |
@@ -31,12 +32,13 @@ mod rows;
 mod stored;
 pub mod typed_keys;
 mod verdict;
+mod warnings;
 
 use balsa_protocol::command as pb;
 
-pub use self::migrations::warn_of_repetition;
 pub use self::needs::{callers, unmet_needs};
 pub use self::verdict::{Allowed, Kind, Objection, Verdict, why_refused};
+pub use self::warnings::{add_late_losses, add_warnings, foresee_repetition};
 use crate::state_machine::{Registry, View};
 use crate::wasm::{HostFault, Module};
 
@@ -71,6 +73,7 @@ pub fn compare(change: &Change<'_>) -> Result<Verdict, HostFault> {
         stored::compare(change, old, &mut verdict)?;
         leftovers::compare(change, old, &mut verdict)?;
         migrations::compare(change, old, &mut verdict)?;
+        migrations::excuse_untouched(change, old, &mut verdict)?;
         // Code that returns breaks no promise to clients that was not broken already.
         if !change.returns()? {
             for (place, text) in clients::differences(old, change.new) {

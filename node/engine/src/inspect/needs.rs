@@ -70,9 +70,16 @@ fn absent(view: &View, module: &Module) -> Vec<String> {
             found.push(format!("{name} calls {}, which no active module serves", &path[1..]));
         }
     }
-    for target in &module.needs().targets {
+    let declared = &module.needs().targets;
+    for target in declared.union(&module.needs().undeclared_targets()) {
         let why = match view.target(target) {
-            Some(known) if known.modules.iter().any(|it| it == name || it == "*") => continue,
+            Some(known) if known.modules.iter().any(|it| it == name || it == "*") => {
+                // Each check says so of a module that declares none.
+                if declared.is_empty() || declared.contains(target) {
+                    continue;
+                }
+                "which no check knows of: make it a `const`"
+            }
             Some(_) => "whose `modules` in balsa.toml do not include it",
             None => "which is not in balsa.toml",
         };

@@ -40,7 +40,7 @@ struct Version {
 
 impl Rows<'_> {
     pub(super) fn record(self) -> Result<Option<Record>, HostFault> {
-        let key = Item::<Record>::new(abi::RECORD).stored_key();
+        let key = record_key();
         let row = self.view.state().get(&Key::State { module: self.module, key: &key }.encode())?;
         Ok(row.and_then(|row| Record::decode(&*row).ok()))
     }
@@ -121,6 +121,10 @@ impl Rows<'_> {
         })?;
         Ok(count)
     }
+}
+
+pub(super) fn record_key() -> Vec<u8> {
+    Item::<Record>::new(abi::RECORD).stored_key()
 }
 
 pub(super) fn prefix(of: &Collection) -> Vec<u8> {

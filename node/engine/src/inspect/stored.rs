@@ -154,6 +154,9 @@ impl Comparison<'_> {
 
     /// Objects if deleting `name` drops timers. A schedule that has only retries can be unknown.
     fn deletion(&mut self, name: &str, schedule: Option<&Collection>) -> Result<(), HostFault> {
+        if schedule.is_some_and(|it| it.job) {
+            return Ok(());
+        }
         let what = schedule.map_or_else(|| format!("schedule `{}`", name.escape_debug()), title);
         let Some(rows) = self.rows else {
             let note = format!("{what} is deleted, which a cluster refuses while it has entries");

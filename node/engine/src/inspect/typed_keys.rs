@@ -85,6 +85,8 @@ pub struct Typed<'a> {
 pub enum Holds<'a> {
     /// It is empty.
     Nothing,
+    /// The seed of a timer, if it has one.
+    Seed,
     /// A value of this collection.
     Value(&'a Collection),
     /// The same, with the log index at which it began.
@@ -263,7 +265,7 @@ impl<'a> Reader<'a> {
                 self.take("schedule", "string")?;
                 self.scheduled("", false).map(|()| Holds::Nothing)
             }
-            _ => self.scheduled("", false).map(|()| Holds::Nothing),
+            _ => self.scheduled("", false).map(|()| Holds::Seed),
         }
     }
 
@@ -282,7 +284,7 @@ impl<'a> Reader<'a> {
                 Some(Holds::Change(of, i8::read(&mut self.rest)?))
             }
             Kind::Schedule | Kind::Timer => {
-                self.scheduled(&of.key, of.running).map(|()| Holds::Nothing)
+                self.scheduled(&of.key, of.running).map(|()| Holds::Seed)
             }
             Kind::Unspecified => None,
         }

@@ -64,6 +64,8 @@ pub struct Verdict {
     pub objections: Vec<Objection>,
     /// Prefixes of the module's keys that must still have no rows at the activation.
     pub empty: Vec<Bytes>,
+    /// Rows that must still be the same then.
+    pub rows: Vec<command::CheckedRow>,
     /// What could not be compared, in sentences without a full stop.
     pub unchecked: Vec<String>,
     /// Whether rows that are written later could raise an objection.
@@ -188,9 +190,18 @@ impl Verdict {
 
 /// Why a module was refused: the text in the history, if there is one.
 pub fn why_refused(refused: &command::Refused) -> String {
-    let call = if refused.by_configure { "configure" } else { "init or migrate" };
+    let call = match refused {
+        _ if refused.by_configure => "configure",
+        _ if refused.by_step => "migration's first steps",
+        _ => "init or migrate",
+    };
     let trap = TrapClass::from_number(refused.trap).map(|class| {
         let limit = match class {
+            TrapClass::OutOfFuel | TrapClass::WriteLimit if refused.by_step => {
+                "; a step has the limits of a command, so convert one row at a time, with \
+                 `Migration::each_row` or `migration.eachRow`"
+                    .into()
+            }
             TrapClass::OutOfFuel => format!(": {} (`migrate_fuel` in [limits])", refused.fuel),
             TrapClass::OutOfMemory => " (`memory_bytes` in [limits])".into(),
             TrapClass::WriteLimit => " (`migrate_writes` and `migrate_bytes` in [limits])".into(),

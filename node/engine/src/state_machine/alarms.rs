@@ -19,13 +19,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use balsa_protocol::command as pb;
+use balsa_sdk::abi::SMALL_STEP;
 use bytes::Bytes;
 use prost::Message;
 
 use super::digest::Fold;
 use super::execute::Job;
 use super::{ActiveModule, StateMachine, View, rows};
-use crate::command::{Outcome, Reply, TASKS_APPLY_VERSION};
+use crate::command::{Outcome, Reply, STEPS_APPLY_VERSION, TASKS_APPLY_VERSION};
 use crate::storage::keys::{self, Key};
 use crate::storage::{ReadView, Txn};
 use crate::wasm::{Call, CallResult, Context, HostFault, Module};
@@ -78,7 +79,7 @@ pub(super) fn note(alarms: &mut Arc<Alarms>, key: &[u8], value: Option<&[u8]>) {
 }
 
 /// The alarm of a module, as the running command sees it.
-fn alarm(txn: &Txn, module: &str) -> Result<Option<pb::NextAlarm>, HostFault> {
+pub(super) fn alarm(txn: &Txn, module: &str) -> Result<Option<pb::NextAlarm>, HostFault> {
     txn.get(&Key::Alarm(module).encode())?.map(|row| rows::decode(&row)).transpose()
 }
 
@@ -183,6 +184,9 @@ impl StateMachine {
         let ringing = Ringing { active, row, may_grow: !alarm.bounded };
         let limits = self.view.limits_of(active);
         let (method, call) = match &ringing.row.backfill {
+            Some(token) if token == SMALL_STEP && context.apply_version >= STEPS_APPLY_VERSION => {
+                return self.run_small_steps(ringing, context, fold);
+            }
             Some(token) => ("backfill", Call::backfill(token.clone(), context, &limits)),
             None if active.module.has_tasks()
                 && self.view.progress.apply_version() >= TASKS_APPLY_VERSION =>

@@ -19,12 +19,19 @@ impl StateMachine {
         activate: &pb::Activate,
         module: &Module,
     ) -> Result<bool, HostFault> {
-        let Some(pb::Checked { index, handlers, empty }) = &activate.checked else {
+        let Some(pb::Checked { index, handlers, empty, rows: seen }) = &activate.checked else {
             return Ok(false);
         };
         let mut newer = self.view.registry.iter().filter(|(_, other)| other.generation > *index);
         if newer.any(|(_, other)| module.invokes() || other.module.invokes()) {
             return Ok(true);
+        }
+        for pb::CheckedRow { key, value } in seen {
+            let stored =
+                self.txn.get(&keys::Key::State { module: &activate.name, key }.encode())?;
+            if stored.as_deref() != Some(&value[..]) {
+                return Ok(true);
+            }
         }
         for prefix in empty {
             let start = [&keys::state_prefix(&activate.name)[..], &prefix[..]].concat();

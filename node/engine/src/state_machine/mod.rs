@@ -70,6 +70,7 @@ mod sessions;
 mod settings;
 mod snapshot;
 mod snapshot_at;
+mod steps;
 mod tasks;
 mod test_host;
 mod uploads;

@@ -32,8 +32,8 @@ use prost::Message;
 
 use super::modules::kept_code;
 use super::rows::corrupt;
-use super::{Registry, StateMachine, history, uploads};
-use crate::command::{Outcome, ROLLBACK_APPLY_VERSION, Refusal, Reply};
+use super::{ActiveModule, Registry, StateMachine, history, uploads};
+use crate::command::{Outcome, ROLLBACK_APPLY_VERSION, Refusal, Reply, STEPS_APPLY_VERSION};
 use crate::storage::keys::{self, Key};
 use crate::wasm::{Call, CallResult, Context, Export, HostFault, Module, Rejection};
 
@@ -105,12 +105,15 @@ impl StateMachine {
         let (fuel, writes, bytes) = migrated.as_ref().map_or((0, 0, 0), |migrated| {
             (migrated.fuel_used, migrated.written.count, migrated.written.bytes)
         });
+        let is_new_code = migrated.is_some();
         let mut previous = self.previous(change, migrated.as_ref());
         if let Some(failed) = migrated.filter(has_failed) {
-            return self.fail(change, version, failed, false);
+            return self.fail(change, version, failed, Export::Migrate);
         }
         let configured = match self.configure(change, &module)? {
-            Some(failed) if has_failed(&failed) => return self.fail(change, version, failed, true),
+            Some(failed) if has_failed(&failed) => {
+                return self.fail(change, version, failed, Export::Configure);
+            }
             ran => ran.map(|CallResult { fuel_used, written, .. }| pb::Configured {
                 fuel: fuel_used,
                 writes: written.count,
@@ -126,6 +129,17 @@ impl StateMachine {
             return Ok(Reply::refused(Refusal::DiskFull, None));
         }
         let limits = change.activate.limits.unwrap_or_default();
+        if is_new_code && change.context.apply_version >= STEPS_APPLY_VERSION {
+            let active = ActiveModule {
+                generation: change.context.index,
+                module: module.clone(),
+                limits,
+                config: change.activate.config.clone(),
+            };
+            if let Some(failed) = self.try_first_steps(name, &active, change.context)? {
+                return self.fail(change, version, failed, Export::Backfill);
+            }
+        }
         if limits.max_bytes.is_none() {
             self.forget_usage(name)?;
         } else if let Some(exceeded) = self.charge_quota(name, limits.max_bytes)? {
@@ -235,7 +249,7 @@ impl StateMachine {
         change: &Change<'_>,
         version: &str,
         failed: CallResult,
-        by_configure: bool,
+        by: Export,
     ) -> Result<Reply, HostFault> {
         let refused = match failed.outcome {
             Outcome::Trap(class) => pb::Refused { trap: class as u32, ..Default::default() },
@@ -243,7 +257,13 @@ impl StateMachine {
             Outcome::Ok(_) | Outcome::Refused(_) => pb::Refused::default(),
         };
         let (refusal, fuel) = (Refusal::MigrationFailed, failed.fuel_used);
-        let refused = pb::Refused { refusal: refusal as u32, fuel, by_configure, ..refused };
+        let refused = pb::Refused {
+            refusal: refusal as u32,
+            fuel,
+            by_configure: by == Export::Configure,
+            by_step: by == Export::Backfill,
+            ..refused
+        };
         self.record_refused(change, version, refused)?;
         Ok(Reply::refused(refusal, failed.trap_detail))
     }

@@ -15,9 +15,9 @@ use crate::command::{Outcome, Refusal, Reply};
 use crate::wasm::{Call, CallResult, Context, HostFault};
 
 /// Tasks of one entry.
-const TASKS_MAX: u32 = 256;
+pub(super) const TASKS_MAX: u32 = 256;
 /// It begins no further one after this part of a command's fuel, since clients' commands wait.
-const FUEL_DIVISOR: u64 = 8;
+pub(super) const FUEL_DIVISOR: u64 = 8;
 /// gRPC's code.
 const UNAVAILABLE: u32 = 14;
 
@@ -32,8 +32,7 @@ impl StateMachine {
         let limits = self.view.limits_of(ringing.active);
         let (mut reply, mut has_failed, mut fuel) = (Reply::default(), false, 0);
         for number in 0..TASKS_MAX {
-            let random = blake3::keyed_hash(&entry.random, &number.to_le_bytes()).into();
-            let context = Context { random, ..entry };
+            let context = nth(entry, number);
             let rung = self.ring(&ringing, "alarm", Call::alarm(context, &limits))?;
             let why = failure(&rung);
             // The fuel of a trap depends on where the compiler counts it.
@@ -61,6 +60,11 @@ impl StateMachine {
         }
         Ok(reply)
     }
+}
+
+/// The context of one of an entry's calls, with random bytes of its own.
+pub(super) fn nth(entry: Context, number: u32) -> Context {
+    Context { random: blake3::keyed_hash(&entry.random, &number.to_le_bytes()).into(), ..entry }
 }
 
 /// The input of `balsa_alarm_failed`. It enters the state, so these words cannot change.

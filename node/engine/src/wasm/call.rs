@@ -24,7 +24,7 @@ use super::reuse::{Entry, Faults, Idle};
 use super::run::Run;
 use super::stack;
 use super::thread::on_a_deep_stack;
-use crate::command::{GuestStatus, Nested, Outcome, Timing, TrapClass};
+use crate::command::{GuestStatus, Nested, Outcome, SEEDS_APPLY_VERSION, Timing, TrapClass};
 use crate::measure::{Span, Stopwatch};
 
 /// Fuel of the run that finds out whether a module starts: far more than constructors need.
@@ -130,9 +130,11 @@ pub struct Call {
     pub callees: Option<Box<dyn Callees>>,
     /// If another module has made this call.
     pub nesting: Option<Box<Nesting>>,
-    /// In a handler and its callees: stands for the answered effect and for this call's place, and
-    /// is the same if the handler runs again after a restore.
+    /// In a handler, a timer and their callees: stands for the effect or the occurrence, and for this
+    /// call's place. It is the same if they run again after a restore.
     pub cause: Option<Box<[u8; 32]>>,
+    /// Keeps the seeds apart of handlers whose effects have the same named key.
+    pub salt: String,
 }
 
 /// What a streaming query gets when it is called again.
@@ -381,6 +383,7 @@ impl Call {
             callees: None,
             nesting: None,
             cause: None,
+            salt: String::new(),
         }
     }
 
@@ -427,6 +430,9 @@ impl Module {
         call.response_bytes = self.response_bytes().max(RESULT_BYTES_MAX);
         call.stack_slots = stack::budget(self.limits(), &call);
         call.fuel = call.fuel.min(Counter::MAX);
+        call.situation.has_seeds = call.context.apply_version >= SEEDS_APPLY_VERSION
+            && call.situation.alarm_ms.is_some()
+            && (self.sends() || self.invokes());
         match call.export {
             Export::Init if !self.has_init() => Ok(CallResult::new(state)),
             Export::Migrate if !self.has_migrate() => Ok(CallResult::new(state)),

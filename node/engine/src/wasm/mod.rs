@@ -81,6 +81,7 @@ pub use module::{Method, MethodKind, Module};
 pub use needs::Needs;
 pub use nested::{Callees, Nesting};
 pub use outcome::{HostError, HostFault, Interrupted};
+pub use services::is_reserved;
 pub(crate) use services::reads_only;
 pub use situation::Situation;
 pub use surroundings::{Member, Node, Reserved, Surroundings, Usage};

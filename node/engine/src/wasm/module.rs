@@ -28,7 +28,7 @@ use super::stack;
 use super::thread::on_a_deep_stack;
 use crate::command::{
     CONFIG_APPLY_VERSION, EFFECTS_APPLY_VERSION, METADATA_APPLY_VERSION, ONCE_APPLY_VERSION,
-    STACK_APPLY_VERSION, TASKS_APPLY_VERSION,
+    PACKAGES_APPLY_VERSION, STACK_APPLY_VERSION, TASKS_APPLY_VERSION,
 };
 use crate::measure::RunMeter;
 
@@ -428,6 +428,8 @@ impl Compiled {
         let declared = if has_options { CONFIG_APPLY_VERSION } else { declared };
         let is_deep = stack::declared(metadata.limits.as_ref()) > stack::SLOTS;
         let declared = if is_deep { STACK_APPLY_VERSION } else { declared };
+        let has_grpc_files = super::services::file_below(&descriptors, "grpc").is_some();
+        let declared = if has_grpc_files { PACKAGES_APPLY_VERSION } else { declared };
         let oldest = methods.iter().map(version).fold(declared, u32::max);
         let later = LATER_IMPORTS.into_iter().filter(|(name, _)| does_import(name));
         let apply_version = later.map(|(_, version)| version).fold(oldest, u32::max);

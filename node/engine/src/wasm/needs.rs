@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use balsa_protocol::limits::METHOD_BYTES_MAX;
 use balsa_sdk::abi::{Collection, Declaration};
+use parking_lot::Mutex;
 use prost::Message;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
 use super::host::ABI;
 use super::metadata::Metadata;
 use super::services;
+
+/// Undeclared targets that are remembered. Their names may come from requests.
+const UNDECLARED_MAX: usize = 8;
 
 /// The methods, targets and tags that a module declares.
 #[derive(Debug)]
@@ -25,6 +29,7 @@ pub struct Needs {
     pub answers: Vec<Collection>,
     /// The services that it has clients of, for calls and for effects.
     pub clients: DescriptorPool,
+    undeclared: Mutex<BTreeSet<String>>,
 }
 
 impl Needs {
@@ -47,7 +52,24 @@ impl Needs {
             tags: Declaration::decode(&*metadata.tags).unwrap_or_default().collections,
             answers: Declaration::decode(&*metadata.answers).unwrap_or_default().collections,
             clients: callees,
+            undeclared: Mutex::default(),
         }
+    }
+
+    /// Notes that the module has asked for an effect.
+    pub(crate) fn note_use(&self, target: &str) {
+        if self.targets.contains(target) {
+            return;
+        }
+        let mut undeclared = self.undeclared.lock();
+        if undeclared.len() < UNDECLARED_MAX {
+            undeclared.insert(target.into());
+        }
+    }
+
+    /// The targets that it has used on this node, and does not declare.
+    pub fn undeclared_targets(&self) -> BTreeSet<String> {
+        self.undeclared.lock().clone()
     }
 }
 

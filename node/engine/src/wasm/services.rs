@@ -9,7 +9,9 @@ use std::fmt::Display;
 
 use balsa_protocol::limits::METHOD_BYTES_MAX;
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, ReflectMessage, Value};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FileDescriptor, MethodDescriptor, ReflectMessage, Value,
+};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::method_options::IdempotencyLevel;
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
@@ -26,7 +28,18 @@ const DESCRIPTORS_BYTES_MAX: usize = 1024 * 1024;
 /// A module's name and its version, each.
 const NAME_BYTES_MAX: usize = 64;
 /// Packages that the node serves itself.
-const RESERVED_PACKAGES: [&str; 2] = ["grpc", "balsa"];
+const RESERVED_PACKAGES: [&str; 3] = ["balsa.", "grpc.health.", "grpc.reflection."];
+
+/// Whether the node itself answers for the service with this full name, or the method at this path.
+pub fn is_reserved(name: &str) -> bool {
+    let name = name.strip_prefix('/').unwrap_or(name);
+    RESERVED_PACKAGES.iter().any(|package| name.starts_with(package))
+}
+
+/// The first of the files whose package is `root`, or below it.
+pub(super) fn file_below(pool: &DescriptorPool, root: &str) -> Option<FileDescriptor> {
+    pool.files().find(|file| file.package_name().split('.').next() == Some(root))
+}
 
 /// Checks the contents of the metadata sections, of which there must be one.
 pub(super) fn check(
@@ -110,17 +123,17 @@ pub(super) fn pool(set: &[u8]) -> Result<DescriptorPool, Rejection> {
 
 fn descriptors(set: &[u8]) -> Result<DescriptorPool, Rejection> {
     let pool = pool(set)?;
-    for file in pool.files() {
-        let package = file.package_name();
-        if RESERVED_PACKAGES.contains(&package.split('.').next().unwrap_or_default()) {
-            return refuse(format!(
-                "`{}` is in package `{package}`; `grpc` and `balsa` are served by the node itself: \
-                 rename the package",
-                file.name()
-            ));
-        }
-    }
-    Ok(pool)
+    // Reflection has the node's own messages under these names.
+    file_below(&pool, "balsa").map_or(Ok(pool), |file| reserved(&file))
+}
+
+fn reserved<T>(file: &FileDescriptor) -> Result<T, Rejection> {
+    refuse(format!(
+        "`{}` is in package `{}`; `balsa`, `grpc.health` and `grpc.reflection` are served by the \
+         node itself: rename the package",
+        file.name(),
+        file.package_name()
+    ))
 }
 
 fn incomplete<T>(why: &dyn Display) -> Result<T, Rejection> {
@@ -203,6 +216,9 @@ fn methods(metadata: &Metadata, descriptors: &DescriptorPool) -> Result<Vec<Meth
                 "the descriptors do not have it, or the table has it twice",
             );
         };
+        if is_reserved(&entry.path) {
+            return reserved(&descriptor.parent_file());
+        }
         methods.push(method(index, entry, descriptor)?);
     }
     let service = |method: &MethodDescriptor| method.parent_service().full_name().to_owned();

@@ -65,7 +65,7 @@ impl Checks {
             let refusal = verdict.refusal(&change);
             Ok((verdict, refusal))
         };
-        tokio::task::spawn_blocking(compare).await.map_err(|panic| HostFault(panic.to_string()))?
+        blocking(compare).await
     }
 
     /// The module that has this name, also if it is stopped.
@@ -91,11 +91,12 @@ impl Checks {
         let (verdict, refusal) =
             self.compare(module.name(), module, push.rollback.is_some(), &allowed, view).await?;
         let objections = verdict.standing(&allowed).map(Into::into).collect();
-        let activation = Some(expected(module, refusal, view));
+        let warning = foresee_repetition(module, view).await?;
+        let activation = Some(expected(module, refusal, warning, view));
         Ok(Done { activation, objections, names: verdict.unchecked, ..Done::default() })
     }
 
-    /// Returns the expected outcome of a push, without running the module's init or migrate.
+    /// Returns the expected outcome of a push, which the module's init or migrate may still refuse.
     pub(crate) async fn check_module(&self, push: admin::ModulePushRequest) -> Result<Done> {
         let wasm = push.wasm.clone();
         let load = move |engine: &Engine| Module::load_new(engine, &wasm);
@@ -121,14 +122,35 @@ impl Checks {
     }
 }
 
+/// Runs a check that may read much of the state.
+pub(crate) async fn blocking<T: Send + 'static>(
+    check: impl FnOnce() -> std::result::Result<T, HostFault> + Send + 'static,
+) -> Result<T> {
+    let checked = tokio::task::spawn_blocking(check).await;
+    Ok(checked.map_err(|panic| HostFault(panic.to_string()))??)
+}
+
+/// See [`inspect::foresee_repetition`].
+pub(crate) async fn foresee_repetition(module: &Module, view: &View) -> Result<Option<String>> {
+    let module = module.clone();
+    let view = view.clone();
+    blocking(move || inspect::foresee_repetition(&view, &module)).await
+}
+
 /// The row of the history that a change to `module` would leave.
-fn expected(module: &Module, objection: Option<String>, view: &View) -> pb::Activation {
+fn expected(
+    module: &Module,
+    objection: Option<String>,
+    warning: Option<String>,
+    view: &View,
+) -> pb::Activation {
     let active = view.registry().row(module.name()).cloned().unwrap_or_default();
     let outcome = match objection {
         Some(reason) => Outcome::Refused(pb::Refused { reason, ..Default::default() }),
         None => Outcome::Activated(pb::Activated {
             from_version: active.version,
             from_hash: active.hash,
+            warning,
             ..Default::default()
         }),
     };

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balsa_engine::inspect::collections::kind;
+use balsa_engine::inspect::collections::{DONE, kind};
 use balsa_engine::inspect::typed_keys::date;
 use balsa_protocol::admin::Task;
 use parking_lot::Mutex;
@@ -96,11 +96,18 @@ impl Tasks {
 
 /// Of a task that only duplicates have made `stalled` so far.
 fn in_words(task: &Task) -> String {
-    let Task { collection, phase, count, failures, .. } = task;
+    let Task { collection, phase, count, failures, repaired, .. } = task;
     let time = date(task.time_ms).unwrap_or_else(|| "after the year 9999".into());
     let (mut text, late) = match &*task.kind {
         kind::INDEX => {
             (format!("building the index {collection} ({phase}, {count} rows so far)"), STUCK)
+        }
+        kind::CHECK if phase == DONE => {
+            (format!("has repaired {repaired} rows of the index {collection}"), STUCK)
+        }
+        kind::CHECK => {
+            let progress = format!("{phase}, {count} rows so far, {repaired} repaired");
+            (format!("checking the index {collection} ({progress})"), STUCK)
         }
         kind::REWRITE => {
             (format!("rewriting the values of {collection} ({count} rows so far)"), STUCK)
@@ -141,7 +148,17 @@ pub(crate) fn warning(task: &Task) -> Option<String> {
     let is_alarm = [kind::ALARM, kind::BACKFILL].contains(&&*task.kind);
     match task.stalled {
         true if is_alarm && task.late_ms <= LATE_MS_MAX => None,
+        true if task.kind == kind::CHECK && task.phase == "verify" && task.failures > 0 => {
+            Some(format!(
+                "module {module} has entries with the same key in its unique index {collection}: change \
+             or remove one, or roll back"
+            ))
+        }
         true => Some(format!("module {module} has stalled: {text}")),
+        false if task.repaired > 0 && task.phase != DONE => Some(format!(
+            "module {module} is repairing its index {collection}, whose function has changed; \
+             lookups can be wrong until then"
+        )),
         false => (task.kind == kind::INDEX).then(|| {
             format!("module {module} is building its index {collection}; calls that need it wait")
         }),

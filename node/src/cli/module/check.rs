@@ -130,6 +130,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let (ok, mut warnings) = (failure.is_none(), warnings(&module));
     let project = Manifest::around(&terminal.directory, name);
     warnings.extend(project.and_then(|project| project.overflow_warning()));
+    warnings.extend(compared.warning.clone());
     let paths = RestPaths::of(&module).served;
     if terminal.is_json() {
         let json = json!({

@@ -16,7 +16,7 @@ use balsa_archive::{Backup, BackupHeader, History, Point, Replay, Scratch, damag
 use balsa_engine::command::Outcome;
 use balsa_engine::guest_log::TARGET;
 use balsa_engine::inspect::Change;
-use balsa_engine::inspect::collections::kind;
+use balsa_engine::inspect::collections::{DONE, kind};
 use balsa_engine::state_machine::{Fate, Registry, StateMachine, View, upload_parts};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{Engine, HostFault, Module};
@@ -332,9 +332,11 @@ impl Rehearsal {
             return Ok(due.map(|(name, _)| name.into()));
         }
         // Timers run when the log says so.
-        let work = [kind::INDEX, kind::REWRITE, kind::DELETE, kind::BACKFILL];
-        let has_work =
-            view.tasks()?.iter().any(|it| it.module == changed && work.contains(&&*it.kind));
+        let work = [kind::INDEX, kind::CHECK, kind::REWRITE, kind::DELETE, kind::BACKFILL];
+        let has_work = view
+            .tasks()?
+            .iter()
+            .any(|it| it.module == changed && it.phase != DONE && work.contains(&&*it.kind));
         Ok((has_work && is_due(&view, changed)).then(|| changed.into()))
     }
 

@@ -34,17 +34,19 @@ impl Overrides {
 #[derive(Default)]
 pub(super) struct Compared {
     pub(super) refusal: Option<String>,
+    pub(super) warning: Option<String>,
     objections: Vec<Objection>,
     unchecked: Vec<String>,
 }
 
 impl From<ModuleVerdict> for Compared {
     fn from(verdict: ModuleVerdict) -> Self {
-        let refusal = match verdict.activation.outcome {
-            Some(Outcome::Refused(refused)) => Some(refused.reason),
-            _ => None,
+        let (refusal, warning) = match verdict.activation.outcome {
+            Some(Outcome::Refused(refused)) => (Some(refused.reason), None),
+            Some(Outcome::Activated(activated)) => (None, activated.warning),
+            _ => (None, None),
         };
-        Self { refusal, objections: verdict.objections, unchecked: verdict.notes }
+        Self { refusal, warning, objections: verdict.objections, unchecked: verdict.notes }
     }
 }
 
@@ -52,7 +54,12 @@ impl Compared {
     pub(super) fn of(change: &Change<'_>) -> Result<Self, Error> {
         let verdict = inspect::compare(change)?;
         let objections = verdict.standing(change.allowed).map(Into::into).collect();
-        Ok(Self { refusal: verdict.refusal(change), objections, unchecked: verdict.unchecked })
+        Ok(Self {
+            refusal: verdict.refusal(change),
+            warning: None,
+            objections,
+            unchecked: verdict.unchecked,
+        })
     }
 
     pub(super) fn add_to(&self, mut report: Value) -> Value {

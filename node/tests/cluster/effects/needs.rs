@@ -31,6 +31,13 @@ async fn the_files_bring_a_caller_and_its_callee_in_any_order() {
     let cluster = Cluster::start(setup).await;
     serve(&cluster, &["bank", "shop"]).await;
     warns(&cluster, "module shop sends to target mail, which is not in balsa.toml").await;
+    let effect = courier::effect("inline", "").encode_to_vec();
+    cluster
+        .client()
+        .call(&Call::command(&courier::path("shop", "Send"), effect))
+        .await
+        .unwrap_err();
+    warns(&cluster, "module shop sends to target inline, which is not in balsa.toml").await;
     let mut index = 0;
     // Forward and back, each time with the file first that must be activated last.
     for [early, late] in [[&new[0], &new[1]], [&old[1], &old[0]]] {

@@ -21,7 +21,7 @@ fn rows() -> Vec<(Vec<u8>, Vec<u8>)> {
     let owner = |seat: u16| stored("owners", &(text("ann"), text("a"), seat));
     let duplicates = vec![owner(1).into(), owner(2).into()];
     let work = Work { phase: Phase::Verify.into(), rows: 2, duplicates, ..Work::default() };
-    let failure = Failure { failures: 3, retry_ms: 0, error: text("no\nfunds") };
+    let failure = Failure { failures: 3, error: text("no\nfunds"), ..Failure::default() };
     // The end of a large change can look like a whole one.
     let part = |part: i8, bytes: Vec<u8>| (stored("events", &(9_u64, 0_u64, part)), bytes);
     vec![

@@ -76,6 +76,10 @@ async fn data_is_converted_once_across_sdks_and_rollbacks() {
     run("backup first.backup", 0).await;
     let saved = run("module dry-run saved --backup first.backup", 0).await;
     assert!(saved.contains(WARNING), "{saved}");
+    let checked = run("module check saved --against-cluster", 0).await;
+    assert!(checked.contains("warning: `migrate` would write without a new version"), "{checked}");
+    let checked = run("module check writing --against-cluster", 0).await;
+    assert!(checked.contains("`migrate` also writes after its own version"), "{checked}");
     let skipping = run("module dry-run final --backup first.backup", 0).await;
     assert!(skipping.contains(r#"+ totals "a" = "2001""#), "{skipping}");
     assert!(skipping.contains(r#"+ balsa.migrations "fee" = {"version":"0.3.0"}"#), "{skipping}");

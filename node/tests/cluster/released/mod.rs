@@ -15,6 +15,7 @@ mod served;
 mod settings;
 mod stored;
 mod targets;
+mod timers;
 mod traffic;
 mod upgrade;
 

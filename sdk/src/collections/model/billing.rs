@@ -138,8 +138,10 @@ fn action() -> impl Strategy<Value = Action> {
 struct World {
     host: Host,
     version: usize,
-    /// The last version that has run a migration. There is no way back behind it.
+    /// The last version that has brought a migration.
     converted_by: usize,
+    /// How many migrations have changed data. There is no way back behind those.
+    begun: u32,
     euros: BTreeMap<u8, u64>,
     renewals: BTreeMap<u8, u64>,
     /// By the key of its effect: the customer, and the price in euros.
@@ -173,13 +175,16 @@ impl World {
         let (host, has_moved) = (&mut self.host, MIGRATIONS[self.version] == 2);
         match action {
             Action::Activate(new) => {
-                let is_safe = new >= self.converted_by && (new > 0 || !self.has_reminder);
+                let is_safe = MIGRATIONS[new] >= self.begun && (new > 0 || !self.has_reminder);
                 let result = host.upgrade(VERSIONS[new]);
-                assert_eq!(result.is_ok(), is_safe, "{} to {new}: {result:?}", self.version);
-                if MIGRATIONS[new] > MIGRATIONS[self.version] {
-                    self.converted_by = new;
+                // Once data is converted, an earlier version may be refused although it fits.
+                if !is_safe || self.begun == 0 || new >= self.converted_by {
+                    assert_eq!(result.is_ok(), is_safe, "{} to {new}: {result:?}", self.version);
                 }
-                self.version = if is_safe { new } else { self.version };
+                if MIGRATIONS[new] > self.begun {
+                    self.converted_by = self.converted_by.max(new);
+                }
+                self.version = if result.is_ok() { new } else { self.version };
             }
             Action::Step => {
                 assert!(host.step().err().is_none_or(|error| error.message() == "poison"));
@@ -235,6 +240,8 @@ impl World {
 
     /// Each new effect is of a renewal that was due, and healthy ones come in order of time.
     fn account_for_renewals(&mut self) {
+        let has_moved = self.host.read(|ctx| Ok(MOVED.entries(ctx).next().is_some())).unwrap();
+        self.begun = MIGRATIONS[self.version].min(1) + u32::from(has_moved);
         let mut last_ms = 0;
         for effect in self.host.effects() {
             if self.charges.contains_key(&effect.key) {

@@ -29,18 +29,6 @@ fn an_index_must_have_exactly_the_rows_of_its_map() {
 }
 
 #[test]
-fn a_changed_function_is_found_where_an_activation_does_not_look() {
-    static SOME_PRICES: IndexedMap<u8, u64> = IndexedMap::new("prices", &[&BUT_ONE]);
-    static BUT_ONE: Index<u64, u8, u64> = Index::unique(&SOME_PRICES, "by-price", |_, price| {
-        vec![if *price == 50 { 500 } else { *price }]
-    });
-    static CHANGED: Collections = collections![SOME_PRICES, BUT_ONE];
-    let mut host = indexed(&Vec::from_iter(0..100));
-    host.activate("0.3.0", &CHANGED, nothing).unwrap();
-    assert!(fault(&mut host).contains("lacks the entry"));
-}
-
-#[test]
 fn timers_must_be_found_by_key_also_while_they_wait_for_a_retry() {
     const JOBS: Timers<String> = Timers::new("jobs", |_, _| Err(Status::aborted("not yet")));
     static TIMED: Collections = collections![JOBS];

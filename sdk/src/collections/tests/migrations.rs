@@ -5,6 +5,10 @@ use super::*;
 
 const AT_ONCE: Migration = Migration::new("cents", to_cents);
 const STEPWISE: Migration = Migration::in_steps("cents", one_to_cents);
+const EACH: Migration = Migration::each_row("cents", &PRICES, |ctx, key, euros| match euros {
+    0 => Ok(()),
+    _ => PRICES.insert(ctx, &key, &(euros * 100)),
+});
 const FEE: Migration = Migration::new("fee", |ctx| change_all(ctx, |price| price + 1));
 
 /// The declaration of a version with these migrations.
@@ -54,7 +58,7 @@ fn half_done() -> Host {
 
 #[test]
 fn each_runs_once_and_in_order_whatever_the_versions_are() {
-    for new in [with![AT_ONCE, FEE], with![STEPWISE, FEE]] {
+    for new in [with![AT_ONCE, FEE], with![STEPWISE, FEE], with![EACH, FEE]] {
         let mut host = host(&[20, 3]);
         for version in ["0.1.0", "0.1.0", "0.2.0-rc.1", "0.2.0", "0.2.0-rc.1"] {
             host.activate(version, new, nothing).unwrap();
@@ -145,4 +149,48 @@ fn an_unfinished_backfill_is_not_taken_for_done() {
     host.activate("0.2.0", &PLAIN, begin).unwrap();
     assert_refused_by_force(&mut host, with![STEPWISE.performed_by("0.2.0")], "may be half done");
     assert_refused_by_force(&mut host, with![FEE], "backfill has ended");
+}
+
+#[test]
+fn one_of_each_row_cannot_continue_with_the_token_of_other_steps() {
+    assert_refused_by_force(&mut half_done(), with![EACH], "the same kind of steps");
+}
+
+#[test]
+fn one_that_was_only_planned_can_be_performed_by_a_migrate() {
+    let mut host = host(&[5]);
+    host.activate("0.2.0", with![EACH], nothing).unwrap();
+    host.activate("0.1.0", &PLAIN, nothing).unwrap();
+    host.activate("0.3.0", &PLAIN, |ctx, _| to_cents(ctx)).unwrap();
+    host.activate("0.4.0", with![EACH.performed_by("0.3.0")], nothing).unwrap();
+    assert_eq!(prices(&mut host), [500]);
+}
+
+#[test]
+fn a_row_cannot_move_to_where_it_would_be_converted_again() {
+    static MOVED: Collections =
+        collections![INDEXED_PRICES, BY_PRICE].migrations(&[Migration::each_row(
+            "move",
+            &INDEXED_PRICES,
+            |ctx, key, price| INDEXED_PRICES.insert(ctx, &(key + 1), &(price + 9)),
+        )]);
+    let mut host = host(&[5, 6]);
+    host.activate("0.2.0", &MOVED, nothing).unwrap();
+    assert!(host.step().unwrap_err().message().contains("would get a later row"));
+}
+
+#[test]
+fn the_way_back_ends_with_the_first_change() {
+    let mut host = host(&[0, 6, 7]);
+    host.activate("0.2.0", with![EACH], nothing).unwrap();
+    assert_eq!(host.step(), Ok(true));
+    for version in ["0.1.0", "0.1.1"] {
+        host.activate(version, &PLAIN, nothing).unwrap();
+    }
+    // The migration had passed this row.
+    host.change(|ctx| PRICES.insert(ctx, &0, &5)).unwrap();
+    host.activate("0.2.0", with![EACH], nothing).unwrap();
+    assert_eq!(host.step(), Ok(true));
+    assert!(refusal(&mut host, "0.1.1", &PLAIN).contains("0.2.0 has converted"));
+    assert_eq!(prices(&mut host), [500, 600, 700]);
 }

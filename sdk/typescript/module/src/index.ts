@@ -14,5 +14,5 @@ export { type ModuleDefinition, defineModule } from "./module.ts";
 export type { Sender } from "./sender.ts";
 export { Code, Status } from "./status.ts";
 export { type HttpRequest, type Target, target } from "./target.ts";
-export { type Timer, type Timers, timer, timers } from "./timers.ts";
+export { type Timer, type Timers, job, timer, timers } from "./timers.ts";
 export { type ValueType, value } from "./value.ts";

@@ -12,7 +12,7 @@ const { get, has, set } = native;
 interface IndexOptions {
   /** No two entries can have the same key: `set` throws ALREADY_EXISTS. */
   unique?: boolean;
-  /** Raise it when you change the function, so that the index is built anew. */
+  /** Raise it when you change the function, so that lookups wait for the new index. */
   version?: number;
 }
 

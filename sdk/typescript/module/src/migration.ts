@@ -1,4 +1,5 @@
 import type { Context, Done } from "./context.ts";
+import { StoredMap } from "./map.ts";
 import type { Migration as Declared } from "./native.d.ts";
 import { action, expectFunction } from "./runtime.ts";
 
@@ -22,7 +23,26 @@ export function migration(name: string, run: (ctx: Context) => Done): Migration 
   return create({ name, action: "once", run: action(`the migration "${name}"`, run) });
 }
 
-/** One of any size. Each step returns the token of the next, and an empty one at the end. */
+/** One for a map of any size. `run` gets each entry, and stores what it changes. */
+migration.eachRow = <K, V>(
+  name: string,
+  map: StoredMap<K, V>,
+  // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- plain `void` allows a row
+  run: NoInfer<(ctx: Context, key: K, value: V) => void | boolean>,
+): Migration => {
+  const what = `the migration "${name}"`;
+  if (!(map instanceof StoredMap)) throw new TypeError(`${what} needs a map`);
+  expectFunction(what, run);
+  const step = (ctx: Context, key: K, value: V): void => {
+    const result = run(ctx, key, value);
+    // `delete` returns a boolean.
+    if (result === undefined || typeof result === "boolean") return;
+    throw new TypeError(`${what} must store a changed row with set(), and return nothing`);
+  };
+  return create({ name, action: "steps", map: map.id, run: step });
+};
+
+/** One in your own steps. Each step returns the token of the next, and an empty one at the end. */
 migration.inSteps = (
   name: string,
   run: (ctx: Context, token: Uint8Array) => Uint8Array,

@@ -54,11 +54,20 @@ export interface Timer {
   everyMs?: number | undefined;
 }
 
+export interface Job {
+  kind: "job";
+  run: Code;
+  everyMs?: number | undefined;
+  dailyAtUtc?: string | undefined;
+}
+
 /** `run(ctx)`, or in steps `run(ctx, token)`, which returns the next token or `undefined`. */
 export interface Migration {
   kind: "migration";
   action: "once" | "steps" | "retired" | "abandoned";
   run?: Code | undefined;
+  /** Each step is then `run(ctx, key, value)` for one of its rows. */
+  map?: Id | undefined;
   performedBy?: string | undefined;
 }
 
@@ -76,6 +85,7 @@ export type Declaration = { name: string } & (
   | { kind: "feed"; map: Id; keep: number }
   | Index
   | Timer
+  | Job
   | Migration
   | Handler
 );

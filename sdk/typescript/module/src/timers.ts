@@ -4,7 +4,7 @@ import type { KeyType } from "./key.ts";
 import { action, declare, expectOptions, native } from "./runtime.ts";
 
 interface TimerOptions {
-  /** After its time, the timer recurs with this period until it is cancelled. */
+  /** Once it is set, it recurs with this period until it is cancelled. A `job` starts by itself. */
   everyMs?: number;
   /** Its times are those of `ctx.runningMs()`, for leases. */
   running?: boolean;
@@ -67,4 +67,17 @@ export function timers<K>(
     entries: () => new Rows(id, {}, PAIRS),
     take: (_ctx, limit) => native.take(id, limit) as [K, number][],
   };
+}
+
+/** At each multiple of a period since 1970, or each day at a time such as "03:30". */
+type JobTimes = { everyMs: number; dailyAtUtc?: never } | { dailyAtUtc: string; everyMs?: never };
+
+/** Declares a function that runs again and again. Any version can add, change or remove a job. */
+export function job(name: string, run: (ctx: Context) => Done, times: JobTimes): void {
+  const what = `the job "${name}"`;
+  expectOptions(what, times, ["everyMs", "dailyAtUtc"]);
+  if ((times?.everyMs === undefined) === (times?.dailyAtUtc === undefined)) {
+    throw new TypeError(`${what} needs either everyMs or dailyAtUtc`);
+  }
+  declare({ ...times, kind: "job", name, run: action(what, run) });
 }

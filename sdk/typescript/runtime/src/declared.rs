@@ -3,7 +3,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::sync::OnceLock;
 
-use balsa_sdk::collections::{Collection, Feed, Migration};
+use balsa_sdk::collections::{Collection, Feed, Job, Migration};
 use balsa_sdk::dynamic::{self, Scope};
 use balsa_sdk::{Bytes, Context, Index, IndexedMap, Item, Map, Status, Timer, Timers};
 
@@ -22,7 +22,7 @@ pub(crate) struct Declared {
     pub(crate) key: KeyType,
     /// In an index or a feed, that of its map.
     pub(crate) value: ValueType,
-    /// Of an index or a feed.
+    /// Of an index, a feed or a migration of each row.
     map: Option<&'static Self>,
     /// `undefined` if it has none.
     pub(crate) function: Js,
@@ -38,6 +38,7 @@ pub(crate) enum Kind {
         version: u32,
     },
     Feed(Feed<RawKey, Stored>),
+    Job(Job),
     Timer(Timer),
     Timers(Timers<RawKey>),
     Migration {
@@ -123,7 +124,11 @@ impl Declared {
                 Kind::Feed(map.feed(name, of.get("keep")?.to_bound()?))
             }
             ("timer", None) => timer(name, key.is_some(), of)?,
-            ("migration", None) => migration(name, of)?,
+            ("job", None) => Kind::Job(match of.optional("dailyAtUtc", Js::to_text)? {
+                Some(time) => Job::daily_at_utc(name, &time, run),
+                None => Job::every(name, of.get("everyMs")?.to_u64()?, run),
+            }),
+            ("migration", map) => migration(name, map, of)?,
             ("handler", None) => Kind::Handler(of.optional("response", Js::to_u32)?.map(Type)),
             _ => return Err(of.is_not("a declaration")),
         };
@@ -152,6 +157,7 @@ impl Declared {
             }
             Kind::Index { index, .. } => index.get()?.declare(name),
             Kind::Feed(feed) => feed.declare(name),
+            Kind::Job(job) => job.declare(name),
             Kind::Timer(timer) => timer.declare(name),
             Kind::Timers(timers) => timers.declare(name),
             Kind::Migration { .. } | Kind::Handler(_) => return None,
@@ -178,13 +184,14 @@ fn timer(name: &'static str, has_keys: bool, of: &Js) -> Result<Kind> {
     })
 }
 
-fn migration(name: &'static str, of: &Js) -> Result<Kind> {
+fn migration(name: &'static str, map: Option<&'static Kind>, of: &Js) -> Result<Kind> {
     let action = of.get("action")?.to_text()?;
-    let migration = match &*action {
-        "once" => Migration::new(name, run),
-        "steps" => Migration::in_steps(name, run_step),
-        "retired" => Migration::retired(name),
-        "abandoned" => Migration::abandoned(name),
+    let migration = match (&*action, map) {
+        ("once", None) => Migration::new(name, run),
+        ("steps", None) => Migration::in_steps(name, run_step),
+        ("steps", Some(Kind::Map(map, _))) => Migration::each_row(name, map, run_row),
+        ("retired", None) => Migration::retired(name),
+        ("abandoned", None) => Migration::abandoned(name),
         _ => return Err(of.is_not("a migration")),
     };
     let since = of.optional("performedBy", Js::to_text)?.unwrap_or_default().leak();
@@ -202,6 +209,14 @@ fn run(_: &mut Context) -> Result<(), Status> {
 
 fn run_with_key(_: &mut Context, key: RawKey) -> Result<(), Status> {
     command(&in_scope().key.decode(&key)?).map(drop)
+}
+
+fn run_row(_: &mut Context, key: RawKey, stored: Stored) -> Result<(), Status> {
+    let migration = in_scope();
+    let key = migration.map().key.decode(&key)?;
+    let arguments = [&definition::get().context, &key, &stored.value()?];
+    call::run(Mode::Command, &migration.function, arguments)?;
+    Ok(())
 }
 
 fn run_step(_: &mut Context, token: Bytes) -> Result<Bytes, Status> {

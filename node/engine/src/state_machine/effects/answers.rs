@@ -171,7 +171,7 @@ impl StateMachine {
             random = blake3::keyed_hash(&random, &step.count.to_le_bytes()).into();
         }
         let (context, limits) = (Context { random, ..entry }, self.view.limits_of(active));
-        let call = Call::answer(&input(row), context, &limits);
+        let call = Call { salt: row.salt.clone(), ..Call::answer(&input(row), context, &limits) };
         let (may_grow, traceparent) = (step.may_grow, row.traceparent.as_str());
         let (method, answered) = ("answer", Some(row.target.as_str()));
         let job = Job { name, active, method, may_grow, ran_before: false, traceparent, answered };

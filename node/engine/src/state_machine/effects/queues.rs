@@ -45,6 +45,7 @@ impl StateMachine {
                 continue;
             }
             let sender = self.view.registry.get(&row.module);
+            sender.inspect(|active| active.module.needs().note_use(&row.target));
             row.is_withdrawable |= sender.is_some_and(|active| active.module.withdraws());
             let (module, target) = (&row.module, &row.target);
             let rows_max = match self.view.target(target) {

@@ -81,7 +81,12 @@ fn failing_entries_are_counted_up_to_a_limit() {
     for (entries, count, has_more) in [(100, 100, false), (101, 100, true)] {
         let tasks = tasks_of((0..entries).map(|seat: u16| {
             let failures = if seat < 5 { 1 } else { 4 };
-            let failure = Failure { failures, retry_ms: NOW_MS + 1, error: "x".repeat(1000) };
+            let failure = Failure {
+                failures,
+                retry_ms: NOW_MS + 1,
+                error: "x".repeat(1000),
+                ..Failure::default()
+            };
             (stored(abi::FAILED, &(text("holds"), 7_u64, text("a"), seat)), failure.encode_to_vec())
         }));
         let [task] = &tasks[..] else { panic!("{tasks:?}") };

@@ -1,13 +1,14 @@
 //! Changes of meaning in stored messages, and objections that depend on the rows of a state.
 
 use balsa_protocol::command::{self as pb, command};
-use balsa_sdk::abi::{Collection, Declaration, Kind};
+use balsa_sdk::abi::{Collection, Declaration, Kind, Migrated, Record};
+use prost::Message;
 
 use super::alarms::Replica;
 use super::harness::{call, outcome};
 use super::succession::{descriptors, load};
-use crate::command::{CHECKED_APPLY_VERSION, Outcome, Refusal};
-use crate::inspect::{Allowed, Change, compare};
+use crate::command::{CHECKED_APPLY_VERSION, Outcome, Refusal, STEPS_APPLY_VERSION};
+use crate::inspect::{Allowed, Change, add_late_losses, compare};
 use crate::testing::{install, on_a_wasm_thread, shelf};
 
 /// A shelf whose collection `rows` holds the `Row` of `proto`.
@@ -95,6 +96,18 @@ impl Shelf {
     fn put(&mut self, key: &[u8], value: &[u8]) {
         let reply = self.0.enter(call(shelf::PUT, shelf::put(key, value).into(), ""));
         assert!(matches!(outcome(&reply), Outcome::Ok(_)));
+    }
+
+    fn activate(&mut self, wasm: &[u8], checked: Option<pb::Checked>) -> Outcome {
+        let generation = self.0.machine.reader().registry().row("shelf").unwrap().generation;
+        let mut last = None;
+        for mut kind in install("shelf", wasm, generation) {
+            if let command::Kind::Activate(activate) = &mut kind {
+                activate.checked = checked.clone();
+            }
+            last = Some(outcome(&self.0.enter(kind)));
+        }
+        last.unwrap()
     }
 
     /// Empty if it would be activated.
@@ -206,16 +219,7 @@ fn a_timer_that_is_set_after_the_check_stops_the_deletion_of_its_schedule() {
             let empty = compare(&change).unwrap().empty;
             let checked = pb::Checked { index: view.index(), empty, ..pb::Checked::default() };
             shelf.put(key, b"");
-            let mut last = None;
-            for mut kind in
-                install("shelf", &wasm, view.registry().row("shelf").unwrap().generation)
-            {
-                if let command::Kind::Activate(activate) = &mut kind {
-                    activate.checked = Some(checked.clone());
-                }
-                last = Some(outcome(&shelf.0.enter(kind)));
-            }
-            match last.unwrap() {
+            match shelf.activate(&wasm, Some(checked)) {
                 Outcome::Ok(_) => assert!(!is_timer),
                 other => {
                     assert!(is_timer && other == Outcome::Refused(Refusal::GenerationMismatch))
@@ -254,5 +258,60 @@ fn what_a_rolled_back_version_has_left_keeps_its_meaning() {
         without_field.refuses(&third("bool f", "bool g"), &[], "Row.f would be read as `g`");
         // No row has `B`.
         assert_eq!(without_field.refusal(&third("B=1", "C=1"), &[]), "");
+    });
+}
+
+#[test]
+fn a_field_that_is_stored_after_the_check_of_a_rollback_is_reported() {
+    on_a_wasm_thread(|| {
+        let second = storing("0.2.0", Kind::Map, SECOND);
+        let first = storing("0.1.0", Kind::Map, FIRST);
+        let mut shelf = Shelf::new(&second);
+        assert_eq!(shelf.refusal(&first, &[]), "");
+        shelf.put(b"rows\x01a", b"\x18\x01");
+        shelf.activate(&first, None);
+        let view = shelf.0.machine.reader().view();
+        let mut row = view.history(Some("shelf")).unwrap().pop().unwrap();
+        let [old, new] = [second, first].map(|wasm| load(&wasm));
+        let change = Change { view: Some(&view), ..Change::between(&old, &new) };
+        add_late_losses(&change, &mut row).unwrap();
+        let Some(pb::activation::Outcome::Activated(done)) = row.outcome else { panic!() };
+        assert!(done.warning().contains("would be lost; it is in 1 of 1 row; activate 0.2.0"));
+    });
+}
+
+/// The rows are those that the SDK of 0.2.0 writes.
+#[test]
+fn a_rollback_is_allowed_until_a_step_has_run_even_after_the_check() {
+    on_a_wasm_thread(|| {
+        let first = shelf::version("0.1.0", &Declaration::default(), &[]);
+        let migrations = vec!["cents".to_owned()];
+        let declaration = Declaration { migrations: migrations.clone(), ..Declaration::default() };
+        let second = shelf::version("0.2.0", &declaration, &[]);
+        let mut shelf = Shelf::new(&first);
+        let apply_version = STEPS_APPLY_VERSION;
+        shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version }));
+        shelf.activate(&second, None);
+        let record = Record {
+            version: "0.2.0".into(),
+            migrated_by: "0.2.0".into(),
+            migrating: migrations,
+            migrate_wrote: Some(false),
+            ..Record::default()
+        };
+        shelf.put(b"balsa.record\0", &record.encode_to_vec());
+        let key = b"balsa.migrations\x01cents\0";
+        let row = Migrated { version: "0.2.0".into(), is_pending: true, ..Migrated::default() };
+        shelf.put(key, &row.encode_to_vec());
+        assert_eq!(shelf.refusal(&first, &[]), "");
+
+        let view = shelf.0.machine.reader().view();
+        let [old, new] = [&second, &first].map(|wasm| load(wasm));
+        let verdict = compare(&Change { view: Some(&view), ..Change::between(&old, &new) });
+        let checked = pb::Checked { rows: verdict.unwrap().rows, ..pb::Checked::default() };
+        shelf.put(key, &Migrated { token: "a".into(), ..row }.encode_to_vec());
+        let outdated = Outcome::Refused(Refusal::GenerationMismatch);
+        assert_eq!(shelf.activate(&first, Some(checked)), outdated);
+        shelf.refuses(&first, &[], "[converted:cents]");
     });
 }

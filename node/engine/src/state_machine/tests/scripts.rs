@@ -196,6 +196,7 @@ impl Runner {
         let handlers = line.text("handler").into_iter().map(str::to_owned).collect();
         let activate = pb::Activate {
             checked: line.number("checked")?.map(|index| pb::Checked {
+                rows: Vec::new(),
                 index,
                 handlers,
                 empty: Vec::new(),

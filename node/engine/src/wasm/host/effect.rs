@@ -7,13 +7,14 @@ use prost::Message;
 use wasmtime::{Caller, Linker};
 
 use super::invoke::reply;
-use super::{ABI, Guest, Span, cost, host};
-use crate::wasm::call::Call;
+use super::{ABI, Guest, Span, bad_host_call, cost, host};
+use crate::wasm::call::{Call, Export};
 use crate::wasm::outcome::HostError;
 use crate::wasm::run::Run;
 
 /// gRPC's code.
 const INVALID_ARGUMENT: u32 = 3;
+const SEED_BYTES: usize = 16;
 
 pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
     linker.func_wrap(ABI, "send", |mut caller: Caller<'_, Run>, ptr, len, buf, cap| {
@@ -63,7 +64,10 @@ fn send(
     guest.run.count_write(bytes, limits)?;
     let (call, effects) = (&guest.run.call, &mut guest.run.written.effects);
     let (is_withdrawable, context) = (named.is_some(), &call.context);
-    let key = named.unwrap_or_else(|| key(call, effects.len() as u64, &effect));
+    let derived = || key(call, effects.len() as u64, &effect);
+    let needs_salt = named.is_some() && call.situation.has_seeds && !effect.handler.is_empty();
+    let salt = if needs_salt { derived() } else { String::new() };
+    let key = named.unwrap_or_else(derived);
     let header = |Header { name, value }| pb::Header { name, value };
     effects.push(pb::Effect {
         key: key.clone(),
@@ -77,6 +81,7 @@ fn send(
         handler: effect.handler,
         tag: effect.tag,
         is_withdrawable,
+        salt,
         ..pb::Effect::default()
     });
     reply(guest, 0, key.into_bytes(), buf)
@@ -95,6 +100,35 @@ fn withdraw(guest: &mut Guest<'_>, target: Span, key: Span) -> Result<(), HostEr
     Ok(())
 }
 
+/// The import `keep` in an alarm: names the timer from which the keys of effects are derived.
+///
+/// Seeds use the imports of streams, so that a module which has them still loads on older nodes.
+pub(super) fn name_cause(guest: &mut Guest<'_>, from: Span) -> Result<(), HostError> {
+    guest.begun()?;
+    guest.meter.charge(cost::RANDOM.call + cost::RANDOM.byte * from.bytes())?;
+    if guest.run.call.export != Export::Alarm {
+        return Err(bad_host_call("keep: only a stream or an alarm can call this"));
+    }
+    let cause = blake3::derive_key("balsa.timer.1", from.of(guest.memory)?);
+    guest.run.call.cause = Some(Box::new(cause));
+    Ok(())
+}
+
+/// The import `kept` in a command: a seed, which only a call with the same cause gets again.
+pub(super) fn seed(guest: &mut Guest<'_>, to: Span) -> Result<i32, HostError> {
+    guest.begun()?;
+    guest.meter.charge(cost::RANDOM.call)?;
+    let call = &guest.run.call;
+    let seed = match &call.cause {
+        Some(cause) => blake3::keyed_hash(cause, &[b"balsa.seed.1", call.salt.as_bytes()].concat()),
+        None => blake3::keyed_hash(&call.context.random, &call.context.index.to_le_bytes()),
+    };
+    let to = to.of_mut(guest.memory)?;
+    let fits = to.len().min(SEED_BYTES);
+    to[..fits].copy_from_slice(&seed.as_bytes()[..fits]);
+    Ok(SEED_BYTES as i32)
+}
+
 /// Users' text can make an effect invalid, so that is an error and not a trap.
 fn checked(encoded: &[u8]) -> Result<Effect, String> {
     if encoded.len() > Effect::ENCODED_BYTES_MAX {
@@ -107,7 +141,7 @@ fn checked(encoded: &[u8]) -> Result<Effect, String> {
 
 /// A UUID of version 4, which some services insist on. Each call has its own random bytes.
 ///
-/// A restore can bring back an effect whose handler has run. If that asks for the same request
+/// A restore can bring back a timer or a handler that has run. If that asks for the same request
 /// again, it gets the same key, so that the target does not act twice.
 fn key(call: &Call, position: u64, effect: &Effect) -> String {
     let mut hasher =

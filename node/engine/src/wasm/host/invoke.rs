@@ -91,6 +91,7 @@ fn inherited(
         access: caller.access,
         nesting: Some(Box::new(nesting)),
         cause: caller.cause.clone(),
+        salt: caller.salt.clone(),
         ..Call::none()
     })
 }

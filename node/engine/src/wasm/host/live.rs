@@ -78,6 +78,9 @@ fn wait_until(guest: &mut Guest<'_>, time_ms: i64) -> Result<(), HostError> {
 }
 
 fn keep(guest: &mut Guest<'_>, from: Span) -> Result<(), HostError> {
+    if guest.run.call.situation.has_seeds {
+        return super::effect::name_cause(guest, from);
+    }
     begin(guest, from.bytes())?;
     let bytes = from.of(guest.memory)?;
     if bytes.len() > KEPT_BYTES_MAX {
@@ -90,6 +93,9 @@ fn keep(guest: &mut Guest<'_>, from: Span) -> Result<(), HostError> {
 
 /// Writes as much as fits, and returns how much there is, or -1 at the first call of a stream.
 fn kept(guest: &mut Guest<'_>, to: Span) -> Result<i32, HostError> {
+    if guest.run.call.situation.has_seeds {
+        return super::effect::seed(guest, to);
+    }
     let kept = guest.run.call.resumed.as_ref().map(|resumed| resumed.kept.clone());
     begin(guest, kept.as_ref().map_or(0, |kept| kept.len() as u64))?;
     let to = to.of_mut(guest.memory)?;

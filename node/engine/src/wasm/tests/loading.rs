@@ -385,20 +385,27 @@ fn descriptors_that_no_compiler_of_proto2_or_proto3_writes_are_refused() {
 }
 
 #[test]
-fn packages_of_the_node_are_refused() {
-    for package in ["grpc.health.v1", "balsa", "balsa.admin.v1"] {
+fn only_packages_of_the_node_are_refused() {
+    for package in ["grpc.health.v1", "grpc.reflection.v1", "balsa", "balsa.admin.v1", "grpc.echo"]
+    {
         let mut file = file();
         file.package = Some(package.into());
         for method in &mut file.service[0].method {
             method.input_type = Some(format!(".{package}.M"));
             method.output_type = method.input_type.clone();
         }
-        refused_metadata(
-            with_files(vec![file]),
-            &format!(
-                "`test.proto` is in package `{package}`; `grpc` and `balsa` are served by the node \
-                 itself: rename the package"
-            ),
+        let mut metadata = metadata();
+        with_files(vec![file])(&mut metadata);
+        metadata.methods.iter_mut().for_each(|it| it.path = it.path.replace("test.v1", package));
+        let wasm = with_metadata(MINIMAL, &metadata);
+        if package == "grpc.echo" {
+            assert_eq!(load(&wasm).apply_version(), crate::command::PACKAGES_APPLY_VERSION);
+            continue;
+        }
+        let why = "`balsa`, `grpc.health` and `grpc.reflection` are served by the node itself";
+        refused(
+            &wasm,
+            &format!("`test.proto` is in package `{package}`; {why}: rename the package"),
         );
     }
 }

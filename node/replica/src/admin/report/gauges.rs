@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
 use balsa_consensus::heal;
-use balsa_engine::inspect::collections::kind;
+use balsa_engine::inspect::collections::{DONE, kind};
 use balsa_protocol::admin;
 use balsa_protocol::ids::short;
 use balsa_protocol::limits::{PENDING_COMMANDS_MAX, PENDING_QUERIES_MAX, STREAMS_MAX};
@@ -262,7 +262,7 @@ impl Report {
             let labels = [module.clone(), ("task", task.kind.clone())];
             metrics.module_stalled.get_or_create(&labels).inc_by(task.stalled.into());
             match &*task.kind {
-                kind::INDEX | kind::REWRITE | kind::DELETE => {
+                kind::INDEX | kind::CHECK | kind::REWRITE | kind::DELETE if task.phase != DONE => {
                     let labels = [module, ("collection", task.collection)];
                     set(&metrics.module_work_rows.get_or_create(&labels), task.count);
                 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{CHECKED_APPLY_VERSION, Outcome, Refusal, apply_version};
-use balsa_engine::inspect::{self, Allowed, Verdict, warn_of_repetition};
+use balsa_engine::inspect::{self, Allowed, Verdict, add_warnings};
 use balsa_engine::state_machine::{View, upload_parts};
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::command::activation::Outcome as Recorded;
@@ -29,6 +29,7 @@ use balsa_protocol::{admin, command as pb};
 use bytes::Bytes;
 
 use super::{Modules, log_decision};
+use crate::checks::{blocking, foresee_repetition};
 use crate::leader::Stages;
 use crate::service::{Result, ServiceError};
 use crate::write::decode;
@@ -230,15 +231,19 @@ impl Change {
             let why = "its [[module]] has a `config`, but the module reads no settings";
             return self.refuse(&row, why.into()).await;
         }
-        let active = view.registry().get(&row.name).map(|active| active.module.hash());
+        if let Some(warning) = foresee_repetition(&module, &view).await? {
+            self.stage(&format!("warning: {warning}"));
+        }
+        let active = view.registry().get(&row.name).map(|active| active.module.clone());
         let checked = pb::Checked {
             index: view.index(),
             handlers: verdict.unfit_handlers,
             empty: verdict.empty,
+            rows: verdict.rows,
         };
         // Voters may take long to compile, and an old view costs memory and disk.
         drop(view);
-        if active != Some(self.hash) {
+        if active.as_ref().map(Module::hash) != Some(self.hash) {
             let uploaded = self.upload().await?;
             self.preflight(uploaded).await?;
         }
@@ -250,7 +255,16 @@ impl Change {
             }
         }
         self.stage("activating");
-        self.activate(&row, module.apply_version(), checked).await
+        let mut recorded = self.activate(&row, module.apply_version(), checked).await?;
+        let Some(old) = active.filter(|_| verdict.depends_on_rows) else { return Ok(recorded) };
+        let view = self.modules.applied.view();
+        let allowed = self.allowed();
+        let recount = move || {
+            let between = inspect::Change::between(&old, &module);
+            let change = inspect::Change { view: Some(&view), allowed: &allowed, ..between };
+            inspect::add_late_losses(&change, &mut recorded).map(|()| recorded)
+        };
+        Ok(blocking(recount).await?)
     }
 
     /// Waits until the active modules are no longer those of `view`. A refusal would be final, and
@@ -345,8 +359,7 @@ impl Change {
             Err(error) => return Err(error),
         };
         let mut recorded = self.recorded(&row.name, index)?;
-        warn_of_repetition(&self.modules.applied.view(), &mut recorded)
-            .map_err(ServiceError::from)?;
+        add_warnings(&self.modules.applied.view(), &mut recorded).map_err(ServiceError::from)?;
         Ok(recorded)
     }
 

@@ -35,7 +35,7 @@ mod waiting;
 
 use std::sync::Arc;
 
-use balsa_engine::wasm::MethodKind;
+use balsa_engine::wasm::{MethodKind, is_reserved};
 use balsa_protocol::LIVE_WATCH;
 use balsa_replica::service::{AdminBackend, Backend};
 use balsa_telemetry::metrics::Metrics;
@@ -49,7 +49,7 @@ use tonic::body::Body;
 
 use self::admission::{Admitted, admit};
 use self::answer::Answer;
-use self::own::{OwnServices, is_own};
+use self::own::OwnServices;
 use self::record::CallRecord;
 use self::shared::Core;
 use crate::api::auth::access::{Access, log_refusal};
@@ -131,7 +131,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     ) -> Result<Option<Arc<Route>>, Status> {
         self.check_tls(path, usage)?;
         let route = self.core.routes.get(&self.core.backend.catalog(), path);
-        if route.is_some() || is_own(path) {
+        if route.is_some() || is_reserved(path) {
             return Ok(route);
         }
         Box::pin(self.core.find(path, headers, started, usage)).await.map(Some)
@@ -152,7 +152,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     ) -> Result<(MethodKind, MethodDescriptor, Option<rest::Call>), Status> {
         self.check_tls(path, usage)?;
         let table = self.core.table();
-        if is_own(path) {
+        if is_reserved(path) {
             let (kind, method) = own_method(path).ok_or_else(|| self.core.unknown(&table, path))?;
             return Ok((kind, method, None));
         }
@@ -169,7 +169,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
     /// Whether a web request is for a probe of a module.
     pub(super) fn is_probe(&self, verb: &Method, path: &str) -> bool {
         let found = self.core.table().find(verb, path);
-        !is_own(path) && found.is_some_and(|(route, _)| route.options.is_probe)
+        !is_reserved(path) && found.is_some_and(|(route, _)| route.options.is_probe)
     }
 
     fn check_tls(&self, path: &str, usage: &Usage) -> Result<(), Status> {

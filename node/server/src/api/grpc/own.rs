@@ -24,11 +24,6 @@ use crate::transport::{Share, Usage};
 /// services are taken.
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 
-/// Whether a path belongs to the node's own services. Modules cannot use such names.
-pub(super) fn is_own(path: &str) -> bool {
-    path.starts_with("/grpc.") || path.starts_with("/balsa.")
-}
-
 pub(super) struct OwnServices {
     /// Those that change nothing.
     services: Services,

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use balsa_engine::wasm::{Method, MethodKind, Module};
+use balsa_engine::wasm::{Method, MethodKind, Module, is_reserved};
 use balsa_protocol::Reason;
 use bytes::Bytes;
 use prost::Message;
@@ -190,8 +190,7 @@ impl Binding {
             return Err(format!("a path cannot have {stray:?} there"));
         }
         let is_file = path == OPENAPI || console::asset(path, None).is_some();
-        let is_own = ["/grpc.", "/balsa."].iter().any(|own| path.starts_with(own));
-        if is_own || (is_file && self.verb == Some(http::Method::GET)) {
+        if is_reserved(path) || (is_file && self.verb == Some(http::Method::GET)) {
             return Err("the node itself answers this path".into());
         }
         let input = self.method.descriptor.input();

@@ -118,6 +118,8 @@ impl<'a> RowDecoder<'a> {
         match typed.holds {
             Holds::Nothing if value.is_empty() => {}
             Holds::Nothing => return Err(Problem::NotEmpty),
+            // It is random, so it would only make equal timers look different.
+            Holds::Seed => drop(parts.own::<Bytes>(value)?),
             Holds::Value(of) => self.value(of, value.clone(), &mut parts)?,
             Holds::Version(of) => {
                 let version: Version = parts.own(value)?;
@@ -254,7 +256,7 @@ fn record(record: &Record) -> Value {
         brief(json!({
             "name": it.name, "kind": kind_name(it.kind()), "key": it.key, "value": it.value,
             "version": it.version, "newest": it.newest, "map": it.map, "unique": it.unique,
-            "running": it.running,
+            "running": it.running, "job": it.job,
         }))
     };
     brief(json!({
@@ -277,10 +279,11 @@ fn work(work: &Work) -> Value {
         "after": STANDARD.encode(&work.after), "rows": work.rows.to_string(),
         "timeMs": work.time_ms.to_string(), "progressMs": work.progress_ms.to_string(),
         "step": work.step, "failures": work.failures, "error": work.error,
+        "isCheck": work.is_check, "repaired": work.repaired,
         "duplicates": work.duplicates.iter().map(|key| STANDARD.encode(key)).collect::<Value>(),
     }))
 }
 
-fn failure(Failure { failures, retry_ms, error }: &Failure) -> Value {
+fn failure(Failure { failures, retry_ms, error, .. }: &Failure) -> Value {
     brief(json!({ "failures": failures, "retryMs": retry_ms.to_string(), "error": error }))
 }

@@ -1,0 +1,68 @@
+//! Seeds of timers, from which the host derives the idempotency keys of their effects.
+//!
+//! A seed is the value of a timer's row. So a backup has it, and a timer that runs again after a
+//! restore sends with the same keys. The host gives each call a base for the seeds that it stores.
+//! In a timer or a handler, that base follows from what has caused the call.
+
+use prost::bytes::Bytes;
+
+use super::activation::RECORD;
+use super::tasks::{self, TIME_BYTES};
+use crate::abi::Record;
+use crate::context::View;
+use crate::status::Status;
+use crate::value::Value;
+use crate::{imports, name};
+
+const SEED_BYTES: usize = 16;
+
+/// What tells apart the times to which a timer can be set. The next part of long work is set for
+/// now, which is another time after a restore, or for the time that was due, which can be now.
+pub(super) fn occurrence(view: &View, time_ms: u64, now_ms: u64) -> u64 {
+    if time_ms == now_ms || Some(time_ms) == view.due_ms() { 0 } else { time_ms }
+}
+
+/// The value of the row `entry`, which is being set. Empty if the module can have no effects.
+#[inline(never)]
+pub(crate) fn of_entry(view: &View, entry: &[u8], occurrence: u64) -> Bytes {
+    if !imports::situation().has_seeds {
+        return Bytes::new();
+    }
+    // A timer that is set to the time which it has remains the same occurrence.
+    if let Some(seed) = pending(view, entry) {
+        return seed;
+    }
+    let mut seed = imports::kept().unwrap_or_default();
+    seed.iter_mut().zip(occurrence.to_le_bytes()).for_each(|(byte, other)| *byte ^= other);
+    // As a message, so that a `Map` without values can still read the row.
+    seed.to_stored().into()
+}
+
+/// The seed of an entry that is set, or waits for a retry.
+pub(super) fn pending(view: &View, entry: &[u8]) -> Option<Bytes> {
+    view.get(entry).or_else(|| Some(tasks::failure(view, entry)?.seed))
+}
+
+/// Tells the host which occurrence of which timer is about to run.
+pub(super) fn name_cause(view: &View, entry: &[u8]) -> Result<(), Status> {
+    if !imports::situation().has_seeds {
+        return Ok(());
+    }
+    let cause = match pending(view, entry).filter(|seed| !seed.is_empty()) {
+        Some(seed) => {
+            let (timer, rest) = entry.split_at(name::of(entry).len() + 1);
+            [&seed, timer, &rest[TIME_BYTES..]].concat()
+        }
+        None => [&RECORD.get_or_default(view)?.seed, entry].concat(),
+    };
+    imports::keep(&cause);
+    Ok(())
+}
+
+/// In an activation: draws the seed of the entries that have none. A version that stores no seeds
+/// may set an entry that has run before, so it gets a new one.
+pub(super) fn draw_common(record: &mut Record) {
+    if record.seed.is_empty() || !imports::situation().has_seeds {
+        record.seed = imports::random()[..SEED_BYTES].to_vec();
+    }
+}
