@@ -2,10 +2,12 @@
 //! client and whenever their keys have changed.
 //!
 //! - [`groups`]: how watchers are kept, so that a call decodes only a few of thousands
+//! - [`window`]: finds their changes
 //! - [`delivery`]: sends them their events
 
 mod delivery;
 mod groups;
+mod window;
 
 use balsa_sdk::limits::KEPT_BYTES_MAX;
 use balsa_sdk::prost::Message;

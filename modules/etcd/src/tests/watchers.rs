@@ -112,6 +112,46 @@ fn a_watcher_does_not_read_the_changes_of_others() {
 }
 
 #[test]
+fn the_watcher_of_one_key_does_not_read_the_batch_that_updates_it() {
+    let fuel_among = |others| {
+        let mut store = Store::new();
+        store.put("a", "");
+        let mut stream = watch(watcher("a", "", 0));
+        store.read(&mut stream);
+        store.put("a", "");
+        (0..others).for_each(|_| store.attach("b", 0));
+        store.put("a", "");
+        assert_eq!(store.events(&mut stream).len(), 2);
+        store.0.fuel()
+    };
+    assert!(fuel_among(500) < fuel_among(0) * 11 / 10);
+}
+
+#[test]
+fn the_watcher_of_one_key_gets_each_mix_of_puts_and_deletes() {
+    let mut store = Store::new();
+    let mut one = watch(watcher("b", "", 0));
+    let mut all = watch(watcher("\0", "\0", 0));
+    store.read(&mut one);
+    store.read(&mut all);
+    for steps in ["p", "p", "pppp", "ppppp", "pdp", "dpp", "pd", "pd", "pp"] {
+        for step in steps.chars() {
+            store.put("a", "");
+            store.put("b\0", "");
+            if step == 'p' {
+                store.put("b", steps);
+            } else {
+                store.delete("b", "");
+            }
+        }
+        let mut expected = store.events(&mut all);
+        expected.retain(|event| event.kv.as_ref().unwrap().key == "b");
+        assert_eq!(expected.len(), steps.len());
+        assert_eq!(store.events(&mut one), expected, "{steps}");
+    }
+}
+
+#[test]
 fn no_revision_is_skipped_if_several_have_one_log_index() {
     let (mut store, mut stream) = (Store::new(), watch(watcher("a", "", 0)));
     store.read(&mut stream);

@@ -1,20 +1,19 @@
 //! Sends events. A call reads the keys of the next changes once for all watchers, and values only
 //! for their events.
 
+use balsa_sdk::Status;
 use balsa_sdk::prost::Message;
-use balsa_sdk::{Bytes, Status, View};
 
 use super::Call;
+use super::window::{Change, Window};
 use crate::mvccpb::Event;
 use crate::mvccpb::event::EventType;
 use crate::rpc::WatchResponse;
 use crate::settings::Settings;
-use crate::span::Span;
 use crate::v1::{Position, WatchStream, Watcher};
 use crate::{answer, history};
 
-/// After so many changes, or bytes of events, the next call continues.
-const CALL_CHANGES: usize = 1000;
+/// After so many bytes of events, the next call continues.
 const CALL_BYTES: usize = 256 * 1024;
 /// The events from before a watcher's creation come in responses of about this size.
 const HISTORY_BYTES: usize = 12 << 20;
@@ -26,40 +25,6 @@ const FEW_EVENTS: usize = 6;
 const FRAGMENT_BYTES: usize = (2 << 20) - 64;
 /// Tag and length of an event in a response, at most.
 const FRAME_BYTES: usize = 4;
-
-/// Revision, number and key.
-type Change = (i64, u32, Bytes);
-
-/// The changes of some whole revisions.
-struct Window {
-    by_key: Vec<Change>,
-    /// The first revision behind it.
-    end: i64,
-}
-
-impl Window {
-    fn read(ctx: &View, first: i64, newest: i64) -> Result<Self, Status> {
-        let (mut changes, mut end) = (Vec::<Change>::new(), newest + 1);
-        for change in history::changes_from(ctx, first).page_bytes(16 * 1024).keys() {
-            let change = change?;
-            if change.0 > newest {
-                break;
-            }
-            if changes.get(CALL_CHANGES - 1).is_some_and(|last| last.0 < change.0) {
-                end = change.0;
-                break;
-            }
-            changes.push(change);
-        }
-        changes.sort_unstable_by(|a, b| a.2.cmp(&b.2));
-        Ok(Self { by_key: changes, end })
-    }
-
-    fn within(&self, span: Span) -> &[Change] {
-        let rest = &self.by_key[self.by_key.partition_point(|(_, _, key)| key < span.key)..];
-        &rest[..rest.partition_point(|(_, _, key)| !span.ends_before(key))]
-    }
-}
 
 /// A response that is being filled.
 #[derive(Default)]
@@ -88,7 +53,7 @@ impl Call<'_> {
         if stream.next() > complete {
             return Ok(());
         }
-        let window = Window::read(self.ctx, first, complete)?;
+        let window = Window::read(self.ctx, &self.state, &stream.groups, first, complete)?;
         for group in stream.groups.iter_mut().filter(|group| group.next < window.end) {
             if group.next >= floor && window.within(group.span()).is_empty() {
                 group.next = window.end;
