@@ -2,20 +2,22 @@
 //!
 //! While a history is kept, each put and delete also adds an [`Event`] to a journal. A `Watch`
 //! waits for clients' keys, not for the journal, so that other changes do not wake it. Then it
-//! reads what the journal has from there on.
+//! reads what the journal has from there on, and [decodes only its own](recent).
 //!
 //! **Keys come first.** The history takes at most half of what they leave of a quota. If a command
 //! needs more room, older changes are deleted, and at last its own are left out. Watches that miss
 //! a change because of that fail with OUT_OF_RANGE.
 //!
 //! **A quiet watch can resume.** Commands give [`SIGNALS`] signals in turn, all of them while half
-//! of the history is replaced. Each watch sends its position at one of them.
+//! of the history is replaced. Each watch sends its position at one of them. After events it takes
+//! the one that comes last, so a busy watch needs none.
 
+mod recent;
 #[cfg(test)]
 mod tests;
 
 use balsa_sdk::prost::Message;
-use balsa_sdk::{Bytes, Context, Item, Journal, Range, Sender, Status, View};
+use balsa_sdk::{Bytes, Changes, Context, Item, Journal, Range, Sender, Status, View};
 
 use crate::limits::{HISTORY_CHANGES_MIN, PREVIOUS_BYTES_MAX, ROW_WORK, TRIM_WORK_MAX};
 use crate::row::Header;
@@ -198,6 +200,12 @@ fn give_signals(ctx: &mut Context, phase: &mut u64, step: u64) {
     *phase = (*phase + step) % (SIGNALS * SIGNAL_PHASE);
 }
 
+/// The number of the signal that was given last.
+fn last_signal(ctx: &View) -> u64 {
+    let next = Usage::stored(ctx).map_or(0, |usage| usage.phase / SIGNAL_PHASE);
+    (next + SIGNALS - 1) % SIGNALS
+}
+
 fn signal(number: u64) -> Vec<u8> {
     [&b"history.signal\x01"[..], &[(number % SIGNALS) as u8]].concat()
 }
@@ -234,6 +242,18 @@ pub(crate) fn keep(
     Ok(KeepHistoryResponse { more: trimmed.more, history_id: settings.id })
 }
 
+/// What a `Watch` keeps for its next call.
+#[derive(Clone, Copy, PartialEq, Message)]
+#[prost(prost_path = "balsa_sdk::prost")]
+struct Kept {
+    /// The index that it has sent; 0: it was up to date.
+    #[prost(uint64, tag = "1")]
+    sent: u64,
+    /// The number of its signal.
+    #[prost(uint64, tag = "2")]
+    signal: u64,
+}
+
 pub(crate) fn watch(
     ctx: &View,
     request: WatchRequest,
@@ -251,7 +271,9 @@ pub(crate) fn watch(
             "history_id names another history: it was switched off since, or the cluster is new",
         ));
     }
-    let after = match out.kept::<u64>()? {
+    let kept = out.kept::<Kept>()?;
+    let sent = kept.map(|kept| kept.sent);
+    let after = match sent {
         None if request.after_index == 0 => ctx.index(),
         None => request.after_index,
         Some(0) => out.seen(),
@@ -261,22 +283,32 @@ pub(crate) fn watch(
     if after < since {
         return Err(Status::out_of_range(format!("the history begins after log index {since}")));
     }
-    let found = EVENTS.after(ctx, after, PAGE_BYTES)?;
+    // Other positions are from the client, so the journal must check them.
+    let recent = if sent == Some(0) { recent::changes(ctx, after, &request.prefix) } else { None };
+    let found = match recent {
+        Some(changes) => Changes { changes, index: ctx.index(), has_more: false },
+        None => EVENTS.after(ctx, after, PAGE_BYTES)?,
+    };
     let events =
         found.changes.into_iter().filter(|(_, event)| event.key.starts_with(&request.prefix));
-    let events = events.map(|(index, event)| Event { index, ..event }).collect();
+    let events: Vec<_> = events.map(|(index, event)| Event { index, ..event }).collect();
+    let number = match kept {
+        Some(Kept { sent: 0, .. }) if !events.is_empty() => last_signal(ctx),
+        Some(kept) => kept.signal,
+        None => offset(&request.prefix) % SIGNALS,
+    };
     // A stale read may be behind what the client has seen elsewhere.
     let index = found.index.max(after);
     out.send(WatchResponse { events, index, history_id });
     // Streams that are up to date are equal, and the host calls the method once for all of them.
-    out.keep(&if index == ctx.index() { 0 } else { index });
+    out.keep(&Kept { sent: if index == ctx.index() { 0 } else { index }, signal: number });
     if found.has_more {
         out.continue_soon();
         return Ok(());
     }
     out.wait_for(Range::prefix(prefix));
     out.wait_for(&SETTINGS);
-    out.wait_for_signal(&signal(offset(&request.prefix)));
+    out.wait_for_signal(&signal(number));
     out.wait_until(next_progress(ctx.now_ms(), &request.prefix));
     Ok(())
 }

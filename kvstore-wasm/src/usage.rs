@@ -68,7 +68,7 @@ impl Usage {
         stored.unwrap_or(Self { counted_from: next, next, ..Self::default() })
     }
 
-    fn stored(ctx: &View) -> Option<Self> {
+    pub(crate) fn stored(ctx: &View) -> Option<Self> {
         let row = ctx.get_head(USAGE, size_of::<Self>())?;
         let words: [[u8; 8]; 5] = row.as_chunks().0.try_into().ok()?;
         let [bytes, counted_from, oldest, next, phase] = words.map(u64::from_le_bytes);
@@ -144,7 +144,7 @@ impl Usage {
 }
 
 /// The log index (0) or the number (1) in the key of a row.
-fn word(key: &[u8], at: usize) -> u64 {
+pub(crate) fn word(key: &[u8], at: usize) -> u64 {
     key[ROWS.len()..].as_chunks().0.get(at).map_or(0, |word| u64::from_be_bytes(*word))
 }
 

@@ -208,6 +208,44 @@ fn resumed(last: &WatchResponse, prefix: &'static str) -> Watching {
 }
 
 #[test]
+fn a_woken_watch_sends_the_same_as_a_resumed_one() {
+    let events = |watch: &mut Watching, host: &mut Host| -> Vec<Event> {
+        watch.next(host).unwrap().into_iter().flat_map(|response| response.events).collect()
+    };
+    let mut host = host();
+    let mut woken = watch("ab", 0);
+    woken.next(&mut host).unwrap();
+    // Lengths of one, two and three bytes; more than a page; changes of two rows.
+    for bytes in [0, 200, 20 * KIB, 200 * KIB, 1_024 * KIB] {
+        let long = format!("ab{}", "c".repeat(bytes.min(20 * KIB)));
+        for (keys, own) in [(&["ab"][..], 1), (&["a", "ab", "bb", &long, "ac"], 2)] {
+            let before = host.index();
+            keys.iter().for_each(|key| put_bytes(&mut host, key, bytes));
+            let sent = events(&mut woken, &mut host);
+            assert_eq!(sent.len(), own);
+            assert!(sent == events(&mut watch("ab", before), &mut host), "with {bytes} bytes");
+        }
+    }
+}
+
+#[test]
+fn a_woken_watch_does_not_decode_the_changes_of_other_keys() {
+    let mut host = host();
+    let mut own = watch("a", 0);
+    let mut all = watch("", 0);
+    own.next(&mut host).unwrap();
+    all.next(&mut host).unwrap();
+    host.command(Kv::put, put("a", "1")).unwrap();
+    host.command(Kv::put, put("b", "2")).unwrap();
+    // The event of `b` now ends within its last field.
+    let mut rows = host.state_mut().iter_mut();
+    let (_, row) = rows.rfind(|(key, _)| key.starts_with(b"history.events")).unwrap();
+    *row.last_mut().unwrap() = 0x80;
+    assert_eq!(told(&mut own, &mut host).0, ["2 a=1"]);
+    assert!(all.next(&mut host).is_err());
+}
+
+#[test]
 fn a_put_over_an_expired_key_is_told_as_a_delete_and_a_put() {
     let mut host = Host::new();
     host.command(Kv::keep_history, keeping(2_500, 0)).unwrap();
@@ -269,6 +307,24 @@ fn a_quiet_watch_in_a_busy_store_can_always_resume() {
         assert!(resumed(&responses[0], "quiet").next(&mut host).is_err(), "it was replaced");
         assert!(responses.len() < 30, "{} responses", responses.len());
     }
+}
+
+#[test]
+fn a_watch_sends_its_position_half_a_history_after_its_last_event() {
+    let mut host = host();
+    let mut watch = watch("a", 0);
+    watch.next(&mut host).unwrap();
+    let mut responses_after = |key, puts| {
+        (0..puts).for_each(|_| put_bytes(&mut host, key, 1));
+        watch.next(&mut host).unwrap().len()
+    };
+    for _ in 0..2 {
+        assert_eq!(responses_after("a", 1), 1);
+        assert_eq!(responses_after("b", 1_200), 0);
+    }
+    assert_eq!(responses_after("b", 50), 1);
+    assert_eq!(responses_after("b", 1_200), 0);
+    assert_eq!(responses_after("b", 50), 1);
 }
 
 #[test]
