@@ -167,6 +167,37 @@ impl<K: Key, V: Value> Entries<K, V> {
         }
         Ok(EntryPage { entries, next })
     }
+
+    /// Reads a [`page`](Self::page) that ends where the one with the token `end` begins, so that
+    /// live pages join while entries come and go. With an empty `end`, it is an ordinary page.
+    ///
+    /// It can grow to twice `entries`, and its `next` is `end`. A larger one is cut to a size that
+    /// can grow again, and `next` is the token for its rest.
+    pub fn page_until(
+        mut self,
+        view: &View,
+        entries: usize,
+        token: &[u8],
+        end: &[u8],
+    ) -> Result<EntryPage<K, V>, Status> {
+        if end.is_empty() || self.items.error.is_some() {
+            return self.page(view, entries, token);
+        }
+        let prefix_len = self.items.rows.prefix_len;
+        let mut range = until_token(self.items.range, prefix_len, end)?;
+        if !token.is_empty() {
+            range = behind_token(range, prefix_len, token)?;
+        }
+        let most = entries.saturating_mul(2).min(range.limit as usize);
+        let keys = view.scan(&range.clone().keys_only().page_bytes(PAGE_BYTES).limit(most));
+        let entries = if keys.has_more() { keys.len().div_ceil(2) } else { most };
+        self.items.range = range;
+        let mut page = self.page(view, entries, &[])?;
+        if page.next.is_empty() {
+            page.next = Bytes::copy_from_slice(end);
+        }
+        Ok(page)
+    }
 }
 
 /// Returns the size of a page for the `limit` in a request: at most `most`, and `most` for 0.
@@ -184,11 +215,26 @@ pub(super) fn next_token(page: &Page, prefix_len: usize) -> Bytes {
 
 /// The rest of `range` after the page that returned `token`.
 pub(super) fn behind_token(range: Range, prefix_len: usize, token: &[u8]) -> Result<Range, Status> {
+    let key = key_of_token(&range, prefix_len, token)?;
+    Ok(range.behind(&key))
+}
+
+/// The part of `range` that [`behind_token`] leaves out.
+fn until_token(range: Range, prefix_len: usize, token: &[u8]) -> Result<Range, Status> {
+    let mut key = key_of_token(&range, prefix_len, token)?;
+    if range.reverse {
+        return Ok(range.starting_at(&key));
+    }
+    key.push(0);
+    Ok(range.ending_before(&key))
+}
+
+fn key_of_token(range: &Range, prefix_len: usize, token: &[u8]) -> Result<Vec<u8>, Status> {
     let key = [&range.start[..prefix_len], token].concat();
     if key.len() > STORED_KEY_BYTES_MAX || !range.contains(&key) {
         return Err(Status::invalid_argument("the page token is for another range"));
     }
-    Ok(range.behind(&key))
+    Ok(key)
 }
 
 impl<K: Key, V: Value> Iterator for Entries<K, V> {

@@ -154,6 +154,34 @@ fn pages_join_in_both_directions_and_their_tokens_are_checked() {
 }
 
 #[test]
+fn a_page_with_an_end_shrinks_and_grows_until_it_is_cut() {
+    for reverse in [false, true] {
+        let key = |place: u8| ("a", if reverse { 100 - place } else { place });
+        let page = |places: &[u8], token: &[u8], end: &[u8]| {
+            let keys: Vec<_> = places.iter().map(|place| key(*place)).collect();
+            let page = host(&keys).read(|ctx| {
+                let entries = PAIRS.prefix(ctx, &("a",));
+                if reverse { entries.reverse() } else { entries }.page_until(ctx, 2, token, end)
+            })?;
+            let places: Vec<_> = page.entries.iter().map(|((_, n), _)| key(*n).1).collect();
+            Ok::<_, Status>((places, page.next))
+        };
+        let (first, end) = page(&[4, 5, 6], &[], &[]).unwrap();
+        assert_eq!(first, [4, 5]);
+        assert_eq!(page(&[6], &[], &end), Ok((vec![], end.clone())));
+        assert_eq!(page(&[2, 3, 4, 5, 6], &[], &end), Ok((vec![2, 3, 4, 5], end.clone())));
+
+        let all = [1, 2, 3, 4, 5, 6];
+        let (cut, rest) = page(&all, &[], &end).unwrap();
+        assert_eq!(cut, [1, 2]);
+        assert_eq!(page(&all, &rest, &end), Ok((vec![3, 4, 5], end.clone())));
+        assert_eq!(page(&all, &end, &end), Ok((vec![], end.clone())));
+        assert_eq!(page(&all, &end, &rest).unwrap_err().code(), Code::InvalidArgument);
+        assert_eq!(page(&all, &[], b"b\0\x01").unwrap_err().code(), Code::InvalidArgument);
+    }
+}
+
+#[test]
 fn page_limit_0_means_the_maximum() {
     let limits = [0, 1, 999, 1000, 1001, u32::MAX].map(|asked| page_limit(asked, 1000));
     assert_eq!(limits, [1000, 1, 999, 1000, 1000, 1000]);

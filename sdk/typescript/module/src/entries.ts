@@ -66,9 +66,19 @@ export class Entries<K, V> extends Rows<[K, V]> {
     return new Rows(this.id, this.selection, VALUES);
   }
 
-  /** Up to `size` entries from `token` on, and the next token, which is empty after the last. */
-  page(size: number, token?: Uint8Array): { entries: [K, V][]; next: Uint8Array } {
-    const page = native.page(this.id, this.selection, size, token);
+  /**
+   * Up to `size` entries from `token` on, and the next token, which is empty after the last.
+   *
+   * With a token as `end`, the page ends where that one begins, and can grow to twice its size.
+   * Its `next` is `end`, unless it has grown beyond that and is cut.
+   */
+  page(
+    size: number,
+    token?: Uint8Array,
+    end?: Uint8Array,
+  ): { entries: [K, V][]; next: Uint8Array } {
+    const selection = end === undefined ? this.selection : { ...this.selection, end };
+    const page = native.page(this.id, selection, size, token);
     return { entries: page.entries as [K, V][], next: page.next };
   }
 }

@@ -213,7 +213,7 @@ export interface Native {
   list: (id: Id, selection: Selection, shape: Shape) => unknown[];
   page: (
     id: Id,
-    selection: Selection,
+    selection: Selection & { end?: Uint8Array },
     entries: number,
     token?: Uint8Array,
   ) => { entries: [unknown, unknown][]; next: Uint8Array };

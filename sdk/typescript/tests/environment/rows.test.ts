@@ -35,6 +35,20 @@ test.each(ranges)("%s keys beyond their ends are refused", async (name, least, m
   }
 });
 
+test("a page of an index keeps its end, and is cut at twice its size", async () => {
+  const pages = await inside(({ ctx, posts, byFirstTag }) => {
+    const add = (id: number) => posts.set(ctx, id, { title: `paged ${id}`, tags: ["paged"] });
+    const newest = byFirstTag.of(ctx, "paged").reverse();
+    [901, 902].forEach(add);
+    const end = newest.page(1).next;
+    const pages = [903, 904].map((id) => (add(id), newest.page(1, undefined, end)));
+    pages.push(newest.page(1, pages[1]!.next, end));
+    for (const id of newest.keys().toArray()) posts.delete(ctx, id);
+    return pages.map(({ entries, next }) => [...entries.map(([id]) => id), `${next}` === `${end}`]);
+  });
+  expect(pages).toEqual([[903, 902, true], [904, false], [903, 902, true]]);
+});
+
 test("the node reads the other parts of keys by their declaration", async () => {
   await inside(({ ctx, others }) => {
     others.set(ctx, ["a\0\x01é", Uint8Array.of(0, 1, 255), Uint8Array.of(0, 255), true], -7);

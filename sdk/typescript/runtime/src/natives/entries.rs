@@ -112,7 +112,8 @@ pub(super) fn page([id, selection, entries, token]: &Arguments) -> Result {
     let entries @ 1.. = count(entries)? else {
         return Err(range_error("a page has at least one entry"));
     };
-    let page = select(of, selection)?.page(view, entries, &token)?;
+    let end = selection.optional("end", Js::to_bytes)?.unwrap_or_default();
+    let page = select(of, selection)?.page_until(view, entries, &token, &end)?;
     let entries = page.entries.into_iter().map(|(key, it)| element(of, PAIRS, &key, it.value()?));
     Js::object([("entries", Js::array(entries)?), ("next", Js::bytes(&page.next)?)])
 }
