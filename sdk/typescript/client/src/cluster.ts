@@ -14,6 +14,7 @@ import { LiveQueries } from "./live.ts";
 import { type Reducer, mirror } from "./mirror.ts";
 import { Nodes, pathOf } from "./nodes.ts";
 import type { ClusterOptions } from "./options.ts";
+import { type LivePages, pages } from "./pages.ts";
 import type { Live } from "./store.ts";
 import { Task } from "./task.ts";
 import { limitOf, transport } from "./transport.ts";
@@ -29,6 +30,12 @@ export interface Cluster extends Transport {
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
   ): Live<MessageShape<O>>;
+
+  /** A list whose pages are live queries, with no gap and no row twice. */
+  pages<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+  ): LivePages<MessageShape<O>>;
 
   /** Waits until all live queries show the commands for which this client has an answer. */
   synced(options?: Pick<CallOptions, "signal" | "timeoutMs">): Promise<void>;
@@ -46,23 +53,30 @@ export interface Cluster extends Transport {
     request: MessageInitShape<I>,
     reducer: Reducer<MessageShape<O>, T>,
   ): Live<T>;
+
+  /** Ends all calls, live queries and feeds, and refuses new ones. For a change of the user. */
+  close(): void;
 }
 
 /** Calls the nodes at these URLs: the first one, and the next when one fails. */
 export function cluster(urls: string | readonly string[], options: ClusterOptions = {}): Cluster {
   const nodes = new Nodes(typeof urls === "string" ? [urls] : urls, options);
   const queries = new LiveQueries(nodes);
+  const live: Cluster["live"] = (method, request) => {
+    const body = toBinary(inputOf(method), create(method.input, request));
+    return queries.live(pathOf(method), body, (bytes) => fromBinary(method.output, bytes));
+  };
   return {
-    ...transport(nodes, (headers) => queries.answered(headers)),
+    ...transport(nodes, queries),
     newKey({ signal, timeoutMs } = {}) {
       return newKey(nodes, { signal, timeoutMs: limitOf(timeoutMs) });
     },
-    live(method, request) {
-      const body = toBinary(inputOf(method), create(method.input, request));
-      return queries.live(pathOf(method), body, (bytes) => fromBinary(method.output, bytes));
+    live,
+    pages(method, request) {
+      return pages(method, create(inputOf(method), request), (page) => live(method, page));
     },
     synced({ signal, timeoutMs } = {}) {
-      const task = new Task(signal).limit(limitOf(timeoutMs) ?? nodes.timeoutMs);
+      const task = nodes.own(new Task(signal)).limit(limitOf(timeoutMs) ?? nodes.timeoutMs);
       return queries.synced(task).finally(() => task.end());
     },
     follow(method, request, { signal, headers } = {}) {
@@ -70,8 +84,9 @@ export function cluster(urls: string | readonly string[], options: ClusterOption
       return feed.follow({ signal, headers, timeoutMs: Infinity });
     },
     mirror(method, request, reducer) {
-      return mirror(new Feed(nodes, method, create(inputOf(method), request)), reducer);
+      return mirror(nodes, new Feed(nodes, method, create(inputOf(method), request)), reducer);
     },
+    close: () => nodes.close(),
   };
 }
 

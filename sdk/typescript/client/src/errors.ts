@@ -25,6 +25,8 @@ export function reasonOf(error: unknown): string | undefined {
   return error instanceof ConnectError ? text(errorInfo(error), 1) || undefined : undefined;
 }
 
+export const CLOSED = new ConnectError("this cluster is closed", Code.Canceled);
+
 export type Advice = "safe" | "same-key" | "never";
 
 const failedLinks = new WeakMap<ConnectError, Advice>();
@@ -72,7 +74,7 @@ function errorInfo({ details }: ConnectError): Uint8Array | undefined {
 }
 
 /** The strings or messages in the field with this number. */
-function fields(message: Uint8Array | undefined, number: number): Uint8Array[] {
+export function fields(message: Uint8Array | undefined, number: number): Uint8Array[] {
   const reader = new BinaryReader(message ?? new Uint8Array());
   const found = [];
   try {

@@ -11,6 +11,7 @@ import {
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type Call, type Nodes, pathOf } from "./nodes.ts";
 import { type Marks, Pacer, isInterruption, open } from "./stream.ts";
+import { CROWDED, Rank } from "./tabs.ts";
 
 export class Feed<I extends DescMessage, O extends DescMessage> {
   readonly #nodes: Nodes;
@@ -33,12 +34,21 @@ export class Feed<I extends DescMessage, O extends DescMessage> {
 
   /** Yields each message after the cursor once. */
   async *follow(call: Call, marks?: Marks): AsyncGenerator<MessageShape<O>, void> {
+    const rank = new Rank();
+    try {
+      yield* this.#follow(call, rank, marks);
+    } finally {
+      rank.leave();
+    }
+  }
+
+  async *#follow(call: Call, rank: Rank, marks?: Marks): AsyncGenerator<MessageShape<O>, void> {
     const [nodes, method, pacer] = [this.#nodes, this.#method, new Pacer()];
     const path = pathOf(method);
     const json = { registry: nodes.options.registry, ignoreUnknownFields: true };
     for (;;) {
       const request = toJson(method.input, { ...this.#request, cursor: this.cursor }, json);
-      const stream = await nodes.retry(call, (it) => open(nodes, it, path, request, marks));
+      const stream = await nodes.retry(call, (it) => open(nodes, it, path, request, marks, rank));
       try {
         for await (const result of stream.messages) {
           const message = fromJson(method.output, result, json);
@@ -47,6 +57,10 @@ export class Feed<I extends DescMessage, O extends DescMessage> {
         }
         return;
       } catch (thrown) {
+        if (thrown === CROWDED) {
+          await rank.pause(call.signal);
+          continue;
+        }
         const error = ConnectError.from(thrown, Code.Internal);
         if (!isInterruption(error)) throw error;
       }

@@ -1,13 +1,16 @@
 // All live queries of a client, on one stream of balsa.live.v1.Live/Watch. To change the queries,
 // or to learn that their results are current, the client opens a new stream.
 
-import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
+import { base64Encode } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Attempt } from "./attempt.ts";
-import { errorFromStatus, linkError, reasonOf } from "./errors.ts";
+import { CLOSED, linkError, reasonOf } from "./errors.ts";
 import { type Nodes, gaveUp } from "./nodes.ts";
-import { LOADING, type Live, type Snapshot, Store } from "./store.ts";
+import type { Change } from "./optimistic.ts";
+import { type Pending, type Position, Query, type Update, areSame, includes } from "./query.ts";
+import { LOADING, type Live, type Snapshot, type Store } from "./store.ts";
 import { Pacer, REPLACED, isInterruption, open } from "./stream.ts";
+import { CROWDED, Rank } from "./tabs.ts";
 import { Task } from "./task.ts";
 
 const WATCH = "/balsa.live.v1.Live/Watch";
@@ -15,27 +18,7 @@ const QUERIES_MAX = 256;
 /** If a command has caused no response for this long, it has probably changed no result. */
 const QUIET_MS = 100;
 
-interface Query {
-  method: string;
-  request: string;
-  decode: (response: Uint8Array) => unknown;
-  store: Store<unknown>;
-  /** What a node sent last, and its digest. */
-  result: Snapshot<unknown>;
-  digest: string;
-}
-
-interface Update {
-  query?: number;
-  response?: string;
-  error?: { code: Code; message?: string; details?: string };
-  digest?: string;
-}
-
-/** Waits for this index, or for a stream after the one with this number. */
-interface Waiter {
-  index: bigint;
-  stream: number;
+interface Waiter extends Position {
   resolve: () => void;
 }
 
@@ -43,10 +26,12 @@ export class LiveQueries {
   readonly #nodes: Nodes;
   readonly #queries = new Map<string, Query>();
   readonly #waiters = new Set<Waiter>();
+  readonly #pending = new Set<Pending>();
+  readonly #rank = new Rank();
   /** Runs while there are queries. */
   #task: Task | undefined;
   /** The present stream, from its first response on. One that is opening is never replaced. */
-  #open: { attempt: Attempt; queries: Query[]; index: bigint } | undefined;
+  #open: { attempt: Attempt; queries: Query[]; position: Position } | undefined;
   #streams = 0;
   /** The highest index of this client's commands. */
   #written = 0n;
@@ -63,8 +48,7 @@ export class LiveQueries {
     return {
       get: () => (this.#queries.get(key)?.store.snapshot ?? LOADING) as Snapshot<T>,
       subscribe: (listener) => {
-        let query = this.#queries.get(key);
-        query ??= { method, request, decode, store: new Store(), result: LOADING, digest: "" };
+        const query = this.#queries.get(key) ?? new Query(method, request, decode);
         this.#queries.set(key, query);
         this.#reviewSoon();
         return (query.store as Store<T>).listen(listener, () => this.#reviewSoon());
@@ -72,10 +56,44 @@ export class LiveQueries {
     };
   }
 
-  /** Notes the answer to a command. */
-  answered(headers: Headers): void {
-    const index = BigInt(headers.get("balsa-index") ?? 0);
+  /** Shows the optimistic changes of a command. */
+  expect(changes: Change[]): Pending {
+    const command = { changes, isSent: false };
+    if (changes.length > 0) {
+      this.#pending.add(command);
+      this.#render();
+    }
+    return command;
+  }
+
+  succeeded(command: Pending, headers: Headers): void {
+    this.#answered(headers);
+    if (!this.#pending.has(command)) return;
+    command.answer = { index: indexOf(headers), stream: this.#streams };
+    // The changes must also go if the command causes no response.
+    this.#waiters.add({ ...command.answer, resolve: () => {} });
+    this.#render();
+  }
+
+  failed(command: Pending, headers: Headers): void {
+    this.#answered(headers);
+    if (this.#pending.delete(command)) this.#render();
+  }
+
+  #render(): void {
+    const commands = [...this.#pending];
+    const queries = this.#wanted();
+    for (const query of queries) query.render(commands);
+    for (const it of commands) {
+      if (it.answer && queries.every((query) => query.shows(it.answer))) this.#pending.delete(it);
+    }
+    if (this.#waiters.size > 0) this.#reviewSoon();
+  }
+
+  #answered(headers: Headers): void {
+    const index = indexOf(headers);
     if (index > this.#written) this.#written = index;
+    this.#rank.endPause();
     // The command may have found out that the stream's node is frozen.
     if (this.#open?.attempt.node !== this.#nodes.current) this.#reopen();
   }
@@ -112,17 +130,18 @@ export class LiveQueries {
 
   #reviewQueries(): void {
     for (const [key, { store }] of this.#queries) if (!store.isUsed) this.#queries.delete(key);
-    for (const { store } of [...this.#queries.values()].slice(QUERIES_MAX)) {
+    for (const query of [...this.#queries.values()].slice(QUERIES_MAX)) {
       const message = `a client can have at most ${QUERIES_MAX} live queries`;
-      store.setStale(new ConnectError(message, Code.ResourceExhausted));
+      query.setStale(new ConnectError(message, Code.ResourceExhausted));
     }
-    const [wanted, sent] = [this.#wanted(), this.#open?.queries];
-    if (wanted.length !== sent?.length || wanted.some((it, at) => it !== sent[at])) this.#reopen();
+    const wanted = this.#wanted();
+    if (!areSame(wanted, this.#open?.queries)) this.#reopen();
     if (wanted.length === 0) {
       this.#task?.end();
       this.#task = undefined;
-    } else if (!this.#task) {
-      this.#task = new Task();
+      this.#rank.leave();
+    } else if (!this.#task || this.#task.signal.aborted) {
+      this.#task = this.#nodes.own(new Task());
       void this.#run(this.#task.signal);
     }
   }
@@ -130,14 +149,15 @@ export class LiveQueries {
   #reviewWaiters(): void {
     const open = this.#open;
     for (const waiter of this.#waiters) {
-      // The first response of a stream is linearizable.
-      if (!this.#task || (open && (open.index >= waiter.index || this.#streams > waiter.stream))) {
+      if (!this.#task || open?.queries.every((query) => query.shows(waiter))) {
         this.#waiters.delete(waiter);
         waiter.resolve();
         this.#stopQuiet();
       }
     }
-    if (open && this.#waiters.size > 0) this.#quiet ??= setTimeout(() => this.#reopen(), QUIET_MS);
+    const isBehind = open && [...this.#waiters].some((it) => !includes(open.position, it));
+    if (!isBehind) this.#stopQuiet();
+    else this.#quiet ??= setTimeout(() => this.#reopen(), QUIET_MS);
   }
 
   #stopQuiet(): void {
@@ -153,12 +173,13 @@ export class LiveQueries {
     this.#stopQuiet();
     this.#open?.attempt.end(REPLACED);
     this.#open = undefined;
+    this.#rank.endPause();
   }
 
   async #run(signal: AbortSignal): Promise<void> {
     const pacer = new Pacer();
     const setStale = (error?: ConnectError) => {
-      for (const { store } of this.#wanted()) store.setStale(error);
+      for (const query of this.#wanted()) query.setStale(error);
     };
     while (!signal.aborted) {
       let isBegun = false;
@@ -169,9 +190,13 @@ export class LiveQueries {
         for await (const message of messages) {
           attempt.signal.throwIfAborted();
           const { index = "0", updates = [] } = message as { index?: string; updates?: Update[] };
-          if (!this.#open || this.#waiters.size > 0) this.#reviewSoon();
-          this.#open = { attempt, queries, index: BigInt(index) };
-          show(queries, updates);
+          const position = { index: BigInt(index), stream: this.#streams };
+          if (!this.#open) this.#reviewSoon();
+          this.#open = { attempt, queries, position };
+          const byQuery = new Map(updates.map((it) => [it.query ?? 0, it]));
+          queries.forEach((query, at) => query.receive(position, byQuery.get(at)));
+          this.#render();
+          this.#rank.caughtUp(attempt);
           if (mayLag()) {
             // If each first response is this slow, later ones would never release a waiter.
             this.#review();
@@ -181,11 +206,20 @@ export class LiveQueries {
         throw linkError(`${attempt.node} has ended the live queries`);
       } catch (thrown) {
         if (thrown === REPLACED || signal.aborted) continue;
+        if (thrown === CROWDED) {
+          if (this.#open) await this.#rank.pause(signal);
+          if (!signal.aborted) this.#reopen();
+          continue;
+        }
         const error = ConnectError.from(thrown);
         this.#reopen();
         setStale(isBegun && isInterruption(error) ? undefined : error);
         await pacer.pause(signal);
       }
+    }
+    if (signal.reason === CLOSED) {
+      this.#rank.leave();
+      setStale(CLOSED);
     }
   }
 
@@ -193,6 +227,7 @@ export class LiveQueries {
     const queries = this.#wanted();
     const sent = queries.map(({ method, request, digest }) => ({ method, request, digest }));
     this.#streams++;
+    this.#rank.join(attempt.node);
     // A stale first response could take the page back in time.
     attempt.headers.delete("balsa-consistency");
     try {
@@ -206,21 +241,6 @@ export class LiveQueries {
   };
 }
 
-function show(queries: Query[], updates: Update[]): void {
-  for (const update of updates) {
-    const query = queries[update.query ?? 0];
-    if (!query) continue;
-    query.result = resultOf(query, update);
-    query.digest = update.digest ?? "";
-  }
-  for (const { store, result } of queries) if (store.snapshot !== result) store.set(result);
-}
-
-function resultOf({ decode }: Query, { response = "", error }: Update): Snapshot<unknown> {
-  try {
-    if (!error) return { data: decode(base64Decode(response)), error, isStale: false };
-    throw errorFromStatus(error.code, error.message ?? "", base64Decode(error.details ?? ""));
-  } catch (error) {
-    return { data: undefined, error: ConnectError.from(error, Code.Internal), isStale: false };
-  }
+function indexOf(headers: Headers): bigint {
+  return BigInt(headers.get("balsa-index") ?? 0);
 }

@@ -2,7 +2,9 @@
 
 import type { DescMessage, MessageShape } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
+import { CLOSED } from "./errors.ts";
 import type { Feed } from "./feed.ts";
+import type { Nodes } from "./nodes.ts";
 import { LOADING, type Live, Store } from "./store.ts";
 import { type Marks, Pacer, REPLACED } from "./stream.ts";
 import { Task } from "./task.ts";
@@ -30,6 +32,7 @@ interface Built<Message, T> {
 }
 
 export function mirror<I extends DescMessage, O extends DescMessage, T>(
+  nodes: Nodes,
   feed: Feed<I, O>,
   { initial, apply }: Reducer<MessageShape<O>, T>,
 ): Live<T> {
@@ -95,6 +98,12 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
   }
 
   let task: Task | undefined;
+  const begin = () => {
+    task = new Task();
+    const { signal } = task;
+    signal.addEventListener("abort", () => signal.reason === CLOSED && store.setStale(CLOSED));
+    void run(nodes.own(task));
+  };
   const stopIfUnused = () => {
     if (store.isUsed) return;
     task?.end();
@@ -103,7 +112,7 @@ export function mirror<I extends DescMessage, O extends DescMessage, T>(
   return {
     get: () => store.snapshot,
     subscribe(listener) {
-      if (!store.isUsed) void run((task = new Task()));
+      if (!store.isUsed) begin();
       return store.listen(listener, stopIfUnused);
     },
   };

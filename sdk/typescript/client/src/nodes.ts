@@ -4,9 +4,10 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
 import { Attempt } from "./attempt.ts";
 import { Clock } from "./clock.ts";
-import { adviceOf, reasonOf } from "./errors.ts";
+import { CLOSED, adviceOf, reasonOf } from "./errors.ts";
 import type { ClusterOptions } from "./options.ts";
 import { Task, backoffMs, pause } from "./task.ts";
+import { tokenOf } from "./tokens.ts";
 
 /** These do not tell whether nodes send their time. */
 const GATEWAY_ERRORS = [502, 503, 504];
@@ -14,6 +15,10 @@ const GATEWAY_ERRORS = [502, 503, 504];
 export interface Call extends Pick<CallOptions, "signal" | "timeoutMs" | "headers"> {
   /** Hears of each failed attempt. */
   onFailure?: () => void;
+  /** Replaces that of the cluster. */
+  token?: ClusterOptions["token"];
+  /** Nothing is sent before this. */
+  after?: Promise<void>;
 }
 
 export class Nodes {
@@ -24,6 +29,8 @@ export class Nodes {
   current: string;
   readonly #urls: string[];
   readonly #attemptMs: number;
+  readonly #tasks = new Set<Task>();
+  #isClosed = false;
 
   constructor(urls: readonly string[], options: ClusterOptions) {
     this.#urls = [...new Set(urls.map(baseUrl))];
@@ -37,6 +44,19 @@ export class Nodes {
     }
   }
 
+  /** Lets a task end when the cluster is closed. */
+  own<T extends Task>(task: T): T {
+    if (this.#isClosed) task.end(CLOSED);
+    if (!task.signal.aborted) this.#tasks.add(task);
+    task.signal.addEventListener("abort", () => this.#tasks.delete(task));
+    return task;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const task of this.#tasks) task.end(CLOSED);
+  }
+
   /** Moves on to the next node, unless another call has done so. */
   leave(node: string): void {
     if (node !== this.current) return;
@@ -47,14 +67,18 @@ export class Nodes {
   async retry<T>(call: Call, run: (attempt: Attempt) => Promise<T>): Promise<T> {
     const headers = new Headers(this.options.headers);
     new Headers(call.headers).forEach((value, name) => headers.set(name, value));
-    const token = headers.has("authorization") ? undefined : this.options.token;
-    const task = new Task(call.signal).limit(call.timeoutMs ?? this.timeoutMs);
+    const token = headers.has("authorization") ? undefined : (call.token ?? this.options.token);
+    const task = this.own(new Task(call.signal)).limit(call.timeoutMs ?? this.timeoutMs);
     let attemptMs = this.#attemptMs;
     let isRefused = false;
     let last: ConnectError | undefined;
     try {
+      if (call.after && !task.signal.aborted) {
+        // The first token tells who the user is, so it cannot wait.
+        await task.wait(Promise.all([token && tokenOf(token, false), call.after]));
+      }
       for (let failures = 0; !task.signal.aborted; failures++) {
-        const attempt = new Attempt(call.signal, this.current, headers, this.#fetch);
+        const attempt = this.own(new Attempt(call.signal, this.current, headers, this.#fetch));
         try {
           const bearer = await task.wait(token && tokenOf(token, isRefused));
           if (bearer) attempt.headers.set("authorization", `Bearer ${bearer}`);
@@ -101,15 +125,6 @@ export function pathOf(method: DescMethod): string {
 /** Whether a new token may help. */
 export function isTokenRefused(error: ConnectError): boolean {
   return reasonOf(error) === "UNAUTHENTICATED";
-}
-
-async function tokenOf(token: NonNullable<ClusterOptions["token"]>, isRefused: boolean) {
-  try {
-    return await token(isRefused);
-  } catch (cause) {
-    const message = `cannot get a token: ${ConnectError.from(cause).rawMessage}`;
-    throw new ConnectError(message, Code.Unauthenticated, undefined, undefined, cause);
-  }
 }
 
 /** Adds the last failure to the error of a deadline or a cancellation. */

@@ -2,6 +2,8 @@ import type { Registry } from "@bufbuild/protobuf";
 import type { CallOptions } from "@connectrpc/connect";
 
 export interface ClusterOptions {
+  /** Commands apply in the order of their calls, since each is sent after the previous answer. */
+  ordered?: boolean;
   /** The bearer token for each attempt. `isRefused` asks for a new one instead of a cached one. */
   token?: (isRefused: boolean) => string | undefined | Promise<string | undefined>;
   /** Sent with all calls and live queries. */

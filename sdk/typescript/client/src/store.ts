@@ -1,10 +1,10 @@
 import { Code, type ConnectError } from "@connectrpc/connect";
-import { reasonOf } from "./errors.ts";
+import { CLOSED, reasonOf } from "./errors.ts";
 
 export interface Snapshot<T> {
   /** Undefined before the first result, and while the query itself fails. */
   readonly data: T | undefined;
-  /** The query's error; or with `isStale`, why the stream cannot be opened. */
+  /** The query's error; or with `isStale`, why there is no newer result. */
   readonly error: ConnectError | undefined;
   /** There is no stream, or it has not caught up, so `data` may be old. */
   readonly isStale: boolean;
@@ -23,7 +23,7 @@ export const LOADING: Snapshot<never> = { data: undefined, error: undefined, isS
 /** Whether the caller has lost its right to the data. */
 function isDenial(error: ConnectError | undefined): boolean {
   const reason = reasonOf(error);
-  if (!reason) return error?.code === Code.PermissionDenied;
+  if (!reason) return error === CLOSED || error?.code === Code.PermissionDenied;
   return ["NOT_ALLOWED", "LOGIN_REQUIRED", "UNAUTHENTICATED"].includes(reason);
 }
 

@@ -6,6 +6,7 @@ import type { Attempt } from "./attempt.ts";
 import { Stopwatch } from "./clock.ts";
 import { type JsonError, adviceOf, errorFromJson, linkError } from "./errors.ts";
 import { type Nodes, isTokenRefused } from "./nodes.ts";
+import type { Rank } from "./tabs.ts";
 import { backoffMs, pause } from "./task.ts";
 
 /** Nodes send a space after this long without a message. */
@@ -50,7 +51,9 @@ export async function open(
   path: string,
   request: JsonValue,
   marks?: Marks,
+  rank?: Rank,
 ): Promise<Stream> {
+  if (rank?.join(attempt.node)) attempt.headers.set("accept", MARKED);
   if (marks) {
     attempt.headers.set("accept", MARKED);
     // A stale stream would catch up only with its node. The method's default may be stale too.
@@ -80,6 +83,7 @@ export async function open(
         const { result, caughtUp, error, metadata = {} } = JSON.parse(line) as Line;
         if (caughtUp) {
           marks?.onCaughtUp(mayLag());
+          rank?.caughtUp(attempt);
           continue;
         }
         if (result !== undefined) {

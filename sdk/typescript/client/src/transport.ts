@@ -1,27 +1,61 @@
 // The interface that clients of connect-es call.
 
-import { create, fromBinary, fromJson, toBinary, toJson } from "@bufbuild/protobuf";
+import {
+  type DescMethod,
+  create,
+  fromBinary,
+  fromJson,
+  toBinary,
+  toJson,
+} from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel as Level } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
+import { OutcomeUnknownError } from "./errors.ts";
+import type { LiveQueries } from "./live.ts";
 import { type Nodes, pathOf } from "./nodes.ts";
+import { type Change, changesOf } from "./optimistic.ts";
+import { Order, waits } from "./order.ts";
 import { open } from "./stream.ts";
 import { Task } from "./task.ts";
-import { command, query } from "./unary.ts";
+import { type Unary, command, query } from "./unary.ts";
 
 const TRAILER = "trailer-";
 
-/** `onAnswer` gets the headers of each command's response or error. */
-export function transport(nodes: Nodes, onAnswer: (headers: Headers) => void): Transport {
+export function transport(nodes: Nodes, queries: LiveQueries): Transport {
   const json = { registry: nodes.options.registry, ignoreUnknownFields: true };
+  const order = new Order();
+
+  /** Sends a command in its turn, and tells the live queries of it. */
+  async function submit<T>(method: DescMethod, call: Unary<T>, changes: Change[]) {
+    if (changes.length > 0 && waits(method)) {
+      const message = `${method.name} waits, so it cannot have an optimistic update`;
+      throw new ConnectError(message, Code.InvalidArgument);
+    }
+    const turn = nodes.options.ordered && !waits(method) ? order.join() : undefined;
+    const pending = queries.expect(changes);
+    const onSend = () => (pending.isSent = true);
+    try {
+      const reply = await command(nodes, { ...call, after: turn?.begun, onSend });
+      queries.succeeded(pending, reply.headers);
+      turn?.end(false);
+      return reply;
+    } catch (error) {
+      turn?.end(error instanceof OutcomeUnknownError);
+      queries.failed(pending, ConnectError.from(error).metadata);
+      throw error;
+    }
+  }
+
   return {
-    async unary(method, signal, timeoutMs, headers, input) {
+    async unary(method, signal, timeoutMs, headers, input, values) {
       const isQuery = method.idempotency === Level.NO_SIDE_EFFECTS;
       try {
         const body = toBinary(method.input, create(method.input, input));
         const call = { path: pathOf(method), body, signal, headers, timeoutMs: limitOf(timeoutMs) };
         const decode = (response: Uint8Array) => fromBinary(method.output, response);
-        const reply = await (isQuery ? query : command)(nodes, { ...call, decode });
-        if (!isQuery) onAnswer(reply.headers);
+        const reply = isQuery
+          ? await query(nodes, { ...call, decode })
+          : await submit(method, { ...call, decode }, changesOf(values));
         const [header, trailer] = [new Headers(), new Headers()];
         reply.headers.forEach((value, name) => {
           if (name.startsWith(TRAILER)) trailer.append(name.slice(TRAILER.length), value);
@@ -29,10 +63,8 @@ export function transport(nodes: Nodes, onAnswer: (headers: Headers) => void): T
         });
         const { message } = reply;
         return { stream: false, service: method.parent, method, header, message, trailer };
-      } catch (thrown) {
-        const error = ConnectError.from(thrown, Code.Internal);
-        if (!isQuery) onAnswer(error.metadata);
-        throw error;
+      } catch (error) {
+        throw ConnectError.from(error, Code.Internal);
       }
     },
 

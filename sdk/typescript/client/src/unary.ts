@@ -6,6 +6,7 @@ import type { Attempt } from "./attempt.ts";
 import { Stopwatch, hasTime } from "./clock.ts";
 import { OutcomeUnknownError, adviceOf, linkError, reasonOf } from "./errors.ts";
 import type { Call, Nodes } from "./nodes.ts";
+import { ofOneUser } from "./tokens.ts";
 
 /** Nodes remember a key for two minutes, and refuse it later. */
 const RETRY_MS_MAX = 90_000;
@@ -14,6 +15,8 @@ export interface Unary<T> extends Call {
   path: string;
   body: Uint8Array<ArrayBuffer>;
   decode: (response: Uint8Array) => T;
+  /** Hears that a command may apply from now on. */
+  onSend?: () => void;
 }
 
 export interface Reply<T> {
@@ -51,6 +54,7 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
     attempt.headers.set("idempotency-key", first.key);
     const wasInDoubt = isInDoubt;
     isInDoubt = true;
+    call.onSend?.();
     try {
       return await exchange(nodes, attempt, call, age);
     } catch (thrown) {
@@ -73,7 +77,8 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
   }
 
   try {
-    const { headers, body } = await nodes.retry(call, send);
+    const token = nodes.options.token && ofOneUser(nodes.options.token);
+    const { headers, body } = await nodes.retry({ ...call, token }, send);
     return { headers, message: call.decode(body) };
   } catch (error) {
     const key = first?.key ?? givenKey;

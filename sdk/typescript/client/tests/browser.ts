@@ -1,5 +1,5 @@
 import { existsSync } from "node:fs";
-import { type Browser, type Page, chromium } from "playwright-core";
+import { type Browser, type BrowserContext, type Page, chromium } from "playwright-core";
 import { expect, onTestFinished } from "vitest";
 
 const executablePath = process.env
@@ -16,7 +16,11 @@ export function launch(): Promise<Browser> {
 }
 
 /** A window for this test, in which no exception may escape. Its clock is off by `shiftMs`. */
-export async function open(browser: Browser, url: string, shiftMs = 0): Promise<Page> {
+export async function open(
+  browser: Browser | BrowserContext,
+  url: string,
+  shiftMs = 0,
+): Promise<Page> {
   const page = await browser.newPage({ ignoreHTTPSErrors: true });
   const errors: Error[] = [];
   page.on("pageerror", (error) => errors.push(error));

@@ -2,7 +2,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import { cluster } from "balsa-client";
-import { ClusterContext, useLive } from "balsa-client/react";
+import { ClusterContext, useLive, usePages } from "balsa-client/react";
 import { StrictMode, useState } from "react";
 import { createRoot } from "react-dom/client";
 import { Totals } from "./gen/totals_pb.ts";
@@ -16,6 +16,19 @@ function Total({ name }: { name: string }) {
   return <p>{`${name}: ${data?.amount ?? error?.rawMessage ?? "waits"}${isStale ? "?" : "."}`}</p>;
 }
 
+function List() {
+  const { data, hasMore, loadMore } = usePages(Totals.method.list, { prefix: "#" });
+  const names = data?.flatMap((page) => page.totals).map((total) => total.name);
+  return <nav onClick={loadMore}>{`[${names?.join("") ?? ""}${hasMore ? "+" : ""}]`}</nav>;
+}
+
+async function follow(containing: string) {
+  for await (const { total } of balsa.follow(Totals.method.watch, { containing })) {
+    document.querySelector("footer")!.append(`(${total})`);
+  }
+}
+parameters.getAll("follow").forEach(follow);
+
 function Page() {
   const [name, setName] = useState("");
   async function add() {
@@ -28,6 +41,7 @@ function Page() {
       <input value={name} onChange={(event) => setName(event.target.value)} />
       <button onClick={add}>Add</button>
       {[name, ..."abcdefghij"].map((name, at) => <Total key={at} name={name} />)}
+      <List />
     </ClusterContext.Provider>
   );
 }

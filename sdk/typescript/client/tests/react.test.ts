@@ -6,7 +6,7 @@ import { build } from "esbuild";
 import type { Browser } from "playwright-core";
 import { createElement } from "react";
 import { renderToString } from "react-dom/server";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { lacksBrowser, launch, open, shows } from "./browser.ts";
 import { Totals } from "./gen/totals_pb.ts";
 import { Nodes, TOTALS } from "./nodes.ts";
@@ -30,7 +30,7 @@ describe.skipIf(lacksBrowser)("in a browser", () => {
     const entryPoints = [`${import.meta.dirname}/react-page.tsx`];
     const { outputFiles } = await build({ entryPoints, bundle: true, write: false });
     const script = outputFiles[0]!.text;
-    const html = '<!doctype html><main></main><script src="page.js"></script>';
+    const html = '<!doctype html><main></main><footer></footer><script src="page.js"></script>';
     server = createServer(({ url }, out) => out.end(url === "/page.js" ? script : html));
     await once(server.listen(port, "127.0.0.1"), "listening");
     browser = await launch();
@@ -56,6 +56,34 @@ describe.skipIf(lacksBrowser)("in a browser", () => {
     await user(nodes.urls).totals.add({ name: "j", amount: 7n });
     await shows(page, "j: 7.");
     await shows(page, "a: 3.");
+  });
+
+  test("usePages loads more", async () => {
+    const page = await open(browser, `http://127.0.0.1:${port}/?node=${nodes.urls[0]}&timeout=8e4`);
+    const { totals } = user(nodes.urls);
+    await totals.addAll({ all: [..."12345"].map((it) => ({ name: `#${it}`, amount: 1n })) });
+    await shows(page, "[#5#4#3+]");
+    await page.click("nav");
+    await shows(page, "[#5#4#3#2#1]");
+    await totals.add({ name: "#6", amount: 1n });
+    await shows(page, "[#6#5#4#3#2#1]");
+  });
+
+  test("six tabs with two streams each do not stop each other", async () => {
+    const context = await browser.newContext();
+    onTestFinished(() => context.close());
+    const url = `http://127.0.0.1:${port}/?node=${nodes.urls[0]}&timeout=8e4&follow=h`;
+    const tabs = await Promise.all(Array.from({ length: 6 }, () => open(context, url)));
+    for (const tab of tabs) await shows(tab, "h: no such total.");
+    for (const [at, followed] of ["(1)", "(1)(2)"].entries()) {
+      await tabs[at]!.fill("input", "h");
+      await tabs[at]!.click("button");
+      await expect.poll(() => tabs[at]!.title()).toBe(`h: ${at + 1}.`);
+      for (const tab of tabs) {
+        await shows(tab, `h: ${at + 1}.`);
+        await expect.poll(() => tab.innerText("footer")).toBe(followed);
+      }
+    }
   });
 
   test("over TLS, and so HTTP/2, a key has the cluster's time", async () => {

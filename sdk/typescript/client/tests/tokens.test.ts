@@ -4,7 +4,7 @@ import { reasonOf } from "balsa-client";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { Totals } from "./gen/totals_pb.ts";
 import { Nodes, TOTALS } from "./nodes.ts";
-import { failure, user, watch } from "./user.ts";
+import { failure, loseReply, user, watch } from "./user.ts";
 
 const ISSUER = "https://login.example.com";
 const { publicKey, privateKey } = generateKeyPairSync("ed25519");
@@ -46,6 +46,47 @@ test("a refused token is replaced, once", async () => {
   const stale = user(nodes.urls, { token: () => jwt("ann", -10) });
   expect(reasonOf(await failure(stale.totals.add({})))).toBe("UNAUTHENTICATED");
   expect(stale.posts).toHaveLength(2);
+});
+
+test.each([true, false])("a command stays its user's (ordered: %s)", async (ordered) => {
+  const ann = jwt("ann", 3600);
+  for (const next of [jwt("bob", 3600), "opaque", undefined]) {
+    let token: string | undefined = ann;
+    const { totals, faults, posts } = user(nodes.urls, { ordered, token: () => token });
+    faults.push(loseReply);
+    const calls = [1, 2].map(() => totals.add({ name: "unchanged" }));
+    token = next;
+    await Promise.all(calls);
+    for (const { headers } of posts) expect(headers.get("authorization")).toBe(`Bearer ${ann}`);
+  }
+});
+
+test("a command's refused token is not replaced by the next user's", async () => {
+  const { totals, posts } = user(nodes.urls, { token: cached(jwt("bob", -10)) });
+  await expect(totals.add({})).rejects.toThrow("the user has changed");
+  expect(posts).toHaveLength(1);
+});
+
+test("a closed cluster sends and shows nothing", async () => {
+  const token = () => jwt("ann", 3600);
+  const { balsa, totals, posts } = user(nodes.urls, { ordered: true, token });
+  const views = () => [
+    watch(balsa.live(Totals.method.now, { name: crypto.randomUUID() })),
+    watch(balsa.pages(Totals.method.list, {})),
+    watch(balsa.mirror(Totals.method.watch, {}, { initial: () => 1, apply: () => 1 })),
+  ];
+  const early = views();
+  await expect.poll(() => early.every((it) => it.get().data)).toBe(true);
+  const calls = [1, 2].map(() => failure(totals.add({})));
+  balsa.close();
+  for (const error of [...calls, failure(totals.now({})), failure(balsa.synced())]) {
+    expect((await error).message).toBe("[canceled] this cluster is closed");
+  }
+  for (const view of [...early, ...views()]) {
+    await expect.poll(() => view.get().error?.message).toContain("closed");
+    expect(view.get().data).toBeUndefined();
+  }
+  expect(posts.map(({ signal }) => signal.aborted)).toEqual([true, true]);
 });
 
 test("a provider of tokens can fail or hang", async () => {

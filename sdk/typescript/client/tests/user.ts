@@ -12,6 +12,15 @@ export const loseReply: Fault = async (send) => {
   throw new TypeError("the reply is lost");
 };
 
+/** A fault that holds back a request, or only its reply, until `release`. */
+export function hold(what: "request" | "reply") {
+  let release = () => {};
+  const released = new Promise<void>((resolve) => (release = resolve));
+  const fault: Fault = (send) =>
+    what === "request" ? released.then(send) : send().finally(() => released);
+  return { fault, release };
+}
+
 export function user(urls: string[], options: ClusterOptions = {}) {
   const posts: { url: string; headers: Headers; body: unknown; signal: AbortSignal }[] = [];
   /** Each disturbs one POST. */

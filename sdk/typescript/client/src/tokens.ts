@@ -1,0 +1,41 @@
+// Bearer tokens, and whose they are.
+
+import { base64Decode } from "@bufbuild/protobuf/wire";
+import { Code, ConnectError } from "@connectrpc/connect";
+import type { ClusterOptions } from "./options.ts";
+
+type Provider = NonNullable<ClusterOptions["token"]>;
+
+export async function tokenOf(token: Provider, isRefused: boolean): Promise<string | undefined> {
+  try {
+    return await token(isRefused);
+  } catch (cause) {
+    const message = `cannot get a token: ${ConnectError.from(cause).rawMessage}`;
+    throw new ConnectError(message, Code.Unauthenticated, undefined, undefined, cause);
+  }
+}
+
+/** Keeps to the user of the first token, even if the provider goes on to the next one. */
+export function ofOneUser(token: Provider): Provider {
+  let kept: { bearer: string | undefined } | undefined;
+  return async (isRefused) => {
+    const bearer = await token(isRefused);
+    kept ??= { bearer };
+    const user = userOf(kept.bearer);
+    // Nothing tells whose an opaque token is, so it is replaced only if it must be.
+    if (user ? user === userOf(bearer) : isRefused) kept = { bearer };
+    else if (isRefused) throw new Error("the user has changed since the command was called");
+    return kept.bearer;
+  };
+}
+
+/** The issuer and the subject of a JWT. */
+function userOf(bearer: string | undefined): string | undefined {
+  try {
+    const claims = new TextDecoder().decode(base64Decode(bearer?.split(".")[1] ?? ""));
+    const { iss, sub } = JSON.parse(claims) as Record<string, unknown>;
+    return sub === undefined ? undefined : JSON.stringify([iss, sub]);
+  } catch {
+    return undefined;
+  }
+}
