@@ -3,18 +3,27 @@
 //! One node runs, as with `balsa up`, in `.balsa-dev` in the module's project. On each save the
 //! project is built and the module pushed. If either fails, the version before stays active.
 
+mod page;
+mod settings;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
+use balsa_client::Client;
 use balsa_client::endpoint::DEV_DIRECTORY;
 use balsa_engine::inspect::{self, Change, Kind};
 use balsa_engine::wasm::Inspection;
 use balsa_protocol::admin::ModulePushRequest;
+use balsa_protocol::command::Activation;
+use balsa_protocol::command::activation::Outcome;
 use tokio::process::Command;
-use tokio::time::sleep;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
+use self::page::Tokens;
+pub(super) use self::settings::Settings;
 use super::module::build::Build;
 use super::module::generate::CODE;
 use super::module::language::Language;
@@ -68,16 +77,39 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     up::run(&node, &project.join(DEV_DIRECTORY), Some(&project), session).await
 }
 
-/// Builds and pushes the module, and does so again after each change of the sources.
+/// Keeps the module, and the page if there is one, up to date with their sources.
 pub(super) async fn follow(
     project: &Path,
+    node_url: &str,
+    log: &Log,
+    session: &mut Session<'_>,
+) -> Result<Exit, Error> {
+    let (tokens, of_page) = watch::channel(None);
+    let page = page::serve(project, node_url, of_page, log);
+    tokio::join!(follow_module(project, tokens, log, session), page).0
+}
+
+/// Builds and pushes the module, and does so again after each change of the sources.
+async fn follow_module(
+    project: &Path,
+    tokens: watch::Sender<Option<Tokens>>,
     log: &Log,
     session: &mut Session<'_>,
 ) -> Result<Exit, Error> {
     let (mut active, mut warned) = (Vec::new(), Vec::new());
     loop {
         let built = sources(project);
-        if let Err(error) = update(project, &mut active, log, session).await {
+        let updated = async {
+            let settings = apply_settings(project, log)?;
+            let updated = update(project, settings.as_ref(), &mut active, log, session).await;
+            // Only now, so that the page finds its module.
+            let new = Some(settings.map(|it| it.tokens).unwrap_or_default());
+            if *tokens.borrow() != new {
+                tokens.send_replace(new);
+            }
+            updated
+        };
+        if let Err(error) = updated.await {
             error.to_string().lines().for_each(|line| log.say(line));
         }
         // After the build, so that they do not scroll away. Each is said once.
@@ -94,6 +126,16 @@ pub(super) async fn follow(
             () = check_types(project, log) => changed(project, &built).await,
         }
     }
+}
+
+fn apply_settings(project: &Path, log: &Log) -> Result<Option<Settings>, Error> {
+    let Some(settings) = Settings::of(project)? else { return Ok(None) };
+    if !settings::is_merged(&project.join(DEV_DIRECTORY)) {
+        log.say(&format!("{} is new; restart `balsa dev` to use it", settings::FILE));
+        return Ok(None);
+    }
+    settings.apply()?;
+    Ok(Some(settings))
 }
 
 /// Waits for other sources than those `built`. An editor may save several files: the last counts.
@@ -125,13 +167,15 @@ async fn check_types(project: &Path, log: &Log) {
 
 async fn update(
     project: &Path,
+    settings: Option<&Settings>,
     active: &mut Vec<u8>,
     log: &Log,
     session: &mut Session<'_>,
 ) -> Result<(), Error> {
     let file = build(project, log).await?;
     let wasm = fs::read(&file).map_err(file_error("read", &file))?;
-    if wasm == *active {
+    let listing = settings.filter(|settings| settings.lists_module());
+    if wasm == *active && listing.is_none() {
         return Ok(());
     }
     if active.is_empty() {
@@ -166,12 +210,46 @@ async fn update(
             log.say(stage);
         }
     };
-    let pushed = push::push(&client, &request, &on_stage).await?;
+    let pushed = match listing {
+        Some(settings) => list(settings, &file, &wasm, &client).await?,
+        None => push::push(&client, &request, &on_stage).await?,
+    };
     push::describe(&pushed).lines().for_each(|line| log.say(line));
     if !is_refused(&pushed) {
         *active = wasm;
+        listing.map_or(Ok(()), Settings::note_active_config)?;
     }
     Ok(())
+}
+
+/// Activates a module through the node's files, and returns the decision on them.
+async fn list(
+    settings: &Settings,
+    file: &Path,
+    wasm: &[u8],
+    client: &Client,
+) -> Result<Activation, Error> {
+    let name = super::module::inspect(file, wasm)?.metadata.name;
+    let history = client.module_history(&name).await?;
+    let before = history.last().map(|row| row.index);
+    let is_new = settings.list(&name, wasm)?;
+    // A return to what is active, as after a refusal, adds nothing to the history.
+    if let Some(active) = history.into_iter().rfind(|row| !is_refused(row))
+        && matches!(active.outcome, Some(Outcome::Activated(_)))
+        && active.hash[..] == blake3::hash(wasm).as_bytes()[..]
+        && settings.has_active_config()?
+    {
+        return Ok(active);
+    }
+    let deadline = Instant::now() + push::TIMEOUT;
+    while Instant::now() < deadline {
+        match client.module_history(&name).await?.pop() {
+            Some(last) if !is_new || Some(last.index) != before => return Ok(last),
+            _ => sleep(POLL_INTERVAL).await,
+        }
+    }
+    let why = "it is not active yet; `balsa module list` says why".into();
+    Err(Error::Project { path: file.into(), why })
 }
 
 /// Returns the path of the module.
@@ -201,8 +279,15 @@ fn sources(project: &Path) -> Sources {
         _ => (&["rs", "toml"], [CODE, "target", "Cargo.lock"].map(PathBuf::from)),
     };
     let is_source = |path: &Path| extensions.iter().any(|it| path.extension() == Some(it.as_ref()));
-    let mut files = files(project, &generated);
+    // Vite follows the page.
+    let skipped: Vec<_> = generated.into_iter().chain(typescript::web_folder(project)).collect();
+    let mut files = files(project, &skipped);
     files.retain(|(path, _)| path.parent() != Some(project) || is_source(path));
+    let dir = project.join(DEV_DIRECTORY);
+    let own = settings::is_merged(&dir).then(|| dir.join(settings::OWN));
+    for path in own.into_iter().chain([project.join(settings::FILE)]) {
+        files.extend(fs::metadata(&path).map(|metadata| (path, metadata.modified().ok())));
+    }
     files
 }
 

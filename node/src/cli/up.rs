@@ -92,7 +92,10 @@ pub(super) async fn run(
     project: Option<&Path>,
     session: &mut Session<'_>,
 ) -> Result<Exit, Error> {
-    let plan = Plan::new(args, dir)?;
+    let mut plan = Plan::new(args, dir)?;
+    if let Some(settings) = project.map(dev::Settings::of).transpose()?.flatten() {
+        plan.config = settings.apply()?;
+    }
     die_with_parent();
     let name = if project.is_some() { "dev" } else { "up" };
     let log = Log::new(Queued, name);
@@ -106,7 +109,9 @@ pub(super) async fn run(
         let log = log.of_node(&node.name, at);
         let restart = !args.no_restart;
         let mut command = plan.serve(node);
-        command.envs(project.map(|_| (dev::SHOWS_EFFECTS, "1")));
+        if project.is_some() {
+            command.env(dev::SHOWS_EFFECTS, "1").env(config::LOCAL_PAGES, "1");
+        }
         let pid_file = Some(dir.join(format!("{}.pid", node.name)));
         nodes.spawn(child::supervise(command, pid_file, restart, STOP_TIMEOUT, log, stop.clone()));
     }
@@ -165,7 +170,7 @@ async fn serve(
     session.terminal.line(plan.welcome(link.as_deref()))?;
     session.terminal.flush()?;
     match project {
-        Some(project) => dev::follow(project, log, session).await,
+        Some(project) => dev::follow(project, &plan.url(), log, session).await,
         None => std::future::pending().await,
     }
 }

@@ -2,6 +2,7 @@
 //! has no codec, since the runtime reads the module's descriptors.
 
 mod names;
+mod web;
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
@@ -24,6 +25,8 @@ use names::{Names, members, property};
 pub struct Generated {
     /// The types and services.
     pub code: String,
+    /// The same for clients. It follows a constant `descriptors`, which has those in base64.
+    pub web: String,
     /// A `FileDescriptorSet` of all files.
     pub descriptors: Vec<u8>,
     /// The section `balsa.module`, without what the module's code declares.
@@ -50,11 +53,14 @@ pub fn generate(
         let text = error.to_string().replace("[package.metadata.balsa]", "\"balsa\"");
         mistake(text.replace("Cargo.toml", "package.json"))
     })?;
-    let code = Code { names: Names::of(&compiled), compiled: &compiled }.to_string();
+    let code = Code { names: Names::of(&compiled), compiled: &compiled };
+    let web = web::Web(&code).to_string();
+    let code = code.to_string();
     let Compiled { mut metadata, all, methods, .. } = compiled;
     string::encode(2, name, &mut metadata);
     string::encode(3, version, &mut metadata);
-    Ok(Generated { code, descriptors: all.encode(&BTreeSet::new()), metadata, overlooked, methods })
+    let descriptors = all.encode(&BTreeSet::new());
+    Ok(Generated { code, web, descriptors, metadata, overlooked, methods })
 }
 
 struct Code<'a> {
@@ -103,6 +109,12 @@ impl Code<'_> {
             // An empty interface would accept anything.
             writeln!(out, "  [field: string]: never;")?;
         }
+        self.fields(message, out)?;
+        writeln!(out, "}}\nexport const {name} = /* @__PURE__ */ $.message<{name}>({full_name:?});")
+    }
+
+    fn fields(&self, message: &MessageDescriptor, out: &mut impl Write) -> fmt::Result {
+        let file = message.parent_file();
         let is_plain =
             |it: &FieldDescriptor| it.containing_oneof().is_none_or(|it| it.is_synthetic());
         for field in message.fields().filter(is_plain) {
@@ -117,7 +129,7 @@ impl Code<'_> {
             }
             writeln!(out, "    | {{ case: undefined; value?: undefined }};")?;
         }
-        writeln!(out, "}}\nexport const {name} = /* @__PURE__ */ $.message<{name}>({full_name:?});")
+        Ok(())
     }
 
     /// What follows the name of a field outside a oneof.

@@ -309,6 +309,9 @@ impl Tls {
     }
 }
 
+/// With this variable, which `balsa dev` sets, pages from loopback need not be in `[web]`.
+pub const LOCAL_PAGES: &str = "BALSA_DEV_PAGES";
+
 /// `[web]`
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]

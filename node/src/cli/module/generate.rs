@@ -97,16 +97,20 @@ impl Code {
     }
 
     pub(super) fn of_typescript(project: &Path, generated: &Generated) -> Result<Self, Error> {
-        let path = project.join(typescript::CODE);
-        let found = with_unix_lines(&fs::read(&path).unwrap_or_default());
-        let found = String::from_utf8_lossy(&found);
-        if !found.is_empty() && !found.contains(typescript::MARK) {
-            let why = "the generated code would replace this file; rename it".into();
-            return Err(Error::Project { path, why });
+        let web = Package::read(project)?.web()?.map(|it| (it.join("proto.ts"), &generated.web));
+        let mut changes = BTreeMap::new();
+        for (name, code) in web.into_iter().chain([(typescript::CODE.into(), &generated.code)]) {
+            let path = project.join(&name);
+            let found = with_unix_lines(&fs::read(&path).unwrap_or_default());
+            let found = String::from_utf8_lossy(&found);
+            if !found.is_empty() && !found.contains(typescript::MARK) {
+                let why = "the generated code would replace this file; rename it".into();
+                return Err(Error::Project { path, why });
+            }
+            if found.trim_start_matches('\u{feff}') != code.as_str() {
+                changes.insert(name, Some(code.clone().into_bytes()));
+            }
         }
-        let change = (found.trim_start_matches('\u{feff}') != generated.code)
-            .then(|| (typescript::CODE.into(), Some(generated.code.clone().into())));
-        let changes = change.into_iter().collect();
         let api =
             Api { methods: generated.methods.clone(), overlooked: generated.overlooked.clone() };
         Ok(Self { language: Language::TypeScript, project: project.into(), changes, api })

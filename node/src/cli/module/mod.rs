@@ -151,7 +151,7 @@ pub(super) fn project(path: &Path, terminal: &Terminal) -> PathBuf {
 }
 
 /// Writes a file as a whole, since tests may build a project in several processes at once.
-fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
+pub(super) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let draft = path.with_file_name(format!(".draft-{:x}", rand::random::<u64>()));
     let written = fs::create_dir_all(path.parent().expect("a file is in a folder"))
         .and_then(|()| fs::write(&draft, bytes))

@@ -36,6 +36,24 @@ const TYPESCRIPT: &[(&str, &str)] = &[
     ("tsconfig.json", include_str!("project/typescript/tsconfig.json.in")),
     ("vitest.config.ts", include_str!("project/typescript/vitest.config.ts.in")),
 ];
+/// Written over [`TYPESCRIPT`].
+const REACT: &[(&str, &str)] = &[
+    ("README.md", include_str!("project/react/README.md.in")),
+    ("balsa.dev.toml", include_str!("project/react/balsa.dev.toml.in")),
+    ("package.json", include_str!("project/react/package.json.in")),
+    ("proto/{{snake}}.proto", include_str!("project/react/module.proto.in")),
+    ("src/index.ts", include_str!("project/react/index.ts.in")),
+    ("tests/module.test.ts", include_str!("project/react/module.test.ts.in")),
+    ("web/App.tsx", include_str!("project/react/App.tsx.in")),
+    ("web/balsa.ts", include_str!("project/react/balsa.ts.in")),
+    ("web/index.html", include_str!("project/react/index.html.in")),
+    ("web/main.tsx", include_str!("project/react/main.tsx.in")),
+    ("web/style.css", include_str!("project/react/style.css.in")),
+    ("web/tsconfig.json", include_str!("project/react/tsconfig.json.in")),
+    ("web/vite.config.ts", include_str!("project/react/vite.config.ts.in")),
+];
+const PNPM: (&str, &str) =
+    ("pnpm-workspace.yaml", include_str!("project/typescript/pnpm-workspace.yaml.in"));
 
 /// Bytes of a name in `balsa.toml`.
 const NAME_BYTES_MAX: usize = 63;
@@ -51,12 +69,18 @@ pub(crate) struct Args {
     /// Rust, which needs cargo, or TypeScript, which needs Node.js
     #[arg(long, value_name = "LANGUAGE", default_value = "rust")]
     lang: Language,
+    /// Add a web page in React, which `balsa dev` serves. Needs --lang ts
+    #[arg(long)]
+    react: bool,
 }
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (name, snake) = (&args.name, args.name.replace('-', "_"));
     let shown = args.dir.clone().unwrap_or_else(|| name.into());
     let project = terminal.directory.join(&shown);
+    if args.react && args.lang != Language::TypeScript {
+        return Err(Error::Project { path: shown, why: "--react needs --lang ts".into() });
+    }
     if fs::read_dir(&project).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Error::NotEmpty(shown));
     }
@@ -72,7 +96,16 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         Language::Rust => (RUST, "", "cargo test    # test its logic natively"),
         Language::TypeScript => (TYPESCRIPT, "npm install\n  ", "npm test      # test it"),
     };
-    write(templates, name, &snake, &project).map_err(file_error("write", &shown))?;
+    let mut templates = templates.to_vec();
+    if args.react {
+        templates.extend(REACT);
+    }
+    // The file would take the project out of a workspace around it.
+    let is_in_workspace = project.ancestors().any(|folder| folder.join(PNPM.0).exists());
+    if args.lang == Language::TypeScript && !is_in_workspace {
+        templates.push(PNPM);
+    }
+    write(&templates, name, &snake, &project).map_err(file_error("write", &shown))?;
     SdkCopy::at(project.join("balsa-sdk"), args.lang)?
         .write()
         .map_err(file_error("write", &shown))?;

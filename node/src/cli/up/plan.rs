@@ -138,6 +138,12 @@ impl Plan {
         command
     }
 
+    /// Where a page reaches the first node.
+    pub(super) fn url(&self) -> String {
+        let scheme = if self.tls == Mode::Required { "https" } else { "http" };
+        format!("{scheme}://{}", local(self.nodes[0].client_addr))
+    }
+
     /// Tells clients and operators where the nodes are.
     pub(super) fn write_endpoints(&self) -> io::Result<()> {
         let (mut clients, mut sockets) = (String::new(), String::new());

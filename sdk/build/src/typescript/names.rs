@@ -48,6 +48,15 @@ impl Names {
     pub(super) fn get(&self, full_name: &str) -> &str {
         &self.0[full_name]
     }
+
+    /// The constant that describes a message to protobuf-es.
+    pub(super) fn schema(&self, full_name: &str) -> String {
+        let mut name = format!("{}Schema", self.get(full_name));
+        while self.0.values().any(|taken| *taken == name) {
+            name.push('$');
+        }
+        name
+    }
 }
 
 /// The package of each service and type, except for types that only serve options.

@@ -25,6 +25,8 @@ message Account {
   oneof paid_by { bytes gift_card = 6; google.protobuf.BoolValue cash = 7; }
 }
 message Uint8Array {}
+message Row {}
+enum RowSchema { PLAIN = 0; }
 `;
 
 const SOURCE = `import { defineModule, encode } from "balsa-sdk";
@@ -47,6 +49,17 @@ export default defineModule({
 });
 `;
 
+const PAGE = `import { create, toJsonString } from "@bufbuild/protobuf";
+import * as p from "./proto";
+const account: p.Account = create(p.AccountSchema, {
+  line2b: p.Account_Size.SIZE_2, ids: ["1"], seats: { 1: p.Account_SeatState.HELD }, toString$: 1n,
+  extra: { a: [null] }, paidBy: { case: "cash", value: { value: true } },
+});
+create(p.RowSchema$) satisfies p.Row;
+p.Shop.method.watch.methodKind satisfies "server_streaming";
+console.log(toJsonString(p.Shop.method.delete.input, account), p.Shop.method.get.idempotency);
+`;
+
 test("the compiler and the runtime agree on awkward names and types", async () => {
   const project = await Project.create();
   const settings = { clients: ["ledger.proto"], queries: ["Shop/Get", "Shop/Watch"] };
@@ -57,7 +70,18 @@ test("the compiler and the runtime agree on awkward names and types", async () =
   project.edit("package.json", '"shop"', `"@acme/shop", "balsa": ${JSON.stringify(settings)}`);
   expect(await project.run(1, balsa, "module", "generate", "--check")).toContain("src/proto.ts");
   expect(await project.build()).toContain("bank");
-  await project.run(0, "node_modules/.bin/tsc");
   const marks = project.read("dist/shop.wasm").toString().match(/<balsa\.calls \/[\w./]+>/g);
   expect([...new Set(marks)]).toEqual(["<balsa.calls /ledger.v1.Ledger/Transfer>"]);
+
+  project.edit("package.json", '"clients"', '"web": "./src/", "clients"');
+  expect(await project.build(2)).toContain("a folder of its own");
+  project.edit("package.json", "./src/", "src/web");
+  expect(await project.run(1, balsa, "module", "generate", "--check")).toContain("web/proto.ts");
+  await project.run(0, balsa, "module", "generate");
+  project.write("src/web/page.ts", PAGE);
+  await project.run(0, "node_modules/.bin/tsc");
+  await project.run(0, "node_modules/.bin/esbuild", "src/web/page.ts", "--bundle", "--outfile=a.js");
+  expect(await project.run(0, "node", "a.js")).toBe(
+    '{"other":1,"ids":["1"],"seats":{"1":"SEAT_STATE_HELD"},"toString":"1","extra":{"a":[null]},"cash":true} 1\n',
+  );
 });

@@ -14,16 +14,18 @@ export class Project {
   readonly root = fs.mkdtempSync(join(tmpdir(), "café "));
   readonly env = { ...process.env, PATH: `${dirname(balsa)}:${process.env.PATH}`, NO_COLOR: "1" };
 
-  static async create() {
+  static async create(...options: string[]) {
     const project = new Project();
     onTestFinished(() => fs.rmSync(project.root, { recursive: true }));
-    await project.run(0, balsa, "module", "new", "shop", "--lang", "ts", "--dir", ".");
+    await project.run(0, balsa, "module", "new", "shop", "--lang", "ts", "--dir", ".", ...options);
     // In place of `npm install`, which needs a registry.
     fs.mkdirSync(project.path("node_modules"));
-    for (const name of [".bin", "@bufbuild", "@types", "esbuild", "typescript", "vitest"]) {
+    const ofModule = [".bin", "@bufbuild", "@types", "esbuild", "typescript", "vitest"];
+    for (const name of [...ofModule, "@connectrpc", "react", "react-dom", "vite"]) {
       fs.symlinkSync(join(packages, name), project.path(`node_modules/${name}`));
     }
     fs.symlinkSync("../balsa-sdk/module", project.path("node_modules/balsa-sdk"));
+    fs.symlinkSync("../balsa-sdk/client", project.path("node_modules/balsa-client"));
     return project;
   }
 

@@ -18,7 +18,7 @@ use http::header::{HOST, ORIGIN};
 use http::uri::Authority;
 use http::{HeaderValue, Method, Request};
 
-use crate::config::Config;
+use crate::config::{Config, LOCAL_PAGES, is_loopback};
 
 /// Names in private networks.
 const PRIVATE: [&str; 4] = [".localhost", ".local", ".internal", ".svc"];
@@ -32,6 +32,7 @@ struct Known {
     origins: Vec<String>,
     /// Those of the nodes, of `origins` and of `hosts`.
     hosts: Vec<String>,
+    allows_local: bool,
 }
 
 impl Origins {
@@ -43,7 +44,8 @@ impl Origins {
         let hosts = nodes.chain(pages).chain(config.web.hosts.iter().map(String::as_str));
         let hosts = hosts.filter_map(|host| host.parse().ok());
         let hosts = hosts.map(|host| host_name(&host)).collect();
-        self.0.store(Arc::new(Known { origins, hosts }));
+        let allows_local = config.settings.source.env.iter().any(|(name, _)| name == LOCAL_PAGES);
+        self.0.store(Arc::new(Known { origins, hosts, allows_local }));
     }
 
     /// Whether a request can be from a page whose host name was made to resolve to this node.
@@ -82,7 +84,8 @@ impl Origins {
         if name.split_once("://").is_some_and(|(_, page)| host == *page) {
             return Ok(None);
         }
-        if known.origins.iter().any(|allowed| allowed.eq_ignore_ascii_case(name)) {
+        let is_listed = known.origins.iter().any(|allowed| allowed.eq_ignore_ascii_case(name));
+        if is_listed || (known.allows_local && is_loopback(name)) {
             return Ok(Some(origin.clone()));
         }
         Err(format!(

@@ -62,19 +62,38 @@ impl Package {
         Err(self.wrong(format!("a module needs a {key:?} of 1 to 64 letters, digits or -_.+")))
     }
 
-    /// Compiles the `.proto` files. The code is the whole of [`CODE`].
+    /// Compiles the `.proto` files. Each code is a whole file.
     pub(super) fn generate(&self) -> Result<Generated, Error> {
-        let settings = self.root.get("balsa").cloned().map(serde_json::from_value).transpose();
+        let mut settings = self.root.get("balsa").cloned();
+        if let Some(Value::Object(settings)) = &mut settings {
+            settings.remove("web");
+        }
+        let settings = settings.map(serde_json::from_value).transpose();
         let settings = settings.map_err(|why| self.wrong(format!("\"balsa\": {why}")))?;
         let (name, version) = (self.label("name")?, self.label("version")?);
         let mut made = generate(&self.project, (&name, &version), &settings.unwrap_or_default())?;
+        let descriptors = BASE64_STANDARD.encode(&made.descriptors);
+        made.web = format!(
+            "{MARK}/* eslint-disable */\nconst descriptors = {descriptors:?};\n\n{}",
+            made.web
+        );
         made.code = format!(
             "{MARK}/* eslint-disable */\n{}\n/** For tests. */\n\
-             export const descriptors: string = {:?};\n",
-            made.code,
-            BASE64_STANDARD.encode(&made.descriptors)
+             export const descriptors: string = {descriptors:?};\n",
+            made.code
         );
         Ok(made)
+    }
+
+    /// The folder of the project's page, from the project.
+    pub(super) fn web(&self) -> Result<Option<&Path>, Error> {
+        let Some(value) = self.root["balsa"].get("web") else { return Ok(None) };
+        let is_apart = |folder: &&Path| {
+            folder.file_name().is_some() && self.project.join(folder) != self.project.join("src")
+        };
+        let why = "`web` in \"balsa\" must name a folder of its own, such as \"web\"";
+        let folder = value.as_str().map(Path::new).filter(is_apart);
+        folder.map(Some).ok_or_else(|| self.wrong(why.into()))
     }
 
     /// The folder with the packages that `balsa module new` has copied.
@@ -111,6 +130,19 @@ pub(crate) fn type_check(project: &Path) -> Option<Command> {
     let mut node = Command::new("node");
     node.arg(compiler).args(["--noEmit", "--pretty", "false"]).current_dir(project);
     project.join("tsconfig.json").exists().then_some(node)
+}
+
+/// The folder of a project's page. The build reports a mistake in that setting.
+pub(crate) fn web_folder(project: &Path) -> Option<PathBuf> {
+    Some(project.join(Package::read(project).ok()?.web().ok()??))
+}
+
+/// The command that serves the page, if the project has one, and Vite.
+pub(crate) fn page_server(project: &Path) -> Option<Command> {
+    let folder = web_folder(project).filter(|it| it.join("index.html").exists())?;
+    let mut node = Command::new("node");
+    node.arg(installed(&folder, "vite")?.join("bin/vite.js")).current_dir(folder);
+    Some(node)
 }
 
 /// A build that waits for its script.
