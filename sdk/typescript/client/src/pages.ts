@@ -7,7 +7,7 @@ import {
   ScalarType,
 } from "@bufbuild/protobuf";
 import { base64Encode } from "@bufbuild/protobuf/wire";
-import { Code } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
 import { areSame } from "./query.ts";
 import { type Live, type Snapshot, Store } from "./store.ts";
 
@@ -99,6 +99,11 @@ class Pages<T extends object> implements LivePages<T> {
     const data = snapshots.flatMap((it) => (it.data ? [it.data] : []));
     if (data.length < snapshots.length) return this.#store.setStale(error);
     const pages = this.#pages.flatMap((page) => this.#parts(page));
+    if (new Set(pages.map(({ token }) => base64Encode(token))).size < pages.length) {
+      const why = "pages overlap: the method must end each one at its `page_end`";
+      const error = new ConnectError(why, Code.FailedPrecondition);
+      return this.#show({ data: undefined, error, isStale: false });
+    }
     if (pages.length > data.length) {
       return this.#use(pages.slice(0, Math.max(data.length, GROWN_MAX)));
     }

@@ -16,15 +16,17 @@ export async function tokenOf(token: Provider, isRefused: boolean): Promise<stri
 }
 
 /** Keeps to the user of the first token, even if the provider goes on to the next one. */
-export function ofOneUser(token: Provider): Provider {
+export function ofOneUser(token: Provider, isStrict = false): Provider {
   let kept: { bearer: string | undefined } | undefined;
   return async (isRefused) => {
     const bearer = await token(isRefused);
     kept ??= { bearer };
     const user = userOf(kept.bearer);
     // Nothing tells whose an opaque token is, so it is replaced only if it must be.
-    if (user ? user === userOf(bearer) : isRefused) kept = { bearer };
-    else if (isRefused) throw new Error("the user has changed since the command was called");
+    if (user ? user === userOf(bearer) : isRefused && !isStrict) kept = { bearer };
+    else if (isRefused && bearer !== kept.bearer) {
+      throw new Error(`the ${user ? "user" : "token"} has changed since the command was called`);
+    }
     return kept.bearer;
   };
 }

@@ -77,7 +77,7 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
   }
 
   try {
-    const token = nodes.options.token && ofOneUser(nodes.options.token);
+    const token = nodes.options.token && ofOneUser(nodes.options.token, nodes.options.ordered);
     const { headers, body } = await nodes.retry({ ...call, token }, send);
     return { headers, message: call.decode(body) };
   } catch (error) {

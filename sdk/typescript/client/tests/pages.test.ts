@@ -1,5 +1,7 @@
+import { create } from "@bufbuild/protobuf";
 import { optimistic } from "balsa-client";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { pages } from "../src/pages.ts";
 import { type ListResponse, Totals } from "./gen/totals_pb.ts";
 import { Nodes, TOTALS } from "./nodes.ts";
 import { user, watch } from "./user.ts";
@@ -73,6 +75,19 @@ test("a list that keeps growing gives up its last pages", async () => {
   pages.loadMore();
   await balsa.synced();
   expect(shown()).toEqual(down(220, 26));
+});
+
+test("a method that ignores the end of its pages is named", async () => {
+  const { balsa, add } = await list("f");
+  const method = Totals.method.list;
+  const endless = pages(method, create(method.input, { prefix: "f" }), ({ prefix, pageToken }) =>
+    balsa.live(method, { prefix, pageToken }),
+  );
+  watch(endless);
+  await balsa.synced();
+  endless.loadMore();
+  for (let row = 11; row <= 14; row++) await add([row]);
+  expect(endless.get().error?.message).toContain("pages overlap");
 });
 
 test("a wrong method or token is named", async () => {

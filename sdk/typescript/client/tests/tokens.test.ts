@@ -67,6 +67,12 @@ test("a command's refused token is not replaced by the next user's", async () =>
   expect(posts).toHaveLength(1);
 });
 
+test("an ordered command fails if nothing tells whose its refused token was", async () => {
+  const { totals, posts } = user(nodes.urls, { ordered: true, token: cached("revoked") });
+  await expect(totals.add({})).rejects.toThrow("the token has changed");
+  expect(posts).toHaveLength(1);
+});
+
 test("a closed cluster sends and shows nothing", async () => {
   const token = () => jwt("ann", 3600);
   const { balsa, totals, posts } = user(nodes.urls, { ordered: true, token });
