@@ -347,6 +347,15 @@ groups:
           description: "{{ $value | humanizePercentage }} of the limit is in use. At the limit, calls wait or are refused."
           runbook: docs/operating/alerts.md#balsaoverloaded
 
+      - alert: BalsaStreamsRefused
+        expr: increase(balsa_streams_refused_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} refuses new streams
+          description: It has no room for further pages or watchers. Open streams go on.
+          runbook: docs/operating/alerts.md#balsastreamsrefused
+
       # Without the codes that modules return.
       - alert: BalsaCallsFail
         expr: |-

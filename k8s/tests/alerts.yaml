@@ -27,6 +27,7 @@ tests:
       - {series: 'balsa_raft_lag_seconds{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_disk_stall_seconds{namespace="a",pod="balsa-0"}', values: 0.002x120}
       - {series: 'balsa_panics_total{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_streams_refused_total{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_peer_lag_entries{namespace="a",pod="balsa-0",peer="balsa-1"}', values: 20x120}
       - {series: 'balsa_log_fsync_seconds_bucket{namespace="a",pod="balsa-0",le="0.001"}', values: 0+600x120}
       - {series: 'balsa_log_fsync_seconds_bucket{namespace="a",pod="balsa-0",le="0.25"}', values: 0+600x120}
@@ -127,6 +128,7 @@ tests:
       - {series: 'balsa_raft_lag_seconds{namespace="a",pod="balsa-0"}', values: 8x120}
       - {series: 'balsa_disk_stall_seconds{namespace="a",pod="balsa-0"}', values: 30x120}
       - {series: 'balsa_panics_total{namespace="a",pod="balsa-0"}', values: 0+1x120}
+      - {series: 'balsa_streams_refused_total{namespace="a",pod="balsa-0"}', values: 0+1x120}
       - {series: 'balsa_peer_lag_entries{namespace="a",pod="balsa-0",peer="balsa-1"}', values: 20000+100x120}
       - {series: 'balsa_log_fsync_seconds_bucket{namespace="a",pod="balsa-0",le="0.05"}', values: 0+100x120}
       - {series: 'balsa_log_fsync_seconds_bucket{namespace="a",pod="balsa-0",le="0.25"}', values: 0+600x120}
@@ -190,6 +192,7 @@ tests:
       BalsaClockOff: [{namespace: a, pod: balsa-0}, {namespace: a, pod: balsa-2}]
       BalsaElections: [{namespace: a}]
       BalsaOverloaded: [{namespace: a, pod: balsa-0, queue: commands}]
+      BalsaStreamsRefused: [{namespace: a, pod: balsa-0}]
       BalsaCallsFail: [{namespace: a}]
       BalsaQuotaFilling: [{namespace: a, module: kv}]
       BalsaModuleWarns: [{namespace: a, module: kv}]

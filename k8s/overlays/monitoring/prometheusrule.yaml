@@ -356,6 +356,15 @@ spec:
             description: "{{ $value | humanizePercentage }} of the limit is in use. At the limit, calls wait or are refused."
             runbook: docs/operating/alerts.md#balsaoverloaded
 
+        - alert: BalsaStreamsRefused
+          expr: increase(balsa_streams_refused_total[10m]) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} refuses new streams
+            description: It has no room for further pages or watchers. Open streams go on.
+            runbook: docs/operating/alerts.md#balsastreamsrefused
+
         # Without the codes that modules return.
         - alert: BalsaCallsFail
           expr: |-

@@ -136,12 +136,15 @@ pub const STREAMS_MAX: u32 = 8;
 /// Messages of a stream that wait for their client, bytes; a single message may be larger.
 pub const STREAM_BYTES_MAX: usize = 1024 * 1024;
 /// Memory of live streams that wait, per node: their requests, what their modules keep, and
-/// messages that their clients have not taken yet.
+/// unread messages of their first calls. Later results have half as much again.
 pub const LIVE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Each of them counts at least this much, so there are at most 16 384.
 pub const LIVE_STREAM_BYTES: usize = 4 * 1024;
-/// Threads that call the queries of live streams again, each with an instance of a module.
-pub const LIVE_CALLS_MAX: u32 = 2;
+/// Threads that call the queries of live streams again, each with an instance of a module. A node
+/// with more threads for queries has as many.
+pub const LIVE_THREADS_MIN: u32 = 2;
+/// Results of live queries that a node keeps for other callers, bytes.
+pub const SHARED_RUNS_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Live queries of one stream.
 pub const LIVE_QUERIES_MAX: usize = 256;
 /// Ranges of keys that a stream waits for.
@@ -170,7 +173,9 @@ pub const SERVICE_REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 /// Clients' connections at one time, if the process may open twice as many files. An idle one takes
 /// about 30 KiB.
-pub const CONNECTIONS_MAX: usize = 1024;
+pub const CONNECTIONS_MAX: usize = 6144;
+/// What the socket of a client takes and has not sent, bytes. It would grow old there.
+pub const UNSENT_BYTES_MAX: u16 = 16 * 1024;
 /// Connections to the HTTP port: probes and one or two scrapers.
 pub const PROBE_CONNECTIONS_MAX: usize = 256;
 /// Connections to the port for peers: a few from each node, and operators.
@@ -264,7 +269,8 @@ mod tests {
         let writes = 2 * command_write_bytes;
         // Entries under way, their records, and clients' requests and replies.
         let calls = (2 * (PENDING_BYTES_MAX + STREAMED_BYTES_MAX) + CALLS_BYTES_MAX) as u64;
-        let connections = CONNECTIONS_MAX as u64 * (30 << 10);
+        // Further ones need the memory of streams that do not run.
+        let connections = 1024 * (30 << 10);
         let sum =
             STATE_CACHE_BYTES + LOG_CACHE_BYTES as u64 + instances + writes + calls + connections;
         let (program, peers) = (50 << 20, 20 << 20);

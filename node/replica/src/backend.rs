@@ -16,7 +16,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::Replica;
-use crate::admin::Audience;
+use crate::service::Audience;
 use crate::service::{
     AdminBackend, Backend, BackupStream, Commands, Consistency, Events, Execute, Lines, LogStream,
     Memory, Outcomes, PushPermit, Query, Requests, Responder, Result, Streaming, Turn,

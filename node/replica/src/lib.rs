@@ -104,8 +104,11 @@ impl Replica {
         files: watch::Receiver<Arc<FileState>>,
         fatal: &Fatal,
     ) -> Result<Self, Error> {
+        let threads = config.query_threads;
         let mut opened = Opened::open(config, fatal).await?;
-        let (engine, live) = (opened.engine(), opened.listen(|view| Live::start(view, fatal)));
+        let engine = opened.engine();
+        let lag = opened.meters.live_lag.clone();
+        let live = opened.listen(|view| Live::start(view, threads, lag, fatal));
         let base = opened.start(files).await?;
         let health = Health::new(&base);
         let (writes, reads) = (Writes::new(&base, &health), Reads::new(&base, &health, live));

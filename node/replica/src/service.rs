@@ -22,7 +22,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
-pub use crate::admin::Audience;
 use crate::stream::Messages;
 use balsa_telemetry::traces::Parent;
 
@@ -198,9 +197,30 @@ pub type Permit = Box<dyn Any + Send>;
 /// Completes when the first call of a stream may run.
 pub type Turn = BoxFuture<'static, Result<Permit>>;
 
-/// Takes bytes of a client's share of the memory for live streams, until the permit is dropped.
-/// `None`: its share is used up.
-pub type Memory = Arc<dyn Fn(usize) -> Option<Permit> + Send + Sync>;
+/// Who reads a status.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Audience {
+    /// Those with a right, or on a node's socket.
+    Operators,
+    /// Others, in a cluster without rules. They read all but the values in files.
+    Open,
+    /// Others, in a cluster with rules.
+    #[default]
+    Anyone,
+}
+
+/// A client's share of the memory for live streams.
+pub type Memory = Arc<dyn Allowance>;
+
+/// Takes bytes until the permit is dropped. `None`: the share is used up.
+pub trait Allowance: Send + Sync {
+    /// For what a stream holds while it waits.
+    fn for_stream(&self, bytes: usize) -> Option<Permit>;
+    /// For results on their way to the client.
+    fn for_results(&self, bytes: usize) -> Option<Permit>;
+    /// The same as soon as there is room. `None`: none was freed for a long time.
+    fn wait_for_results(&self, bytes: usize) -> BoxFuture<'static, Option<Permit>>;
+}
 
 /// One of [`balsa_protocol::limits::PUSHES_MAX`] permits to push a module.
 pub type PushPermit = tokio::sync::OwnedSemaphorePermit;

@@ -28,6 +28,9 @@ const MESSAGE_BYTES: usize = 64;
 pub enum Event {
     /// The next message, encoded.
     Message(Bytes),
+    /// The same in pieces, which other streams may share. The last one holds the memory of all,
+    /// and the next message is made only after it was dropped.
+    Pieces(Vec<Bytes>),
     /// The stream waits for changes. Comes once, after the messages of the first call.
     Idle,
     /// The messages so far are all that the query has for one state. Comes only if it is
@@ -67,6 +70,17 @@ const ROOM: u32 = STREAM_BYTES_MAX as u32;
 /// The room that a message takes.
 pub fn room_of(message: &Bytes) -> usize {
     message.len() + MESSAGE_BYTES
+}
+
+/// `bytes`, which keep `held` until their last part is dropped.
+pub fn holding(bytes: Bytes, held: impl Send + 'static) -> Bytes {
+    struct Holding<T>(Bytes, #[allow(dead_code, reason = "it ends on drop")] T);
+    impl<T> AsRef<[u8]> for Holding<T> {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    Bytes::from_owner(Holding(bytes, held))
 }
 
 /// The end for the query's thread.
@@ -144,15 +158,36 @@ impl Sender {
         });
     }
 
-    /// Queues the messages of a later call of an idle stream, and drops `memory` when the client
-    /// has taken them.
+    /// Queues the messages of a later call of an idle stream, and drops `memory` with the last
+    /// one.
     pub fn resume(&self, messages: &[Bytes], memory: Permit) {
         let Some((last, others)) = messages.split_last() else { return };
         let room = self.room.clone().try_acquire_many_owned(ROOM).ok();
         for message in others {
             self.deliver((Event::Message(message.clone()), None));
         }
-        self.deliver((Event::Message(last.clone()), Some(Box::new((room, memory)))));
+        self.deliver((Event::Message(holding(last.clone(), memory)), Some(Box::new(room))));
+    }
+
+    /// Queues the [pieces](Event::Pieces) of one message of an idle stream.
+    pub fn send_pieces(&self, pieces: &[Bytes], memory: Permit) {
+        let room = self.room.clone().try_acquire_many_owned(ROOM).ok();
+        let mut pieces = pieces.to_vec();
+        let last = pieces.pop().unwrap_or_default();
+        pieces.push(holding(last, (memory, room)));
+        self.deliver((Event::Pieces(pieces), None));
+    }
+
+    /// Runs a task beside the client's connection, until the client disconnects.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let events = self.events.clone();
+        self.runtime.spawn(async move {
+            tokio::select! {
+                biased;
+                () = events.closed() => {}
+                () = task => {}
+            }
+        });
     }
 
     /// Ends the stream.

@@ -158,7 +158,8 @@ impl Rig {
         let (dir, fatal) = (tempfile::tempdir().unwrap(), Fatal::default());
         let files = watch::Sender::new(Arc::new(FileState::new(tracing::Level::INFO)));
         let mut opened = Opened::open(config(dir.path().into()), &fatal).await.unwrap();
-        let live = opened.listen(|view| Live::start(view, &fatal));
+        let lag = opened.meters.live_lag.clone();
+        let live = opened.listen(|view| Live::start(view, 1, lag, &fatal));
         let base = opened.start(files.subscribe()).await.unwrap();
         let health = Health::new(&base);
         let (writes, reads) = (Writes::new(&base, &health), Reads::new(&base, &health, live));
@@ -235,7 +236,7 @@ async fn only_other_nodes_are_told_the_rules() {
     let told = node
         .0
         .report
-        .cluster_status(crate::admin::Audience::Operators)
+        .cluster_status(crate::service::Audience::Operators)
         .nodes
         .remove(0)
         .desired

@@ -1,6 +1,7 @@
 //! Runs a node: starts its servers, and stops them in order.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use balsa_consensus::fatal::Fatal;
 use balsa_consensus::start;
 use balsa_consensus::{heal, meta};
 use balsa_engine::storage::{Files, needs_conversion};
+use balsa_protocol::limits::UNSENT_BYTES_MAX;
 use balsa_replica::Replica;
 use balsa_telemetry::metrics::Metrics;
 use balsa_tls::Identity;
@@ -149,7 +151,9 @@ pub async fn serve(
         ClientApi::new(node.clone(), traces, Arc::clone(&metrics), stopping, access_of_clients);
     {
         let _accepts_there = threads.enter();
-        clients.start(client_port.listen()?, port, service);
+        let listener = client_port.listen()?;
+        balsa_engine::platform::current().limit_unsent(listener.as_fd(), UNSENT_BYTES_MAX);
+        clients.start(listener, port, service);
     }
     let port = Port { tls: security.peers.clone(), ..api::peer_port() };
     others.start(peer_port, port, AdminApi::with_peers(node.clone(), access(&security.peers)));

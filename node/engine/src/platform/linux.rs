@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::num::NonZero;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -42,6 +42,16 @@ pub(super) fn is_enabled() -> bool {
 pub(super) struct Linux;
 
 impl Platform for Linux {
+    #[allow(unsafe_code)]
+    fn limit_unsent(&self, listener: BorrowedFd<'_>, bytes: u16) {
+        let bytes = libc::c_int::from(bytes);
+        let value = (&raw const bytes).cast();
+        let len = size_of_val(&bytes) as libc::socklen_t;
+        let socket = listener.as_raw_fd();
+        // SAFETY: the kernel only reads `len` bytes at `value`. If it fails, sockets buffer more.
+        unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, value, len) };
+    }
+
     fn check_memfd(&self) -> io::Result<()> {
         memfd_create("balsa", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
         Ok(())

@@ -12,6 +12,7 @@ mod tests;
 
 use std::fs::File;
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{io, thread};
@@ -36,6 +37,9 @@ impl Platform for Portable {}
 
 /// What differs between operating systems.
 pub trait Platform {
+    /// Lets the connections of a TCP listener take only about so many bytes that they cannot send.
+    fn limit_unsent(&self, _listener: BorrowedFd<'_>, _bytes: u16) {}
+
     /// Fails unless `memfd_create` works.
     fn check_memfd(&self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())

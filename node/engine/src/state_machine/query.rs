@@ -105,6 +105,8 @@ pub struct ReadSet {
     pub ranges: Vec<KeyRange>,
     /// Whether it has read the time, or something else that changes without a write.
     pub has_clock: bool,
+    /// Whether it or a callee has read its caller, origin, claims or metadata.
+    pub has_caller: bool,
 }
 
 impl View {
@@ -132,6 +134,13 @@ impl View {
         let (executed, _) =
             self.run(method, caller, request, Some(deadline), None, Some(&mut read))?;
         Ok((executed, read))
+    }
+
+    /// Whether `caller` has the right and the metadata for the method at `path`.
+    pub fn would_run(&self, path: &str, caller: Caller<'_>) -> bool {
+        self.registry.resolve(path).is_some_and(|(_, active, method)| {
+            self.admits(caller, method) && !active.module.misses_any(caller.metadata)
+        })
     }
 
     /// Runs a query that answers with a stream; `sink` gets its messages, and the outcome has none.
@@ -192,6 +201,7 @@ impl View {
             situation: self.query_situation(),
             sink,
             resumed: resumed.flatten(),
+            is_live: read.is_some(),
             ..Call::new(method, request, context, &self.limits_of(active))
         };
         let calls = self.connect(name, active, &mut call, false);
@@ -206,6 +216,7 @@ impl View {
             let own = ModuleState::of(&mut *result.state).reads.take().map(|it| (name.into(), it));
             for (module, reads) in reads.take().into_iter().flatten().chain(own) {
                 read.has_clock |= reads.has_clock;
+                read.has_caller |= reads.has_caller;
                 read.ranges.extend(reads.into_ranges(&module));
             }
         }

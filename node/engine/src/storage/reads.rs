@@ -17,6 +17,8 @@ pub(crate) struct Reads {
     bytes: usize,
     /// See [`State::note_clock`](crate::wasm::State::note_clock).
     pub(crate) has_clock: bool,
+    /// See [`State::note_caller`](crate::wasm::State::note_caller).
+    pub(crate) has_caller: bool,
 }
 
 impl Reads {

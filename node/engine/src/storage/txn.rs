@@ -202,6 +202,12 @@ impl ModuleState {
 }
 
 impl State for ModuleState {
+    fn note_caller(&mut self) {
+        if let Some(reads) = &mut self.reads {
+            reads.has_caller = true;
+        }
+    }
+
     fn note_clock(&mut self) {
         if let Some(reads) = &mut self.reads {
             reads.has_clock = true;

@@ -31,6 +31,12 @@ use super::section::{COMMAND, ModuleSection, QUERY, Text};
 pub const BACKFILLS: &str = r#"(func (export "balsa_migrate") (param i32) (result i32)
     (call $backfill (i32.const 0) (i32.const 0)) (i32.const 0))"#;
 
+/// For [`wasm`]: while it has the key `f`, each response begins with the caller.
+pub const GREETS: &str = r#"(func (export "balsa_call") (param i32 i32) (result i32)
+    (if (i64.ge_s (call $get (i32.const 14) (i32.const 1) (i32.const 0) (i32.const 0)) (i64.const 0))
+      (then (call $said (call $caller (global.get $out) (i32.const 100)))))
+    (call $call (local.get 0) (local.get 1)))"#;
+
 /// The module with this name and service, and `more` functions.
 pub fn wasm(name: &str, service: &str, more: &str) -> Vec<u8> {
     sharing(name, service, more, true)
@@ -62,6 +68,8 @@ fn parts(name: &str, service: &str, more: &str, shares_index: bool) -> (Vec<u8>,
         _ => format!("(i32.const {})", part.as_bytes()[0]),
     };
     let text: String = text.split('\'').enumerate().map(code).collect();
+    let export = r#"(export "balsa_call")"#;
+    let text = if more.contains(export) { text.replace(export, "$call") } else { text };
     let wasm = wat::parse_str(format!("(module {text} {more})")).expect("it is a module");
     let methods = [("C", COMMAND), ("Q", QUERY), ("S", QUERY), ("L", COMMAND)];
     let section = ModuleSection::of_service("relay", service, &methods, false);

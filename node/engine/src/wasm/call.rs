@@ -50,6 +50,9 @@ pub trait State: Any + fmt::Debug + Send {
     fn scan(&mut self, range: &ScanRange, visit: Visit<'_>) -> Result<(), HostFault>;
     /// Notes that the call reads the time, or something else that changes without a write.
     fn note_clock(&mut self) {}
+
+    /// Notes that the call has asked for its caller, origin, claims or metadata.
+    fn note_caller(&mut self) {}
 }
 
 /// Gets each key and value of a scan, until it breaks.
@@ -128,6 +131,8 @@ pub struct Call {
     pub resumed: Option<Resumed>,
     /// For the import `invoke`.
     pub callees: Option<Box<dyn Callees>>,
+    /// It runs on a thread for live streams.
+    pub is_live: bool,
     /// If another module has made this call.
     pub nesting: Option<Box<Nesting>>,
     /// In a handler, a timer and their callees: stands for the effect or the occurrence, and for this
@@ -380,6 +385,7 @@ impl Call {
             access: Access::Read { deadline: None },
             sink: None,
             resumed: None,
+            is_live: false,
             callees: None,
             nesting: None,
             cause: None,
@@ -446,7 +452,9 @@ impl Module {
         match (call.access, call.depth()) {
             (Access::Write { .. }, 0) => (&shared.commands, None),
             // Slow clients of other streams do not hold them up.
-            (Access::Read { deadline }, 0) if call.resumed.is_some() => (&shared.live, deadline),
+            (Access::Read { deadline }, 0) if call.is_live || call.resumed.is_some() => {
+                (&shared.live, deadline)
+            }
             (Access::Read { deadline }, 0) if call.sink.is_some() => (&shared.streams, deadline),
             (Access::Read { deadline }, 0) => (&shared.queries, deadline),
             (Access::Read { deadline }, depth) if !call.is_replicated() => {

@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use balsa_protocol::Opaque;
 use balsa_protocol::ids::ModuleHash;
-use balsa_protocol::limits::{LIVE_CALLS_MAX, MEMORY_BYTES_MAX, STREAMS_MAX};
+use balsa_protocol::limits::{LIVE_THREADS_MIN, MEMORY_BYTES_MAX, STREAMS_MAX};
 use parking_lot::{Condvar, Mutex};
 use wasmparser::WasmFeatures;
 use wasmtime::{
@@ -106,8 +106,9 @@ impl Engine {
         query_slots: u32,
         change: impl FnOnce(&mut Config),
     ) -> Result<Self, HostFault> {
-        let others = COMMAND_SLOTS + START_UP_SLOTS + STREAMS_MAX + LIVE_CALLS_MAX;
-        let query_callees = query_slots.saturating_add(LIVE_CALLS_MAX).max(CALLEE_SLOTS);
+        let live_slots = query_slots.max(LIVE_THREADS_MIN);
+        let others = live_slots.saturating_add(COMMAND_SLOTS + START_UP_SLOTS + STREAMS_MAX);
+        let query_callees = query_slots.saturating_add(live_slots).max(CALLEE_SLOTS);
         let callees =
             query_callees.saturating_add(CALLEE_SLOTS).saturating_mul(MODULES_MAX as u32 - 1);
         let slots = query_slots.saturating_add(others).saturating_add(callees);
@@ -124,7 +125,7 @@ impl Engine {
             commands: Slots::new(COMMAND_SLOTS),
             queries: Slots::new(query_slots),
             streams: Slots::new(STREAMS_MAX),
-            live: Slots::new(LIVE_CALLS_MAX),
+            live: Slots::new(live_slots),
             command_callees: std::array::from_fn(|_| Slots::new(CALLEE_SLOTS)),
             query_callees: std::array::from_fn(|_| Slots::new(query_callees)),
             start_ups: Slots::new(START_UP_SLOTS),

@@ -10,8 +10,8 @@ mod report;
 pub(crate) use self::archiving::Archiving;
 pub use self::archiving::OpenStore;
 pub use self::audit::of_command as audit_entry;
-pub use self::report::Audience;
 pub(crate) use self::report::Report;
+use crate::service::Audience;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -102,6 +102,8 @@ pub(crate) struct Opened {
     engine: Engine,
     machine: StateMachine,
     announced: Announced,
+    /// Those that exist before Raft starts.
+    pub(crate) meters: Meters,
 }
 
 impl Opened {
@@ -128,7 +130,8 @@ impl Opened {
 
     /// Starts the apply thread and Raft.
     pub(crate) async fn start(self, files: watch::Receiver<Arc<FileState>>) -> Result<Base, Error> {
-        let Self { config, fatal, meta, disks, mut log_store, machine, announced, .. } = self;
+        let Self { config, fatal, meta, disks, mut log_store, machine, announced, meters, .. } =
+            self;
         let applied = machine.last_applied().map(ToRaft::raft);
         if let Some(applied) = applied {
             let prepared = heal::log::prepare(&mut log_store, meta.node_id, applied).await;
@@ -181,7 +184,7 @@ impl Opened {
             apply: applier.meter().clone(),
             log: log.metrics().clone(),
             scrubbed,
-            ..Meters::default()
+            ..meters
         };
         let applied = Applied::new(reader, announced);
         let lifecycle = Arc::new(Lifecycle::default());
@@ -212,6 +215,16 @@ impl Opened {
         let (machine, announced) =
             open_state(config, engine.clone(), &disks, &log_store.handle(), fatal)?;
         let (config, fatal) = (config.clone(), fatal.clone());
-        Ok(Self { config, fatal, meta, disks, log_store, engine, machine, announced })
+        Ok(Self {
+            config,
+            fatal,
+            meta,
+            disks,
+            log_store,
+            engine,
+            machine,
+            announced,
+            meters: Meters::default(),
+        })
     }
 }

@@ -15,6 +15,9 @@
 //!
 //! A stream can also consist of [`watched`] unary queries, and wait for what they have read.
 //!
+//! Callers take turns in the [`queue`]. A stream without memory for its results stays as it was,
+//! and is called again, in the newest state, once there is some.
+//!
 //! ```text
 //! apply thread ─▶ recent changes ─▶ threads `live-N`: call queries that wait for them ─▶ clients
 //!                                             ▲                                │
@@ -25,15 +28,21 @@
 //! time later. Then it is compared with the changes since that index, under the lock that newer
 //! changes take, too. If too many have come meanwhile, it is called at once.
 
+mod client;
 mod lasting;
 mod output;
+mod queue;
 mod recent;
+mod response;
+mod runs;
+mod stint;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 mod waiting;
 mod watched;
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -41,25 +50,29 @@ use std::time::Instant;
 use balsa_consensus::fatal::Fatal;
 use balsa_engine::command::Executed;
 use balsa_engine::fail_point::FailPoint;
+use balsa_engine::measure::Histogram;
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{Changes, Listener, QueryError, View};
 use balsa_engine::wasm;
 use balsa_engine::wasm::{HostFault, Interrupted, Resumed, Waits};
-use balsa_protocol::limits::{LIVE_CALLS_MAX, LIVE_STREAM_BYTES, RESULT_BYTES_MAX};
+use balsa_protocol::limits::{LIVE_STREAM_BYTES, LIVE_THREADS_MIN, RESULT_BYTES_MAX};
 use bytes::Bytes;
-use crossbeam_channel::Receiver;
 use futures::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+pub(super) use self::client::Client;
 pub(super) use self::lasting::Patience;
 use self::lasting::{Problem, has_same_code};
 use self::output::Output;
+use self::queue::{Party, Queue};
 use self::recent::Recent;
+use self::runs::Runs;
+use self::stint::Stint;
 use self::waiting::Waiting;
 use self::watched::Watched;
 use crate::read::refused;
-use crate::service::{Consistency, Memory, Permit, ServiceError, Updates};
+use crate::service::{Consistency, Memory, ServiceError};
 use crate::stream::Sender;
 
 /// Memory of a range that a stream waits for, besides its bounds.
@@ -78,7 +91,9 @@ pub(crate) struct Live {
     waiting: Mutex<Waiting>,
     /// Clients for which there is a [`Job::Call`]. Locked after `waiting`.
     due: Mutex<Due>,
-    jobs: crossbeam_channel::Sender<Job>,
+    jobs: Arc<Queue<Job>>,
+    runs: Mutex<Runs>,
+    lag: Histogram,
     /// Has a clone for each stream.
     open: Arc<()>,
     /// The last [`Inbox::number`].
@@ -123,23 +138,6 @@ pub(super) struct StandingQuery {
     pub(super) waits: Waits,
 }
 
-/// The client of a stream.
-pub(super) struct Client {
-    pub(super) sender: Arc<Sender>,
-    /// When it stops waiting.
-    deadline: Option<Instant>,
-    memory: Memory,
-    pub(super) inbox: Option<Inbox>,
-    /// Set for live queries.
-    updates: Option<Arc<dyn Updates>>,
-    /// The memory of a stream that waits.
-    held: Option<Permit>,
-    /// Set if it wants marks: whether one is due once it has caught up.
-    lacks_mark: Option<bool>,
-    _listening: Arc<()>,
-    _open: Arc<()>,
-}
-
 /// The request messages of a bidirectional query, after the first. Buffers one.
 pub(super) struct Inbox {
     pub(super) number: u64,
@@ -151,17 +149,24 @@ pub(super) type Incoming = Result<(Bytes, Consistency), ServiceError>;
 
 impl Live {
     /// Starts the threads. `view` is the present state.
-    pub(crate) fn start(view: Arc<View>, fatal: &Fatal) -> Arc<Self> {
-        let (jobs, queue) = crossbeam_channel::unbounded();
+    pub(crate) fn start(
+        view: Arc<View>,
+        threads: usize,
+        lag: Histogram,
+        fatal: &Fatal,
+    ) -> Arc<Self> {
+        let queue = Arc::new(Queue::new());
         let live = Arc::new(Self {
             recent: Mutex::new(Recent::new(view)),
             waiting: Mutex::default(),
             due: Mutex::default(),
-            jobs,
+            jobs: queue.clone(),
+            runs: Mutex::default(),
+            lag,
             open: Arc::default(),
             inboxes: AtomicU64::new(0),
         });
-        for number in 0..LIVE_CALLS_MAX {
+        for number in 0..threads.max(LIVE_THREADS_MIN as usize) {
             let (live, queue, fatal) = (Arc::downgrade(&live), queue.clone(), fatal.clone());
             wasm::spawn(&format!("live-{number}"), move || work(&live, &queue, &fatal))
                 .expect("a thread can be started");
@@ -191,7 +196,11 @@ impl Live {
             memory,
             inbox,
             updates: None,
+            party: 0,
+            is_slow: false,
+            due_at: None,
             held: None,
+            reserved: None,
             lacks_mark: None,
             _listening: listening,
             _open: open,
@@ -212,7 +221,7 @@ impl Live {
                 // The response stream stays open after the last request message.
                 let Some(message) = message else { return };
                 room.send(message);
-                let _ = jobs.send(Job::Message(number));
+                jobs.push_urgent(Job::Message(number));
             }
         });
         Inbox { number, messages }
@@ -225,21 +234,24 @@ impl Live {
 
     /// Has a thread run [`Job::Tidy`].
     pub(super) fn tidy(&self, problem: Option<Problem>) {
-        let _ = self.jobs.send(Job::Tidy(problem));
+        self.jobs.push_urgent(Job::Tidy(problem));
     }
 
     /// Lets streams wait that were called in the state of index `seen`.
     pub(super) fn wait(&self, query: StandingQuery, seen: u64, mut clients: Vec<Client>) {
-        let ranges = query.waits.range_bytes() + RANGE_BYTES * query.waits.ranges.len();
-        let bytes = query.request.len() + query.metadata.len() + query.waits.kept.len() + ranges;
-        let bytes = bytes + query.watched.iter().map(|it| it.query.bytes()).sum::<usize>();
-        clients.retain_mut(|client| client.hold(bytes.max(LIVE_STREAM_BYTES)));
+        let bytes = query.bytes();
+        for due_at in clients.iter_mut().filter_map(|client| client.due_at.take()) {
+            self.lag.took(due_at.elapsed());
+        }
+        clients.retain_mut(|client| client.hold(bytes));
         if clients.is_empty() {
             return;
         }
         let query = Arc::new(query);
         let mut waiting = self.waiting.lock();
-        self.queue(self.wake(&mut waiting));
+        if self.wake(&mut waiting) {
+            self.jobs.wake();
+        }
         if self.is_due(&query, seen) || clients.iter().any(Client::has_message) {
             self.call(query, seen, clients);
         } else {
@@ -278,9 +290,9 @@ impl Live {
         (before, is_new)
     }
 
-    /// Wakes the streams that the last changes concern, and those whose time has come. Returns new
-    /// jobs that call them.
-    fn wake(&self, waiting: &mut Waiting) -> Vec<Job> {
+    /// Wakes the streams that the last changes concern, and those whose time has come. Returns
+    /// whether it has queued jobs, for which it wakes no thread.
+    fn wake(&self, waiting: &mut Waiting) -> bool {
         let recent = self.recent.lock();
         let (index, time_ms) = (recent.view.index(), recent.view.progress().time_ms);
         let changes = recent.after(waiting.index);
@@ -288,69 +300,103 @@ impl Live {
         let signalled = waiting.signalled(changes.as_deref().unwrap_or_default());
         let woken = waiting.concerned(changes, time_ms);
         let seen = std::mem::replace(&mut waiting.index, index);
-        let calls = woken.into_iter().filter_map(|query| {
+        let has_jobs = !woken.is_empty() || !signalled.is_empty();
+        for query in woken {
             let clients = waiting.remove(&query);
-            self.add_due(query, seen, clients)
-        });
-        calls.chain(signalled.into_iter().map(Job::Signal)).collect()
+            self.add_due(query, seen, clients);
+        }
+        for query in signalled {
+            self.jobs.push(waiting.party_of(&query), Job::Signal(query), false);
+        }
+        has_jobs
     }
 
-    /// Has a thread call `query`, after the jobs that are queued: clients for which it is due at
-    /// about the same time share the call.
+    /// Has a thread call `query`, after the jobs of its caller that are queued: clients for which
+    /// it is due at about the same time share the call.
     fn call(&self, query: Arc<StandingQuery>, seen: u64, clients: Vec<Client>) {
-        self.queue(self.add_due(query, seen, clients));
+        self.add_due(query, seen, clients);
+        self.jobs.wake();
     }
 
-    /// Adds clients to a call that is due already, or returns the job for a new one.
-    fn add_due(&self, query: Arc<StandingQuery>, seen: u64, clients: Vec<Client>) -> Option<Job> {
+    /// The same as soon as the client has memory for results of this size.
+    fn call_with_memory(
+        self: &Arc<Self>,
+        query: Arc<StandingQuery>,
+        seen: u64,
+        mut client: Client,
+        bytes: usize,
+    ) {
+        // The results may grow meanwhile.
+        let bytes = bytes + bytes / 8;
+        let live = Arc::downgrade(self);
+        client.sender.clone().spawn(async move {
+            match client.memory.wait_for_results(bytes).await.zip(live.upgrade()) {
+                Some((permit, live)) => {
+                    client.reserved = Some((bytes, permit));
+                    live.call(query, seen, vec![client]);
+                }
+                None => client.sender.end(Err(FULL)),
+            }
+        });
+    }
+
+    /// Adds clients to a call that is due already, or queues a new one.
+    fn add_due(&self, query: Arc<StandingQuery>, seen: u64, mut clients: Vec<Client>) {
+        let Some(&Client { party, is_slow, .. }) = clients.first() else { return };
+        let now = Instant::now();
+        clients.iter_mut().for_each(|client| _ = client.due_at.get_or_insert(now));
         let mut due = self.due.lock();
         let all = due.entry((query.clone(), seen)).or_default();
-        let call = all.is_empty().then_some(Job::Call(query, seen));
-        all.extend(clients);
-        call
-    }
-
-    fn queue(&self, jobs: impl IntoIterator<Item = Job>) {
-        for job in jobs {
-            let _ = self.jobs.send(job);
+        if all.is_empty() {
+            self.jobs.push(party, Job::Call(query, seen), is_slow);
         }
+        all.extend(clients);
     }
 
-    fn run(self: &Arc<Self>, job: Job) -> Result<(), HostFault> {
-        match job {
+    /// `depth` counts the calls that this thread has interrupted for it.
+    fn run(self: &Arc<Self>, job: Job, depth: usize) -> Result<(), HostFault> {
+        let (query, seen, clients) = match job {
+            // Waking another thread takes time, so this one takes the first call itself.
             Job::Wake => {
                 self.recent.lock().wake_is_queued = false;
-                let mut calls = self.wake(&mut self.waiting.lock()).into_iter();
-                // Waking another thread takes time, so this one makes the first call itself, unless
-                // other jobs are queued.
-                let first = if self.jobs.is_empty() { calls.next() } else { None };
-                self.queue(calls);
-                if let Some(call) = first {
-                    self.run(call)?;
-                }
-            }
-            Job::Call(query, seen) => {
-                let clients = self.due.lock().remove(&(query.clone(), seen)).unwrap_or_default();
-                self.run_query(&query, seen, clients)?;
+                self.wake(&mut self.waiting.lock());
+                return Ok(());
             }
             Job::Message(inbox) => {
                 let mut waiting = self.waiting.lock();
-                self.queue(self.wake(&mut waiting));
+                self.wake(&mut waiting);
                 // If the query is running, `wait` finds the message afterwards.
                 if let Some(query) = waiting.with_message(inbox) {
                     let clients = waiting.remove(&query);
-                    self.call(query, waiting.index, clients);
+                    self.add_due(query, waiting.index, clients);
                 }
+                return Ok(());
+            }
+            Job::Tidy(problem) => {
+                self.waiting.lock().tidy(problem.as_ref());
+                self.jobs.tidy();
+                if self.count() == 0 {
+                    *self.runs.lock() = Runs::default();
+                }
+                return Ok(());
+            }
+            Job::Call(query, seen) => {
+                let clients = self.due.lock().remove(&(query.clone(), seen)).unwrap_or_default();
+                (query, seen, clients)
             }
             Job::Signal(query) => {
                 let mut waiting = self.waiting.lock();
-                self.queue(self.wake(&mut waiting));
-                let (seen, clients) = (waiting.index, waiting.remove(&query));
-                drop(waiting);
-                self.run_query(&query, seen, clients)?;
+                if self.wake(&mut waiting) {
+                    self.jobs.wake();
+                }
+                let clients = waiting.remove(&query);
+                (query, waiting.index, clients)
             }
-            Job::Tidy(problem) => self.waiting.lock().tidy(problem.as_ref()),
-        }
+        };
+        let Some(first) = clients.first() else { return Ok(()) };
+        let mut stint = Stint::begin(first.party, depth);
+        self.run_query(&query, seen, clients, &mut stint)?;
+        self.end_slice(&mut stint);
         Ok(())
     }
 
@@ -361,11 +407,14 @@ impl Live {
         query: &Arc<StandingQuery>,
         seen: u64,
         clients: Vec<Client>,
+        stint: &mut Stint,
     ) -> Result<(), HostFault> {
         let connected = clients.into_iter().filter(|client| !client.sender.is_gone());
         let (mut clients, busy): (Vec<_>, Vec<_>) =
             connected.partition(|client| client.sender.is_idle());
-        for client in busy {
+        for mut client in busy {
+            // That is no lag of this node.
+            client.due_at = None;
             let (live, query) = (Arc::downgrade(self), query.clone());
             client.sender.clone().when_idle(move || {
                 if let Some(live) = live.upgrade() {
@@ -377,8 +426,7 @@ impl Live {
             return Ok(());
         }
         if let Some(updates) = clients[0].updates.clone() {
-            let view = self.recent.lock().view.clone();
-            return self.run_watch(view, query, Some(seen), &*updates, clients);
+            return self.run_watch(query, seen, &*updates, clients, stint);
         }
         let message = clients[0].inbox.as_mut().and_then(|inbox| inbox.messages.try_recv().ok());
         let (message, is_stale) = match message.transpose() {
@@ -393,6 +441,7 @@ impl Live {
         let view = self.recent.lock().view.clone().for_reads(is_stale);
         let output = Arc::new(Mutex::new(Output::new(&view, &query.method)));
         let generation = query.generation_in(&view)?;
+        let can_repeat = message.is_none();
         let ended = match generation {
             Some(_) => query.call(&view, seen, message, &output),
             None => Err(QueryError::UnknownMethod),
@@ -400,7 +449,22 @@ impl Live {
         let index = view.index();
         drop(view);
         let Output { messages, room, lacks_memory, .. } = std::mem::take(&mut *output.lock());
-        clients.retain(|client| client.send(&messages, room));
+        // Messages beyond that hold memory of their own.
+        let bytes = room.min(RESULT_BYTES_MAX);
+        let mut charge = clients.iter_mut().find_map(|client| client.charge(bytes));
+        if charge.is_none() && !can_repeat {
+            charge = clients[0].memory.for_stream(bytes).map(|permit| Arc::new(Mutex::new(permit)));
+        }
+        for client in std::mem::take(&mut clients) {
+            match &charge {
+                Some(charge) => {
+                    client.sender.resume(&messages, Box::new(charge.clone()));
+                    clients.push(client);
+                }
+                None if can_repeat => self.call_with_memory(query.clone(), seen, client, bytes),
+                None => client.sender.end(Err(FULL)),
+            }
+        }
         let end = match ended {
             Ok((_, Some(waits))) => {
                 clients.iter_mut().for_each(|client| client.mark(&waits, !messages.is_empty()));
@@ -427,13 +491,25 @@ pub(super) fn generation(view: &View, method: &str) -> Option<u64> {
     view.registry().resolve(method).map(|(_, active, _)| active.generation)
 }
 
-fn work(live: &Weak<Live>, jobs: &Receiver<Job>, fatal: &Fatal) {
+/// Who takes the turns for a caller with this name, at the address `client`.
+pub(super) fn party(caller: &str, client: usize) -> Party {
+    let hasher = BuildHasherDefault::<DefaultHasher>::new();
+    hasher.hash_one((caller, caller.is_empty().then_some(client)))
+}
+
+fn work(live: &Weak<Live>, jobs: &Queue<Job>, fatal: &Fatal) {
     let _guard = fatal.guard("live");
-    for job in jobs {
+    while let Some(job) = jobs.next() {
         let Some(live) = live.upgrade() else { return };
-        if let Err(fault) = live.run(job) {
+        if let Err(fault) = live.run(job, 0) {
             return fatal.raise(fault);
         }
+    }
+}
+
+impl Drop for Live {
+    fn drop(&mut self) {
+        self.jobs.close();
     }
 }
 
@@ -445,7 +521,7 @@ impl Listener for Live {
     fn published(&self, view: &Arc<View>, changes: Changes) {
         let (before, must_wake) = self.replace(view.clone(), changes);
         if must_wake {
-            let _ = self.jobs.send(Job::Wake);
+            self.jobs.push_urgent(Job::Wake);
         }
         // Without the locks: it may free much memory.
         drop(before);
@@ -453,6 +529,14 @@ impl Listener for Live {
 }
 
 impl StandingQuery {
+    /// The memory that each of its clients holds.
+    fn bytes(&self) -> usize {
+        let ranges = self.waits.range_bytes() + RANGE_BYTES * self.waits.ranges.len();
+        let watched: usize = self.watched.iter().map(|it| it.query.bytes()).sum();
+        let own = self.request.len() + self.metadata.len() + self.waits.kept.len();
+        LIVE_STREAM_BYTES.max(own + ranges + watched)
+    }
+
     /// The same with other `waits`. A clone would copy all the old ranges.
     fn with(&self, waits: Waits) -> Self {
         Self {
@@ -495,55 +579,5 @@ impl StandingQuery {
 
     fn concerns(&self, changes: &Changes) -> bool {
         changes.touch_any(&self.waits.ranges)
-    }
-}
-
-impl Client {
-    /// Ends the first call, which has left the stream with these `waits`.
-    pub(super) fn pause(&mut self, waits: &Waits, wants_marks: bool) {
-        self.sender.pause();
-        self.lacks_mark = wants_marks.then_some(true);
-        self.mark(waits, false);
-    }
-
-    /// Marks the end of a call, unless it goes on at once, or has nothing new to close.
-    fn mark(&mut self, waits: &Waits, has_sent: bool) {
-        let Some(lacks_mark) = &mut self.lacks_mark else { return };
-        *lacks_mark |= has_sent;
-        if waits.until_ms != Some(0) && std::mem::take(lacks_mark) {
-            self.sender.mark();
-        }
-    }
-
-    /// Takes memory while it waits. Returns whether the stream goes on.
-    fn hold(&mut self, bytes: usize) -> bool {
-        self.held = None;
-        self.held = (self.memory)(bytes);
-        if self.held.is_none() {
-            self.sender.end(Err(FULL));
-        }
-        self.held.is_some()
-    }
-
-    /// Of `unread`, keeps only as much as the messages take that the client has not read yet.
-    pub(super) fn keep_until_read(&self, unread: Permit) {
-        let unread = (self.memory)(self.sender.unread()).unwrap_or(unread);
-        self.sender.when_idle(move || drop(unread));
-    }
-
-    fn has_message(&self) -> bool {
-        self.inbox.as_ref().is_some_and(|inbox| !inbox.messages.is_empty())
-    }
-
-    /// Sends the messages of a call. Returns whether the stream goes on.
-    fn send(&self, messages: &[Bytes], room: usize) -> bool {
-        // Messages beyond that hold memory of their own.
-        let memory = (self.memory)(room.min(RESULT_BYTES_MAX));
-        let has_memory = memory.is_some();
-        match memory {
-            Some(memory) => self.sender.resume(messages, memory),
-            None => self.sender.end(Err(FULL)),
-        }
-        has_memory
     }
 }

@@ -15,7 +15,7 @@ use balsa_protocol::limits::STREAM_BYTES_MAX;
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
 
-use super::live::{Client, FULL, Incoming, Patience, StandingQuery, generation};
+use super::live::{Client, FULL, Incoming, Patience, StandingQuery, generation, party};
 use crate::base::every;
 use crate::read::{Live, QUERY_TIMEOUT, Reads, refused};
 use crate::service::{
@@ -46,10 +46,20 @@ impl Reads {
         let requests = requests.map(|requests| self.consistent(requests, &query));
         query.consistency = self.wait_readable(query.consistency, query.lasting, ready_by).await?;
 
+        if let Some(watch) = query.watch.take() {
+            // New streams leave room for the others to grow.
+            drop(memory.for_stream(STREAM_BYTES_MAX).ok_or(FULL)?);
+            let (sender, messages) = stream::channel(Box::new(()), self.queries.deliver());
+            let (view, listening) = self.live.listen();
+            let mut client = self.live.client(sender, query.deadline, memory, None, listening);
+            client.party = party(&query.caller, query.client);
+            self.live.begin_watch(view.index(), query, *watch, client);
+            return Ok(Streaming { index: view.index(), generation: 0, messages });
+        }
         // Only now, so that all streams that wait for their turn share one read index.
         let permit = turn.await?;
         let own_permit = self.streams.clone().acquire_owned().await;
-        let unread = memory(STREAM_BYTES_MAX).ok_or(FULL)?;
+        let unread = memory.for_stream(STREAM_BYTES_MAX).ok_or(FULL)?;
         let longest = Instant::now() + STREAM_TIMEOUT;
         let deadline = query.deadline.map_or(longest, |deadline| deadline.min(longest));
         let (sender, messages) =
@@ -124,7 +134,9 @@ impl Reads {
         let (mut ticks, mut patience) = (every(READY_INTERVAL), Patience::default());
         loop {
             ticks.tick().await;
-            self.live.tidy(patience.problem(self.fitness.readiness(), self.applied.published()));
+            let readiness = self.fitness.readiness();
+            let is_leaderless = self.quorum.is_leaderless();
+            self.live.tidy(patience.check(readiness, self.applied.published(), is_leaderless));
         }
     }
 }
@@ -137,16 +149,12 @@ pub(crate) fn run(
     live: &Live,
     reader: Reader,
     view: Arc<View>,
-    mut query: Query,
+    query: Query,
     deadline: Instant,
     mut client: Client,
     unread: Permit,
 ) -> Result<(), HostFault> {
-    if let Some(watch) = query.watch.take() {
-        // Its first response takes memory like the later ones.
-        drop(unread);
-        return live.begin_watch(view, query, *watch, client);
-    }
+    client.party = party(&query.caller, query.client);
     let is_stale = query.consistency != Consistency::Linearizable;
     let view = view.for_reads(is_stale);
     let Query { method, request, caller, claims, metadata, lasting, wants_marks, .. } = query;

@@ -79,7 +79,8 @@ async fn a_follower_lets_the_commit_index_wait_unless_it_has_readers() {
 
     let reads = &follower.0.reads;
     let (sender, _messages) = channel(Box::new(()), reads.queries.deliver());
-    let live_stream = reads.live.client(sender, None, Arc::new(|_| None), None, Arc::default());
+    let live_stream =
+        reads.live.client(sender, None, super::live::tests::plenty(), None, Arc::default());
     assert!(!commit_may_wait().await);
     drop(live_stream);
     assert!(commit_may_wait().await);

@@ -5,8 +5,8 @@ use balsa_protocol::command::Refuse;
 use balsa_protocol::command::command::Kind;
 
 use super::*;
-use crate::admin::Audience;
 use crate::desired::{Held, spec_hash};
+use crate::service::Audience;
 
 /// A leader without background work, whose files have another version of its module `tape`.
 async fn with_new_file(allow_breaking: bool) -> (Replica, ModuleSpec, TempDir) {

@@ -2,7 +2,8 @@
 //!
 //! [`serve`] accepts connections on a [`Port`]; each may have HTTP/1.1 or HTTP/2, in plaintext or
 //! TLS. [`usage`] counts what each address uses of the shared budgets. A full port closes the
-//! connection that has been idle the longest, first of an address with many.
+//! connection that has been idle the longest, first of an address with many, but none that has one
+//! of its [`seats`].
 //!
 //! [`descriptors`] reserves open files for the log and the state. A port can have [`threads`] of its
 //! own, which share its limits.
@@ -10,6 +11,7 @@
 mod closing;
 pub mod descriptors;
 mod refusals;
+mod seats;
 #[cfg(test)]
 mod tests;
 mod threads;
@@ -42,7 +44,7 @@ use self::closing::Closing;
 pub(crate) use self::refusals::{AUDIT, Refusals};
 pub(crate) use self::threads::Threads;
 use self::usage::OpenConnections;
-pub(crate) use self::usage::{Budgets, Charge, Connection, Full, Share, Usage};
+pub(crate) use self::usage::{Budgets, Charge, Connection, Full, OpenStream, Share, Usage};
 use crate::socket::Socket;
 
 /// Pause after an `accept` that failed, usually for want of file descriptors.
@@ -116,6 +118,8 @@ impl Port {
             .max_header_list_size(HEADERS_BYTES_MAX)
             .initial_stream_window_size(self.stream_window_bytes)
             .initial_connection_window_size(self.connection_window_bytes)
+            // A message of a slow reader grows old in this buffer.
+            .max_send_buf_size((self.stream_window_bytes as usize / 4).min(400 * 1024))
             .keep_alive_interval(self.keepalive)
             .keep_alive_timeout(self.keepalive)
             // Our clients do not read it, and it would be formatted and sent with every reply.
@@ -200,14 +204,23 @@ pub(crate) async fn serve<L: Listener>(
     let service = Arc::new(service);
     let mut tasks = JoinSet::new();
     let mut open = OpenConnections::default();
-    let mut checks = interval(STALL_TIMEOUT);
+    let mut checks = interval(usage::STARVED_AFTER);
+    let mut checked_all = Instant::now();
     let mut warn_after = Instant::now();
     let mut shutdown = std::pin::pin!(shutdown);
     loop {
         tokio::select! {
             () = &mut shutdown => break,
             Some(_) = tasks.join_next() => {}
-            _ = checks.tick() => open.close_stalled(),
+            _ = checks.tick() => {
+                if checked_all.elapsed() >= STALL_TIMEOUT {
+                    checked_all = Instant::now();
+                    open.close_stalled(|_| true);
+                } else if port.budgets.is_starved.swap(false, std::sync::atomic::Ordering::Relaxed) {
+                    open.close_stalled(Usage::holds_room);
+                }
+                checks.reset();
+            }
             // One that has made room keeps its descriptor until its thread has closed it.
             accepted = listener.accept(), if tasks.len() <= port.connections_max => match accepted {
                 Ok((stream, from)) if let Some(usage) = open.add(from, &port) => {

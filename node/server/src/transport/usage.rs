@@ -4,22 +4,30 @@
 //! budget, the next one half of the rest, and so on.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::Port;
+use super::seats::{Seat, Seats};
 
 /// Callers with this many connections are the first to lose some, even with running calls.
 const MANY_CONNECTIONS: usize = 16;
 /// A call with so few bytes, such as a health check, needs no budget.
 const CHECK_BYTES: usize = 256;
+/// How often the first stream of an address that waits for memory looks for it.
+const ROOM_INTERVAL: Duration = Duration::from_millis(5);
+/// If none has got any for so long, streams that hold memory and do not move are closed sooner.
+pub(super) const STARVED_AFTER: Duration = Duration::from_secs(5);
+/// Waiting streams end if none of them has got any for so long. Stalled connections close earlier.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// A budget that all callers of a port share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,9 +41,11 @@ pub(crate) enum Share {
     Streams,
     /// Bytes of streams that wait: for their turn, for changes, or for requests.
     Live,
+    /// Bytes of the results of live streams, until they are written or converted.
+    Results,
 }
 
-const SHARES: usize = Share::Live as usize + 1;
+const SHARES: usize = Share::Results as usize + 1;
 
 /// A caller has used its part of a budget, or nothing is left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,15 +59,20 @@ pub(crate) struct Budgets {
     /// Counts uses of connections, to order them by their last use.
     uses: AtomicUsize,
     turn_ended: Notify,
+    seats: Seats,
+    /// Set while a stream has waited in vain for [`STARVED_AFTER`].
+    pub(super) is_starved: AtomicBool,
 }
 
 impl Budgets {
     pub(crate) fn new(bytes: usize, services: usize, streams: usize, live: usize) -> Self {
         Self {
-            max: [bytes, services, streams, live],
+            max: [bytes, services, streams, live, live / 2],
             held: Default::default(),
             uses: AtomicUsize::new(0),
             turn_ended: Notify::new(),
+            seats: Seats::default(),
+            is_starved: AtomicBool::new(false),
         }
     }
 }
@@ -68,14 +83,23 @@ pub(super) struct Caller {
     pub(super) address: IpAddr,
     budgets: Arc<Budgets>,
     held: [AtomicUsize; SHARES],
-    /// When it last got a [`Turn`]. Locked by its next stream, and the others wait in order.
-    last_turn: Mutex<Instant>,
+    /// When it last got what a stream had to wait for. Locked by its next stream, and the others
+    /// wait in order.
+    last_grant: [Mutex<Instant>; SHARES],
+    /// Has a clone for each of its seats.
+    seats: Arc<()>,
 }
 
 impl Caller {
     pub(super) fn new(address: IpAddr, budgets: Arc<Budgets>) -> Arc<Self> {
-        let last_turn = Mutex::new(Instant::now());
-        Arc::new(Self { address, budgets, held: Default::default(), last_turn })
+        let last_grant = std::array::from_fn(|_| Mutex::new(Instant::now()));
+        Arc::new(Self {
+            address,
+            budgets,
+            held: Default::default(),
+            last_grant,
+            seats: Arc::default(),
+        })
     }
 
     /// The part of an address that identifies a host, which may use all of an IPv6 /64.
@@ -104,6 +128,9 @@ pub(crate) struct Connection {
     pub(crate) is_local: bool,
 }
 
+/// See [`Usage::streaming`].
+pub(crate) type OpenStream = (Arc<()>, Option<Arc<Seat>>);
+
 /// The use of one connection.
 #[derive(Debug)]
 pub(crate) struct Usage {
@@ -113,6 +140,7 @@ pub(crate) struct Usage {
     running: Arc<()>,
     /// Has a clone for each open stream.
     streams: Arc<()>,
+    seat: parking_lot::Mutex<Weak<Seat>>,
     /// Number of its last use.
     used: AtomicUsize,
     /// Counts received parts of requests, and charges that ended.
@@ -141,6 +169,7 @@ impl Usage {
             closing: CancellationToken::new(),
             ending: CancellationToken::new(),
             streams: Arc::default(),
+            seat: Default::default(),
         };
         usage.use_now();
         usage
@@ -174,7 +203,7 @@ impl Usage {
     /// none of them has got one for the time of `patience`.
     pub(crate) async fn turn(self: &Arc<Self>, patience: Duration) -> Result<Turn, Full> {
         let asked = Instant::now();
-        let mut last = self.caller.last_turn.lock().await;
+        let mut last = self.caller.last_grant[Share::Streams as usize].lock().await;
         loop {
             let ended = self.caller.budgets.turn_ended.notified();
             if let Ok(place) = self.take(Share::Streams, 1) {
@@ -185,9 +214,58 @@ impl Usage {
         }
     }
 
+    /// A charge for a stream's messages, unless earlier streams of its caller wait for one.
+    pub(crate) fn take_room(self: &Arc<Self>, share: Share, bytes: usize) -> Result<Charge, Full> {
+        let _first = self.caller.last_grant[share as usize].try_lock().map_err(|_| Full)?;
+        self.take(share, bytes)
+    }
+
+    /// Waits for such a charge. It leaves half of [`Share::Bytes`] to single calls.
+    pub(crate) async fn room(self: &Arc<Self>, share: Share, bytes: usize) -> Result<Charge, Full> {
+        let max = self.budget(share) / if share == Share::Bytes { 2 } else { 1 };
+        // One that waits for others has not stalled.
+        let _running = (share == Share::Bytes && !self.holds_bytes()).then(|| self.running());
+        let asked = Instant::now();
+        let mut last = self.caller.last_grant[share as usize].lock().await;
+        let mut charge = self.charge(share);
+        while charge.add_within(bytes.min(max / 2), max).is_err() {
+            let waited = asked.max(*last).elapsed();
+            if waited > ROOM_TIMEOUT {
+                return Err(Full);
+            }
+            if waited > STARVED_AFTER {
+                self.caller.budgets.is_starved.store(true, Ordering::Relaxed);
+            }
+            sleep(ROOM_INTERVAL).await;
+        }
+        *last = Instant::now();
+        Ok(charge)
+    }
+
+    /// Keeps the connection from being closed for another one, if the port has a seat for it.
+    pub(crate) fn seat(&self, has_requests: bool) -> Option<Arc<Seat>> {
+        let mut own = self.seat.lock();
+        let new = || self.caller.budgets.seats.take(&self.caller.seats, has_requests).map(Arc::new);
+        own.upgrade().or_else(new).inspect(|seat| *own = Arc::downgrade(seat))
+    }
+
+    /// Whether it has streams, and holds memory for which others can wait.
+    pub(super) fn holds_room(&self) -> bool {
+        let holds_results = self.held[Share::Results as usize].load(Ordering::Relaxed) > 0;
+        self.has_streams() && (holds_results || self.holds_bytes())
+    }
+
+    fn holds_bytes(&self) -> bool {
+        self.held[Share::Bytes as usize].load(Ordering::Relaxed) > CHECK_BYTES
+    }
+
+    fn has_seat(&self) -> bool {
+        self.seat.lock().strong_count() > 0
+    }
+
     /// The connection has a stream until the token is dropped.
-    pub(crate) fn streaming(&self) -> Arc<()> {
-        Arc::clone(&self.streams)
+    pub(crate) fn streaming(&self) -> OpenStream {
+        (Arc::clone(&self.streams), self.seat(true))
     }
 
     pub(super) fn has_streams(&self) -> bool {
@@ -238,7 +316,12 @@ impl Usage {
     pub(super) fn rank(&self) -> impl Ord + use<> {
         let connections = self.caller.connections();
         let running = self.runs().then_some(Reverse(connections));
-        (Reverse(connections / MANY_CONNECTIONS), running, self.used.load(Ordering::Relaxed))
+        (
+            self.has_seat(),
+            Reverse(connections / MANY_CONNECTIONS),
+            running,
+            self.used.load(Ordering::Relaxed),
+        )
     }
 
     /// Whether it held bytes and ran no call, at the last check and now, without progress between.
@@ -275,12 +358,16 @@ pub(crate) struct Charge {
 impl Charge {
     /// Takes `more`, or nothing: even for a moment, it could get calls on other threads refused.
     pub(crate) fn add(&mut self, more: usize) -> Result<(), Full> {
+        self.add_within(more, self.usage.budget(self.share))
+    }
+
+    fn add_within(&mut self, more: usize, max: usize) -> Result<(), Full> {
         let share = self.share as usize;
         let Caller { budgets, held, .. } = &*self.usage.caller;
         let is_check = self.share == Share::Bytes && self.amount + more <= CHECK_BYTES;
         let take = |all: usize| {
             // The caller's part is taken without `more`, so small callers can use all of the budget.
-            let fits = held[share].load(Ordering::Relaxed) + all + more <= budgets.max[share];
+            let fits = held[share].load(Ordering::Relaxed) + all + more <= max;
             // Trailers take nothing, so the error itself can be sent.
             (fits || more == 0 || is_check).then_some(all + more)
         };
@@ -341,20 +428,22 @@ impl Drop for Turn {
     }
 }
 
-/// The connections of a port, with some that have ended.
+/// The connections of a port and their callers, with some that have ended.
 #[derive(Default)]
-pub(super) struct OpenConnections(Vec<Weak<Usage>>);
+pub(super) struct OpenConnections(Vec<Weak<Usage>>, BTreeMap<IpAddr, Weak<Caller>>);
 
 impl OpenConnections {
     /// Adds a connection, if there is room.
     pub(super) fn add(&mut self, from: IpAddr, port: &Port) -> Option<Arc<Usage>> {
         let from = Caller::address(from);
-        let known =
-            self.0.iter().filter_map(Weak::upgrade).find(|usage| usage.caller.address == from);
-        let caller = match known {
-            Some(usage) => Arc::clone(&usage.caller),
-            None => Caller::new(from, Arc::clone(&port.budgets)),
-        };
+        port.budgets.seats.connections_max.store(port.connections_max, Ordering::Relaxed);
+        if self.0.len().max(self.1.len()) >= port.connections_max {
+            self.forget_ended();
+        }
+        let known = self.1.entry(from).or_default();
+        let caller =
+            known.upgrade().unwrap_or_else(|| Caller::new(from, Arc::clone(&port.budgets)));
+        *known = Arc::downgrade(&caller);
         self.make_room(port.connections_max, caller.connections()).then(|| {
             let usage = Arc::new(Usage::new(caller));
             self.0.push(Arc::downgrade(&usage));
@@ -372,7 +461,7 @@ impl OpenConnections {
         let rank = |at: &usize| self.0[*at].upgrade().map(|usage| usage.rank());
         let Some(first) = (0..self.0.len()).min_by_key(rank) else { return false };
         if let Some(usage) = self.0[first].upgrade() {
-            if usage.runs() && usage.caller.connections() <= connections {
+            if usage.has_seat() || usage.runs() && usage.caller.connections() <= connections {
                 return false;
             }
             usage.close();
@@ -381,9 +470,18 @@ impl OpenConnections {
         true
     }
 
-    pub(super) fn close_stalled(&mut self) {
+    fn forget_ended(&mut self) {
         self.0.retain(|usage| usage.strong_count() > 0);
-        let stalled = self.0.iter().filter_map(Weak::upgrade).filter(|usage| usage.has_stalled());
+        self.1.retain(|_, caller| caller.strong_count() > 0);
+    }
+
+    pub(super) fn close_stalled(&mut self, among: fn(&Usage) -> bool) {
+        self.forget_ended();
+        let stalled = self
+            .0
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|usage| among(usage) && usage.has_stalled());
         let closed = stalled.inspect(|usage| usage.close()).count();
         if closed > 0 {
             tracing::info!("{closed} connections closed: their clients neither read nor send");
@@ -482,7 +580,7 @@ mod tests {
             Caller::new(Ipv6Addr::LOCALHOST.into(), Arc::new(Budgets::new(1000, 10, 10, 0)));
         let usages: Vec<_> =
             (0..count).map(|_| Arc::new(Usage::new(Arc::clone(&caller)))).collect();
-        (OpenConnections(usages.iter().map(Arc::downgrade).collect()), usages)
+        (OpenConnections(usages.iter().map(Arc::downgrade).collect(), BTreeMap::new()), usages)
     }
 
     #[tokio::test]

@@ -56,6 +56,8 @@ pub struct Meters {
     pub scrubbed: Scrubbed,
     /// Nanoseconds from proposing a command on this leader until it is applied.
     pub proposals: Histogram,
+    /// Nanoseconds from when a live stream is due until it has its results.
+    pub live_lag: Histogram,
     /// Alarms that this leader has logged, by `module` and `outcome`.
     pub alarms: Counters<OwnedLabels<2>>,
     /// Terms in which this leader has handed over, by `reason`.
@@ -76,6 +78,7 @@ impl Default for Meters {
             log: LogMeter::default(),
             scrubbed: Scrubbed::default(),
             proposals: Histogram::new(LATENCY_NS),
+            live_lag: Histogram::new(LATENCY_NS),
             alarms: Counters::default(),
             handovers: Counters::default(),
             rate_refusals: Counters::default(),
@@ -136,6 +139,7 @@ metrics! {
     pending_bytes: Gauge, "Size of accepted commands without a reply";
     pending_limit: Gauges, "Limit of pending calls; further calls wait or are refused";
     live_streams: Gauge, "Open streams, including those that wait for changes";
+    streams_refused: Counter, "New streams for which there was no room";
 
     panics: Counter, "Panics: bugs in Balsa, each of which has ended a call or a connection";
     stderr_dropped_lines: Counter, "Lines of diagnostics that standard error did not take in time";
@@ -282,6 +286,11 @@ impl Metrics {
                 "raft_append_seconds",
                 "From sending entries to a follower until it has synced them",
                 &replication.append,
+            ),
+            (
+                "live_lag_seconds",
+                "From when a live stream is due until it has run",
+                &meters.live_lag,
             ),
             ("log_fsync_seconds", "Writing and syncing a batch of log records", &log.syncs),
             ("apply_batch_seconds", "Applying a batch and publishing the state", &apply.batch),

@@ -68,8 +68,9 @@ async fn run(client: &Client, script: &str) -> u64 {
 
 /// Gives the nodes a module for each service, and `more` lines after the last one.
 fn configure(cluster: &Cluster, services: &[&str], more: &str) {
-    let names = ["a", "b", "c"].into_iter().zip(services);
-    let wasm: Vec<_> = names.map(|(name, it)| (name, relay::wasm(name, it, ""))).collect();
+    let names = [("a", ""), ("b", ""), ("c", relay::GREETS)].into_iter().zip(services);
+    let wasm: Vec<_> =
+        names.map(|((name, more), it)| (name, relay::wasm(name, it, more))).collect();
     let modules: Vec<_> = wasm.iter().map(|(name, wasm)| file(name, wasm)).collect();
     wasm.iter().for_each(|(name, wasm)| cluster.put_all(&format!("{name}.wasm"), wasm));
     let replicas = cluster.nodes.len().try_into().unwrap();
@@ -202,6 +203,76 @@ async fn queries_have_the_present_rights_of_their_caller() {
     rules(&token(&cluster, "ann").await.1, "token:ann", "relay.v1.B/*");
     let ended = page.stream.next().await.unwrap_err();
     assert!(ended.to_string().contains("UNAUTHENTICATED"), "{ended}");
+}
+
+#[tokio::test]
+async fn users_share_a_run_until_it_or_its_callee_asks_who_calls() {
+    let cluster = start(1).await;
+    let (mut users, mut lines) = (Vec::new(), String::new());
+    for name in ["ann", "bob", "eve"] {
+        let (file, own) = token(&cluster, name).await;
+        users.push(cluster.nodes[0].client_with(&Access { token: Some(file), tls: None }));
+        lines += &own;
+    }
+    lines += &allow(&["token:ann", "token:bob", "module:a"], "*");
+    lines += &allow(&["token:eve"], "relay.v1.A/*");
+    configure(&cluster, &["A", "B", "C"], &lines);
+    let [ann, bob, eve] = &users[..] else { panic!("there are three") };
+    let (path, request) = relay::request("CC+k1");
+    until("ann can write", async || ann.command(&path, request.clone()).await.ok()).await;
+
+    let mut pages = Vec::new();
+    for (name, user) in [("ann", ann), ("bob", bob)] {
+        let mut page = Page::of(user, &["CQ?k", "AQc", "AQ(BQo)"]).await;
+        assert_eq!(page.next().await, format!("0=1 1=token:{name} 2=token:{name}"));
+        pages.push((name, page));
+    }
+    let refused = Page::of(eve, &["CQ?k", "AQ*"]).await.next().await;
+    assert_eq!(refused, "0=PermissionDenied 1=0");
+    assert_eq!(runs_of(&cluster, "C/Q").await, 1);
+
+    for (script, shown, runs) in [
+        ("CC+k2", "0=2", 1..=1),
+        ("CC+f1", "0=token:NAME2", 2..=2),
+        ("CC+k3", "0=token:NAME3", 2..=2),
+        // Neither has waited for the run of the other.
+        ("CC-f", "0=3", 1..=2),
+        ("CC+k4", "0=4", 1..=1),
+    ] {
+        let before = runs_of(&cluster, "C/Q").await;
+        run(ann, script).await;
+        for (name, page) in &mut pages {
+            assert_eq!(page.next().await, shown.replace("NAME", name));
+        }
+        assert!(runs.contains(&(runs_of(&cluster, "C/Q").await - before)), "{script}");
+    }
+
+    let before = runs_of(&cluster, "C/Q").await;
+    let request = WatchRequest { queries: vec![query("CQ?k")] }.encode_to_vec();
+    let stale = ann.query_stream(LIVE_WATCH, request, Read::Stale { min_index: 0 }).await;
+    stale.unwrap().next().await.unwrap();
+    assert_eq!(runs_of(&cluster, "C/Q").await, before + 1, "a stale read has its own run");
+}
+
+#[tokio::test]
+async fn pages_outlast_a_result_that_they_could_not_hold_once_each() {
+    let cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
+    let client = cluster.client();
+    let get = Query {
+        method: "/kvstore.v1.KvStore/Get".into(),
+        request: GetRequest { key: "k".into() }.encode_to_vec().into(),
+        ..Query::default()
+    };
+    let mut pages = Vec::new();
+    for _ in 0..100 {
+        pages.push(Page::open(&cluster.client(), vec![get.clone()]).await.unwrap());
+    }
+    let put = PutRequest { key: "k".into(), value: vec![0; 900_000].into(), ..<_>::default() };
+    client.command("/kvstore.v1.KvStore/Put", put.encode_to_vec()).await.unwrap();
+    for page in &mut pages {
+        page.next().await;
+        assert_eq!(page.next().await, "0=large");
+    }
 }
 
 #[tokio::test]

@@ -49,7 +49,7 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
         },
     )?;
     linker.func_wrap(ABI, "config", |mut caller: Calling<'_>, ptr: u32, cap: u32| {
-        host(&mut caller, |guest| of_caller(guest, |call| &call.config, Span::new(ptr, cap)))
+        host(&mut caller, |guest| of_call(guest, |call| &call.config, Span::new(ptr, cap)))
     })?;
     linker.func_wrap(
         ABI,
@@ -130,13 +130,18 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
     Ok(bytes.len() as u32)
 }
 
-/// Writes a text about the caller, as far as it fits. Returns its full length, or -1 if it is
-/// empty.
+/// Like [`of_call`], for a text that differs from client to client.
 pub(super) fn of_caller(
     guest: &mut Guest<'_>,
     text: fn(&Call) -> &str,
     to: Span,
 ) -> Result<i32, HostError> {
+    guest.run.state.note_caller();
+    of_call(guest, text, to)
+}
+
+/// Writes a text about the call, as far as it fits. Returns its full length, or -1 if it is empty.
+fn of_call(guest: &mut Guest<'_>, text: fn(&Call) -> &str, to: Span) -> Result<i32, HostError> {
     let text = text(&guest.run.call).as_bytes();
     guest.meter.charge(cost::CALLER.call + cost::CALLER.byte * text.len() as u64)?;
     let to = to.of_mut(guest.memory)?;

@@ -8,22 +8,11 @@ use balsa_protocol::command::{Refused, Status};
 
 use super::warnings::EXPIRING;
 use crate::desired::is_plain_key;
+use crate::service::Audience;
 use crate::service::{FOR_OPERATORS, why_refused};
 
 /// How the problems begin that quote no file. Other nodes send theirs only as text.
 const PUBLIC: [&str; 2] = [EXPIRING, Lost::WORDS];
-
-/// Who reads a status.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Audience {
-    /// Those with a right, or on a node's socket.
-    Operators,
-    /// Others, in a cluster without rules. They read all but the values in files.
-    Open,
-    /// Others, in a cluster with rules.
-    #[default]
-    Anyone,
-}
 
 impl Audience {
     /// Removes a module's own words from a refusal. They may quote its settings or its data.

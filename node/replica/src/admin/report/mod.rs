@@ -23,7 +23,6 @@ use balsa_telemetry::metrics::Meters;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-pub use self::audience::Audience;
 use self::warnings::expires_soon;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
 use crate::desired::urls;
@@ -32,6 +31,7 @@ use crate::health::{
 };
 use crate::leader::{Seat, target_status, versions};
 use crate::read::Reads;
+use crate::service::Audience;
 use crate::write::Writes;
 
 /// Digests in a status: enough that two nodes under load have an index in common.

@@ -9,9 +9,10 @@ use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::{admin, command};
 use balsa_tls::Certificates;
 
-use crate::admin::{Audience, Report};
+use crate::admin::Report;
 use crate::health::tasks;
 use crate::leader::versions;
+use crate::service::Audience;
 use crate::service::why_refused;
 
 /// How the warning about an expiring certificate begins.

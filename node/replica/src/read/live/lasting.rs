@@ -1,4 +1,4 @@
-//! What the live streams of a service with the option `lasting_streams` outlast.
+//! What live streams outlast: a failover, and more with the service option `lasting_streams`.
 
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::HostFault;
@@ -8,6 +8,9 @@ use crate::readiness::Readiness;
 
 /// A node that is behind its leader, and applies nothing for so many checks, may never catch up.
 const BEHIND_CHECKS_MAX: u32 = 30;
+
+/// All streams outlast a delay of so many checks. Their clients would return to busy nodes at once.
+const DELAY_CHECKS_MAX: u32 = 4;
 
 /// Why a node is not ready.
 #[derive(Debug)]
@@ -21,12 +24,25 @@ pub(crate) struct Problem {
 #[derive(Debug, Default)]
 pub(crate) struct Patience {
     behind: u32,
+    delayed: u32,
     applied: u64,
 }
 
 impl Patience {
+    /// The problem that ends streams after the next check, if any.
+    pub(crate) fn check(
+        &mut self,
+        readiness: Readiness,
+        applied: u64,
+        is_leaderless: bool,
+    ) -> Option<Problem> {
+        let problem = self.problem(readiness, applied);
+        self.delayed = if problem.is_some() { self.delayed.saturating_add(1) } else { 0 };
+        problem.filter(|it| it.ends_all || is_leaderless || self.delayed > DELAY_CHECKS_MAX)
+    }
+
     /// The gravest problem in the next check of a node's readiness, at this applied index.
-    pub(crate) fn problem(&mut self, readiness: Readiness, applied: u64) -> Option<Problem> {
+    fn problem(&mut self, readiness: Readiness, applied: u64) -> Option<Problem> {
         let failed: Vec<_> = readiness.checks.into_iter().filter(|it| it.is_blocking()).collect();
         let is_behind = !failed.is_empty() && failed.iter().all(|it| it.name != "leader_known");
         let stands_still = std::mem::replace(&mut self.applied, applied) == applied;
@@ -57,6 +73,21 @@ pub(super) fn has_same_code(view: &View, method: &str, generation: u64) -> Resul
 mod tests {
     use super::*;
     use crate::readiness::Check;
+
+    #[test]
+    fn all_streams_outlast_a_failover() {
+        let mut patience = Patience::default();
+        let mut ends = |failed: Option<&'static str>, is_leaderless| {
+            let checks = failed.map(|name| Check { name, result: Err(name.into()), needed: true });
+            patience.check(Readiness { checks: Vec::from_iter(checks) }, 0, is_leaderless).is_some()
+        };
+        for delay in ["leader_known", "caught_up"] {
+            assert_eq!((0..9).find(|_| ends(Some(delay), false)), Some(DELAY_CHECKS_MAX));
+            assert!(!ends(None, false));
+        }
+        assert!(ends(Some("leader_known"), true));
+        assert!(ends(Some("not_draining"), false));
+    }
 
     #[test]
     fn lasting_streams_end_on_a_node_that_is_unfit_or_stays_behind_its_leader() {

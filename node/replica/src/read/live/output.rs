@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use balsa_engine::state_machine::View;
-use balsa_engine::wasm::{Reserved, Surroundings};
+use balsa_engine::wasm::Surroundings;
 use balsa_protocol::limits::{RESULT_BYTES_MAX, STREAM_BYTES_MAX};
 use bytes::Bytes;
 
-use crate::stream::room_of;
+use crate::stream::{holding, room_of};
 
 /// The messages of one call.
 #[derive(Default)]
@@ -19,15 +19,6 @@ pub(super) struct Output {
     pub(super) lacks_memory: bool,
     room_max: usize,
     node: Option<Arc<dyn Surroundings>>,
-}
-
-/// A message, with its part of the node's memory for large ones.
-struct Held(Bytes, #[allow(dead_code, reason = "it ends on drop")] Reserved);
-
-impl AsRef<[u8]> for Held {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
 }
 
 impl Output {
@@ -51,7 +42,7 @@ impl Output {
                 self.lacks_memory = true;
                 return ControlFlow::Break(());
             };
-            message = Bytes::from_owner(Held(message, reserved));
+            message = holding(message, reserved);
         }
         self.room = room;
         self.messages.push(message);
@@ -61,7 +52,7 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
-    use balsa_engine::wasm::{Member, Node};
+    use balsa_engine::wasm::{Member, Node, Reserved};
     use tokio::sync::Semaphore;
 
     use super::*;

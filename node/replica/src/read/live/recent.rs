@@ -58,7 +58,13 @@ impl Recent {
 
     /// What has changed after `index`; `None`: not all of it is known any more.
     pub(super) fn after(&self, index: u64) -> Option<Vec<Arc<Changes>>> {
+        self.between(index, u64::MAX)
+    }
+
+    /// The same up to the state of index `last`.
+    pub(super) fn between(&self, index: u64, last: u64) -> Option<Vec<Arc<Changes>>> {
         let later = self.changes.iter().rev().take_while(|(at, _)| *at > index);
-        (self.since <= index).then(|| later.map(|(_, changes)| changes.clone()).collect())
+        let within = later.filter(|(at, _)| *at <= last).map(|(_, changes)| changes.clone());
+        (self.since <= index).then(|| within.collect())
     }
 }

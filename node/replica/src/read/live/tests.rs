@@ -9,14 +9,16 @@ use balsa_engine::testing::{FOLLOW, HEAR, PUT, Text, board, install};
 use balsa_engine::wasm::{Engine, KeyRange};
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::{Entry, entry::Payload};
+use futures::future::{BoxFuture, FutureExt};
 use prost::Message;
 use tempfile::TempDir;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::super::streams;
 use super::*;
-use crate::service::Query;
+use crate::service::{Allowance, Permit, Query};
 use crate::stream::{Event, Messages, channel};
 use balsa_consensus::deliver::Deliver;
 
@@ -33,7 +35,12 @@ impl Rig {
         // An engine of its own, which counts its calls.
         let (engine, dir) = (Engine::new(1).unwrap(), tempfile::tempdir().unwrap());
         let mut machine = StateMachine::open(engine, Options::new(dir.path())).unwrap();
-        let live = Live::start(machine.reader().view(), &Fatal::default());
+        let live = Live::start(
+            machine.reader().view(),
+            1,
+            balsa_telemetry::metrics::Meters::default().live_lag,
+            &Fatal::default(),
+        );
         machine.set_listener(live.clone());
         let mut rig =
             Self { machine, live, deliver: Deliver::start(&Default::default()), _dir: dir };
@@ -132,8 +139,33 @@ impl Rig {
     }
 }
 
-fn plenty() -> Memory {
-    Arc::new(|_| Some(Box::new(())))
+/// Decides on the memory of streams, and has that of results.
+struct Share<F>(F, Arc<Semaphore>);
+
+impl<F: Fn(usize) -> Option<Permit> + Send + Sync> Allowance for Share<F> {
+    fn for_stream(&self, bytes: usize) -> Option<Permit> {
+        self.0(bytes)
+    }
+
+    fn for_results(&self, bytes: usize) -> Option<Permit> {
+        Some(Box::new(self.1.clone().try_acquire_many_owned(bytes as u32).ok()?))
+    }
+
+    fn wait_for_results(&self, bytes: usize) -> BoxFuture<'static, Option<Permit>> {
+        let taken = self.1.clone().acquire_many_owned(bytes as u32);
+        taken.map(|permit| Some(Box::new(permit) as Permit)).boxed()
+    }
+}
+
+fn share(
+    streams: impl Fn(usize) -> Option<Permit> + Send + Sync + 'static,
+    results: usize,
+) -> Memory {
+    Arc::new(Share(streams, Arc::new(Semaphore::new(results))))
+}
+
+pub(in crate::read) fn plenty() -> Memory {
+    share(|_| Some(Box::new(())), 1 << 30)
 }
 
 fn encoded(text: &str) -> Bytes {
@@ -218,7 +250,7 @@ async fn clients_that_have_read_on_at_the_same_time_share_a_call() {
         assert_eq!(text(client).await, "one");
     }
     // Each thread may have taken some clients before the others came.
-    assert!(rig.calls() <= calls + u64::from(LIVE_CALLS_MAX) + 1);
+    assert!(rig.calls() <= calls + u64::from(LIVE_THREADS_MIN) + 1);
 }
 
 #[tokio::test]
@@ -227,9 +259,9 @@ async fn changes_queue_one_job_until_a_thread_takes_it() {
     let (live, _received) = (rig.live.clone(), rig.follow("a"));
     let mut waiting = live.waiting.lock();
     // Each thread takes one of these jobs, and then waits for the lock.
-    (0..LIVE_CALLS_MAX).for_each(|_| live.tidy(None));
+    (0..LIVE_THREADS_MIN).for_each(|_| live.tidy(None));
     let deadline = Instant::now() + Duration::from_secs(20);
-    while !live.jobs.is_empty() {
+    while live.jobs.urgent() > 0 {
         assert!(Instant::now() < deadline, "the threads take no jobs");
         std::thread::yield_now();
     }
@@ -237,7 +269,7 @@ async fn changes_queue_one_job_until_a_thread_takes_it() {
     // Like a stream that begins to wait.
     live.wake(&mut waiting);
     rig.put("b=two");
-    assert_eq!(live.jobs.len(), 1);
+    assert_eq!(live.jobs.urgent(), 1);
 }
 
 #[tokio::test]
@@ -379,7 +411,7 @@ async fn only_a_lasting_stream_outlasts_new_limits_and_none_a_stop_that_it_has_m
 #[tokio::test]
 async fn a_client_without_memory_for_its_stream_is_told() {
     let rig = Rig::new();
-    let (client, mut received) = rig.client(Arc::new(|_| None));
+    let (client, mut received) = rig.client(share(|_| None, 0));
     rig.live.wait(rig.following("a"), rig.machine.progress().index(), vec![client]);
     assert_eq!(next(&mut received).await, Event::End(Err(FULL)));
 }
@@ -392,7 +424,7 @@ async fn what_a_client_has_not_read_takes_memory_though_the_first_call_has_ended
     let held = Arc::downgrade(&unread);
     // A stream that waits takes more than this one message.
     let memory = move |bytes| Some(Box::new(held.upgrade().filter(|_| bytes < 100)) as Permit);
-    let (client, mut received) = rig.client(Arc::new(memory));
+    let (client, mut received) = rig.client(share(memory, 0));
     rig.begin(FOLLOW, "a", client, Box::new(all.clone()));
     assert_eq!([&all, &unread].map(Arc::strong_count), [1, 2], "only what is there");
     assert_eq!(text(&mut received).await, "one");
@@ -402,4 +434,36 @@ async fn what_a_client_has_not_read_takes_memory_though_the_first_call_has_ended
         }
     };
     timeout(Duration::from_secs(20), released).await.expect("it is released");
+}
+
+#[tokio::test]
+async fn equal_messages_take_memory_once_and_a_stream_without_any_gets_the_newest_later() {
+    let mut rig = Rig::new();
+    let memory = share(|_| Some(Box::new(())), 4000);
+    let mut clients = ["a", "a", "a", "b"].map(|key| {
+        let (client, received) = rig.client(memory.clone());
+        rig.live.wait(rig.following(key), rig.machine.progress().index(), vec![client]);
+        received
+    });
+    // The module sends a long value at its size, but does not encode it.
+    let put = |rig: &mut Rig, key: u8, bytes: usize| {
+        let request = vec![key; bytes + 2].into();
+        rig.apply(Kind::Call(pb::Call { method: PUT.into(), request, ..pb::Call::default() }));
+    };
+    let has = |event: &Event, bytes| matches!(event, Event::Message(it) if it.len() == bytes);
+    put(&mut rig, b'a', 3000);
+    let mut unsent = Vec::new();
+    for client in &mut clients[..3] {
+        unsent.push(next(client).await);
+    }
+    assert!(unsent.iter().all(|event| has(event, 3000)));
+    let calls = rig.calls();
+    put(&mut rig, b'b', 3001);
+    // Besides the rig and its state machine, only a thread at work has a reference.
+    while rig.calls() == calls || Arc::strong_count(&rig.live) > 2 {
+        tokio::task::yield_now().await;
+    }
+    put(&mut rig, b'b', 3002);
+    drop(unsent);
+    assert!(has(&next(&mut clients[3]).await, 3002));
 }

@@ -10,7 +10,7 @@ use balsa_engine::state_machine::Changes;
 use balsa_engine::storage::keys::after_prefix;
 use balsa_engine::wasm::KeyRange;
 
-use super::{Client, Problem, StandingQuery};
+use super::{Client, Party, Problem, StandingQuery};
 use crate::service::ServiceError;
 
 type Index = BTreeMap<Vec<u8>, BTreeSet<u64>>;
@@ -69,6 +69,11 @@ impl Waiting {
             self.times.remove(&(until_ms, number));
         }
         clients
+    }
+
+    /// That of a client of a waiting query.
+    pub(super) fn party_of(&self, query: &Arc<StandingQuery>) -> Party {
+        self.clients.get(query).and_then(|(_, all)| all.first()).map_or(0, |client| client.party)
     }
 
     /// Where queries that wait for a range are kept, and under which key.

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use balsa_engine::policy::{Caller, Policy};
-use balsa_replica::service::Backend;
+use balsa_replica::service::{Backend, ServiceError};
 use balsa_tls::Presented;
 use futures::future::{BoxFuture, FutureExt, pending};
 use tonic::Status;
 
 use super::access::Access;
 use super::issuers::Verified;
+use crate::api::wire::status::of_error;
 use crate::transport::Usage;
 
 /// How soon a quiet stream ends after its credential has lapsed.
@@ -68,7 +69,18 @@ impl Lease {
     /// Fails once a new call with the same credential, on the same connection, would.
     pub(crate) fn check(&self) -> Result<(), Status> {
         self.access.check_tls(&self.usage)?;
-        self.access.check_again(&self.credential, &self.policy)
+        self.access.check_again(&self.credential, &self.policy)?;
+        self.check_claims()
+    }
+
+    /// Fails if a new call would have other claims, so that the client opens its stream again.
+    pub(crate) fn check_claims(&self) -> Result<(), Status> {
+        let Some(Proof::Jwt(token)) = &self.credential.proof else { return Ok(()) };
+        let claims = self.access.issuers.claims(token, &(self.policy)());
+        if claims.is_ok_and(|claims| claims == self.credential.claims) {
+            return Ok(());
+        }
+        Err(of_error(ServiceError::StreamEnded("balsa.toml names other claims now".into())))
     }
 
     /// The same, and fails if the caller has no right to a method for operators.

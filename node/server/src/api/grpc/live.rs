@@ -41,7 +41,7 @@ struct Counted {
     queries: Vec<()>,
 }
 
-/// Begins the stream. Returns the index of its first results too.
+/// Begins the stream. Also returns an index that its first results have reached.
 pub(super) async fn watch<B: Backend>(
     core: &Arc<Core<B>>,
     request: Request<ClientBody>,

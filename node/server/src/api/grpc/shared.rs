@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use balsa_protocol::Reason;
 use balsa_protocol::limits::{LIVE_STREAM_BYTES, METHOD_BYTES_MAX};
-use balsa_replica::service::{self, Backend, Permit, Query, ServiceError, Streaming};
+use balsa_replica::service::{self, Allowance, Backend, Permit, Query, ServiceError, Streaming};
 use balsa_telemetry::metrics::Metrics;
 use balsa_telemetry::traces::Traces;
-use futures::FutureExt;
+use futures::future::{BoxFuture, FutureExt};
 use http::HeaderMap;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -36,6 +36,25 @@ pub(super) struct Core<B> {
     pub(super) stopping: CancellationToken,
 }
 
+/// The budgets of a connection's address.
+struct OfClient(Arc<Usage>);
+
+impl Allowance for OfClient {
+    fn for_stream(&self, bytes: usize) -> Option<Permit> {
+        Some(Box::new(self.0.take(Share::Live, bytes).ok()?))
+    }
+
+    fn for_results(&self, bytes: usize) -> Option<Permit> {
+        Some(Box::new(self.0.take_room(Share::Results, bytes).ok()?))
+    }
+
+    fn wait_for_results(&self, bytes: usize) -> BoxFuture<'static, Option<Permit>> {
+        let usage = Arc::clone(&self.0);
+        async move { Some(Box::new(usage.room(Share::Results, bytes).await.ok()?) as Permit) }
+            .boxed()
+    }
+}
+
 impl<B: Backend> Core<B> {
     pub(super) fn table(&self) -> Arc<Table> {
         self.routes.table(&self.backend.catalog())
@@ -52,15 +71,31 @@ impl<B: Backend> Core<B> {
         let bytes = LIVE_STREAM_BYTES + query.request.len() + query.claims.len();
         let watched = query.watch.iter().flat_map(|it| &it.queries).map(|(it, _)| it.bytes());
         let bytes = bytes + watched.sum::<usize>();
-        let _waiting = usage.take(Share::Live, bytes)?;
-        let (waiter, share) = (Arc::clone(usage), Arc::clone(usage));
+        let full = "this node has as many connections with streams as it takes; try another one";
+        let _seat = usage.seat(false).ok_or_else(|| self.refuse(ServiceError::Overloaded(full)))?;
+        let waiting = usage.take(Share::Live, bytes);
+        let _waiting = waiting.inspect_err(|_| _ = self.metrics.streams_refused.inc())?;
+        let waiter = Arc::clone(usage);
         let turn = async move {
             let turn = waiter.turn(TURN_TIMEOUT).await.map(|turn| Box::new(turn) as Permit);
             turn.map_err(|_| ServiceError::Overloaded("too many streams are being read"))
         };
-        let memory = move |bytes| Some(Box::new(share.take(Share::Live, bytes).ok()?) as Permit);
+        let memory = OfClient(Arc::clone(usage));
         let begun = self.backend.query_stream(query, requests, turn.boxed(), Arc::new(memory));
-        within(deadline, begun).await?.map_err(of_error)
+        within(deadline, begun).await?.map_err(|error| self.refuse(error))
+    }
+
+    /// The error of a stream that does not begin.
+    fn refuse(&self, error: ServiceError) -> Status {
+        if let ServiceError::Overloaded(why) = error
+            && (self.metrics.streams_refused.inc() + 1).is_power_of_two()
+        {
+            tracing::warn!(
+                why,
+                "new streams are refused; see node.client_memory_bytes and ulimit -Hn"
+            );
+        }
+        of_error(error)
     }
 
     /// Looks up a path that has no route yet. Its module may have been activated a moment ago,

@@ -7,7 +7,7 @@
 //! The status is in the trailers, with the reasons and details of a unary call. If the client hangs
 //! up, the body is dropped, and with it the query.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 
 use balsa_protocol::limits::RESULT_BYTES_MAX;
 use balsa_replica::service::{Backend, ServiceError, Streaming};
@@ -24,7 +24,7 @@ use crate::api::wire::large;
 use crate::api::wire::message::{self, PREFIX_BYTES};
 use crate::api::wire::requests::closing;
 use crate::api::wire::status::{of_error, outcome_for};
-use crate::transport::Share;
+use crate::transport::{OpenStream, Share};
 
 /// The size of a batch: two HTTP/2 frames of the usual size.
 const BATCH_BYTES: usize = 32 * 1024;
@@ -55,15 +55,15 @@ pub(super) struct Stream {
     messages: Messages,
     /// An event that was received and not sent yet.
     received: Option<Event>,
-    /// A [large] message whose prefix was sent.
-    begun: Option<Bytes>,
+    /// The rest of a message whose prefix was sent: a [large] one, or one in pieces.
+    begun: VecDeque<Bytes>,
     /// Cancelled when the node stops.
     stopping: CancellationToken,
     /// Completes with an error when the client's messages can no longer be read, or its credential
     /// has lapsed.
     failure: BoxFuture<'static, Status>,
     client: Client,
-    _open: Arc<()>,
+    _open: OpenStream,
 }
 
 impl Stream {
@@ -76,8 +76,15 @@ impl Stream {
     ) -> Result<Self, Status> {
         let failure = select(failure, client.lease.lapsed()).map(|it| it.factor_first().0).boxed();
         let _open = client.usage.streaming();
-        let mut stream =
-            Self { messages, received: None, begun: None, stopping, failure, client, _open };
+        let mut stream = Self {
+            messages,
+            received: None,
+            begun: VecDeque::new(),
+            stopping,
+            failure,
+            client,
+            _open,
+        };
         let first = stream.receive().await?;
         if let Event::End(end) = &first {
             outcome_for(end.clone().map_err(of_error)?, stream.client.shows_traps)?;
@@ -96,7 +103,7 @@ impl Stream {
                     let why = "the query that this call waits for has sent no message";
                     return Err(Status::internal(why));
                 }
-                Event::Idle | Event::Mark => {}
+                Event::Idle | Event::Mark | Event::Pieces(_) => {}
             }
         }
     }
@@ -126,13 +133,17 @@ impl Stream {
     }
 
     async fn part(&mut self) -> Result<Part, Status> {
-        if let Some(message) = self.begun.take() {
+        if let Some(message) = self.begun.pop_front() {
             return Ok(Part::Data(message));
         }
         loop {
             match self.receive().await? {
-                Event::Message(message) => return self.batch(message).map(Part::Data),
+                Event::Message(message) => return self.batch(message).await.map(Part::Data),
+                Event::Pieces(pieces) => return self.first_piece(pieces).map(Part::Data),
                 Event::End(end) => {
+                    if matches!(end, Err(ServiceError::NotAllowed(_))) {
+                        self.client.lease.check_claims()?;
+                    }
                     let shows_traps = self.client.shows_traps;
                     let (_, trailers) = outcome_for(end.map_err(of_error)?, shows_traps)?;
                     return Ok(Part::End(Ok(trailers)));
@@ -143,13 +154,34 @@ impl Stream {
         }
     }
 
+    /// Begins a message whose pieces are not copied, except the first.
+    fn first_piece(&mut self, mut pieces: Vec<Bytes>) -> Result<Bytes, Status> {
+        self.client.lease.check()?;
+        self.client.usage.use_now();
+        let len: usize = pieces.iter().map(Bytes::len).sum();
+        let first = [&[0][..], &(len as u32).to_be_bytes(), &pieces[0]].concat();
+        let original = std::mem::replace(&mut pieces[0], first.into());
+        // A connection can stall only while it holds bytes.
+        let held = (original, self.client.usage.take(Share::Bytes, 1)?);
+        let last = pieces.pop().unwrap_or_default();
+        pieces.push(message::charged(last, held));
+        self.begun = pieces.into();
+        Ok(self.begun.pop_front().unwrap_or_default())
+    }
+
     /// `message`, with the small ones behind it.
-    fn batch(&mut self, message: Bytes) -> Result<Bytes, Status> {
+    async fn batch(&mut self, message: Bytes) -> Result<Bytes, Status> {
+        let usage = &self.client.usage;
+        // One write can give thousands of streams such a message at once.
+        let mut charge = match (SMALL_BYTES + 1..=RESULT_BYTES_MAX).contains(&message.len()) {
+            true => Box::pin(usage.room(Share::Bytes, PREFIX_BYTES + message.len())).await?,
+            false => usage.charge(Share::Bytes),
+        };
         self.client.lease.check()?;
         self.client.usage.use_now();
         if let Some(prefix) = large::prefix(&message) {
             let charge = self.client.usage.take(Share::Bytes, RESULT_BYTES_MAX)?;
-            self.begun = Some(message::charged(message, charge));
+            self.begun.push_back(message::charged(message, charge));
             return Ok(prefix);
         }
         let mut batch = BytesMut::new();
@@ -160,7 +192,7 @@ impl Stream {
             next = self.messages.try_next();
         }
         self.received = next;
-        let charge = self.client.usage.take(Share::Bytes, batch.len())?;
+        charge.cover(batch.len())?;
         Ok(message::charged(batch.freeze(), charge))
     }
 }

@@ -6,7 +6,7 @@ use balsa_client::RawCodec;
 use balsa_protocol::admin::admin_client::AdminClient;
 use balsa_protocol::admin::operator_client::OperatorClient;
 use balsa_protocol::admin::{ConsoleSessionRequest, ConsoleTokenRequest, RowsRequest};
-use balsa_protocol::command::{Policy, Token};
+use balsa_protocol::command::{People, Policy, Token};
 use balsa_tls::create::Authority;
 use balsa_tls::{Certificates, ClientTls, Identity, Mode};
 use bytes::Bytes;
@@ -123,6 +123,26 @@ async fn quiet_streams_end_when_their_jwt_expires_or_its_issuer_is_removed() {
     brief.end(Code::Unauthenticated, "it has expired").await;
     issuers.set(&[], &SavedKeys::new());
     lasting.end(Code::Unauthenticated, "is not an [[issuer]]").await;
+}
+
+#[tokio::test]
+async fn streams_are_renewed_when_the_rules_name_another_claim_of_their_jwt() {
+    let server = server(|options| options.access.issuers = issuers()).await;
+    let mut claims = claims();
+    claims["groups"] = json!(["staff"]);
+    let token = jwt(&json!({"alg": "EdDSA"}), &claims);
+    let streams = Streams::open(&server, &server.channel().await, Some(&token)).await;
+    let mut for_staff = rule("*", "*", "*");
+    for_staff.people = Some(People {
+        issuer: claims["iss"].as_str().unwrap().into(),
+        claim: "groups".into(),
+        values: vec!["staff".into()],
+        ..People::default()
+    });
+    let mut policy = policy(&[]);
+    policy.rules.push(for_staff);
+    server.fake.set_policy(policy);
+    streams.end(Code::Unavailable, "names other claims").await;
 }
 
 #[tokio::test]

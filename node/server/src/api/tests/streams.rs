@@ -363,6 +363,49 @@ async fn a_full_port_keeps_a_connection_that_waits_for_its_first_message() {
 }
 
 #[tokio::test]
+async fn a_full_port_keeps_its_streams_refuses_a_further_one_and_answers_single_calls() {
+    let few = |options: &mut Options| options.port.connections_max = 12;
+    let server = Server::with(Fake::serving(&[&*TEST, &*STREAM]), few).await;
+    let mut pages = Vec::new();
+    for _ in 0..10 {
+        let (_, mut stream, sender) = watch(&server, &[]).await.begin_with_one(&server).await;
+        sender.pause();
+        assert_eq!(stream.next().await.unwrap(), "one");
+        pages.push((stream, sender));
+    }
+    let mut others = Vec::new();
+    for _ in 0..20 {
+        let client = server.client().await;
+        assert_eq!(client.call(WATCH, &[], b"").await.failure().1, "OVERLOADED");
+        client.call(GET, &[], b"").await.message();
+        others.push(client);
+    }
+    server.until_counted("balsa_streams_refused_total 20").await;
+    for (stream, sender) in &mut pages {
+        sender.resume(&["two".into()], Box::new(()));
+        assert_eq!(stream.next().await.unwrap(), "two");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_gets_the_memory_of_those_that_are_not_read() {
+    let server = server().await;
+    let large = Bytes::from(vec![b'm'; 4_000_000]);
+    let mut pages = Vec::new();
+    for _ in 0..4 {
+        let (_, mut stream, sender) = watch(&server, &[]).await.begin_with_one(&server).await;
+        sender.pause();
+        assert_eq!(stream.next().await.unwrap(), "one");
+        sender.resume(std::slice::from_ref(&large), Box::new(()));
+        until(|| sender.is_idle()).await;
+        pages.push((stream, sender));
+    }
+    let (mut last, _sender) = pages.pop().unwrap();
+    assert!(last.body.frame().await.unwrap().unwrap().is_data());
+    until(|| pages.iter().any(|(_, sender)| sender.is_gone())).await;
+}
+
+#[tokio::test]
 async fn a_stream_is_one_span_until_its_end() {
     let spans = Spans::default();
     let traced = |options: &mut Options| options.traces = spans.traces();

@@ -32,7 +32,7 @@ use super::{SMALL_BYTES, gateway, part};
 use crate::api::schema::raw;
 use crate::api::wire::status::of_error;
 use crate::api::wire::{json, large, message};
-use crate::transport::{Share, Usage};
+use crate::transport::{Charge, Share, Usage};
 
 /// After this long without a message, a stream sends its filler. Proxies usually close a response
 /// that is silent for 30 or 60 seconds.
@@ -236,7 +236,7 @@ impl Format {
             }
         }
         if !output.is_raw {
-            return message::finish(self.messages(body.to_bytes(), output).await?);
+            return message::finish(self.messages(body.to_bytes(), output, None).await?);
         }
         let message = message::finish(body.to_bytes())?;
         let (content_type, data) = raw::of_response(message, output.field.as_ref())?;
@@ -262,7 +262,7 @@ impl Format {
                 Ok(data) if data.is_empty() && self.has_marks() => {
                     return Some((Ok(Frame::data(MARK.into())), Some((body, output))));
                 }
-                Ok(data) => match self.messages(data, &output).await {
+                Ok(data) => match self.streamed(data, &mut body, &output).await {
                     Ok(data) => return Some((Ok(Frame::data(data)), Some((body, output)))),
                     Err(status) => message::trailers(Some(status)),
                 },
@@ -271,6 +271,24 @@ impl Format {
             Some((Ok::<_, Status>(Frame::data(self.end(trailers))), None))
         };
         Body::new(StreamBody::new(stream::unfold(Some((body, output)), next)))
+    }
+
+    /// Converts what begins with this frame of a stream.
+    async fn streamed(
+        &'static self,
+        first: Bytes,
+        body: &mut Body,
+        output: &Output,
+    ) -> Result<Bytes, Status> {
+        if !self.is_json && self.protocol != Protocol::GrpcWebText {
+            return Ok(first);
+        }
+        let convert = async {
+            let (whole, room, kept) = large::join_pieces(first, body, &output.usage).await?;
+            Ok(message::charged(self.messages(whole, output, room).await?, kept))
+        };
+        // Each waiting stream would have room for it.
+        Box::pin(convert).await
     }
 
     /// What clients ignore between two messages. Connect and gRPC-Web have nothing of the kind.
@@ -284,24 +302,31 @@ impl Format {
         }
     }
 
-    /// Messages with their prefixes, converted to this format.
-    async fn messages(&'static self, data: Bytes, output: &Output) -> Result<Bytes, Status> {
-        if self.is_json {
+    /// Messages with their prefixes, converted to this format. `room` covers the copies in between.
+    async fn messages(
+        &'static self,
+        data: Bytes,
+        output: &Output,
+        room: Option<Charge>,
+    ) -> Result<Bytes, Status> {
+        let converted = if self.is_json {
             let max = json::bytes_max(&output.usage);
             let texts = json::write(data, output.message.clone(), self.is_gateway, max).await?;
-            let texts = output.charge(texts)?;
             let field = output.field.clone();
             if field.is_none() && !matches!(self.protocol, Protocol::Lines | Protocol::Events) {
-                return Ok(texts);
+                texts
+            } else {
+                let texts = if room.is_some() { texts } else { output.charge(texts)? };
+                let is_cheap = texts.len() <= SMALL_BYTES;
+                json::convert(is_cheap, move || Ok(self.arrange(texts, field.as_ref()))).await?
             }
-            let is_cheap = texts.len() <= SMALL_BYTES;
-            let arrange = move || Ok(self.arrange(texts, field.as_ref()));
-            output.charge(json::convert(is_cheap, arrange).await?)
         } else if self.protocol == Protocol::GrpcWebText {
-            output.charge(STANDARD.encode(data).into())
+            STANDARD.encode(data).into()
         } else {
-            Ok(data)
-        }
+            return Ok(data);
+        };
+        drop(room);
+        output.charge(converted)
     }
 
     /// Turns JSON with prefixes into lines or events, and leaves only `field` of each message.

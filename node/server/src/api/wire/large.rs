@@ -13,14 +13,17 @@ use balsa_replica::service::ServiceError;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use http_body::Frame;
-use http_body_util::{BodyStream, StreamBody};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 
 use super::json;
 use super::message::{PREFIX_BYTES, charged};
 use super::status::of_error;
-use crate::transport::{Share, Usage};
+use crate::transport::{Charge, Share, Usage};
+
+/// A larger frame is not kept beside its conversion.
+const KEPT_BYTES_MAX: usize = 4 * 1024;
 
 /// The prefix of `message`, if that is a large one.
 pub(crate) fn prefix(message: &[u8]) -> Option<Bytes> {
@@ -34,6 +37,32 @@ pub(crate) fn share(message: &[u8], kind: MethodKind) -> usize {
         MethodKind::Command => message.len(),
         MethodKind::Query => message.len().min(RESULT_BYTES_MAX),
     }
+}
+
+/// The whole messages that begin with the frame `first` of a stream, to be converted. One in pieces
+/// is joined once its client has room for the copies. Also returns that room, and what the converted
+/// message must keep, so that the next one is not made before it is written.
+pub(crate) async fn join_pieces(
+    first: Bytes,
+    body: &mut Body,
+    usage: &Arc<Usage>,
+) -> Result<(Bytes, Option<Charge>, Option<Bytes>), Status> {
+    let prefix = first.get(1..PREFIX_BYTES).and_then(|len| len.try_into().ok());
+    let len = prefix.map_or(0, |len| PREFIX_BYTES + u32::from_be_bytes(len) as usize);
+    if len <= first.len() {
+        let kept = Some(first.clone()).filter(|it| it.len() <= KEPT_BYTES_MAX);
+        return Ok((first, None, kept));
+    }
+    let room = usage.room(Share::Bytes, 3 * len).await?;
+    let mut whole = Vec::with_capacity(len);
+    whole.extend_from_slice(&first);
+    let mut last = first;
+    while whole.len() < len {
+        let piece = body.frame().await.transpose()?.and_then(|frame| frame.into_data().ok());
+        last = piece.ok_or_else(|| Status::internal("a message is cut off"))?;
+        whole.extend_from_slice(&last);
+    }
+    Ok((whole.into(), Some(room), Some(last)))
 }
 
 /// `body` with whole messages in each frame, to be converted. The copies count in full.

@@ -293,13 +293,7 @@ pub(crate) fn frame(message: &[u8], buffer: &mut BytesMut) {
 
 /// Bytes of a reply. Their charge ends when they are written, or the call is over.
 pub(crate) fn charged(bytes: Bytes, charge: impl Send + 'static) -> Bytes {
-    struct Charged<T>(Bytes, #[allow(dead_code, reason = "it ends on drop")] T);
-    impl<T> AsRef<[u8]> for Charged<T> {
-        fn as_ref(&self) -> &[u8] {
-            &self.0
-        }
-    }
-    Bytes::from_owner(Charged(bytes, charge))
+    balsa_replica::stream::holding(bytes, charge)
 }
 
 /// The body of a success, with the trailers among the module's `metadata`.

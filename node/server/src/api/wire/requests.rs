@@ -24,7 +24,7 @@ use tonic::Status;
 use super::STREAM_WINDOW_BYTES;
 use super::message::{self, ClientBody, PREFIX_BYTES, RECEIVE_TIMEOUT, late};
 use super::status::{failure, of_error};
-use crate::transport::{Charge, Share, Usage};
+use crate::transport::{Charge, OpenStream, Share, Usage};
 
 /// How far a stream is read ahead.
 const AHEAD_BYTES: usize = 32 * 1024;
@@ -48,7 +48,7 @@ pub(crate) struct Requests {
     held: Bytes,
     /// Of `held`.
     charge: Charge,
-    _open: (Charge, Arc<()>),
+    _open: (Charge, OpenStream),
 }
 
 impl Requests {

@@ -45,7 +45,7 @@ async fn a_silent_learner_prevents_a_new_version_and_does_not_end_the_one_in_use
     drop(turn);
     members.raise_apply_version().await;
     assert_eq!(
-        node.0.report.cluster_status(crate::admin::Audience::Operators).apply_version,
+        node.0.report.cluster_status(crate::service::Audience::Operators).apply_version,
         APPLY_VERSION
     );
 }
