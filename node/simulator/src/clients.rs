@@ -22,7 +22,7 @@ use crate::{faults, observer, scraps};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Far longer than a node without faults takes to send a change that it has applied.
-const WAKE_UP: Duration = Duration::from_millis(700);
+pub(crate) const WAKE_UP: Duration = Duration::from_millis(700);
 
 /// Starts all clients. They end when the set is dropped.
 pub(crate) fn start(world: &Rc<World>) -> JoinSet<()> {
@@ -43,7 +43,7 @@ pub(crate) fn start(world: &Rc<World>) -> JoinSet<()> {
     clients
 }
 
-fn holds(checked: Checked) {
+pub(crate) fn holds(checked: Checked) {
     checked.unwrap_or_else(|why| fail(why));
 }
 
@@ -115,6 +115,9 @@ pub(crate) async fn append(world: &World, client: &Client, book: u64) -> bool {
             let line = Line::of(&reply.message);
             holds(world.history.borrow_mut().reply(token, line, reply.index, true_time_ms()));
             if reply.replayed { "command replayed" } else { "command" }
+        }
+        Err(Error::Unavailable { last, .. }) if last.contains("over the rate") => {
+            "command over the rate"
         }
         Err(error) if was_not_applied(world, error) => "command not applied",
         Err(_) => "command with unknown outcome",
@@ -200,7 +203,7 @@ pub(crate) async fn attempt(
 }
 
 /// Writes bursts. In the silence between them, a change that a watcher has missed shows.
-async fn write_streams(world: Rc<World>, book: u64) {
+pub(crate) async fn write_streams(world: Rc<World>, book: u64) {
     loop {
         pause(Duration::from_secs(3)).await;
         let client = World::client_of(world.nodes_shuffled(), CLIENT_PORT, TIMEOUT / 2);
@@ -297,7 +300,7 @@ impl Watcher<'_> {
                 }
                 Ok(Ok(None)) => fail("a live stream has ended without an error"),
                 Ok(Err(_)) => return,
-                Err(_) if due.is_some_and(|due| self.was_able_since(due)) => {
+                Err(_) if due.is_some_and(|due| world.was_able(node, self.opened, due)) => {
                     fail(format!(
                         "node {node} does not send line {} of book {book}",
                         seen.get() + 1
@@ -310,12 +313,5 @@ impl Watcher<'_> {
                 Err(_) => {}
             }
         }
-    }
-
-    /// Whether the process of the stream has run without a fault from `time` on.
-    fn was_able_since(&self, time: Duration) -> bool {
-        let cluster = self.world.cluster.borrow();
-        let is_same = cluster.nodes[self.node].since < self.opened && !cluster.is_frozen(self.node);
-        is_same && self.world.faults.borrow().is_calm_since(self.node, time)
     }
 }

@@ -123,6 +123,9 @@ impl Cluster {
             String::new()
         };
         let archive = if self.scenario.has_archive { "url = \"/memory\"" } else { "" };
+        let rate = self.scenario.rate.map_or(String::new(), |rate| {
+            format!("[[rate]]\nname = \"all\"\nmodule = \"books\"\ncommands_per_second = {rate}\n")
+        });
         let window_ms = self.scenario.key_window.as_millis();
         let peer_addrs: Vec<_> = (0..NODES_MAX).map(|it| moves::address(it, PEER_PORT)).collect();
         let client_threads = [2, 0][node % 2];
@@ -141,7 +144,7 @@ replicas = {replicas}
 [[module]]
 name = "books"
 path = "books-{version}.wasm"
-{etcd}{shop}[limits]
+{etcd}{shop}{rate}[limits]
 idempotency_window_ms = {window_ms}
 [archive]
 {archive}
@@ -156,6 +159,13 @@ reserve_bytes = {RESERVE_BYTES}
             .and_then(|()| fs::write(dir.join("new"), toml))
             .and_then(|()| fs::rename(dir.join("new"), dir.join("balsa.toml")));
         written.expect("files can be written");
+    }
+
+    /// Takes the rate out of all files, since it could refuse the commands that prove service.
+    pub(crate) fn lift_rate(&mut self) {
+        if self.scenario.rate.take().is_some() {
+            (0..NODES_MAX).for_each(|node| self.write_files(node));
+        }
     }
 
     /// What a node would start with now.

@@ -123,6 +123,11 @@ impl History {
         if last.number == 0 { Ok(()) } else { self.see(last, now_ms) }
     }
 
+    /// A live query has found no module at `index`, so all books were empty there.
+    pub(crate) fn read_no_module(&mut self, index: u64) {
+        self.reads.extend((0..BOOKS).map(|book| (book, index, 0)));
+    }
+
     /// A line that a client has got in any way.
     pub(crate) fn see(&mut self, line: Line, now_ms: u64) -> Checked {
         let known = *self.lines.entry((line.book, line.number)).or_insert(line);
@@ -203,4 +208,4 @@ fn check_log(books: &[Vec<Line>]) -> Checked {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

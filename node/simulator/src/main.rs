@@ -20,6 +20,7 @@ mod lines;
 mod module;
 mod moves;
 mod observer;
+mod pages;
 mod promises;
 mod queues;
 mod report;

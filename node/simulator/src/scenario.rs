@@ -41,6 +41,8 @@ pub(crate) struct Scenario {
     pub(crate) reply_max: u64,
     /// `limits.idempotency_window_ms`
     pub(crate) key_window: Duration,
+    /// `commands_per_second` of a `[[rate]]` for the books, during the storm.
+    pub(crate) rate: Option<u32>,
 
     /// Between nodes, in one direction.
     pub(crate) delay: Micros,
@@ -105,6 +107,7 @@ impl Scenario {
             has_scraps: dice.random_bool(0.4),
             reply_max: pick(dice, &[2000, 120_000]),
             key_window: pick(dice, &[KEY_WINDOW, Duration::from_secs(4)]),
+            rate: None,
         };
         if has_effects {
             drawn.target_keys = pick(dice, &[Keys::Kept, Keys::Forgotten, Keys::Ignored]);
@@ -117,6 +120,12 @@ impl Scenario {
             drawn.log.segment_bytes = 256 * KIB;
         }
         drawn
+    }
+
+    /// Sometimes with a rate, below what the clients send.
+    pub(crate) fn with_rate(self, dice: &mut Dice) -> Self {
+        let rate = pick(dice, &[1.5, 3.0]) / self.client_pause.as_secs_f64();
+        Self { rate: dice.random_bool(0.2).then_some(rate as u32), ..self }
     }
 
     /// Ordinary machines without faults, for [written scenarios](crate::written).
@@ -135,6 +144,7 @@ impl Scenario {
             has_scraps: false,
             reply_max: 0,
             key_window: KEY_WINDOW,
+            rate: None,
             delay: 200,
             sync: 1000,
             jitter: 1000,

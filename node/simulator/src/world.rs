@@ -19,6 +19,7 @@ use crate::faults::{self, Fault, Faults, Kind, OnNode};
 use crate::history::History;
 use crate::kernel::{self, EPOCH, NODES_MAX};
 use crate::module::{BOOKS, ECHOES, Line, READ, SINGLE, TIMED, request};
+use crate::pages::Pages;
 use crate::queues::Gauges;
 use crate::report::{self, count, fail};
 use crate::scenario::{Dice, Scenario, pick};
@@ -55,14 +56,16 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     let mut dice = Dice::seed_from_u64(seed % SCENARIOS);
     let has_archive = (seed % SCENARIOS).is_multiple_of(3);
     let scenario = Scenario { has_archive, ..Scenario::new(&mut dice, has_etcd, has_effects) };
-    let world = World::new(scenario);
+    let world = World::new(scenario.with_rate(&mut Dice::seed_from_u64(!(seed % SCENARIOS) << 32)));
     let mut auditor = has_archive.then(|| Auditor::start(&world));
     let (clients, watching) = (clients::start(&world), spawn_local(world.clone().watch_queues()));
+    let pages = Pages::start(&world);
     let etcd = world.scenario.has_etcd.then(|| etcd::Clients::start(&world));
     let effects = has_effects.then(|| effects::Clients::start(&world));
     // Each part has its own dice, so that it draws the same whatever happens in the others.
     let releases = world.hold_some(&mut Dice::seed_from_u64(!(seed % SCENARIOS)));
     futures::future::join(world.storm(&mut Dice::from_rng(&mut dice)), releases).await;
+    world.cluster.borrow_mut().lift_rate();
     for _ in 0..SIEGES {
         world.siege(&mut Dice::from_rng(&mut dice)).await;
     }
@@ -71,6 +74,7 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     world.settle().await;
     world.demand("the newest version is used", async || versions::applied() == APPLY_VERSION).await;
     world.check_watchers().await;
+    pages.check(&world).await;
     if let Some(etcd) = etcd {
         etcd.check().await;
     }
@@ -140,6 +144,13 @@ impl World {
     fn each_node(&self) -> Vec<Client> {
         let client = |node| Self::client_of([node], CLIENT_PORT, Duration::from_secs(5));
         (0..self.replicas()).map(client).collect()
+    }
+
+    /// Whether the process at which a stream was `opened` has run without a fault `since` a time.
+    pub(crate) fn was_able(&self, node: usize, opened: Duration, since: Duration) -> bool {
+        let cluster = self.cluster.borrow();
+        let is_same = cluster.nodes[node].since < opened && !cluster.is_frozen(node);
+        is_same && self.faults.borrow().is_calm_since(node, since)
     }
 
     /// Waits until something holds. Returns false after `limit`.

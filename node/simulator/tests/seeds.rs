@@ -24,7 +24,7 @@ const BUGS: [(&str, &[&str]); 11] = [
     ),
     ("early-checkpoint", &["the log was synced up to"]),
     ("forgotten-key", &["applied twice"]),
-    ("missed-wake-up", &["does not send line"]),
+    ("missed-wake-up", &["does not send line", "stays old", "lines at"]),
     ("unnoticed-loss", &["has acknowledged", "has forgotten term"]),
     ("no-log-repair", &["has ended without a cause"]),
     ("uncounted-replies", &["to the full disk"]),
@@ -113,7 +113,7 @@ mod fixed {
     mod written {
         use super::*;
 
-        scenarios!(archives, disks, keys, links, log, members, space, starts, time);
+        scenarios!(archives, disks, keys, links, live, log, members, space, starts, time);
     }
 
     #[test]
@@ -142,6 +142,7 @@ mod long {
     #[ignore = "long"]
     fn each_bug_is_found_within_200_seeds() {
         finds("stale-read", &["1-5", "--scenario=deposed"], &["a stale read"]);
+        finds("missed-wake-up", &["1-40", "--scenario=live::"], &["stays old", "lines at"]);
         BUGS.iter().for_each(|(bug, words)| finds(bug, &["1-200"], words));
     }
 
@@ -196,6 +197,7 @@ mod long {
     fn many_seeds_pass_and_reach_the_faults_and_paths() {
         let printed = passes(&["1-300"]);
         assert_reached(&printed, &["fault of the store", "restored state equal", "with a gap"]);
+        assert_reached(&printed, &["kept by its digest", "read slowly", "over the rate"]);
         let missed = printed.lines().filter_map(|line| line.trim_start().strip_prefix("0  "));
         let missed: Vec<_> = missed.filter(|it| !RARE.contains(it) && *it != ANSWER_HELD).collect();
         assert!(missed.is_empty(), "{missed:?}: {printed}");

@@ -15,13 +15,13 @@ fn sent() -> History {
     history
 }
 
-fn check(mut history: History, lines: &[Line]) -> Checked {
+pub(crate) fn check(mut history: History, lines: &[Line]) -> Checked {
     let of = |book| lines.iter().copied().filter(|line| line.book == book).collect();
     history.check(&(0..BOOKS).map(of).collect::<Vec<_>>(), 0)
 }
 
 #[track_caller]
-fn fails(checked: Checked, with: &str) {
+pub(crate) fn fails(checked: Checked, with: &str) {
     let why = checked.unwrap_err();
     assert!(why.contains(with), "{why}");
 }

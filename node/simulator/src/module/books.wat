@@ -109,7 +109,12 @@
     (if (i32.eq (local.get $method) (i32.const 2))
       (then
         (drop (call $load (local.get $book) (i64.const 0)))
-        (call $output (i32.const 128) (i32.const 54))
+        ;; The line goes before the request's padding, which gets the tag of a line's.
+        (memory.copy (i32.const 988) (i32.const 128) (i32.const 54))
+        (i32.store8 (i32.const 1042) (i32.const 0x3a))
+        (call $output (i32.const 988)
+          (select (i32.add (local.get $length) (i32.const 36)) (i32.const 54)
+            (i32.gt_u (local.get $length) (i32.const 20))))
         (return (i32.const 0))))
 
     ;; Read and Follow

@@ -6,6 +6,7 @@ mod archives;
 mod disks;
 mod keys;
 mod links;
+mod live;
 mod log;
 mod members;
 mod space;
@@ -38,6 +39,7 @@ pub(crate) fn all() -> impl Iterator<Item = (String, Play)> {
         ("disks", disks::ALL),
         ("keys", keys::ALL),
         ("links", links::ALL),
+        ("live", live::ALL),
         ("log", log::ALL),
         ("members", members::ALL),
         ("space", space::ALL),
