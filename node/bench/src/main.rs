@@ -16,6 +16,7 @@ mod fuzz;
 mod keys;
 mod live;
 mod load;
+mod pages;
 mod stores;
 mod target;
 mod transfers;
@@ -41,6 +42,11 @@ enum Command {
     Watch(watch::Args),
     /// Open live queries of keys that are never put, and hold them until Ctrl-C
     Live(live::Args),
+    /// Open pages with live queries of node/bench/relay; each line of input, such as 60s, is a time
+    /// of writes
+    Pages(pages::Args),
+    /// Print the keys of the issuer whose tokens those pages have
+    Issuer,
     /// Send puts with idempotency keys, and in short turns puts without to another cluster
     Keys(keys::Args),
     /// Transfers of modules/ledger, with idempotency keys; in etcd, by compare-and-swap
@@ -77,6 +83,8 @@ async fn main() -> Result<()> {
         Command::Load(args) => load::run(&args).await?,
         Command::Watch(args) => watch::run(&args).await?,
         Command::Live(args) => return live::run(&args).await,
+        Command::Pages(args) => return pages::run(&args).await,
+        Command::Issuer => pages::Issuer::new().keys(),
         Command::Keys(args) => keys::run(&args).await?,
         Command::Transfers(command) => command.run().await?,
         Command::Updates(args) => updates::run(&args).await?,

@@ -1,4 +1,4 @@
-//! The module of `balsa-bench calls` and `balsa-bench effects`.
+//! The module of `balsa-bench calls`, `effects` and `pages`.
 
 use balsa_sdk::effects::{Handler, Outcome, Target};
 use balsa_sdk::{Context, Item, Status, View};
@@ -40,6 +40,19 @@ impl Relay for Module {
     fn answered(ctx: &View, (): ()) -> Result<Count, Status> {
         Ok(Count { count: ANSWERED.get_or_default(ctx)? })
     }
+
+    fn shared(ctx: &View, (): ()) -> Result<Entry, Status> {
+        Ok(stored(ctx, "shared"))
+    }
+
+    fn own(ctx: &View, (): ()) -> Result<Entry, Status> {
+        let caller = ctx.caller().ok_or_else(|| Status::unauthenticated("this needs a token"))?;
+        Ok(stored(ctx, caller.name()))
+    }
+}
+
+fn stored(ctx: &View, key: &str) -> Entry {
+    Entry { key: key.to_owned().into(), value: ctx.get(key.as_bytes()).unwrap_or_default() }
 }
 
 fn posted(ctx: &mut Context, (): (), outcome: Outcome) -> Result<(), Status> {

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from . import (
     archive,
+    busy_pages,
     etcd_api,
     failover,
     fairness,
@@ -52,6 +53,7 @@ PARTS = {
     "etcd-api": Part(etcd_api.LOADS, etcd_api.rates, table, SHORT),
     "memory": Part(["memory"], rates.memory, listing, "range of the three nodes"),
     "live": Part(["live"], live.measure, listing, "{fine_rounds} rounds of {seconds} s"),
+    "busy-pages": Part(["busy-pages"], busy_pages.measure, busy_pages.tables, "{pages_seconds} s"),
     "wasm": Part(["wasm"], reach.wasm, lambda times: listing(times, 1)),
     "calls": Part(["calls"], reach.calls, lambda times: listing(times, 1)),
     "effects": Part(["effects"], reach.effects, table, LONG + ", without effects {seconds} s"),

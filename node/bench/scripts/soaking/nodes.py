@@ -1,46 +1,23 @@
 """Three nodes with the settings and the memory of k8s/base, which can be killed one by one."""
 
 import contextlib
-import json
 import os
 import re
-import shutil
 import subprocess
 import time
-import tomllib
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from benchmarks.clusters import NODES, Balsa, ask, say
+from benchmarks.pods import base_config, memory_group, serve, to_toml
 from benchmarks.report import Figures
 
-from .verdict import MEMORY_MIB
-
-BASE = Path(__file__).resolve().parents[4] / "k8s/base"
 # For any one step. Speed is not what is tested.
 PATIENCE_SECONDS = 600
 
 
 class Failure(Exception):
     """Ends the run."""
-
-
-def memory_group(stack: contextlib.ExitStack, node: int) -> Path | None:
-    """A new cgroup with limited memory and no swap, if this user may create one."""
-    for root, limit, swap in [
-        ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.swappiness"),
-        ("/sys/fs/cgroup", "memory.max", "memory.swap.max"),
-    ]:
-        group = Path(root, f"balsa-soak-{os.getpid()}-{node}")
-        with contextlib.suppress(OSError):
-            group.mkdir()
-            stack.callback(group.rmdir)
-            if (group / limit).exists():
-                (group / limit).write_text(str(MEMORY_MIB << 20))
-                if (group / swap).exists():
-                    (group / swap).write_text("0")
-                return group
-    return None
 
 
 def descriptors(process: Path) -> int:
@@ -50,16 +27,6 @@ def descriptors(process: Path) -> int:
         with contextlib.suppress(FileNotFoundError):
             files.append(os.readlink(link))
     return len(files) - len({file for file in files if re.search(r"/log/\d+\.log$", file)})
-
-
-def to_toml(config: Figures) -> str:
-    lines = []
-    for name, tables in config.items():
-        is_array = isinstance(tables, list)
-        for table in tables if is_array else [tables]:
-            lines.append(f"[[{name}]]" if is_array else f"[{name}]")
-            lines += [f"{key} = {json.dumps(value)}" for key, value in table.items()]
-    return "\n".join(lines) + "\n"
 
 
 class Nodes:
@@ -80,22 +47,15 @@ class Nodes:
         self.wait_ready()
 
     def configure(self, sink: int) -> None:
-        config = tomllib.loads((BASE / "balsa.toml").read_text())
-        for key, offset in [("client_addr", 0), ("peer_addr", 1), ("http_addr", 80)]:
-            config["node"][key] = [f"127.0.0.1:{port + offset}" for port in self.cluster.clients]
-        config["node"]["data_dir"] = str(self.data / "{name}")
-        config["tls"]["dir"] = "tls"
+        config = base_config(self.data, self.cluster.clients)
         # So that backups are taken, and deleted again, within a run.
         config["archive"] = {"url": str(self.archive), "every_ms": 1_200_000, "keep_ms": 3_600_000}
         url = f"http://127.0.0.1:{sink}"
         config["target"] = [{"name": "sink", "modules": ["relay"], "url": url}]
         (self.data / "balsa.toml").write_text(to_toml(config))
-        shutil.copy(BASE / "kvstore.wasm", self.data)
 
     def start(self, node: int) -> None:
-        command = ["balsa", "serve", f"--name=balsa-{node}", f"--config={self.data}/balsa.toml"]
-        if group := self.groups[node]:
-            command = ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(group), *command]
+        command = serve(self.data, node, self.groups[node])
         with (self.logs / f"balsa-{node}.log").open("a") as log:
             self.running[node] = subprocess.Popen(command, stdout=log, stderr=log)
 

@@ -8,10 +8,11 @@ import time
 from pathlib import Path
 
 from benchmarks.clusters import NODES, say
+from benchmarks.pods import BASE
 from benchmarks.report import Figures
 
 from .clients import Clients, Sink
-from .nodes import BASE, PATIENCE_SECONDS, Failure, Nodes
+from .nodes import PATIENCE_SECONDS, Failure, Nodes
 from .verdict import SPARED
 
 ROUND_SECONDS = 60

@@ -1,8 +1,8 @@
 """Judges the samples of a run. There is one for each round, and then one that says how it ended."""
 
+from benchmarks.pods import MEMORY_MIB
 from benchmarks.report import Figures
 
-MEMORY_MIB = 512
 # This node is never killed, so all that it leaks adds up.
 SPARED = 0
 # By how much the lower quartile may grow from the second third of the rounds to the last. A leak
