@@ -49,6 +49,7 @@ PARTS = {
     "archive": Part([archive.RATE], archive.rate, table, LONG + ACCOUNTS),
     "archive-memory": Part([archive.MEMORY], archive.memory, archive.memory_tables, "one round"),
     "other-rates": Part(rates.OTHERS, rates.others, table, SHORT),
+    "watched": Part(rates.WATCHED, rates.watched, table, SHORT),
     "failover": Part(["failover"], failover.measure, lambda times: listing(times, 3)),
     "etcd-api": Part(etcd_api.LOADS, etcd_api.rates, table, SHORT),
     "memory": Part(["memory"], rates.memory, listing, "range of the three nodes"),
@@ -69,12 +70,12 @@ PARTS = {
 # --swap selects its load.
 LOADS = [load for part in PARTS.values() for load in part.loads if load != "swap"]
 # Those that can run on other hosts.
-REMOTE = [*rates.MAIN, "threads", *rates.OTHERS, *rates.MILLION]
+REMOTE = [*rates.MAIN, "threads", *rates.OTHERS, *rates.WATCHED, *rates.MILLION]
 # Those in docs/reference/performance.md.
 PAGE = [
     *rates.MAIN,
     *transfers.LOADS,
     *("threads", "grown", "fairness", archive.RATE),
-    *("get-1", "put-1", "stream-3", "put-watched", "live", "failover"),
+    *("get-1", "put-1", "stream-3", "put-watched", "live", "busy-pages", "failover"),
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
 ]

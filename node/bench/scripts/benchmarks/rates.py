@@ -16,6 +16,7 @@ MAIN = {
     "put-64": "load --in-flight 64",
     "put-1000": "load --in-flight 1000 --connections 10",
 }
+WATCHED = {"put-watched": "watch --connections 100 --watchers 10000"}
 OTHERS = {
     "get-1": "load --puts 0 --in-flight 1",
     "get-16": "load --puts 0 --in-flight 16",
@@ -29,7 +30,6 @@ OTHERS = {
     "put-256": "load --in-flight 256 --connections 4",
     "put-all": "load --connections 3",
     "stream-3": "load --in-flight 1000 --streams 3",
-    "put-watched": "watch --connections 100 --watchers 10000",
     "put-idle-watchers": "watch --connections 100 --watchers 10000 --idle",
     "watch-1": "watch --connections 100 --watchers 1 --keys 1 --in-flight 1",
     "watch-100": "watch --connections 100 --watchers 100 --keys 1 --in-flight 1",
@@ -71,6 +71,11 @@ def main_tables(loads: Figures) -> Tables:
 def others(args: argparse.Namespace) -> Figures:
     with contextlib.ExitStack() as stack:
         return compare(start_stores(stack, args), OTHERS, args, args.rounds)
+
+
+def watched(args: argparse.Namespace) -> Figures:
+    with contextlib.ExitStack() as stack:
+        return compare(start_stores(stack, args), WATCHED, args, args.rounds)
 
 
 def million(args: argparse.Namespace) -> Figures:
