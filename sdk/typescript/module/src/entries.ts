@@ -48,9 +48,9 @@ export class Rows<T> implements Iterable<T> {
 
 /** A range of entries, as `[key, value]`. */
 export class Entries<K, V> extends Rows<[K, V]> {
-  /** In descending order. A limit then counts from the end. */
+  /** In the opposite order. A limit then counts from the other end. */
   reverse(): Entries<K, V> {
-    return new Entries(this.id, { ...this.selection, reverse: true }, PAIRS);
+    return new Entries(this.id, { ...this.selection, reverse: !this.selection.reverse }, PAIRS);
   }
 
   /** At most so many. */

@@ -173,3 +173,11 @@ describe("with 16 MiB of memory", () => {
     await expect(call).rejects.toThrow("memory");
   });
 });
+
+test("a second reverse undoes the first", async () => {
+  const keys = await inside(({ ctx, posts }) => {
+    for (const id of [801, 802]) posts.set(ctx, id, { title: `turned ${id}`, tags: ["turned"] });
+    return posts.range(ctx, { gte: 801, lte: 802 }).reverse().reverse().keys().toArray();
+  });
+  expect(keys).toEqual([801, 802]);
+});
