@@ -8,6 +8,7 @@ import { resolve } from "node:path";
 import { unescape } from "node:querystring";
 import { fileURLToPath } from "node:url";
 import { build, formatMessages } from "esbuild";
+import { asyncFunctions } from "./promises.mjs";
 
 const ENTRY = "src/index.ts";
 const SDK = fileURLToPath(new URL("../src/", import.meta.url));
@@ -21,7 +22,7 @@ export function isSdk(source) {
 }
 
 /** @returns {Promise<{ code: string, map: import("./lines.mjs").SourceMap }>} */
-export async function bundle() {
+export async function bundle({ isStrict = false } = {}) {
   if (!existsSync(ENTRY)) throw new Error(`${ENTRY} is missing; it calls defineModule()`);
   const built = await build({
     // The globals come first, since libraries keep what they find when they are loaded.
@@ -50,14 +51,29 @@ export async function bundle() {
     const errors = await formatMessages(failure.errors.map(explain), { kind: "error" });
     throw new Error(errors.join(""));
   });
-  Object.keys(built.metafile.inputs).forEach(expectUtf8);
-  process.stderr.write((await formatMessages(built.warnings, { kind: "warning" })).join(""));
+  const files = Object.keys(built.metafile.inputs);
+  files.forEach(expectUtf8);
+  const promises = (await Promise.all(files.filter(isOwnCode).map(asyncFunctions))).flat();
+  if (isStrict && promises.length > 0) {
+    throw new Error((await formatMessages(promises, { kind: "error" })).join(""));
+  }
+  const warnings = [...built.warnings, ...promises];
+  process.stderr.write((await formatMessages(warnings, { kind: "warning" })).join(""));
   const [code = "", map = ""] = [".js", ".map"].map(
     (end) => built.outputFiles.find(({ path }) => path.endsWith(end))?.text,
   );
   /** @type {import("./lines.mjs").SourceMap} */
   const { sources, mappings } = JSON.parse(map);
   return { code, map: { sources: sources.map((url) => unescape(url)), mappings } };
+}
+
+/**
+ * @param {string} file
+ * @returns {boolean}
+ */
+function isOwnCode(file) {
+  const isCode = /\.[cm]?[jt]sx?$/.test(file) && existsSync(file);
+  return isCode && !file.includes("node_modules/") && !isSdk(file);
 }
 
 /**

@@ -41,6 +41,17 @@ test.each([
   expect(output).not.toMatch(/bundle\.js|\.mjs/);
 });
 
+test("an async function gets a warning, and fails the checks of a new project", async () => {
+  const project = await Project.create();
+  const rights = ["// async", "export async function isAdmin() {}", "export function* all() {}"];
+  project.write("src/rights.ts", [...rights, "export const may = async () => false;"].join("\n"));
+  project.edit(SOURCE, "const totals", 'import "./rights.ts";\nconst totals');
+  for (const output of [await project.build(), await project.run(1, "npm", "run", "check")]) {
+    expect(output).toContain("remove `async`");
+    expect(output.match(/rights.ts:\d/g)).toEqual(["rights.ts:2", "rights.ts:4"]);
+  }
+});
+
 test("what a project lacks is named", async () => {
   const project = await Project.create();
   project.edit(SOURCE, "const totals", "globalThis.all = new Uint8Array(4e7).fill(1);\nconst totals");
