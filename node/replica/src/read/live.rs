@@ -44,7 +44,7 @@ mod watched;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
 use balsa_consensus::fatal::Fatal;
@@ -249,13 +249,17 @@ impl Live {
         }
         let query = Arc::new(query);
         let mut waiting = self.waiting.lock();
-        if self.wake(&mut waiting) {
-            self.jobs.wake();
-        }
-        if self.is_due(&query, seen) || clients.iter().any(Client::has_message) {
-            self.call(query, seen, clients);
+        let has_jobs = self.wake(&mut waiting);
+        let is_due = self.is_due(&query, seen) || clients.iter().any(Client::has_message);
+        if is_due {
+            self.add_due(query, seen, clients);
         } else {
             waiting.add(query, clients);
+        }
+        // The thread would wake only to wait for this lock.
+        drop(waiting);
+        if has_jobs || is_due {
+            self.jobs.wake();
         }
     }
 
@@ -386,11 +390,14 @@ impl Live {
             }
             Job::Signal(query) => {
                 let mut waiting = self.waiting.lock();
-                if self.wake(&mut waiting) {
+                let has_jobs = self.wake(&mut waiting);
+                let clients = waiting.remove(&query);
+                let seen = waiting.index;
+                drop(waiting);
+                if has_jobs {
                     self.jobs.wake();
                 }
-                let clients = waiting.remove(&query);
-                (query, waiting.index, clients)
+                (query, seen, clients)
             }
         };
         let Some(first) = clients.first() else { return Ok(()) };
@@ -495,6 +502,12 @@ pub(super) fn generation(view: &View, method: &str) -> Option<u64> {
 pub(super) fn party(caller: &str, client: usize) -> Party {
     let hasher = BuildHasherDefault::<DefaultHasher>::new();
     hasher.hash_one((caller, caller.is_empty().then_some(client)))
+}
+
+/// For locks that threads often wait for. Who gets one of `parking_lot` next can depend on its
+/// address, so a simulation would not repeat.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn work(live: &Weak<Live>, jobs: &Queue<Job>, fatal: &Fatal) {

@@ -81,6 +81,8 @@ impl Budgets {
 #[derive(Debug)]
 pub(super) struct Caller {
     pub(super) address: IpAddr,
+    /// No later caller of the port has the same one.
+    number: usize,
     budgets: Arc<Budgets>,
     held: [AtomicUsize; SHARES],
     /// When it last got what a stream had to wait for. Locked by its next stream, and the others
@@ -95,6 +97,7 @@ impl Caller {
         let last_grant = std::array::from_fn(|_| Mutex::new(Instant::now()));
         Arc::new(Self {
             address,
+            number: budgets.uses.fetch_add(1, Ordering::Relaxed) + 1,
             budgets,
             held: Default::default(),
             last_grant,
@@ -274,7 +277,7 @@ impl Usage {
 
     /// Identifies its caller.
     pub(crate) fn caller(&self) -> usize {
-        Arc::as_ptr(&self.caller).addr()
+        self.caller.number
     }
 
     /// Its caller's address as a number.

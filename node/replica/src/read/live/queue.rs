@@ -4,9 +4,10 @@
 //! up no time while it has no jobs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use super::lock;
 
 /// A named caller, or the anonymous ones of one address.
 pub(super) type Party = u64;
@@ -52,63 +53,64 @@ impl<J> Queue<J> {
     }
 
     pub(super) fn push_urgent(&self, job: J) {
-        self.jobs.lock().urgent.push_back(job);
+        lock(&self.jobs).urgent.push_back(job);
         self.more.notify_one();
     }
 
     /// Wakes no thread; [`Queue::wake`] does, and each thread that leaves jobs behind.
     pub(super) fn push(&self, party: Party, job: J, is_slow: bool) {
-        self.jobs.lock().change(party, |account| account.jobs.push_back((job, is_slow)));
+        lock(&self.jobs).change(party, |account| account.jobs.push_back((job, is_slow)));
     }
 
     /// Wakes a thread if there are jobs.
     pub(super) fn wake(&self) {
-        if !self.jobs.lock().order.is_empty() {
+        if !lock(&self.jobs).order.is_empty() {
             self.more.notify_one();
         }
     }
 
     /// Waits for the next job. `None`: the queue is closed.
     pub(super) fn next(&self) -> Option<J> {
-        let mut jobs = self.jobs.lock();
+        let mut jobs = lock(&self.jobs);
         while !jobs.is_closed {
             if let Some(job) = jobs.take(Duration::MAX, true) {
                 if !jobs.order.is_empty() {
+                    drop(jobs);
                     self.more.notify_one();
                 }
                 return Some(job);
             }
-            self.more.wait(&mut jobs);
+            jobs = self.more.wait(jobs).unwrap_or_else(PoisonError::into_inner);
         }
         None
     }
 
     /// The next quick job whose turn is before that of `party`.
     pub(super) fn before(&self, party: Party) -> Option<J> {
-        let mut jobs = self.jobs.lock();
+        let mut jobs = lock(&self.jobs);
         let spent = jobs.accounts.get(&party).map_or(Duration::ZERO, |account| account.spent);
         jobs.take(spent, false)
     }
 
     /// Counts time that a thread has worked for `party`.
     pub(super) fn charge(&self, party: Party, time: Duration) {
-        self.jobs.lock().change(party, |account| account.spent += time);
+        lock(&self.jobs).change(party, |account| account.spent += time);
     }
 
     /// Forgets the callers without jobs, unless they are ahead of one that waits.
     pub(super) fn tidy(&self) {
-        let Jobs { accounts, order, clock, .. } = &mut *self.jobs.lock();
+        let Jobs { accounts, order, clock, .. } = &mut *lock(&self.jobs);
         accounts.retain(|_, it| !it.jobs.is_empty() || !order.is_empty() && it.spent > *clock);
     }
 
     pub(super) fn close(&self) {
-        self.jobs.lock().is_closed = true;
+        lock(&self.jobs).is_closed = true;
         self.more.notify_all();
     }
 
     #[cfg(test)]
     pub(super) fn urgent(&self) -> usize {
-        self.jobs.lock().urgent.len()
+        lock(&self.jobs).urgent.len()
     }
 }
 

@@ -55,6 +55,8 @@ pub(super) struct Known {
     pub(super) is_personal: bool,
 }
 
+type Shared = Arc<std::sync::Mutex<Known>>;
+
 /// The request, the method, and whether it is a stale read.
 pub(super) type Key = (Bytes, String, bool);
 
@@ -62,13 +64,13 @@ pub(super) type Key = (Bytes, String, bool);
 #[derive(Default)]
 pub(super) struct Runs {
     /// Each with its size.
-    used: BTreeMap<Key, (Arc<Mutex<Known>>, usize)>,
+    used: BTreeMap<Key, (Shared, usize)>,
     used_bytes: usize,
-    older: BTreeMap<Key, (Arc<Mutex<Known>>, usize)>,
+    older: BTreeMap<Key, (Shared, usize)>,
 }
 
 impl Runs {
-    pub(super) fn of(&mut self, key: &Key, query: &LiveQuery) -> Arc<Mutex<Known>> {
+    pub(super) fn of(&mut self, key: &Key, query: &LiveQuery) -> Shared {
         if let Some((known, _)) = self.used.get(key) {
             return known.clone();
         }
@@ -78,7 +80,7 @@ impl Runs {
     }
 
     /// Notes that what is known of a query has this size now.
-    pub(super) fn keep(&mut self, key: &Key, known: Arc<Mutex<Known>>, bytes: usize) {
+    pub(super) fn keep(&mut self, key: &Key, known: Shared, bytes: usize) {
         self.used_bytes -= self.used.remove(key).map_or(0, |(_, before)| before);
         if self.used_bytes + bytes > SHARED_RUNS_BYTES_MAX / 2 {
             self.older = mem::take(&mut self.used);

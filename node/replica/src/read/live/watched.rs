@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::response::Response;
 use super::runs::Run;
-use super::{Client, Live, StandingQuery, Stint};
+use super::{Client, Live, StandingQuery, Stint, lock};
 use crate::read::refused;
 use crate::service::{Consistency, LiveQuery, Query, ServiceError, Updates, Watch};
 
@@ -186,7 +186,7 @@ impl Refresh<'_> {
         }
         let key = (query.request.clone(), query.method.clone(), self.stream.is_stale);
         let shared = self.live.runs.lock().of(&key, query);
-        let mut known = shared.lock();
+        let mut known = lock(&shared);
         for (held_at, run) in known.runs.iter_mut().flatten() {
             if self.holds(run, *held_at, watched) {
                 *held_at = self.view.index().max(*held_at);
@@ -196,7 +196,7 @@ impl Refresh<'_> {
         // Nobody should wait for a run that is probably of no use to them.
         let locked = Some(known).filter(|known| !known.is_personal);
         let (run, is_personal) = self.run(query)?;
-        let mut known = locked.unwrap_or_else(|| shared.lock());
+        let mut known = locked.unwrap_or_else(|| lock(&shared));
         known.is_personal = is_personal;
         if is_personal {
             known.runs = Default::default();
