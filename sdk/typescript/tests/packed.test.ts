@@ -10,7 +10,7 @@ import { Nodes, moduleConfig } from "../client/tests/nodes.ts";
 
 const WORKSPACE = resolve(import.meta.dirname, "..");
 const LINKED = `@bufbuild/buf @bufbuild/protobuf @bufbuild/protoc-gen-es @connectrpc/connect
-  @types/node @types/react esbuild react typescript vitest`.split(/\s+/);
+  @types/node @types/react esbuild moment-timezone react typescript vitest`.split(/\s+/);
 const TSC = "npx tsc --noEmit --strict --skipLibCheck";
 
 const read = (path: string) => readFileSync(resolve(WORKSPACE, path), "utf8");

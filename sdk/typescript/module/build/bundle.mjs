@@ -12,6 +12,7 @@ import { asyncFunctions } from "./promises.mjs";
 
 const ENTRY = "src/index.ts";
 const SDK = fileURLToPath(new URL("../src/", import.meta.url));
+const ZONES = `${SDK}time-zones.ts`;
 
 /**
  * @param {string} source a path in the source map
@@ -24,13 +25,40 @@ export function isSdk(source) {
 /** @returns {Promise<{ code: string, map: import("./lines.mjs").SourceMap }>} */
 export async function bundle({ isStrict = false } = {}) {
   if (!existsSync(ENTRY)) throw new Error(`${ENTRY} is missing; it calls defineModule()`);
-  const built = await build({
-    // The globals come first, since libraries keep what they find when they are loaded.
-    stdin: { contents: `import "balsa-sdk/globals"; import "./${ENTRY}";`, resolveDir: "." },
+  // The globals come first, since libraries keep what they find when they are loaded.
+  let built = await link(["balsa-sdk/globals", `./${ENTRY}`]);
+  if (Object.keys(built.metafile.inputs).some((file) => resolve(file) === ZONES)) {
+    built = await link(["balsa-sdk/globals", "balsa-sdk/intl", `./${ENTRY}`]);
+  }
+  const files = Object.keys(built.metafile.inputs);
+  files.forEach(expectUtf8);
+  const promises = (await Promise.all(files.filter(isOwnCode).map(asyncFunctions))).flat();
+  if (isStrict && promises.length > 0) {
+    throw new Error((await formatMessages(promises, { kind: "error" })).join(""));
+  }
+  const warnings = [...built.warnings, ...promises];
+  process.stderr.write((await formatMessages(warnings, { kind: "warning" })).join(""));
+  const [code = "", map = ""] = [".js", ".map"].map(
+    (end) => built.outputFiles.find(({ path }) => path.endsWith(end))?.text,
+  );
+  /** @type {import("./lines.mjs").SourceMap} */
+  const { sources, mappings } = JSON.parse(map);
+  return { code, map: { sources: sources.map((url) => unescape(url)), mappings } };
+}
+
+/**
+ * @param {string[]} imports
+ * @returns {Promise<import("esbuild").BuildResult<{ metafile: true, write: false }>>}
+ */
+function link(imports) {
+  return build({
+    stdin: { contents: imports.map((path) => `import "${path}";`).join(" "), resolveDir: "." },
     alias: {
       "balsa-sdk": `${SDK}index.ts`,
       "balsa-sdk/generated": `${SDK}generated.ts`,
       "balsa-sdk/globals": `${SDK}globals.ts`,
+      "balsa-sdk/intl": `${SDK}globals/intl.ts`,
+      "balsa-sdk/time-zones": ZONES,
     },
     bundle: true,
     format: "iife",
@@ -51,20 +79,6 @@ export async function bundle({ isStrict = false } = {}) {
     const errors = await formatMessages(failure.errors.map(explain), { kind: "error" });
     throw new Error(errors.join(""));
   });
-  const files = Object.keys(built.metafile.inputs);
-  files.forEach(expectUtf8);
-  const promises = (await Promise.all(files.filter(isOwnCode).map(asyncFunctions))).flat();
-  if (isStrict && promises.length > 0) {
-    throw new Error((await formatMessages(promises, { kind: "error" })).join(""));
-  }
-  const warnings = [...built.warnings, ...promises];
-  process.stderr.write((await formatMessages(warnings, { kind: "warning" })).join(""));
-  const [code = "", map = ""] = [".js", ".map"].map(
-    (end) => built.outputFiles.find(({ path }) => path.endsWith(end))?.text,
-  );
-  /** @type {import("./lines.mjs").SourceMap} */
-  const { sources, mappings } = JSON.parse(map);
-  return { code, map: { sources: sources.map((url) => unescape(url)), mappings } };
 }
 
 /**

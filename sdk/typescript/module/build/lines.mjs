@@ -10,6 +10,8 @@
  */
 
 const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+/** The start of a library's path. Its own source map may have URLs, such as webpack://joi/. */
+const LIBRARY = /.*node_modules\/|^\w+:\/\//;
 
 /**
  * @param {SourceMap} map
@@ -17,7 +19,7 @@ const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/
  * @returns {Table}
  */
 export function lineTable({ sources, mappings }, isHidden) {
-  const files = sources.map((it) => (isHidden(it) ? "" : it.replace(/.*node_modules\//, "")));
+  const files = sources.map((it) => (isHidden(it) ? "" : it.replace(LIBRARY, "")));
   let [rows, last, file, line] = ["", "", 0, 1];
   for (const [at, segments] of mappings.split(";").entries()) {
     let column = 1;

@@ -1,6 +1,7 @@
 // @ts-check
 // The part of a build that needs Node.js. `balsa` runs it in the project, and names a folder with
-// the files `runtime` and `metadata`. It adds `memory`, `declaration`, `edits` and `marks`.
+// the files `runtime` and `metadata`. It adds `memory`, `declaration`, `edits`, `marks` and
+// `frames`.
 
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
@@ -22,8 +23,10 @@ async function build(folder) {
   const { code, map } = await bundle();
   const table = lineTable(map, isSdk);
   const hook = `globalThis.__balsaTrace = (${mapTrace}).bind(null, ${JSON.stringify(table)});`;
+  // The hook runs first, but stands last, so that the lines keep their numbers.
+  const script = `__balsaBegin(); ${code}function __balsaBegin() { ${hook.replaceAll("\r", "")} }`;
   const worker = new Worker(new URL("snapshot.mjs", import.meta.url), {
-    workerData: { folder, code: code + hook.replaceAll("\r", "") },
+    workerData: { folder, table, code: script },
     resourceLimits: { stackSizeMb: STACK_MB },
   });
   const signal = AbortSignal.timeout(TIMEOUT_S * 1000);

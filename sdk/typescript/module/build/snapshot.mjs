@@ -6,8 +6,8 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { workerData } from "node:worker_threads";
 
-/** @type {{ folder: string, code: string }} */
-const { folder, code } = workerData;
+/** @type {{ folder: string, code: string, table: import("./lines.mjs").Table }} */
+const { folder, code, table } = workerData;
 const runtime = new WebAssembly.Module(readFileSync(join(folder, "runtime")));
 
 /** The runtime on a host without state, time or randomness, so that each build is the same. */
@@ -80,8 +80,10 @@ function fail(message) {
 const bytecode = Buffer.concat(new Instance().call("build_compile", Buffer.from(code)));
 const instance = new Instance();
 instance.call("build_describe", readFileSync(join(folder, "metadata")));
-const [declaration, edits, marks] = instance.call("build_load", bytecode);
-const files = { declaration, edits, marks, memory: instance.memory() };
+const [declaration, edits, marks, layout = []] = instance.call("build_load", bytecode);
+const numbers = new Uint32Array(Uint8Array.from(layout).buffer);
+const frames = JSON.stringify({ layout: [...numbers], ...table });
+const files = { declaration, edits, marks, frames, memory: instance.memory() };
 for (const [name, bytes] of Object.entries(files)) {
   writeFileSync(join(folder, name), bytes ?? fail(`the runtime has made no ${name}`));
 }

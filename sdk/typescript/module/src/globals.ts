@@ -5,6 +5,7 @@ import { absent } from "./globals/absent.ts";
 import { LogDate } from "./globals/clock.ts";
 import { structuredClone } from "./globals/clone.ts";
 import { console } from "./globals/console.ts";
+import { random } from "./globals/loading.ts";
 import { refuseLocales } from "./globals/locales.ts";
 import { crypto } from "./globals/random.ts";
 import { TextDecoder, TextEncoder } from "./globals/text.ts";
@@ -15,10 +16,12 @@ Object.assign(globalThis, absent, {
   TextEncoder,
   console,
   crypto,
+  // Bundles for browsers find the globals under this name.
+  self: globalThis,
   structuredClone,
 });
 // QuickJS's own seed is part of the module, so each call would get the same numbers.
-Math.random = __balsa.random;
+Math.random = random;
 // Time stands still during a call.
 Reflect.deleteProperty(globalThis, "performance");
 refuseLocales();

@@ -38,6 +38,8 @@ export interface ModuleDefinition {
   responseMetadata?: boolean;
   /** Lets other modules run several of its commands in one log entry. */
   sharesIndex?: boolean;
+  /** Enables `crypto.getRandomValues`, for ids. Readers of the log can reproduce its bytes. */
+  reproducibleRandomValues?: boolean;
   /** What it needs beyond the cluster's limits. */
   limits?: Partial<Record<(typeof LIMITS)[number], number>>;
 }
@@ -54,6 +56,7 @@ const OPTIONS: (keyof ModuleDefinition)[] = [
   "metadata",
   "responseMetadata",
   "sharesIndex",
+  "reproducibleRandomValues",
   "limits",
 ];
 
@@ -81,6 +84,7 @@ export function defineModule(definition: ModuleDefinition): ModuleDefinition {
   if (orphan) {
     throw new TypeError(`remove the ${orphan.kind} "${orphan.name}": its map is in \`deleting\``);
   }
+  declared.reproducibleRandomValues = rest.reproducibleRandomValues === true;
   declared.isComplete = true;
   native.define({
     ...rest,

@@ -230,6 +230,10 @@ export interface Native {
   nextId: (last: bigint) => bigint;
   /** From 0 up to, but not including, 1. */
   random: () => number;
+  /** Ends the call with a trap. It returns only to top-level code. */
+  failCall: (error: Error) => void;
+  /** Makes `typeof` and conditions take an object for `undefined`. */
+  disguise: <T extends object>(object: T) => T;
   /** The name, and then the roles. */
   caller: () => string[] | undefined;
   origin: () => string[] | undefined;

@@ -15,6 +15,7 @@ export const declared = {
   collections: [] as (Declaration & { id: Id })[],
   handlers: [] as Id[],
   targets: new Set<string>(),
+  reproducibleRandomValues: false,
   isComplete: false,
 };
 

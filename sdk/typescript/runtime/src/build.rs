@@ -90,7 +90,8 @@ pub(crate) fn describe(metadata: Bytes) {
     erase(metadata);
 }
 
-/// Runs the top-level code. Outputs the rest of the metadata, the [`edits`] and the [`marks`].
+/// Runs the top-level code. Outputs the rest of the metadata, the [`edits`], the [`marks`] and the
+/// layout of frames.
 pub(crate) fn load(run: impl FnOnce() -> Result) {
     // What is a compile error in Rust, such as a bad name, is a panic here. It gets a trace.
     std::panic::set_hook(Box::new(|panic| {
@@ -103,6 +104,7 @@ pub(crate) fn load(run: impl FnOnce() -> Result) {
     dynamic::output(&section(module).encode_to_vec());
     dynamic::output(edits(module).as_bytes());
     dynamic::output(marks(module).as_bytes());
+    dynamic::output(engine::frame_layout().map(u32::to_le_bytes).as_flattened());
 
     module.sdk.enter();
     engine::limit_stack(JS_STACK_BYTES);

@@ -64,6 +64,14 @@ pub(crate) fn expect_finished(result: &Result) {
     }
 }
 
+/// Traps with the error, which no `catch` can prevent. In top-level code, it does nothing.
+pub(crate) fn fail(error: &Js) -> Result {
+    match MODE.get() {
+        Mode::TopLevel => Ok(Js::UNDEFINED),
+        _ => dynamic::trap(&traced(error)),
+    }
+}
+
 /// Throws the status.
 impl From<Status> for Thrown {
     #[cold]

@@ -98,6 +98,12 @@ impl Js {
         unsafe { q::JS_IsPromise(self.0) }
     }
 
+    /// Makes `typeof` and conditions take this object for `undefined`, like `document.all`.
+    pub(crate) fn disguised(&self) -> Self {
+        unsafe { q::JS_SetIsHTMLDDA(context(), self.0) };
+        self.clone()
+    }
+
     pub(crate) fn is_truthy(&self) -> bool {
         unsafe { q::JS_ToBool(context(), self.0) > 0 }
     }

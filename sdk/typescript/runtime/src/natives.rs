@@ -10,7 +10,7 @@ mod settings;
 
 use balsa_sdk::{Code, Level, dynamic};
 
-use crate::call::reading;
+use crate::call::{self, reading};
 use crate::codec::Type;
 use crate::js::engine::{self, Arguments, Native};
 use crate::js::{Js, Result, Thrown, type_error};
@@ -23,6 +23,8 @@ const ALL: &[(&str, Native)] = &[
     ("declare", |[of, ..]| declared::declare(of)),
     ("define", |[of, ..]| definition::define(of).map(|()| Js::UNDEFINED)),
     ("log", log),
+    ("failCall", |[error, ..]| call::fail(error)),
+    ("disguise", |[object, ..]| Ok(object.disguised())),
     ("utf8Encode", |[text, ..]| Js::bytes(text.shown()?.as_bytes())),
     ("utf8Decode", utf8_decode),
     ("percentEncode", effects::percent_encode),

@@ -70,14 +70,27 @@ test.each([
   ["'ä'.localeCompare('z', 'sv')", "no locales"],
   ["'10'.localeCompare('9', undefined, { numeric: true })", "no locales"],
   ["new Intl.NumberFormat()", "Intl is not defined"],
-  ["performance.now()", "performance is not defined"],
   ["fetch('/')", "send an effect"],
   ["setTimeout(() => {})", "declare a timer"],
   ["setInterval(() => {})", "declare a timer"],
   ["queueMicrotask(() => {})", "synchronous"],
-  ["crypto.getRandomValues(new Uint8Array(1))", "no secret"],
+  ["crypto.getRandomValues(new Uint8Array(1))", "reads the log can reproduce"],
   ["new TextDecoder('latin1')", "only UTF-8"],
   ["new TextDecoder().decode(new Uint8Array(1), { stream: true })", "join its bytes"],
+  ["Buffer.from('a')", "use a Uint8Array"],
+  ["new Intl.DateTimeFormat()", 'import "balsa-sdk/time-zones"'],
+])("%s fails the call, also if its error is caught", async (code, text) => {
+  await expect(errorOf(code)).rejects.toThrow(text);
+});
+
+test("code can test for what is absent", async () => {
+  const found = await inside(() => [typeof Intl, typeof Buffer, globalThis.Intl?.Collator]);
+  expect(found).toEqual(["undefined", "undefined", undefined]);
+});
+
+test.each([
+  ["performance.now()", "performance is not defined"],
+  ["window.name", "window is not defined"],
   ["new TextDecoder().decode('a')", "takes bytes"],
   ["new TextDecoder('utf-8', { fatal: true }).decode(Uint8Array.of(255))", "TypeError"],
   ["structuredClone({ run() {} })", "DataCloneError: a function cannot be cloned"],

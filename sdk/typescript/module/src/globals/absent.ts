@@ -1,32 +1,53 @@
 // Globals that a module cannot have. Their errors say what to use instead.
 
-const refuse = (name: string, advice: string) => (): never => {
-  throw new Error(`a module has no ${name}(): ${advice}`);
-};
+import { console } from "./console.ts";
+import { isLoadingLibrary } from "./loading.ts";
 
-const useTimers = "declare a timer with timer() or timers()";
+export const USE_CLIENT = "format and collate text in the client";
+export const USE_ZONES = `for dates and time zones, import "balsa-sdk/time-zones"; ${USE_CLIENT}`;
+const USE_TIMERS = "declare a timer with timer() or timers()";
 
-function isInCall(): boolean {
-  try {
-    __balsa.now();
-    return true;
-  } catch {
-    return false;
-  }
-}
-
-// Validators such as zod take any exception for an invalid address, so a rejection fails the call
-// even if the error is caught. Top-level code may catch it, since polyfills probe in this way.
-function URL(): never {
-  const error = new Error("a module has no URL: set globalThis.URL to one from npm");
-  if (isInCall()) void Promise.reject(error);
+/**
+ * Fails a call even if the error is caught: zod would take it for an invalid address, and
+ * date-fns for an invalid zone. Top-level code may catch it, since polyfills probe in this way.
+ */
+export function refuse(error: Error): never {
+  __balsa.failCall(error);
+  const isProbe = isLoadingLibrary() && !error.message.endsWith(USE_ZONES);
+  if (!isProbe) console.warn("warning: top-level code uses what a module lacks:", error);
   throw error;
 }
 
+/** A function or constructor that refuses each use. */
+export function missing(name: string, advice: string): () => never {
+  return function () {
+    refuse(new Error(`a module has no ${name}: ${advice}`));
+  };
+}
+
+const fromNpm = (name: string): string => `set globalThis.${name} to one from npm`;
+
+/** These stay undefined, so that libraries can test for them. */
+const ADVICE = new Map([
+  ["Blob", "use a Uint8Array"],
+  ["Buffer", "use a Uint8Array, with TextEncoder, atob() and btoa()"],
+  ["Intl", USE_ZONES],
+  ["Temporal", 'import it from temporal-polyfill, and import "balsa-sdk/time-zones"'],
+  ["URLSearchParams", fromNpm("URLSearchParams")],
+]);
+
+const URL = missing("URL", fromNpm("URL"));
+
 export const absent = {
   URL: Object.assign(URL, { canParse: URL, parse: URL }),
-  fetch: refuse("fetch", "send an effect to a target(), and take its answer in a handler()"),
-  queueMicrotask: refuse("queueMicrotask", "its methods are synchronous"),
-  setInterval: refuse("setInterval", useTimers),
-  setTimeout: refuse("setTimeout", useTimers),
+  fetch: missing("fetch()", "send an effect to a target(), and take its answer in a handler()"),
+  queueMicrotask: missing("queueMicrotask()", "its methods are synchronous"),
+  setInterval: missing("setInterval()", USE_TIMERS),
+  setTimeout: missing("setTimeout()", USE_TIMERS),
+
+  /** QuickJS calls this before it throws for an undefined variable. */
+  __balsaUndefined(name: string): void {
+    const advice = ADVICE.get(name);
+    if (advice) refuse(new ReferenceError(`${name} is not defined: ${advice}`));
+  },
 };

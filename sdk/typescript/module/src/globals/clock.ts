@@ -1,6 +1,7 @@
-// `Date` with the time of the log, which top-level code cannot read.
+// `Date` with the time of the log, which the author's top-level code cannot read.
 
-const { now } = __balsa;
+import { now } from "./loading.ts";
+
 const Original = Date;
 
 export function LogDate(...parts: unknown[]): unknown {

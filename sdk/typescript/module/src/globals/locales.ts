@@ -1,5 +1,7 @@
 // QuickJS has no `Intl`, and silently ignores locales and their options.
 
+import { USE_CLIENT, USE_ZONES, refuse } from "./absent.ts";
+
 type Method = (this: unknown, ...parameters: unknown[]) => unknown;
 
 /** `operands` is the number of parameters before the locale. */
@@ -7,10 +9,9 @@ function guard(prototype: object, name: string, operands: 0 | 1 = 0): void {
   const original = Reflect.get(prototype, name) as Method;
   const value: Method = function (first, second, third) {
     if (second !== undefined || (operands ? third : first) !== undefined) {
-      throw new RangeError(
-        `a module has no locales, so ${name}() takes neither one nor options: ` +
-          "format and collate text in the client",
-      );
+      const cause = `a module has no locales, so ${name}() takes neither one nor options`;
+      const advice = prototype === Date.prototype ? USE_ZONES : USE_CLIENT;
+      refuse(new RangeError(`${cause}: ${advice}`));
     }
     return original.call(this, first);
   };

@@ -1,6 +1,14 @@
 // `crypto`, with the random numbers of the call.
 
+import { declared } from "../runtime.ts";
+import { refuse } from "./absent.ts";
+
 const { random } = __balsa;
+
+const OPT_IN =
+  "a module has no secret random numbers: whoever reads the log can reproduce the bytes of " +
+  "crypto.getRandomValues(). Make secrets in the client. For ids, set " +
+  "`reproducibleRandomValues: true` in defineModule(), and draw them in a call, not at the top level";
 
 /** Hexadecimal digits: a 1, which keeps leading zeros, and twelve random ones. */
 const digits = (): string => (2 ** 48 + Math.floor(random() * 2 ** 48)).toString(16);
@@ -14,11 +22,14 @@ export const crypto = {
     return `${a.slice(1, 9)}-${middle}-${digits().slice(1)}`;
   },
 
-  // Libraries would make keys from it.
-  getRandomValues(): never {
-    throw new Error(
-      "a module has no secret random numbers: use crypto.randomUUID() or Math.random(), " +
-        "and make secrets in the client",
-    );
+  getRandomValues(array: unknown): ArrayBufferView {
+    // Libraries would make keys from it.
+    if (!declared.reproducibleRandomValues) refuse(new Error(OPT_IN));
+    if (!ArrayBuffer.isView(array) || !/int/i.test(Object.prototype.toString.call(array))) {
+      throw new TypeError("getRandomValues() takes a typed array of integers");
+    }
+    const bytes = new Uint8Array(array.buffer, array.byteOffset, array.byteLength);
+    for (let at = 0; at < bytes.length; at++) bytes[at] = random() * 256;
+    return array;
   },
 };

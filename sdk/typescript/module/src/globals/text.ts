@@ -1,5 +1,7 @@
 // `TextEncoder` and `TextDecoder`, for whole texts in UTF-8.
 
+import { refuse } from "./absent.ts";
+
 const { utf8Decode, utf8Encode } = __balsa;
 
 export class TextEncoder {
@@ -17,14 +19,14 @@ export class TextDecoder {
 
   constructor(label = "utf-8", options?: { fatal?: boolean; ignoreBOM?: boolean }) {
     if (!["utf-8", "utf8"].includes(label.toLowerCase())) {
-      throw new RangeError(`a module can decode only UTF-8, not ${label}`);
+      refuse(new RangeError(`a module can decode only UTF-8, not ${label}`));
     }
     this.fatal = Boolean(options?.fatal);
     this.ignoreBOM = Boolean(options?.ignoreBOM);
   }
 
   decode(input: unknown = new Uint8Array(), options?: { stream?: boolean }): string {
-    if (options?.stream) throw new TypeError("a module cannot decode a stream: join its bytes");
+    if (options?.stream) refuse(new TypeError("a module cannot decode a stream: join its bytes"));
     const text = utf8Decode(bytesOf(input), this.fatal);
     return text[0] === "\ufeff" && !this.ignoreBOM ? text.slice(1) : text;
   }

@@ -9,6 +9,8 @@ declare const console: Record<
 declare const crypto: {
   /** A version 4 UUID, the same on every node. It is not secret. */
   randomUUID(): `${string}-${string}-${string}-${string}-${string}`;
+  /** Needs `reproducibleRandomValues` in `defineModule`. The bytes are not secret. */
+  getRandomValues<T extends ArrayBufferView>(array: T): T;
 };
 
 declare class TextEncoder {

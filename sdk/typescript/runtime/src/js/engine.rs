@@ -54,6 +54,17 @@ pub(crate) fn limit_stack(bytes: usize) {
     unsafe { q::JS_SetMaxStackSize(runtime(), bytes.min(STACK_BYTES - SPARE_BYTES) as _) };
 }
 
+/// Where a test host finds the functions that run.
+pub(crate) fn frame_layout() -> [u32; 14] {
+    unsafe extern "C" {
+        /// From quickjs.patch.
+        fn JS_GetFrameLayout(runtime: *mut q::JSRuntime, layout: &mut [u32; 14]);
+    }
+    let mut layout = [0; 14];
+    unsafe { JS_GetFrameLayout(runtime(), &mut layout) };
+    layout
+}
+
 /// Whether a callback of a promise waits.
 pub(crate) fn has_jobs() -> bool {
     unsafe { q::JS_IsJobPending(runtime()) }
