@@ -87,7 +87,7 @@ mod targets;
 pub(crate) use calls::{World, invoke};
 pub use effects::Effect;
 pub(crate) use effects::{send, send_keyed, withdraw};
-pub use engine::{Engine, Following, replay};
+pub use engine::{Engine, Following, Profile, replay};
 pub use exports::Exports;
 pub use live::Live;
 

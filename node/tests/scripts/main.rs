@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod profiles;
+
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;

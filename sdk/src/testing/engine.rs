@@ -52,14 +52,35 @@ pub struct Following<Response> {
     response: PhantomData<Response>,
 }
 
+/// Where fuel has gone: see [`Engine::profile`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Profile {
+    /// A line for each function, the costliest first.
+    pub table: String,
+    /// Folded stacks, which speedscope and inferno show as a flame graph.
+    pub folded: String,
+}
+
 impl Engine {
     /// Starts an engine, and [activates](Self::activate) these modules, callees first:
     /// `Engine::with(&["ledger", "."])`.
     #[track_caller]
     pub fn with(modules: &[&str]) -> Self {
+        Self::on(Process::start(&[]), modules)
+    }
+
+    /// The same with a [profile](Self::profile) of each step. One that shows a bug, such as running
+    /// out of fuel, prints its table.
+    #[track_caller]
+    pub fn profiling(modules: &[&str]) -> Self {
+        Self::on(Process::start(&["--profile"]), modules)
+    }
+
+    #[track_caller]
+    fn on(process: Process, modules: &[&str]) -> Self {
         let [caller, claims, metadata] = Default::default();
-        let mut engine =
-            Self { process: Process::start(), caller, claims, metadata, last: Json::Null };
+        let mut engine = Self { process, caller, claims, metadata, last: Json::Null };
         for module in modules {
             if let Err(refusal) = engine.activate(module, &[]) {
                 panic!("{module} is refused: {}", refusal.message());
@@ -171,6 +192,15 @@ impl Engine {
     /// The fuel that the last call, answer, activation or advance has used.
     pub fn fuel(&self) -> u64 {
         self.last.get("fuel").number().unwrap_or(0)
+    }
+
+    /// Where that fuel has gone. Panics unless the engine is [profiling](Self::profiling).
+    #[track_caller]
+    pub fn profile(&self) -> Profile {
+        let text = |name| self.last.get("profile").get(name).text().to_owned();
+        let table = text("table");
+        assert!(self.fuel() == 0 || !table.is_empty(), "a profile needs `Engine::profiling`");
+        Profile { table, folded: text("folded") }
     }
 
     /// The effects that wait, the oldest first.

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use super::Call;
 use crate::command::Outcome;
-use crate::wasm::{CallResult, Export, LogLine};
+use crate::wasm::{CallResult, Export, LogLine, Stacks};
 
 /// Runs that are kept until they are taken. As many more are kept if they have failed, or have used
 /// half of their fuel.
@@ -35,6 +35,8 @@ pub struct Run {
     pub fuel: u64,
     /// What it could have used.
     pub fuel_limit: u64,
+    /// Where its fuel went. Empty unless the engine profiles.
+    pub profile: Stacks,
     /// Its puts and deletes, also if they were undone.
     pub writes: u64,
     /// What it has logged.
@@ -86,6 +88,7 @@ impl Runs {
             detail: result.trap_detail.clone(),
             fuel: result.fuel_used,
             fuel_limit: result.fuel_limit,
+            profile: result.profile.clone(),
             writes: result.written.count,
             logs: result.logs.clone(),
         });

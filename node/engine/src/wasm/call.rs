@@ -20,6 +20,7 @@ use super::fuel::{self, Counter};
 use super::module::{Method, MethodKind, Module};
 use super::nested::{Callees, Nesting};
 use super::outcome::{self, HostError, HostFault, Interrupted};
+use super::profile::{Sampler, Stacks};
 use super::reuse::{Entry, Faults, Idle};
 use super::run::Run;
 use super::stack;
@@ -238,6 +239,8 @@ pub struct CallResult {
     pub fuel_used: u64,
     /// Fuel it could have used; 0 if nothing ran.
     pub fuel_limit: u64,
+    /// Where its fuel went. Empty unless the engine profiles.
+    pub profile: Stacks,
     /// What ran.
     pub export: Export,
     /// Whether another module has made the call.
@@ -504,7 +507,7 @@ impl Module {
                 Err((self.stopped(&mut store, &error), outcome::backtrace(&error)))
             }
         };
-        let mut run = match entry.filter(|_| keeps_instance) {
+        let mut run = match entry.filter(|_| keeps_instance && self.compiled.symbols.is_none()) {
             Some(entry) => {
                 let run = std::mem::replace(store.data_mut(), Run::none());
                 slot.idle = Idle::new(store, entry, &self.compiled, faults);
@@ -545,6 +548,7 @@ impl Module {
             interrupted,
             fuel_used,
             fuel_limit: fuel + refuelled,
+            profile: run.sampler.map(|sampler| sampler.finish(fuel_used)).unwrap_or_default(),
             export,
             is_callee: run.call.nesting.is_some(),
             took,
@@ -609,6 +613,10 @@ impl Module {
         let instance = self.compiled.instance.instantiate(&mut *store)?;
         let entry = Entry::new(store, instance, &self.compiled)?;
         store.data_mut().guest = Some((entry.fuel, entry.memory));
+        if let Some(symbols) = &self.compiled.symbols {
+            let sampler = Sampler::new(store, instance, symbols.clone());
+            store.data_mut().sampler = Some(Box::new(sampler));
+        }
         let left = store.data().call.fuel.saturating_sub(self.compiled.instance_fuel);
         entry.fuel.set(&mut *store, left);
         if left == 0 && self.compiled.instance_fuel > 0 {
@@ -702,6 +710,7 @@ impl CallResult {
             interrupted: None,
             fuel_used: 0,
             fuel_limit: 0,
+            profile: Stacks::new(),
             export: Export::Init,
             is_callee: false,
             took: Stopwatch::start().stop(),

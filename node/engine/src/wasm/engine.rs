@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -30,7 +31,7 @@ use super::nested::MODULES_MAX;
 use super::outcome::HostFault;
 use super::reuse::Idle;
 use super::run::Run;
-use super::{self_test, thread};
+use super::{profile, self_test, thread};
 use crate::measure::{ByMethod, RunMeter};
 use crate::platform;
 
@@ -80,6 +81,7 @@ pub(super) struct Shared {
     pub(super) meters: ByMethod<RunMeter>,
     pub(super) task_meters: ByMethod<super::TaskMeter>,
     pub(super) cache: OnceLock<Cache>,
+    profiles: bool,
     compiled: Mutex<VecDeque<Arc<Compiled>>>,
 }
 
@@ -94,16 +96,41 @@ impl Engine {
 
     /// The same, and keeps compiled code in `cache`.
     pub fn with_cache(query_slots: u32, cache: Option<Cache>) -> Result<Self, HostFault> {
-        let engine = Self::new(query_slots)?;
+        Ok(Self::new(query_slots)?.caching(cache))
+    }
+
+    /// The same for a test host, whose calls say where their fuel goes. They are slower.
+    pub fn profiling(cache: Option<Cache>) -> Result<Self, HostFault> {
+        let engine = Self::build(1, true, |config| {
+            config.wasm_backtrace_max_frames(NonZeroUsize::new(profile::FRAMES_MAX));
+        })?;
+        self_test::run(&engine)?;
+        Ok(engine.caching(cache))
+    }
+
+    /// Whether it is from [`Self::profiling`].
+    pub fn profiles(&self) -> bool {
+        self.shared.profiles
+    }
+
+    fn caching(self, cache: Option<Cache>) -> Self {
         if let Some(cache) = cache {
-            engine.shared.cache.get_or_init(|| cache).give_way();
+            self.shared.cache.get_or_init(|| cache).give_way();
         }
-        Ok(engine)
+        self
     }
 
     /// An engine with some other configuration, and without the test of the host.
     pub(super) fn configured(
         query_slots: u32,
+        change: impl FnOnce(&mut Config),
+    ) -> Result<Self, HostFault> {
+        Self::build(query_slots, false, change)
+    }
+
+    fn build(
+        query_slots: u32,
+        profiles: bool,
         change: impl FnOnce(&mut Config),
     ) -> Result<Self, HostFault> {
         let live_slots = query_slots.max(LIVE_THREADS_MIN);
@@ -118,7 +145,10 @@ impl Engine {
         let mut config = config(slots);
         change(&mut config);
         let wasmtime = wasmtime::Engine::new(&config).map_err(fault)?;
-        let linker = host::linker(&wasmtime).map_err(fault)?;
+        let mut linker = host::linker(&wasmtime).map_err(fault)?;
+        if profiles {
+            profile::link(&mut linker).map_err(fault)?;
+        }
         let shared = Shared {
             wasmtime,
             linker,
@@ -132,6 +162,7 @@ impl Engine {
             meters: ByMethod::default(),
             task_meters: ByMethod::default(),
             cache: OnceLock::new(),
+            profiles,
             compiled: Mutex::default(),
         };
         Ok(Self { shared: Opaque::new(shared) })

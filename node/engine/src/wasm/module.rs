@@ -22,6 +22,7 @@ use super::image;
 use super::metadata::{Limits, Metadata};
 use super::needs::Needs;
 use super::outcome::HostFault;
+use super::profile::{self, Symbols};
 use super::reuse::InitialMemory;
 use super::run::Run;
 use super::stack;
@@ -144,6 +145,8 @@ pub(super) struct Compiled {
     pub(super) initial_memory: InitialMemory,
     /// What a new instance costs, without the code of its start function.
     pub(super) instance_fuel: u64,
+    /// Only on an engine that profiles.
+    pub(super) symbols: Option<Arc<Symbols>>,
     imports: Imports,
     /// For each method, whether it has the option `wait`.
     waits: Vec<bool>,
@@ -443,6 +446,7 @@ impl Compiled {
             .instantiate_pre(&module)
             .map_err(|error| refused_imports(engine, &imports, &error))?;
         check_exports(&module, alarm, backfill, config)?;
+        let symbols = engine.profiles().then(|| Symbols::of(wasm, &frames).map(Arc::new));
         let meters = &engine.shared.meters;
         let meters = methods.iter().map(|method| meters.of(&metadata.name, &method.path)).collect();
         let paths = methods.iter().enumerate().map(|(at, method)| (method.path.clone(), at));
@@ -462,6 +466,7 @@ impl Compiled {
             instance: Opaque::new(instance),
             initial_memory,
             instance_fuel,
+            symbols: symbols.transpose().map_err(not_instrumented)?,
             imports: Imports {
                 alarm,
                 running,
@@ -581,13 +586,16 @@ fn code(
     frames: &[Option<i32>],
     memory: &InitialMemory,
 ) -> Result<wasmtime::Module, Rejection> {
-    let failed = |error| Rejection::Module(format!("the module cannot be instrumented: {error}"));
+    let instrument = if engine.profiles() { profile::instrument } else { fuel::instrument };
     let (wasm, wasmtime) =
-        (stack::instrument(wasm, frames).map_err(failed)?, &engine.shared.wasmtime);
+        (stack::instrument(wasm, frames).map_err(not_instrumented)?, &engine.shared.wasmtime);
     // The key of the cache covers this binary, and so the rules of fuel.
-    let anew = |wasm: &[u8]| compile(wasmtime, &fuel::instrument(wasm).map_err(failed)?);
+    let anew = |wasm: &[u8]| compile(wasmtime, &instrument(wasm).map_err(not_instrumented)?);
     let Some(cache) = engine.shared.cache.get() else { return anew(&wasm) };
-    let cached = |wasm: &[u8]| cache.get_or(wasmtime, wasm, || anew(wasm));
+    let cached = |wasm: &[u8]| match engine.profiles() {
+        true => cache.get_or(wasmtime, &[b"profile", wasm].concat(), || anew(wasm)),
+        false => cache.get_or(wasmtime, wasm, || anew(wasm)),
+    };
     match memory.snapshot().and_then(|memory| Blank::of(&wasm, memory)) {
         Some(blank) => blank.fill(&cached(blank.wasm())?).map_err(|error| cannot_load(&error)),
         None => cached(&wasm),
@@ -607,6 +615,10 @@ fn compile(engine: &wasmtime::Engine, wasm: &[u8]) -> Result<wasmtime::Module, R
             Err(error) => Rejection::Module(format!("the module does not compile: {error:#}")),
         }
     })
+}
+
+fn not_instrumented(error: wasm_encoder::reencode::Error) -> Rejection {
+    Rejection::Module(format!("the module cannot be instrumented: {error}"))
 }
 
 fn cannot_load(error: &wasmtime::Error) -> Rejection {

@@ -108,7 +108,7 @@ pub(super) fn backtrace(error: &wasmtime::Error) -> Option<String> {
 }
 
 /// The name of a function, if it is the author's.
-fn authors(symbol: &str) -> Option<String> {
+pub(super) fn authors(symbol: &str) -> Option<String> {
     let mut name = Truncated(String::new());
     // Fails if the name is too long.
     let _ = write!(name, "{:#}", rustc_demangle::demangle(symbol));

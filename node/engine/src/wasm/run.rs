@@ -13,6 +13,7 @@ use super::fuel::Counter;
 use super::host::log::Logs;
 use super::outcome::{self, HostError, HostFault, Interrupted, bad_result};
 use super::parts::Parts;
+use super::profile::Sampler;
 use crate::command::{Outcome, TrapClass};
 
 /// What host functions work on.
@@ -44,6 +45,8 @@ pub(super) struct Run {
     pub(super) wait_bytes: usize,
     /// The limit that kept memory or a table from growing.
     pub(super) denied: Option<String>,
+    /// Only on an engine that profiles.
+    pub(super) sampler: Option<Box<Sampler>>,
 }
 
 impl Run {
@@ -73,7 +76,13 @@ impl Run {
             waits: Waits { kept, ..Waits::default() },
             wait_bytes: 0,
             denied: None,
+            sampler: None,
         }
+    }
+
+    /// The fuel that it has used if so much is `left`.
+    pub(super) fn fuel_used(&self, left: u64) -> u64 {
+        (self.call.fuel + self.refuelled).saturating_sub(left)
     }
 
     /// How many puts and deletes it may make, and of how many bytes. Fails for a query.

@@ -7,6 +7,7 @@ mod expect;
 mod finding;
 mod json;
 mod lines;
+mod profile;
 mod read;
 mod reply;
 mod session;

@@ -12,7 +12,7 @@ use prost_reflect::{DescriptorPool, MethodDescriptor};
 use serde_json::Value;
 
 use super::json::{Object, grouped, shown};
-use super::{Done, Environment, Finding, types};
+use super::{Done, Environment, Finding, profile, types};
 use crate::{Called, Host, Outcome, Run, why};
 
 /// How the messages of a call are shown.
@@ -105,6 +105,7 @@ pub(super) fn done(reply: Object, done: &Done) -> Object {
         .with("effect", effect)
         .unless_empty("wrote", done.has_written())
         .unless_empty("fuel", outermost.clone().map(|run| run.fuel).sum::<u64>())
+        .json("profile", profile::of(&done.runs))
         .unless_empty("errors", outermost.filter_map(error).collect::<Vec<_>>())
         .unless_empty("logs", logs.collect::<Vec<_>>())
         .json("finding", done.finding.as_ref().map(finding))

@@ -13,6 +13,14 @@ use crate::cli::{Error, Exit, Terminal, file_error};
 
 /// Room in a ConfigMap is scarce.
 const ZSTD_LEVEL: i32 = 19;
+const RELEASE: &[&str] = &["--release"];
+/// The same with debug information, which names inlined functions, in a folder of its own.
+pub(super) const WITH_NAMES: &[&str] = &[
+    "--profile=balsa-fuel",
+    "--config=profile.balsa-fuel.inherits='release'",
+    "--config=profile.balsa-fuel.debug='limited'",
+    "--config=profile.balsa-fuel.strip='none'",
+];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -39,7 +47,16 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
 /// Returns the path of the module. The compiler's messages go to standard error, or if `is_quiet`
 /// into the error.
 pub(super) fn module(project: &Path, is_quiet: bool) -> Result<PathBuf, Error> {
-    let (build, mut command) = Build::prepare(project)?;
+    module_with(project, is_quiet, RELEASE)
+}
+
+/// The same with these arguments for cargo.
+pub(super) fn module_with(
+    project: &Path,
+    is_quiet: bool,
+    profile: &[&str],
+) -> Result<PathBuf, Error> {
+    let (build, mut command) = Build::prepare_with(project, profile)?;
     if !is_quiet {
         command.stderr(Stdio::inherit());
     } else if matches!(build, Build::Rust) {
@@ -62,8 +79,12 @@ pub(crate) enum Build {
 impl Build {
     /// Updates the generated code.
     pub(crate) fn prepare(project: &Path) -> Result<(Self, Command), Error> {
+        Self::prepare_with(project, RELEASE)
+    }
+
+    fn prepare_with(project: &Path, profile: &[&str]) -> Result<(Self, Command), Error> {
         let (build, mut command) = match Language::of(project)? {
-            Language::Rust => (Self::Rust, cargo(project)?),
+            Language::Rust => (Self::Rust, cargo(project, profile)?),
             Language::TypeScript => {
                 let (build, node) = typescript::Build::prepare(project)?;
                 (Self::TypeScript(build), node)
@@ -90,12 +111,12 @@ impl Build {
     }
 }
 
-fn cargo(project: &Path) -> Result<Command, Error> {
+fn cargo(project: &Path, profile: &[&str]) -> Result<Command, Error> {
     if project.join(CODE).exists() {
         Code::of(project)?.write()?;
     }
     let mut cargo = Command::new("cargo");
-    cargo.args(["build", "--release", "--lib", "--target", "wasm32-wasip1"]);
+    cargo.arg("build").args(profile).args(["--lib", "--target", "wasm32-wasip1"]);
     cargo.args(["--message-format", "json-render-diagnostics"]);
     Ok(cargo)
 }

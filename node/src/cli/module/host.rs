@@ -1,7 +1,7 @@
 //! `balsa module host [SCRIPT]`: the state machine as a host for tests, which speaks JSON lines.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::{env, mem};
 
@@ -13,6 +13,7 @@ use balsa_protocol::admin::Row;
 use balsa_protocol::command as pb;
 use balsa_server::api::{RowDecoder, status_of};
 use bytes::Bytes;
+use serde_json::Value;
 
 use super::{build, load, on_a_deep_stack, read};
 use crate::cli::backup::place::Decrypt;
@@ -27,6 +28,12 @@ const CACHE_BYTES: u64 = 256 << 20;
 pub(crate) struct Args {
     /// A file with a step in each line, in JSON [default: standard input]
     script: Option<PathBuf>,
+    /// Report where each step's fuel goes; a script prints tables to standard error
+    #[arg(long)]
+    profile: bool,
+    /// Also write the stacks of all steps to this file, for a flame graph
+    #[arg(long, value_name = "FILE", requires = "profile")]
+    folded: Option<PathBuf>,
     #[command(flatten)]
     decrypt: Decrypt,
 }
@@ -42,9 +49,17 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let name = script.map_or("standard input".into(), |path| path.display().to_string());
     let at = |error| Error::Script { name: name.clone(), error };
     let directory = script.and_then(Path::parent).map(PathBuf::from).unwrap_or_default();
+    let mut folded = None;
+    if let Some(path) = &args.folded {
+        let file =
+            File::create(terminal.directory.join(path)).map_err(file_error("write", path))?;
+        folded = Some((file, path));
+    }
     on_a_deep_stack(|| {
+        let engine =
+            if args.profile { Engine::profiling(cache_in(cache_dir()))? } else { engine()? };
         let mut host =
-            Host::new(engine()?, 0).map_err(|why| at(LineError::new(1, why.to_string())))?;
+            Host::new(engine, 0).map_err(|why| at(LineError::new(1, why.to_string())))?;
         let mut files = Files { is_quiet: true, ..Files::new(directory, &args.decrypt, terminal) };
         let mut session = Session::new(&mut host, &mut files);
         let (mut exit, mut is_empty) = (Exit::Ok, true);
@@ -52,8 +67,16 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
             let (number, text) = line.map_err(at)?;
             let Replied { json, verdict, .. } = session.line(&text);
             let terminal = &mut *session.environment().terminal;
-            terminal.line(json)?;
+            terminal.line(&json)?;
             terminal.flush()?;
+            if let Some([table, stacks]) = args.profile.then(|| profile_in(&json)).flatten() {
+                if script.is_some() {
+                    terminal.note(&format!("fuel of line {number}:\n{table}"));
+                }
+                if let Some((file, path)) = &mut folded {
+                    file.write_all(stacks.as_bytes()).map_err(file_error("write", *path))?;
+                }
+            }
             is_empty = false;
             let why;
             (exit, why) = match verdict {
@@ -74,17 +97,32 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     })
 }
 
+/// The table and the folded stacks of a reply.
+fn profile_in(reply: &str) -> Option<[String; 2]> {
+    let reply: Value = serde_json::from_str(reply).ok()?;
+    let text = |name: &str| reply["profile"][name].as_str().map(String::from);
+    Some([text("table")?, text("folded")?])
+}
+
 /// An engine that keeps compiled code in the user's cache.
 pub(super) fn engine() -> Result<Engine, Error> {
+    engine_in(cache_dir())
+}
+
+fn cache_dir() -> Option<PathBuf> {
     let path = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")));
-    engine_in(cache.map(|dir| dir.join("balsa/compiled")))
+    cache.map(|dir| dir.join("balsa/compiled"))
 }
 
 /// An engine that keeps compiled code in `dir`.
 pub(crate) fn engine_in(dir: Option<PathBuf>) -> Result<Engine, Error> {
+    Ok(Engine::with_cache(1, cache_in(dir))?)
+}
+
+fn cache_in(dir: Option<PathBuf>) -> Option<Cache> {
     let own = dir.map(|dir| Cache { dir, bytes: CACHE_BYTES, free_bytes: CACHE_BYTES });
-    Ok(Engine::with_cache(1, Cache::of_tests().or(own))?)
+    Cache::of_tests().or(own)
 }
 
 /// The modules and backups that a script names.
@@ -106,7 +144,7 @@ impl<'a> Files<'a> {
         Self { directory, decrypt, terminal, is_quiet: false }
     }
 
-    fn wasm(&self, source: &str) -> Result<Vec<u8>, Error> {
+    fn wasm(&self, engine: &Engine, source: &str) -> Result<Vec<u8>, Error> {
         let path = self.directory.join(source);
         let project = super::project(&path, self.terminal);
         let file = match source {
@@ -118,6 +156,9 @@ impl<'a> Files<'a> {
                 }
                 found => found?,
             },
+            _ if project.is_dir() && engine.profiles() => {
+                build::module_with(&project, self.is_quiet, build::WITH_NAMES)?
+            }
             _ if project.is_dir() => build::module(&project, self.is_quiet)?,
             _ => path,
         };
@@ -127,7 +168,7 @@ impl<'a> Files<'a> {
 
 impl Environment for Files<'_> {
     fn code(&mut self, engine: &Engine, source: &str) -> Result<Code, String> {
-        let wasm = self.wasm(source).map_err(|error| error.text())?;
+        let wasm = self.wasm(engine, source).map_err(|error| error.text())?;
         let module = load(engine, source, &wasm).map_err(|error| error.text())?;
         Ok(Code { module, wasm: wasm.into() })
     }

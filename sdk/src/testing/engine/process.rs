@@ -17,8 +17,9 @@ pub(super) struct Process {
 
 impl Process {
     #[track_caller]
-    pub(super) fn start() -> Self {
-        let mut child = started(host().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn());
+    pub(super) fn start(options: &[&str]) -> Self {
+        let mut child =
+            started(host().args(options).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn());
         let replies = BufReader::new(child.stdout.take().expect("it is piped"));
         let mut process = Self { child, replies, time_ms: 0 };
         // Its reply tells the time.
@@ -36,6 +37,9 @@ impl Process {
         };
         for line in ["logs", "errors"].iter().flat_map(|name| reply.get(name).items()) {
             eprintln!("{}", line.text());
+        }
+        if *reply.get("finding") != Json::Null {
+            eprint!("{}", reply.get("profile").get("table").text());
         }
         assert!(*reply.get("error") == Json::Null, "{}", reply.get("error").text());
         self.time_ms = reply.get("time_ms").number().unwrap_or(self.time_ms);

@@ -21,6 +21,7 @@ use super::constants::Constants;
 use super::rewrite::Validator;
 use super::{SPENT, UNCHECKED_MAX};
 use crate::wasm::check::PAGE_BYTES;
+use crate::wasm::profile::{HOOK, Moment};
 
 /// The most that a function may have, with its parameters.
 const LOCALS_MAX: u32 = 50_000;
@@ -61,6 +62,7 @@ pub(super) fn rewrite(
     validator: &mut Validator,
     results: BlockType,
     globals: &[Option<u32>],
+    is_sampled: bool,
 ) -> Result<Function, reencode::Error> {
     let mut constants = Constants::new(globals, validator.len_locals(), body)?;
     let mut reader = body.get_binary_reader();
@@ -69,6 +71,7 @@ pub(super) fn rewrite(
     let bytes_max = pages_max.map_or(1 << 32, |pages| pages * PAGE_BYTES);
 
     let mut code = Code::new(body, validator.len_locals(), globals.len() as u32)?;
+    code.is_sampled = is_sampled;
     code.enter(results);
     let mut operators = OperatorsReader::new(reader);
     while !operators.eof() {
@@ -138,6 +141,7 @@ struct Code {
     length: Variable,
     /// Of instructions since `left` was changed.
     due: u64,
+    is_sampled: bool,
 }
 
 impl Code {
@@ -154,7 +158,7 @@ impl Code {
             [global + 1, global + 2].map(Variable::Global)
         };
         let (function, saved) = (Function::new(locals), Variable::Global(global));
-        Ok(Self { function, saved, left, length, due: 0 })
+        Ok(Self { function, saved, left, length, due: 0, is_sampled: false })
     }
 
     fn emit<const N: usize>(&mut self, instructions: [Instruction<'_>; N]) {
@@ -166,6 +170,7 @@ impl Code {
     fn enter(&mut self, results: BlockType) {
         use Instruction::Block;
         self.emit([self.saved.get(), self.left.set(), Block(BlockType::Empty), Block(results)]);
+        self.sample(Moment::Entry);
         self.due = 1;
         self.check(1);
     }
@@ -173,7 +178,10 @@ impl Code {
     fn leave(mut self) -> Function {
         use Instruction::{End, I64Const, Return, Unreachable};
         self.save();
-        self.emit([Return, End, I64Const(SPENT), self.saved.set(), Unreachable, End]);
+        self.sample(Moment::Exit);
+        self.emit([Return, End]);
+        self.sample(Moment::Exit);
+        self.emit([I64Const(SPENT), self.saved.set(), Unreachable, End]);
         self.function
     }
 
@@ -186,10 +194,17 @@ impl Code {
             Is::Br(_) | Is::BrIf(_) | Is::BrTable(..) => self.pay(),
             _ => {}
         }
+        if matches!(instruction, Is::Return) {
+            self.sample(Moment::Exit);
+        }
         self.function.instruction(&instruction);
         match instruction {
             Is::Call(_) | Is::CallIndirect { .. } => self.emit([self.saved.get(), self.left.set()]),
-            Is::Loop(_) => self.check(depth + 1),
+            Is::Loop(_) => {
+                self.sample(Moment::Within);
+                self.check(depth + 1);
+            }
+            Is::MemoryCopy { .. } | Is::MemoryFill(_) => self.sample(Moment::Within),
             _ => {}
         }
     }
@@ -220,6 +235,14 @@ impl Code {
     fn save(&mut self) {
         self.pay();
         self.emit([self.left.get(), self.saved.set()]);
+    }
+
+    fn sample(&mut self, moment: Moment) {
+        use Instruction::{Call, End, GlobalGet, I64LeS, If};
+        if self.is_sampled {
+            self.emit([self.left.get(), GlobalGet(HOOK), I64LeS, If(BlockType::Empty)]);
+            self.emit([self.left.get(), Call(HOOK + moment as u32), End]);
+        }
     }
 
     fn check(&mut self, depth: u32) {

@@ -21,6 +21,11 @@ pub(super) type Validator = FuncValidator<ValidatorResources>;
 /// Makes `wasm` count fuel. It comes from `stack.rs`, whose instructions cost fuel too. So it has
 /// globals, and a type for a block with the results of each function.
 pub(in crate::wasm) fn instrument(wasm: &[u8]) -> Result<Vec<u8>, Error> {
+    instrument_with(wasm, false)
+}
+
+/// If `is_sampled`, its code also calls hooks, which `profile/hook.rs` must add.
+pub(in crate::wasm) fn instrument_with(wasm: &[u8], is_sampled: bool) -> Result<Vec<u8>, Error> {
     let mut parser = Parser::new(0);
     parser.set_features(FEATURES);
     let start = parser.clone().parse_all(wasm).find_map(|payload| match payload {
@@ -28,7 +33,7 @@ pub(in crate::wasm) fn instrument(wasm: &[u8]) -> Result<Vec<u8>, Error> {
         _ => None,
     });
     let mut validator = wasmparser::Validator::new_with_features(FEATURES);
-    let mut rewrite = Rewrite { start, ..Rewrite::default() };
+    let mut rewrite = Rewrite { start, is_sampled, ..Rewrite::default() };
     for payload in parser.parse_all(wasm) {
         let payload = payload?;
         match validator.payload(&payload)? {
@@ -43,6 +48,7 @@ pub(in crate::wasm) fn instrument(wasm: &[u8]) -> Result<Vec<u8>, Error> {
 struct Rewrite {
     module: Module,
     start: Option<u32>,
+    is_sampled: bool,
     /// The type of the block around a body, for each function type.
     results: Vec<BlockType>,
     /// Each with its value, if it is a constant.
@@ -126,7 +132,8 @@ impl Rewrite {
     ) -> Result<(), Error> {
         let results = self.results[function.ty as usize];
         let mut validator = function.into_validator(FuncValidatorAllocations::default());
-        self.code.function(&code::rewrite(body, &mut validator, results, &self.globals)?);
+        let code = code::rewrite(body, &mut validator, results, &self.globals, self.is_sampled)?;
+        self.code.function(&code);
         if self.code.len() == self.functions {
             self.module.section(&std::mem::take(&mut self.code));
         }

@@ -53,6 +53,9 @@ fn invoke(
         return Err(bad_host_call("invoke: this module runs without others"));
     };
     let result = callees.call(path, call, &mut *guest.run.state)?;
+    if let Some(sampler) = &mut guest.run.sampler {
+        sampler.callee = Some((path.into(), result.profile.clone()));
+    }
     let paid = guest.meter.charge(result.fuel_used + cost::callee_memory(result.memory_bytes));
     let (code, bytes) = returned(guest.run, path, result)?;
     paid?;

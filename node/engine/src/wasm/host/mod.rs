@@ -213,9 +213,14 @@ pub(super) fn host<R>(
     let (counter, memory) = caller.data().guest.expect("set before any code runs");
     let meter = Meter(counter.left(&mut *caller));
     let (memory, run) = memory.data_and_store_mut(caller.as_context_mut());
+    let used_before = run.sampler.is_some().then(|| run.fuel_used(meter.0));
     let mut guest = Guest { memory, run, meter };
     let result = act(&mut guest);
     let left = guest.meter.0;
+    if let Some(before) = used_before {
+        let fuel = caller.data().fuel_used(left) - before;
+        super::profile::count_host(caller, fuel);
+    }
     counter.set(caller, left);
     result.map_err(wasmtime::Error::new)
 }

@@ -31,6 +31,8 @@ pub(super) struct Snapshot<'a> {
     pub(super) edits: &'a str,
     /// The texts that declare callees and targets.
     pub(super) marks: &'a [u8],
+    /// What a test host needs to name the functions in a profile.
+    pub(super) frames: Option<Vec<u8>>,
 }
 
 impl Snapshot<'_> {
@@ -152,7 +154,8 @@ pub(super) fn module(runtime: &[u8], snapshot: &Snapshot<'_>) -> Result<Vec<u8>,
     module.section(&data(snapshot.memory, stack_bytes)).section(&hidden_names(functions));
     let flags = snapshot.listed("section").map(|name| (name, &[0][..]));
     let texts = [("balsa.module", snapshot.metadata), ("balsa.marks", snapshot.marks)];
-    for (name, data) in flags.chain(texts) {
+    let frames = snapshot.frames.as_deref().map(|data| ("balsa.frames", data));
+    for (name, data) in flags.chain(texts).chain(frames) {
         module.section(&CustomSection { name: name.into(), data: data.into() });
     }
     Ok(module.finish())

@@ -186,6 +186,8 @@ impl Build {
             metadata: &[read("metadata")?, read("declaration")?].concat(),
             edits: &String::from_utf8_lossy(&edits),
             marks: &read("marks")?,
+            // An older SDK does not write it.
+            frames: read("frames").ok(),
         };
         let wasm = link::module(&read("runtime")?, &snapshot).map_err(|why| Error::Project {
             path: file.clone(),

@@ -5,7 +5,7 @@ import type { Method } from "../service.ts";
 import { Status, detailOf } from "../status.ts";
 import { Messages } from "./messages.ts";
 import { Process } from "./process.ts";
-import { type Reply, accepted, fromBase64, nameOf, toBase64 } from "./reply.ts";
+import { type Profile, type Reply, accepted, fromBase64, nameOf, toBase64 } from "./reply.ts";
 import { type TestStream, streamOf } from "./stream.ts";
 
 interface CallOptions {
@@ -64,9 +64,9 @@ export class TestHost {
   /** All that modules have logged, and the errors of timers, handlers and migrations. */
   readonly logs: string[] = [];
 
-  constructor(descriptors: string) {
+  constructor(descriptors: string, profile = false) {
     this.#messages = new Messages(descriptors);
-    this.#process = new Process();
+    this.#process = profile ? new Process("--profile") : new Process();
   }
 
   /** The reply to the last step, with members such as `headers` and `replayed`. */
@@ -77,6 +77,13 @@ export class TestHost {
   /** The fuel of the last step. */
   get fuel(): number {
     return this.#reply.fuel ?? 0;
+  }
+
+  /** Where that fuel has gone, also if the step has failed. */
+  get profile(): Profile {
+    const { profile, fuel } = this.#reply;
+    if (fuel && !profile) throw new Error("a profile needs testHost({ profile: true })");
+    return profile ?? { table: "", folded: "" };
   }
 
   /** The log time. */
@@ -200,6 +207,7 @@ export class TestHost {
       this.logs.push(line);
       console.log(line);
     }
+    if (reply["finding"] && reply.profile) console.log(reply.profile.table);
     if (reply.error !== undefined) throw new Error(reply.error);
     return reply;
   }
@@ -212,6 +220,8 @@ interface HostOptions {
   modules?: readonly string[];
   /** Those of the last module. */
   settings?: Settings;
+  /** Whether each step gets a `profile`. One that shows a bug then prints its table. */
+  profile?: boolean;
 }
 
 /** Starts a host with an empty state. It runs `$BALSA_BIN`, or else `balsa` from the `PATH`. */
@@ -219,9 +229,9 @@ export async function testHost(options: HostOptions): Promise<TestHost> {
   if (typeof options?.descriptors !== "string") {
     throw new TypeError("testHost needs { descriptors }, which proto.ts exports");
   }
-  expectOptions("testHost", options, ["descriptors", "modules", "settings"]);
+  expectOptions("testHost", options, ["descriptors", "modules", "settings", "profile"]);
   const { descriptors, modules = ["."], settings = {} } = options;
-  const host = new TestHost(descriptors);
+  const host = new TestHost(descriptors, options.profile);
   try {
     await closeAfterTest(host);
     // Its reply tells the time.

@@ -2,4 +2,5 @@
 
 export { type Effect, type TestHost, testHost } from "./host.ts";
 export { replay } from "./replay.ts";
+export type { Profile } from "./reply.ts";
 export type { TestStream } from "./stream.ts";

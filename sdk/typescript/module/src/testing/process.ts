@@ -45,10 +45,15 @@ async function* linesOf(output: Readable): AsyncGenerator<string> {
 
 /** A host that replies to steps in their order. It ends with Node.js, when its input is closed. */
 export class Process {
-  readonly #started = start();
-  readonly #lines = linesOf(this.#started.child.stdout);
+  readonly #started: Started;
+  readonly #lines: AsyncGenerator<string>;
   #waiting = 0;
   #isClosed = false;
+
+  constructor(...parameters: string[]) {
+    this.#started = start(...parameters);
+    this.#lines = linesOf(this.#started.child.stdout);
+  }
 
   async ask(step: object): Promise<Reply> {
     if (this.#isClosed) throw new Error("this host is closed, as it is at the end of its test");

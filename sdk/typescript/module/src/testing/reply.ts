@@ -3,6 +3,14 @@
 import { Buffer } from "node:buffer";
 import { Code, Status } from "../status.ts";
 
+/** Where fuel has gone. */
+export interface Profile {
+  /** A line for each function, the costliest first. */
+  table: string;
+  /** Folded stacks, which speedscope and inferno show as a flame graph. */
+  folded: string;
+}
+
 /** docs/reference/test-host.md lists all members. */
 export interface Reply {
   code?: string;
@@ -14,6 +22,7 @@ export interface Reply {
   headers?: Record<string, string | string[]>;
   trailers?: Record<string, string | string[]>;
   fuel?: number;
+  profile?: Profile;
   logs?: string[];
   errors?: string[];
   time_ms?: number;
