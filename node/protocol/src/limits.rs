@@ -233,8 +233,7 @@ macro_rules! replicated {
 }
 
 replicated! {
-    /// Fuel of one command. 50 M fuel is about 50 ms here, a twentieth of the default election
-    /// timeout.
+    /// Fuel of one command. The default lasts a small part of the election timeout.
     command_fuel: 50_000_000,
     /// Fuel of one query.
     query_fuel: 200_000_000,

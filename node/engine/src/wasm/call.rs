@@ -396,18 +396,23 @@ impl Call {
         }
     }
 
-    /// The fuel limit and the setting that it comes from, for the text of a trap.
+    /// The fuel limit, its setting and the remedies, for a trap or a warning. It is one line, since
+    /// clients get no more, and does not enter the state.
     fn fuel_limit(&self) -> String {
+        let remedies = |kind| {
+            format!(
+                " (`{kind}_fuel` in [limits], or of this module in [[module]]). Raise it there, \
+                 declare more in the module's `limits` (`{kind}_fuel` in Rust, `{kind}Fuel` in \
+                 TypeScript), do less in one call, or see where the fuel goes \
+                 (docs/reference/limits.md, Out of fuel)"
+            )
+        };
         let setting = match (self.export, self.access) {
             _ if self.nesting.is_some() => " (what its caller had left)",
             (Export::Init | Export::Migrate | Export::Configure, Access::Write { .. })
             | (Export::Check, _) => " (`migrate_fuel` in [limits])",
-            (_, Access::Write { .. }) => {
-                " (`command_fuel` in [limits], or of this module in [[module]])"
-            }
-            (Export::Call(_), Access::Read { .. }) => {
-                " (`query_fuel` in [limits], or of this module in [[module]])"
-            }
+            (_, Access::Write { .. }) => &remedies("command"),
+            (Export::Call(_), Access::Read { .. }) => &remedies("query"),
             // When a module is loaded.
             (_, Access::Read { .. }) => "",
         };
@@ -777,7 +782,9 @@ mod tests {
     fn each_limit_of_fuel_names_its_setting() {
         let (context, limits) = (Call::none().context, Replicated::default());
         let command = "the limit is 50000000 fuel (`command_fuel` in [limits], or of this module \
-            in [[module]])";
+            in [[module]]). Raise it there, declare more in the module's `limits` (`command_fuel` \
+            in Rust, `commandFuel` in TypeScript), do less in one call, or see where the fuel \
+            goes (docs/reference/limits.md, Out of fuel)";
         let migrate = "the limit is 2000000000 fuel (`migrate_fuel` in [limits])";
         for (call, expected) in [
             (Call::transition(None, context, &limits), migrate),

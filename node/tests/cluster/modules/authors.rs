@@ -117,7 +117,7 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
     let handlers =
         ", handlers = [balsa_sdk::effects::Handler::<()>::new(\"mailed\", |_, (), _| Ok(()))]";
     let code = fs::read_to_string(project.join("src/lib.rs")).unwrap();
-    let code = code.replace("= COLLECTIONS);", &format!("= COLLECTIONS{handlers});"));
+    let code = code.replace("= COLLECTIONS", &format!("= COLLECTIONS{handlers}"));
     fs::write(project.join("src/lib.rs"), code).unwrap();
 
     let dev = Dev::start(&project);

@@ -12,7 +12,7 @@ fn to_cents(ctx: &mut Context) -> Result<(), Status> {
 }"#;
 const MIGRATE: &str = "= COLLECTIONS, migrate = |ctx, from| {
     if from.minor() < 2 { to_cents(ctx) } else { Ok(()) }
-});";
+}";
 const MIGRATIONS: &str = r#"[TOTALS].migrations(&[
     balsa_sdk::collections::Migration::new("cents", to_cents).performed_by("0.2.0"),
     balsa_sdk::collections::Migration::in_steps("fee", |ctx, token| {
@@ -45,7 +45,7 @@ async fn data_is_converted_once_across_sdks_and_rollbacks() {
         fs::copy(target_dir().join("wasm32-wasip1/release/till.wasm"), project.join(file)).unwrap();
     };
     let (unnamed, named) =
-        (plain.replace("= COLLECTIONS);", MIGRATE), plain.replace("[TOTALS];", MIGRATIONS));
+        (plain.replace("= COLLECTIONS", MIGRATE), plain.replace("[TOTALS];", MIGRATIONS));
     build("first", "0.1.0", &plain).await;
     build("saved", "0.1.0", &unnamed).await;
     build("second", "0.2.0", &unnamed).await;
@@ -54,8 +54,8 @@ async fn data_is_converted_once_across_sdks_and_rollbacks() {
     build("final", "0.3.0", &named).await;
     build("upgraded", "0.2.1", &plain).await;
     build("forgetful", "0.3.0", &named.replace(r#".performed_by("0.2.0")"#, "")).await;
-    let writing = "= COLLECTIONS, migrate = |ctx, _| to_cents(ctx));";
-    build("writing", "0.3.0", &named.replace("= COLLECTIONS);", writing)).await;
+    let writing = "= COLLECTIONS, migrate = |ctx, _| to_cents(ctx)";
+    build("writing", "0.3.0", &named.replace("= COLLECTIONS", writing)).await;
     drop(building);
 
     let cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;

@@ -35,7 +35,9 @@ fn a_trap_by_a_limit_names_the_limit_and_its_setting() {
     let fuel = |units, setting| {
         format!(
             "the limit is {units} fuel (`{setting}_fuel` in [limits], or of this module in \
-             [[module]])"
+             [[module]]). Raise it there, declare more in the module's `limits` (`{setting}_fuel` \
+             in Rust, `{setting}Fuel` in TypeScript), do less in one call, or see where the fuel \
+             goes (docs/reference/limits.md, Out of fuel)"
         )
     };
     assert_eq!(
