@@ -31,7 +31,9 @@ export function lineTable({ sources, mappings }, isHidden) {
       last = place;
     }
   }
-  return { files, rows };
+  // What the build appends is not part of the last file.
+  rows += digits(mappings.split(";").length + 1) + digits(0) + digits(files.length) + digits(0);
+  return { files: [...files, ""], rows };
 }
 
 /**

@@ -48,6 +48,9 @@ test("what would be the same in each call fails the build", async () => {
     project.write("src/index.ts", `import { draw } from "${name}";\ndraw();\n${template}`);
     expect(await project.build(2)).toMatch(/top-level.*src\/index.ts:2/s);
   }
+  const probe = 'import "balsa-sdk/time-zones"; try { Intl.DateTimeFormat().format(); } catch {}';
+  project.write("src/index.ts", `${probe}\n${template}`);
+  expect(await project.build(2)).toMatch(/warning: .*no time to format/s);
   project.write("src/index.ts", `import "modern";\n${template}`);
   project.edit("src/index.ts", "services:", "reproducibleRandomValues: true, services:");
   for (const use of ["getRandomValues(new Uint8Array(1))", "randomUUID()"]) {

@@ -42,6 +42,16 @@ function unsupported(what: string): never {
   refuse(new RangeError(`Intl.DateTimeFormat in a module has no ${what}: ${USE_CLIENT}`));
 }
 
+/** A rejection fails the build. luxon would catch the error, and keep its zone as invalid. */
+function now(): number {
+  try {
+    return Date.now();
+  } catch (cause) {
+    void Promise.reject(new Error("top-level code has no time to format: move this into a method"));
+    throw cause;
+  }
+}
+
 const padded = (number: number): string => (number < 10 ? `0${number}` : `${number}`);
 
 function zoneName(zone: Zone, { offsetMs, abbreviation }: Period, style: unknown): string {
@@ -121,7 +131,7 @@ export class DateTimeFormat {
     };
   }
 
-  formatToParts(time: Date | number = Date.now()): Part[] {
+  formatToParts(time: Date | number = now()): Part[] {
     const ms = Math.trunc(+time);
     if (!(Math.abs(ms) <= 8.64e15)) throw new RangeError("Invalid time value");
     const period = this.#zone.rules.at(ms);

@@ -1,6 +1,8 @@
 // The clock and the random numbers. While a library loads, both are fixed, so each build is the
 // same. The author's top-level code has neither, since its values would look fresh in every call.
 
+import { console } from "./console.ts";
+
 /** The build adds it. In its result, only the author's files have line numbers. */
 declare const __balsaTrace: (stack: string) => string;
 
@@ -37,6 +39,8 @@ function withFallback(read: () => number, whileLoading: () => number): () => num
       return read();
     } catch (error) {
       if (isLoadingLibrary()) return whileLoading();
+      // A library may catch the error, and keep a wrong result.
+      console.warn("warning:", String(error));
       throw error;
     }
   };
