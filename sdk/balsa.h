@@ -72,6 +72,12 @@ BALSA_EXPORT(balsa_call) int32_t balsa_call(uint32_t method, uint32_t input_len)
  *     BALSA_UNIMPLEMENTED for an unknown handler.
  */
 
+/* Optional: lets operators import and correct rows.
+ *
+ *   BALSA_EXPORT(balsa_edit) int32_t balsa_edit(uint32_t input_len) { .. }
+ *     Runs like a command. The input is an Edit of module.proto, and the output an Edited.
+ */
+
 /* Optional, and only for tests such as `balsa module fuzz`. Nodes never call it.
  *
  *   BALSA_EXPORT(balsa_check) int32_t balsa_check(void) { .. }

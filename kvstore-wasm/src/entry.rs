@@ -63,7 +63,7 @@ fn find(
     Ok(Found { header, value })
 }
 
-fn remove(
+pub(crate) fn remove(
     ctx: &mut Context,
     key: &[u8],
     header: Header,

@@ -99,6 +99,10 @@ impl History {
         Ok(response)
     }
 
+    pub(crate) fn events(&self) -> &[Event] {
+        &self.events
+    }
+
     pub(crate) fn is_kept(&mut self, ctx: &View) -> Result<bool, Status> {
         let settings = match self.settings {
             Some(settings) => settings,

@@ -7,7 +7,7 @@ use balsa_sdk::Status;
 use crate::limits::KEY_BYTES_MAX;
 
 /// Rows with a client's key and value.
-const CLIENT: u8 = b'k';
+pub(crate) const CLIENT: u8 = b'k';
 
 /// The state key for a client's key. Fails if that is empty or too long.
 pub(crate) fn stored(key: &[u8]) -> Result<Vec<u8>, Status> {

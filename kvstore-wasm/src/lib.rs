@@ -8,10 +8,12 @@
 //! - [`usage`]: the rows of the history, and their size
 //! - [`range`]: list, count and delete of ranges, and page tokens
 //! - [`txn`]: comparisons and operations in one step
+//! - [`edit`]: an operator's import or correction
 //! - [`limits`]: limits of requests and responses
 //!
 //! The host makes each call atomic.
 
+mod edit;
 mod entry;
 mod expiry;
 mod history;
@@ -88,11 +90,17 @@ impl KvStore for Kv {
 }
 
 #[cfg(not(feature = "rewrite"))]
-balsa_sdk::export!(KvStoreServer<Kv>, alarm = expiry::expire, shares_index = true);
+balsa_sdk::export!(
+    KvStoreServer<Kv>,
+    alarm = expiry::expire,
+    write_edit = edit::run,
+    shares_index = true
+);
 #[cfg(feature = "rewrite")]
 balsa_sdk::export!(
     KvStoreServer<Kv>,
     migrate = rewrite::migrate,
     alarm = expiry::expire,
+    write_edit = edit::run,
     shares_index = true
 );

@@ -18,6 +18,8 @@ pub(crate) const DELETE_ITEMS_MAX: usize = 10_000;
 /// The same while a history is kept: its events must fit one message.
 pub(crate) const DELETE_ITEMS_KEPT_MAX: usize = 2_000;
 pub(crate) const DELETE_BYTES_KEPT_MAX: usize = 256 * 1024;
+/// Bytes of keys and values in the events of one edit.
+pub(crate) const EDIT_BYTES_KEPT_MAX: usize = 2 * 1024 * 1024;
 /// Changes that a history has at least: more than one command can make.
 pub(crate) const HISTORY_CHANGES_MIN: u64 = 2_500;
 /// Bytes of old changes that one call deletes, with [`ROW_WORK`] for each row: about 10 000 small

@@ -3,6 +3,7 @@
 
 #![allow(missing_docs)]
 
+mod edit;
 mod effect;
 
 use prost::bytes::Bytes;
@@ -10,6 +11,7 @@ use prost::{Enumeration, Message};
 
 #[cfg(not(target_arch = "wasm32"))]
 pub use crate::collections::succession::{Concern, Finding, Successor, title};
+pub use edit::{Edit, Edited, FAILED_ROW, FailedRow, Mode, RowEdit};
 pub use effect::{Answer, Effect, GRPC, Header, Response};
 
 /// How the names of the SDK's own collections begin.

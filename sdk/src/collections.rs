@@ -32,6 +32,7 @@
 //! - A [`Job`] runs at its interval, or its time of day.
 //! - A [`Feed`] records the changes of a map.
 //! - `balsa module rows` shows keys, and values with the field names of their `.proto`.
+//! - With [`editable = true`](crate::export!), operators can import and correct rows.
 
 mod activation;
 mod audit;
@@ -39,6 +40,8 @@ mod backfill;
 mod building;
 mod describe;
 pub(crate) mod each_row;
+mod edit;
+mod editor;
 mod feed;
 mod job;
 mod migration;
@@ -84,6 +87,7 @@ pub use timers::Timers;
 pub mod private {
     pub use super::activation::Module;
     pub use super::describe::{Unnamed, name_of, probe};
+    pub use super::editor::Editor;
 }
 
 /// Lists all items, maps, indexes, journals, feeds, schedules and timers of a module:
@@ -101,7 +105,9 @@ macro_rules! collections {
                 $crate::collections::private::probe(&$collection).value_type()
             }))
         ),*];
-        $crate::collections::Collections::new(BALSA_LISTED)
+        static BALSA_EDITORS: &[$crate::collections::private::Editor] =
+            &[$($collection.declare_editor()),*];
+        $crate::collections::Collections::new(BALSA_LISTED).with_editors(BALSA_EDITORS)
     }};
 }
 
@@ -112,6 +118,7 @@ pub struct Collections {
     understands: &'static str,
     migrations: &'static [Migration],
     runner: Option<&'static dyn migration::Runner>,
+    editors: &'static [editor::Editor],
 }
 
 impl Collections {
@@ -122,7 +129,7 @@ impl Collections {
             check(collection, listed);
             rest = others;
         }
-        Self { listed, deleting: &[], understands: "", migrations: &[], runner: None }
+        Self { listed, deleting: &[], understands: "", migrations: &[], runner: None, editors: &[] }
     }
 
     /// Deletes the rows of these earlier collections, in steps, after all migrations.

@@ -13,6 +13,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 
 use crate::abi::{Declaration, Effect, Work};
+use crate::collections::private::Editor;
 use crate::collections::{Code, Collection, Collections, Migration};
 use crate::effects::request;
 use crate::key::{KeyType, Parts};
@@ -135,6 +136,19 @@ impl Collection {
             self.code = Code::Rewrite(|stored| Ok(V::from_stored(stored)?.to_stored()));
         }
         Self { version, newest, ..self }
+    }
+}
+
+impl Editor {
+    /// Sets the functions that know the types of its owner.
+    pub fn typed(
+        mut self,
+        is_key: fn(&[u8]) -> bool,
+        normal: fn(Bytes) -> Result<Vec<u8>, Status>,
+    ) -> Self {
+        self.is_key = is_key;
+        self.normal = normal;
+        self
     }
 }
 

@@ -30,6 +30,9 @@ macro_rules! include_proto {
 ///
 /// `collections = COLLECTIONS` declares what the module [stores](mod@crate::collections).
 ///
+/// `editable = true` lets operators import and correct the rows of those collections. Indexes and
+/// feeds follow, but no method runs, and so none of its checks.
+///
 /// `handlers = [CHARGED, MAILED]` lists the [handlers](crate::effects::Handler) of its effects.
 ///
 /// `shares_index = true` lets other modules run several commands of this one in one log entry. Its
@@ -83,6 +86,15 @@ macro_rules! export_parts {
     };
     ($servers:tt $functions:tt [] collections = $collections:expr $(, $($rest:tt)*)?) => {
         $crate::export_parts!($servers $functions [$collections] $($($rest)*)?);
+    };
+    ($servers:tt $functions:tt $stored:tt editable = false $(, $($rest:tt)*)?) => {
+        $crate::export_parts!($servers $functions $stored $($($rest)*)?);
+    };
+    ($servers:tt [$($known:tt)*] $stored:tt editable = true $(, $($rest:tt)*)?) => {
+        $crate::export_parts!($servers [$($known)* editable = (),] $stored $($($rest)*)?);
+    };
+    ($servers:tt $functions:tt $stored:tt editable = $($rest:tt)*) => {
+        compile_error!("`editable` is the word `true` or `false`");
     };
     ($servers:tt [$($known:tt)*] $stored:tt handlers = $list:tt $(, $($rest:tt)*)?) => {
         $crate::export_handlers!(tags $list);
@@ -193,8 +205,12 @@ macro_rules! export_functions {
         $($crate::export_function!($name = $function);)*
     };
     ([$($name:ident = $function:expr,)*] [$collections:expr]) => {
+        // Only `balsa_edit` refers to the editors, so other modules do not contain them.
+        static BALSA_COLLECTIONS: $crate::collections::Collections = $collections.with_editors(&[]);
+        #[allow(dead_code)]
+        const BALSA_EDITED: &$crate::collections::Collections = &$collections;
         const BALSA_DECLARED: $crate::collections::private::Module =
-            $crate::collections::private::Module::new(&$collections, env!("CARGO_PKG_VERSION"))
+            $crate::collections::private::Module::new(&BALSA_COLLECTIONS, env!("CARGO_PKG_VERSION"))
                 $(.$name($function))*;
 
         #[cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]
@@ -250,6 +266,14 @@ macro_rules! export_functions {
     };
     (shares_index = $shares:expr) => {
         $crate::export_function!(shares_index = $shares);
+    };
+    (editable = $unit:expr) => {
+        $crate::export_function!(
+            write_edit = |ctx, edit| {
+                balsa_enter();
+                BALSA_EDITED.edit(ctx, edit)
+            }
+        );
     };
     (configure = $function:expr) => {
         $crate::export_function!(configure = |ctx| BALSA_DECLARED.run_configure(ctx));
@@ -318,6 +342,13 @@ macro_rules! export_function {
             BALSA_CONFIGURE: Init = $function; balsa_configure() => enter_configure
         );
     };
+    (editable = $unit:expr) => {
+        compile_error!("`editable = true` needs `collections = ..`");
+    };
+    // Also for the built-in store, which encodes its own rows.
+    (write_edit = $function:expr) => {
+        $crate::export_function!(BALSA_EDIT: WriteEdit = $function; balsa_edit(len) => enter_edit);
+    };
     (limits = $limits:expr) => {
         // The linker joins it with the rest of the section.
         #[allow(unsafe_code)]
@@ -341,7 +372,7 @@ macro_rules! export_function {
         compile_error!(concat!(
             "export! takes `init = f`, `migrate = g`, `alarm = h`, `backfill = k`, `metadata = \
              [..]`, `configure = c`, `invariant = i`, `limits = L`, `handlers = [..]`, \
-             `shares_index = true` and `collections = C`, not `",
+             `shares_index = true`, `editable = true` and `collections = C`, not `",
             stringify!($name),
             "`"
         ));

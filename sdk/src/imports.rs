@@ -13,8 +13,8 @@ pub(crate) use wasm::*;
 
 #[cfg(target_arch = "wasm32")]
 pub use wasm::{
-    call_context as context, enter, enter_answer, enter_backfill, enter_configure, enter_failed,
-    enter_init, enter_migrate, input, reply, report_panics, transition,
+    call_context as context, enter, enter_answer, enter_backfill, enter_configure, enter_edit,
+    enter_failed, enter_init, enter_migrate, input, reply, report_panics, transition,
 };
 
 #[cfg(test)]

@@ -90,6 +90,7 @@ mod context;
 #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
 #[doc(hidden)]
 pub mod dynamic;
+mod edit;
 pub mod effects;
 mod export;
 mod imports;
@@ -146,10 +147,11 @@ pub use version::{InvalidVersion, Version};
 /// Used by generated code and macros.
 #[doc(hidden)]
 pub mod private {
+    pub use crate::edit::{Refusal, WriteEdit, answer_edit};
     #[cfg(target_arch = "wasm32")]
     pub use crate::imports::{
-        context, enter, enter_answer, enter_backfill, enter_configure, enter_failed, enter_init,
-        enter_migrate, input, reply, report_panics, transition,
+        context, enter, enter_answer, enter_backfill, enter_configure, enter_edit, enter_failed,
+        enter_init, enter_migrate, input, reply, report_panics, transition,
     };
     pub use crate::log::line;
     pub use crate::rpc::invoke;

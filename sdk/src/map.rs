@@ -36,6 +36,7 @@ pub(crate) use schedule::Due;
 pub use schedule::Schedule;
 pub use upgrade::Upgraded;
 pub use versions::Versions;
+pub(crate) use versions::{NEWEST, Version as StoredVersion};
 
 /// A map from keys of type `K` to values of type `V`, ordered by key:
 /// `const ACCOUNTS: Map<String, Account> = Map::new("accounts");`

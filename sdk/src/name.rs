@@ -15,7 +15,7 @@ pub(crate) const ITEM: u8 = 0;
 pub(crate) const MAP: u8 = 1;
 
 /// The host leaves 64 bytes beside a client's key of 64 KiB. A name with its byte takes up to half.
-const NAME_BYTES_MAX: usize = 31;
+pub(crate) const NAME_BYTES_MAX: usize = 31;
 /// The start of a key identifies it.
 const SHOWN_KEY_BYTES: usize = 256;
 

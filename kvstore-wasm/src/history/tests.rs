@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use balsa_sdk::abi::{Edit, FailedRow, Mode, RowEdit};
 use balsa_sdk::testing::{Host, Live};
-use balsa_sdk::{Bytes, Code, Item};
+use balsa_sdk::{Bytes, Code, Item, Value};
 
 use crate::operation::Operation as Kind;
 use crate::*;
@@ -419,4 +420,46 @@ fn a_history_of_version_0_1_goes_on() {
     assert!(next.events.len() == 200 && next.history_id > 0);
     assert!(host.state().len() < 2_500 + 70);
     assert_eq!(host.read(|ctx| OLD_KEPT.get(ctx)), Ok(Some(2_500)), "0.1 can take over again");
+}
+
+/// A row of version 9 from log index 99, which expires at this time.
+fn imported(key: &str, value: &[u8], expires_ms: u8) -> RowEdit {
+    let value = Some([&[2, 9, 99, 0, expires_ms], value].concat().into());
+    RowEdit { key: format!("k{key}").into(), value, ..Default::default() }
+}
+
+#[test]
+fn edited_rows_are_watched_and_expire_like_those_of_puts() {
+    let mut host = host();
+    let mut edit = |rows: &[RowEdit]| {
+        let edited = host.command(edit::run, Edit { rows: rows.into() });
+        edited.map(|edited| edited.changed).map_err(|status| status.code())
+    };
+    let rows = [imported("a", b"x", 50), imported("b", b"", 50), imported("c", b"z", 0)];
+    assert_eq!(edit(&rows), Ok(3));
+    let mode = Mode::Overwrite.into();
+    let kept = RowEdit { mode, ..imported("a", b"x", 0) };
+    let removed = RowEdit { mode, value: None, ..imported("c", b"", 0) };
+    assert_eq!(edit(&[kept, imported("b", b"", 50), removed]), Ok(2));
+    assert_eq!(edit(&[imported("a", b"y", 0)]), Err(Code::AlreadyExists));
+    let settings = RowEdit { key: "history\0".into(), ..imported("", b"", 0) };
+    assert_eq!(edit(&[settings]), Err(Code::InvalidArgument));
+
+    host.advance(Duration::from_millis(50));
+    let expired = format!("{} b", host.index());
+    host.command(edit::run, Edit { rows: vec![imported("late", b"x", 50)] }).unwrap();
+    let (events, _) = told(&mut watch("", 1), &mut host);
+    assert_eq!(events, ["2 a=x", "2 b=", "2 c=z", "3 a=x", "3 c", &expired]);
+    let kv = host.query(Kv::get, GetRequest { key: "a".into() }).unwrap().kv.unwrap();
+    assert_eq!((kv.version, kv.create_index, kv.mod_index), (2, 2, 3));
+}
+
+#[test]
+fn an_edit_whose_events_a_watch_could_not_send_is_too_large() {
+    for (last, bytes) in [(2_000, 0), (1, KIB * KIB)] {
+        let rows = (0..=last).map(|key| imported(&key.to_string(), &vec![0; bytes], 0)).collect();
+        let status = host().command(edit::run, Edit { rows }).unwrap_err();
+        let failed = FailedRow::from_stored(status.details()[0].value.clone().into()).unwrap();
+        assert_eq!((failed.row, failed.is_too_large), (last, true));
+    }
 }

@@ -104,6 +104,11 @@ impl Module {
         self
     }
 
+    /// That has an export of its own.
+    pub const fn editable(self, (): ()) -> Self {
+        self
+    }
+
     /// Begins any call.
     pub fn enter(&self) {
         local::DECLARED.set(Some(self.exported.collections));

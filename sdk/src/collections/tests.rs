@@ -1,4 +1,5 @@
 mod audits;
+mod edits;
 mod going_back;
 mod jobs;
 mod migrations;

@@ -166,6 +166,13 @@ pub fn enter_answer(input_len: u32, answered: Answered) -> u32 {
     transition(answered(&mut call_context(), input(input_len)))
 }
 
+/// `balsa_edit`: runs `write` with the input.
+#[inline]
+pub fn enter_edit(input_len: u32, write: crate::edit::WriteEdit) -> u32 {
+    report_panics();
+    reply(local::checked(crate::edit::answer_edit(&mut call_context(), input(input_len), write)))
+}
+
 /// Outputs the error of `init` or `migrate`, if any, and returns the result code.
 pub fn transition(result: Result<(), Status>) -> u32 {
     local::checked(result).map_or_else(|status| reply(Err(status)), |()| 0)

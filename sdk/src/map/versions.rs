@@ -21,7 +21,7 @@ use crate::status::Status;
 use crate::value::Value;
 
 /// The first byte of the keys of `newest`. The maps of a [`Versions`] share a name, but not this.
-const NEWEST: u8 = 0;
+pub(crate) const NEWEST: u8 = 0;
 /// The first byte of the keys of `earlier`.
 const EARLIER: u8 = 1;
 /// The first byte of the keys of `ends`.
@@ -79,12 +79,12 @@ pub struct Versions<K, T> {
 
 /// The value of an entry from a log index on.
 #[derive(Clone, PartialEq, Message)]
-struct Version {
+pub(crate) struct Version {
     #[prost(uint64, tag = "1")]
-    since: u64,
+    pub(crate) since: u64,
     /// `None`: there was no entry.
     #[prost(bytes = "bytes", optional, tag = "2")]
-    value: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
 }
 
 impl<K, T> Versions<K, T> {

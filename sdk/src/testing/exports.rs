@@ -94,6 +94,15 @@ impl Exports {
         Self { limits, ..self }
     }
 
+    /// Only operators reach this and the next one.
+    pub const fn editable(self, (): ()) -> Self {
+        self
+    }
+
+    pub const fn write_edit(self, _: crate::private::WriteEdit) -> Self {
+        self
+    }
+
     pub const fn shares_index(self, shares_index: bool) -> Self {
         Self { shares_index, ..self }
     }

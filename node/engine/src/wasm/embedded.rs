@@ -8,4 +8,4 @@ pub const KVSTORE: &[u8] = include_bytes!("../../../../k8s/base/kvstore.wasm");
 pub const NAME: &str = "kvstore-wasm";
 
 /// The version it carries. It is raised with each change that clusters should get.
-pub const VERSION: &str = "0.2.0";
+pub const VERSION: &str = "0.3.0";

@@ -256,7 +256,7 @@ async fn a_module_passes_a_dry_run_and_a_push_and_is_in_the_history() {
     assert!(history.lines().last().unwrap().contains("pushed by "), "{history}");
     let listed = cluster.balsa(&["module", "list"]).await.ends(0);
     assert!(
-        listed.starts_with("kvstore-wasm 0.2.0 ") && listed.contains(": active since index "),
+        listed.starts_with("kvstore-wasm 0.3.0 ") && listed.contains(": active since index "),
         "{listed}"
     );
     let rows = cluster.balsa(&["module", "rows", "kvstore-wasm"]).await.ends(0);

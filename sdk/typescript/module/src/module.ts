@@ -38,6 +38,8 @@ export interface ModuleDefinition {
   responseMetadata?: boolean;
   /** Lets other modules run several of its commands in one log entry. */
   sharesIndex?: boolean;
+  /** Lets operators import and correct rows. No method runs, and so none of its checks. */
+  editable?: boolean;
   /** Enables `crypto.getRandomValues`, for ids. Readers of the log can reproduce its bytes. */
   reproducibleRandomValues?: boolean;
   /** What it needs beyond the cluster's limits. */
@@ -56,6 +58,7 @@ const OPTIONS: (keyof ModuleDefinition)[] = [
   "metadata",
   "responseMetadata",
   "sharesIndex",
+  "editable",
   "reproducibleRandomValues",
   "limits",
 ];

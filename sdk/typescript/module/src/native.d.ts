@@ -155,6 +155,7 @@ export interface Definition {
   /** `Native.addMetadata` needs it. */
   responseMetadata?: boolean | undefined;
   sharesIndex?: boolean | undefined;
+  editable?: boolean | undefined;
   limits?: Partial<Record<Limit, number | undefined>> | undefined;
 }
 

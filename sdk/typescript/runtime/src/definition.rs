@@ -32,6 +32,7 @@ pub(crate) struct Definition {
     pub(crate) metadata: Vec<String>,
     pub(crate) has_response_metadata: bool,
     pub(crate) shares_index: bool,
+    pub(crate) is_editable: bool,
     pub(crate) limits: Limits,
 }
 
@@ -80,6 +81,7 @@ pub(crate) fn define(of: &Js) -> Result<()> {
         metadata: texts(of, "metadata")?,
         has_response_metadata: of.get("responseMetadata")?.is_truthy(),
         shares_index: of.get("sharesIndex")?.is_truthy(),
+        is_editable: of.get("editable")?.is_truthy(),
         limits: Limits::new(&of.get("limits")?)?,
     })));
     Ok(())

@@ -3,12 +3,13 @@
 #![allow(unsafe_code)]
 
 use balsa_sdk::private::{
-    enter, enter_answer, enter_configure, enter_failed, enter_init, enter_migrate, input,
+    enter, enter_answer, enter_configure, enter_edit, enter_failed, enter_init, enter_migrate,
+    input,
 };
 
 use crate::js::engine;
 use crate::natives::{effects, methods};
-use crate::{build, definition};
+use crate::{build, definition, edit};
 
 macro_rules! exports {
     ($($name:ident($($input:ident),*) $(-> $output:ty)? = $body:expr;)+) => {$(
@@ -33,6 +34,7 @@ exports! {
     balsa_alarm_failed(len) -> u32 = enter_failed(len, |ctx, why| sdk().run_alarm_failed(ctx, why));
     balsa_backfill(len) -> u32 = enter_answer(len, |ctx, token| sdk().run_step(ctx, token));
     balsa_answer(len) -> u32 = enter_answer(len, effects::answer);
+    balsa_edit(len) -> u32 = enter_edit(len, edit::run);
     balsa_check() -> u32 = enter_init(|ctx| sdk().run_check(ctx));
     build_compile(len) = build::compile(&input(len));
     build_describe(len) = build::describe(input(len));

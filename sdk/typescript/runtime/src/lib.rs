@@ -9,6 +9,7 @@ mod call;
 mod codec;
 mod declared;
 mod definition;
+mod edit;
 mod exports;
 mod js;
 mod keys;
