@@ -20,6 +20,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .type_attribute("balsa.raft.v1.LogId", "#[derive(PartialOrd, Ord)]")
         .type_attribute("balsa.command.v1.Effect", "#[derive(Eq)]")
         .type_attribute("balsa.command.v1.Response", "#[derive(Eq)]")
+        .boxed(".balsa.peer.v1.OperateResponse.Done.edited")
         .include_file("protos.rs")
         .compile_fds_with_config(protox::compile(&protos, ["proto"])?, with_names())?;
     // Reflection serves the operators' API beside the modules'.

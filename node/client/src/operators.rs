@@ -140,6 +140,33 @@ impl Client {
         self.ask("Operator/Rows", request, attempt_timeout).await
     }
 
+    /// Puts and removes rows of a module, once in spite of retries. The response can have a
+    /// `failure`.
+    pub async fn edit_rows(
+        &self,
+        request: &admin::EditRowsRequest,
+    ) -> Result<admin::EditRowsResponse, Error> {
+        let mut request = request.clone();
+        if request.request_id == 0 {
+            request.request_id = rand::random();
+        }
+        let attempt = |node: Connection, timeout| {
+            let mut request = Request::new(request.clone());
+            request.set_timeout(timeout);
+            async move { OperatorClient::new(node).edit_rows(request).await.map_err(without_edits) }
+        };
+        // With a key, an edit that may have run ends in `Error::OutcomeUnknown`.
+        let only_asks = request.edit.is_empty() && request.from == request.to;
+        let key = (!only_asks).then_some("");
+        Ok(self.retry(key, all, attempt).await?.into_inner())
+    }
+
+    /// What it takes to encode rows for [`Self::edit_rows`]. Fails unless the module is active.
+    pub async fn module_schema(&self, module: &str) -> Result<admin::ModuleSchema, Error> {
+        let request = admin::EditRowsRequest { module: module.into(), ..Default::default() };
+        Ok(self.edit_rows(&request).await?.schema.unwrap_or_default())
+    }
+
     /// A page of the effects in the outbox.
     pub async fn effects(
         &self,
@@ -250,6 +277,16 @@ impl Client {
         let reply = self.unary(share, &call).await?;
         M::decode(reply.message).map_err(|source| Error::Undecodable { path, source })
     }
+}
+
+/// Explains the bare status of a node that does not know `EditRows`.
+fn without_edits(status: Status) -> Status {
+    if status.code() != tonic::Code::Unimplemented || !status.message().is_empty() {
+        return status;
+    }
+    Status::unimplemented(
+        "this node's release cannot edit rows; finish the upgrade (`balsa status`)",
+    )
 }
 
 async fn open_logs(

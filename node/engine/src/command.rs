@@ -85,6 +85,9 @@ pub const STEPS_APPLY_VERSION: u32 = 11;
 /// The version from which a module can have files in a package below `grpc`.
 pub const PACKAGES_APPLY_VERSION: u32 = 11;
 
+/// The version from which operators can [edit rows](pb::EditRows).
+pub const EDITS_APPLY_VERSION: u32 = 11;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
@@ -95,6 +98,7 @@ pub fn apply_version(kind: &Kind) -> u32 {
         {
             SCOPES_APPLY_VERSION
         }
+        Kind::EditRows(_) => EDITS_APPLY_VERSION,
         Kind::Intent(_) => ONCE_APPLY_VERSION,
         Kind::SetPolicy(pb::SetPolicy { policy: Some(policy) })
             if policy.targets.iter().any(|target| target.at_most_once) =>
@@ -533,6 +537,7 @@ mod tests {
             (Kind::Call(pb::Call { traceparent: "a".into(), ..pb::Call::default() }), 6),
             (Kind::Call(pb::Call { received_ms: 1, ..pb::Call::default() }), 7),
             (skip(Kind::Answers(pb::Answers::default())), 6),
+            (Kind::EditRows(pb::EditRows::default()), 11),
             (Kind::Tick(pb::Tick {}), 1),
             (activate(0), 1),
             (activate(3), 3),

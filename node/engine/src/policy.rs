@@ -20,6 +20,9 @@ pub const OPERATOR: &str = "operator";
 /// How the name of a module begins, as a caller. No credential has such a name.
 pub const MODULE_PREFIX: &str = "module:";
 
+/// The right to edit rows. It bypasses the rules of a module's methods, so `"*"` does not grant it.
+pub const ROWS: &str = "rows";
+
 /// The entry of a rule that stands for all callers, methods or operations.
 const ALL: &str = "*";
 
@@ -111,11 +114,12 @@ impl Policy {
         !self.has_rules() || self.rules_of(caller.into()).any(is_allowed)
     }
 
-    /// Whether `caller` may use a group of operators' commands: `backup`, `modules` or `members`.
+    /// Whether `caller` may use a group of operators' commands, such as `backup` or `modules`.
     /// Without rules, only [`OPERATOR`] may.
     pub fn may_operate<'a>(&self, caller: impl Into<Caller<'a>>, what: &str) -> bool {
         let caller = caller.into();
-        let is_allowed = |rule: &pb::Rule| rule.operate.iter().any(|of| of == what || of == ALL);
+        let grants = |right: &String| right == what || (right == ALL && what != ROWS);
+        let is_allowed = |rule: &pb::Rule| rule.operate.iter().any(grants);
         caller.name == OPERATOR || self.rules_of(caller).any(is_allowed)
     }
 

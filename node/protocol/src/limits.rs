@@ -53,6 +53,12 @@ pub const SCAN_BYTES_MAX: usize = RESULT_BYTES_MAX;
 pub const SCAN_READ_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of a module's rows after which a page for an operator ends; the last row may exceed it.
 pub const PAGE_BYTES_MAX: usize = 1024 * 1024;
+/// An encoded edit of rows: the largest row with its old value, or many smaller ones.
+pub const EDIT_BYTES_MAX: usize = STORED_KEY_BYTES_MAX + 2 * STORED_VALUE_BYTES_MAX + 64;
+/// The id of an import: a hash.
+pub const IMPORT_ID_BYTES_MAX: usize = 32;
+/// Imports that are remembered for each module, and as many other edits. They share one row.
+pub const RECENT_EDITS_MAX: usize = 256;
 /// An idempotency key, as a client sends it. The keys of commands in a stream can be longer.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// How far a UUIDv7 may be in the future, for clients with wrong clocks.

@@ -19,7 +19,7 @@ use super::{Error, Exit, SLOW_TIMEOUT, Session, Terminal};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 A line has the log index, the time, the caller (- if it is not known), and the kind of the command;
-then for a call its method and idempotency key, and for a change of a module its name.
+then for a call its method and idempotency key, and for a change of a module or its rows its name.
 
 A time is written as 2026-12-27T08:30:00Z, 2026-12-27T09:30:00+01:00 or '2h ago'.
 

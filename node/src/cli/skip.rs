@@ -82,6 +82,7 @@ fn describe(entry: &Entry) -> String {
             }
             Ok(Some(Kind::Activate(activate))) => format!("activates module {}", activate.name),
             Ok(Some(Kind::Alarm(alarm))) => format!("the alarm of module {}", alarm.module),
+            Ok(Some(Kind::EditRows(edit))) => format!("edits rows of module {}", edit.module),
             Ok(Some(Kind::Answers(it))) => format!("answers to {} effects", it.answers.len()),
             Ok(Some(Kind::ChangeEffects(it))) => format!("changes effects of target {}", it.target),
             _ => format!("a command of {} bytes", command.bytes.len()),

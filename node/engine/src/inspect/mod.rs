@@ -13,7 +13,7 @@
 //! | `messages` | how one message type reads the bytes of another |
 //! | `migrations` | whether data is converted exactly once |
 //! | `warnings` | what an author should know, before and after an activation |
-//! | `rows` | how many rows an objection is about |
+//! | `rows` | how collections are stored, and how many rows an objection is about |
 //! | `effects` | whether effects in flight can be answered |
 //! | `needs` | whether modules have their callees and targets |
 //! | `rollback` | the code that a module can go back to |
@@ -28,7 +28,7 @@ mod messages;
 mod migrations;
 mod needs;
 mod rollback;
-mod rows;
+pub mod rows;
 mod stored;
 pub mod typed_keys;
 mod verdict;

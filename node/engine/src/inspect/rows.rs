@@ -1,9 +1,11 @@
-//! Counts the rows that an objection is about. A module can have stored anything in them.
+//! How collections are stored, and counts of the rows that an objection is about. A module can have
+//! stored anything in them.
 
 use std::ops::ControlFlow;
 
 use balsa_sdk::abi::{self, Collection, Record};
 use balsa_sdk::{Item, VERSION_FIELD};
+use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{Kind, MessageDescriptor};
@@ -33,9 +35,13 @@ pub(super) struct Census {
 
 /// A row of `Versions`.
 #[derive(Message)]
-struct Version {
-    #[prost(bytes = "vec", optional, tag = "2")]
-    value: Option<Vec<u8>>,
+pub struct Version {
+    /// The log index at which it began.
+    #[prost(uint64, tag = "1")]
+    pub since: u64,
+    /// `None` if the entry was removed.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: Option<Bytes>,
 }
 
 impl Rows<'_> {
@@ -70,10 +76,11 @@ impl Rows<'_> {
                 }
             };
             // In a value of another version, the same number can be another field.
-            let read = value.and_then(|value| match version(value)? == u64::from(of.version) {
-                true => walk(value, message, DEPTH_MAX, &mut note),
-                false => Some(()),
-            });
+            let read =
+                value.and_then(|value| match split_version(value)?.0 == u64::from(of.version) {
+                    true => walk(value, message, DEPTH_MAX, &mut note),
+                    false => Some(()),
+                });
             census.rows += 1;
             census.unreadable += u64::from(read.is_none());
             census.having.iter_mut().zip(has).for_each(|(count, has)| *count += u64::from(has));
@@ -92,7 +99,7 @@ impl Rows<'_> {
             // These only order the past versions by their end.
             abi::Kind::Versions if key.first() == Some(&2) => {}
             abi::Kind::Versions => match Version::decode(row) {
-                Ok(Version { value: None }) => {}
+                Ok(Version { value: None, .. }) => {}
                 row => visit(row.ok().and_then(|row| row.value).as_deref()),
             },
             abi::Kind::Journal => {
@@ -127,19 +134,22 @@ pub(super) fn record_key() -> Vec<u8> {
     Item::<Record>::new(abi::RECORD).stored_key()
 }
 
-pub(super) fn prefix(of: &Collection) -> Vec<u8> {
+/// How the keys of a collection begin.
+pub fn prefix(of: &Collection) -> Vec<u8> {
     [of.name.as_bytes(), &[u8::from(of.kind() != abi::Kind::Item)]].concat()
 }
 
-pub(super) fn retries_prefix(schedule: &str) -> Vec<u8> {
+/// The same for the entries of a schedule that wait for a retry.
+pub fn retries_prefix(schedule: &str) -> Vec<u8> {
     [abi::FAILED.as_bytes(), &[1], schedule.as_bytes(), &[0]].concat()
 }
 
-/// The mark at the start of a value. Without one, the version is 0.
-fn version(mut value: &[u8]) -> Option<u64> {
-    match decode_key(&mut value) {
-        Ok((VERSION_FIELD, WireType::Varint)) => decode_varint(&mut value).ok(),
-        _ => Some(0),
+/// The mark at the start of a value, and the rest. Without one, the version is 0.
+pub fn split_version(value: &[u8]) -> Option<(u64, &[u8])> {
+    let mut rest = value;
+    match decode_key(&mut rest) {
+        Ok((VERSION_FIELD, WireType::Varint)) => Some((decode_varint(&mut rest).ok()?, rest)),
+        _ => Some((0, value)),
     }
 }
 

@@ -108,22 +108,41 @@ pub enum Holds<'a> {
 }
 
 /// The type of a part of a key.
-#[derive(Clone, Copy)]
-enum Part {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// An integer.
     Number {
+        /// In bytes.
         length: usize,
+        /// Whether it can be negative.
         is_signed: bool,
     },
+    /// One byte.
     Bool,
+    /// UTF-8 of any length.
     Text,
+    /// Of any length.
     Bytes,
+    /// So many bytes.
     Array(usize),
     /// Its length is not known, so it stands for the whole rest of the key.
     Other,
 }
 
+/// The value of a part of a key.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub enum PartValue {
+    Signed(i128),
+    Unsigned(u128),
+    Bool(bool),
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
 impl Part {
-    fn of(name: &str) -> Self {
+    /// The type with this name in a declaration.
+    pub fn of(name: &str) -> Self {
         match name.split_at_checked(1) {
             Some((sign @ ("u" | "i"), bits @ ("8" | "16" | "32" | "64" | "128"))) => {
                 let bits: usize = bits.parse().expect("it is one of these numbers");
@@ -137,28 +156,43 @@ impl Part {
         }
     }
 
-    fn read(self, key: &mut &[u8]) -> Option<Value> {
+    /// Removes a part from the start of `key`.
+    pub fn take(self, key: &mut &[u8]) -> Option<PartValue> {
         Some(match self {
             Self::Number { length, is_signed } => {
                 let bytes = key.split_off(..length)?.iter();
                 let bits = bytes.fold(0, |bits: u128, byte| (bits << 8) | u128::from(*byte));
-                let signed = bits.wrapping_sub(bias(length, is_signed)).cast_signed();
-                match length {
-                    ..=4 => i64::try_from(signed).ok()?.into(),
-                    _ if is_signed => signed.to_string().into(),
-                    _ => bits.to_string().into(),
+                match is_signed {
+                    true => PartValue::Signed(bits.wrapping_sub(bias(length, true)).cast_signed()),
+                    false => PartValue::Unsigned(bits),
                 }
             }
-            Self::Bool => bool::read(key)?.into(),
-            Self::Text => String::read(key)?.into(),
-            Self::Bytes => STANDARD.encode(Vec::<u8>::read(key)?).into(),
-            Self::Array(length) => STANDARD.encode(key.split_off(..length)?).into(),
-            Self::Other => json!({ "base64": STANDARD.encode(std::mem::take(key)) }),
+            Self::Bool => PartValue::Bool(bool::read(key)?),
+            Self::Text => PartValue::Text(String::read(key)?),
+            Self::Bytes => PartValue::Bytes(Vec::<u8>::read(key)?),
+            Self::Array(length) => PartValue::Bytes(key.split_off(..length)?.into()),
+            Self::Other => PartValue::Bytes(std::mem::take(key).into()),
+        })
+    }
+
+    fn read(self, key: &mut &[u8]) -> Option<Value> {
+        let is_short = matches!(self, Self::Number { length: ..=4, .. });
+        Some(match self.take(key)? {
+            PartValue::Signed(number) if is_short => i64::try_from(number).ok()?.into(),
+            PartValue::Unsigned(number) if is_short => i64::try_from(number).ok()?.into(),
+            PartValue::Signed(number) => number.to_string().into(),
+            PartValue::Unsigned(number) => number.to_string().into(),
+            PartValue::Bool(flag) => flag.into(),
+            PartValue::Text(text) => text.into(),
+            PartValue::Bytes(bytes) if self == Self::Other => {
+                json!({ "base64": STANDARD.encode(bytes) })
+            }
+            PartValue::Bytes(bytes) => STANDARD.encode(bytes).into(),
         })
     }
 
     /// Appends a part that is given like one that was read, without quotes.
-    fn write(self, text: &str, key: &mut Vec<u8>) -> Option<()> {
+    pub fn write(self, text: &str, key: &mut Vec<u8>) -> Option<()> {
         let bytes = || STANDARD.decode(text).ok();
         match self {
             Self::Number { length, is_signed } => {
@@ -185,7 +219,8 @@ fn bias(length: usize, is_signed: bool) -> u128 {
     u128::from(is_signed) << (8 * length - 1)
 }
 
-fn types(key: &str) -> impl Iterator<Item = &str> {
+/// The names of the parts in the type of a key.
+pub fn types(key: &str) -> impl Iterator<Item = &str> {
     key.split(", ").filter(|part| !part.is_empty())
 }
 
@@ -312,7 +347,7 @@ fn time_name(is_running: bool) -> &'static str {
 }
 
 /// The type of the keys in the map of an index or a feed.
-fn key_of_map<'a>(declaration: &'a Declaration, collection: &Collection) -> &'a str {
+pub fn key_of_map<'a>(declaration: &'a Declaration, collection: &Collection) -> &'a str {
     declaration.get(&collection.map).map_or("?", |map| &map.key)
 }
 
@@ -340,6 +375,16 @@ pub fn read<'a>(declaration: &'a Declaration, key: &[u8]) -> Result<Typed<'a>, E
     };
     let holds = holds.filter(|_| reader.rest.is_empty()).ok_or(Error::Malformed)?;
     Ok(Typed { name, parts: reader.parts, holds })
+}
+
+/// Of the stored key of a row in an index, that of its entry in the map.
+pub fn entry_key(declaration: &Declaration, key: &[u8]) -> Option<Vec<u8>> {
+    let mut indexes = declaration.collections.iter().filter(|it| it.kind() == Kind::Index);
+    indexes.find_map(|index| {
+        let mut reader = Reader::new(key.strip_prefix(index.name.as_bytes())?.strip_prefix(&[1])?);
+        reader.take("key", &index.key)?;
+        (!reader.is_cut).then(|| [index.map.as_bytes(), &[1], reader.rest].concat())
+    })
 }
 
 /// Reads the key of an [`abi::Change`] in `feed`. `None` if there are no parts.

@@ -164,6 +164,7 @@ impl StateMachine {
             Kind::Alarm(alarm) => self.apply_alarm(&alarm, context?, fold),
             Kind::Answers(answers) => self.apply_answers(answers, Some(context?), fold),
             Kind::ChangeEffects(change) => self.apply_change_effects(&change, Some(context?), fold),
+            Kind::EditRows(edit) => self.apply_edit(&edit, context?),
             Kind::Intent(intent) => self.apply_intent(&intent, fold),
             Kind::PauseEffects(pause) => Ok(self.pause_effects(pause.paused)),
             Kind::Activate(activate) => self.apply_activate(&activate, context?),

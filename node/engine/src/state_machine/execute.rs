@@ -15,7 +15,7 @@ const SET_ASIDE_BYTES: i64 = 4096;
 /// Why the writes of a call must not stay, perhaps with a text.
 type Refused = Option<(Refusal, Option<String>)>;
 
-/// The circumstances of a command, an alarm, a step of a backfill, or the handler of an answer.
+/// The circumstances of a command, an edit, an alarm, a step of a backfill, or an answer's handler.
 #[derive(Clone, Copy)]
 pub(super) struct Job<'a> {
     pub(super) name: &'a str,
@@ -85,7 +85,7 @@ impl StateMachine {
         callees: &[String],
     ) -> Result<Refused, HostFault> {
         if !matches!(result.outcome, Outcome::Ok(_)) && !FailPoint::EffectOfFailure.is_on() {
-            let can_wait = matches!(export, Export::Call(_) | Export::Answer)
+            let can_wait = matches!(export, Export::Call(_) | Export::Answer | Export::Edit)
                 && self.view.progress.apply_version() >= TASKS_APPLY_VERSION;
             let why = tasks::waits_for_index(&result.outcome).filter(|_| can_wait);
             return Ok(why.map(|why| (Refusal::Backfilling, Some(why))));

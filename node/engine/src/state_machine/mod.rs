@@ -29,6 +29,7 @@
 //! | `quota` | how much a module's state holds, and may hold |
 //! | `sessions` | exactly once |
 //! | `alarms` | calls that modules have scheduled, and migrations in steps |
+//! | `edits` | rows that operators put and remove |
 //! | `effects` | requests to targets outside, and their answers |
 //! | `changes` | which keys each batch changes, for streams that wait for them |
 //! | `settings` | the replicated limits and the policy |
@@ -53,6 +54,7 @@ mod changes;
 mod checked;
 mod checkpoint;
 pub mod digest;
+mod edits;
 mod effects;
 mod execute;
 mod gaps;
@@ -80,6 +82,7 @@ mod tests;
 
 pub use changes::{Changes, Listener};
 pub use checkpoint::Checkpoint;
+pub use edits::{describe_edit, edit_result};
 pub use effects::{Departure, EffectEvent, Fate, Outbox, effect_problem};
 pub use machine::{Options, StateMachine, load_membership};
 pub use modules::{ActiveModule, Registry};

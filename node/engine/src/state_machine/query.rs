@@ -31,6 +31,7 @@ use super::snapshot_at::{Requests, SnapshotAt};
 use super::{Progress, Registry, Snapshot, history, sessions, tasks, uploads};
 use crate::command::{Executed, Outcome, Refusal};
 use crate::guest_log::{self, GuestLog};
+use crate::inspect::typed_keys;
 use crate::policy::{Caller, Policy};
 use crate::storage::{ModuleState, ReadView, Reads, Txn, keys};
 use crate::wasm::{
@@ -342,7 +343,11 @@ impl View {
 
     /// A page of the rows of a module, whether it serves or not.
     pub fn rows(&self, request: &admin::RowsRequest) -> Result<admin::RowsResponse, HostFault> {
-        let mut page = admin::RowsResponse { index: self.index(), ..Default::default() };
+        let mut page = admin::RowsResponse {
+            index: self.index(),
+            reversed: request.reverse,
+            ..Default::default()
+        };
         if self.registry.row(&request.module).is_none() {
             return Ok(page);
         }
@@ -357,7 +362,7 @@ impl View {
             limit => limit.min(SCAN_ITEMS_MAX),
         };
         let mut bytes = 0;
-        self.state.each(&start, end.as_deref(), |key, value| {
+        self.state.each_in_order(&start, end.as_deref(), request.reverse, |key, value| {
             if bytes >= PAGE_BYTES_MAX || page.rows.len() >= rows_max {
                 page.more = true;
                 return ControlFlow::Break(());
@@ -367,7 +372,34 @@ impl View {
             page.rows.push(admin::Row { key, value, ..Default::default() });
             ControlFlow::Continue(())
         })?;
+        if request.with_entries {
+            self.add_entries(&request.module, &mut page)?;
+        }
         Ok(page)
+    }
+
+    /// Adds the rows that those of an index stand for. The page ends early if they are large.
+    fn add_entries(&self, module: &str, page: &mut admin::RowsResponse) -> Result<(), HostFault> {
+        let declaration = self.registry.get(module).and_then(|it| it.module.declaration());
+        let mut bytes = 0;
+        for row in &page.rows {
+            if bytes >= PAGE_BYTES_MAX {
+                page.more = true;
+                break;
+            }
+            let mut entry = admin::Row::default();
+            if let Some(key) = declaration.and_then(|it| typed_keys::entry_key(it, &row.key))
+                && let Some(value) =
+                    self.state.get(&keys::Key::State { module, key: &key }.encode())?
+            {
+                entry.key = key.into();
+                entry.value = Bytes::copy_from_slice(&value);
+            }
+            bytes += entry.key.len() + entry.value.len();
+            page.entries.push(entry);
+        }
+        page.rows.truncate(page.entries.len());
+        Ok(())
     }
 
     /// The raw rows.

@@ -86,9 +86,9 @@ pub(super) fn failure(rung: &CallResult) -> Option<String> {
 
 /// The details of a `google.rpc.Status`.
 #[derive(Message)]
-struct Details {
+pub(super) struct Details {
     #[prost(message, repeated, tag = "3")]
-    details: Vec<prost_types::Any>,
+    pub(super) details: Vec<prost_types::Any>,
 }
 
 /// The module's message, if a call needs an index that is being built.

@@ -120,7 +120,18 @@ impl ReadView {
         self.scan_under(&Overlay::default(), start, end, false, &mut visit)
     }
 
-    /// The same with the rows of `top` over it, descending if `reverse`.
+    /// The same, descending if `reverse`.
+    pub fn each_in_order(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        reverse: bool,
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        self.scan_under(&Overlay::default(), start, end, reverse, &mut visit)
+    }
+
+    /// The same with the rows of `top` over it.
     pub(super) fn scan_under(
         &self,
         top: &Overlay,

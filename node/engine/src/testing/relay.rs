@@ -37,6 +37,11 @@ pub const GREETS: &str = r#"(func (export "balsa_call") (param i32 i32) (result 
       (then (call $said (call $caller (global.get $out) (i32.const 100)))))
     (call $call (local.get 0) (local.get 1)))"#;
 
+/// For [`wasm`]: it takes a request as an edit too.
+pub const EDITS: &str = r#"(func (export "balsa_call") (param i32 i32) (result i32)
+      (call $call (local.get 0) (local.get 1)))
+    (func (export "balsa_edit") (param i32) (result i32) (call $call (i32.const 0) (local.get 0)))"#;
+
 /// The module with this name and service, and `more` functions.
 pub fn wasm(name: &str, service: &str, more: &str) -> Vec<u8> {
     sharing(name, service, more, true)

@@ -203,6 +203,8 @@ pub enum Export {
     Answer,
     /// `balsa_check`, which only a test host runs.
     Check,
+    /// `balsa_edit`, with an operator's rows.
+    Edit,
 }
 
 /// What a call may do with the state.
@@ -367,6 +369,11 @@ impl Call {
         Self { export: Export::Answer, task, input, cause, ..Self::alarm(context, limits) }
     }
 
+    /// `balsa_edit`, with the limits of a command.
+    pub fn edit(input: Bytes, context: Context, limits: &Replicated) -> Self {
+        Self { export: Export::Edit, input, ..Self::alarm(context, limits) }
+    }
+
     /// Nothing to run yet.
     pub(super) fn none() -> Self {
         Self {
@@ -432,6 +439,7 @@ impl Export {
             Self::Backfill => "balsa_backfill",
             Self::Answer => "balsa_answer",
             Self::Check => "balsa_check",
+            Self::Edit => "balsa_edit",
         }
     }
 }
@@ -574,7 +582,8 @@ impl Module {
     /// The warning for a call that used at least half of its fuel. It is only repeated for a call
     /// that used notably more.
     fn fuel_warning(&self, call: &Call, used: u64) -> Option<String> {
-        if used < call.fuel / 2 {
+        // An import fits its batches to the limit.
+        if used < call.fuel / 2 || call.export == Export::Edit {
             return None;
         }
         let mut warned = self.compiled.warned_fuel.lock();
@@ -666,7 +675,11 @@ impl Module {
             Export::Init | Export::Alarm | Export::Configure | Export::Check => {
                 instance.get_typed_func::<(), u32>(&mut *store, export.name())?.call(store, ())
             }
-            Export::Migrate | Export::Backfill | Export::AlarmFailed | Export::Answer => {
+            Export::Migrate
+            | Export::Backfill
+            | Export::AlarmFailed
+            | Export::Answer
+            | Export::Edit => {
                 let function = instance.get_typed_func::<u32, u32>(&mut *store, export.name())?;
                 function.call(store, input_len)
             }

@@ -34,10 +34,7 @@ impl Module {
 }
 
 /// [`Module::value_type`], for code that is not loaded.
-pub(crate) fn value_type(
-    pool: &DescriptorPool,
-    collection: &Collection,
-) -> Option<MessageDescriptor> {
+pub fn value_type(pool: &DescriptorPool, collection: &Collection) -> Option<MessageDescriptor> {
     let (package, name) = collection.value.rsplit_once('.')?;
     if package == "google.protobuf" {
         return DescriptorPool::global().get_message_by_name(&collection.value);

@@ -75,7 +75,7 @@ pub use call::{
     Visit, Waits, Written,
 };
 pub use check::{Inspection, Rejection};
-pub(crate) use declaration::value_type;
+pub use declaration::value_type;
 pub use engine::Engine;
 pub use metadata::SECTION as METADATA_SECTION;
 pub use module::{Method, MethodKind, Module};

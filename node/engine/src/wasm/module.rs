@@ -303,6 +303,11 @@ impl Module {
         (!metadata.handlers.is_empty()).then(|| metadata.handler_names())
     }
 
+    /// Whether it lets operators edit its rows.
+    pub fn takes_edits(&self) -> bool {
+        self.has(Export::Edit, [ValType::I32])
+    }
+
     /// Whether it can check its own state, for a test host.
     pub fn has_check(&self) -> bool {
         self.has(Export::Check, [])

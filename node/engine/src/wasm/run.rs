@@ -118,6 +118,7 @@ impl Run {
             | Export::AlarmFailed
             | Export::Answer
             | Export::Check
+            | Export::Edit
             | Export::Backfill => "write less in one command, or raise limits.command_write_bytes",
             Export::Init | Export::Migrate | Export::Configure => {
                 "change the rest when it is next read, by a version in each value, or raise \
@@ -145,7 +146,9 @@ impl Run {
             self.flush()?;
         }
         match (code, self.output.take()) {
-            (0, Some(output)) if is_unary => self.parts.join(output, &self.call).map(Outcome::Ok),
+            (0, Some(output)) if is_unary || export == Export::Edit => {
+                self.parts.join(output, &self.call).map(Outcome::Ok)
+            }
             (0, None) if is_unary => Err(bad_result(
                 "balsa_call returned 0 (success) without an output; call output() once",
             )),

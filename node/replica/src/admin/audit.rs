@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use balsa_consensus::log_store::LogHandle;
 use balsa_consensus::raft::types::{Entry, command_of};
+use balsa_engine::state_machine::describe_edit;
 use balsa_protocol::admin::AuditEntry;
 use balsa_protocol::command as pb;
 use balsa_protocol::command::command::Kind;
@@ -103,6 +104,16 @@ pub fn of_command(command: pb::Command) -> Option<AuditEntry> {
         Kind::PauseEffects(pb::PauseEffects { paused, proposed_by: caller, .. }) => {
             let kind = if paused { "pause_effects" } else { "resume_effects" }.into();
             return Some(AuditEntry { time_ms, caller, kind, ..AuditEntry::default() });
+        }
+        Kind::EditRows(edit) => {
+            return Some(AuditEntry {
+                time_ms,
+                kind: "edit_rows".into(),
+                detail: describe_edit(&edit),
+                caller: edit.proposed_by,
+                module: edit.module,
+                ..AuditEntry::default()
+            });
         }
         Kind::Activate(change) => ("activate", change.name),
         Kind::Refuse(change) => ("refuse", change.name),

@@ -37,7 +37,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::base::{Applied, Base, Lifecycle, Quorum, Volume, acquire};
 use crate::checks::Checks;
 use crate::health::{Health, PeerStatus};
-use crate::leader::{SEND_TIMEOUT, Seat, Stages};
+use crate::leader::{SEND_TIMEOUT, Seat, Stages, expect_edits};
 use crate::read::Reads;
 use crate::service::{
     BackupStream, Consistency, Events, PushPermit, Result, ServiceError, why_refused,
@@ -268,6 +268,14 @@ impl Admin {
             && (change.id == 0 || change.kind() != admin::member_change::Kind::Remove)
         {
             change.id = self.identify_member(change);
+        }
+        if let Call::EditRows(request) = &mut call {
+            self.lifecycle.serving()?;
+            // A leader of an earlier release could not say what is missing.
+            expect_edits(&self.applied, &self.quorum).await?;
+            if request.request_id == 0 {
+                request.request_id = rand::random();
+            }
         }
         let (stages, _unread) = mpsc::channel(1);
         self.ask_leader(call, &stages).await

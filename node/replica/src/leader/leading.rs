@@ -9,6 +9,7 @@ use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 
 use super::alarms::Alarms;
+use super::edits::Edits;
 use super::effects::Effects;
 use super::members::{Members, Turn};
 use super::modules::{Modules, Notes};
@@ -37,6 +38,7 @@ pub(crate) struct Leading {
     modules: Arc<Modules>,
     effects: Arc<Effects>,
     outbox: Outbox,
+    edits: Edits,
 }
 
 impl Leading {
@@ -61,6 +63,7 @@ impl Leading {
             modules,
             effects,
             outbox: Outbox::new(base, writes),
+            edits: Edits::new(base, writes),
         })
     }
 
@@ -101,6 +104,10 @@ impl Leading {
             Call::DropModule(request) => self.modules.drop_module(&request).await?,
             Call::Effects(request) => {
                 effects = Some(self.outbox.list(request, self.effects()).await?);
+            }
+            Call::EditRows(request) => {
+                let edited = Some(Box::new(self.edits.carry_out(request).await?));
+                return Ok(Done { edited, ..Done::default() });
             }
             Call::ChangeEffects(change) => {
                 changed = Some(self.outbox.change(change, self.effects()).await?);

@@ -1,12 +1,14 @@
 //! What only a leader does. It exists for one term.
 
 mod alarms;
+mod edits;
 mod effects;
 mod leading;
 mod members;
 mod modules;
 mod outbox;
 
+pub(crate) use self::edits::expect_edits;
 pub(crate) use self::members::versions;
 pub(crate) use self::modules::SEND_TIMEOUT;
 pub use self::outbox::queues;

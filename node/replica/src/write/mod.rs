@@ -472,6 +472,7 @@ fn bounded(kind: Kind) -> Kind {
         Kind::Alarm(alarm) => Kind::Alarm(pb::Alarm { bounded: true, ..alarm }),
         Kind::Answers(answers) => Kind::Answers(pb::Answers { bounded: true, ..answers }),
         Kind::ChangeEffects(it) => Kind::ChangeEffects(pb::ChangeEffects { bounded: true, ..it }),
+        Kind::EditRows(edit) => Kind::EditRows(pb::EditRows { bounded: true, ..edit }),
         other => other,
     }
 }

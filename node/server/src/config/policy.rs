@@ -20,8 +20,8 @@ const POLICY_BYTES_MAX: usize = 64 * 1024;
 /// How the tokens of `balsa token new` begin.
 const TOKEN_PREFIX: &str = "balsa_";
 
-/// What rules can allow operators to do. `*` stands for all of them.
-pub(crate) const RIGHTS: [&str; 4] = ["backup", "modules", "members", "effects"];
+/// What `operate` can grant. `*` stands for all but `rows`.
+pub(crate) const RIGHTS: [&str; 5] = ["backup", "modules", "members", "effects", "rows"];
 
 /// `[[token]]`
 #[derive(Deserialize)]
@@ -205,7 +205,7 @@ fn calls<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
 }
 
 fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
-    let expected = "\"backup\", \"modules\", \"members\", \"effects\", or \"*\"";
+    let expected = "\"backup\", \"modules\", \"members\", \"effects\", \"rows\", or \"*\"";
     list(from, |what| what == "*" || RIGHTS.contains(&what), expected)
 }
 

@@ -199,7 +199,7 @@ fn an_error_has_the_line_and_the_remedy() {
     balsa.toml:3: call = [\"Put\"]: \"Put\" is not valid; use \"package.Service/Method\", \
         \"package.Service/*\", \"queries\", or \"*\"
     balsa.toml:3: operate = [\"all\"]: \"all\" is not valid; use \"backup\", \"modules\", \
-        \"members\", \"effects\", or \"*\"
+        \"members\", \"effects\", \"rows\", or \"*\"
     ");
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use balsa_client::Code;
 use balsa_engine::command::{Outcome, Reply};
-use balsa_engine::state_machine::{StateMachine, View};
+use balsa_engine::state_machine::{StateMachine, View, edit_result};
 use balsa_engine::storage::keys::Key;
 use balsa_engine::wasm::{HostFault, Method};
 use balsa_protocol::admin::AuditEntry;
@@ -103,7 +103,9 @@ impl Step {
         let stored = pb::Outcome::decode(self.reply.outcome.clone()).unwrap_or_default();
         let metadata: Vec<_> =
             stored.metadata.iter().map(|it| json!([it.name, it.value])).collect();
+        let is_edit = matches!(self.command.kind, Some(Kind::EditRows(_)));
         let mut json = match stored.try_into() {
+            Ok(outcome @ (Outcome::Ok(_) | Outcome::Refused(_))) if is_edit => of_edit(outcome),
             Ok(Outcome::Ok(_)) if self.call().is_none() => json!({ "ok": {} }),
             Ok(Outcome::Ok(response)) => {
                 json!({ "ok": message(&response, self.method().map(|it| it.descriptor.output())) })
@@ -126,6 +128,13 @@ impl Step {
             json["retry_of"] = self.reply.index.to_string().into();
         }
         json
+    }
+}
+
+fn of_edit(outcome: Outcome) -> Value {
+    match edit_result(outcome, None) {
+        Ok(done) => json!({ "ok": { "changed": done.changed, "unchanged": done.unchanged } }),
+        Err(failure) => json!({ "refused": failure.kind().as_str_name().to_lowercase() }),
     }
 }
 

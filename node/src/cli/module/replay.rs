@@ -220,7 +220,7 @@ fn changed_module(step: &Step) -> Option<&str> {
 /// The entry of `step` for the state with the new version. Of a change of the module, only its
 /// limits and settings are left. Calls lack metadata that the old version did not ask for.
 /// Answers get the `numbers` that their effects have there, by target and key. Several can have a
-/// named key.
+/// named key. An edit for the real version is one for the new version.
 fn adapted(
     step: &Step,
     module: &str,
@@ -251,6 +251,12 @@ fn adapted(
         let names = new.module.request_metadata().iter().map(String::as_str);
         let line = |name| call.metadata.lines().find(|it| it.split('\t').next() == Some(name));
         call.metadata = names.map(|name| line(name).unwrap_or(name)).collect::<Vec<_>>().join("\n");
+    } else if let Some(Kind::EditRows(edit)) = &mut command.kind
+        && let Some(own) = registry.row(&edit.module)
+        && let Some(real) = step.before.registry().row(&edit.module)
+    {
+        let was_current = edit.module_hash == real.hash;
+        edit.module_hash = if was_current { own.hash.clone() } else { Default::default() };
     } else if let Some(Kind::Answers(all)) = &mut command.kind {
         let mut left = BTreeMap::new();
         for answer in &mut all.answers {

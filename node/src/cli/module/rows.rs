@@ -1,5 +1,7 @@
 //! `balsa module rows NAME [COLLECTION [KEY]...]`: what a module has stored.
 
+use std::collections::BTreeSet;
+
 use balsa_protocol::admin::{Row, RowPart, RowsRequest};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -26,11 +28,15 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let (terminal, mut request) = (&mut *session.terminal, args.request());
     let hides_own = args.collection.is_none() && !terminal.is_json();
     let (mut shown, mut hidden) = (0_u64, 0_u64);
+    let mut indexes = BTreeSet::new();
+    let mut lacks_defaults = false;
     let declared = loop {
         let page = client.rows(&request).await?;
         if !args.key.is_empty() && page.collections.is_empty() {
             return Err(Error::NoLookup);
         }
+        indexes.insert(page.index);
+        lacks_defaults |= !page.collections.is_empty() && page.module_hash.is_empty();
         for row in &page.rows {
             if hides_own && is_own(row) {
                 hidden += 1;
@@ -46,6 +52,15 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
             None => break page.collections,
         }
     };
+    if let Some((first, last)) = indexes.pop_first().zip(indexes.pop_last()) {
+        terminal.note(&format!(
+            "warning: these rows come from different states, between the log indexes {first} and \
+             {last}, so they may not add up; `balsa export` reads one state"
+        ));
+    }
+    if lacks_defaults && !args.raw {
+        terminal.note("warning: an older node has left out the fields that are 0, false or empty");
+    }
     if shown == 0 {
         let place = args.collection.as_ref().map(|it| format!(" in {it}")).unwrap_or_default();
         let key = if args.key.is_empty() { "" } else { " with this key" };

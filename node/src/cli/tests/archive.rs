@@ -15,9 +15,9 @@ use super::dry_run::entry;
 use super::*;
 
 /// Writes a history. Entry `i` has the log time `1000 + i`.
-struct Recorder {
+pub(super) struct Recorder {
     folder: PathBuf,
-    state: Scratch,
+    pub(super) state: Scratch,
     pending: LogFile,
     is_wrong: bool,
 }
@@ -47,7 +47,7 @@ fn folder(dir: &Path, cluster_id: &str) -> PathBuf {
 
 impl Recorder {
     /// Its first backup is after index 2.
-    fn begin(dir: &Path, cluster: &str) -> Self {
+    pub(super) fn begin(dir: &Path, cluster: &str) -> Self {
         let cluster_id = cluster.repeat(32);
         let folder = folder(dir, &cluster_id);
         let pending = LogFile::new(LogPosition { cluster_id, ..Default::default() });
@@ -67,7 +67,7 @@ impl Recorder {
         self.pending.push(CommittedEntry { entry: encoded, digest }).unwrap();
     }
 
-    fn file(&mut self, kinds: impl IntoIterator<Item = Kind>) -> PathBuf {
+    pub(super) fn file(&mut self, kinds: impl IntoIterator<Item = Kind>) -> PathBuf {
         kinds.into_iter().for_each(|kind| self.log(kind));
         let path = self.folder.join(self.pending.name().to_string());
         fs::write(&path, self.pending.encode()).unwrap();
@@ -75,7 +75,7 @@ impl Recorder {
         path
     }
 
-    fn back_up(&self) -> PathBuf {
+    pub(super) fn back_up(&self) -> PathBuf {
         let header = BackupHeader::new(self.pending.end().cluster_id.clone(), 0, false);
         let mut writer = Writer::begin(Vec::new(), "", header).unwrap();
         let mut chunks = self.state.machine.reader().snapshot().unwrap().reader();
@@ -371,6 +371,43 @@ fn a_replay_lists_where_a_version_differs_and_nothing_else() {
 }
 
 #[test]
+fn an_edit_of_rows_is_audited_and_replayed_on_another_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut recorder = Recorder::begin(dir.path(), "a");
+    recorder.file(install("a", &relay::wasm("a", "A", relay::EDITS), 0));
+    recorder.back_up();
+    let edit = pb::EditRows {
+        module: "a".into(),
+        module_hash: recorder.state.machine.reader().view().module_schema("a").unwrap().hash,
+        edit: relay::request("AC+k1").1,
+        proposed_by: "token:ci".into(),
+        ..Default::default()
+    };
+    let outdated = pb::EditRows { request_id: 1, module_hash: "other".into(), ..edit.clone() };
+    recorder.file([edit.clone(), edit, outdated].map(Kind::EditRows));
+
+    let all = on(dir.path(), "audit --archive @ -o json --from 5").run().exits(Exit::Ok);
+    let all: Vec<Value> = all.text().lines().map(|line| line.parse().unwrap()).collect();
+    let [first, retry, refused] = &all[..] else { panic!("{all:#?}") };
+    assert_eq!(
+        [&first["caller"], &first["kind"], &first["module"]],
+        ["token:ci", "edit_rows", "a"]
+    );
+    assert_eq!(first["rows"], json!([{ "row": "k", "before": null, "after": "1" }]));
+    assert_eq!(retry["outcome"]["retry_of"], "5");
+    assert_eq!(refused["outcome"]["refused"], "other_version");
+
+    let replay = |more: &str| {
+        let shell = on(dir.path(), "module dry-run a.wasm --replay @ --from 5");
+        shell.file("a.wasm", &relay::wasm("a", "A", more)).run()
+    };
+    let same = replay(&format!("{} (func)", relay::EDITS)).exits(Exit::Ok);
+    assert!(same.text().contains("edit_rows"), "{}", same.text());
+    let closed = replay("").exits(Exit::No);
+    assert!(closed.text().contains("does not let operators edit"), "{}", closed.text());
+}
+
+#[test]
 fn a_replay_follows_the_limits_and_runs_a_version_with_more_metadata() {
     let dir = tempfile::tempdir().unwrap();
     let Some(Kind::Activate(same)) = install("tape", &tape().wasm(), 2).last() else { panic!() };
@@ -402,7 +439,7 @@ fn a_backup_is_not_written_into_the_directory_that_it_reads() {
 
 /// `shop` has `depot` send two effects, and writes to `tape`. Returns the key of the second effect,
 /// which is answered.
-fn with_an_effect(dir: &Path) -> String {
+pub(super) fn with_an_effect(dir: &Path) -> String {
     let mut recorder = Recorder::begin(dir, "a");
     let policy = Some(pb::Policy { targets: vec![courier::target("mail")], ..Default::default() });
     for name in ["shop", "depot"] {

@@ -5,7 +5,7 @@ use balsa_engine::wasm::embedded::KVSTORE;
 use balsa_protocol::admin::module_push_response::Event;
 use balsa_protocol::admin::{
     Change, DesiredState, ModulePushRequest, ModulePushResponse, ModuleRetryRequest, ModuleSpec,
-    Row,
+    Row, RowsResponse,
 };
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activated, Activation, Refused, Source};
@@ -72,7 +72,7 @@ fn a_file_that_is_no_module_is_refused_with_the_reason() {
 #[test]
 fn a_module_that_a_node_takes_passes_the_check() {
     let ran = shell(&["module", "check", "kv.wasm"], "kv.wasm", KVSTORE).run().exits(Exit::Ok);
-    assert!(ran.text().starts_with("kvstore-wasm 0.2.0 "), "{}", ran.text());
+    assert!(ran.text().starts_with("kvstore-wasm 0.3.0 "), "{}", ran.text());
     assert!(ran.text().ends_with("; valid\nOK\n"), "{}", ran.text());
     let ran = shell(&["module", "check", "kv.wasm", "-o", "json"], "kv.wasm", KVSTORE)
         .run()
@@ -496,6 +496,28 @@ fn an_operators_command_at_the_ports_of_clients_goes_on_to_those_for_peers() {
     push(&cluster, b"x", &[]).exits(Exit::Ok);
     let paths: Vec<_> = cluster.asked().into_iter().map(|asked| asked.path).collect();
     assert_eq!(paths, ["/balsa.admin.v1.Admin/Status", "/balsa.admin.v1.Operator/ModulePush"]);
+}
+
+#[test]
+fn rows_from_different_states_or_without_defaults_come_with_a_warning() {
+    let warnings = |second: u64, hash: &'static str| {
+        let page = |index, more| RowsResponse {
+            rows: vec![Row { key: "a".into(), ..Row::default() }],
+            collections: vec![Default::default()],
+            module_hash: hash.into(),
+            index,
+            more,
+            ..RowsResponse::default()
+        };
+        let cluster = FakeCluster::of(1);
+        cluster.change(|cluster| cluster.row_pages = vec![page(second, false), page(7, true)]);
+        let ran = Shell::on(&cluster, &["module", "rows", "tape", "-o", "json"]).run();
+        assert_eq!(ran.text().lines().count(), 2);
+        ran.exits(Exit::Ok).err
+    };
+    assert_eq!(warnings(7, "hash"), "");
+    assert!(warnings(9, "hash").contains("different states, between the log indexes 7 and 9"));
+    assert!(warnings(7, "").contains("an older node has left out"));
 }
 
 #[test]

@@ -50,6 +50,8 @@ pub(super) struct Cluster {
     pub(super) snapshot: Vec<Bytes>,
     /// What the module `tape` has stored.
     pub(super) rows: Vec<Row>,
+    /// Answers that take the place of those rows, the last one first.
+    pub(super) row_pages: Vec<RowsResponse>,
     /// The answer to a push or a check.
     pub(super) pushed: Option<Box<dyn Fn() -> Answer + Send>>,
 }
@@ -232,7 +234,7 @@ impl Cluster {
         self.reply(&ListResponse { kvs, next_page_token })
     }
 
-    fn rows(&self, request: &RowsRequest) -> Answer {
+    fn rows(&mut self, request: &RowsRequest) -> Answer {
         let is_requested = |row: &&Row| {
             request.module == "tape"
                 && row.key >= request.start
@@ -240,7 +242,9 @@ impl Cluster {
         };
         let all: Vec<_> = self.rows.iter().filter(is_requested).cloned().collect();
         let (more, rows) = (all.len() > PAGE, all.into_iter().take(PAGE).collect());
-        self.reply(&RowsResponse { rows, more, index: self.index, collections: Vec::new() })
+        let page = RowsResponse { rows, more, index: self.index, ..RowsResponse::default() };
+        let page = self.row_pages.pop().unwrap_or(page);
+        self.reply(&page)
     }
 
     fn digest(&self, node: usize) -> Bytes {

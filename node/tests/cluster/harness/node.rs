@@ -275,6 +275,11 @@ impl Node {
         Client::new(options).status().await.ok()
     }
 
+    /// A client of its socket.
+    pub(crate) fn socket_client(&self) -> Client {
+        Client::new(Access::default().options([Endpoint::Socket(self.socket())], TIMEOUT))
+    }
+
     /// The status of this node alone.
     pub(crate) async fn own_status(&self) -> Option<NodeStatus> {
         let status = self.status().await?;

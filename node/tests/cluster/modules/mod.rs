@@ -4,6 +4,7 @@ mod alarms;
 pub(crate) mod authors;
 mod code_cache;
 mod declarations;
+pub(crate) mod edits;
 mod files;
 mod interruptions;
 mod own_limits;

@@ -3,7 +3,8 @@
 use std::fs;
 
 use balsa_client::{Error, Read};
-use balsa_engine::command::APPLY_VERSION;
+use balsa_engine::command::{APPLY_VERSION, EDITS_APPLY_VERSION};
+use balsa_protocol::admin::EditRowsRequest;
 use balsa_protocol::kvstore::put_request::Condition;
 use balsa_protocol::kvstore::{GetRequest, PutRequest};
 use balsa_protocol::limits::REQUEST_BYTES_MAX;
@@ -151,6 +152,7 @@ impl Upgrade {
             let request = [padding, put("large", "a")].map(|it| it.encode_to_vec()).concat();
             new.client().command(PUT, request).await.unwrap();
         }
+        assert_edits_wait_for_all(cluster).await;
         let round = Round::new(&format!("stage/{}", sent.len()), 0);
         let changes = round.send(&cluster.client()).await;
         sent.push((round, changes));
@@ -180,6 +182,28 @@ impl Upgrade {
             cluster.nodes[at].metric(received).await.filter(|count| *count > 0)
         })
         .await;
+    }
+}
+
+/// No edit of rows enters the log before all members can apply it, and none of a client ever does.
+async fn assert_edits_wait_for_all(cluster: &Cluster) {
+    let edit = EditRowsRequest {
+        module: "kvstore-wasm".into(),
+        module_hash: vec![0; 32].into(),
+        edit: "rows".into(),
+        ..EditRowsRequest::default()
+    };
+    let is_known = cluster.status().await.apply_version >= EDITS_APPLY_VERSION;
+    for node in cluster.running() {
+        let of_client = node.client().edit_rows(&edit).await;
+        assert!(matches!(of_client, Err(Error::Refused(_))), "{of_client:?}");
+        let result = node.socket_client().edit_rows(&edit).await;
+        if is_known {
+            assert!(result.unwrap().failure.is_some(), "it is for other code");
+        } else {
+            let error = result.unwrap_err().to_string();
+            assert!(error.contains("finish the upgrade"), "{}: {error}", node.name);
+        }
     }
 }
 

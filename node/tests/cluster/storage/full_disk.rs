@@ -1,6 +1,9 @@
 //! The disk of one member is full: clients can make room, and nothing else gets larger.
 
+use balsa_protocol::admin::edit_failure::Kind;
+
 use crate::harness::{Cluster, Setup, until};
+use crate::modules::edits::inserts;
 
 /// More than any disk has free.
 const RESERVE: (&str, &str) = ("BALSA_STORAGE__RESERVE_BYTES", "1 TiB");
@@ -22,6 +25,9 @@ async fn a_full_disk_refuses_growth_until_there_is_room() {
     })
     .await;
     assert!(refused.contains("DISK_FULL"), "{refused}");
+    let operator = cluster.nodes[full].socket_client();
+    let edit = inserts(&operator, &[["tree", &"oak".repeat(10_000)]]).await;
+    assert_eq!(operator.edit_rows(&edit).await.unwrap().failure.unwrap().kind(), Kind::NoRoom);
     let status = cluster.balsa(&["status"]).await.ends(0);
     assert!(status.contains(&format!("{name}: its disk is full")), "{status}");
     cluster.balsa(&["put", "fruit", "fig"]).await.ends(0);

@@ -19,14 +19,14 @@ use crate::wasm::{Resumed, Waits, spawn};
 
 const DAY_MS: u64 = 86_400_000;
 
-struct Modules {
-    machine: StateMachine,
+pub(super) struct Modules {
+    pub(super) machine: StateMachine,
     log: Vec<Entry>,
 }
 
 /// Runs `test` with the services `A` to `E`. Then another replica must reach the same state in one
 /// batch.
-fn with_modules(test: impl FnOnce(&mut Modules) + Send) {
+pub(super) fn with_modules(test: impl FnOnce(&mut Modules) + Send) {
     on_a_wasm_thread(|| {
         let mut modules = Modules { machine: open(&SimDisk::default()), log: Vec::new() };
         for service in ["A", "B", "C", "D", "E"] {
@@ -61,7 +61,7 @@ fn shown(outcome: Outcome) -> String {
 
 impl Modules {
     /// A second after the entry before.
-    fn enter(&mut self, kind: Kind) -> Reply {
+    pub(super) fn enter(&mut self, kind: Kind) -> Reply {
         let at = self.log.len();
         self.log.push(command(at as u64 + 1, 1_000 * (at as u64 + 1), kind));
         apply(&mut self.machine, &self.log[at..]).unwrap().remove(0)
@@ -71,11 +71,16 @@ impl Modules {
         shown(outcome(&self.enter(kind)))
     }
 
-    fn generation(&self, name: &str) -> u64 {
+    pub(super) fn generation(&self, name: &str) -> u64 {
         self.machine.reader().registry().row(name).map_or(0, |row| row.generation)
     }
 
-    fn activate(&mut self, service: &str, more: &str, change: fn(&mut pb::Activate)) -> String {
+    pub(super) fn activate(
+        &mut self,
+        service: &str,
+        more: &str,
+        change: fn(&mut pb::Activate),
+    ) -> String {
         self.install(name(service), &relay::wasm(name(service), service, more), change)
     }
 
@@ -102,7 +107,7 @@ impl Modules {
     }
 
     /// Runs a command or a query.
-    fn run(&mut self, script: &str) -> String {
+    pub(super) fn run(&mut self, script: &str) -> String {
         let (path, request) = relay::request(script);
         match path.ends_with('C') {
             true => self.ends(call(script, "")),

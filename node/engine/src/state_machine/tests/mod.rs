@@ -8,6 +8,7 @@ mod calls;
 mod collections;
 mod crash;
 mod damage;
+mod edits;
 mod effects;
 mod elections;
 mod harness;

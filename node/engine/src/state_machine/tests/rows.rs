@@ -4,6 +4,7 @@ use balsa_protocol::admin::RowsRequest;
 use prost::Message;
 
 use super::harness::{apply, call, command, open, tape_call};
+use crate::testing::shelf::{self, stored};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{hostile_wasm, install, on_a_wasm_thread, tape};
 
@@ -38,6 +39,42 @@ fn the_rows_of_one_module_are_read_in_pages() {
         for module in ["other", "tap", "", &"x".repeat(300)] {
             assert_eq!(page(module, "", "", 0), (String::new(), false), "{module}");
         }
+    });
+}
+
+#[test]
+fn an_index_is_read_backwards_with_the_rows_of_its_map() {
+    on_a_wasm_thread(|| {
+        let mut machine = open(&SimDisk::default());
+        let seat = |number: u16| stored("seats", &("a".to_owned(), number));
+        let owner = |number: u16| stored("owners", &("ann".to_owned(), "a".to_owned(), number));
+        // The map lacks seat 4.
+        let seats = (1..4).map(|number| shelf::put(&seat(number), &vec![7; 600_000]));
+        let owners = (1..5).map(|number| shelf::put(&owner(number), b""));
+        let puts = seats.chain(owners).map(|put| call(shelf::PUT, put.into(), ""));
+        let wasm = shelf::wasm();
+        let kinds = install("shelf", &wasm, 0).chain(puts);
+        let log: Vec<_> = (1..).zip(kinds).map(|(at, kind)| command(at, 1_000, kind)).collect();
+        apply(&mut machine, &log).unwrap();
+        let view = machine.reader().view();
+        let below = |end: Vec<u8>| {
+            let request = RowsRequest {
+                module: "shelf".into(),
+                start: "owners".into(),
+                end: end.into(),
+                reverse: true,
+                with_entries: true,
+                ..RowsRequest::default()
+            };
+            let page = view.rows(&request).unwrap();
+            assert!(page.reversed);
+            let keys = page.rows.iter().chain(&page.entries).map(|row| row.key.to_vec());
+            (keys.collect::<Vec<_>>(), page.more)
+        };
+        let first = vec![owner(4), owner(3), owner(2), Vec::new(), seat(3), seat(2)];
+        assert_eq!(below(owner(5)), (first, true));
+        assert_eq!(below(owner(2)), (vec![owner(1), seat(1)], false));
+        assert_eq!(below(b"a".to_vec()), (Vec::new(), false));
     });
 }
 

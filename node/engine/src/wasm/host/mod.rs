@@ -176,7 +176,7 @@ impl Guest<'_> {
     }
 
     /// Refuses an import that reaches beyond the module, unless the module serves. An activation
-    /// and a backfill must not depend on anything else.
+    /// and a backfill must not depend on anything else, and an edit only writes rows.
     fn may_reach(&self, import: &str) -> Result<(), HostError> {
         match self.run.call.export {
             Export::Call(_)
@@ -184,7 +184,11 @@ impl Guest<'_> {
             | Export::AlarmFailed
             | Export::Answer
             | Export::Check => Ok(()),
-            export @ (Export::Init | Export::Migrate | Export::Configure | Export::Backfill) => {
+            export @ (Export::Init
+            | Export::Migrate
+            | Export::Configure
+            | Export::Backfill
+            | Export::Edit) => {
                 let name = export.name();
                 Err(bad_host_call(format!("{import}: {name} cannot call this; an alarm can")))
             }

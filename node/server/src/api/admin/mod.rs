@@ -403,6 +403,15 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         rows::page(&self.backend, request.into_inner()).await.map(Response::new)
     }
 
+    async fn edit_rows(
+        &self,
+        request: Request<pb::EditRowsRequest>,
+    ) -> Result<Response<pb::EditRowsResponse>, Status> {
+        let edit = pb::EditRowsRequest { edited_by: named(&request, ""), ..request.into_inner() };
+        let done = self.backend.operate(Call::EditRows(edit)).await.map_err(of_error)?;
+        Ok(Response::new(*done.edited.unwrap_or_default()))
+    }
+
     async fn effects(
         &self,
         request: Request<pb::EffectsRequest>,

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_engine::policy::{OPERATOR, Policy};
+use balsa_engine::policy::{OPERATOR, Policy, ROWS};
 use balsa_engine::wasm::{Method, MethodKind};
 use balsa_protocol::admin::operator_server;
 use balsa_protocol::limits::METHOD_BYTES_MAX;
@@ -174,6 +174,7 @@ impl Access {
             "ModulePush" | "ModuleCheck" | "ModuleRetry" | "ModuleDrop" => &["modules"],
             "ChangeMember" => &["members"],
             "Effects" | "ChangeEffects" => &["effects"],
+            "EditRows" => &[ROWS],
             // The session has no more rights than its operator.
             "ConsoleToken" => &RIGHTS,
             _ => &["*"],
@@ -181,13 +182,17 @@ impl Access {
         if rights.iter().any(|right| self.may_operate(operator, right, policy)) {
             return Ok(());
         }
-        Err(not_allowed(&operator.name, method, &format!("operate = [{:?}]", rights[0])))
+        let mut needed = format!("operate = [{:?}]", rights[0]);
+        if rights[0] == ROWS {
+            needed += ", which \"*\" does not include, or a node's socket (--socket)";
+        }
+        Err(not_allowed(&operator.name, method, &needed))
     }
 
-    /// Without rules, anyone may operate through a port that does not require TLS. Nodes always
-    /// may, since they can do the same as peers.
+    /// Without rules, anyone may operate through a port that does not require TLS, but not edit
+    /// rows. Nodes always may, since they can do the same as peers.
     pub(crate) fn may_operate(&self, operator: &Credential, right: &str, policy: &Policy) -> bool {
-        let is_open = !policy.has_rules() && !self.requires_tls();
+        let is_open = !policy.has_rules() && !self.requires_tls() && right != ROWS;
         is_open || self.is_node(operator) || policy.may_operate(operator.caller(), right)
     }
 

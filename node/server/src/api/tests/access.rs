@@ -271,6 +271,7 @@ async fn each_method_for_operators_needs_one_right() {
         ("modules", &["ModuleCheck", "ModuleDrop", "ModulePush", "ModuleRetry"]),
         ("members", &["ChangeMember"]),
         ("effects", &["ChangeEffects", "Effects"]),
+        ("rows", &["EditRows"]),
     ];
     for (right, allowed) in rights {
         let rules = vec![rule("token:ci", "", right)];
@@ -292,6 +293,29 @@ async fn without_tls_anyone_may_operate_until_there_are_rules() {
     {
         let (addr, _) = peers_port(policy(rules), Access::default()).await;
         assert_eq!(plaintext(addr).await.call(RETRY, &[], b"").await.code(), code);
+    }
+}
+
+#[tokio::test]
+async fn no_wildcard_call_rule_or_open_port_lets_anyone_edit_rows() {
+    let path = "/balsa.admin.v1.Operator/EditRows";
+    for rules in [
+        vec![],
+        vec![rule("*", "*", "*")],
+        vec![rule("token:ci", "*", "*")],
+        vec![rule("token:ci", &path[1..], "")],
+        vec![rule("token:ci", "balsa.admin.v1.Operator/*", "")],
+    ] {
+        let clients = server(policy(rules.clone())).await;
+        let (peers, _) = peers_port(policy(rules.clone()), Access::default()).await;
+        for (client, refusal) in [
+            (clients.client().await, failure(Code::Unimplemented, "UNKNOWN_METHOD")),
+            (plaintext(peers).await, failure(Code::PermissionDenied, "NOT_ALLOWED")),
+        ] {
+            for metadata in [NO_TOKEN, SECRET] {
+                assert_eq!(client.call(path, metadata, b"").await.failure(), refusal, "{rules:?}");
+            }
+        }
     }
 }
 

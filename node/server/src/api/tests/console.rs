@@ -82,7 +82,22 @@ async fn a_token_of_the_socket_is_for_an_operator_with_all_rights() {
     let mut admin = AdminClient::new(server(&sessions).await.channel().await);
     let request = ConsoleSessionRequest { token: given.token };
     let begun = admin.console_session(request).await.unwrap().into_inner();
-    assert_eq!((&*begun.operator, begun.operate.len()), ("operator", 4));
+    assert_eq!((&*begun.operator, begun.operate.len()), ("operator", 5));
+}
+
+#[tokio::test]
+async fn a_session_from_an_open_port_cannot_edit_rows() {
+    let sessions = sessions();
+    let server = server(&sessions).await;
+    let mut operator = OperatorClient::new(server.channel().await);
+    for (name, refusal) in [("", Some(Code::PermissionDenied)), ("operator", None)] {
+        let token = sessions.token(&name.into(), Instant::now());
+        let (session, _) = sessions.begin(&token, Instant::now()).unwrap();
+        let edited = operator
+            .edit_rows(with_session(balsa_protocol::admin::EditRowsRequest::default(), &session))
+            .await;
+        assert_eq!(edited.err().map(|status| status.code()), refusal, "{name:?}");
+    }
 }
 
 #[tokio::test]

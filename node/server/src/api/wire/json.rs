@@ -141,16 +141,33 @@ pub(crate) fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<
     at_once(message, descriptor, false, JSON_BYTES_MAX)
 }
 
+pub(crate) fn text_with_defaults(
+    message: Bytes,
+    descriptor: MessageDescriptor,
+    bytes_max: usize,
+) -> Result<Vec<u8>, Status> {
+    in_form(message, descriptor, bytes_max, |it| Shown { has_defaults: true, ..Shown::of(it) })
+}
+
 fn at_once(
     message: Bytes,
     descriptor: MessageDescriptor,
     has_proto_names: bool,
     bytes_max: usize,
 ) -> Result<Vec<u8>, Status> {
+    in_form(message, descriptor, bytes_max, |it| Shown { has_proto_names, ..Shown::of(it) })
+}
+
+fn in_form(
+    message: Bytes,
+    descriptor: MessageDescriptor,
+    bytes_max: usize,
+    form: impl FnOnce(&DynamicMessage) -> Shown<'_>,
+) -> Result<Vec<u8>, Status> {
     let (depth, name) = (Depth::of(&message), descriptor.full_name());
     let message = DynamicMessage::decode(descriptor.clone(), message);
     let message = message.map_err(|error| failed(name, &error.to_string(), false, bytes_max))?;
-    serialize(&Shown { has_proto_names, ..Shown::of(&message) }, depth, bytes_max)
+    serialize(&form(&message), depth, bytes_max)
         .map_err(|error| failed(name, &error.to_string(), error.is_io(), bytes_max))
 }
 

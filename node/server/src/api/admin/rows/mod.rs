@@ -5,22 +5,22 @@
 
 mod fields;
 mod page;
+mod preview;
 mod tags;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
+use balsa_engine::inspect::rows::{Version, split_version};
 use balsa_engine::inspect::typed_keys::{self, Holds, kind_name};
 use balsa_engine::wasm::Module;
 use balsa_protocol::admin::{Row, RowPart};
-use balsa_sdk::VERSION_FIELD;
 use balsa_sdk::abi::{Change, Collection, Declaration, Failure, Kind, Migrated, Record, Work};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use prost::Message;
-use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::MessageDescriptor;
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ use self::fields::Unnamed;
 pub(super) use self::page::page;
 pub(super) use self::tags::show_effects;
 use crate::api::wire::cost;
-use crate::api::wire::json::text;
+use crate::api::wire::json::{text, text_with_defaults};
 
 /// The most JSON for one value, and for its fields without a name.
 const JSON_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -39,6 +39,8 @@ pub struct RowDecoder<'a> {
     declaration: &'a Declaration,
     /// The messages that are known, by [`Collection::value`].
     types: BTreeMap<&'a str, MessageDescriptor>,
+    /// Whether values show the fields that are 0, false or empty.
+    has_defaults: bool,
 }
 
 /// Why a row is not decoded.
@@ -58,15 +60,6 @@ enum Problem {
 
 fn malformed() -> Problem {
     Problem::NotA("protobuf message".into())
-}
-
-/// A value of `Versions`.
-#[derive(Clone, PartialEq, Message)]
-struct Version {
-    #[prost(uint64, tag = "1")]
-    since: u64,
-    #[prost(bytes = "bytes", optional, tag = "2")]
-    value: Option<Bytes>,
 }
 
 /// What a row says, in JSON.
@@ -96,6 +89,7 @@ impl<'a> RowDecoder<'a> {
         Some(Self {
             declaration,
             types: declaration.collections.iter().filter_map(known).collect(),
+            has_defaults: false,
         })
     }
 
@@ -183,7 +177,7 @@ impl<'a> RowDecoder<'a> {
             parts.add("value", Unnamed::of(&value, None)?.json());
             return Ok(());
         };
-        parts.add("value", named(value.clone(), message)?);
+        parts.add("value", named(value.clone(), message, self.has_defaults)?);
         let unknown = Unnamed::of(&value, Some(message))?;
         if !unknown.is_empty() {
             parts.add("unknown", unknown.json());
@@ -205,23 +199,23 @@ fn part_before(key: &[u8]) -> Vec<u8> {
 
 /// Removes the mark from the start of a value. Without one, the version is 0.
 fn take_version(value: &mut Bytes) -> Result<u64, Problem> {
-    let mut rest = value.clone();
-    if !matches!(decode_key(&mut rest), Ok((VERSION_FIELD, WireType::Varint))) {
-        return Ok(0);
-    }
-    let version = decode_varint(&mut rest).map_err(|_| malformed())?;
-    *value = rest;
+    let (version, rest) = split_version(value).ok_or_else(malformed)?;
+    *value = value.slice_ref(rest);
     Ok(version)
 }
 
 /// A message in protobuf JSON.
-fn named(value: Bytes, message: &MessageDescriptor) -> Result<String, Problem> {
+fn named(value: Bytes, message: &MessageDescriptor, has_defaults: bool) -> Result<String, Problem> {
     let other = || Problem::NotA(message.full_name().into());
     cost::check_messages([&value[..]], message, cost::MAX).map_err(|refused| match refused {
         cost::Refused::TooCostly => Problem::TooLarge,
         cost::Refused::Malformed => other(),
     })?;
-    match text(value, message.clone()) {
+    let json = match has_defaults {
+        true => text_with_defaults(value, message.clone(), JSON_BYTES_MAX),
+        false => text(value, message.clone()),
+    };
+    match json {
         Ok(json) if json.len() <= JSON_BYTES_MAX => Ok(String::from_utf8_lossy(&json).into()),
         Err(status) if status.code() == tonic::Code::Internal => Err(other()),
         _ => Err(Problem::TooLarge),

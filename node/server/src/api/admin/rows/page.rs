@@ -4,15 +4,16 @@ use balsa_engine::inspect::typed_keys::{self, OWN, kind_name};
 use balsa_engine::storage::keys::after_prefix;
 use balsa_engine::wasm::Module;
 use balsa_protocol::Reason;
-use balsa_protocol::admin::{RowsCollection, RowsRequest, RowsResponse};
+use balsa_protocol::admin::{Row, RowsCollection, RowsRequest, RowsResponse};
 use balsa_protocol::limits::PAGE_BYTES_MAX;
 use balsa_replica::service::{AdminBackend, Backend};
-use balsa_sdk::abi::{Declaration, Kind};
+use balsa_sdk::abi::{Collection, Declaration, Kind};
 use bytes::Bytes;
 use prost::Message;
+use prost_reflect::MessageDescriptor;
 use tonic::Status;
 
-use super::RowDecoder;
+use super::{RowDecoder, preview};
 use crate::api::wire::json::convert;
 use crate::api::wire::status::{failure, of_error};
 
@@ -20,7 +21,7 @@ pub(in crate::api) async fn page<B: Backend + AdminBackend>(
     backend: &B,
     request: RowsRequest,
 ) -> Result<RowsResponse, Status> {
-    if !request.decode && request.key.is_empty() {
+    if !request.decode && request.key.is_empty() && request.preview.is_none() {
         return backend.rows(request).await.map_err(of_error);
     }
     let active = || backend.catalog().get(&request.module).cloned();
@@ -30,11 +31,15 @@ pub(in crate::api) async fn page<B: Backend + AdminBackend>(
         let narrowed = narrow(&request, module.as_ref().and_then(Module::declaration));
         // Also if the lookup has failed: this node may have been behind, and now it is not.
         let read = narrowed.as_ref().unwrap_or(&request).clone();
-        let page = backend.rows(read).await.map_err(of_error)?;
+        let mut page = backend.rows(read).await.map_err(of_error)?;
         if active().map(|it| it.generation) != before.map(|it| it.generation) {
             continue;
         }
         narrowed?;
+        if let Some(json) = request.preview.clone() {
+            let row = preview::row(module.as_ref(), request.start.clone(), json).await?;
+            page = RowsResponse { rows: vec![row], index: page.index, ..RowsResponse::default() };
+        }
         let Some(module) = module.filter(|module| module.declaration().is_some()) else {
             return Ok(page);
         };
@@ -62,14 +67,15 @@ fn narrow(request: &RowsRequest, declaration: Option<&Declaration>) -> Result<Ro
     Ok(RowsRequest { start: request.start.clone().max(prefix.into()), end, ..request.clone() })
 }
 
-/// The key of the row before the page, if a change of a journal continues in its first row.
+/// The key of the row below the page, if a change of a journal continues in its lowest row.
 async fn part_before(
     backend: &impl AdminBackend,
     name: &str,
     module: &Module,
     page: &RowsResponse,
 ) -> Result<Option<Bytes>, Status> {
-    let Some((first, declaration)) = page.rows.first().zip(module.declaration()) else {
+    let lowest = if page.reversed { page.rows.last() } else { page.rows.first() };
+    let Some((first, declaration)) = lowest.zip(module.declaration()) else {
         return Ok(None);
     };
     let Some(start) = super::continued(declaration, &first.key) else { return Ok(None) };
@@ -82,28 +88,59 @@ async fn part_before(
 pub(super) fn decoded(
     module: &Module,
     mut page: RowsResponse,
-    mut before: Option<Bytes>,
+    below: Option<Bytes>,
 ) -> RowsResponse {
-    let Some(decoder) = RowDecoder::new(module) else { return page };
+    let Some(mut decoder) = RowDecoder::new(module) else { return page };
+    decoder.has_defaults = true;
+    let rows = std::mem::take(&mut page.rows);
+    let mut entries = std::mem::take(&mut page.entries).into_iter();
     let mut bytes = 0;
-    for row in std::mem::take(&mut page.rows) {
+    for (at, row) in rows.iter().enumerate() {
         if bytes >= PAGE_BYTES_MAX {
             page.more = true;
             break;
         }
-        let row = decoder.decode(row.key, row.value, before.as_deref());
-        (bytes, before) = (bytes + row.encoded_len(), Some(row.key.clone()));
+        let before = if page.reversed { rows.get(at + 1) } else { rows[..at].last() };
+        let before = before.map(|row| &row.key[..]).or(below.as_deref());
+        let row = decoder.decode(row.key.clone(), row.value.clone(), before);
+        let entry = entries.next().map(|entry| match entry.key.is_empty() {
+            true => entry,
+            false => decoder.decode(entry.key, entry.value, None),
+        });
+        bytes += row.encoded_len() + entry.as_ref().map_or(0, Row::encoded_len);
         page.rows.push(row);
+        page.entries.extend(entry);
     }
-    RowsResponse { collections: collections(decoder.declaration), ..page }
+    RowsResponse {
+        collections: collections(&decoder),
+        module_hash: module.hash().0.to_vec().into(),
+        editable: module.takes_edits(),
+        ..page
+    }
 }
 
-fn collections(declaration: &Declaration) -> Vec<RowsCollection> {
-    let declared = declaration.collections.iter().map(|it| (&*it.name, it.kind()));
+fn collections(decoder: &RowDecoder<'_>) -> Vec<RowsCollection> {
+    let declaration = decoder.declaration;
     let describe = |(name, kind): (&str, Kind)| {
         let parts = typed_keys::lookup_parts(declaration, name).filter(|_| kind != Kind::Item);
         let key = parts.into_iter().flatten().map(|(name, part)| format!("{name}: {part}"));
-        RowsCollection { name: name.into(), kind: kind_name(kind).into(), key: key.collect() }
+        RowsCollection {
+            name: name.into(),
+            kind: kind_name(kind).into(),
+            key: key.collect(),
+            ..RowsCollection::default()
+        }
     };
-    declared.chain(OWN).map(describe).collect()
+    let declared = |it: &Collection| RowsCollection {
+        fields: decoder.types.get(&*it.value).map(fields).unwrap_or_default(),
+        map: it.map.clone(),
+        ..describe((&it.name, it.kind()))
+    };
+    declaration.collections.iter().map(declared).chain(OWN.map(describe)).collect()
+}
+
+/// Protobuf's own messages count as single values, since most have a special form in JSON.
+fn fields(message: &MessageDescriptor) -> Vec<String> {
+    let fields = message.fields().filter(|_| message.package_name() != "google.protobuf");
+    fields.map(|field| field.json_name().to_owned()).collect()
 }
