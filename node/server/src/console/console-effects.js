@@ -1,7 +1,9 @@
 // The page "Effects". The counts follow the status. The list is read on request, so that rows do
 // not move while an operator chooses one.
 
-import { act, button, confirmed, count, h, may, notice, operator, time } from "./console.js";
+import { may, operator } from "./console-connect.js";
+import { act, button, confirmed, h, notice } from "./console-dom.js";
+import { count, time } from "./console-text.js";
 
 /**
  * The messages of admin.proto.

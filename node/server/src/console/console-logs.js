@@ -1,6 +1,8 @@
 // The page "Logs". It follows this node while it is open, and shows the newest line first.
 
-import { button, count, decode, draw, encode, h, may, operate, stream, time } from "./console.js";
+import { may, operate, stream } from "./console-connect.js";
+import { button, draw, h } from "./console-dom.js";
+import { count, decode, encode, time } from "./console-text.js";
 
 /**
  * The messages of admin.proto. A line without a module tells of a loss.

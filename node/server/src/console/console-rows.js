@@ -1,32 +1,34 @@
 // The page "Rows". The node decodes the rows of a module that declares its collections, and looks
 // up their keys. Other rows are shown as bytes.
 
-import {
-  base64, button, bytes, count, decode, draw, encode, h, hex, joined, may, operator, plural, save,
-  shown, time,
-} from "./console.js";
+import { may, operator } from "./console-connect.js";
+import { $, button, draw, h, notice, save } from "./console-dom.js";
+import { openRow, openedRow } from "./console-edit.js";
+import { shown } from "./console-protobuf.js";
+import { cell, jsonLine, partOf, rawText, table, valueCells } from "./console-row.js";
+import { base64, bytes, count, decode, encode, joined, plural } from "./console-text.js";
+
+/** @import { Actions, Inputs } from "./console-dom.js" */
+/** @import { Collection, Page, Row } from "./console-row.js" */
 
 /**
- * The messages of admin.proto, with bytes in base64.
- * @typedef {{ name: string, json: string }} Part
- * @typedef {{ key: string, value?: string, collection?: string, parts?: Part[], problem?: string }}
- *   Row
- * @typedef {{ name: string, kind: string, key?: string[] }} Collection
- * @typedef {{ rows: Row[], more?: boolean, index?: string, collections?: Collection[] }} Page
  * @typedef {{ module: string, start: string, end: string, decode: boolean, collection?: string,
- *   key?: string[], keyIsStart?: boolean }} Query
+ *   key?: string[], keyIsStart?: boolean, reverse?: boolean }} Query
+ * @typedef {{ start?: string, end?: string }} Bound
  *
  * A range of keys that can be chosen. A declared collection has the labels of its lookup.
- * @typedef {{ title: string, start: Uint8Array, end: Uint8Array, key?: string[] }} Group
+ * @typedef {{ title: string, start: Uint8Array, end: Uint8Array, key?: string[],
+ *   isIndex?: boolean }} Group
  *
- * What is shown. `starts` has the first key of this page, and of those before it.
+ * What is shown. `starts` tells where this page begins, and those before it.
  * @typedef {{ module: string, groups: Group[], group: Group, isDeclared: boolean, typed: string[],
- *   isStart: boolean, starts: string[], page?: Page, error?: string, exported?: number }} State
+ *   isStart: boolean, isReversed?: boolean, starts: Bound[], page?: Page, error?: string,
+ *   exported?: number }} State
  */
 
 const ROWS_SHOWN = 50;
 const GROUPS_MAX = 64;
-const TEXT_SHOWN = 100_000;
+const CELL_SHOWN = 200;
 /** How the names of the SDK's own collections begin. */
 const RESERVED = "balsa.";
 
@@ -38,41 +40,6 @@ const stateOf = (module) =>
   ({ module, groups: [], group: ALL, isDeclared: false, typed: [], isStart: false, starts: [] });
 
 let state = stateOf("");
-
-// ---- Text
-
-/**
- * Bytes as `balsa module rows --raw` prints them.
- * @param {Uint8Array} all
- */
-function escaped(all) {
-  /** @type {Record<string, string>} */
-  const short = { "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
-  const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
-  let text = "";
-  for (let at = 0; at < all.length;) {
-    const length = 1 + [0xc0, 0xe0, 0xf0].filter((first) => all[at] >= first).length;
-    const own = all.subarray(at, at + length);
-    const char = all[at] < 0x80 ? String.fromCharCode(all[at]) : decoder.decode(own);
-    const isValid = char.includes("\ufffd") ? hex(own) === "efbfbd" : true;
-    const isPlain = isValid && !/\p{Cc}/u.test(char);
-    text += short[char] ?? (isPlain ? char : `\\x${hex([all[at]])}`);
-    at += isPlain ? length : 1;
-  }
-  return text;
-}
-
-/**
- * A row as `balsa module rows -o json` prints it. The parts are copied as they are.
- * @param {Row} row
- */
-function line({ key, value, collection, parts = [], problem }) {
-  const [rawKey, rawValue] = [key, value].map((it) => escaped(bytes(it)));
-  const raw = JSON.stringify({ key: rawKey, value: rawValue, collection, problem });
-  if (!collection || problem) return `${raw}\n`;
-  const decoded = parts.map(({ name, json }) => `${JSON.stringify(name)}:${json}`);
-  return `${raw.slice(0, -1)},"decoded":{${decoded.join(",")}}}\n`;
-}
 
 // ---- The page
 
@@ -98,6 +65,7 @@ export function rows(module, all) {
       lookup(),
       state.error && h("pre", { class: "bad" }, state.error),
       state.page && listed(state.page)),
+    module && openedRow(),
   ];
 }
 
@@ -117,18 +85,20 @@ function lookup() {
       h("input", { type: "search", "data-on": "find", "data-at": at, value: state.typed[at] }))),
     key.some((label) => /: (string|bytes)$/.test(label)) && h("label", {},
       h("input", { type: "checkbox", "data-on": "isStart", checked: state.isStart && "" }),
-      " The last text is only a start"));
+      " The last text is only a start"),
+    h("label", {},
+      h("input", { type: "checkbox", "data-on": "isReversed", checked: state.isReversed && "" }),
+      " Newest first ", h("span", { class: "quiet" }, "(highest key)")));
 }
 
 /** @param {Page} page */
 function listed(page) {
-  const all = page.rows
-    .filter((row) => state.group !== ALL || row.problem || !isOwn(row.collection));
+  const all = page.rows.flatMap((row, at) =>
+    (state.group !== ALL || row.problem || !isOwn(row.collection) ? [at] : []));
   const none = page.more ? "This page has only rows of the SDK." : "There are no rows.";
   const { starts, exported } = state;
   return [
-    h("ul", { class: "rows" }, all.map(stored)),
-    all.length === 0 && h("p", { class: "quiet" }, none),
+    h("div", { class: "rows" }, all.length ? tabled(page, all) : h("p", { class: "quiet" }, none)),
     h("p", {},
       button("Back", "back", { disabled: starts.length < 2 && "" }),
       button("Next", "next", { disabled: !page.more && "" }),
@@ -141,50 +111,77 @@ function listed(page) {
 }
 
 /**
- * A row as a short key, a short value, and all of it.
- * @param {Row} row
- * @returns {string[]}
+ * An item can have the name of a map.
+ * @type {(page: Page, row: Row) => Collection | undefined}
  */
-function texts({ key, value, collection, parts = [], problem }) {
-  if (problem || !collection) {
-    const raw = problem && escaped(bytes(value));
-    const [short, long] = ["  ", "\n"].map((between) => raw ?? shown(bytes(value), between));
-    return [escaped(bytes(key)), short, long];
-  }
-  const own = parts.find((it) => it.name === "key")?.json;
-  const rest = parts.filter((it) => it.name !== "key")
-    .map(({ name, json }) => (name === "value" ? json : `${name}=${json}`));
-  return [
-    state.group === ALL || !own ? `${collection} ${own ?? ""}` : own,
-    rest.join("  "),
-    parts.map(({ name, json }) => `${name}: ${json}`).join("\n"),
-  ];
+function collectionOf({ collections }, row) {
+  const isItem = bytes(row.key).find((byte) => byte < 2) === 0;
+  return collections?.find((it) => it.name === row.collection && (it.kind === "item") === isItem);
 }
 
-/** @param {Row} row */
-function stored(row) {
-  const [key, short, long] = texts(row);
-  // Since 2017, a time in milliseconds has these digits.
-  const times = [...new Set(long.slice(0, TEXT_SHOWN).match(/\b1[5-9]\d{11}\b/g))];
-  return h("li", {}, h("details", { "data-key": row.key },
-    h("summary", {},
-      h("code", {}, key),
-      h("code", {},
-        row.problem && h("span", { class: "bad" }, "not decoded "), short.slice(0, 200))),
-    row.problem && h("p", { class: "bad" }, `Not decoded: ${row.problem}.`),
-    h("pre", {}, long.slice(0, TEXT_SHOWN)),
-    h("p", { class: "quiet" }, times.map((ms) => `${ms} is ${time(ms)} UTC. `),
-      `${plural(bytes(row.value).length, "byte")}, under the key `,
-      h("code", {}, escaped(bytes(row.key))))));
+/**
+ * The row at this position, or the one in the map that it stands for.
+ * @type {(page: Page, at: number) => Row}
+ */
+const rowAt = (page, at) => (page.entries?.[at].key ? page.entries[at] : page.rows[at]);
+
+/**
+ * The cells of a row, by column. Fields begin with a dot and an index with a colon, since they can
+ * have any name.
+ * @type {(page: Page, at: number) => Map<string, string | undefined>}
+ */
+function cellsAt(page, at) {
+  const row = rowAt(page, at);
+  const cells = new Map();
+  const isMixed = state.group === ALL && state.isDeclared;
+  if (isMixed) cells.set("collection", row.collection).set("key", undefined);
+  if (row !== page.rows[at]) cells.set(`:${state.group.title}`, partOf(page.rows[at], "key"));
+  if (!row.parts) {
+    cells.set("key", rawText(bytes(row.key)));
+    if (row.problem) return cells.set("not decoded", row.problem);
+    return cells.set(".value", shown(bytes(row.value)));
+  }
+  const of = collectionOf(page, row);
+  const map = page.collections?.find((it) => it.kind === "map" && it.name === of?.map);
+  const value = valueCells(row, isMixed ? undefined : (map ?? of)?.fields);
+  for (const { name, json } of row.parts) {
+    if (name === "value") value.forEach((own, field) => cells.set(`.${field}`, own));
+    else if (name === "key" || !isMixed) cells.set(name, json);
+    else cells.set(".value", `${cells.get(".value") ?? ""}  ${name}=${json}`.trimStart());
+  }
+  return cells;
+}
+
+/** @type {(page: Page, positions: number[]) => Element} */
+function tabled(page, positions) {
+  const all = positions.map((at) => cellsAt(page, at));
+  const columns = [...new Set(all.flatMap((cells) => [...cells.keys()]))];
+  const lines = positions.map((at, line) =>
+    h("tr", { class: rowAt(page, at).problem && "bad" },
+      h("th", { scope: "row" }, button("Open", "openRow", { "data-at": at })),
+      columns.map((name) => h("td", {}, cell(all[line].get(name)?.slice(0, CELL_SHOWN))))));
+  return table("Rows", ["", ...columns.map((name) => name.replace(/^[.:]/, ""))], lines);
 }
 
 // ---- Reading
 
-/** @type {(request: object) => Promise<Page>} */
-const ask = async (request) => ({ rows: [], ...await operator("Rows", request) });
+/**
+ * @param {Partial<Query> & { limit?: number, withEntries?: boolean }} request
+ * @returns {Promise<Page>}
+ */
+async function ask(request) {
+  const page = { rows: [], ...await operator("Rows", request) };
+  if (request.reverse && !page.reversed) {
+    throw new Error("The node that answered is too old to list the newest rows first.");
+  }
+  return page;
+}
 
-/** @type {(page: Page) => string} */
-const nextStart = (page) => base64(joined(bytes(page.rows.at(-1)?.key), [0]));
+/** @type {(page: Page) => Bound} */
+function nextStart({ rows, reversed }) {
+  const last = rows.at(-1)?.key;
+  return reversed ? { end: last } : { start: base64(joined(bytes(last), [0])) };
+}
 
 /**
  * The first key after all keys with this prefix.
@@ -210,14 +207,14 @@ async function foundGroups(module) {
   /** @type {Group[]} */
   const groups = [];
   do {
-    const from = base64(groups.at(-1)?.end ?? []);
+    const from = base64(groups.at(-1)?.end ?? ALL.start);
     const { rows: [row] } = await ask({ module, start: from, limit: 1 });
     if (!row) break;
     const key = bytes(row.key);
     const name = decode(key.subarray(0, Math.max(0, key.findIndex((byte) => byte < 2))));
     // Keys without a name are grouped by their first byte.
     const start = key.slice(0, 1);
-    const other = { title: `${escaped(start)}…`, start, end: after(start) };
+    const other = { title: `${rawText(start)}…`, start, end: after(start) };
     groups.push(/^[\w.-]{1,31}$/.test(name) ? named(name) : other);
   } while (groups.length < GROUPS_MAX && groups.at(-1)?.end.length);
   return groups;
@@ -227,11 +224,15 @@ async function foundGroups(module) {
 async function open(module) {
   const own = stateOf(module);
   state = own;
+  openRow();
   try {
     const { collections = [] } = await ask({ module, decode: true, limit: 1 });
     // An item can have the name of a map.
-    const groups = [...new Set(collections.map((it) => it.name))].map((name) =>
-      ({ ...named(name), key: collections.find((it) => it.name === name && it.key)?.key ?? [] }));
+    const groups = [...Map.groupBy(collections, (it) => it.name)].map(([name, all]) => ({
+      ...named(name),
+      key: all.find((it) => it.key)?.key ?? [],
+      isIndex: all.some((it) => it.kind === "index"),
+    }));
     own.isDeclared = groups.length > 0;
     own.groups = [ALL, ...own.isDeclared ? groups : await foundGroups(module)];
     if (state === own) await read();
@@ -247,7 +248,9 @@ async function open(module) {
  */
 function query() {
   const { module, group, typed, isStart, isDeclared } = state;
-  const all = { module, start: base64(group.start), end: base64(group.end), decode: true };
+  // Older nodes refuse a field that they do not know, even if it is false.
+  const reverse = state.isReversed || undefined;
+  const all = { module, start: base64(group.start), end: base64(group.end), decode: true, reverse };
   const key = Array.from(typed.slice(0, typed.findLastIndex(Boolean) + 1), (text) => text ?? "");
   if (!key.length) return all;
   if (isDeclared) return { ...all, collection: group.title, key, keyIsStart: isStart };
@@ -258,11 +261,12 @@ function query() {
 
 /**
  * Reads the page that begins at the last start.
- * @param {string[]} starts
+ * @param {Bound[]} starts
  */
-async function read(starts = [query().start]) {
+async function read(starts = [{}]) {
   state.starts = starts;
-  const result = await ask({ ...query(), start: starts.at(-1), limit: ROWS_SHOWN }).then(
+  const withEntries = state.group.isIndex || undefined;
+  const result = await ask({ ...query(), ...starts.at(-1), withEntries, limit: ROWS_SHOWN }).then(
     (page) => ({ page, error: undefined }),
     (error) => ({ page: undefined, error: error.message }),
   );
@@ -270,44 +274,68 @@ async function read(starts = [query().start]) {
   draw();
 }
 
+const readAgain = () => read([...state.starts]);
+
 /** Saves all rows of the query, not only those of this page. */
 async function exportRows() {
   const [own, request] = [state, query()];
   const name = state.group === ALL ? state.module : `${state.module}-${state.group.title}`;
   // Browsers can move blobs to the disk, so the rows need not fit in memory.
   const received = [];
+  const indexes = new Set();
   own.exported = 0;
   try {
     for (let more = true; more;) {
       draw();
       const page = await ask(request);
-      received.push(new Blob(page.rows.map(line)));
+      received.push(new Blob(page.rows.map(jsonLine)));
       own.exported += page.rows.length;
-      [more, request.start] = [Boolean(page.more), nextStart(page)];
+      indexes.add(page.index);
+      more = Boolean(page.more);
+      Object.assign(request, nextStart(page));
     }
     save(received, `${name}.jsonl`);
+    if (indexes.size > 1) {
+      notice("The rows in the file come from different states. `balsa export` reads one state.");
+    }
   } finally {
     own.exported = undefined;
   }
 }
 
-/** @type {Record<string, (data: DOMStringMap) => unknown>} */
+/** @type {Actions} */
 export const ROW_ACTIONS = {
   group: ({ at }) => {
     const group = state.groups[Number(at)];
-    if (group !== state.group) Object.assign(state, { group, typed: [] });
+    if (group !== state.group) Object.assign(state, { group, typed: [], page: undefined });
+    openRow();
     return read();
   },
-  again: () => read([...state.starts]),
+  again: () => {
+    openRow();
+    return readAgain();
+  },
   back: () => read(state.starts.slice(0, -1)),
   next: () => state.page && read([...state.starts, nextStart(state.page)]),
   export: exportRows,
+  openRow: ({ at }) => {
+    const { module, page } = state;
+    if (!page) return;
+    const row = rowAt(page, Number(at));
+    openRow({ module, page, row, of: collectionOf(page, row), done: readAgain });
+    draw();
+    $("#row").focus();
+  },
 };
 
-/** @type {Record<string, (input: HTMLInputElement) => unknown>} */
+/** @type {Inputs} */
 export const ROW_INPUTS = {
   find: (input) => {
     state.typed[Number(input.dataset.at)] = input.value;
+    return read();
+  },
+  isReversed: (input) => {
+    state.isReversed = input.checked;
     return read();
   },
   isStart: (input) => {

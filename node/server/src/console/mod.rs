@@ -8,15 +8,34 @@ use http::{Response, StatusCode};
 use http_body_util::Full;
 use tonic::body::Body;
 
+macro_rules! script {
+    ($name:literal) => {
+        (concat!("/", $name), "text/javascript; charset=utf-8", include_str!($name))
+    };
+}
+
 /// Path, content type and content.
-const FILES: [(&str, &str, &str); 7] = [
+const FILES: [(&str, &str, &str); 20] = [
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     ("/console.css", "text/css; charset=utf-8", include_str!("console.css")),
-    ("/console.js", "text/javascript; charset=utf-8", include_str!("console.js")),
     ("/console.svg", "image/svg+xml", include_str!("console.svg")),
-    ("/console-rows.js", "text/javascript; charset=utf-8", include_str!("console-rows.js")),
-    ("/console-effects.js", "text/javascript; charset=utf-8", include_str!("console-effects.js")),
-    ("/console-logs.js", "text/javascript; charset=utf-8", include_str!("console-logs.js")),
+    script!("console-backup.js"),
+    script!("console-call.js"),
+    script!("console-cluster.js"),
+    script!("console-connect.js"),
+    script!("console-dom.js"),
+    script!("console-edit.js"),
+    script!("console-effects.js"),
+    script!("console-logs.js"),
+    script!("console-modules.js"),
+    script!("console-protobuf.js"),
+    script!("console-push.js"),
+    script!("console-rates.js"),
+    script!("console-row.js"),
+    script!("console-rows.js"),
+    script!("console-status.js"),
+    script!("console-text.js"),
+    script!("console.js"),
 ];
 
 /// The page loads only these files, calls only its own node, and cannot be framed.
@@ -72,9 +91,13 @@ mod tests {
 
     #[test]
     fn the_page_is_small_and_keeps_to_its_own_policy() {
-        assert!(FILES.iter().map(|(_, _, content)| content.len()).sum::<usize>() < 100_000);
-        let (html, script) =
-            (FILES[0].2, [FILES[2].2, FILES[4].2, FILES[5].2, FILES[6].2].concat());
+        assert!(FILES.iter().map(|(_, _, content)| content.len()).sum::<usize>() < 120_000);
+        let html = FILES[0].2;
+        let scripts = FILES.iter().filter(|(_, kind, _)| kind.contains("javascript"));
+        let script: String = scripts.map(|(.., content)| *content).collect();
+        for imported in script.split('"').filter(|text| text.starts_with("./")) {
+            assert!(asset(&imported[1..], None).is_some(), "{imported}");
+        }
         for linked in html.split(['"', '\'']).filter(|text| text.starts_with('/')) {
             assert!(asset(linked, None).is_some(), "{linked}");
         }
@@ -91,7 +114,7 @@ mod tests {
         for bounds in [LATENCY_NS, balsa_engine::measure::RUN_NS] {
             let bounds = bounds.iter().map(|bound| (*bound as f64 / 1e6).to_string());
             let expected = format!("[{}]", bounds.collect::<Vec<_>>().join(", "));
-            assert!(FILES[2].2.contains(&expected), "{expected}");
+            assert!(include_str!("console-rates.js").contains(&expected), "{expected}");
         }
     }
 }

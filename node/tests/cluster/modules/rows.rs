@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use balsa_engine::testing::module_wasm;
 use balsa_engine::testing::shelf::{self, stored};
 use balsa_sdk::abi::{self, Failure, Phase, Work};
 use prost::Message;
@@ -11,6 +12,7 @@ use crate::fixtures::browser::Browser;
 use crate::harness::{Cluster, Setup, balsa, until};
 use crate::modules::side_by_side::file;
 
+const EDITABLE: &str = "balsa-sdk-declared";
 const DUPLICATES: &str = r#"the entries ["a",1] and ["a",2] both have the key "ann""#;
 
 fn rows() -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -29,6 +31,7 @@ fn rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         seat("a", 2),
         seat("ab", 1),
         (owner(1), Vec::new()),
+        (b"count\0".to_vec(), b"\x08\x01\x10\x02".to_vec()),
         (stored("totals", &text("apples")), u64::MAX.encode_to_vec()),
         (b"/\\\n\xe2\x82\xac\xe2\x82\xc2\x85\xef\xbf\xbd\xff".to_vec(), b"x".to_vec()),
         part(-1, vec![b'x'; 1 << 20].encode_to_vec()),
@@ -100,8 +103,20 @@ async fn the_command_line_shows_tasks(cluster: &Cluster) {
     }
 }
 
-async fn the_console_shows_both(cluster: &Cluster, json: &str) {
-    let Some(browser) = Browser::start(cluster.dir()).await else { return };
+/// Waits for a table with these first lines. Cells are separated by spaces, and lines by commas.
+async fn table_begins(browser: &Browser, label: &str, lines: &str) {
+    let script = "const all = document.querySelectorAll(`[aria-label=${arguments[0]}] tr`);
+        const cells = (line) => [...line.cells].filter((it) => !it.querySelector('button'));
+        const text = (line) => cells(line).map((it) => it.textContent).join(' ').trim();
+        return `${[...all].map(text).join(', ')},`.startsWith(`${arguments[1]},`);";
+    browser.waits(&format!("{label} begins with {lines}"), script, &[label, lines]).await;
+}
+
+async fn reverse(browser: &Browser) {
+    browser.run("document.querySelector('[data-on=isReversed]').click()", &[]).await;
+}
+
+async fn the_console_shows_both(cluster: &Cluster, browser: &Browser, json: &str) {
     let socket = cluster.nodes[0].socket().display().to_string();
     browser
         .open(balsa(cluster.dir(), &["--socket", &socket, "console"]).await.ends(0).trim())
@@ -126,12 +141,12 @@ async fn the_console_shows_both(cluster: &Cluster, json: &str) {
 
     browser.clicks("seats").await;
     let lists = async |keys: &str| {
-        let script = "const keys = document.querySelectorAll('.rows summary code:first-child');
+        let script = "const keys = document.querySelectorAll('.rows td:first-of-type');
             return [...keys].map((key) => key.textContent).join(' ') === arguments[0];";
         browser.waits(&format!("the page lists {keys}"), script, &[keys]).await;
     };
     lists(r#"["a",1] ["a",2] ["ab",1]"#).await;
-    browser.shows(r#"{"text":"<b>"#).await;
+    browser.shows(r#""<b>\u001b"#).await;
     browser.types("input[data-at='0']", "a").await;
     lists(r#"["a",1] ["a",2]"#).await;
     browser.run("document.querySelector('[data-on=isStart]').click()", &[]).await;
@@ -141,6 +156,92 @@ async fn the_console_shows_both(cluster: &Cluster, json: &str) {
     browser.saves_screenshot("rows").await;
     browser.types("input[data-at='1']", "x").await;
     browser.shows("'x' is not a number of the type u16").await;
+
+    browser.clicks("totals").await;
+    table_begins(browser, "Rows", "key value, apples 18446744073709551615").await;
+    browser.clicks("Open").await;
+    browser.shows("This module does not allow edits.").await;
+}
+
+async fn the_console_edits_rows(cluster: &Cluster, browser: &Browser) {
+    let call = async |method: &str, request: &str| {
+        cluster.balsa(&["call", &format!("declared.v1.Seats/{method}"), request]).await.ends(0)
+    };
+    let stored = async |collection: &str, key: &str| {
+        cluster.balsa(&["module", "rows", EDITABLE, collection, key]).await
+    };
+    let lists = async |lines: &str| table_begins(browser, "Rows", lines).await;
+    let previews = async |value: &str| {
+        browser.clicks("Open").await;
+        browser.clicks("Edit").await;
+        browser.types("#value", value).await;
+        browser.clicks("Preview").await;
+    };
+    call("Put", r#"{"number": 0, "code": 0}"#).await;
+    call("Put", r#"{"number": 1, "code": 5}"#).await;
+    // These are not in the index.
+    call("Import", r#"{"first": {"number": 100, "code": 100}, "count": 50}"#).await;
+    call("Plan", r#"{"names": ["job"]}"#).await;
+    assert_eq!(stored("seats", "0").await.ends(0), "seats 0 = {\"number\":0,\"code\":0}\n");
+
+    browser.clicks(EDITABLE).await;
+    browser.shows("by-code").await;
+    browser.clicks("seats").await;
+    lists("key number code, 0 0 0, 1 1 5").await;
+    reverse(browser).await;
+    lists("key number code, 149 149 149").await;
+    browser.clicks("Next").await;
+    lists("key number code, 1 1 5, 0 0 0").await;
+
+    browser.clicks("by-code").await;
+    lists("by-code key number code, 5 1 1 5, 0 0 0 0").await;
+    previews(r#"{"cod": 7}"#).await;
+    browser.shows("the value is not a declared.v1.Seat").await;
+    previews(r#"{"number": 1, "code": 7}"#).await;
+    table_begins(browser, "Changes", "Field Now After the edit, code 5 7").await;
+    browser.saves_screenshot("edit").await;
+    call("Put", r#"{"number": 1, "code": 6}"#).await;
+    browser.clicks("Save").await;
+    browser.shows("Nothing was changed: ").await;
+    browser.clicks("Read again").await;
+    lists("by-code key number code, 6 1 1 6").await;
+    previews(r#"{"number": 1, "code": 7}"#).await;
+    browser.clicks("Save").await;
+    lists("by-code key number code, 7 1 1 7, 0 0 0 0").await;
+
+    // Its value has no bytes, which is not the same as no row.
+    browser.types("input[data-at='0']", "0").await;
+    lists("by-code key number code, 0 0 0 0").await;
+    for button in ["Open", "Remove", "Remove it"] {
+        browser.clicks(button).await;
+    }
+    browser.shows("The row was removed").await;
+    stored("seats", "0").await.ends(1);
+
+    until("the job has run", async || (stored("done", "job").await.code == 0).then_some(())).await;
+    browser.clicks("done").await;
+    lists("key value").await;
+    previews("18446744073709551613").await;
+    browser.clicks("Save").await;
+    lists("key value, job 18446744073709551613").await;
+}
+
+/// The page gets other answers: the shelf allows edits, and the node ignores the order.
+async fn the_console_risks_no_field_and_no_wrong_order(browser: &Browser) {
+    let script = "const json = Response.prototype.json;
+        Response.prototype.json = async function () {
+            return { ...await json.call(this), editable: true, reversed: false };
+        };";
+    browser.run(script, &[]).await;
+    browser.clicks("shelf").await;
+    browser.clicks("count").await;
+    table_begins(browser, "Rows", r#"value unknown, 1 {"2":2}"#).await;
+    browser.clicks("Open").await;
+    browser.shows("An edit would lose its unknown fields.").await;
+    let buttons = "return [...document.querySelectorAll('#row button')].map((it) => it.innerText)";
+    assert_eq!(browser.run(buttons, &[]).await, serde_json::json!(["Remove", "Close"]));
+    reverse(browser).await;
+    browser.shows("too old to list the newest rows first").await;
 }
 
 #[tokio::test]
@@ -156,5 +257,11 @@ async fn rows_and_tasks_of_a_module_with_a_declaration_are_readable() {
     }
     let json = the_command_line_shows_rows(&cluster).await;
     the_command_line_shows_tasks(&cluster).await;
-    the_console_shows_both(&cluster, &json).await;
+    let Some(browser) = Browser::start(cluster.dir()).await else { return };
+    the_console_shows_both(&cluster, &browser, &json).await;
+    let editable = cluster.dir().join("editable.wasm").display().to_string();
+    fs::write(&editable, module_wasm(EDITABLE)).unwrap();
+    cluster.balsa(&["module", "push", &editable]).await.ends(0);
+    the_console_edits_rows(&cluster, &browser).await;
+    the_console_risks_no_field_and_no_wrong_order(&browser).await;
 }

@@ -1,0 +1,125 @@
+// Calls in the Connect protocol, and an operator's session.
+
+import { decode, joined } from "./console-text.js";
+
+/** @import { Bytes } from "./console-text.js" */
+
+/**
+ * @typedef {{ token?: string, key?: string, signal?: AbortSignal }} Options
+ * @typedef {{ debug?: { reason?: string, metadata?: Record<string, string> } }} Detail
+ */
+
+export const ADMIN = "balsa.admin.v1.Admin/";
+export const OPERATOR = "balsa.admin.v1.Operator/";
+
+/** @type {{ session: string, operator?: string, operate?: string[] } | undefined} */
+export let session = JSON.parse(sessionStorage.getItem("session") ?? "null");
+
+/**
+ * Why a call failed: its code, such as `not_found`, its reason, such as `NO_LEADER`, and whether it
+ * can be tried again (docs/reference/errors.md).
+ */
+export class Failure extends Error {
+  /** @param {{ code?: string, message?: string, details?: Detail[] }} error */
+  constructor({ code, message, details = [] }) {
+    super(message || code);
+    this.code = code;
+    const info = details.find((detail) => detail.debug?.reason)?.debug;
+    this.reason = info?.reason;
+    this.retry = info?.metadata?.retry;
+  }
+}
+
+/**
+ * @type {(method: string, type: string, body: BodyInit, options?: Options) => Promise<Response>}
+ */
+export async function post(method, type, body, { token, key, signal } = {}) {
+  /** @type {Record<string, string>} */
+  const headers = { "content-type": `application/${type}`, "connect-protocol-version": "1" };
+  if (token) headers.authorization = `Bearer ${token}`;
+  if (key) headers["idempotency-key"] = key;
+  const response = await fetch(`/${method}`, { method: "POST", headers, body, signal })
+    .catch((error) => {
+      if (signal?.reason?.name === "AbortError") throw error;
+      throw new Failure({ code: "unavailable", message: "the node does not answer" });
+    });
+  if (response.ok) return response;
+  const text = await response.text();
+  let failure = { code: `HTTP ${response.status}`, message: text };
+  if (response.headers.get("content-type") === "application/json") failure = JSON.parse(text);
+  throw new Failure(failure);
+}
+
+/** @type {(method: string, request?: object, options?: Options) => Promise<any>} */
+export async function call(method, request = {}, options = {}) {
+  return (await post(method, "json", JSON.stringify(request), options)).json();
+}
+
+/**
+ * Calls a method that returns a stream; yields its messages.
+ * @type {(method: string, type: string, message: Bytes, options: Options) =>
+ *   AsyncGenerator<Bytes>}
+ */
+export async function* stream(method, type, message, options) {
+  const prefix = new DataView(new ArrayBuffer(5));
+  prefix.setUint32(1, message.length);
+  const response = await post(method, `connect+${type}`, new Blob([prefix, message]), options);
+  const reader = /** @type {ReadableStream<Bytes>} */ (response.body).getReader();
+  try {
+    for (let held = new Uint8Array(); ;) {
+      const { value } = await reader.read().catch(() => ({ value: undefined }));
+      if (!value) throw new Failure({ code: "unavailable", message: "the stream ended early" });
+      held = joined(held, value);
+      while (held.length >= 5) {
+        const end = 5 + new DataView(held.buffer, held.byteOffset).getUint32(1);
+        if (held.length < end) break;
+        const [flags, message] = [held[0], held.subarray(5, end)];
+        held = held.subarray(end);
+        if (flags & 2) {
+          const { error } = JSON.parse(decode(message));
+          if (error) throw new Failure(error);
+          return;
+        }
+        yield message;
+      }
+    }
+  } finally {
+    reader.cancel().catch(() => {});
+  }
+}
+
+/**
+ * Runs an operator's call. Its session may have ended with the node, or after an hour.
+ * @type {<T>(work: (options: Options) => Promise<T>) => Promise<T>}
+ */
+export async function operate(work) {
+  try {
+    return await work({ token: session?.session });
+  } catch (error) {
+    if (error instanceof Failure && error.reason === "UNKNOWN_METHOD" && session) {
+      leave();
+      throw new Failure({ message: "Your session has ended: `balsa console` prints a new link." });
+    }
+    throw error;
+  }
+}
+
+/** @type {(method: string, request: object) => Promise<any>} */
+export const operator = (method, request) =>
+  operate((options) => call(OPERATOR + method, request, options));
+/** @param {string} right */
+export const may = (right) => session?.operate?.includes(right);
+
+export function leave() {
+  session = undefined;
+  sessionStorage.removeItem("session");
+}
+
+/** Exchanges the token of a link for a session, and removes it from the address. */
+export async function enter() {
+  const token = location.hash.match(/^#token=(\w+)$/)?.[1];
+  if (!token) return;
+  history.replaceState(null, "", location.pathname);
+  session = await call(`${ADMIN}ConsoleSession`, { token });
+  sessionStorage.setItem("session", JSON.stringify(session));
+}

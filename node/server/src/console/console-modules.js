@@ -1,0 +1,86 @@
+// The page "Modules".
+
+import { h } from "./console-dom.js";
+import { historyRow, pushing } from "./console-push.js";
+import { RUN_MS, chart, figures, sum, taskKey } from "./console-rates.js";
+import { latest, methodKind, ownStatus } from "./console-status.js";
+import { count, digits, duration, rate, short, size } from "./console-text.js";
+
+/** @import { Method, Module, TaskRuns } from "./console-status.js" */
+
+export function modules() {
+  return [
+    h("h1", { tabindex: -1 }, "Modules"),
+    pushing(),
+    (ownStatus()?.modules ?? []).map(section),
+    h("details", {},
+      h("summary", {}, "History"),
+      h("ol", { class: "history" }, latest.history.map((it) => h("li", {}, historyRow(it))))),
+  ];
+}
+
+/** @param {Module} module */
+function section(module) {
+  const used = Number(module.stateBytes ?? 0);
+  const methods = latest.methods.filter((method) => method.module === module.name);
+  const tasks = (latest.status.tasks ?? []).filter((task) => task.module === module.name);
+  const runs = (latest.status.taskRuns ?? []).filter((task) => task.module === module.name);
+  /** @type {(first: string, rate: string, fuel: string) => Element} */
+  const titles = (first, rate, fuel) => h("tr", {},
+    [first, rate, "Errors per second", "Median", "p99", fuel]
+      .map((title) => h("th", { scope: "col" }, title)));
+  return h("section", { "data-key": module.name },
+    h("h2", {}, module.name, h("span", { class: "quiet" }, ` ${module.version}`)),
+    h("p", { class: "quiet" },
+      `${digits(module.hash)}, ${size(module.size)}, active since index `,
+      `${count(module.generation)}. A call has up to ${size(module.memoryBytes)} of memory.`),
+    module.maxBytes && h("p", {},
+      `${module.counting ? "At least " : ""}${size(used)} stored of ${size(module.maxBytes)} `,
+      h("meter", { max: module.maxBytes, value: used, high: Number(module.maxBytes) * 0.8 })),
+    h("ul", { class: "tasks", "aria-label": "Work and timers" }, tasks.map((task) =>
+      h("li", { class: task.stalled && "bad" }, task.text, task.detail && `: ${task.detail}`))),
+    h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Methods" },
+      h("table", {},
+        h("thead", {}, titles("Method", "Calls per second", "Fuel of a call")),
+        h("tbody", {}, methods.map((method) => row(method, module))),
+        runs.length > 0 && h("tbody", {},
+          titles("Timer or handler", "Runs per second", "Fuel of a run"),
+          runs.map((task) => taskRow(task, module))))));
+}
+
+/** @type {(method: Method, module: Module) => Element} */
+function row(method, module) {
+  const all = latest.status.nodes.flatMap((node) => node.methods ?? [])
+    .filter((it) => it.method === method.name);
+  const runs = sum(all.map((it) => Number(it.runs ?? 0)));
+  const fuel = sum(all.map((it) => Number(it.fuel ?? 0)));
+  const limit = Number(method.query ? module.queryFuel : module.commandFuel);
+  const [service, name] = method.name.split("/");
+  return h("tr", {},
+    h("th", { scope: "row" },
+      h("a", { href: `#call/${method.name}`, title: service }, name),
+      h("span", { class: "quiet" }, ` ${methodKind(method)}`)),
+    cells(figures(method.name), runs, fuel, limit));
+}
+
+/** @type {(task: TaskRuns, module: Module) => Element} */
+function taskRow(task, module) {
+  const { name, kind, runs = 0, fuel = 0 } = task;
+  return h("tr", {},
+    h("th", { scope: "row" }, name, h("span", { class: "quiet" }, ` ${kind}`)),
+    cells(figures(taskKey(task), RUN_MS), Number(runs), Number(fuel), Number(module.commandFuel)));
+}
+
+/**
+ * @type {(of: ReturnType<typeof figures>, runs: number, fuel: number, limit: number) => unknown}
+ */
+function cells({ rates, rate: now, failed, median, p99 }, runs, fuel, limit) {
+  return [
+    h("td", {}, h("span", { class: "number" }, rate(now)), chart(rates)),
+    h("td", { class: failed > 0 && "bad" }, rate(failed)),
+    h("td", {}, duration(median)),
+    h("td", {}, duration(p99)),
+    h("td", { class: fuel / runs > limit / 2 && "bad" },
+      runs > 0 ? `${short(fuel / runs)} of ${short(limit)}` : "–"),
+  ];
+}
