@@ -323,7 +323,7 @@ test-quick: rust-modules ## Run most unit tests, and no nodes
 
 # With TEST_ARGS, which are those of the test programs, only the first part runs.
 LONG := rust-long typescript-long rustdoc format-2 format-3 kubernetes-long etcd-long package \
-	platforms bare
+	databases platforms bare
 test-long: ## Run the long tests that `make test ALL=1` leaves out
 	@.ci/report $(call in_turn,$(addprefix phase-test-,$(if $(TEST_ARGS),rust-long,$(LONG))))
 
@@ -447,6 +447,13 @@ test-package: setup-package $(if $(BALSA_BINARY),,static-etcd) # Test the ways t
 	@PYTHONDONTWRITEBYTECODE=1 $(call pytest,14400) \
 		-o tmp_path_retention_policy=failed node/tests/installed $(TEST_PACKAGE_ARGS)
 
+# BALSA_BINARY=FILE tests another binary. TEST_DATABASES_ARGS are those of pytest.
+.PHONY: test-databases
+test-databases: $(if $(BALSA_BINARY),,build) # Load exports into PostgreSQL and DuckDB
+	$(call say,testing with PostgreSQL and DuckDB)
+	@.ci/setup databases
+	@$(call pytest,1800) node/tests/databases $(TEST_DATABASES_ARGS)
+
 .PHONY: test-dist
 test-dist: setup-package # Take the tour with the tarball that `make dist` has written
 	@BALSA_PACKAGES="$(TARGET_DIR)/packages" $(call pytest,3600) node/tests/installed/test_tour.py
@@ -543,6 +550,10 @@ bench-typescript: release setup-test # Compare booking in TypeScript with the on
 	@$(BUILD_WASM) -p booking
 	@PATH="$(dir $(RELEASE)):$$PATH:$(CURDIR)/target/venv/bin" \
 		node/bench/scripts/bench-typescript "$(BALSA_MODULES_DIR)" $(BENCH_ARGS)
+
+.PHONY: bench-tables
+bench-tables: release setup-wasm # Compare import with single commands, and export with a backup
+	@PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/bench-tables $(BENCH_ARGS)
 
 .PHONY: bench-swap
 bench-swap: release setup-wasm # Measure how clients are affected when a module changes

@@ -20,6 +20,7 @@ jobs:
           - test-kubernetes-long
           - test-etcd-long
           - test-package
+          - test-databases
           - test-platforms
           - test-bare
     name: ${{ matrix.targets }}

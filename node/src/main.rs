@@ -4,6 +4,7 @@
 //!
 //! | crate | |
 //! |---|---|
+//! | `balsa-tables` | the rows of modules as tables: export and import |
 //! | `balsa-client` | a client of a cluster: endpoints, retries |
 //! | `balsa-server` | a node's API, configuration and files |
 //! | `balsa-replica` | a running node: commands, queries, health, the work of a leader |

@@ -11,6 +11,8 @@ pub enum Work {
     ReadLog(u64),
     /// In entries.
     Replay(u64),
+    /// In bytes that are written.
+    Export,
 }
 
 pub trait Observer {

@@ -1,4 +1,4 @@
-//! Copies of a state, for audits and dry runs.
+//! Copies of a state, for audits, dry runs and exports.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -15,6 +15,7 @@ use crate::{Error, Lock};
 
 /// Memory for the database's pages.
 const CACHE_BYTES: usize = 64 * 1024 * 1024;
+const SMALL_CACHE_BYTES: usize = 4 * 1024 * 1024;
 const PREFIX: &str = "balsa-state-";
 /// The file that marks a copy. It is created once the directory is locked.
 const MARK: &str = "temporary-copy";
@@ -30,6 +31,15 @@ pub struct Scratch {
 
 impl Scratch {
     pub fn new(engine: Engine) -> Result<Self, Error> {
+        Self::with_cache(engine, CACHE_BYTES)
+    }
+
+    /// For a state that is mostly written and read in the order of its keys.
+    pub fn small(engine: Engine) -> Result<Self, Error> {
+        Self::with_cache(engine, SMALL_CACHE_BYTES)
+    }
+
+    fn with_cache(engine: Engine, cache_bytes: usize) -> Result<Self, Error> {
         sweep(&std::env::temp_dir());
         let private = Permissions::from_mode(0o700);
         let directory = tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir();
@@ -40,8 +50,7 @@ impl Scratch {
                 .map_err(file_error("write", directory.path()))?;
         }
         let guest_log = Arc::new(GuestLog::new("dry-run"));
-        let options =
-            Options { cache_bytes: CACHE_BYTES, guest_log, ..Options::new(directory.path()) };
+        let options = Options { cache_bytes, guest_log, ..Options::new(directory.path()) };
         Ok(Self {
             machine: StateMachine::open(engine, options)?,
             _directory: directory,

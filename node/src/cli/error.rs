@@ -57,6 +57,12 @@ pub(super) enum Error {
     Usage(&'static str),
     #[error("{name}, {error}")]
     Script { name: String, error: balsa_host::script::LineError },
+    #[error(transparent)]
+    Export(#[from] balsa_tables::export::Error),
+    #[error(transparent)]
+    Follow(balsa_tables::follow::Error),
+    #[error(transparent)]
+    Import(Box<balsa_tables::import::Error>),
 
     // --- Calls ---
     #[error(transparent)]
@@ -64,6 +70,9 @@ pub(super) enum Error {
     /// The pool describes the details that the module may send.
     #[error("{error}")]
     Call { error: balsa_client::Error, pool: DescriptorPool },
+    /// `line` is where the first unanswered command begins in the input.
+    #[error("{error}")]
+    InStream { error: Box<Self>, line: usize, fate: &'static str },
     #[error("nothing answers at {}: {last}; {}", places(.endpoints), advice(.endpoints))]
     Unreachable { endpoints: Endpoints, last: String },
     #[error(transparent)]
@@ -247,6 +256,8 @@ impl Error {
                 | Client::Token { .. }
                 | Client::TokenWithoutTls(_) => Exit::Usage,
             },
+            Self::InStream { error, .. } => error.exit(),
+            Self::Import(error) => super::import::exit(error),
             Self::Bench(error) => error.exit(),
             Self::Unreachable { .. }
             | Self::Endpoints(FileError::NotThere(_))
@@ -283,6 +294,9 @@ impl Error {
 
     /// The error as text: the message, and the module's details, a line each.
     pub(super) fn text(&self) -> String {
+        if let Self::InStream { error, line, fate } = self {
+            return format!("{}\n  line {line}: {fate}", error.text());
+        }
         if let Some(hint) = self.hint() {
             return format!("{}\n  hint: {hint}", self.message());
         }
@@ -302,6 +316,11 @@ impl Error {
 
     /// The error as JSON.
     pub(super) fn to_json(&self) -> Value {
+        if let Self::InStream { error, line, .. } = self {
+            let mut json = error.to_json();
+            json["line"] = (*line).into();
+            return json;
+        }
         let mut json = match self {
             Self::Client(balsa_client::Error::Refused(refusal)) => {
                 json!({ "code": code_name(refusal.code), "reason": refusal.reason })

@@ -17,7 +17,9 @@ mod console;
 mod dev;
 mod effects;
 mod error;
+mod export;
 mod health;
+mod import;
 mod kv;
 mod lock;
 mod logs;
@@ -71,10 +73,10 @@ Without --endpoints, clients use the local cluster in --dir, else the one in .ba
 here or in a directory above, else 127.0.0.1:6000. Clients use TLS for https://HOST:PORT, and with
 --ca or --cert for all endpoints.
 
-Operators' commands (audit, backup, console, effects, logs, member, module push, retry, drop, rows
-and check --against-cluster) need a node's Unix socket or peer port. Without --socket and --peers,
-they use the peer ports of the nodes at --endpoints, else the sockets of the local cluster, else the
-socket of this machine's node (BALSA_CONFIG).";
+Operators' commands (audit, backup, console, effects, export, import, logs, member, module push,
+retry, drop, rows, edit and check --against-cluster) need a node's Unix socket or peer port. Without
+--socket and --peers, they use the peer ports of the nodes at --endpoints, else the sockets of the
+local cluster, else the socket of this machine's node (BALSA_CONFIG).";
 
 /// For a call with all its retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -224,6 +226,10 @@ enum Command {
     Bench(bench::Args),
     /// Write the whole state of the cluster to a file, keep an archive, or verify either
     Backup(backup::Args),
+    /// Write the rows of modules as tables, for PostgreSQL, DuckDB or a spreadsheet
+    Export(export::Args),
+    /// Put rows from CSV or JSON lines into a module; the same command resumes
+    Import(import::Args),
     /// Make an empty data directory the first node of a new cluster, from a backup or an archive
     Restore(restore::Args),
     /// Make a stopped node the only voter of a new cluster, after the majority is lost for good
@@ -314,6 +320,8 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::Check(args) => check::run(&args, session).await,
         Command::Bench(args) => bench::run(&args, session).await,
         Command::Backup(args) => backup::run(&args, session).await,
+        Command::Export(args) => export::run(&args, session).await,
+        Command::Import(args) => import::run(args, session).await,
         Command::Restore(args) => restore::run(&args, session.terminal).await,
         Command::Recover(args) => recover::run(&args, session.terminal).await,
         Command::SkipEntry(args) => {

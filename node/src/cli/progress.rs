@@ -16,6 +16,7 @@ const WIDTH: usize = 24;
 pub(super) enum Unit {
     Bytes,
     Entries,
+    Rows,
 }
 
 /// The bar disappears when this is dropped.
@@ -31,6 +32,8 @@ impl Progress {
         let template = match (unit, total) {
             (Unit::Bytes, Some(_)) => "[{bar:24}] {bytes} of {total_bytes} {msg}, {eta} left",
             (Unit::Bytes, None) => "[{spinner}] {bytes} {msg}, {bytes_per_sec}",
+            (Unit::Rows, Some(_)) => "[{bar:24}] {pos} of {len} rows {msg}, {eta} left",
+            (Unit::Rows, None) => "[{spinner}] {pos} rows {msg}",
             (Unit::Entries, _) => "[{bar:24}] {pos} of {len} entries {msg}, {eta} left",
         };
         Self::with(template, done, unit, total)
@@ -67,6 +70,7 @@ impl Progress {
             self.next = Instant::now() + INTERVAL;
             let amount = match self.unit {
                 Unit::Bytes => super::status::mib(self.bar.position()),
+                Unit::Rows => format!("{} rows", self.bar.position()),
                 Unit::Entries => format!("{} entries", self.bar.position()),
             };
             terminal.note(&format!("{amount} {}", self.bar.message()));
@@ -149,6 +153,7 @@ impl Observer for Reading<'_> {
             Work::ReadBackup(bytes) => Progress::new("read", Unit::Bytes, bytes),
             Work::Install => Progress::waiting("checking the state and compiling its modules"),
             Work::ReadLog(entries) => Progress::new("read", Unit::Entries, Some(entries)),
+            Work::Export => Progress::new("written", Unit::Bytes, None),
             Work::Replay(entries) => Progress::new("replayed", Unit::Entries, Some(entries)),
         });
     }

@@ -64,6 +64,11 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     let (from, progress, waits, restored) = on_a_deep_stack(|| {
         let mut draft = Draft::begin(&dir, engine()?)?;
         let from = origin.install(draft.machine(), terminal)?;
+        if is_archive {
+            terminal.note(
+                "If the nodes' files have changed since, their modules replace these at the start.",
+            );
+        }
         let waits = effects::will_wait(&draft.machine().reader().view(), &config);
         Ok::<_, Error>((from, draft.machine().progress().clone(), waits, draft.finish(member)?))
     })?;
@@ -97,14 +102,18 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
 }
 
 /// Where the state comes from.
-enum Origin<'a> {
+pub(super) enum Origin<'a> {
     Backup(Box<Backup>),
     Archive(&'a Archive, &'a History, Option<Point>),
 }
 
 impl Origin<'_> {
     /// Gives `machine` the state. Returns the id of its cluster.
-    fn install(self, machine: &mut StateMachine, terminal: &mut Terminal) -> Result<String, Error> {
+    pub(super) fn install(
+        self,
+        machine: &mut StateMachine,
+        terminal: &mut Terminal,
+    ) -> Result<String, Error> {
         let (archive, history, until) = match self {
             Self::Archive(archive, history, until) => (archive, history, until),
             Self::Backup(backup) => {
@@ -130,9 +139,6 @@ impl Origin<'_> {
         for row in machine.reader().registry().rows() {
             terminal.note(&format!("module {} {} {}", row.name, row.version, short(&row.hash)));
         }
-        terminal.note(
-            "If the nodes' files have changed since, their modules replace these at the start.",
-        );
         Ok(history.folder.cluster_id.clone())
     }
 }

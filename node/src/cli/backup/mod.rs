@@ -4,7 +4,7 @@
 mod follow;
 pub(super) mod place;
 mod sink;
-mod source;
+pub(super) mod source;
 mod target;
 mod verify;
 
@@ -160,7 +160,7 @@ async fn of_running(
     Ok(writer)
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("it does not panic")
 }
 

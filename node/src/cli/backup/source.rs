@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Between two rounds over all nodes.
 const PAUSE: Duration = Duration::from_millis(250);
 
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     client: Client,
     timeout: Duration,
     /// The places among the client's endpoints of the nodes to ask next.
@@ -24,7 +24,7 @@ pub(super) struct Nodes {
     /// Until a node has answered, the addresses may be wrong.
     has_begun: AtomicBool,
     /// Why the log cannot be followed at all.
-    pub(super) refusal: OnceLock<Error>,
+    pub(crate) refusal: OnceLock<Error>,
 }
 
 /// The log of one node.
@@ -35,7 +35,7 @@ struct Log {
 }
 
 impl Nodes {
-    pub(super) fn new(client: Client, timeout: Duration) -> Self {
+    pub(crate) fn new(client: Client, timeout: Duration) -> Self {
         let (log_at, backup_at, has_begun, refusal) = Default::default();
         Self { client, timeout, log_at, backup_at, started: Instant::now(), has_begun, refusal }
     }

@@ -6,6 +6,7 @@ pub(super) mod build;
 pub(super) mod check;
 mod collections;
 mod dry_run;
+mod edit;
 mod fuzz;
 pub(super) mod generate;
 pub(super) mod host;
@@ -91,6 +92,8 @@ pub(super) enum Command {
     },
     /// Print the stored rows of a module
     Rows(rows::Args),
+    /// Correct, create or remove one row; exit code 1 if it is not as expected
+    Edit(edit::Args),
     /// Delete a module that is no longer in the files, with all of its state
     Drop {
         name: String,
@@ -127,6 +130,7 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
             Ok(if retried.is_empty() { Exit::No } else { Exit::Ok })
         }
         Command::Rows(args) => rows::run(&args, session).await,
+        Command::Edit(args) => edit::run(args, session).await,
         Command::Drop { name, .. } => {
             session.operator(SLOW_TIMEOUT).await?.module_drop(&name).await?;
             session.terminal.result(&json!({ "dropped": name }), format!("{name} is deleted"))?;

@@ -5,6 +5,7 @@ mod archive;
 mod bench;
 mod call;
 mod dry_run;
+mod export;
 mod fuzz;
 mod kv;
 mod manual;

@@ -2,6 +2,7 @@
 
 mod archives;
 mod buckets;
+mod followed_rows;
 mod places;
 pub(crate) mod restores;
 mod unattended;

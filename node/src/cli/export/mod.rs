@@ -1,0 +1,187 @@
+//! `balsa export DIR`: the rows of modules as tables, all at one log index.
+//!
+//! They are read from a temporary copy of the state, so a node only sends a backup.
+
+mod follow;
+
+use std::path::{Path, PathBuf};
+
+use balsa_archive::store::Place;
+use balsa_archive::{Point, Scratch, damaged};
+use balsa_engine::state_machine::StateMachine;
+use balsa_tables::export::{self, Options};
+use balsa_tables::format::Format;
+use balsa_tables::manifest::Manifest;
+use balsa_tables::sql::Dialect;
+use balsa_tables::{Condition, Selection};
+
+use super::backup::{blocking, place};
+use super::module::{engine, on_a_deep_stack};
+use super::output::{PLAIN, time};
+use super::progress::{Progress, Reading, Unit};
+use super::restore::Origin;
+use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Exit code 1 if rows could not be decoded. A copy of the whole state is kept in TMPDIR meanwhile.
+
+Examples:
+  balsa export tables
+  balsa export ann --archive /mnt/archive --until '1d ago' --table billing --where customer=ann")]
+pub(super) struct Args {
+    /// A new or empty directory, for the tables and the SQL that loads them
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// From this backup instead of the cluster; - for standard input
+    #[arg(long, value_name = "FILE|URL", value_parser = place::input())]
+    #[arg(conflicts_with_all = ["archive", "until"])]
+    backup: Option<Place>,
+    /// From this archive instead of the cluster
+    #[arg(long, value_name = "DIR|URL", value_parser = place::archive())]
+    archive: Option<Place>,
+    /// With --archive: the last log index or time, such as 2026-12-27T08:30:00Z [default: its end]
+    #[arg(long, value_name = "TIME|INDEX", requires = "archive")]
+    until: Option<Point>,
+    /// Only this module's tables, or this table; can be repeated
+    #[arg(long = "table", value_name = "MODULE[.COLLECTION]")]
+    tables: Vec<String>,
+    /// Only rows with this cell, or with ^= this start, of the tables that have the column; can be
+    /// repeated
+    #[arg(long = "where", value_name = "[TABLE.]COLUMN=VALUE")]
+    conditions: Vec<Condition>,
+    /// CSV or JSON lines [default: csv]; with --follow, JSON lines or SQL for psql [default: jsonl]
+    #[arg(long, value_parser = ["csv", "jsonl", "sql"])]
+    format: Option<String>,
+    /// CSV with ' before text and long numbers, so that a spreadsheet does not run or change them
+    #[arg(long)]
+    spreadsheet: bool,
+    /// Print all rows, and then their changes; DIR keeps a copy of the whole state, to resume
+    #[arg(long, conflicts_with_all = ["backup", "archive", "until", "spreadsheet"])]
+    follow: bool,
+    /// With --follow: the last position that the reader has stored; empty if it has none
+    #[arg(long, value_name = "POSITION", requires = "follow")]
+    after: Option<String>,
+    #[command(flatten)]
+    decrypt: place::Decrypt,
+}
+
+impl Args {
+    fn selection(&self) -> Selection {
+        Selection { names: self.tables.clone(), conditions: self.conditions.clone() }
+    }
+
+    fn file_format(&self) -> Result<Format, Error> {
+        match self.format.as_deref() {
+            None | Some("csv") => Ok(Format::Csv),
+            _ if self.spreadsheet => Err(Error::Usage("--spreadsheet is only for CSV")),
+            Some("jsonl") => Ok(Format::Jsonl),
+            Some(_) => Err(Error::Usage("this format needs --follow")),
+        }
+    }
+}
+
+pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
+    keep_private();
+    if args.follow {
+        return follow::run(args, session).await;
+    }
+    let name = &args.directory;
+    let directory = session.terminal.directory.join(name);
+    let format = args.file_format()?;
+    export::check_directory(&directory)?;
+
+    let mut scratch = on_a_deep_stack(|| Ok::<_, Error>(Scratch::small(engine()?)?))?;
+    let machine = &mut scratch.machine;
+    let terminal = &mut *session.terminal;
+    let cluster_id = match (&args.backup, &args.archive) {
+        (Some(place), _) => on_a_deep_stack(|| copy_backup(place, args, machine, terminal))?,
+        (_, Some(place)) => on_a_deep_stack(|| copy_archive(place, args, machine, terminal))?,
+        _ => copy_cluster(machine, session).await?,
+    };
+    let options =
+        Options { cluster_id, selection: args.selection(), format, spreadsheet: args.spreadsheet };
+    let view = machine.reader().view();
+    let manifest = export::write(&view, &options, &directory, &mut Reading::on(session.terminal))?;
+    report(name, &manifest, session.terminal)?;
+    Ok(if manifest.tables.iter().any(|it| it.undecoded > 0) { Exit::No } else { Exit::Ok })
+}
+
+/// Gives `machine` the state, and returns the id of its cluster. So do the next two.
+async fn copy_cluster(
+    machine: &mut StateMachine,
+    session: &mut Session<'_>,
+) -> Result<String, Error> {
+    let failed = || damaged(format!("the copy of the state in {}", std::env::temp_dir().display()));
+    let client = session.operator(TIMEOUT).await?;
+    let (cluster_id, mut chunks) = client.open_backup(false).await?;
+    let mut writer = machine.receiver().begin().map_err(failed())?;
+    let mut progress = Progress::new("read", Unit::Bytes, None);
+    while let Some(chunk) = chunks.next().await? {
+        progress.add(chunk.data.len(), session.terminal);
+        // Meanwhile, this thread must answer the node's pings.
+        let written = blocking(move || writer.write(&chunk.data).map(|()| writer)).await;
+        writer = written.map_err(failed())?;
+    }
+    let cluster_id = match cluster_id {
+        Some(cluster_id) => cluster_id,
+        None => client.status().await?.cluster_id,
+    };
+    on_a_deep_stack(|| {
+        machine.install(writer.finish().map_err(failed())?)?;
+        Ok(cluster_id)
+    })
+}
+
+fn copy_backup(
+    place: &Place,
+    args: &Args,
+    machine: &mut StateMachine,
+    terminal: &mut Terminal,
+) -> Result<String, Error> {
+    Origin::Backup(args.decrypt.backup(place, terminal)?.into()).install(machine, terminal)
+}
+
+fn copy_archive(
+    place: &Place,
+    args: &Args,
+    machine: &mut StateMachine,
+    terminal: &mut Terminal,
+) -> Result<String, Error> {
+    let archive = args.decrypt.archive(place, terminal)?;
+    let history = archive.history_to_restore(args.until)?;
+    Origin::Archive(&archive, history, args.until).install(machine, terminal)
+}
+
+fn report(name: &Path, manifest: &Manifest, terminal: &mut Terminal) -> Result<(), Error> {
+    if terminal.is_json() {
+        return terminal.line(serde_json::to_string(manifest).expect("it has no maps"));
+    }
+    let Manifest { index, time_ms, .. } = *manifest;
+    terminal.line(format!(
+        "{}: the state after index {index} ({})",
+        name.display(),
+        time(time_ms)
+    ))?;
+    let rows = manifest.tables.iter().map(|it| vec![it.file.clone(), it.rows.to_string()]);
+    terminal.table(&["FILE", "ROWS"], rows, |_| PLAIN)?;
+    if !manifest.spreadsheet {
+        terminal.line("Load them with one of:")?;
+        for dialect in Dialect::ALL {
+            terminal.line(format!("  (cd {} && {})", for_shell(name), dialect.command()))?;
+        }
+    }
+    terminal.flush()?;
+    for warning in &manifest.warnings {
+        terminal.note(&format!("warning: {warning}"));
+    }
+    Ok(())
+}
+
+fn for_shell(path: &Path) -> String {
+    let path = path.to_string_lossy();
+    match path.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) {
+        true => path.into(),
+        false => format!("'{}'", path.replace('\'', "'\\''")),
+    }
+}

@@ -1,0 +1,176 @@
+//! Transactions as a script for `psql`.
+//!
+//! At the end of its input, `psql` runs half a statement too. So nothing is changed outside of a
+//! transaction. Each begins by locking, comparing and moving the stored position: one that is
+//! repeated, follows a lost one, or races another follower's, fails.
+
+use std::fmt;
+use std::io::{self, Write};
+
+use super::{Change, Position, Sink};
+use crate::sql::{self, Dialect};
+use crate::{Row, Table};
+
+/// Overrides the defaults of `psql`, and a `.psqlrc`. If an earlier script in the same pipe was cut
+/// inside quotes, the comment ends them with an unknown command. Else texts would be read as SQL.
+const PREAMBLE: &str = r#"
+-- '\cut "\cut $$\cut
+\set ON_ERROR_STOP on
+\set ON_ERROR_ROLLBACK off
+\set AUTOCOMMIT on
+\set SINGLELINE off
+\set QUIET on
+SET client_encoding = 'UTF8';
+SET client_min_messages = warning;
+"#;
+const BOOKKEEPING: &str = include_str!("bookkeeping.sql");
+/// The primary key is a hash of the key: items have none, and PostgreSQL cannot index long ones.
+const ID: &str = "_balsa_row";
+/// Rows share a statement until it is so long.
+const STATEMENT_BYTES: usize = 256 * 1024;
+
+pub(super) struct Script<'a> {
+    out: &'a mut dyn Write,
+    tables: Vec<Statements>,
+    /// The table and the kind of the statement that takes more rows.
+    open: Option<(usize, Change)>,
+    open_bytes: usize,
+}
+
+/// The parts of a table's statements that are always the same.
+struct Statements {
+    name: String,
+    key_columns: usize,
+    reset: String,
+    insert: String,
+    on_conflict: String,
+}
+
+impl Statements {
+    fn of(table: &Table) -> Self {
+        let name = sql::table_name(table);
+        let columns: Vec<_> = table.columns.iter().map(|it| sql::name(&it.name)).collect();
+        let types = table.columns.iter().map(|it| sql::type_name(it.kind, Dialect::PostgreSql));
+        let typed = columns.iter().zip(types).map(|(column, kind)| format!("{column} {kind}"));
+        let definitions = array(typed.chain([format!("{ID} uuid PRIMARY KEY")]));
+        let updates: Vec<_> = columns.iter().map(|it| format!("{it} = excluded.{it}")).collect();
+        Self {
+            key_columns: table.key_columns().len(),
+            reset: format!(
+                "{}CALL balsa_follow.reset_table({}, {definitions});",
+                sql::create_schema(table),
+                Literal(&name)
+            ),
+            // The alias is for a table that is called `excluded`.
+            insert: format!("INSERT INTO {name} AS t ({ID}, {}) VALUES", columns.join(", ")),
+            on_conflict: format!("ON CONFLICT ({ID}) DO UPDATE SET {}", updates.join(", ")),
+            name,
+        }
+    }
+
+    fn id(&self, row: &Row) -> String {
+        let mut hasher = blake3::Hasher::new();
+        for cell in row.cells().take(self.key_columns) {
+            // No cell has a NUL.
+            hasher.update(cell.unwrap_or_default().as_bytes()).update(&[0]);
+        }
+        format!("'{}'", &hasher.finalize().to_hex()[..32])
+    }
+}
+
+impl<'a> Script<'a> {
+    pub(super) fn new(out: &'a mut dyn Write) -> io::Result<Self> {
+        out.write_all(PREAMBLE.as_bytes())?;
+        Ok(Self { out, tables: Vec::new(), open: None, open_bytes: 0 })
+    }
+
+    fn end_statement(&mut self) -> io::Result<()> {
+        self.open_bytes = 0;
+        match self.open.take() {
+            None => Ok(()),
+            Some((_, Change::Insert)) => writeln!(self.out, ";"),
+            Some((at, Change::Update)) => writeln!(self.out, "\n{};", self.tables[at].on_conflict),
+            Some((_, Change::Delete)) => writeln!(self.out, ");"),
+        }
+    }
+}
+
+impl Sink for Script<'_> {
+    fn define(&mut self, tables: &[&Table]) {
+        self.tables = tables.iter().copied().map(Statements::of).collect();
+    }
+
+    fn begin(&mut self, from: Option<&Position>, to: &Position, time_ms: u64) -> io::Result<()> {
+        writeln!(self.out, "BEGIN ISOLATION LEVEL READ COMMITTED;")?;
+        let advance = |from: &dyn fmt::Display| {
+            format!("CALL balsa_follow.advance({from}, {}, {time_ms});", Literal(&to.to_string()))
+        };
+        if let Some(from) = from {
+            return writeln!(self.out, "{}", advance(&Literal(&from.to_string())));
+        }
+        writeln!(self.out, "{BOOKKEEPING}{}", advance(&"NULL"))?;
+        let names = array(self.tables.iter().map(|it| it.name.clone()));
+        writeln!(self.out, "CALL balsa_follow.drop_other_tables({names});")?;
+        self.tables.iter().try_for_each(|table| writeln!(self.out, "{}", table.reset))
+    }
+
+    fn row(&mut self, at: usize, change: Change, row: &Row) -> io::Result<()> {
+        if self.open != Some((at, change)) || self.open_bytes > STATEMENT_BYTES {
+            self.end_statement()?;
+        }
+        let table = &self.tables[at];
+        match self.open.replace((at, change)) {
+            Some(_) => writeln!(self.out, ",")?,
+            None if change != Change::Delete => writeln!(self.out, "{}", table.insert)?,
+            None => writeln!(self.out, "DELETE FROM {} WHERE {ID} IN (", table.name)?,
+        }
+        let mut values = table.id(row);
+        for cell in row.cells().filter(|_| change != Change::Delete) {
+            match cell {
+                Some(text) => crate::cell::push(&mut values, format_args!(", {}", Literal(text))),
+                None => values.push_str(", NULL"),
+            }
+        }
+        self.open_bytes += values.len();
+        write!(self.out, "({values})")
+    }
+
+    fn commit(&mut self) -> io::Result<()> {
+        self.end_statement()?;
+        writeln!(self.out, "COMMIT;")?;
+        self.out.flush()
+    }
+}
+
+fn array(texts: impl Iterator<Item = String>) -> String {
+    let literals: Vec<_> = texts.map(|text| Literal(&text).to_string()).collect();
+    format!("ARRAY[{}]::text[]", literals.join(", "))
+}
+
+/// A text on one line, which means the same with and without `standard_conforming_strings`.
+struct Literal<'a>(&'a str);
+
+impl fmt::Display for Literal<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("E'")?;
+        let mut start = 0;
+        for (at, character) in self.0.char_indices() {
+            if matches!(character, '\'' | '\\') || character.is_control() {
+                write!(f, "{}\\u{:04x}", &self.0[start..at], u32::from(character))?;
+                start = at + character.len_utf8();
+            }
+        }
+        write!(f, "{}'", &self.0[start..])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_literal_has_no_quote_backslash_or_line_of_its_text() {
+        let literal = Literal("é');\n\\.\u{9b}:x").to_string();
+        assert_eq!(literal, r"E'é\u0027);\u000a\u005c.\u009b:x'");
+    }
+}

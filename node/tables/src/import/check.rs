@@ -1,0 +1,184 @@
+//! Reads and encodes all rows of a file, before any is sent.
+
+use std::io::Read;
+
+use super::cells::Cells;
+use super::encoder::{Encoder, is_value};
+use super::reader::Reader;
+use super::spool::Spool;
+use super::{Error, Flaw, Imported, Observer, Style, spelling};
+use crate::{Filter, Layout, Row, Source, Table, Type};
+
+/// Between two reports of progress.
+const ROWS_PER_STEP: usize = 1024;
+/// Bad rows that one run names.
+const FLAWS_MAX: usize = 20;
+
+pub(super) struct Check<'a> {
+    pub(super) name: String,
+    pub(super) table: &'a Table,
+    pub(super) style: Style,
+    pub(super) filter: Option<Filter>,
+    /// The columns that may have ids.
+    pub(super) ids: Vec<usize>,
+    /// On the clock of the table's timers.
+    pub(super) now_ms: u64,
+}
+
+pub(super) struct Checked<'a> {
+    pub(super) name: String,
+    pub(super) table: &'a Table,
+    pub(super) spool: Spool,
+    /// Also those that the filter has left out.
+    pub(super) rows_read: u64,
+    /// For each column with ids.
+    pub(super) highest: Vec<Option<i128>>,
+    pub(super) overdue: u64,
+    /// The columns of the value that any row lacks.
+    pub(super) missing: Vec<String>,
+    /// Those with an unset cell, which their field cannot tell from its default.
+    pub(super) defaulted: Vec<String>,
+    /// It has not even a header.
+    pub(super) is_empty: bool,
+}
+
+impl Checked<'_> {
+    pub(super) fn summary(&self) -> Imported {
+        Imported { table: self.table.name.clone(), rows: self.spool.count, ..Imported::default() }
+    }
+}
+
+/// Buffers for one row.
+#[derive(Default)]
+struct Encoded {
+    key: Vec<u8>,
+    value: Vec<u8>,
+    row: Row,
+}
+
+impl<'a> Check<'a> {
+    pub(super) fn run(
+        &self,
+        input: impl Read,
+        observer: &mut dyn Observer,
+    ) -> Result<Checked<'a>, Error> {
+        let bad = |flaw| Error::Rows { file: self.name.clone(), flaws: vec![flaw] };
+        let mut checked = Checked {
+            name: self.name.clone(),
+            table: self.table,
+            spool: Spool::new()?,
+            rows_read: 0,
+            highest: vec![None; self.table.columns.len()],
+            overdue: 0,
+            missing: Vec::new(),
+            defaulted: Vec::new(),
+            is_empty: false,
+        };
+        let mut reader = Reader::new(input, self.table, &self.style).map_err(bad)?;
+        let mut cells = Cells::default();
+        let mut encoded = Encoded::default();
+        let mut blank = None;
+        let mut guarded = 0;
+        let mut flaws = Vec::new();
+        while flaws.len() < FLAWS_MAX {
+            let line = match (reader.read(&mut cells).map_err(bad)?, blank) {
+                (Some(line), _) if reader.is_blank() => {
+                    blank = Some(line);
+                    continue;
+                }
+                (Some(line), _) => line,
+                // An item has no key, so its row can be blank.
+                (None, Some(line)) if self.is_item() && checked.rows_read == 0 => line,
+                (None, _) => break,
+            };
+            checked.rows_read += 1;
+            if self.is_item() && checked.rows_read > 1 {
+                return Err(bad(Flaw::at(line, "an item has only one row")));
+            }
+            guarded += u64::from(self.looks_guarded(&cells));
+            let is_wanted = match self.encode(&cells, &mut encoded) {
+                Ok(is_wanted) => is_wanted,
+                // Such as a missing column, which all rows would repeat.
+                Err(flaw) if flaw.column.is_none() => return Err(bad(flaw.in_line(line))),
+                Err(flaw) => {
+                    flaws.push(reader.in_its_words(flaw).in_line(line));
+                    false
+                }
+            };
+            if is_wanted {
+                checked.spool.push(line, &encoded.key, &encoded.value)?;
+                self.note_gaps(&cells, &mut checked);
+                self.count(&cells, &mut checked);
+            }
+            if checked.rows_read.is_multiple_of(ROWS_PER_STEP as u64) {
+                observer.advance(ROWS_PER_STEP);
+            }
+        }
+        if guarded > checked.rows_read / 2
+            && reader.is_csv()
+            && self.style.is_for_spreadsheets.is_none()
+        {
+            return Err(Error::Usage(format!(
+                "{}: most texts begin with ', as in an export for spreadsheets; --spreadsheet \
+                 removes it, and --spreadsheet=false keeps it",
+                self.name
+            )));
+        }
+        if !flaws.is_empty() {
+            return Err(Error::Rows { file: self.name.clone(), flaws });
+        }
+        checked.is_empty = checked.rows_read == 0 && !reader.is_csv();
+        Ok(checked)
+    }
+
+    fn is_item(&self) -> bool {
+        self.table.layout == Layout::Item
+    }
+
+    /// Whether the row's first text has the mark of an export for spreadsheets.
+    fn looks_guarded(&self, cells: &Cells) -> bool {
+        let columns = self.table.columns.iter().enumerate();
+        let first =
+            columns.filter(|(_, it)| it.kind == Type::Text).find_map(|(at, _)| cells.get(at));
+        first.is_some_and(|text| text.starts_with('\''))
+    }
+
+    /// Returns whether the row is wanted.
+    fn encode(&self, cells: &Cells, into: &mut Encoded) -> Result<bool, Flaw> {
+        let encoder = Encoder { table: self.table, style: &self.style };
+        encoder.key(cells, &mut into.key)?;
+        encoder.value(cells, &mut into.value)?;
+        let Some(filter) = &self.filter else { return Ok(true) };
+        self.table.decode(&into.key, &into.value, &mut into.row);
+        let why = "the value does not decode, so --where cannot tell whether it is wanted";
+        filter.matches(&into.row).ok_or_else(|| Flaw::new(why))
+    }
+
+    fn note_gaps(&self, cells: &Cells, checked: &mut Checked<'_>) {
+        let has_stored = cells.get(self.table.columns.len() - 1).is_some_and(|it| !it.is_empty());
+        if has_stored || cells.count() == 0 {
+            return;
+        }
+        for (at, column) in self.table.columns.iter().enumerate() {
+            let names = match &column.source {
+                _ if !is_value(column) || cells.get(at).is_some() => continue,
+                _ if !cells.has(at) => &mut checked.missing,
+                Source::Field(field) if field.supports_presence() => continue,
+                _ => &mut checked.defaulted,
+            };
+            if !names.contains(&column.name) {
+                names.push(column.name.clone());
+            }
+        }
+    }
+
+    fn count(&self, cells: &Cells, checked: &mut Checked<'_>) {
+        let number = |at| spelling::integer::<i128>(cells.get(at)?).ok();
+        for &at in &self.ids {
+            checked.highest[at] = checked.highest[at].max(number(at));
+        }
+        if self.table.layout == Layout::Timers {
+            checked.overdue += u64::from(number(0) <= Some(self.now_ms.into()));
+        }
+    }
+}

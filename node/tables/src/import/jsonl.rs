@@ -1,0 +1,63 @@
+//! The members of a line of JSON. Values stay text, so that no number is rounded.
+
+use std::borrow::Cow;
+
+use serde::de::IgnoredAny;
+
+use super::Flaw;
+
+/// Visits the name and the JSON of each member.
+pub(super) fn members(
+    line: &str,
+    mut visit: impl FnMut(&str, &str) -> Result<(), Flaw>,
+) -> Result<(), Flaw> {
+    let mut rest = line.trim().strip_prefix('{').ok_or_else(|| malformed(line))?;
+    if rest.trim_start() == "}" {
+        return Ok(());
+    }
+    loop {
+        let (name, json) = member(&mut rest).ok_or_else(|| malformed(line))?;
+        visit(&text(name)?, json)?;
+        if rest == "}" {
+            return Ok(());
+        }
+        rest = rest.strip_prefix(',').ok_or_else(|| malformed(line))?;
+    }
+}
+
+/// The content of a string. Other values stay as they are.
+pub(super) fn text(json: &str) -> Result<Cow<'_, str>, Flaw> {
+    match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        None => Ok(json.into()),
+        Some(text) if !text.contains('\\') => Ok(text.into()),
+        Some(_) => serde_json::from_str(json).map(Cow::Owned).map_err(|error| flaw(&error)),
+    }
+}
+
+/// Without serde's position, which is not the one in the file.
+pub(super) fn flaw(error: &serde_json::Error) -> Flaw {
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    Flaw::new(error.to_string().trim_end_matches(&position))
+}
+
+fn member<'a>(rest: &mut &'a str) -> Option<(&'a str, &'a str)> {
+    let name = value(rest).filter(|name| name.starts_with('"'))?;
+    *rest = rest.strip_prefix(':')?;
+    Some((name, value(rest)?))
+}
+
+fn value<'a>(rest: &mut &'a str) -> Option<&'a str> {
+    let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    let (value, after) = rest.split_at(values.byte_offset());
+    *rest = after.trim_start();
+    Some(value.trim_start())
+}
+
+fn malformed(line: &str) -> Flaw {
+    let rule = "each line must be one JSON object";
+    match serde_json::from_str::<IgnoredAny>(line.trim_end()) {
+        Ok(_) => Flaw::new(rule),
+        Err(error) => Flaw::new(format!("{}; {rule}", flaw(&error))).in_column(error.column()),
+    }
+}

@@ -1,0 +1,239 @@
+//! Rows from files, and corrections of one row. The module itself writes them, in `balsa_edit`.
+//!
+//! All files are checked first. Then come counters, so that no command gives out an id of the rows
+//! that follow. Timers come last, since overdue ones run at once and need their rows.
+//!
+//! | module | |
+//! |---|---|
+//! | `inputs`, `lines`, `csv`, `jsonl`, `reader`, `cells` | from files to cells |
+//! | `spelling`, `times`, `fields`, `encoder` | from cells to stored rows |
+//! | `check`, `spool`, `counters` | what happens before the first row is sent |
+//! | `target`, `send`, `position` | batches, and resuming |
+//! | `correction` | one row |
+
+mod cells;
+mod check;
+mod correction;
+mod counters;
+mod csv;
+mod encoder;
+mod error;
+mod fields;
+mod inputs;
+mod jsonl;
+mod lines;
+mod position;
+mod reader;
+mod send;
+mod spelling;
+mod spool;
+mod target;
+#[cfg(test)]
+mod tests;
+mod times;
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use self::check::{Check, Checked};
+pub use self::correction::{Change, Corrected, Correction};
+use self::counters::{Counter, Ids};
+pub use self::error::{Error, Flaw};
+use self::inputs::Input;
+pub(crate) use self::spelling::variant;
+pub use self::target::Target;
+use crate::{Condition, Layout, Table};
+
+/// The flags of `balsa import`.
+#[derive(Debug, Default)]
+pub struct Options {
+    /// Where relative paths begin.
+    pub directory: PathBuf,
+    /// Files, and directories of exports.
+    pub paths: Vec<PathBuf>,
+    pub table: Option<String>,
+    pub style: Style,
+    pub conditions: Vec<Condition>,
+    /// `[TABLE[.COLUMN]=]ITEM`, or the name of a map of counters.
+    pub counters: Vec<String>,
+    pub needs_no_counter: bool,
+    pub overwrites: bool,
+    /// Also with a file that lacks columns.
+    pub overwrites_with_defaults: bool,
+    pub sets_timers: bool,
+    pub starts_again: bool,
+    pub only_checks: bool,
+}
+
+/// What a file does not say about itself.
+#[derive(Debug, Clone, Default)]
+pub struct Style {
+    /// A column of the table, and the one of the file that fills it.
+    pub columns: Vec<(String, String)>,
+    /// Columns of the file.
+    pub ignored: Vec<String>,
+    /// `None` if it is not known.
+    pub is_for_spreadsheets: Option<bool>,
+    pub is_windows_1252: bool,
+    pub has_decimal_comma: bool,
+    /// Of times without a zone.
+    pub is_utc: bool,
+}
+
+impl Style {
+    /// Without the mark that an export for spreadsheets has added.
+    fn unguarded<'a>(&self, cell: &'a str) -> &'a str {
+        cell.strip_prefix('\'').filter(|_| self.is_for_spreadsheets == Some(true)).unwrap_or(cell)
+    }
+}
+
+/// What became of the rows of one file.
+#[derive(Debug, Default, Serialize)]
+pub struct Imported {
+    pub table: String,
+    pub rows: u64,
+    pub changed: u64,
+    pub unchanged: u64,
+    /// Sent by another run.
+    pub earlier: u64,
+    /// Keys of the built-in store that were left out.
+    pub expired: u64,
+}
+
+pub trait Observer {
+    fn checking(&mut self) {}
+    fn sending(&mut self, _rows: u64) {}
+    fn advance(&mut self, _rows: usize) {}
+    /// A line for the operator.
+    fn note(&mut self, _text: &str) {}
+    fn done(&mut self, _file: &Imported) {}
+}
+
+pub async fn run(
+    target: &Target<'_>,
+    options: &Options,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let mut inputs = inputs::find(target, options, observer)?;
+    inputs.sort_by_key(|it| {
+        (it.table.layout == Layout::Timers, !counters::only_rises(it.table, options))
+    });
+    let is_export = inputs.iter().all(|it| it.rows.is_some());
+    let tables: Vec<_> = inputs.iter().map(|it| it.table).collect();
+    check_renamed(&tables, &options.style)?;
+    let mut counters = Vec::new();
+    for text in &options.counters {
+        counters.extend(counters::parse(target, &tables, text)?);
+    }
+
+    observer.checking();
+    let mut files = Vec::new();
+    for input in inputs {
+        files.push(check(target, input, &counters, options, observer)?);
+    }
+    files.retain(|file| options.sets_timers || file.table.layout != Layout::Timers);
+    if files.is_empty() && !options.only_checks {
+        return Err(Error::Usage("no table is left to import".into()));
+    }
+    let ids: Vec<_> = files
+        .iter()
+        .map(|it| Ids { name: &it.name, table: it.table, highest: &it.highest })
+        .collect();
+    if !options.needs_no_counter {
+        counters::demand(target, &ids, &counters, is_export).await?;
+        counters::check_maps(&files, options)?;
+    }
+    let raises = counters.iter().map(|it| it.raise(&ids)).collect::<Result<Vec<_>, _>>()?;
+    if options.only_checks {
+        files.iter().for_each(|file| observer.done(&file.summary()));
+        return Ok(());
+    }
+
+    for raise in raises.into_iter().flatten() {
+        raise.send(target, observer).await?;
+    }
+    for mut file in files {
+        let imported = send::send(target, &mut file, options, observer).await?;
+        observer.done(&imported);
+    }
+    Ok(())
+}
+
+/// A misspelt target would drop the file's column.
+fn check_renamed(tables: &[&Table], style: &Style) -> Result<(), Flaw> {
+    for (name, _) in &style.columns {
+        tables.iter().map(|table| reader::find(table, name)).reduce(Result::or).transpose()?;
+    }
+    Ok(())
+}
+
+fn check<'a>(
+    target: &Target<'_>,
+    input: Input<'a>,
+    counters: &[Counter<'_>],
+    options: &Options,
+    observer: &mut dyn Observer,
+) -> Result<Checked<'a>, Error> {
+    let Input { path, table, filter, .. } = input;
+    let mut style = options.style.clone();
+    style.is_for_spreadsheets = style.is_for_spreadsheets.or(input.is_for_spreadsheets);
+    let ids = counters::id_columns(table, counters);
+    let schema = &target.schema;
+    let now_ms = if table.collection.running { schema.running_ms } else { target.now_ms() };
+    let check = Check { name: path.display().to_string(), table, style, filter, ids, now_ms };
+    let file = File::open(options.directory.join(&path));
+    let checked = check.run(file.map_err(|error| Error::File { path, error })?, observer)?;
+
+    let name = &checked.name;
+    if let Some(rows) = input.rows.filter(|rows| *rows != checked.rows_read) {
+        return Err(Error::Usage(format!(
+            "{name} has {} rows, and the export had {rows}; if that is right, name the files \
+             instead of their directory",
+            checked.rows_read
+        )));
+    }
+    let is_exported = input.is_for_spreadsheets.is_some();
+    if checked.is_empty && !is_exported {
+        return Err(Error::Usage(format!("{name} is empty")));
+    }
+    if !checked.defaulted.is_empty() {
+        let columns = checked.defaulted.join(", ");
+        observer
+            .note(&format!("{name}: NULL becomes 0, false or empty in {columns} (not optional)"));
+    }
+    if checked.spool.count == 0 && checked.rows_read > 0 {
+        observer.note(&format!(
+            "{name}: no row matches --where, whose values are spelled as in an export"
+        ));
+    }
+    if !checked.missing.is_empty() {
+        let lacks = format!("{name} lacks {}", checked.missing.join(", "));
+        if options.overwrites && !options.overwrites_with_defaults {
+            return Err(Error::Usage(format!(
+                "{lacks}, and --overwrite replaces whole rows; --defaults resets what is missing"
+            )));
+        }
+        observer.note(&format!("{lacks}; the rows get default values there"));
+    }
+    if table.layout == Layout::Timers && checked.spool.count > 0 {
+        observer.note(&about_timers(&checked, options));
+    }
+    Ok(checked)
+}
+
+fn about_timers(file: &Checked<'_>, options: &Options) -> String {
+    let clock = match file.table.collection.running {
+        true => " by this cluster's running time, which differs from any other's",
+        false => "",
+    };
+    let fate = match options.sets_timers {
+        true => "those run at once",
+        false => "all are left out without --timers",
+    };
+    format!(
+        "{}: {} of {} timers are overdue{clock}; {fate}",
+        file.name, file.overdue, file.spool.count
+    )
+}

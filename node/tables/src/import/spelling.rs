@@ -1,0 +1,144 @@
+//! Values as export, PostgreSQL and spreadsheets spell them. What is ambiguous is refused.
+
+use std::any::type_name;
+use std::borrow::Cow;
+use std::str::FromStr;
+
+use prost_reflect::EnumDescriptor;
+
+use super::Flaw;
+use crate::cell;
+
+/// A double holds each number with so many digits.
+const EXACT_DIGITS: usize = 15;
+
+/// The start of a cell, for a message.
+pub(super) fn shown(cell: &str) -> String {
+    let more = if cell.chars().nth(60).is_some() { "..." } else { "" };
+    format!("'{cell:.60}{more}'")
+}
+
+pub(super) fn is_not(cell: &str, what: impl std::fmt::Display) -> Flaw {
+    Flaw::new(format!("{} is not {what}", shown(cell)))
+}
+
+/// A name without case, and without what separates its words.
+pub(super) fn squashed(name: &str) -> String {
+    name.to_lowercase().replace(|it: char| it.is_whitespace() || it == '_' || it == '-', "")
+}
+
+/// A whole number without `.0` or `.00`. Three zeros may mean thousands, and a long number with
+/// them may have been rounded.
+pub(super) fn digits(cell: &str) -> &str {
+    let cell = cell.trim();
+    match cell.split_once(['.', ',']) {
+        Some((whole, "0" | "00")) if whole.len() <= EXACT_DIGITS => whole,
+        _ => cell,
+    }
+}
+
+pub(super) fn integer<T: FromStr>(cell: &str) -> Result<T, Flaw> {
+    cell.parse().or_else(|_| digits(cell).parse()).map_err(|_| no_integer(cell, type_name::<T>()))
+}
+
+pub(super) fn no_integer(cell: &str, of_type: &str) -> Flaw {
+    if cell.contains(['e', 'E']) && cell.trim().replace(',', ".").parse::<f64>().is_ok() {
+        return is_not(cell, "exact: a spreadsheet may have rounded it; write all its digits");
+    }
+    is_not(cell, format_args!("a whole number of the type {of_type}, in plain digits"))
+}
+
+pub(super) fn float<T>(cell: &str, has_decimal_comma: bool) -> Result<T, Flaw>
+where
+    T: FromStr + Into<f64> + Copy,
+{
+    let text: Cow<'_, str> = match has_decimal_comma {
+        true if cell.contains('.') => return Err(is_not(cell, "a number such as 1234,5")),
+        true => cell.replace(',', ".").into(),
+        false if cell.contains(',') => {
+            return Err(is_not(cell, "a number such as 1234.5; for 1234,5 pass --decimal-comma"));
+        }
+        false => cell.into(),
+    };
+    let number: T = text.trim().parse().map_err(|_| is_not(cell, "a number"))?;
+    if Into::<f64>::into(number).is_infinite() && cell.bytes().any(|it| it.is_ascii_digit()) {
+        return Err(is_not(cell, format_args!("in the range of {}", type_name::<T>())));
+    }
+    Ok(number)
+}
+
+pub(super) fn flag(cell: &str) -> Result<bool, Flaw> {
+    let word = cell.trim();
+    let is_among = |words: [&str; 5]| words.iter().any(|it| it.eq_ignore_ascii_case(word));
+    if is_among(["false", "f", "0", "no", "n"]) {
+        return Ok(false);
+    }
+    is_among(["true", "t", "1", "yes", "y"])
+        .then_some(true)
+        .ok_or_else(|| is_not(cell, "true or false"))
+}
+
+/// In an enum `Status`, `paid` also stands for `PAID` or `STATUS_PAID`.
+pub(crate) fn variant(cell: &str, of: &EnumDescriptor) -> Result<i32, Flaw> {
+    let exact = of.get_value_by_name(cell).map(|it| it.number());
+    if let Some(number) = exact.or_else(|| digits(cell).parse().ok()) {
+        return Ok(number);
+    }
+    fn letters(name: &str) -> impl Iterator<Item = u8> {
+        name.bytes().filter(|it| !b" _-".contains(it)).map(|it| it.to_ascii_lowercase())
+    }
+    let mut like = of.values().filter(|it| {
+        letters(it.name()).eq(letters(cell))
+            || letters(it.name()).eq(letters(of.name()).chain(letters(cell)))
+    });
+    like.next().filter(|_| like.next().is_none()).map(|it| it.number()).ok_or_else(|| {
+        let names: Vec<_> = of.values().map(|it| it.name().to_owned()).collect();
+        is_not(cell, format_args!("one of {}", names.join(", ")))
+    })
+}
+
+/// `\x00ff`, or a UUID.
+pub(super) fn bytes(cell: &str) -> Result<Vec<u8>, Flaw> {
+    let text = cell.trim();
+    let bytes = cell::bytes(text).or_else(|| {
+        let is_bare = text.is_empty() || text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+        cell::bytes(&format!("\\x{}", text.replace('-', ""))).filter(|_| is_bare)
+    });
+    bytes.ok_or_else(|| is_not(cell, "bytes such as \\x00ff"))
+}
+
+/// The elements of an array of PostgreSQL, such as `{a,"b c"}`.
+pub(super) fn array(cell: &str) -> Result<Vec<String>, Flaw> {
+    let wrong = || is_not(cell, "a list in JSON, or an array of one dimension without NULL");
+    let inner = cell.trim().strip_prefix('{').and_then(|it| it.strip_suffix('}'));
+    let mut rest = inner.ok_or_else(wrong)?.trim_ascii();
+    let mut elements = Vec::new();
+    while !rest.is_empty() {
+        if !elements.is_empty() {
+            rest = rest.strip_prefix(',').ok_or_else(wrong)?.trim_ascii_start();
+        }
+        elements.push(element(&mut rest).ok_or_else(wrong)?);
+    }
+    Ok(elements)
+}
+
+fn element(rest: &mut &str) -> Option<String> {
+    let Some(quoted) = rest.strip_prefix('"') else {
+        let (text, after) =
+            rest.split_at(rest.find([',', '{', '}', '"', '\\']).unwrap_or(rest.len()));
+        *rest = after;
+        let text = text.trim_ascii();
+        return (!text.is_empty() && !text.eq_ignore_ascii_case("null")).then(|| text.into());
+    };
+    let mut text = String::new();
+    let mut characters = quoted.chars();
+    loop {
+        match characters.next()? {
+            '"' => break,
+            '\\' => text.push(characters.next()?),
+            other => text.push(other),
+        }
+    }
+    *rest = characters.as_str().trim_ascii_start();
+    Some(text)
+}

@@ -1,0 +1,115 @@
+//! The active module that gets the rows.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use balsa_client::Client;
+use balsa_protocol::admin::edit_failure::Kind;
+use balsa_protocol::admin::{EditRowsRequest, EditRowsResponse, ModuleSchema, RowsRequest};
+use balsa_sdk::abi::{Declaration, Edit, RowEdit};
+use bytes::Bytes;
+use prost::Message;
+use prost_reflect::DescriptorPool;
+
+use super::{Error, Observer};
+use crate::{Layout, Table, Tables};
+
+const BUSY_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub struct Target<'a> {
+    client: &'a Client,
+    pub(super) schema: ModuleSchema,
+    pub(super) tables: Tables,
+    /// The log index at which the schema was read.
+    pub(super) index: u64,
+}
+
+impl<'a> Target<'a> {
+    /// Fails unless the module takes edits.
+    pub async fn find(client: &'a Client, module: &str) -> Result<Self, Error> {
+        let question = EditRowsRequest { module: module.into(), ..Default::default() };
+        let answer = client.edit_rows(&question).await?;
+        let schema = answer.schema.unwrap_or_default();
+        let declaration = schema.declaration.as_deref().map(Declaration::decode).transpose();
+        let (Ok(declaration), Ok(pool)) =
+            (declaration, DescriptorPool::decode(&*schema.descriptors))
+        else {
+            return Err(Error::Usage(format!("the types of {module} cannot be read")));
+        };
+        let tables = Tables::new(module, declaration.as_ref(), &pool);
+        if !schema.takes_edits {
+            let remedy = match tables.tables[0].layout {
+                Layout::Store => {
+                    "`balsa module push k8s/base/kvstore.wasm` activates one that does"
+                }
+                _ => "a module allows them with `editable` in `export!` or `defineModule`",
+            };
+            return Err(Error::Refused(format!("{module} takes no edits of its rows; {remedy}")));
+        }
+        Ok(Self { client, schema, tables, index: answer.index })
+    }
+
+    /// The log time of the next entry. On a quiet cluster, that of the last one can be old.
+    pub(super) fn now_ms(&self) -> u64 {
+        self.schema.time_ms.max(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)
+    }
+
+    /// Also by its full name.
+    pub(super) fn table(&self, name: &str) -> Result<&Table, Error> {
+        let all = || self.tables.tables.iter();
+        self.tables.get(name).or_else(|| all().find(|it| it.full_name() == name)).ok_or_else(|| {
+            let names: Vec<_> =
+                all().filter(|it| why_fixed(it).is_none()).map(|it| &*it.name).collect();
+            let module = &self.tables.module;
+            Error::Usage(format!("{module} has no table '{name}', but {}", names.join(", ")))
+        })
+    }
+
+    pub(super) fn request(&self, rows: Vec<RowEdit>) -> EditRowsRequest {
+        EditRowsRequest {
+            module: self.tables.module.clone(),
+            module_hash: self.schema.hash.clone(),
+            edit: Edit { rows }.encode_to_vec().into(),
+            ..Default::default()
+        }
+    }
+
+    /// Waits while the module converts its data or builds an index.
+    pub(super) async fn edit(
+        &self,
+        request: &EditRowsRequest,
+        observer: &mut dyn Observer,
+    ) -> Result<EditRowsResponse, Error> {
+        let mut has_waited = false;
+        loop {
+            let response = self.client.edit_rows(request).await?;
+            let Some(busy) = response.failure.as_ref().filter(|it| it.kind() == Kind::Busy) else {
+                return Ok(response);
+            };
+            if !std::mem::replace(&mut has_waited, true) {
+                observer.note(&format!("waiting: {}", busy.message));
+            }
+            tokio::time::sleep(BUSY_INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, balsa_client::Error> {
+        let request = RowsRequest {
+            module: self.tables.module.clone(),
+            start: key.to_vec().into(),
+            end: [key, &[0]].concat().into(),
+            ..Default::default()
+        };
+        Ok(self.client.rows(&request).await?.rows.pop().map(|row| row.value))
+    }
+}
+
+/// Why no edit writes to a table.
+pub(super) fn why_fixed(table: &Table) -> Option<&'static str> {
+    match table.layout {
+        Layout::Index | Layout::Feed => Some("the module derives it from its map"),
+        Layout::Journal => Some("a journal's positions are log indexes of its own cluster"),
+        Layout::Raw => Some("its rows are in no declared collection"),
+        _ => table.collection.job.then_some("each activation sets a job"),
+    }
+}

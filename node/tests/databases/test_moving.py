@@ -1,0 +1,55 @@
+"""The page "Moving from PostgreSQL", with transfers and kills beside its live copy."""
+
+from pathlib import Path
+
+from conftest import FOLLOW, PAGE, background, query, section, sh
+from shell import ROOT, until
+
+TRANSFERS = """while :; do
+    balsa call Bank/Transfer \
+        '{"payer": '$((RANDOM % 900 + 1))', "payee": '$((RANDOM % 900 + 1))', "amount": '$RANDOM'}'
+done >/dev/null"""
+KILL_LEADER = """kill -9 $(cat .balsa/$(balsa status | awk '$3 == "leader" { print $1 }').pid)"""
+ROWS = "SELECT key, owner, balance, frozen, opened FROM bank.accounts ORDER BY key"
+
+
+def see_balanced_states(count, follower):
+    seen = set()
+    while len(seen) < count:
+        assert follower.poll() is None
+        look = query("live", "SELECT count(*), sum(balance), sum(key * balance) FROM bank.accounts")
+        assert look.startswith("1001|0|")
+        seen.add(look)
+
+
+def follow_until_killed(fault):
+    # The server may still be committing for the last follower.
+    until(lambda: not query("old", "SELECT pid FROM pg_stat_activity WHERE datname = 'live'"))
+    with background(FOLLOW, "follow.log") as follower:
+        see_balanced_states(10, follower)
+        sh(fault)
+        see_balanced_states(40, follower)
+    return Path("follow.log").read_text()
+
+
+def test_a_service_moves_in_and_back():
+    assert FOLLOW in (ROOT / PAGE).with_name("follow.md").read_text()
+    for heading in "The old database", "The module", "Import", "A report":
+        section(heading)
+    section("A database for dashboards")
+    original = query("old", "TABLE accounts ORDER BY id")
+    with background(FOLLOW, "follow.log"):
+        until(lambda: query("live", f"{ROWS} LIMIT 1000") == original)
+        section("Query it")
+
+    with background(TRANSFERS, "transfers.log"):
+        for fault in "true", KILL_LEADER, "true":
+            assert "resuming" in follow_until_killed(fault)
+        sh("rm -r follower")
+        assert "sent again" in follow_until_killed("true")
+
+    section("Correct a row")
+    section("The way back")
+    with background(FOLLOW, "follow.log"):
+        until(lambda: query("live", ROWS) == query("old", "TABLE accounts ORDER BY id"))
+    assert query("old", "SELECT nextval('accounts_id_seq')") == "1003"
