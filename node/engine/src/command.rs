@@ -88,6 +88,9 @@ pub const PACKAGES_APPLY_VERSION: u32 = 11;
 /// The version from which operators can [edit rows](pb::EditRows).
 pub const EDITS_APPLY_VERSION: u32 = 11;
 
+/// The version from which a stream without a key stops at a command that fails.
+pub const STREAMS_APPLY_VERSION: u32 = 11;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
@@ -99,6 +102,11 @@ pub fn apply_version(kind: &Kind) -> u32 {
             SCOPES_APPLY_VERSION
         }
         Kind::EditRows(_) => EDITS_APPLY_VERSION,
+        Kind::Call(call) | Kind::BoundedCall(call)
+            if call.turn.as_ref().is_some_and(|turn| turn.stream != 0) =>
+        {
+            STREAMS_APPLY_VERSION
+        }
         Kind::Intent(_) => ONCE_APPLY_VERSION,
         Kind::SetPolicy(pb::SetPolicy { policy: Some(policy) })
             if policy.targets.iter().any(|target| target.at_most_once) =>

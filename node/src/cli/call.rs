@@ -159,7 +159,8 @@ async fn call(
             return exchange(method, args, &Call { path, request, kind }, client, terminal).await;
         }
         (true, None, read) if method.is_server_streaming() => {
-            return print(method, client.query_stream(&path, request, read).await?, terminal).await;
+            let messages = client.query_stream(&path, request, read).await?;
+            return print(method, messages, terminal, || ()).await;
         }
         (true, None, read) => client.query(&path, request, read).await?,
         (false, None, _) => client.command(&path, request).await?,
@@ -188,6 +189,9 @@ async fn exchange(
     let input = value::open(&args.message, terminal)?;
     let (sender, mut requests) = mpsc::channel(READ_AHEAD);
     let (failed, mut failure) = oneshot::channel();
+    // The line on which each command begins, until it is answered.
+    let (lines, mut unanswered) = mpsc::unbounded_channel();
+    let lines = is_stream_of_commands(method).then_some(lines);
     let descriptor = method.input();
     // Reads of a terminal block, so they need their own thread.
     std::thread::spawn(move || {
@@ -195,7 +199,10 @@ async fn exchange(
             Ok(input) => serde_json::Deserializer::from_reader(io::BufReader::new(input)),
             Err(error) => return drop(failed.send(serde_json::Error::io(error))),
         };
-        while from.end().is_err() {
+        while let Err(more) = from.end() {
+            if let Some(lines) = &lines {
+                let _ = lines.send(more.line());
+            }
             match balsa_protojson::read(&descriptor, &mut from).map(Bytes::from) {
                 Ok(message) if sender.blocking_send(message.clone()).is_ok() => {}
                 Ok(_) => return,
@@ -218,20 +225,40 @@ async fn exchange(
         checked.push(request);
     }
     let others = stream::poll_fn(move |context| requests.poll_recv(context));
-    let responses = client.stream(call, stream::iter(checked).chain(others)).await?;
-    tokio::select! {
-        printed = print(method, responses, terminal) => printed?,
+    let responses = client.stream(call, stream::iter(checked).chain(others)).await;
+    let responses =
+        responses.map_err(|error| at_line(error.into(), unanswered.try_recv().ok(), method))?;
+    let printed = tokio::select! {
+        printed = print(method, responses, terminal, || _ = unanswered.try_recv()) => printed,
         // A query can go on after its last request, so an error in the input has to end it.
         Ok(error) = &mut failure, if is_query(method) && method.is_server_streaming() => return wrong(error),
-    }
-    failure.try_recv().map_or(Ok(()), wrong)
+    };
+    printed.map_err(|error| at_line(error, unanswered.try_recv().ok(), method))?;
+    let read = failure.try_recv().map_or(Ok(()), wrong);
+    read.map_err(|error| at_line(error, unanswered.try_recv().ok(), method))
 }
 
-/// Prints a line of JSON for each message, as it comes.
+/// The error of a stream, with the `line` of its first unanswered command.
+fn at_line(error: Error, line: Option<usize>, method: &MethodDescriptor) -> Error {
+    use balsa_client::Error::{Interrupted, OutcomeUnknown, Refused, Rejected};
+    let fate = match &error {
+        Error::Client(OutcomeUnknown { .. }) => "this command and later ones may have run",
+        Error::Client(Interrupted(_)) => "go on with this command",
+        Error::Client(Refused(_) | Rejected(_)) => "this command failed, which ended the stream",
+        Error::Json { .. } => "this command and later ones were not sent",
+        _ => return error,
+    };
+    let Some(line) = line else { return error };
+    let error = Box::new(with_pool(error, method.parent_pool().clone()));
+    Error::InStream { error, line, fate }
+}
+
+/// Prints a line of JSON for each message, as it comes, and then calls `printed`.
 async fn print(
     method: &MethodDescriptor,
     mut messages: balsa_client::Stream,
     terminal: &mut Terminal,
+    mut printed: impl FnMut(),
 ) -> Result<(), Error> {
     loop {
         let next = match messages.next().now_or_never() {
@@ -245,6 +272,7 @@ async fn print(
             Some(message) => terminal.line(decode(method, message, false)?)?,
             None => return Ok(()),
         }
+        printed();
     }
 }
 
@@ -257,6 +285,11 @@ fn is_query(method: &MethodDescriptor) -> bool {
     let proto = method.method_descriptor_proto();
     let level = proto.options.as_ref().map(prost_types::MethodOptions::idempotency_level);
     level == Some(IdempotencyLevel::NoSideEffects)
+}
+
+/// Whether each request is a command with its own response.
+fn is_stream_of_commands(method: &MethodDescriptor) -> bool {
+    method.is_client_streaming() && method.is_server_streaming() && !is_query(method)
 }
 
 fn encode(

@@ -35,6 +35,10 @@ use crate::policy::Caller;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, CallResult, Context, HostFault, MethodKind, Module};
 
+/// So many failed streams are remembered. Each matters only until the commands that were logged
+/// behind its failure are applied.
+const FAILED_STREAMS_MAX: usize = 256;
+
 impl StateMachine {
     /// Applies entries as one batch, until all are applied or the memory for changes is full;
     /// returns how many were. The caller begins a checkpoint if one is due, and continues with the
@@ -203,9 +207,37 @@ impl StateMachine {
         self.merge(fold)
     }
 
+    /// Refuses a call if an earlier one of its stream has failed: nobody would get its reply.
+    fn apply_call(
+        &mut self,
+        index: u64,
+        call: &pb::Call,
+        context: Option<Context>,
+        may_grow: bool,
+        fold: &mut Fold,
+    ) -> Result<Reply, HostFault> {
+        let stream = call.turn.as_ref().map_or(0, |turn| turn.stream);
+        if stream == 0 {
+            return self.attempt_call(index, call, context, may_grow, fold);
+        }
+        if self.view.progress.failed_streams.contains(&stream) {
+            return Ok(Reply::refused(Refusal::OutOfTurn, None));
+        }
+        let reply = self.attempt_call(index, call, context, may_grow, fold)?;
+        let outcome = pb::Outcome::decode(reply.outcome.clone()).expect("it was encoded here");
+        if !matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_))) {
+            let failed = &mut self.view.progress.failed_streams;
+            if failed.len() == FAILED_STREAMS_MAX {
+                failed.remove(0);
+            }
+            failed.push(stream);
+        }
+        Ok(reply)
+    }
+
     /// Without `context` the call is skipped: it is remembered as trapped, and the module does not
     /// run.
-    fn apply_call(
+    fn attempt_call(
         &mut self,
         index: u64,
         call: &pb::Call,

@@ -61,6 +61,9 @@ pub struct Progress {
     /// What is used of the [budget](super::budget) of a full disk.
     #[prost(uint64, tag = "13")]
     pub(super) spent_bytes: u64,
+    /// The ids of the last streams without a key in which a command has failed, oldest first.
+    #[prost(fixed64, repeated, tag = "14")]
+    pub(super) failed_streams: Vec<u64>,
 }
 
 /// The last leader that has logged an entry with a time.

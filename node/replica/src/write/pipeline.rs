@@ -6,7 +6,7 @@
 //! A stream with a key may be sent again, and must then keep its order. So each command has a
 //! [`Turn`]: it does not run after one that failed. That cannot help in a cluster with older
 //! members, or if only the first keys have expired; there [`in_order`] ends the stream with an
-//! error.
+//! error. Without a key, the turn has an id of the stream, and the state notes those that failed.
 
 mod ahead;
 mod lasting;
@@ -21,7 +21,9 @@ use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::{Leader, LeaderTerm, Proposal};
 use balsa_consensus::raft::peers::Purpose;
-use balsa_engine::command::{Executed, Outcome, Refusal, Reply, TURNS_APPLY_VERSION};
+use balsa_engine::command::{
+    Executed, Outcome, Refusal, Reply, STREAMS_APPLY_VERSION, TURNS_APPLY_VERSION,
+};
 use balsa_protocol::command::Turn;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::NodeId;
@@ -61,6 +63,8 @@ struct Pipeline {
     proposed: VecDeque<Proposed>,
     /// The key of the last command that was proposed.
     last_key: String,
+    /// For the turns of commands without a key.
+    id: u64,
     checks: Interval,
     /// Why no more commands are proposed.
     error: Option<ServiceError>,
@@ -197,6 +201,7 @@ impl Pipeline {
             next: None,
             proposed: VecDeque::new(),
             last_key: String::new(),
+            id: rand::random_range(1..=u64::MAX),
             checks: every(CHECK_INTERVAL),
             error: None,
         })
@@ -279,7 +284,9 @@ impl Pipeline {
             let before = std::mem::replace(&mut self.last_key, call.key.clone());
             // If none is under way, all have succeeded, and their keys may have expired since.
             let after = if self.proposed.is_empty() { String::new() } else { before };
-            call.turn = (version >= TURNS_APPLY_VERSION).then_some(Turn { after });
+            call.turn = (version >= TURNS_APPLY_VERSION).then_some(Turn { after, stream: 0 });
+        } else if version >= STREAMS_APPLY_VERSION {
+            call.turn = Some(Turn { after: String::new(), stream: self.id });
         }
         let entry = writes.stamp(Kind::Call(call), version);
         // openraft runs on the same thread. `unconstrained` keeps this task from yielding to it

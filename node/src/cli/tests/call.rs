@@ -79,6 +79,7 @@ fn a_stream_of_requests_gets_each_message_of_the_input() {
     let ran = load(br#"{"text":"a"} {"txet":"b"}"#, &[]).exits(Exit::Usage);
     assert_eq!(ran.text(), line("a"));
     assert!(ran.err.contains("txet"), "{}", ran.err);
+    assert!(ran.err.contains("line 1: this command and later ones were not sent"), "{}", ran.err);
     assert_eq!(cluster.asked()[3].key(), None);
 }
 
@@ -100,6 +101,7 @@ fn a_stream_of_commands_that_breaks_has_an_unknown_outcome() {
         let cluster = FakeCluster::answering(move |_| Err(refuse(code, reason, &[])));
         let ran = Shell::on(&cluster, &["call", "Notes/Load"]).run().exits(exit);
         assert!(!ran.err.contains("idempotency key"), "{}", ran.err);
+        assert!(ran.err.contains("line 1: "), "{}", ran.err);
     }
 }
 

@@ -112,6 +112,26 @@ async fn a_refused_stream_succeeds_when_it_is_sent_again() {
     cluster.assert_same_state().await;
 }
 
+#[tokio::test]
+async fn the_command_line_names_the_failed_line_and_runs_no_later_command() {
+    let cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
+    let is_current = async || (cluster.status().await.apply_version >= 11).then_some(());
+    until("version 11 is in use", is_current).await;
+    // Each takes three lines. Four digits are base64, and an empty key fails.
+    let message = |number| match number {
+        300 => "{\n}\n\n".to_owned(),
+        _ => format!("{{\n\"key\": \"{number:04}\"}}\r\n\n"),
+    };
+    std::fs::write(cluster.dir().join("rows"), (0..1000).map(message).collect::<String>()).unwrap();
+    for (output, place) in [("text", "line 901: this command failed"), ("json", "\"line\":901")] {
+        let ran = cluster.balsa(&["call", "KvStore/Load", "@rows", "-o", output]).await;
+        assert!(ran.err.contains(place), "{}", ran.err);
+        assert_eq!(ran.ends(5).lines().count(), 300);
+    }
+    let keys = cluster.balsa(&["list", "--keys-only", "--hex"]).await.ends(0);
+    assert_eq!(keys.lines().count(), 300);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the release of data format 2: make test-format-2"]
 async fn a_new_apply_version_is_used_only_when_the_last_member_knows_it() {

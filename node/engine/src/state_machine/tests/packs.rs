@@ -50,7 +50,8 @@ fn call() -> impl Strategy<Value = (u64, Kind)> {
     (pause, prop::sample::select(requests), key(), prop::option::weighted(0.2, key())).prop_map(
         |(pause, (method, text), key, after)| {
             let Kind::Call(call) = tape_call(method, text, &key) else { unreachable!() };
-            (pause, Kind::Call(pb::Call { turn: after.map(|after| pb::Turn { after }), ..call }))
+            let turn = after.map(|after| pb::Turn { after, stream: 0 });
+            (pause, Kind::Call(pb::Call { turn, ..call }))
         },
     )
 }

@@ -250,7 +250,8 @@ impl Runner {
             "call" | "bounded" => {
                 let (method, request) = self.request(line.word(), line.word())?;
                 let key = session_key(line.text("key").unwrap_or_default());
-                let turn = line.text("after").map(|key| pb::Turn { after: session_key(key) });
+                let turn =
+                    line.text("after").map(|key| pb::Turn { after: session_key(key), stream: 0 });
                 let call = pb::Call { method, request, key, turn, ..pb::Call::default() };
                 if line.name == "bounded" { Kind::BoundedCall(call) } else { Kind::Call(call) }
             }

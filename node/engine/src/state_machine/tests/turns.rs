@@ -61,7 +61,7 @@ impl Replica {
 fn in_stream(kind: Kind, key: &str, number: u64) -> pb::Call {
     let Kind::Call(call) = kind else { panic!("it is a call") };
     let after = number.checked_sub(1).map(|before| key_in_stream(key, before)).unwrap_or_default();
-    pb::Call { key: key_in_stream(key, number), turn: Some(pb::Turn { after }), ..call }
+    pb::Call { key: key_in_stream(key, number), turn: Some(pb::Turn { after, stream: 0 }), ..call }
 }
 
 /// Sends a stream three times with faults, then once without. Returns the commands that ran.
@@ -102,6 +102,32 @@ fn commands_run_once_and_in_order_whatever_was_refused_before() {
         }
         // Entries of older versions do as they always did.
         assert!((100..120).any(|seed| runs(&mut replica, seed, false) != in_order));
+    });
+}
+
+#[test]
+fn a_failure_stops_only_its_own_stream_without_a_key() {
+    on_a_wasm_thread(|| {
+        let mut replica = Replica::new("kvstore", embedded::KVSTORE);
+        let mut send = |stream, method: &str, key: &'static str| {
+            let reply = replica.enter(Kind::Call(pb::Call {
+                method: format!("/kvstore.v1.KvStore/{method}"),
+                request: PutRequest { key: key.into(), ..<_>::default() }.encode_to_vec().into(),
+                turn: Some(pb::Turn { after: String::new(), stream }),
+                ..pb::Call::default()
+            }));
+            outcome(&reply)
+        };
+        for stream in 1..=300_u64 {
+            assert!(matches!(send(stream, "Put", "a"), Outcome::Ok(_)));
+            // An error of the module, or a refusal.
+            send(stream, if stream.is_multiple_of(2) { "Put" } else { "None" }, "");
+        }
+        for stream in 45..=300 {
+            assert_eq!(send(stream, "Put", "a"), Outcome::Refused(Refusal::OutOfTurn));
+        }
+        assert_eq!(replica.0.progress().failed_streams.len(), 256);
+        assert_eq!(replica.0.progress().session_rows, 0);
     });
 }
 
