@@ -2,6 +2,7 @@
 
 mod compaction;
 mod crashes;
+mod erasing;
 mod fencing;
 mod full_disk;
 mod healing;
