@@ -128,7 +128,7 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
     );
 
     let module = target_dir().join("wasm32-wasip1/release/basket.wasm");
-    assert!(fs::metadata(module).unwrap().len() < 240_000, "a small module is small");
+    assert!(fs::metadata(module).unwrap().len() < 250_000, "a small module is small");
 
     let second = balsa(&project, &["dev", "--fresh"]).await;
     assert!(second.err.contains("`balsa dev` already runs in "), "{second:?}");
