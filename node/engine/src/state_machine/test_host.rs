@@ -1,13 +1,21 @@
 //! What a host for tests of modules needs. Nodes use none of it.
 
+use std::ops::ControlFlow;
+
+use balsa_protocol::limits::{MEMORY_BYTES_MAX, Replicated};
+
 use super::changes::Changes;
 use super::sessions::Sessions;
 use super::uploads::Uploads;
 use super::{ActiveModule, StateMachine, View, tasks};
 use crate::command::{Executed, Outcome, Refusal};
 use crate::guest_log::Runs;
-use crate::storage::{SavedRows, Txn};
+use crate::storage::{SavedRows, Txn, keys};
 use crate::wasm::{Access, Call, Export, HostFault};
+
+/// What a check of a large state gets. An endless one ends in a time that grows with the state.
+const CHECK_FUEL_PER_ROW: u64 = 250_000;
+const CHECK_FUEL_PER_BYTE: u64 = 500;
 
 /// A state that its state machine can [return to](StateMachine::return_to).
 #[derive(Debug, Clone)]
@@ -59,19 +67,51 @@ impl StateMachine {
 }
 
 impl View {
-    /// Runs `balsa_check` like a query, with the fuel of a migration. `None` if the module has
-    /// none, or if it or a callee is converting its data.
+    /// Runs `balsa_check` like a query. `None` if the module has none, or if it or a callee is
+    /// converting its data.
     pub fn check(&self, name: &str, active: &ActiveModule) -> Result<Option<Executed>, HostFault> {
         if !active.module.has_check() || self.is_backfilling(name) {
             return Ok(None);
         }
+        let mut limits = self.limits_of(active);
+        let ran = self.check_within(name, active, &limits)?;
+        if !ran
+            .as_ref()
+            .is_some_and(|it| matches!(it.outcome, Outcome::Trap(class) if class.is_limit()))
+        {
+            return Ok(ran);
+        }
+        // Only now are the rows counted: a search checks a small state after each step.
+        limits.migrate_fuel += self.fuel_for_all_rows()?;
+        limits.memory_bytes = MEMORY_BYTES_MAX;
+        self.check_within(name, active, &limits)
+    }
+
+    fn fuel_for_all_rows(&self) -> Result<u64, HostFault> {
+        let mut fuel = 0;
+        for (name, _) in self.registry().iter() {
+            let prefix = keys::state_prefix(name);
+            self.state.each(&prefix, keys::after_prefix(&prefix).as_deref(), |_, value| {
+                fuel += CHECK_FUEL_PER_ROW + CHECK_FUEL_PER_BYTE * value.len() as u64;
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(fuel)
+    }
+
+    fn check_within(
+        &self,
+        name: &str,
+        active: &ActiveModule,
+        limits: &Replicated,
+    ) -> Result<Option<Executed>, HostFault> {
         let context = self.context(self.index(), self.progress.digest().0);
         let mut call = Call {
             export: Export::Check,
             config: active.config.clone(),
             access: Access::Read { deadline: None },
             situation: self.query_situation(),
-            ..Call::transition(None, context, &self.limits_of(active))
+            ..Call::transition(None, context, limits)
         };
         self.connect(name, active, &mut call, false);
         let state = Txn::new(self.state.clone()).give(name);
