@@ -1,10 +1,13 @@
 //! `balsa audit`: the commands in a node's log, and their callers. An archive is replayed, which
 //! also gives their outcomes and rows.
 
-use std::ops::ControlFlow;
+mod invariant;
+
+use std::ops::{ControlFlow, Range};
+use std::path::PathBuf;
 
 use balsa_archive::store::Place;
-use balsa_archive::{Archive, Point, Replay, Scratch};
+use balsa_archive::{Archive, History, Point, Replay, Scratch};
 use balsa_engine::state_machine::View;
 use balsa_protocol::admin::AuditEntry;
 use serde_json::{Value, json};
@@ -40,6 +43,12 @@ pub(super) struct Args {
     /// With --archive: only changes of rows whose name has this text, such as 'accounts "ann"'
     #[arg(long, value_name = "TEXT", requires = "archive")]
     row: Option<String>,
+    /// With --archive: find the entry that broke the invariant of this module; exit code 1 unless it holds
+    #[arg(long, value_name = "FILE", requires = "archive", conflicts_with_all = ["module", "row"])]
+    invariant: Option<PathBuf>,
+    /// With --invariant: check the state after each N entries [default: about 32 states]
+    #[arg(long, value_name = "N", requires = "invariant")]
+    every: Option<u64>,
     #[command(flatten)]
     decrypt: place::Decrypt,
 }
@@ -80,7 +89,12 @@ fn of_archive(
     if histories.is_empty() {
         return Err(archive.refuse("it has nothing in that range").into());
     }
+    if let Some(file) = &args.invariant {
+        return invariant::run(archive, &histories, (from, to), file, args, terminal);
+    }
     for history in histories {
+        let lost = if is_json { discarded(archive, history, terminal) } else { None };
+        let folder = history.folder.to_string();
         terminal.flush()?;
         terminal.note(&format!("history {history}"));
         let mut scratch = Scratch::new(engine.clone())?;
@@ -88,7 +102,11 @@ fn of_archive(
         let mut replay =
             Replay::begin(archive, history, Some(from.before()), to, machine, reading)?;
         while let Some(step) = replay.step(machine, reading, Step::apply)? {
-            let Some(text) = explain(&step, args, is_json)? else { continue };
+            let is_lost =
+                |gaps: &Vec<Range<u64>>| gaps.iter().any(|it| it.contains(&step.entry.index));
+            let marks = is_json
+                .then(|| json!({ "history": folder, "discarded": lost.as_ref().map(is_lost) }));
+            let Some(text) = explain(&step, args, marks.as_ref())? else { continue };
             shown = true;
             reading.line(text)?;
         }
@@ -99,8 +117,33 @@ fn of_archive(
     Ok(Exit::Ok)
 }
 
-/// What an entry did, if it is asked for.
-fn explain(step: &Step, args: &Args, is_json: bool) -> Result<Option<String>, Error> {
+/// The indexes that restores have left out of the archive's newest cluster, if that is known.
+fn discarded(
+    archive: &Archive,
+    history: &History,
+    terminal: &mut Terminal,
+) -> Option<Vec<Range<u64>>> {
+    let newest = archive.history_at(None).ok()?;
+    if newest.folder.cluster_id == history.folder.cluster_id {
+        return Some(Vec::new());
+    }
+    let backup = newest.backups.last().filter(|_| !archive.began_anew(newest))?;
+    let mut read = || {
+        let mut scratch = Scratch::small(engine()?)?;
+        let backup = archive.open_backup(newest, backup)?;
+        backup.install(&mut scratch.machine, &mut Reading::on(terminal))?;
+        Ok::<_, Error>(scratch.machine.reader().view().gaps().to_vec())
+    };
+    let gaps = read();
+    if let Err(why) = &gaps {
+        terminal.note(&format!("warning: what a restore has discarded is not known: {why}"));
+    }
+    gaps.ok().filter(|gaps| !gaps.is_empty())
+}
+
+/// What an entry did, if it is asked for. With `marks` it is JSON, and has their members too.
+fn explain(step: &Step, args: &Args, marks: Option<&Value>) -> Result<Option<String>, Error> {
+    let is_json = marks.is_some();
     let modules = step.modules();
     let head = step.head().filter(|_| args.module.as_ref().is_none_or(|it| modules.contains(it)));
     let Some(head) = head else { return Ok(None) };
@@ -126,8 +169,9 @@ fn explain(step: &Step, args: &Args, is_json: bool) -> Result<Option<String>, Er
     ];
     let details = details.into_iter().filter_map(|(name, value)| Some((name, value?)));
     let (calls, effects) = (step.calls(), step.effects()?);
-    if is_json {
+    if let Some(Value::Object(marks)) = marks {
         let mut json = to_json(&head);
+        marks.iter().for_each(|(name, value)| json[name] = value.clone());
         let lists = [("calls", calls), ("effects", effects)].into_iter();
         lists.filter(|it| !it.1.is_empty()).for_each(|(name, list)| json[name] = list.into());
         details.chain([("rows", rows.into())]).for_each(|(name, value)| json[name] = value);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use super::{StateMachine, rows};
+use super::{StateMachine, View, rows};
 use crate::storage::ReadView;
 use crate::storage::keys::Key;
 use crate::wasm::HostFault;
@@ -26,6 +26,13 @@ struct Row {
 pub(super) fn load(view: &ReadView) -> Result<Arc<[Range<u64>]>, HostFault> {
     let Row { bounds } = rows::load(view, Key::Gaps)?.unwrap_or_default();
     Ok(bounds.as_chunks().0.iter().map(|[start, end]| *start..*end).collect())
+}
+
+impl View {
+    /// The indexes that restores and recoveries have skipped.
+    pub fn gaps(&self) -> &[Range<u64>] {
+        &self.gaps
+    }
 }
 
 impl StateMachine {

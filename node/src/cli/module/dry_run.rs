@@ -39,6 +39,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use super::replay::{Differences, is_due};
 use super::verdict::{Compared, Overrides};
 use super::{check, engine, load, on_a_deep_stack, read, rows};
+use crate::cli::archive::{Verdict, judge};
 use crate::cli::backup::place;
 use crate::cli::output::{BAD, escape, time};
 use crate::cli::progress::Reading;
@@ -113,6 +114,8 @@ pub(super) struct Ran {
     total: Duration,
     rows_changed: usize,
     first_rows: Rows,
+    /// Of the invariant and the indexes, afterwards.
+    check: Option<Verdict>,
     /// Of timers that were due, by target.
     effects: BTreeMap<String, usize>,
 }
@@ -128,10 +131,21 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let change = |rehearsal: &mut Rehearsal| {
         let view = rehearsal.machine().reader().view();
         let compared = compare(&view, &module, &args.overrides, &engine, place)?;
-        let ran = match &compared.refusal {
+        let mut ran = match &compared.refusal {
             Some(why) => Ran { failure: Some(refused(why)), ..Ran::default() },
             None => logged(|| rehearsal.activate(&module, wasm.into(), None))?,
         };
+        if ran.failure.is_none() && module.has_check() {
+            ran.check = Some(judge(&module, &rehearsal.machine().reader().view())?);
+        }
+        // Rows that were wrong before must not keep out the version that may be their remedy.
+        if matches!(ran.check, Some(Verdict::Broken(_))) && ran.rows_changed > 0 {
+            let old = view.registry().get(module.name());
+            let before = old.map(|old| judge(&old.module, &view)).transpose()?;
+            if !matches!(before, Some(Verdict::Broken(_))) {
+                ran.failure = Some("the changed state would break its invariant".into());
+            }
+        }
         let (registry, limits) = (view.registry().clone(), *view.limits());
         let line = rehearsal.describe(&view);
         Ok::<_, Error>((Before { line, index: view.index(), registry, limits, compared }, ran))
@@ -191,6 +205,9 @@ fn report(
         if let Some(warning) = &ran.activated.warning {
             json["warning"] = json!(warning);
         }
+        if let Some(check) = &ran.check {
+            json["check"] = check.to_json();
+        }
         differences.inspect(|found| json["replay"] = found.to_json());
         terminal.line(state.compared.add_to(json).to_string())?;
     } else {
@@ -202,6 +219,13 @@ fn report(
         terminal.line(format!("{name} {version} {hash}{place}"))?;
         if ran.has_run_code() {
             ran.print(&state, module, terminal)?;
+        }
+        match &ran.check {
+            Some(check) if *check == Verdict::Holds || ran.failure.is_some() => {
+                terminal.line(format!("check: {check}"))?;
+            }
+            Some(check) => terminal.warn(format!("check: {check}"))?,
+            None => {}
         }
         if let Some(failure) = &ran.failure {
             terminal.styled(BAD, failure)?;

@@ -177,7 +177,7 @@ pub(super) fn read_file(path: &Path, terminal: &Terminal) -> Result<Vec<u8>, Err
 }
 
 /// The module in a file, uncompressed.
-fn read(path: &Path, terminal: &Terminal) -> Result<Vec<u8>, Error> {
+pub(super) fn read(path: &Path, terminal: &Terminal) -> Result<Vec<u8>, Error> {
     let wasm = binary::expand(read_file(path, terminal)?);
     wasm.map_err(|why| Error::ModuleFile { path: path.into(), why })
 }

@@ -521,3 +521,27 @@ fn a_dry_run_counts_the_effects_of_a_timer_that_is_due() {
         on(&recorder.back_up(), "module dry-run a.wasm --backup @").file("a.wasm", &wasm).run();
     assert!(ran.text().contains("effects for t: 1, not sent"), "{} {}", ran.text(), ran.err);
 }
+
+#[test]
+fn an_audit_marks_what_a_restore_has_discarded() {
+    let dir = tempfile::tempdir().unwrap();
+    Recorder::begin(dir.path(), "a").puts("a");
+    let marks = || {
+        let ran = on(dir.path(), "audit --archive @ -o json --from 4 --to 5").run().exits(Exit::Ok);
+        let mark = |line: &str| line.parse::<Value>().unwrap()["discarded"].take();
+        ran.text().lines().map(mark).collect::<Value>()
+    };
+    assert_eq!(marks(), json!([false, false]));
+    let mut restored = Recorder::begin(dir.path(), "b");
+    assert_eq!(marks(), json!([null, null]));
+
+    fs::remove_file(restored.back_up()).unwrap();
+    restored.log(call("Put", "a=3"));
+    restored.log(call("Put", "a=4"));
+    let machine = &mut restored.state.machine;
+    let mut last = machine.progress().last_applied.unwrap();
+    last.index = 100;
+    machine.begin_anew(last, Default::default()).unwrap();
+    restored.back_up();
+    assert_eq!(marks(), json!([false, true]));
+}

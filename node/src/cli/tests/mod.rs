@@ -7,6 +7,7 @@ mod call;
 mod dry_run;
 mod export;
 mod fuzz;
+mod invariants;
 mod kv;
 mod manual;
 mod module;

@@ -1,0 +1,93 @@
+//! The invariant of one version of a module, on states that other versions have written.
+
+use std::fmt;
+
+use balsa_engine::command::Outcome;
+use balsa_engine::inspect::collections::kind;
+use balsa_engine::inspect::{self, Change};
+use balsa_engine::state_machine::{ActiveModule, View};
+use balsa_engine::wasm::{HostFault, Module};
+use balsa_sdk::abi::{Collection, Kind};
+use serde_json::{Value, json};
+
+use crate::cli::output::printable;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Holds,
+    Broken(String),
+    /// With the reason.
+    Unchecked(String),
+}
+
+impl Verdict {
+    pub(crate) fn to_json(&self) -> Value {
+        match self {
+            Self::Holds => json!({ "verdict": "holds" }),
+            Self::Broken(why) => json!({ "verdict": "broken", "message": why }),
+            Self::Unchecked(why) => json!({ "verdict": "unchecked", "message": why }),
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Holds => f.write_str("holds"),
+            Self::Broken(why) => write!(f, "broken: {}", printable(why)),
+            Self::Unchecked(why) => write!(f, "not checked: {}", printable(why)),
+        }
+    }
+}
+
+/// Runs the check of `rule` on the rows of the module with its name.
+pub(crate) fn judge(rule: &Module, view: &View) -> Result<Verdict, HostFault> {
+    let name = rule.name();
+    let Some(active) = view.registry().get(name) else {
+        return Ok(Verdict::Unchecked(format!("{name} is not active")));
+    };
+    if let Some(why) = unreadable(rule, &active.module)? {
+        let version = active.module.version();
+        return Ok(Verdict::Unchecked(format!("the rows are those of {version}: {why}")));
+    }
+    // The SDK's check would leave out the invariant, and succeed.
+    if view.tasks()?.iter().any(|task| task.module == name && task.kind == kind::INDEX) {
+        return Ok(Verdict::Unchecked("an index is being built".into()));
+    }
+    let visitor = ActiveModule { module: rule.clone(), ..active.clone() };
+    let Some(ran) = view.check(name, &visitor)? else {
+        return Ok(Verdict::Unchecked("a migration or an index is unfinished".into()));
+    };
+    let Some(why) = balsa_host::why(&ran.outcome, ran.trap_detail.as_deref()) else {
+        return Ok(Verdict::Holds);
+    };
+    Ok(match ran.outcome {
+        Outcome::Refused(_) => Verdict::Unchecked(why),
+        Outcome::Trap(class) if class.is_limit() => Verdict::Unchecked(why),
+        _ => Verdict::Broken(why),
+    })
+}
+
+/// Why `rule` would misunderstand the rows that `writer` keeps.
+fn unreadable(rule: &Module, writer: &Module) -> Result<Option<String>, HostFault> {
+    if rule.hash() == writer.hash() {
+        return Ok(None);
+    }
+    let objections = inspect::compare(&Change::between(writer, rule))?.objections;
+    let about_meaning = [inspect::Kind::Misread, inspect::Kind::Converted];
+    if let Some(objection) = objections.into_iter().find(|it| about_meaning.contains(&it.kind)) {
+        return Ok(Some(objection.text));
+    }
+    let Some(needed) = rule.declaration() else { return Ok(None) };
+    let Some(kept) = writer.declaration() else {
+        return Ok(Some("it declares no collections".into()));
+    };
+    if let Some(name) = needed.migrations.iter().find(|it| !kept.migrations.contains(it)) {
+        return Ok(Some(format!("the migration `{name}` has not run")));
+    }
+    // The check compares these with their rows, and only an activation builds them.
+    let is_derived = |it: &&Collection| it.kind() == Kind::Index || it.keyed;
+    let mut derived = needed.collections.iter().filter(is_derived);
+    let missing = derived.find(|it| !kept.collections.contains(it));
+    Ok(missing.map(|it| format!("`{}` is not built", it.name)))
+}

@@ -1,0 +1,113 @@
+//! `balsa audit --archive --invariant FILE`: which entry has broken a rule.
+
+use std::path::Path;
+
+use balsa_archive::{Archive, History, Point};
+use serde_json::{Value, json};
+
+use super::{Args, explain};
+use crate::cli::archive::{Culprit, Search, Span, Survey, Verdict};
+use crate::cli::module::{engine, load, read};
+use crate::cli::progress::Reading;
+use crate::cli::{Error, Exit, Terminal};
+
+pub(super) fn run(
+    archive: &Archive,
+    histories: &[&History],
+    (from, until): (Point, Option<Point>),
+    file: &Path,
+    args: &Args,
+    terminal: &mut Terminal,
+) -> Result<Exit, Error> {
+    // Its own engine, so that it does not take the instances of the replay.
+    let wasm = read(file, terminal)?;
+    let module = load(&engine()?, &file.display().to_string(), &wasm)?;
+    let code = balsa_host::Code { module, wasm: wasm.into() };
+    if !code.has_invariant() {
+        return Err(Error::Usage("the module has no invariant"));
+    }
+    if until.is_none() {
+        // An earlier cluster must not answer for a new one that has no backup yet.
+        archive.history_at(None)?;
+    }
+    let engine = engine()?;
+    let mut is_broken = false;
+    let mut end_holds = false;
+    for history in histories {
+        terminal.flush()?;
+        terminal.note(&format!("history {history}"));
+        let search = Search { archive, history, until, engine: &engine, rule: &code.module };
+        let mut reading = Reading::on(terminal);
+        let survey = search.survey(from.before(), args.every, &mut reading)?;
+        let culprit = search.culprit(&survey, &mut reading)?;
+        drop(reading);
+        let last = &survey.spans.last().expect("the first state is checked").verdict;
+        is_broken |= matches!(last, Verdict::Broken(_));
+        end_holds = *last == Verdict::Holds;
+        if terminal.is_json() {
+            terminal.line(to_json(history, &survey, culprit.as_ref(), args)?.to_string())?;
+        } else {
+            print(&survey, culprit.as_ref(), args, terminal)?;
+        }
+    }
+    let is_ok = end_holds && !is_broken;
+    if !terminal.is_json() {
+        terminal.verdict(is_ok)?;
+    }
+    Ok(if is_ok { Exit::Ok } else { Exit::No })
+}
+
+fn print(
+    survey: &Survey,
+    culprit: Option<&Culprit>,
+    args: &Args,
+    terminal: &mut Terminal,
+) -> Result<(), Error> {
+    for Span { first, last, verdict } in &survey.spans {
+        terminal.line(match verdict {
+            Verdict::Broken(_) => format!("index {first}: {verdict}\nlater states: not checked"),
+            _ => format!("index {first} to {last}: {verdict}"),
+        })?;
+    }
+    if survey.every > 1 {
+        let every = survey.every;
+        terminal.line(format!("one state in {every} was checked; `--every 1` checks each"))?;
+    }
+    let Some(Culprit { step, before, after, .. }) = culprit else { return Ok(()) };
+    let index = step.entry.index;
+    if *before != Verdict::Holds {
+        terminal.warn("the breach shows first here, but an earlier entry may have caused it")?;
+    }
+    terminal.line(format!("before entry {index}: {before}\nafter entry {index}: {after}"))?;
+    let entry = explain(step, args, None)?;
+    terminal
+        .line(entry.as_deref().unwrap_or("that entry ran no module; it can have moved the time"))
+}
+
+fn to_json(
+    history: &History,
+    survey: &Survey,
+    culprit: Option<&Culprit>,
+    args: &Args,
+) -> Result<Value, Error> {
+    let range = |Span { first, last, verdict }: &Span| {
+        let mut json = verdict.to_json();
+        json["first"] = first.to_string().into();
+        json["last"] = last.to_string().into();
+        json
+    };
+    let ranges: Vec<_> = survey.spans.iter().map(range).collect();
+    let mut json =
+        json!({ "history": history.folder.to_string(), "every": survey.every, "ranges": ranges });
+    if let Some(Culprit { step, before, after, .. }) = culprit {
+        let entry = explain(step, args, Some(&json!({})))?;
+        let name = if *before == Verdict::Holds { "broken_by" } else { "first_seen" };
+        json[name] = json!({
+            "index": step.entry.index.to_string(),
+            "before": before.to_json(),
+            "after": after.to_json(),
+            "entry": entry.map(|text| text.parse().unwrap_or(Value::String(text))),
+        });
+    }
+    Ok(json)
+}
