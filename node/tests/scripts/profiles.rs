@@ -29,20 +29,25 @@ fn a_profile_adds_up_to_the_fuel_and_changes_no_reply() {
     assert!(written.lines().any(is_of_callee), "{written}");
 }
 
-#[test]
-fn a_profile_names_the_inlined_functions_of_a_new_project() {
-    ends(balsa("new").arg("mill").current_dir(&*INSTALLED), 0);
-    let project = INSTALLED.join("mill");
-    let source = project.join("src/lib.rs");
-    let calls = "grind(request.amount); store(ctx)?; Ok(AddResponse";
-    let code = fs::read_to_string(&source).unwrap().replace("Ok(AddResponse", calls);
-    fs::write(source, code + include_str!("profiles.rs.in")).unwrap();
-    let mut cargo = Command::new("cargo");
-    cargo.args(["test", "--lib", "costly", "--", "--nocapture"]).current_dir(project);
-    cargo.env("CARGO_TARGET_DIR", Path::new(TMP).with_file_name("module-new"));
-    cargo.env("CARGO_NET_OFFLINE", "true").env("BALSA_BIN", INSTALLED.join("balsa"));
-    let [_, err] = ends(cargo.env("BALSA_TEST_COMPILED", format!("{TMP}/compiled")), 0);
-    // Of the call that has run out of fuel.
-    let first_row = err.split_once("total  function\n").unwrap().1.lines().next().unwrap();
-    assert!(first_row.ends_with("  mill::grind"), "{err}");
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_profile_names_the_inlined_functions_of_a_new_project() {
+        ends(balsa("new").arg("mill").current_dir(&*INSTALLED), 0);
+        let project = INSTALLED.join("mill");
+        let source = project.join("src/lib.rs");
+        let calls = "grind(request.amount); store(ctx)?; Ok(AddResponse";
+        let code = fs::read_to_string(&source).unwrap().replace("Ok(AddResponse", calls);
+        fs::write(source, code + include_str!("profiles.rs.in")).unwrap();
+        let mut cargo = Command::new("cargo");
+        cargo.args(["test", "--lib", "costly", "--", "--nocapture"]).current_dir(project);
+        cargo.env("CARGO_TARGET_DIR", Path::new(TMP).with_file_name("module-new"));
+        cargo.env("CARGO_NET_OFFLINE", "true").env("BALSA_BIN", INSTALLED.join("balsa"));
+        let [_, err] = ends(cargo.env("BALSA_TEST_COMPILED", format!("{TMP}/compiled")), 0);
+        // Of the call that has run out of fuel.
+        let first_row = err.split_once("total  function\n").unwrap().1.lines().next().unwrap();
+        assert!(first_row.ends_with("  mill::grind"), "{err}");
+    }
 }

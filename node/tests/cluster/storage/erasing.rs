@@ -167,86 +167,95 @@ async fn replace(cluster: &mut Cluster, at: usize) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_leaves_all_files_while_clients_go_on() {
-    let mail = Target::start(|_| Act::answer(400, "{}")).await;
-    let [old_archive, new_archive] = ["old", "new"].map(|place| {
-        let target = format!("name = 'mail'\nmodules = ['shop']\nurl = '{}'", mail.url());
-        format!("[[target]]\n{target}\n[archive]\nurl = '../../{place}'\n")
-    });
-    let totals = module_wasm("balsa-sdk-totals");
-    let modules = [
-        (embedded::NAME, embedded::KVSTORE.to_vec()),
-        ("hostile", hostile_wasm()),
-        ("balsa-sdk-totals", totals.clone()),
-        ("shop", courier::wasm("shop", "0.1.0")),
-        ("diary", diary()),
-    ];
-    let files = modules.each_ref().map(|(name, wasm)| File { name, wasm, allow_breaking: false });
-    let setup = Setup { modules: Some(&files), security: &old_archive, ..Setup::default() };
-    let mut cluster = Cluster::stopped(setup).await;
-    for node in &mut cluster.nodes {
-        node.environment.push(("BALSA_STORAGE__CHECKPOINT_INTERVAL_MS", "2000".into()));
-    }
-    cluster.start_all();
-    cluster.ready().await;
-    until("modules, target and archive are in force", async || {
-        let status = cluster.status().await;
-        let are_active = status.nodes.iter().all(|node| node.modules.len() == files.len());
-        let has_archive = status.archive?.restorable_index > 0;
-        (are_active && has_archive && !status.targets.is_empty()).then_some(())
-    })
-    .await;
-    let load = Load::patient(&cluster, 1, 100);
-    let letter = spread(&cluster).await;
-    assert!(logs_have_address(&cluster).await);
-    let is_archived = async || files_with_address(&cluster, "old").await.pop();
-    until("the archive has the address", is_archived).await;
+mod long {
+    use super::*;
 
-    // Step 1. Its restarts also write the state files.
-    cluster.give_all(Setup { raft: Some(quoted(SHORT_LOG)), ..setup });
-    trim_logs(&mut cluster).await;
-    cluster.give_all(setup);
-    let found = files_with_address(&cluster, ".").await.join("\n");
-    for node in &cluster.nodes {
-        for place in ["/log/", "/state/state.redb", ".log"] {
-            assert!(found.contains(&format!("{}{place}", node.name)), "{place}: {found}");
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn an_address_leaves_all_files_while_clients_go_on() {
+        let mail = Target::start(|_| Act::answer(400, "{}")).await;
+        let [old_archive, new_archive] = ["old", "new"].map(|place| {
+            let target = format!("name = 'mail'\nmodules = ['shop']\nurl = '{}'", mail.url());
+            format!("[[target]]\n{target}\n[archive]\nurl = '../../{place}'\n")
+        });
+        let totals = module_wasm("balsa-sdk-totals");
+        let modules = [
+            (embedded::NAME, embedded::KVSTORE.to_vec()),
+            ("hostile", hostile_wasm()),
+            ("balsa-sdk-totals", totals.clone()),
+            ("shop", courier::wasm("shop", "0.1.0")),
+            ("diary", diary()),
+        ];
+        let files =
+            modules.each_ref().map(|(name, wasm)| File { name, wasm, allow_breaking: false });
+        let setup = Setup { modules: Some(&files), security: &old_archive, ..Setup::default() };
+        let mut cluster = Cluster::stopped(setup).await;
+        for node in &mut cluster.nodes {
+            node.environment.push(("BALSA_STORAGE__CHECKPOINT_INTERVAL_MS", "2000".into()));
         }
+        cluster.start_all();
+        cluster.ready().await;
+        until("modules, target and archive are in force", async || {
+            let status = cluster.status().await;
+            let are_active = status.nodes.iter().all(|node| node.modules.len() == files.len());
+            let has_archive = status.archive?.restorable_index > 0;
+            (are_active && has_archive && !status.targets.is_empty()).then_some(())
+        })
+        .await;
+        let load = Load::patient(&cluster, 1, 100);
+        let letter = spread(&cluster).await;
+        assert!(logs_have_address(&cluster).await);
+        let is_archived = async || files_with_address(&cluster, "old").await.pop();
+        until("the archive has the address", is_archived).await;
+
+        // Step 1. Its restarts also write the state files.
+        cluster.give_all(Setup { raft: Some(quoted(SHORT_LOG)), ..setup });
+        trim_logs(&mut cluster).await;
+        cluster.give_all(setup);
+        let found = files_with_address(&cluster, ".").await.join("\n");
+        for node in &cluster.nodes {
+            for place in ["/log/", "/state/state.redb", ".log"] {
+                assert!(found.contains(&format!("{}{place}", node.name)), "{place}: {found}");
+            }
+        }
+
+        // Step 2.
+        shell(&cluster, "balsa delete person").await.ends(0);
+        add(&cluster, -1).await;
+        assert_eq!(
+            parts_with_address(&cluster).await,
+            ["effect", "feed", "history", "reply"].into()
+        );
+        push(&cluster.nodes[0], &with_new_feed(&totals)).await;
+        let history = shell(&cluster, quoted("balsa call KvStore/KeepHistory '{}'")).await.json();
+        assert_eq!(history["more"], false);
+        assert!(shell(&cluster, quoted("balsa effects list")).await.ends(0).contains(&letter));
+        shell(&cluster, &quoted("balsa effects drop KEY").replace("KEY", &letter)).await.ends(0);
+        cluster.give_all(Setup { limits: "idempotency_window_ms = 10000", ..setup });
+        let is_clear = async || (shell(&cluster, quoted(CHECK)).await.out == "0\n").then_some(());
+        until("the state lacks the address", is_clear).await;
+
+        // Step 3.
+        cluster.give_all(Setup { security: &new_archive, ..setup });
+        let verify = quoted("balsa backup verify NEW_URL --deep").replace("NEW_URL", "new");
+        let restores = async || (shell(&cluster, &verify).await.code == 0).then_some(());
+        until("the new archive restores", restores).await;
+        fs::remove_dir_all(cluster.dir().join("old")).unwrap();
+
+        // Steps 4 and 5.
+        join_all(cluster.running().map(await_checkpoint)).await;
+        for at in 0..cluster.nodes.len() {
+            assert!(!files_with_address(&cluster, &format!("data/balsa-{at}")).await.is_empty());
+            replace(&mut cluster, at).await;
+            load.goes_on(3).await;
+        }
+
+        let tally = load.stop().await;
+        assert_eq!(tally.refused + tally.unknown, 0);
+        tally.assert_kept(&cluster, 100).await;
+        assert!(!logs_have_address(&cluster).await);
+        let stops = cluster.nodes.iter_mut().map(|node| node.terminate());
+        assert!(join_all(stops).await.iter().all(|exit| exit.success()));
+        assert_eq!(files_with_address(&cluster, ".").await, [""; 0]);
     }
-
-    // Step 2.
-    shell(&cluster, "balsa delete person").await.ends(0);
-    add(&cluster, -1).await;
-    assert_eq!(parts_with_address(&cluster).await, ["effect", "feed", "history", "reply"].into());
-    push(&cluster.nodes[0], &with_new_feed(&totals)).await;
-    let history = shell(&cluster, quoted("balsa call KvStore/KeepHistory '{}'")).await.json();
-    assert_eq!(history["more"], false);
-    assert!(shell(&cluster, quoted("balsa effects list")).await.ends(0).contains(&letter));
-    shell(&cluster, &quoted("balsa effects drop KEY").replace("KEY", &letter)).await.ends(0);
-    cluster.give_all(Setup { limits: "idempotency_window_ms = 10000", ..setup });
-    let is_clear = async || (shell(&cluster, quoted(CHECK)).await.out == "0\n").then_some(());
-    until("the state lacks the address", is_clear).await;
-
-    // Step 3.
-    cluster.give_all(Setup { security: &new_archive, ..setup });
-    let verify = quoted("balsa backup verify NEW_URL --deep").replace("NEW_URL", "new");
-    let restores = async || (shell(&cluster, &verify).await.code == 0).then_some(());
-    until("the new archive restores", restores).await;
-    fs::remove_dir_all(cluster.dir().join("old")).unwrap();
-
-    // Steps 4 and 5.
-    join_all(cluster.running().map(await_checkpoint)).await;
-    for at in 0..cluster.nodes.len() {
-        assert!(!files_with_address(&cluster, &format!("data/balsa-{at}")).await.is_empty());
-        replace(&mut cluster, at).await;
-        load.goes_on(3).await;
-    }
-
-    let tally = load.stop().await;
-    assert_eq!(tally.refused + tally.unknown, 0);
-    tally.assert_kept(&cluster, 100).await;
-    assert!(!logs_have_address(&cluster).await);
-    let stops = cluster.nodes.iter_mut().map(|node| node.terminate());
-    assert!(join_all(stops).await.iter().all(|exit| exit.success()));
-    assert_eq!(files_with_address(&cluster, ".").await, [""; 0]);
 }
