@@ -21,7 +21,7 @@ fn framed(message: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn idle_connections_of_each_protocol_hold_little_memory() {
-    let cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
+    let cluster = Cluster::start_to_measure_memory(Setup { replicas: 1, ..Setup::default() }).await;
     let node = &cluster.nodes[0];
     let value = vec![b'v'; VALUE_BYTES].into();
     let put = PutRequest { key: "a".into(), value, ..PutRequest::default() };

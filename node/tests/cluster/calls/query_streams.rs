@@ -55,7 +55,8 @@ async fn unread(node: &Node, client: usize) -> Result<Streaming<Bytes>, Status> 
 #[tokio::test]
 async fn large_and_slow_streams_delay_no_other_call() {
     let limits = "query_fuel = 2000000000";
-    let cluster = Cluster::start(Setup { hostile: true, limits, ..Setup::default() }).await;
+    let setup = Setup { hostile: true, limits, ..Setup::default() };
+    let cluster = Cluster::start_to_measure_memory(setup).await;
     a_stream_ends_with_its_status(&cluster).await;
     let follower = &cluster.nodes[cluster.follower().await];
     let client = follower.client_within(2 * TIMEOUT);

@@ -198,6 +198,18 @@ impl Cluster {
         cluster
     }
 
+    /// Starts nodes whose memory is what they use. Otherwise it includes what the allocator has
+    /// freed within a second, which is more on a faster machine.
+    pub(crate) async fn start_to_measure_memory(setup: Setup<'_>) -> Self {
+        let mut cluster = Self::stopped(setup).await;
+        for node in &mut cluster.nodes {
+            node.environment.push(("MIMALLOC_PURGE_DELAY", "0".into()));
+        }
+        cluster.start_all();
+        cluster.ready().await;
+        cluster
+    }
+
     /// Replaces the configuration of all nodes, including running ones.
     pub(crate) fn configure(&self, setup: Setup<'_>) {
         let draft = self.dir().join("balsa.toml.new");
