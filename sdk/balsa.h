@@ -82,6 +82,9 @@ BALSA_EXPORT(balsa_call) int32_t balsa_call(uint32_t method, uint32_t input_len)
  *
  *   BALSA_EXPORT(balsa_check) int32_t balsa_check(void) { .. }
  *     Reads like a query, and fails if the state is wrong. It outputs nothing unless it fails.
+ *
+ *   BALSA_EXPORT(balsa_check_effects) int32_t balsa_check_effects(uint32_t input_len) { .. }
+ *     The same, with all that the module has sent as input: a SentEffects of module.proto.
  */
 
 /* ---- Imports, defined by the host ---- */

@@ -35,12 +35,14 @@ mod handler;
 mod json;
 pub(crate) mod request;
 mod response;
+mod sent;
 #[cfg(test)]
 mod tests;
 
 pub use handler::{Handler, Outcome};
 pub use request::{Request, Target};
 pub use response::Response;
+pub use sent::{Effects, Sent};
 
 #[doc(hidden)]
 pub mod private {
@@ -48,4 +50,5 @@ pub mod private {
         Handlers, Listed, answer, distinct, register, section, section_len, tags, tags_len,
     };
     pub use super::response::Protocol;
+    pub use super::sent::check;
 }

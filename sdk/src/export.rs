@@ -23,8 +23,11 @@ macro_rules! include_proto {
 ///   [`Config`](crate::Config) changes. An error refuses that activation or change.
 ///
 /// - `invariant = i` with `fn i(ctx: &View) -> Result<(), Status>` returns an error if the state is
-///   wrong. `balsa module fuzz` searches for calls that lead to one. Only tests run it, so it can
+///   wrong. `balsa module fuzz` searches for calls that lead to one. No node runs it, so it can
 ///   read all rows.
+///
+/// - `effects_invariant = e` with `fn e(ctx: &View, effects: &Effects) -> Result<(), Status>` also
+///   sees [all that the module has sent](crate::effects::Effects). Only test hosts run it.
 ///
 /// `limits = LIMITS` declares the [`Limits`](crate::Limits) that the module needs.
 ///
@@ -267,6 +270,14 @@ macro_rules! export_functions {
     (shares_index = $shares:expr) => {
         $crate::export_function!(shares_index = $shares);
     };
+    (effects_invariant = $function:expr) => {
+        $crate::export_function!(
+            effects_invariant = |ctx, effects| {
+                let invariant: $crate::private::EffectsInvariant = $function;
+                BALSA_DECLARED.run_if_built(ctx, || invariant(ctx, effects))
+            }
+        );
+    };
     (editable = $unit:expr) => {
         $crate::export_function!(
             write_edit = |ctx, edit| {
@@ -301,6 +312,13 @@ macro_rules! export_function {
                 invariant(ctx)
             };
             balsa_check() => enter_init
+        );
+    };
+    (effects_invariant = $function:expr) => {
+        $crate::export_function!(
+            BALSA_CHECK_EFFECTS: Answered =
+                |ctx, input| $crate::effects::private::check(ctx, input, $function);
+            balsa_check_effects(len) => enter_answer
         );
     };
     (backfill = $function:expr) => {
@@ -371,8 +389,8 @@ macro_rules! export_function {
     ($name:ident = $function:expr) => {
         compile_error!(concat!(
             "export! takes `init = f`, `migrate = g`, `alarm = h`, `backfill = k`, `metadata = \
-             [..]`, `configure = c`, `invariant = i`, `limits = L`, `handlers = [..]`, \
-             `shares_index = true`, `editable = true` and `collections = C`, not `",
+             [..]`, `configure = c`, `invariant = i`, `effects_invariant = e`, `limits = L`, \
+             `handlers = [..]`, `shares_index = true`, `editable = true` and `collections = C`, not `",
             stringify!($name),
             "`"
         ));

@@ -164,6 +164,9 @@ pub mod private {
     pub type Init = fn(&mut crate::Context) -> Result<(), crate::Status>;
     /// The type of `invariant` in `export!`.
     pub type Invariant = fn(&crate::View) -> Result<(), crate::Status>;
+    /// The type of `effects_invariant` in `export!`.
+    pub type EffectsInvariant =
+        fn(&crate::View, &crate::effects::Effects) -> Result<(), crate::Status>;
     /// The type of `migrate` in `export!`.
     pub type Migrate = fn(&mut crate::Context, crate::Version) -> Result<(), crate::Status>;
     /// The type of what runs after a failed alarm.

@@ -86,9 +86,18 @@ impl Host {
     }
 
     pub(crate) fn queued(&self, state: EffectState) -> Result<Vec<pb::Effect>, Error> {
+        self.first_queued(state, LISTED_MAX)
+    }
+
+    /// Up to `max` of each target.
+    pub(crate) fn first_queued(
+        &self,
+        state: EffectState,
+        max: usize,
+    ) -> Result<Vec<pb::Effect>, Error> {
         let (view, mut all) = (self.view(), Vec::new());
         for outbox in view.outboxes() {
-            let (mut after, mut left) = (0, LISTED_MAX.min(outbox.queue(state).count as usize));
+            let (mut after, mut left) = (0, max.min(outbox.queue(state).count as usize));
             while left > 0 {
                 let page = view.effects(outbox.target(), state, after, left)?;
                 let Some(last) = page.last() else { break };
@@ -187,8 +196,12 @@ impl Host {
             Err(reason) => answer.reason = reason,
         }
         let reply =
-            self.log(Kind::Answers(pb::Answers { answers: vec![answer], bounded: false }))?;
-        Ok(reply.effects.iter().map(|event| event.fate).find(|fate| *fate != Fate::Asked))
+            self.log(Kind::Answers(pb::Answers { answers: vec![answer.clone()], bounded: false }))?;
+        let fate = reply.effects.iter().map(|event| event.fate).find(|fate| *fate != Fate::Asked);
+        if fate.is_some() {
+            self.leader.sent.note(effect, Some(answer));
+        }
+        Ok(fate)
     }
 }
 

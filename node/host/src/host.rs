@@ -1,5 +1,6 @@
 //! The host's state, and the one way in which it changes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use balsa_archive::Scratch;
@@ -13,6 +14,8 @@ use bytes::Bytes;
 use crate::effects::Attempts;
 use crate::memory::Memory;
 use crate::policy::Roles;
+use crate::script::Known;
+use crate::sent::Record;
 use crate::streams::Streams;
 use crate::{Error, Run, entries};
 
@@ -31,6 +34,7 @@ pub struct Host {
     /// After a mark, all changes stay in memory.
     makes_checkpoints: bool,
     recorded: Option<Vec<Input>>,
+    written: Option<BTreeSet<Vec<u8>>>,
 }
 
 #[derive(Debug)]
@@ -46,7 +50,9 @@ pub(crate) struct Leader {
     seed: u64,
     pub(crate) roles: Roles,
     pub(crate) attempts: Attempts,
+    pub(crate) sent: Record,
     pub(crate) streams: Streams,
+    pub(crate) known: Known,
 }
 
 /// A moment that its host can be [reset](Host::reset) to. Cheap to clone.
@@ -110,11 +116,19 @@ impl Host {
 
     fn on(engine: Engine, seed: u64, reader: Reader, store: Store) -> Result<Self, HostFault> {
         let leader = Leader { seed, ..Leader::default() };
-        let mut host =
-            Self { engine, reader, store, leader, makes_checkpoints: false, recorded: None };
+        let mut host = Self {
+            engine,
+            reader,
+            store,
+            leader,
+            makes_checkpoints: false,
+            recorded: None,
+            written: None,
+        };
         host.machine().runs().keep(true);
         host.log(Kind::UseVersion(pb::UseVersion { apply_version: APPLY_VERSION }))?;
         host.leader.attempts = Attempts::after(host.index());
+        host.leader.sent = Record::after(&host.view());
         Ok(host)
     }
 
@@ -155,7 +169,7 @@ impl Host {
         Ok(())
     }
 
-    /// Saves everything: state, time, seed, roles, streams and attempts of effects.
+    /// Saves everything: state, time, seed, roles, streams and what became of effects.
     pub fn mark(&mut self) -> Result<Mark, Error> {
         if std::mem::take(&mut self.makes_checkpoints) {
             // There is no log to sync.
@@ -183,6 +197,12 @@ impl Host {
         std::mem::replace(&mut self.recorded, on.then(Vec::new)).unwrap_or_default()
     }
 
+    /// Also returns the stored keys that `work` has written, even if a reset has undone that.
+    pub fn with_written<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> (T, BTreeSet<Vec<u8>>) {
+        self.written = Some(BTreeSet::new());
+        (work(self), self.written.take().unwrap_or_default())
+    }
+
     /// Gives recorded inputs to the state machine alone, for benchmarks. Reset the host afterwards.
     pub fn replay(&mut self, inputs: &[Input]) -> Result<(), Error> {
         let machine = self.machine_mut();
@@ -207,13 +227,18 @@ impl Host {
     }
 
     pub(crate) fn apply(&mut self, input: Input) -> Result<Reply, HostFault> {
-        let reply = if input.is_entry() && !self.leader.streams.is_empty() {
+        let is_watched = self.written.is_some() || !self.leader.streams.is_empty();
+        let reply = if input.is_entry() && is_watched {
             let (reply, written) = self.machine_mut().with_written(|it| input.apply(it));
             self.leader.streams.wake(&self.reader.view(), Some(&written))?;
+            if let Some(all) = &mut self.written {
+                all.extend(written);
+            }
             reply?
         } else {
             input.apply(self.machine_mut())?
         };
+        self.keep_requests(&reply.effects)?;
         if self.makes_checkpoints && input.is_entry() {
             self.machine_mut().checkpoint_if_due()?;
         }

@@ -1,27 +1,39 @@
 //! What is in the state, and what is wrong with it.
 
+use balsa_engine::command::Executed;
 use balsa_engine::inspect::collections::kind;
 use balsa_protocol::admin::{RowsRequest, Task};
 use balsa_protocol::command::EffectState::{Failed, Held};
 use bytes::Bytes;
+use prost::Message;
 
 use crate::{Broken, Error, Failure, Host, Outcome, why};
 
 impl Host {
-    /// Runs `balsa_check` of each module that has one and is not converting its data. Returns the
-    /// first that fails.
+    /// Runs `balsa_check` and `balsa_check_effects` of each module that has them and is not
+    /// converting its data. Returns the first that fails.
     pub fn check(&mut self) -> Result<Option<Broken>, Error> {
+        self.check_where(&|_| true)
+    }
+
+    /// The first failure that `counts`.
+    pub(crate) fn check_where(
+        &self,
+        counts: &dyn Fn(&Broken) -> bool,
+    ) -> Result<Option<Broken>, Error> {
         let view = self.view();
         for (name, active) in view.registry().iter() {
-            let Some(ran) = view.check(name, active)? else { continue };
-            let why = match &ran.outcome {
-                Outcome::Status(status) if !status.message.is_empty() => {
-                    Some(status.message.clone())
-                }
-                other => why(other, ran.trap_detail.as_deref()),
-            };
-            if let Some(why) = why {
-                return Ok(Some(Broken { module: name.into(), outcome: ran.outcome, why }));
+            let mut found = broken(name, view.check(name, active)?).filter(counts);
+            if found.is_none()
+                && self.leader.sent.is_wanted
+                && active.module.checks_effects()
+                && let Some(sent) = self.sent(name)?
+            {
+                let input = sent.encode_to_vec().into();
+                found = broken(name, view.check_effects(name, active, &input)?).filter(counts);
+            }
+            if found.is_some() {
+                return Ok(found);
             }
         }
         Ok(None)
@@ -62,6 +74,15 @@ impl Host {
             request.start = [&last[..], &[0]].concat().into();
         }
     }
+}
+
+fn broken(module: &str, ran: Option<Executed>) -> Option<Broken> {
+    let Executed { outcome, trap_detail, .. } = ran?;
+    let why = match &outcome {
+        Outcome::Status(status) if !status.message.is_empty() => status.message.clone(),
+        other => why(other, trap_detail.as_deref())?,
+    };
+    Some(Broken { module: module.into(), outcome, why })
 }
 
 fn failure(Task { module, kind, collection, detail, failures, .. }: Task) -> Failure {

@@ -55,6 +55,7 @@ impl Host {
         let activated = entries::activated(&view, module.name(), &entries::outcome(&reply).0)?;
         let detailed = |why| reply.trap_detail.iter().fold(why, |why, it| format!("{why}: {it}"));
         let activated = activated.map_err(|why| Error::Refused(detailed(why)))?;
+        self.leader.sent.is_wanted |= module.checks_effects();
         for name in module.needs().targets.iter().filter(|name| view.target(name).is_none()) {
             self.set_target(target(name))?;
         }

@@ -118,7 +118,7 @@ pub enum Answer {
     Unsent,
 }
 
-/// A module whose `balsa_check` has failed.
+/// A module whose `balsa_check` or `balsa_check_effects` has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broken {
     /// Its name.

@@ -88,6 +88,45 @@ pub struct Response {
     pub body: Bytes,
 }
 
+/// The input of `balsa_check_effects`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SentEffects {
+    #[prost(message, repeated, tag = "1")]
+    pub effects: Vec<Sent>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Sent {
+    #[prost(string, tag = "1")]
+    pub key: String,
+    #[prost(message, optional, tag = "2")]
+    pub effect: Option<Effect>,
+    #[prost(bool, tag = "3")]
+    pub has_ended: bool,
+    /// This and the next two: as in its [`Answer`].
+    #[prost(message, optional, tag = "4")]
+    pub response: Option<Response>,
+    #[prost(string, tag = "5")]
+    pub reason: String,
+    #[prost(bool, tag = "6")]
+    pub is_certain: bool,
+    #[prost(bool, tag = "7")]
+    pub is_withdrawn: bool,
+    /// It has ended, and no handler has yet to take its answer.
+    #[prost(bool, tag = "8")]
+    pub is_handled: bool,
+}
+
+impl Sent {
+    pub fn has_succeeded(&self) -> bool {
+        self.response.as_ref().is_some_and(|it| matches!(it.status, 0 | 200..300))
+    }
+
+    pub fn may_have_acted(&self) -> bool {
+        self.has_succeeded() || !self.is_certain
+    }
+}
+
 impl Effect {
     /// No valid effect needs more bytes. Hosts check this before they decode one.
     pub const ENCODED_BYTES_MAX: usize = EFFECT_BODY_BYTES_MAX + 32 * 1024;

@@ -109,6 +109,11 @@ impl Module {
         self
     }
 
+    /// That has an export of its own.
+    pub const fn effects_invariant(self, _: crate::private::EffectsInvariant) -> Self {
+        self
+    }
+
     /// Begins any call.
     pub fn enter(&self) {
         local::DECLARED.set(Some(self.exported.collections));
@@ -165,6 +170,16 @@ impl Module {
     pub fn run_check(&self, ctx: &Context) -> Result<(), Status> {
         self.enter();
         self.exported.collections.audit(ctx, self.invariant)
+    }
+
+    /// Runs an invariant, unless an index is being built.
+    pub fn run_if_built(
+        &self,
+        view: &crate::View,
+        invariant: impl FnOnce() -> Result<(), Status>,
+    ) -> Result<(), Status> {
+        self.enter();
+        if self.exported.collections.is_built(view)? { invariant() } else { Ok(()) }
     }
 
     pub fn run_alarm(&self, ctx: &mut Context) -> Result<(), Status> {

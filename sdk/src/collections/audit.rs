@@ -29,6 +29,18 @@ impl Collections {
         }
         invariant.filter(|_| is_complete).map_or(Ok(()), |invariant| invariant(view))
     }
+
+    /// Whether no index is being built.
+    pub(crate) fn is_built(&self, view: &View) -> Result<bool, Status> {
+        for collection in self.listed {
+            if matches!(collection.code, Code::Index(_) | Code::Handler(_))
+                && WORK.get(view, collection.name)?.is_some_and(|work| !work.is_check)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
 
 fn audit_index(view: &View, collection: &Collection, index: &dyn Rebuild) -> Result<(), Status> {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Request, Response};
+use super::{Request, Response, Sent};
 use crate::status::Status;
 
 impl Request {
@@ -23,6 +23,14 @@ impl Response {
         let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         serde_json::from_slice(text)
             .map_err(|error| Status::internal(format!("cannot read the answer as JSON: {error}")))
+    }
+}
+
+impl<Tag> Sent<Tag> {
+    /// Reads the body of the request as JSON, or fails with INTERNAL.
+    pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Status> {
+        serde_json::from_slice(&self.body)
+            .map_err(|error| Status::internal(format!("cannot read the request as JSON: {error}")))
     }
 }
 

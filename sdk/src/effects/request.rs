@@ -26,7 +26,7 @@ use crate::value::Value;
 /// Tests and `balsa status` report the use of any other.
 #[derive(Clone, Copy)]
 pub struct Target {
-    name: &'static str,
+    pub(super) name: &'static str,
     /// `<balsa.sends NAME>`. The linker keeps it if the target is used, and nodes look for it.
     mark: [u8; MARK_BYTES],
 }

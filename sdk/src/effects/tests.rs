@@ -211,3 +211,43 @@ fn a_withdrawal_is_a_part_of_its_command_and_takes_each_effect_with_its_key() {
     host.give_up_unsent(&first).unwrap();
     assert_eq!((&*seen(&mut host), host.effects().len()), ("a true", 3));
 }
+
+#[test]
+fn an_invariant_sees_what_each_target_has_done() {
+    const FAILS: Handler<u64> = Handler::new("fails", |_, _, _| Err(Status::internal("no")));
+    let exports = EXPORTS.handlers(crate::export_handlers!([HTTP, GRPC, FAILS]));
+    let host = &mut Host::of(exports.effects_invariant(|_, effects| {
+        let [order] = &effects.of(&GRPC)?[..] else { panic!("{effects:?}") };
+        assert_eq!((order.tag, order.message()), (7, Ok("tea".to_owned())));
+        assert_eq!(order.outcome, Some(Outcome::Answered(Ok(5))));
+        assert_eq!(effects.grpc(&SHOP, ORDER)?[0].outcome, order.outcome);
+        assert_eq!(effects.of(&FAILS)?[0].json(), Ok([1]));
+        assert_eq!(effects.http(&Target::new("other"))?, []);
+        let all = effects.http(&SHOP)?;
+        let paths = |is: fn(&Sent) -> bool| -> String {
+            all.iter().filter(|it| is(it)).map(|it| it.path.as_str()).collect()
+        };
+        assert_eq!(paths(|it| it.outcome.is_none()), "/waits");
+        assert_eq!(paths(|it| it.has_succeeded), "/failed");
+        assert_eq!(paths(|it| it.may_have_acted), "/waits/lost/failed");
+        assert_eq!(paths(|it| it.is_withdrawn), "/unsent");
+        assert_eq!(paths(|it| it.is_handled), "/refused/lost/unsent");
+        Err(Status::aborted("all seen"))
+    }));
+    let [_, refused, lost, unsent] =
+        ["/waits", "/refused", "/lost", "/unsent"].map(|path| send(host, SHOP.post(path), &HTTP));
+    host.lose_answer(&lost);
+    host.answer(&lost, Response::new(402, "")).unwrap();
+    host.answer(&refused, Response::new(402, "")).unwrap();
+    host.change(|ctx| {
+        SHOP.withdraw(ctx, &unsent.key);
+        Ok(())
+    })
+    .unwrap();
+    host.give_up_unsent(&unsent).unwrap();
+    let failed = send(host, SHOP.post("/failed").json(&[1]).unwrap(), &FAILS);
+    host.answer(&failed, Response::new(200, "")).unwrap_err();
+    let order = send(host, SHOP.grpc(ORDER, &"tea".into()), &GRPC);
+    host.answer(&order, Ok(5_u64)).unwrap();
+    assert_eq!(host.check(), Err(Status::aborted("all seen")));
+}

@@ -31,6 +31,8 @@ pub(crate) struct World {
     pub(super) effect_count: u64,
     /// The numbers of those with an attempt that may have arrived.
     pub(super) attempted: Vec<u64>,
+    /// Those that have an answer, by number. If its handler has failed, one also waits.
+    pub(super) ended: std::collections::BTreeMap<u64, (Effect, abi::Answer)>,
     /// By target.
     pub(super) answer_headers: std::collections::BTreeMap<String, Vec<String>>,
     /// The modules that are running, the outermost first.

@@ -1,5 +1,7 @@
 //! Targets in tests: the test sees what was sent, and answers it.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 use prost::bytes::Bytes;
 
@@ -45,6 +47,17 @@ impl Effect {
     /// If the body is no `M`.
     pub fn message<M: Message + Default>(&self) -> M {
         M::decode(self.body.clone()).expect("the body is such a message")
+    }
+
+    fn to_abi(&self, answer: Option<Answer>, is_handled: bool) -> abi::Sent {
+        let Self { key, target, method, path, headers, body, is_withdrawn, handler, tag, .. } =
+            self.clone();
+        let headers =
+            headers.into_iter().map(|(name, value)| abi::Header { name, value }).collect();
+        let effect = Some(abi::Effect { target, method, path, headers, body, handler, tag });
+        let has_ended = answer.is_some();
+        let Answer { response, reason, is_certain, .. } = answer.unwrap_or_default();
+        abi::Sent { key, effect, is_withdrawn, has_ended, response, reason, is_certain, is_handled }
     }
 }
 
@@ -115,17 +128,32 @@ impl Host {
         response: Option<abi::Response>,
         reason: &str,
     ) -> Result<(), Status> {
-        let waits = self.world.effects.iter().any(|it| it.number == effect.number);
-        if waits && !effect.handler.is_empty() {
+        let waiting = self.world.effects.iter().find(|it| it.number == effect.number).cloned();
+        if let Some(waiting) = waiting {
             let Effect { key, handler, tag, .. } = effect.clone();
             let is_certain = !self.world.attempted.contains(&effect.number)
                 && !response.as_ref().is_some_and(|it| matches!(it.status, 300..400 | 499));
             let answer = Answer { key, handler, tag, response, reason: reason.into(), is_certain };
-            self.within(&effect.module, |host| host.handle(&answer))?;
+            self.world.ended.insert(effect.number, (waiting, answer.clone()));
+            if !effect.handler.is_empty() {
+                self.within(&effect.module, |host| host.handle(&answer))?;
+            }
         }
         self.world.effects.retain(|it| it.number != effect.number);
         self.world.attempted.retain(|it| *it != effect.number);
         Ok(())
+    }
+
+    /// The input of `balsa_check_effects`.
+    pub(super) fn sent(&self) -> Bytes {
+        let waiting: BTreeMap<_, _> = self.world.effects.iter().map(|it| (it.number, it)).collect();
+        let mut all = waiting.clone();
+        all.extend(self.world.ended.values().map(|(it, _)| (it.number, it)));
+        let effects = all.values().filter(|it| it.module == self.module.name()).map(|it| {
+            let answer = self.world.ended.get(&it.number).map(|(_, answer)| answer.clone());
+            it.to_abi(answer, !waiting.contains_key(&it.number))
+        });
+        abi::SentEffects { effects: effects.collect() }.encode_to_vec().into()
     }
 
     fn handle(&mut self, answer: &Answer) -> Result<(), Status> {

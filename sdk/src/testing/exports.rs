@@ -6,9 +6,9 @@ use super::{Allowed, Host};
 use crate::collections::Collections;
 use crate::collections::private::Module;
 use crate::context::Context;
-use crate::effects::private::Handlers;
+use crate::effects::private::{Handlers, check};
 use crate::limits::Limits;
-use crate::private::{Backfill, Init, Invariant, Migrate};
+use crate::private::{Backfill, EffectsInvariant, Init, Invariant, Migrate};
 use crate::service::{Method, Reply};
 use crate::status::Status;
 
@@ -30,6 +30,7 @@ pub struct Exports {
     init: Option<Init>,
     pub(super) migrate: Option<Migrate>,
     invariant: Option<Invariant>,
+    effects_invariant: Option<EffectsInvariant>,
     pub(super) alarm: Option<Init>,
     pub(super) backfill: Option<Backfill>,
     limits: Limits,
@@ -59,6 +60,7 @@ impl Exports {
             init: None,
             migrate: None,
             invariant: None,
+            effects_invariant: None,
             alarm: None,
             backfill: None,
             limits: Limits::new(),
@@ -84,6 +86,10 @@ impl Exports {
 
     pub const fn invariant(self, invariant: Invariant) -> Self {
         Self { invariant: Some(invariant), ..self }
+    }
+
+    pub const fn effects_invariant(self, invariant: EffectsInvariant) -> Self {
+        Self { effects_invariant: Some(invariant), ..self }
     }
 
     pub const fn alarm(self, alarm: Init) -> Self {
@@ -150,8 +156,8 @@ impl Host {
         Ok(())
     }
 
-    /// Compares the module's indexes and timers with their rows, and runs its `invariant`, as
-    /// `balsa module fuzz` does between its steps. The invariant is left out while an index is being
+    /// Compares the module's indexes and timers with their rows, and runs both its invariants, as
+    /// `balsa module fuzz` does between its steps. They are left out while an index is being
     /// built, and everything during a migration in steps.
     pub fn check(&mut self) -> Result<(), Status> {
         if self.backfill.is_some() {
@@ -163,6 +169,14 @@ impl Host {
             host.run(CHECK, |view| match collections {
                 Some(collections) => collections.audit(view, invariant),
                 None => invariant.map_or(Ok(()), |invariant| invariant(view)),
+            })
+        })?;
+        let Some(invariant) = self.module.exports.effects_invariant else { return Ok(()) };
+        let sent = self.sent();
+        self.without_caller(|host| {
+            host.run(CHECK, |view| match collections {
+                Some(collections) if !collections.is_built(view)? => Ok(()),
+                _ => check(view, sent, invariant),
             })
         })
     }

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use balsa_protocol::limits::{MEMORY_BYTES_MAX, Replicated};
+use bytes::Bytes;
 
 use super::changes::Changes;
 use super::sessions::Sessions;
@@ -70,11 +71,34 @@ impl View {
     /// Runs `balsa_check` like a query. `None` if the module has none, or if it or a callee is
     /// converting its data.
     pub fn check(&self, name: &str, active: &ActiveModule) -> Result<Option<Executed>, HostFault> {
-        if !active.module.has_check() || self.is_backfilling(name) {
+        if !active.module.has_check() {
+            return Ok(None);
+        }
+        self.run_check(name, active, Export::Check, &Bytes::new())
+    }
+
+    /// The same for `balsa_check_effects`, which the module must have, with its input.
+    pub fn check_effects(
+        &self,
+        name: &str,
+        active: &ActiveModule,
+        input: &Bytes,
+    ) -> Result<Option<Executed>, HostFault> {
+        self.run_check(name, active, Export::CheckEffects, input)
+    }
+
+    fn run_check(
+        &self,
+        name: &str,
+        active: &ActiveModule,
+        export: Export,
+        input: &Bytes,
+    ) -> Result<Option<Executed>, HostFault> {
+        if self.is_backfilling(name) {
             return Ok(None);
         }
         let mut limits = self.limits_of(active);
-        let ran = self.check_within(name, active, &limits)?;
+        let ran = self.check_within(name, active, export, input, &limits)?;
         if !ran
             .as_ref()
             .is_some_and(|it| matches!(it.outcome, Outcome::Trap(class) if class.is_limit()))
@@ -82,9 +106,9 @@ impl View {
             return Ok(ran);
         }
         // Only now are the rows counted: a search checks a small state after each step.
-        limits.migrate_fuel += self.fuel_for_all_rows()?;
+        limits.migrate_fuel += self.fuel_for_all_rows()? + CHECK_FUEL_PER_BYTE * input.len() as u64;
         limits.memory_bytes = MEMORY_BYTES_MAX;
-        self.check_within(name, active, &limits)
+        self.check_within(name, active, export, input, &limits)
     }
 
     fn fuel_for_all_rows(&self) -> Result<u64, HostFault> {
@@ -103,11 +127,14 @@ impl View {
         &self,
         name: &str,
         active: &ActiveModule,
+        export: Export,
+        input: &Bytes,
         limits: &Replicated,
     ) -> Result<Option<Executed>, HostFault> {
         let context = self.context(self.index(), self.progress.digest().0);
         let mut call = Call {
-            export: Export::Check,
+            export,
+            input: input.clone(),
             config: active.config.clone(),
             access: Access::Read { deadline: None },
             situation: self.query_situation(),

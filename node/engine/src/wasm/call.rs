@@ -201,8 +201,10 @@ pub enum Export {
     Backfill,
     /// `balsa_answer`, with the answer to an effect.
     Answer,
-    /// `balsa_check`, which only a test host runs.
+    /// `balsa_check`, which no node runs.
     Check,
+    /// `balsa_check_effects`, with all that a test host has seen the module send.
+    CheckEffects,
     /// `balsa_edit`, with an operator's rows.
     Edit,
 }
@@ -417,7 +419,7 @@ impl Call {
         let setting = match (self.export, self.access) {
             _ if self.nesting.is_some() => " (what its caller had left)",
             (Export::Init | Export::Migrate | Export::Configure, Access::Write { .. })
-            | (Export::Check, _) => " (`migrate_fuel` in [limits])",
+            | (Export::Check | Export::CheckEffects, _) => " (`migrate_fuel` in [limits])",
             (_, Access::Write { .. }) => &remedies("command"),
             (Export::Call(_), Access::Read { .. }) => &remedies("query"),
             // When a module is loaded.
@@ -439,6 +441,7 @@ impl Export {
             Self::Backfill => "balsa_backfill",
             Self::Answer => "balsa_answer",
             Self::Check => "balsa_check",
+            Self::CheckEffects => "balsa_check_effects",
             Self::Edit => "balsa_edit",
         }
     }
@@ -679,6 +682,7 @@ impl Module {
             | Export::Backfill
             | Export::AlarmFailed
             | Export::Answer
+            | Export::CheckEffects
             | Export::Edit => {
                 let function = instance.get_typed_func::<u32, u32>(&mut *store, export.name())?;
                 function.call(store, input_len)

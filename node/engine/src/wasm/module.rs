@@ -308,9 +308,14 @@ impl Module {
         self.has(Export::Edit, [ValType::I32])
     }
 
-    /// Whether it can check its own state, for a test host.
+    /// Whether it can check its own state.
     pub fn has_check(&self) -> bool {
         self.has(Export::Check, [])
+    }
+
+    /// Whether it can compare that with its effects, for a test host.
+    pub fn checks_effects(&self) -> bool {
+        self.has(Export::CheckEffects, [ValType::I32])
     }
 
     /// Whether it has `export`, with these parameters.

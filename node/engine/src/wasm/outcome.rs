@@ -14,8 +14,9 @@ use crate::command::{GuestStatus, Outcome, Refusal, TrapClass};
 const LIBRARIES: [&str; 8] =
     ["core::", "std::", "alloc::", "hashbrown::", "prost::", "bytes::", "balsa_sdk::", "__"];
 /// Others that they leave out: exports, and the panic functions of older compilers.
-const GLUE: [&str; 10] = [
+const GLUE: [&str; 11] = [
     "balsa_check",
+    "balsa_check_effects",
     "balsa_edit",
     "balsa_call",
     "balsa_answer",

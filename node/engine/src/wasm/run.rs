@@ -118,6 +118,7 @@ impl Run {
             | Export::AlarmFailed
             | Export::Answer
             | Export::Check
+            | Export::CheckEffects
             | Export::Edit
             | Export::Backfill => "write less in one command, or raise limits.command_write_bytes",
             Export::Init | Export::Migrate | Export::Configure => {

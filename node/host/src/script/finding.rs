@@ -69,34 +69,56 @@ impl Finding {
 
 /// Runs the invariant of each module, and compares its indexes with their rows.
 pub fn check(host: &mut Host) -> Result<Option<Finding>, Error> {
-    let Some(Broken { module, outcome, why }) = host.check()? else { return Ok(None) };
     // A missing callee or a state that is too large says nothing about the invariant.
-    if matches!(outcome, Outcome::Refused(_))
-        || matches!(outcome, Outcome::Trap(class) if class.is_limit())
-    {
-        return Err(HostFault(format!("the check of {module} could not run: {why}")).into());
+    let could_not_run = |it: &Broken| {
+        matches!(it.outcome, Outcome::Refused(_))
+            || matches!(it.outcome, Outcome::Trap(class) if class.is_limit())
+    };
+    let finding = |Broken { module, why, .. }| Finding {
+        kind: Kind::Invariant,
+        module,
+        place: "check".into(),
+        message: why,
+    };
+    let known = &host.leader.known;
+    match host.check_where(&|it| could_not_run(it) || known.lacks(&finding(it.clone())))? {
+        Some(it) if could_not_run(&it) => {
+            Err(HostFault(format!("the check of {} could not run: {}", it.module, it.why)).into())
+        }
+        broken => Ok(broken.map(finding)),
     }
-    Ok(Some(Finding { kind: Kind::Invariant, module, place: "check".into(), message: why }))
 }
 
 /// What the runs of a step show.
 pub(super) fn among(runs: &[Run], host: &mut Host) -> Result<Option<Finding>, Error> {
-    match trap(runs).or_else(|| near_its_fuel(runs, host)) {
+    match trap(runs, host).or_else(|| near_its_fuel(runs, host)) {
         None => stuck(runs, host),
         found => Ok(found),
     }
 }
 
-pub(super) fn trap(runs: &[Run]) -> Option<Finding> {
-    runs.split_inclusive(|run| !run.is_callee).find_map(|entry| {
-        // Background work that reaches a limit is tried again in smaller steps.
-        let adapts = matches!(entry.last()?.export, Export::Alarm | Export::Backfill);
-        let run = entry.iter().find(|run| match run.outcome {
-            Outcome::Trap(class) => !(adapts && class.is_limit()),
-            _ => false,
-        })?;
-        Some(Finding::of(run, Kind::Trap, why(&run.outcome, run.detail.as_deref())?))
-    })
+pub(super) fn trap(runs: &[Run], host: &Host) -> Option<Finding> {
+    entries(runs).filter_map(trap_of).find(|it| host.leader.known.lacks(it))
+}
+
+/// Each run, after those of its callees.
+fn entries(runs: &[Run]) -> impl Iterator<Item = &[Run]> {
+    runs.split_inclusive(|run| !run.is_callee)
+}
+
+fn trap_of(entry: &[Run]) -> Option<Finding> {
+    // Background work that reaches a limit is tried again in smaller steps.
+    let adapts = matches!(entry.last()?.export, Export::Alarm | Export::Backfill);
+    let run = entry.iter().find(|run| match run.outcome {
+        Outcome::Trap(class) => !(adapts && class.is_limit()),
+        _ => false,
+    })?;
+    Some(Finding::of(run, Kind::Trap, why(&run.outcome, run.detail.as_deref())?))
+}
+
+/// A known trap is not found again as a lack of fuel, or as work that is stuck.
+fn without_traps(runs: &[Run]) -> impl Iterator<Item = &Run> {
+    entries(runs).filter(|entry| trap_of(entry).is_none()).flatten()
 }
 
 /// Queries and background work may use what they have, and stop in time.
@@ -105,9 +127,13 @@ fn near_its_fuel(runs: &[Run], host: &Host) -> Option<Finding> {
         let modules = host.modules();
         modules.iter().filter_map(|it| it.method(path)).any(|it| it.kind == MethodKind::Command)
     };
-    let mut near = runs.iter().filter(|run| !run.is_callee && run.fuel >= run.fuel_limit / 2);
-    let run = near.find(|run| matches!(run.export, Export::Answer) || is_command(&run.source))?;
-    Some(Finding::of(run, Kind::Fuel, format!("it used {} of {}", run.fuel, run.fuel_limit)))
+    without_traps(runs)
+        .filter(|run| !run.is_callee && run.fuel >= run.fuel_limit / 2)
+        .filter(|run| matches!(run.export, Export::Answer) || is_command(&run.source))
+        .map(|run| {
+            Finding::of(run, Kind::Fuel, format!("it used {} of {}", run.fuel, run.fuel_limit))
+        })
+        .find(|it| host.leader.known.lacks(it))
 }
 
 /// Looks ahead whether work that has just failed would recover, and leaves the host as it was.
@@ -116,12 +142,18 @@ fn stuck(runs: &[Run], host: &mut Host) -> Result<Option<Finding>, Error> {
         Export::Call(_) => false,
         _ => !matches!(run.outcome, Outcome::Ok(_)),
     };
-    let failed: Vec<_> = runs.iter().filter(has_failed).map(|run| &run.module).collect();
+    let failed: Vec<_> = without_traps(runs).filter(has_failed).collect();
     if failed.is_empty() {
         return Ok(None);
     }
     let mut standing = host.failures()?;
-    standing.retain(|failure| failed.contains(&&failure.module));
+    standing.retain(|failure| failed.iter().any(|run| run.module == failure.module));
+    if !host.leader.known.is_empty() {
+        // A handler's older failures can be known traps.
+        let has_run = |task: &str| failed.iter().any(|run| task.starts_with(&run.source));
+        standing.retain(|it| !it.task.starts_with("handler") || has_run(&it.task));
+        standing.reverse();
+    }
     let mark = host.mark()?;
     let looked = RECOVERY_MS.into_iter().try_for_each(|ms| {
         if !standing.is_empty() {
@@ -137,17 +169,19 @@ fn stuck(runs: &[Run], host: &mut Host) -> Result<Option<Finding>, Error> {
     host.take_runs();
     host.reset(&mark)?;
     looked?;
-    Ok(standing.into_iter().next().map(|failure| Finding {
+    let mut findings = standing.into_iter().map(|failure| Finding {
         kind: Kind::Stuck,
         module: failure.module,
         place: failure.task,
         message: failure.why,
-    }))
+    });
+    Ok(findings.find(|it| host.leader.known.lacks(it)))
 }
 
 /// For a host on which work is still due after all the entries that it allows.
-pub(super) fn endless(host: &Host) -> Finding {
+pub(super) fn endless(host: &Host) -> Option<Finding> {
     let module = host.view().next_alarm().map(|(name, _)| name.into()).unwrap_or_default();
     let message = "it is due again and again, although no time passes".into();
-    Finding { kind: Kind::Stuck, module, place: "alarm".into(), message }
+    let finding = Finding { kind: Kind::Stuck, module, place: "alarm".into(), message };
+    Some(finding).filter(|it| host.leader.known.lacks(it))
 }

@@ -6,17 +6,20 @@
 mod expect;
 mod finding;
 mod json;
+mod known;
 mod lines;
 mod profile;
 mod read;
 mod reply;
 mod session;
 mod step;
+mod told;
 mod types;
 mod was;
 mod write;
 
 pub use finding::{Finding, Kind, check};
+pub(crate) use known::Known;
 pub use lines::{LineError, lines};
 pub use read::examples;
 pub use session::{Environment, Replied, Session, Verdict};

@@ -15,7 +15,7 @@ use crate::{Activation, Answer, Call, Caller, Host};
 
 /// The lines that [`step`] reads.
 const STEPS: &str =
-    "call answer advance work outage elect retry poll close rollback grant target seed index";
+    "call answer advance work outage elect retry poll close rollback grant target seed index known";
 /// Those that need a session.
 const OTHERS: &str = "activate restore send effects rows mark reset strict";
 
@@ -65,6 +65,7 @@ pub(super) fn step(verb: &str, line: &mut Members, host: &Host) -> Result<Step, 
         "grant" => Step::Grant { who: line.take(verb)?, roles: line.take("roles")? },
         "target" => Step::Target(target(line)?),
         "seed" => Step::Seed(line.take(verb)?),
+        "known" => Step::Known(line.take(verb)?),
         "index" => Step::Index(line.take(verb)?),
         _ => unreachable!("`{verb}` needs a session"),
     };

@@ -16,7 +16,7 @@ use super::json::{Members, Object};
 use super::reply::{self, Form};
 use super::was::{self, Was};
 use super::{Done, Finding, LineError, Step, expect, finding, lines, read, types};
-use crate::{Called, Code, Error, Host, Mark};
+use crate::{Called, Code, EFFECTS_UNCHECKED, Error, Host, Mark};
 
 /// What a session needs from the program around it: files, and how a node shows things.
 pub trait Environment {
@@ -210,6 +210,7 @@ impl<'a, E: Environment> Session<'a, E> {
                 line.end()?;
                 *self.host = self.environment.restore(self.host.engine().clone(), &source)?;
                 (self.streams, self.mark) = Default::default();
+                ran.reply = Object::default().unless_empty("warnings", self.warnings());
             }
             "mark" => {
                 line.yes("mark").and(line.end())?;
@@ -232,6 +233,12 @@ impl<'a, E: Environment> Session<'a, E> {
             }
         }
         Ok(ran)
+    }
+
+    /// Tells of invariants that cannot run.
+    fn warnings(&self) -> Vec<String> {
+        let modules = self.host.unchecked_effects();
+        modules.iter().map(|name| format!("{name}: {EFFECTS_UNCHECKED}")).collect()
     }
 
     fn set_mark(&mut self) -> Result<(), String> {
@@ -277,6 +284,7 @@ impl<'a, E: Environment> Session<'a, E> {
         if let Some(name) = changed.filter(|_| done.finding.is_none()) {
             let module = types::module(self.host, name)?;
             reply = reply.with("code", "OK").with("module", name).with("version", module.version());
+            reply = reply.unless_empty("warnings", self.warnings());
         }
         let reply = reply::done(reply, &done);
         Ok(Ran { reply, step: Some(step), finding: done.finding, refusal: None, output })
@@ -299,7 +307,8 @@ impl<'a, E: Environment> Session<'a, E> {
         let output = Some(form.method.output());
         let called = Some(self.host.send(stream, request).map_err(words)?);
         let (runs, form) = (self.host.take_runs(), self.streams.remove(&stream));
-        let done = Done { called, finding: finding::trap(&runs), runs, answered: None };
+        let done =
+            Done { called, finding: finding::trap(&runs, self.host), runs, ..Done::default() };
         let reply = reply::done(self.called(&done, form), &done);
         Ok(Ran { reply, finding: done.finding, output, ..Ran::default() })
     }

@@ -7,7 +7,7 @@ use balsa_engine::state_machine::Fate;
 use balsa_protocol::command as pb;
 
 use super::finding::{self, Finding, check};
-use crate::{Activation, Answer, Call, Called, Code, Error, Host, Run};
+use crate::{Activation, Answer, Call, Called, Code, Error, Host, Outcome, Run};
 
 /// A line of a script that acts on the host. Cheap to clone.
 #[derive(Debug, Clone, PartialEq)]
@@ -43,6 +43,8 @@ pub enum Step {
     Seed(u64),
     /// `{"index":40}`: see [`Host::skip_to`].
     Index(u64),
+    /// `{"known":"seat 0"}`: findings with this text are only counted.
+    Known(String),
 }
 
 /// A module's first or next version.
@@ -76,6 +78,8 @@ pub struct Done {
     pub answered: Option<(pb::Effect, Option<Fate>)>,
     /// All code that has run.
     pub runs: Vec<Run>,
+    /// Whether it may have changed effects that an invariant reads.
+    pub touches_effects: bool,
     /// The first bug that it has shown.
     pub finding: Option<Finding>,
 }
@@ -91,13 +95,17 @@ impl Step {
     /// Runs it, and looks for all findings but those of [`check`].
     pub fn run(&self, host: &mut Host) -> Result<Done, Error> {
         let mut done = Done::default();
+        let index = host.index();
         let acted = self.act(host, &mut done);
         done.runs = host.take_runs();
+        done.touches_effects = host.leader.sent.is_wanted
+            && host.index() != index
+            && done.called.as_ref().is_none_or(|it| matches!(it.outcome, Outcome::Ok(_)));
         match acted {
             Ok(()) => done.finding = finding::among(&done.runs, host)?.or(done.finding),
             // A migration may refuse, but not trap.
             Err(refused @ Error::Refused(_)) => {
-                done.finding = Some(finding::trap(&done.runs).ok_or(refused)?);
+                done.finding = Some(finding::trap(&done.runs, host).ok_or(refused)?);
             }
             Err(error) => return Err(error),
         }
@@ -113,16 +121,17 @@ impl Step {
         Ok(done)
     }
 
-    /// Whether it can have broken an invariant, which depends on rows, code and time.
+    /// Whether it can have broken an invariant, which depends on rows, effects, code and time.
     pub fn needs_check(&self, done: &Done) -> bool {
         use Step::{Activate, Advance, Rollback, Work};
         done.has_written()
+            || done.touches_effects
             || matches!(self, Activate(_) | Rollback { .. } | Advance { .. } | Work(_))
     }
 
     fn act(&self, host: &mut Host, done: &mut Done) -> Result<(), Error> {
         let mut advance = |host: &mut Host, ms| {
-            done.finding = (!host.advance(ms)?).then(|| finding::endless(host));
+            done.finding = (!host.advance(ms)?).then(|| finding::endless(host)).flatten();
             Ok::<_, Error>(())
         };
         match self {
@@ -161,6 +170,7 @@ impl Step {
             }
             Self::Retry => host.retry_handlers()?,
             Self::Seed(seed) => host.set_seed(*seed),
+            Self::Known(text) => host.leader.known.add(text)?,
             Self::Index(index) => host.skip_to(*index)?,
         }
         Ok(())

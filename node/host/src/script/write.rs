@@ -53,6 +53,7 @@ impl Step {
             }
             Self::Retry => Object::of("retry", true),
             Self::Seed(seed) => Object::of("seed", *seed),
+            Self::Known(text) => Object::of("known", &**text),
             Self::Index(index) => Object::of("index", *index),
         };
         line.to_string()

@@ -6,6 +6,7 @@ mod calls;
 mod effects;
 mod marks;
 mod modules;
+mod sent;
 mod time;
 
 use balsa_engine::testing::{Text, engine, relay};

@@ -46,13 +46,18 @@ fn the_invariant_waits_for_indexes_and_migrations() {
     use crate::collections::Migration;
     static MIGRATING: Collections =
         collections![PRICES].migrations(&[Migration::in_steps("m", |_, _| Ok(Bytes::new()))]);
-    let broken = Exports::new("a", "0.2.0", &[]).invariant(|_| Err(Status::internal("broken")));
-    assert_eq!(fault(&mut Host::of(broken)), "broken");
-    for collections in [&INDEXED, &MIGRATING] {
-        let mut host = host(&[1, 2, 3]);
-        host.upgrade(broken.collections(collections)).unwrap();
-        assert_eq!(host.check(), Ok(()));
-        host.advance(SECOND);
-        assert_eq!(fault(&mut host), "broken");
+    let plain = Exports::new("a", "0.2.0", &[]);
+    for broken in [
+        plain.invariant(|_| Err(Status::internal("broken"))),
+        plain.effects_invariant(|_, _| Err(Status::internal("broken"))),
+    ] {
+        assert_eq!(fault(&mut Host::of(broken)), "broken");
+        for collections in [&INDEXED, &MIGRATING] {
+            let mut host = host(&[1, 2, 3]);
+            host.upgrade(broken.collections(collections)).unwrap();
+            assert_eq!(host.check(), Ok(()));
+            host.advance(SECOND);
+            assert_eq!(fault(&mut host), "broken");
+        }
     }
 }

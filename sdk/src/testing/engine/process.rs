@@ -35,7 +35,7 @@ impl Process {
         let Some(reply) = read.ok().and_then(|_| Json::parse(&text)) else {
             panic!("`balsa module host` has not replied; is balsa older than this SDK? {text}");
         };
-        for line in ["logs", "errors"].iter().flat_map(|name| reply.get(name).items()) {
+        for line in ["logs", "errors", "warnings"].iter().flat_map(|name| reply.get(name).items()) {
             eprintln!("{}", line.text());
         }
         if *reply.get("finding") != Json::Null {

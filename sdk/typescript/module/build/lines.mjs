@@ -49,7 +49,7 @@ function digits(number) {
  * @param {string} segment
  * @returns {Generator<number>}
  */
-function* numbers(segment) {
+export function* numbers(segment) {
   let [bits, shift] = [0, 0];
   for (const letter of segment) {
     const digit = BASE64.indexOf(letter);

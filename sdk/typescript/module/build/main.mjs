@@ -1,10 +1,12 @@
 // @ts-check
 // The part of a build that needs Node.js. `balsa` runs it in the project, and names a folder with
-// the files `runtime` and `metadata`. It adds `memory`, `declaration`, `edits`, `marks` and
-// `frames`.
+// the files `runtime` and `metadata`. It adds `memory`, `declaration`, `edits`, `marks`,
+// `frames` and `constants`.
 
 import { once } from "node:events";
+import { writeFileSync } from "node:fs";
 import { Worker } from "node:worker_threads";
+import { constants } from "./constants.mjs";
 import { lineTable, mapTrace } from "./lines.mjs";
 
 /** Top-level code has no fuel, so only time ends a loop. */
@@ -21,6 +23,8 @@ async function build(folder) {
     throw new Error(`${error.message}; run \`npm install\``);
   });
   const { code, map } = await bundle();
+  const isOwn = (/** @type {string} */ file) => !isSdk(file) && !/node_modules\/|:\/\//.test(file);
+  writeFileSync(`${folder}/constants`, constants(code, map, isOwn));
   const table = lineTable(map, isSdk);
   const hook = `globalThis.__balsaTrace = (${mapTrace}).bind(null, ${JSON.stringify(table)});`;
   // The hook runs first, but stands last, so that the lines keep their numbers.

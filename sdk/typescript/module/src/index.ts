@@ -12,6 +12,7 @@ export { type Init, type MessageType, decode, encode } from "./message.ts";
 export { type Migration, migration } from "./migration.ts";
 export { type ModuleDefinition, defineModule } from "./module.ts";
 export type { Sender } from "./sender.ts";
+export type { Effects, Sent } from "./sent.ts";
 export { Code, Status } from "./status.ts";
 export { type HttpRequest, type Target, target } from "./target.ts";
 export { type Timer, type Timers, job, timer, timers } from "./timers.ts";

@@ -1,8 +1,10 @@
 import { type Context, type Done, type View, context } from "./context.ts";
 import { Response } from "./handler.ts";
 import type { Migration } from "./migration.ts";
+import type { SentRecord } from "./native.d.ts";
 import { action, declared, expectOptions, native } from "./runtime.ts";
 import { sender } from "./sender.ts";
+import { type Effects, effects } from "./sent.ts";
 import type { Method, Served } from "./service.ts";
 import { Status } from "./status.ts";
 
@@ -23,9 +25,12 @@ export interface ModuleDefinition {
   init?: (ctx: Context) => Done;
   /** Runs after each activation, and when the settings change. If it throws, that is refused. */
   configure?: (ctx: Context) => Done;
-  /** Throws if the state is wrong. Only tests and `balsa module fuzz` run it. */
+  /** Throws if the state is wrong. No node runs it. */
   // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- `false` would mean nothing
   invariant?: (ctx: View) => void | undefined;
+  /** The same, with all that the module has sent. Only test hosts run it. */
+  // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- as above
+  effectsInvariant?: (ctx: View, effects: Effects) => void | undefined;
   /** In the order in which they run. Never rename or remove one. */
   migrations?: readonly Migration[];
   /** Collections whose rows are deleted after the migrations, which can still read them. */
@@ -52,6 +57,7 @@ const OPTIONS: (keyof ModuleDefinition)[] = [
   "init",
   "configure",
   "invariant",
+  "effectsInvariant",
   "migrations",
   "deleting",
   "understands",
@@ -63,9 +69,9 @@ const OPTIONS: (keyof ModuleDefinition)[] = [
   "limits",
 ];
 
-function throwing(invariant: (ctx: View) => unknown): (ctx: View) => void {
-  return (ctx) => {
-    if (invariant(ctx) === undefined) return;
+function throwing<All extends unknown[]>(invariant: (...all: All) => unknown) {
+  return (...all: All): void => {
+    if (invariant(...all) === undefined) return;
     throw new TypeError("an invariant must throw if the state is wrong, and return nothing");
   };
 }
@@ -89,11 +95,15 @@ export function defineModule(definition: ModuleDefinition): ModuleDefinition {
   }
   declared.reproducibleRandomValues = rest.reproducibleRandomValues === true;
   declared.isComplete = true;
+  const { effectsInvariant } = definition;
   native.define({
     ...rest,
     init: init && action("init", init),
     configure: configure && action("configure", configure),
     invariant: invariant && throwing(invariant),
+    effectsInvariant:
+      effectsInvariant &&
+      throwing((ctx: View, all: SentRecord[]) => effectsInvariant(ctx, effects(all))),
     status: Status,
     context,
     sender,

@@ -105,6 +105,30 @@ export interface HttpAnswer {
   body: Uint8Array;
 }
 
+/** `Sent` of `module.proto`. */
+export interface SentRecord {
+  key: string;
+  target: string;
+  method: Effect["method"];
+  path: string;
+  headers: [string, string][];
+  body: Uint8Array;
+  hasEnded: boolean;
+  isCertain: boolean;
+  hasSucceeded: boolean;
+  mayHaveActed: boolean;
+  isWithdrawn: boolean;
+  isHandled: boolean;
+  /** Also for gRPC. */
+  response?: HttpAnswer;
+  reason?: string;
+  /** If this version has it: what it gets, or why that does not decode. */
+  handler?: Id;
+  tag?: unknown;
+  answer?: unknown;
+  error?: Error;
+}
+
 export interface Effect {
   target: string;
   method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE" | "GRPC";
@@ -148,6 +172,8 @@ export interface Definition {
   /** `Native.config` needs it. */
   configure?: Code | undefined;
   invariant?: Code | undefined;
+  /** Also gets a list of `SentRecord`. */
+  effectsInvariant?: Code | undefined;
   /** The paths that `Native.invoke` accepts, and the targets of effects. */
   calls?: readonly string[] | undefined;
   targets?: readonly string[] | undefined;

@@ -116,6 +116,8 @@ type Begin = <Path extends string>(path: Constant<Path>) => HttpRequest;
 
 /** A service that an operator has configured under a name. */
 export interface Target {
+  /** @internal */
+  readonly name?: string;
   get: Begin;
   post: Begin;
   put: Begin;
@@ -140,6 +142,7 @@ export function target(name: string): Target {
     return new HttpRequest({ target: name, method, path: path.slice(0, at), query });
   };
   return {
+    name,
     get: begin("GET"),
     post: begin("POST"),
     put: begin("PUT"),

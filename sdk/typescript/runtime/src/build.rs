@@ -162,6 +162,7 @@ fn edits(module: &Definition) -> String {
         (module.targets.is_empty(), "import send\nimport send_keyed\nimport withdraw\n"),
         (module.handlers().next().is_none(), "export balsa_answer\n"),
         (!module.is_editable, "export balsa_edit\n"),
+        (module.effects_invariant.is_none(), "export balsa_check_effects\n"),
         (module.invariant.is_none(), "section balsa.no_invariant\n"),
     ];
     edits.into_iter().filter_map(|(applies, lines)| applies.then_some(lines)).collect()

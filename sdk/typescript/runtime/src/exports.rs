@@ -36,6 +36,7 @@ exports! {
     balsa_answer(len) -> u32 = enter_answer(len, effects::answer);
     balsa_edit(len) -> u32 = enter_edit(len, edit::run);
     balsa_check() -> u32 = enter_init(|ctx| sdk().run_check(ctx));
+    balsa_check_effects(len) -> u32 = enter_answer(len, effects::check);
     build_compile(len) = build::compile(&input(len));
     build_describe(len) = build::describe(input(len));
 }

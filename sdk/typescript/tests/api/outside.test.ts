@@ -79,3 +79,28 @@ test("a handler of gRPC gets a message or a Status", async () => {
   await host.answer(b, Status.notFound("gone"));
   expect(Object.fromEntries(await peek("notes"))).toEqual({ a: "5n", b: [Code.NotFound, "gone"] });
 });
+
+test("an invariant sees waiting and ended effects", async () => {
+  await run("charge", "a");
+  await run("withdraw", await run("charge", "b"));
+  for (const name of "cd") await run("remote", name);
+  const [a, b, c, d] = await host.effects();
+  await host.answer(b, { outcome: "unsent" });
+  await host.answer(a, { status: 201, body: "paid" });
+  await host.answer(c, { response: { nowMs: 5n } });
+  await host.answer(d, Status.notFound("gone"));
+  const error = await run("notify", "show").catch(String);
+  expect(JSON.parse(/\{"mail".*\}/.exec(error)![0])).toMatchObject({
+    mail: [{ text: "show" }, null, false],
+    charges: [
+      { key: a!.key, tag: { id: "7n" }, outcome: "paid", hasSucceeded: true, isHandled: true },
+      { body: "card=b&cents=5", headers: { "x-try": "2" }, isWithdrawn: true, mayHaveActed: false },
+    ],
+    calls: [
+      ["c", "c", "5n"],
+      ["d", "d", "gone"],
+      [null, "c", "5n"],
+      [null, "d", "gone"],
+    ],
+  });
+});

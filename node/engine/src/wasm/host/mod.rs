@@ -183,7 +183,8 @@ impl Guest<'_> {
             | Export::Alarm
             | Export::AlarmFailed
             | Export::Answer
-            | Export::Check => Ok(()),
+            | Export::Check
+            | Export::CheckEffects => Ok(()),
             export @ (Export::Init
             | Export::Migrate
             | Export::Configure

@@ -121,7 +121,10 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
     let mut bytes = [&index[..], &time, &context.random].concat();
     let Call { situation, export, access, .. } = &guest.run.call;
     situation.encode(
-        matches!((export, access), (Export::Call(_) | Export::Check, Access::Read { .. })),
+        matches!(
+            (export, access),
+            (Export::Call(_) | Export::Check | Export::CheckEffects, Access::Read { .. })
+        ),
         &mut bytes,
     );
     let to = to.of_mut(guest.memory)?;

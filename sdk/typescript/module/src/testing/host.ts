@@ -203,7 +203,7 @@ export class TestHost {
 
   async #ask(step: object): Promise<Reply> {
     const reply = await this.#process.ask(step);
-    for (const line of [...(reply.logs ?? []), ...(reply.errors ?? [])]) {
+    for (const line of [...(reply.logs ?? []), ...(reply.errors ?? []), ...(reply.warnings ?? [])]) {
       this.logs.push(line);
       console.log(line);
     }

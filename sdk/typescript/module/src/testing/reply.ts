@@ -25,6 +25,7 @@ export interface Reply {
   profile?: Profile;
   logs?: string[];
   errors?: string[];
+  warnings?: string[];
   time_ms?: number;
   failed?: string;
   error?: string;

@@ -120,23 +120,80 @@ pub(crate) fn answer(_: &mut Context, input: Bytes) -> Result<(), Status> {
 
 /// The property `answer` of an `Answer`.
 fn outcome(handler: &Declared, response: &abi::Response) -> Result<Js, Status> {
-    let abi::Response { status, headers, body } = response;
+    let abi::Response { status, body, .. } = response;
     match (&handler.kind, *status) {
         (Kind::Handler(Some(of)), 0) => protos::decode(*of, body, Code::Internal, "the answer"),
         (Kind::Handler(Some(_)), code @ ..100) => {
             let message = String::from_utf8_lossy(body).into_owned();
             Ok(call::status_to_js(&Status::new(dynamic::code(code), message))?)
         }
-        (Kind::Handler(None), status @ 100..) => {
-            let header = |it: &Header| Js::pair(Js::text(&it.name)?, Js::text(&it.value)?);
-            let answer = Js::empty(Some(&definition::get().response))?;
-            answer.set("status", f64::from(status).into())?;
-            answer.set("headers", Js::array(headers.iter().map(header))?)?;
-            answer.set("body", Js::bytes(body)?)?;
-            Ok(answer)
-        }
+        (Kind::Handler(None), 100..) => Ok(undecoded(response)?),
         _ => {
             Err(Status::internal("the handler has changed between HTTP and gRPC since the request"))
         }
     }
+}
+
+/// An `HttpAnswer`.
+fn undecoded(response: &abi::Response) -> Result {
+    let answer = Js::empty(Some(&definition::get().response))?;
+    answer.set("status", f64::from(response.status).into())?;
+    answer.set("headers", pairs(&response.headers)?)?;
+    answer.set("body", Js::bytes(&response.body)?)?;
+    Ok(answer)
+}
+
+fn pairs(headers: &[Header]) -> Result {
+    Js::array(headers.iter().map(|it| Js::pair(Js::text(&it.name)?, Js::text(&it.value)?)))
+}
+
+/// Runs `effectsInvariant` with the input of `balsa_check_effects`.
+pub(crate) fn check(ctx: &mut Context, input: Bytes) -> Result<(), Status> {
+    let module = definition::get();
+    let Some(invariant) = &module.effects_invariant else { return Ok(()) };
+    module.sdk.run_if_built(ctx, || {
+        let all = Js::array(abi::SentEffects::from_stored(input)?.effects.into_iter().map(record))?;
+        call::run(Mode::Query, invariant, [&module.context, &all])?;
+        Ok(())
+    })
+}
+
+/// A `SentRecord`.
+fn record(mut sent: abi::Sent) -> Result {
+    let effect = sent.effect.take().unwrap_or_default();
+    let record = Js::object([
+        ("key", Js::text(&sent.key)?),
+        ("target", Js::text(&effect.target)?),
+        ("method", Js::text(&effect.method)?),
+        ("path", Js::text(&effect.path)?),
+        ("headers", pairs(&effect.headers)?),
+        ("body", Js::bytes(&effect.body)?),
+        ("hasEnded", sent.has_ended.into()),
+        ("isCertain", sent.is_certain.into()),
+        ("hasSucceeded", sent.has_succeeded().into()),
+        ("mayHaveActed", sent.may_have_acted().into()),
+        ("isWithdrawn", sent.is_withdrawn.into()),
+        ("isHandled", sent.is_handled.into()),
+    ])?;
+    match &sent.response {
+        Some(response) => record.set("response", undecoded(response)?)?,
+        None => record.set("reason", Js::text(&sent.reason)?)?,
+    }
+    if let Some(handler) = definition::get().handlers().find(|it| it.name == effect.handler) {
+        record.set("handler", handler.id.into())?;
+        if let Err(status) = add_decoded(&record, handler, effect.tag, &sent) {
+            record.set("error", call::status_to_js(&status)?)?;
+        }
+    }
+    Ok(record)
+}
+
+fn add_decoded(to: &Js, handler: &Declared, tag: Bytes, sent: &abi::Sent) -> Result<(), Status> {
+    let _scope = Scope::of(handler.id);
+    let tag = Stored::from_stored(tag).map_err(|it| dynamic::status_at(it, "the tag"))?;
+    to.set("tag", tag.value()?)?;
+    if let Some(response) = &sent.response {
+        to.set("answer", outcome(handler, response)?)?;
+    }
+    Ok(())
 }

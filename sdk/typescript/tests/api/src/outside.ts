@@ -1,8 +1,8 @@
 // Calls and effects.
 
-import { Status, handler, target, value } from "balsa-sdk";
-import { Lock, NotHeld, Order } from "./proto.ts";
-import { type Scripts, caught, note } from "./state.ts";
+import { type Effects, Status, type View, handler, target, value } from "balsa-sdk";
+import { AcquireRequest, Lock, NotHeld, Order } from "./proto.ts";
+import { type Scripts, caught, note, show } from "./state.ts";
 
 const payments = target("payments");
 const locks = target("locks");
@@ -42,3 +42,20 @@ export const outside: Scripts = {
   withdraw: (ctx, key) => payments.withdraw(ctx, key),
   remote: (ctx, name) => locks.grpc(Lock.acquire, { name }).send(ctx, acquired, name),
 };
+
+/** After a mail with the text "show", it fails with all that it sees. */
+export function effectsInvariant(_: View, effects: Effects): void {
+  const mail = effects.http(payments).find((it) => it.text() === '{"text":"show"}');
+  if (!mail) return;
+  const charges = effects.of(charged).map((it) => ({
+    ...it,
+    body: it.text(),
+    outcome: it.outcome?.answer?.text() ?? it.outcome?.reason,
+  }));
+  const calls = [...effects.of(acquired), ...effects.grpc(locks, Lock.acquire)].map((it) => {
+    const answer = it.outcome?.answer;
+    const read = answer instanceof Status ? answer.message : answer?.nowMs;
+    return [it.tag, it.message(AcquireRequest).name, read];
+  });
+  throw Status.internal(show({ mail: [mail.json(), mail.outcome, mail.isHandled], charges, calls }));
+}

@@ -4,7 +4,7 @@ import type { Context, ModuleDefinition, Sender, StoredMap, View } from "balsa-s
 import { Status, key, value } from "balsa-sdk";
 import { collections } from "./collections.ts";
 import { mistakes, refuse } from "./mistakes.ts";
-import { outside } from "./outside.ts";
+import { effectsInvariant, outside } from "./outside.ts";
 import { Lock, Order, type Orders, type Result, Shop } from "./proto.ts";
 import { type Scripts, caught, lastId, notes, shelves, show, totals } from "./state.ts";
 import { timing } from "./timers.ts";
@@ -120,6 +120,7 @@ export function shop(orders: StoredMap<bigint, Order>, more: Scripts = {}): Modu
     limits: { commandFuel: 500_000_000 },
     init: (ctx) => lastId.set(ctx, 100n),
     configure: settings,
+    effectsInvariant,
     invariant(ctx) {
       if (orders.has(ctx, 13n)) throw Status.internal("order 13 is unlucky");
     },
