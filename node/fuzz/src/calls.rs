@@ -6,12 +6,15 @@ use balsa_engine::wasm::{Method, MethodKind, Module};
 use balsa_host::{Call, Caller};
 use prost_reflect::Value;
 
+use crate::behaviour::wording;
 use crate::dice::Dice;
 use crate::values::{Draw, NAMES, Schema, TypeId};
 
 /// Calls that are kept for each method, and the size of their requests.
 const MODELS_MAX: usize = 16;
 const MODEL_BYTES_MAX: usize = 1024;
+/// After so many refusals and no success, a method may wait for a word rather than for a state.
+const PATIENCE: u64 = 200;
 
 /// A method, with what the search has learnt about it.
 #[derive(Debug)]
@@ -28,6 +31,9 @@ pub(crate) struct Callable {
     examples: Vec<Call>,
     /// Calls that have succeeded.
     models: Vec<Call>,
+    /// Until then: a call for each kind of refusal, in the order in which they were first seen.
+    refused: Vec<(u64, Call)>,
+    refusals: u64,
     /// About the median of its refusals.
     refusal_fuel: u64,
 }
@@ -52,6 +58,8 @@ impl Callable {
                 .cloned()
                 .collect(),
             models: Vec::new(),
+            refused: Vec::new(),
+            refusals: 0,
             refusal_fuel: 0,
         };
         module.methods().iter().filter(|it| option(it, "login").is_none()).map(callable).collect()
@@ -59,7 +67,14 @@ impl Callable {
 
     pub(crate) fn draw(&self, draw: &mut Draw<'_>, callers: &[Arc<Caller>]) -> Call {
         let models = draw.dice.among([&self.examples[..], &self.models, &self.models, &[]]);
-        let model = draw.dice.pick(models);
+        let mut model = draw.dice.pick(models);
+        let is_shut = self.models.is_empty() && self.refusals > PATIENCE;
+        if model.is_none() && is_shut && draw.dice.percent(40) {
+            draw.prefer_constants();
+            // A later kind of refusal tends to come from a later check.
+            let refused = draw.dice.recent(&self.refused).map(|(_, call)| call);
+            model = refused.filter(|_| !self.collects && draw.dice.percent(60));
+        }
         let request = match model {
             _ if !self.collects => draw.message(self.request, model.map(|it| &it.request)),
             Some(model) => model.request.clone(),
@@ -82,11 +97,30 @@ impl Callable {
         Call { method: self.path.clone(), request, caller, metadata, key: String::new() }
     }
 
+    pub(crate) fn has_models(&self) -> bool {
+        !self.models.is_empty()
+    }
+
     /// Whether a refused call has used more fuel than most, and so has passed more checks.
     pub(crate) fn came_far(&mut self, fuel: u64) -> bool {
         let usual = if self.refusal_fuel == 0 { fuel } else { self.refusal_fuel };
         self.refusal_fuel = fuel.clamp(usual - usual / 16, usual + usual / 16);
         fuel > usual
+    }
+
+    /// Keeps a call with a new kind of refusal, so that its fields can be guessed one by one.
+    pub(crate) fn note_refusal(&mut self, call: &Call, message: &str) {
+        self.refusals += 1;
+        let is_full = self.refused.len() == MODELS_MAX;
+        if is_full || !self.models.is_empty() || call.request.len() > MODEL_BYTES_MAX {
+            return;
+        }
+        let request = String::from_utf8_lossy(&call.request);
+        let own: Vec<_> = message.split(' ').filter(|word| !request.contains(word)).collect();
+        let kind = wording(&own.join(" "));
+        if self.refused.iter().all(|(other, _)| *other != kind) {
+            self.refused.push((kind, call.clone()));
+        }
     }
 
     /// Keeps a call that has succeeded, to vary it later.

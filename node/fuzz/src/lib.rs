@@ -1,13 +1,15 @@
 //! Searches for the bugs of a module on a [`balsa_host::Host`].
 //!
-//! A [`Search`] makes many short runs from one state. It knows a module only by its descriptors and
-//! by what it does, and the same seed gives the same steps. docs/internals/search.md has the design.
+//! A [`Search`] makes many short runs from one state. It knows a module only by its descriptors, its
+//! constants and what it does, and the same seed gives the same steps.
+//! docs/internals/search.md has the design.
 
 mod answers;
 mod behaviour;
 mod calls;
 mod corpus;
 mod dice;
+mod ids;
 mod player;
 mod search;
 mod shrink;
@@ -18,6 +20,7 @@ mod values;
 #[cfg(test)]
 mod tests;
 
-pub use search::{Failure, Plan, Search};
+pub use search::{Failure, Plan, Sample, Search};
 pub use shrink::shrink;
 pub use tally::{Calls, Tally};
+pub use values::Constants;

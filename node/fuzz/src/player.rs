@@ -11,6 +11,7 @@ use balsa_protocol::command::Effect;
 use crate::answers::Answers;
 use crate::calls::{Callable, callers};
 use crate::dice::Dice;
+use crate::ids::Ids;
 use crate::values::{Draw, Schema, Taste, TypeId, Values};
 use crate::{Plan, time};
 
@@ -109,6 +110,15 @@ impl Player {
                 _ => answers.add(step, None),
             }
         }
+        // A sample has its own caller, who would seldom meet another.
+        let callers = callers(&plan.roles, &calls);
+        answers.ids = Ids::of(own.iter().chain(&others));
+        for sample in &plan.samples {
+            match &sample.step {
+                Step::Call(call) => calls.push(call),
+                step => answers.add(step, sample.effect.as_ref()),
+            }
+        }
         let version = |module| Version {
             methods: Callable::all(module, &mut schema, &calls),
             weights: Vec::new(),
@@ -117,13 +127,13 @@ impl Player {
         let versions = own.iter().map(version).collect();
         let callees = others.iter().filter(|_| own.iter().any(Module::invokes));
         let callees = callees.flat_map(|it| Callable::all(it, &mut schema, &calls));
-        let (mut dice, callers) = (Dice::new(plan.seed), callers(&plan.roles, &calls));
+        let mut dice = Dice::new(plan.seed);
         Ok(Self {
             callees: callees.filter(|it| it.is_command).collect(),
             has_effects: own.iter().chain(&others).any(Module::sends),
             habits: Habits::draw(&mut dice, &callers),
             module: plan.module.clone(),
-            values: Values::new(schema),
+            values: Values { constants: plan.constants.clone(), ..Values::new(schema) },
             run: Situation::default(),
             dice,
             answers,
@@ -292,6 +302,7 @@ impl Player {
             Outcome::Status(status) => {
                 let came_far = done.runs.last().is_some_and(|run| method.came_far(run.fuel));
                 self.values.odds.settle(came_far && self.dice.percent(15));
+                method.note_refusal(call, &status.message);
                 if status.code == NOT_FOUND && method.module == self.module {
                     self.values.memory.note_missing(&mut self.dice, &status.message);
                 }
@@ -302,7 +313,13 @@ impl Player {
         // A command without writes may only have been ignored.
         let is_good = has_written || !method.is_command;
         self.values.odds.settle(is_good || self.dice.percent(10));
-        if self.dice.percent(if is_good { 30 } else { 2 }) {
+        let chance = match is_good {
+            // It may have been a lucky guess.
+            true if !method.has_models() => 100,
+            true if self.habits.taste.constant == 0 => 30,
+            _ => 2,
+        };
+        if self.dice.percent(chance) {
             method.learn(&mut self.dice, call);
         }
         if !method.collects && (has_written || self.dice.percent(30)) {

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use balsa_host::script::{Done, Finding, Kind, Step, check};
 use balsa_host::{Error, Host, Mark};
+use balsa_protocol::command::Effect;
 
-use crate::Tally;
 use crate::behaviour::{Behaviour, mix, wording};
 use crate::corpus::Corpus;
 use crate::player::Player;
+use crate::{Constants, Tally};
 
 /// Steps that a run draws. Long runs make the invariant slow, but some bugs need many rows.
 const LENGTHS: [usize; 4] = [12, 25, 40, 60];
@@ -26,12 +27,27 @@ pub struct Plan {
     pub seed: u64,
     /// Scripts that runs begin with, and whose calls and answers they vary.
     pub examples: Vec<Vec<Step>>,
+    /// Single calls and answers to vary.
+    pub samples: Vec<Sample>,
+    /// Steps that runs can begin with. Unlike an example, they need not fit the first state.
+    pub opening: Vec<Step>,
+    /// Those of the module's code, in groups. Earlier groups are drawn more often.
+    pub constants: Vec<Constants>,
     /// The step that activates the new version, if the host has the old one.
     pub upgrade: Option<Step>,
     /// Roles that some of the callers have.
     pub roles: Vec<String>,
     /// Leaves out the invariant, for benchmarks.
     pub skips_check: bool,
+}
+
+/// A call or an answer that has really happened.
+#[derive(Debug, Clone)]
+pub struct Sample {
+    /// What it was.
+    pub step: Step,
+    /// What an answer was for.
+    pub effect: Option<Effect>,
 }
 
 /// A bug, and the way to it.
@@ -50,7 +66,9 @@ pub struct Search {
     /// Whether timers or effects wait there already, as in a backup.
     begins_at_work: bool,
     module: String,
-    examples: Vec<Arc<[Step]>>,
+    /// The examples, and then the opening.
+    scripts: Vec<Arc<[Step]>>,
+    examples: usize,
     skips_check: bool,
     player: Player,
     corpus: Corpus,
@@ -101,11 +119,13 @@ impl Search {
     pub fn new(host: &mut Host, plan: Plan) -> Result<Self, Error> {
         let player = Player::new(host, &plan)?;
         host.take_runs();
+        let opening = Some(plan.opening).filter(|it| !it.is_empty());
         Ok(Self {
             start: host.mark()?,
             begins_at_work: host.next_due_ms().is_some() || !host.effects()?.is_empty(),
             module: plan.module,
-            examples: plan.examples.into_iter().map(Arc::from).collect(),
+            examples: plan.examples.len(),
+            scripts: plan.examples.into_iter().chain(opening).map(Arc::from).collect(),
             skips_check: plan.skips_check,
             tally: Tally::of(player.methods()),
             player,
@@ -151,14 +171,16 @@ impl Search {
 
     /// Follows an example or an earlier run for a while, or neither.
     fn open(&mut self, host: &mut Host, goes_on: GoesOn<'_>) -> Result<(), End> {
-        if let Some(example) = self.examples.get(self.tally.runs as usize).cloned() {
+        if let Some(example) = self.scripts[..self.examples].get(self.tally.runs as usize).cloned()
+        {
+            self.player.answers.ids.begin_example();
             return example
                 .iter()
                 .try_for_each(|it| self.take(host, goes_on, it.clone(), Origin::Example));
         }
         let dice = &mut self.player.dice;
         let earlier = if dice.percent(50) { self.corpus.pick(dice) } else { None };
-        let (model, mut origin) = match (earlier, dice.pick(&self.examples)) {
+        let (model, mut origin) = match (earlier, dice.pick(&self.scripts)) {
             (Some(earlier), _) => (earlier, Origin::Replay),
             (None, Some(example)) if dice.percent(90) => (example.clone(), Origin::Drawn),
             _ => return Ok(()),
@@ -242,6 +264,10 @@ impl Search {
             self.player.answers.add(&step, Some(effect));
         }
         let shape = self.player.note(host, &step, &done)?;
+        if !self.player.is_old() {
+            let own = done.runs.iter().filter(|run| run.module == self.module);
+            own.for_each(|run| self.tally.count_run(run));
+        }
         let is_set_up = !self.run.is_past_set_up && self.player.is_set_up(&step);
         self.run.is_past_set_up = !is_set_up;
         if is_switch(&step) {

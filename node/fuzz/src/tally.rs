@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use balsa_engine::wasm::Export;
 use balsa_host::script::{Done, Step};
-use balsa_host::{Error, Outcome, why};
+use balsa_host::{Error, Outcome, Run, why};
 
 use crate::behaviour::{kind, wording};
 use crate::calls::Callable;
@@ -25,6 +25,8 @@ pub struct Tally {
     pub behaviours: u64,
     /// The calls of each method, those of callees too, by its gRPC path.
     pub methods: BTreeMap<String, Calls>,
+    /// What the version under test has run, by a method's path or a task such as `timer expiries`.
+    pub code: BTreeMap<String, Calls>,
     /// Commands of the version under test that have succeeded.
     pub accepted: u64,
     /// Those of them that have written, in the module or in a callee.
@@ -45,6 +47,16 @@ impl Tally {
         Self {
             methods: methods.map(|it| (it.path.clone(), unused(it))).collect(),
             ..Self::default()
+        }
+    }
+
+    pub(crate) fn count_run(&mut self, Run { source, outcome, detail, .. }: &Run) {
+        let calls = self.code.entry(source.clone()).or_default();
+        match outcome {
+            Outcome::Ok(_) => calls.succeed(),
+            _ => {
+                calls.refuse(kind(outcome), || why(outcome, detail.as_deref()).unwrap_or_default())
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use prost_types::field_descriptor_proto::Type as Wire;
 use super::schema::{Field, Form, Schema, TypeId};
 use super::topics::Topics;
 use super::tree::{Tree, Value};
-use super::{DURATIONS_MS, Memory, Odds, Values};
+use super::{Constants, DURATIONS_MS, Memory, Odds, Values};
 use crate::dice::Dice;
 
 /// From this depth on, and after this many values, a message gets only what it must have.
@@ -30,6 +30,8 @@ pub(crate) struct Taste {
     pub(super) negative: usize,
     /// Of a name that an error has called missing.
     pub(super) missing: usize,
+    /// The weight of the module's constants, where new and seen values have about 100.
+    pub(crate) constant: usize,
 }
 
 impl Taste {
@@ -42,12 +44,14 @@ impl Taste {
             round: dice.among([5, 25, 60]),
             negative: dice.among([10, 40, 60]),
             missing: dice.among([0, 0, 10]),
+            // Calls with constants seldom meet, so most runs do without.
+            constant: if dice.percent(10) { 150 } else { 0 },
         }
     }
 
     /// For calls that are to create what other calls have missed.
     pub(crate) fn providing(self) -> Self {
-        Self { missing: 75, reuse: 40, round: 60, ..self }
+        Self { missing: 75, reuse: 40, round: 60, constant: 0, ..self }
     }
 }
 
@@ -57,6 +61,7 @@ pub(crate) struct Draw<'a> {
     pub(crate) dice: &'a mut Dice,
     schema: &'a Schema,
     pub(super) memory: &'a Memory,
+    pub(super) constants: &'a [Constants],
     odds: &'a mut Odds,
     /// Whether it follows the odds. Bugs also hide behind calls that should be refused.
     is_guided: bool,
@@ -77,10 +82,23 @@ impl<'a> Draw<'a> {
         taste: Taste,
         now_ms: u64,
     ) -> Self {
-        let Values { schema, memory, odds } = values;
+        let Values { schema, memory, odds, constants } = values;
         let (keep, is_guided) = (dice.among([30, 60, 90]), dice.percent(70));
         let (root, scene, left) = (0, &[], VALUES_MAX);
-        Self { dice, schema, memory, odds, is_guided, root, taste, now_ms, scene, keep, left }
+        Self {
+            dice,
+            schema,
+            memory,
+            constants,
+            odds,
+            is_guided,
+            root,
+            taste,
+            now_ms,
+            scene,
+            keep,
+            left,
+        }
     }
 
     /// An encoded message, which resembles `model` if there is one.
@@ -89,6 +107,10 @@ impl<'a> Draw<'a> {
         self.scene = self.memory.scene(self.dice, self.schema.types[id].mask);
         let model = model.map(|model| self.schema.decode(id, model, usize::MAX));
         self.encoded(id, model.as_ref(), 0)
+    }
+
+    pub(crate) fn prefer_constants(&mut self) {
+        self.taste.constant = 300;
     }
 
     pub(super) fn is_odd(&mut self) -> bool {
@@ -253,7 +275,8 @@ impl<'a> Draw<'a> {
         }
     }
 
-    /// The model's value, one that the run has seen, or one next to that. `None`: a new one is due.
+    /// The model's value, one that the run has seen, one next to that, or a constant. `None`: a
+    /// new one is due.
     fn known(&mut self, field: &Field, old: Option<&Value>) -> Option<Value> {
         let (topics, reuse) = (&field.topics, self.taste.reuse);
         let mut near = self.scene.iter().filter(|it| it.0.meets(topics)).map(|it| &it.1);
@@ -265,13 +288,15 @@ impl<'a> Draw<'a> {
             near.map_or(0, |_| reuse * 3 / 4),
             related.map_or(0, |_| reuse / 4),
             reuse / 10,
+            self.constants.first().map_or(0, |_| self.taste.constant),
         ];
         let found = match self.choose(field, 1, weights) {
             0 => None,
             1 => return old.cloned(),
             2 => near,
             3 => related,
-            _ => self.memory.any(self.dice, topics.class),
+            4 => self.memory.any(self.dice, topics.class),
+            _ => return self.constant(topics.class).filter(|it| fits(field, it)),
         };
         let value = match found? {
             Value::Number(it) if self.dice.percent(10) => {

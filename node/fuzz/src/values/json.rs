@@ -35,7 +35,8 @@ impl Draw<'_> {
             }
             let topics = Topics::of("", name, leaf.is_string());
             let seen = self.memory.about(self.dice, &topics).filter(|_| self.dice.percent(70));
-            *leaf = match (&*leaf, seen.cloned()) {
+            let constant = self.constant(topics.class).filter(|_| self.dice.percent(40));
+            *leaf = match (&*leaf, constant.or(seen.cloned())) {
                 (Json::Bool(old), _) => (!old).into(),
                 (Json::String(_), Some(Value::Text(it))) => String::from_utf8_lossy(&it).into(),
                 (Json::String(_), _) => String::from_utf8_lossy(&self.text()).into(),

@@ -5,7 +5,7 @@ use crate::dice::Dice;
 
 /// Questions share this many records.
 const RECORDS: usize = 4093;
-const OPTIONS_MAX: usize = 5;
+const OPTIONS_MAX: usize = 6;
 /// At this many tries, a record forgets half of them.
 const TRIES_MAX: u16 = 1000;
 /// Choices of one call that get the credit or the blame.

@@ -56,7 +56,7 @@ impl Topics {
 }
 
 /// The words of a name in snake or camel case, in lower case and without the plural's s.
-fn words(name: &str) -> Vec<String> {
+pub(crate) fn words(name: &str) -> Vec<String> {
     let (mut spaced, mut was_lower) = (String::new(), false);
     for letter in name.chars() {
         if was_lower && letter.is_ascii_uppercase() {

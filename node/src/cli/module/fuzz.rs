@@ -1,6 +1,9 @@
 //! `balsa module fuzz`: searches for a module's bugs, and saves the first one as a short script.
 
+mod constants;
+mod deeds;
 mod report;
+mod samples;
 mod save;
 mod stage;
 mod watch;
@@ -8,6 +11,7 @@ mod watch;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use balsa_archive::Point;
 use balsa_archive::store::Place;
 use balsa_fuzz::{Failure, Search, Tally, shrink};
 use balsa_host::Host;
@@ -42,6 +46,18 @@ pub(crate) struct Args {
     /// A script of calls and answers, which the search varies. Can be repeated
     #[arg(long, value_name = "SCRIPT")]
     examples: Vec<PathBuf>,
+    /// Take examples from this archive. A failure is then saved in .balsa-private, which git ignores
+    #[arg(long, value_name = "DIR|URL", value_parser = place::archive())]
+    archive: Option<Place>,
+    /// With --archive: the first log index or time to read [default: the first in the log]
+    #[arg(long, value_name = "TIME|INDEX", requires = "archive")]
+    since: Option<Point>,
+    /// Fail if a command, a timer or a handler never succeeds
+    #[arg(long)]
+    require_success: bool,
+    /// Count the findings that have this text, and go on. Can be repeated
+    #[arg(long, value_name = "TEXT")]
+    allow: Vec<String>,
     /// Begin with this older version, and upgrade and roll back at random points
     #[arg(long, value_name = "FILE")]
     from: Option<String>,
@@ -86,13 +102,13 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     }
     // A random one is short enough to type, and exact in every reader of JSON.
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    let mut report = Report { seed, ..Report::default() };
+    let mut report = Report { seed, requires_success: args.require_success, ..Report::default() };
     on_a_deep_stack(|| match Stage::set(args, seed, terminal) {
         Ok(stage) => fuzz(args, stage, &mut report, terminal),
         Err(Error::Found { at, finding }) => {
             terminal.note(&format!("{at} fails, before the search begins"));
             let finding = *finding;
-            report.found = Some(Found { finding, found_steps: 0, lines: Vec::new(), file: None });
+            report.found = Some(Found { finding, found_steps: 0, steps: Vec::new(), file: None });
             Ok(())
         }
         Err(error) => Err(error),
@@ -121,8 +137,8 @@ fn fuzz(
         !report.interrupted
     })?;
     drop(watch);
-    let (lines, file) = save::script(args, &mut stage, &failure, terminal)?;
-    report.found = Some(Found { finding: failure.finding, found_steps, lines, file });
+    let (steps, file) = save::script(args, &mut stage, &failure, terminal)?;
+    report.found = Some(Found { finding: failure.finding, found_steps, steps, file });
     Ok(())
 }
 

@@ -1,21 +1,34 @@
 //! `balsa module fuzz`: its report, its file and its errors.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use balsa_engine::testing::{COMMAND, ModuleSection, Tape, module_wasm};
+use balsa_engine::testing::{COMMAND, ModuleSection, Tape, courier, install, module_wasm};
+use balsa_protocol::command::{self as pb, command::Kind};
+use base64::prelude::*;
+use prost::Message;
+use serde_json::json;
 
 use super::*;
 
+const OPEN: &str = "(call $output (i32.const 0) (i32.const 0)) (i32.const 0)";
+const REFUSE: &str = "(call $output (i32.const 0) (i32.const 10)) (i32.const 9)";
+
 /// A module `gate`, whose command `Pass` runs `code`. That ends with the status.
 fn gate(code: &str) -> Vec<u8> {
+    gate_with(code, "")
+}
+
+fn gate_with(code: &str, exports: &str) -> Vec<u8> {
     let text = format!(
         r#"(module
           (import "balsa_v1" "output" (func $output (param i32 i32)))
+          (import "balsa_v1" "input_read" (func $read (param i32 i32 i32)))
           (memory (export "memory") 1)
           (data (i32.const 0) "\08\09\12\06closed")
           (data (i32.const 16) "\08\0d\12\04oops")
-          (func (export "balsa_abi_1"))
+          (func (export "balsa_abi_1")) {exports}
           (func (export "balsa_call") (param i32 i32) (result i32) {code}))"#
     );
     let mut wasm = wat::parse_str(text).unwrap();
@@ -43,10 +56,12 @@ impl Folder {
         fs::write(self.0.path().join(name), content).unwrap();
     }
 
-    /// `@` stands for the directory.
+    /// `@` stands for the directory, and `~` for a space.
     fn fuzz(&self, arguments: &str) -> Ran {
         let line = format!("module fuzz --seed 1 --steps 300 --save @/found {arguments}");
-        let words = line.split(' ').map(|it| it.replace('@', self.0.path().to_str().unwrap()));
+        let words = line
+            .split(' ')
+            .map(|it| it.replace('~', " ").replace('@', self.0.path().to_str().unwrap()));
         let words: Vec<_> = words.collect();
         Shell::new(&words.iter().map(String::as_str).collect::<Vec<_>>()).run()
     }
@@ -251,6 +266,114 @@ fn a_bug_in_the_set_up_is_a_failure() {
 }
 
 #[test]
+fn code_that_never_succeeds_is_named_and_fails_by_a_flag() {
+    let folder = Folder::new();
+    folder.write("lock.wasm", module_wasm("lock"));
+    let json = folder.fuzz("@/lock.wasm --output json").json();
+    assert!(json["tasks"][0]["succeeded"].as_u64() > Some(0), "{json}");
+    let json = folder.fuzz("@/closed.wasm --from @/open.wasm --output json").json();
+    assert_eq!(json["never_succeeded"], json!(["Gate/Pass"]));
+
+    folder.fuzz("@/open.wasm --require-success").exits(Exit::Ok);
+    let idle =
+        gate_with(OPEN, r#"(func (export "balsa_answer") (param i32) (result i32) unreachable)"#);
+    folder.write("idle.wasm", idle);
+    for (flag, exit) in [("", Exit::Ok), (" --require-success", Exit::No)] {
+        let ran = folder.fuzz(&format!("@/idle.wasm{flag}")).exits(exit);
+        assert!(ran.text().contains("handler never succeeded"), "{}", ran.text());
+    }
+    folder.fuzz("@/idle.wasm --require-success --allow handler").exits(Exit::No);
+    folder.fuzz("@/idle.wasm --require-success --allow handler~never~succeeded").exits(Exit::Ok);
+}
+
+#[test]
+fn a_text_of_the_code_is_tried() {
+    let folder = Folder::new();
+    let code = format!(
+        "(if (i32.eq (local.get 1) (i32.const 6)) (then
+           (call $read (i32.const 64) (i32.const 2) (i32.const 4))
+           (if (i32.eq (i32.load (i32.const 64)) (i32.const 0x646c6f67)) (then unreachable))))
+         {REFUSE}"
+    );
+    folder.write("gold.wasm", gate(&code));
+    assert_eq!(folder.find("@/gold.wasm").1[0]["request"]["text"], "gold");
+}
+
+#[test]
+fn an_allowed_finding_is_counted_and_no_other_shrinks_into_it() {
+    let folder = Folder::new();
+    // An empty request divides by zero.
+    let divide = "(drop (i32.div_u (i32.const 1) (local.get 1)))";
+    folder.write("one.wasm", gate(&format!("{divide} {OPEN}")));
+    let json = folder.fuzz("@/one.wasm --allow zero --output json").exits(Exit::Ok).json();
+    assert!(json["allowed"][0]["count"].as_u64() > Some(1), "{json}");
+
+    folder.write("two.wasm", gate(&format!("{divide} (unreachable)")));
+    let (file, steps) = folder.find("@/two.wasm --allow zero");
+    assert!(steps[0]["request"]["text"].is_string(), "{steps:?}");
+    replay(&file).exits(Exit::No);
+    folder.fuzz(&format!("@/one.wasm --examples {file}")).exits(Exit::No);
+}
+
+#[test]
+fn an_allowed_invariant_hides_no_later_trap() {
+    let folder = Folder::new();
+    let check = format!(r#"(func (export "balsa_check") (result i32) {REFUSE})"#);
+    folder.write("both.wasm", gate_with("(unreachable)", &check));
+    let json = folder.fuzz("@/both.wasm --allow closed --output json").exits(Exit::No).json();
+    assert_eq!(json["failure"]["kind"], "trap");
+    assert!(json["failure"]["did"][0]["error"].is_string(), "{json}");
+    assert!(replay(json["failure"]["file"].as_str().unwrap()).err.contains("gate traps in"));
+}
+
+#[test]
+fn a_handler_with_a_known_trap_is_not_stuck_but_another_is() {
+    let folder = Folder::new();
+    folder.write("post.wasm", courier::listing("post", "0.1.0", &["trap", "error"]));
+    let mut script = r#"{"known":"traps in handler trap"}
+        {"target":"mail"}
+        {"activate":"post.wasm"}"#
+        .to_owned();
+    for handler in ["trap", "error"] {
+        let effect = BASE64_STANDARD.encode(courier::effect("mail", handler).encode_to_vec());
+        let send = json!({ "call": "Send", "request_base64": effect });
+        script += &format!("\n{send}\n{}", json!({ "answer": "mail", "status": 200 }));
+    }
+    folder.write("script", script);
+    let error = replay(folder.0.path().join("script")).exits(Exit::No).err;
+    assert!(error.contains("line 7: post is stuck in handler error"), "{error}");
+}
+
+#[test]
+fn an_archive_gives_a_few_examples_whose_failure_git_ignores() {
+    let folder = Folder::new();
+    let archive = folder.0.path().join("archive");
+    fs::create_dir(&archive).unwrap();
+    let mut recorder = archive::Recorder::begin(&archive, "a");
+    recorder.file(install("gate", &gate(OPEN), 0));
+    let error = folder.fuzz("@/open.wasm --archive @/archive").exits(Exit::Usage).err;
+    assert!(error.contains("no call of gate has succeeded"), "{error}");
+
+    let rare = "DE893704004405320";
+    let texts = (100..600).map(|it| it.to_string()).chain([rare.into()]);
+    recorder.file(texts.map(|text| {
+        let request = text.encode_to_vec().into();
+        Kind::Call(pb::Call { method: "/gate.v1.Gate/Pass".into(), request, ..<_>::default() })
+    }));
+    let code = format!("(if (i32.eq (local.get 1) (i32.const 19)) (then unreachable)) {OPEN}");
+    folder.write("new.wasm", gate(&code));
+    folder.fuzz("@/new.wasm").exits(Exit::Ok);
+    let ran = folder.fuzz("@/new.wasm --archive @/archive --output json").exits(Exit::No);
+    assert!(ran.err.contains("examples from the archive: 5\n"), "{}", ran.err);
+    let failure = &ran.json()["failure"];
+    assert_eq!(failure["steps"][0]["request"]["text"], rare);
+    let file = Path::new(failure["file"].as_str().unwrap());
+    assert_eq!(fs::read(file.with_file_name(".gitignore")).unwrap(), b"*\n");
+    assert_eq!(file.parent().unwrap().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    replay(file).exits(Exit::No);
+}
+
+#[test]
 fn bad_input_gets_its_cause() {
     let folder = Folder::new();
     folder.write("text.wasm", "text");
@@ -274,6 +397,8 @@ fn bad_input_gets_its_cause() {
         ("@/open.wasm --settings [1]", "not an object"),
         (r#"@/open.wasm --settings {"a":{}}"#, "`a` is no string"),
         (r#"@/open.wasm --settings {"a":1}"#, "settings"),
+        ("@/open.wasm --allow ~", "would match every finding"),
+        ("@/open.wasm --archive @/absent", "absent"),
         ("@/open.wasm --duration 0s", "more than 0"),
     ] {
         let ran = folder.fuzz(arguments).exits(Exit::Usage);

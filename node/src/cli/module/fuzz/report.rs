@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use balsa_engine::wasm::MethodKind;
+use balsa_engine::wasm::{MethodKind, Module};
 use balsa_fuzz::{Calls, Tally};
 use balsa_host::script::Finding;
+use balsa_sdk::abi::RESERVED;
 use serde_json::{Value, json};
 
+use super::deeds::Deeds;
 use super::stage::Stage;
 use crate::cli::output::{BAD, PLAIN, WARNING, printable};
 use crate::cli::{Error, Exit, Terminal};
@@ -28,6 +30,14 @@ pub(super) struct Report {
     pub(super) has_invariant: bool,
     /// With the methods of the module under test only.
     pub(super) tally: Tally,
+    /// Its timers and handlers.
+    pub(super) tasks: Vec<(String, Calls)>,
+    /// The commands and tasks that the version under test has never run with success.
+    pub(super) never_succeeded: Vec<String>,
+    pub(super) requires_success: bool,
+    /// The texts of known findings, and how often each was met.
+    pub(super) allowed: Vec<(String, u64)>,
+    pub(super) effects_unchecked: bool,
     /// Why the search says nothing about the module.
     pub(super) in_vain: Option<String>,
     pub(super) found: Option<Found>,
@@ -37,7 +47,7 @@ pub(super) struct Found {
     pub(super) finding: Finding,
     /// The length before shrinking.
     pub(super) found_steps: usize,
-    pub(super) lines: Vec<String>,
+    pub(super) steps: Vec<Deeds>,
     pub(super) file: Option<PathBuf>,
 }
 
@@ -57,13 +67,16 @@ impl Report {
     pub(super) fn count(
         &mut self,
         tally: &Tally,
-        Stage { module, has_invariant, plan, .. }: &Stage,
+        Stage { module, has_invariant, plan, host, .. }: &Stage,
     ) {
         self.tally = tally.clone();
+        self.allowed = host.known_findings();
+        self.effects_unchecked = !host.unchecked_effects().is_empty();
+        self.count_successes(module);
         let counts = &mut self.tally.methods;
         counts.retain(|_, calls| calls.module == module.name());
-        self.has_check = module.has_check();
-        self.has_invariant = *has_invariant;
+        self.has_check = module.has_check() || module.checks_effects();
+        self.has_invariant = *has_invariant || module.checks_effects();
         let commands = module.methods().iter().filter(|it| it.kind == MethodKind::Command);
         let commands: Vec<_> = commands.filter_map(|it| counts.get(&it.path)).collect();
         let lacks = |what| format!("no {what}; show it valid calls with --examples");
@@ -81,9 +94,26 @@ impl Report {
         };
     }
 
+    fn count_successes(&mut self, module: &Module) {
+        let Tally { methods, code, .. } = &self.tally;
+        let runs = |place: &str| code.get(place).cloned().unwrap_or_default();
+        self.tasks = tasks(module).into_iter().map(|it| (it.clone(), runs(&it))).collect();
+        let commands = module.methods().iter().filter(|it| it.kind == MethodKind::Command);
+        let commands = commands.filter(|it| methods.contains_key(&it.path));
+        let commands = commands.map(|it| (short(&it.path).to_owned(), runs(&it.path)));
+        for (name, _) in commands.chain(self.tasks.clone()).filter(|it| it.1.succeeded == 0) {
+            match self.allowed.iter_mut().find(|(text, _)| *text == never_succeeded(&name)) {
+                Some((_, count)) => *count += 1,
+                None => self.never_succeeded.push(name),
+            }
+        }
+    }
+
     pub(super) fn print(mut self, terminal: &mut Terminal) -> Result<Exit, Error> {
         self.in_vain.take_if(|_| self.found.is_some());
-        let ok = self.found.is_none() && self.in_vain.is_none() && !self.is_cut_short;
+        let falls_short = self.requires_success && !self.never_succeeded.is_empty();
+        let ok =
+            self.found.is_none() && !falls_short && self.in_vain.is_none() && !self.is_cut_short;
         if terminal.is_json() {
             terminal.line(self.to_json(ok).to_string())?;
         } else {
@@ -100,6 +130,7 @@ impl Report {
         let Tally { methods, upgrades, rollbacks, timers, answers, .. } = &self.tally;
         let changes = [("upgrade", upgrades), ("rollback", rollbacks)];
         let rows = methods.iter().map(|(path, calls)| (short(path), calls));
+        let rows = rows.chain(self.tasks.iter().map(|(name, runs)| (name.as_str(), runs)));
         let rows: Vec<_> = rows.chain(changes.into_iter().filter(|it| it.1.tried > 0)).collect();
         let cells = rows.iter().map(|(name, calls)| {
             let refusal = cut(calls.commonest_refusal().unwrap_or_default(), REFUSAL_SHOWN);
@@ -111,6 +142,12 @@ impl Report {
         let end = if self.interrupted { "; interrupted" } else { "" };
         let (timers, answers) = (counted(*timers, "timer"), counted(*answers, "answer"));
         terminal.line(format!("{timers}, {answers}, seed {}{end}", self.seed))?;
+        for (text, count) in &self.allowed {
+            terminal.line(format!("allowed {}: {}", counted(*count, "time"), printable(text)))?;
+        }
+        if self.effects_unchecked {
+            terminal.warn(balsa_host::EFFECTS_UNCHECKED)?;
+        }
         for (name, calls) in rows {
             if let Some(error) = &calls.internal {
                 terminal.warn(format!("{name} returned {}", cut(error, STEP_SHOWN)))?;
@@ -143,10 +180,31 @@ impl Report {
         ] {
             let methods = self.tally.methods.iter();
             let missed = methods.filter(|(_, it)| it.succeeded == 0 && (it.tried > 0) == was_tried);
-            let missed = missed.map(|(path, _)| short(path)).collect::<Vec<_>>().join(", ");
+            let missed = missed.map(|(path, _)| short(path)).filter(|it| !self.lists(it));
+            let missed = missed.collect::<Vec<_>>().join(", ");
             if !missed.is_empty() {
                 terminal.warn(format!("{missed} {what}"))?;
             }
+        }
+        self.print_never_succeeded(terminal)
+    }
+
+    /// Whether another line says that this method has never succeeded.
+    fn lists(&self, name: &str) -> bool {
+        self.never_succeeded.iter().any(|it| it == name)
+            || self.allowed.iter().any(|(text, _)| *text == never_succeeded(name))
+    }
+
+    fn print_never_succeeded(&self, terminal: &mut Terminal) -> Result<(), Error> {
+        for line in self.never_succeeded.iter().map(|it| never_succeeded(it)) {
+            match self.requires_success {
+                true => terminal.styled(BAD, line)?,
+                false => terminal.warn(line)?,
+            }
+        }
+        if !self.never_succeeded.is_empty() {
+            terminal
+                .line("that code is untested: add --examples or --archive, or search for longer")?;
         }
         Ok(())
     }
@@ -160,12 +218,21 @@ impl Report {
             json["internal"] = json!(calls.internal);
             json
         });
+        let tasks = self.tasks.iter().map(|(name, runs)| {
+            let mut json = counts(runs);
+            json["task"] = json!(name);
+            json
+        });
+        let allowed =
+            self.allowed.iter().map(|(text, count)| json!({ "text": text, "count": count }));
         json!({
             "ok": ok, "seed": self.seed, "steps": steps, "runs": runs,
             "seconds": self.took.as_secs_f64(), "interrupted": self.interrupted,
             "got_nowhere": self.in_vain.is_some(), "methods": methods.collect::<Vec<_>>(),
             "timers": timers, "answers": answers, "has_check": self.has_check,
-            "has_invariant": self.has_invariant,
+            "has_invariant": self.has_invariant, "effects_unchecked": self.effects_unchecked,
+            "tasks": Value::from_iter(tasks), "never_succeeded": self.never_succeeded,
+            "allowed": Value::from_iter(allowed),
             "upgrades": counts(upgrades), "rollbacks": counts(rollbacks),
             "failure": self.found.as_ref().map(Found::to_json),
         })
@@ -174,13 +241,16 @@ impl Report {
 
 impl Found {
     fn print(&self, terminal: &mut Terminal) -> Result<(), Error> {
-        if let count @ 1.. = self.lines.len() {
+        if let count @ 1.. = self.steps.len() {
             let steps = if count == 1 { "step" } else { "steps" };
             let found = self.found_steps;
             terminal.line(format!("\na failure in {count} {steps}, shrunk from {found}:"))?;
         }
-        for line in &self.lines {
-            terminal.line(format!("  {}", cut(line, STEP_SHOWN)))?;
+        for step in &self.steps {
+            terminal.line(format!("  {}", cut(&step.line, STEP_SHOWN)))?;
+            for line in step.describe() {
+                terminal.line(format!("      {}", cut(&line, STEP_SHOWN)))?;
+            }
         }
         terminal.styled(BAD, self.finding.to_string().trim_end())?;
         if let Some(file) = &self.file {
@@ -192,13 +262,27 @@ impl Found {
 
     fn to_json(&self) -> Value {
         let Finding { kind, module, place, message } = &self.finding;
-        let steps = self.lines.iter().map(|it| it.parse().unwrap_or_else(|_| json!(it)));
+        let steps = self.steps.iter().map(|it| it.line.parse().unwrap_or_else(|_| json!(it.line)));
         json!({
             "kind": kind.name(), "module": module, "place": place, "message": message,
             "file": self.file.as_ref().map(|file| file.to_string_lossy()),
             "found_steps": self.found_steps, "steps": steps.collect::<Vec<Value>>(),
+            "did": Value::from_iter(self.steps.iter().map(|it| it.json.clone())),
         })
     }
+}
+
+/// Its timers and handlers, as their runs are named.
+fn tasks(module: &Module) -> Vec<String> {
+    let named = module.tasks().filter(|it| !it.name.is_empty() && !it.name.starts_with(RESERVED));
+    let mut tasks: Vec<_> = named.map(ToString::to_string).collect();
+    tasks.extend(module.handlers().is_none().then(|| "handler".into()));
+    tasks.extend((module.takes_alarms() && module.declaration().is_none()).then(|| "alarm".into()));
+    tasks
+}
+
+fn never_succeeded(name: &str) -> String {
+    format!("{name} never succeeded")
 }
 
 /// `Service/Method`

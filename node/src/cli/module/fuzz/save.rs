@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use balsa_fuzz::Failure;
@@ -9,6 +10,7 @@ use balsa_host::script::Session;
 use serde_json::json;
 
 use super::Args;
+use super::deeds::Deeds;
 use super::stage::{Stage, with_source};
 use crate::cli::module::host::Files;
 use crate::cli::output::printable;
@@ -16,32 +18,43 @@ use crate::cli::{Error, Terminal};
 
 /// Where a project's tests look for scripts.
 const IN_A_PROJECT: &str = "tests/fuzz";
+/// For scripts with the data of an archive.
+const PRIVATE: &str = ".balsa-private";
 
-/// Returns the lines of the failure's own steps, and the file. If that cannot be written, the
+/// Returns the failure's own steps, and the file. If that cannot be written, the
 /// failure is still worth its report.
 pub(super) fn script(
     args: &Args,
     stage: &mut Stage,
     Failure { steps, finding }: &Failure,
     terminal: &mut Terminal,
-) -> Result<(Vec<String>, Option<PathBuf>), Error> {
+) -> Result<(Vec<Deeds>, Option<PathBuf>), Error> {
     let here = terminal.directory.clone();
-    let shown = args.save.clone().unwrap_or_else(|| match here.join(&args.source).is_dir() {
-        true => Path::new(&args.source).join(IN_A_PROJECT),
-        false => PathBuf::new(),
-    });
+    let project = Some(Path::new(&args.source)).filter(|it| here.join(it).is_dir());
+    let is_private = args.archive.is_some();
+    let shown = match args.save.as_deref() {
+        chosen if is_private => chosen.or(project).unwrap_or(Path::new("")).join(PRIVATE),
+        Some(chosen) => chosen.into(),
+        None => project.map(|it| it.join(IN_A_PROJECT)).unwrap_or_default(),
+    };
     let shown = shown.strip_prefix(".").unwrap_or(&shown);
-    let made = fs::create_dir_all(here.join(shown)).and_then(|()| here.join(shown).canonicalize());
+    let made = create(&here.join(shown), is_private);
     let directory = made.as_ref().unwrap_or(&here).clone();
 
-    let (host, mut lines, mut recorded) = (&mut stage.host, Vec::new(), Vec::new());
+    let host = &mut stage.host;
+    let mut told = Vec::new();
+    let mut recorded = Vec::new();
     host.reset(&stage.origin)?;
     for step in stage.steps.iter().chain(steps) {
         let line = with_source(step, |it| relative(Path::new(it), &directory)).to_line(host);
-        recorded.push(step.recorded(&line, &step.run(host)?));
-        lines.push(line);
+        if recorded.len() < stage.steps.len() {
+            recorded.push(step.recorded(&line, &step.run(host)?));
+            continue;
+        }
+        let (deeds, done) = Deeds::of(step, line, host, stage.module.name())?;
+        recorded.push(step.recorded(&deeds.line, &done));
+        told.push(deeds);
     }
-    let lines = lines.split_off(stage.steps.len());
     let (set_up, own) = recorded.split_at(stage.steps.len());
     let body = format!("{}\n\n{}\n", set_up.join("\n"), own.join("\n"));
 
@@ -70,7 +83,21 @@ pub(super) fn script(
     if let Err(error) = &name {
         terminal.note(&format!("warning: cannot save in {}: {error}", here.join(shown).display()));
     }
-    Ok((lines, name.ok().map(|name| shown.join(name))))
+    if is_private {
+        terminal
+            .note("the steps may have data of your customers; replace it before you share them");
+    }
+    Ok((told, name.ok().map(|name| shown.join(name))))
+}
+
+/// Returns the canonical path. A private directory ignores itself, so no project must list it.
+fn create(directory: &Path, is_private: bool) -> io::Result<PathBuf> {
+    fs::create_dir_all(directory)?;
+    if is_private {
+        fs::set_permissions(directory, fs::Permissions::from_mode(0o700))?;
+        fs::write(directory.join(".gitignore"), "*\n")?;
+    }
+    directory.canonicalize()
 }
 
 /// The same text gets the same name, unless that file has been edited.

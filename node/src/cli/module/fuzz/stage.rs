@@ -12,7 +12,7 @@ use balsa_host::script::{self, Activate, Environment, LineError, Session, Step};
 use balsa_host::{Activation, Host, Mark, why};
 use serde_json::Value;
 
-use super::{Args, Settings};
+use super::{Args, Settings, constants, samples};
 use crate::cli::module::host::{Files, engine};
 use crate::cli::progress::Reading;
 use crate::cli::{Error, Terminal, file_error};
@@ -43,6 +43,8 @@ impl Stage {
         let new = load(&source, &args.settings)?;
         let (module, has_invariant) = (new.code.module.clone(), new.code.has_invariant());
         let mut plan = Plan { module: module.name().into(), seed, ..Plan::default() };
+        plan.constants = constants::of(&new.code.wasm, module.name())
+            .map_err(|why| Error::Fuzz(format!("cannot read {source}: {why}")))?;
         let callees = args.callees.iter().map(|source| load(source, &None));
         let callees = callees.collect::<Result<Vec<_>, _>>()?;
         let mut first = if let Some(source) = &args.from {
@@ -74,6 +76,10 @@ impl Stage {
         };
         let mut stage =
             Self { origin: host.mark()?, host, steps: Vec::new(), module, has_invariant, plan };
+        for step in args.allow.iter().cloned().map(Step::Known) {
+            step.run(&mut stage.host).map_err(|why| Error::Fuzz(format!("--allow: {why}")))?;
+            stage.steps.push(step);
+        }
         callees.into_iter().try_for_each(|it| stage.activate(it))?;
         stage.warn_of_missing_callees(terminal);
         let (before, hash) = (stage.host.mark()?, first.code.module.hash());
@@ -95,7 +101,19 @@ impl Stage {
             }
         }
         stage.read_examples(&args.examples, terminal)?;
-        stage.plan.roles = roles(stage.plan.examples.iter().flatten().chain(&stage.steps));
+        if let Some(place) = &args.archive {
+            let archive = args.decrypt.archive(place, terminal)?;
+            samples::add(
+                &archive,
+                args.since,
+                &stage.host,
+                &stage.module,
+                &mut stage.plan,
+                terminal,
+            )?;
+        }
+        let Plan { examples, opening, .. } = &stage.plan;
+        stage.plan.roles = roles(examples.iter().flatten().chain(opening).chain(&stage.steps));
         Ok(stage)
     }
 
@@ -142,7 +160,9 @@ impl Stage {
         for path in paths {
             self.host.reset(&upgraded)?;
             let steps = script::examples(open(path, &terminal.directory)?, &self.host);
-            let steps = steps.map_err(|error| in_script(path, error))?;
+            let mut steps = steps.map_err(|error| in_script(path, error))?;
+            // A saved failure that serves as an example must not allow anything.
+            steps.retain(|step| !matches!(step, Step::Known(_)));
             for (number, step) in (1..).zip(&steps) {
                 let refusal = match step.run(&mut self.host) {
                     Ok(done) => done.called.and_then(|it| why(&it.outcome, it.detail.as_deref())),

@@ -33,6 +33,8 @@ pub(super) struct Snapshot<'a> {
     pub(super) marks: &'a [u8],
     /// What a test host needs to name the functions in a profile.
     pub(super) frames: Option<Vec<u8>>,
+    /// The literals of the author's code, for the search for bugs.
+    pub(super) constants: Option<Vec<u8>>,
 }
 
 impl Snapshot<'_> {
@@ -155,7 +157,8 @@ pub(super) fn module(runtime: &[u8], snapshot: &Snapshot<'_>) -> Result<Vec<u8>,
     let flags = snapshot.listed("section").map(|name| (name, &[0][..]));
     let texts = [("balsa.module", snapshot.metadata), ("balsa.marks", snapshot.marks)];
     let frames = snapshot.frames.as_deref().map(|data| ("balsa.frames", data));
-    for (name, data) in flags.chain(texts).chain(frames) {
+    let constants = snapshot.constants.as_deref().map(|data| ("balsa.constants", data));
+    for (name, data) in flags.chain(texts).chain(frames).chain(constants) {
         module.section(&CustomSection { name: name.into(), data: data.into() });
     }
     Ok(module.finish())

@@ -186,8 +186,9 @@ impl Build {
             metadata: &[read("metadata")?, read("declaration")?].concat(),
             edits: &String::from_utf8_lossy(&edits),
             marks: &read("marks")?,
-            // An older SDK does not write it.
+            // An older SDK does not write these.
             frames: read("frames").ok(),
+            constants: read("constants").ok(),
         };
         let wasm = link::module(&read("runtime")?, &snapshot).map_err(|why| Error::Project {
             path: file.clone(),
