@@ -60,14 +60,39 @@ impl<'a> Replay<'a> {
         machine: &mut StateMachine,
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
+        self.run_while(point, |_| true, machine, observer)?;
+        if point == self.until { self.end() } else { Ok(()) }
+    }
+
+    /// Like [`run`](Self::run), but it stops before an entry that is not wanted. It leaves digests
+    /// that differ to [`settle`](Self::settle).
+    pub fn run_while(
+        &mut self,
+        point: Option<Point>,
+        is_wanted: impl Fn(&Entry) -> bool,
+        machine: &mut StateMachine,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
         loop {
-            let batch = self.next(BATCH_ENTRIES, point, machine)?;
+            let mut batch = self.next(BATCH_ENTRIES, point, machine)?;
+            batch.truncate(batch.iter().take_while(|entry| is_wanted(entry)).count());
             match machine.apply(&batch, &mut |_, _| ()).map_err(|fault| self.failed(&fault))? {
-                0 if point == self.until => return self.end(),
                 0 => return Ok(()),
                 count => self.applied(count, machine, observer),
             }
         }
+    }
+
+    /// Ends a replay early. It goes on until a digest shows that its states were the cluster's.
+    pub fn settle(
+        mut self,
+        machine: &mut StateMachine,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let index = machine.progress().index();
+        let apply = |entry, machine: &mut StateMachine| machine.apply(&[entry], &mut |_, _| ());
+        while self.verified < index && self.step(machine, observer, apply)?.is_some() {}
+        Ok(())
     }
 
     /// Lets `apply` apply one entry. `None` at the end.

@@ -1,11 +1,18 @@
 //! Finds an entry of a history after which an invariant no longer holds.
 //!
-//! An invariant may read all rows, so it runs on few states, and the log is replayed at most three
-//! times. The first replay checks states at even distances. The second does so between the last
-//! good one and the first broken one. The third keeps each state of what is left, and bisects them.
+//! An invariant may read all rows, so it runs on few states, and the log is replayed at most twice.
+//! The first replay checks states at even distances, and on both sides of each change of modules.
+//! The second goes on from the last good one in blocks, and bisects the block that ends broken.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use balsa_archive::{Archive, History, Observer, Point, Replay, Scratch};
+use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Engine, Module};
+use balsa_protocol::command::{Command, command::Kind};
+use balsa_protocol::raft::{Entry, entry::Payload};
+use prost::Message;
 
 use super::Step;
 use super::rule::{Verdict, judge};
@@ -13,8 +20,9 @@ use crate::cli::Error;
 
 /// The fewest parts into which the first replay divides a long history.
 const PARTS_MIN: u64 = 32;
-/// The most states that the last replay keeps in memory.
-const KEPT_MAX: u64 = 1024;
+/// The second replay keeps all states of a block in memory.
+const BLOCK_ENTRIES: u64 = 1024;
+const DISCARDED: &str = "a restore has discarded these entries";
 
 pub(crate) struct Search<'a> {
     pub(crate) archive: &'a Archive,
@@ -22,9 +30,13 @@ pub(crate) struct Search<'a> {
     pub(crate) until: Option<Point>,
     pub(crate) engine: &'a Engine,
     pub(crate) rule: &'a Module,
+    /// A restore has discarded the entries after this index.
+    pub(crate) last_kept: u64,
+    /// What the invariant has taken so far.
+    pub(crate) check_time: Cell<Duration>,
 }
 
-/// Checked states in a row that have the same verdict.
+/// States in a row that have the same verdict.
 pub(crate) struct Span {
     pub(crate) first: u64,
     pub(crate) last: u64,
@@ -36,6 +48,9 @@ pub(crate) struct Survey {
     pub(crate) every: u64,
     /// Only the last can be broken.
     pub(crate) spans: Vec<Span>,
+    /// The indexes of the state that was checked before a broken one, and of that one, if the log
+    /// leads from one to the other.
+    bounds: Option<(u64, u64)>,
 }
 
 pub(crate) struct Culprit {
@@ -47,84 +62,138 @@ pub(crate) struct Culprit {
 }
 
 impl Survey {
-    /// The indexes of the broken state, and of the one that was checked before it.
-    fn bounds(&self) -> Option<(u64, u64)> {
-        let [.., good, bad] = &self.spans[..] else { return None };
-        matches!(bad.verdict, Verdict::Broken(_)).then_some((good.last, bad.first))
+    fn add(&mut self, index: u64, verdict: Verdict) {
+        match self.spans.last_mut().filter(|span| span.verdict == verdict) {
+            Some(span) => span.last = index,
+            None => self.spans.push(Span { first: index, last: index, verdict }),
+        }
+    }
+
+    fn leave_out(&mut self, first: u64, last: u64, why: &str) {
+        if first <= last {
+            self.spans.push(Span { first, last, verdict: Verdict::Unchecked(why.into()) });
+        }
     }
 }
 
 impl<'a> Search<'a> {
-    /// Checks states from `start` on, until one is broken.
+    /// Checks the states from the one before `from` on, until one is broken. Other histories have
+    /// answered for the indexes below `unseen`.
     pub(crate) fn survey(
         &self,
-        start: Point,
+        from: Point,
+        unseen: u64,
         every: Option<u64>,
         observer: &mut dyn Observer,
     ) -> Result<Survey, Error> {
-        let (mut scratch, mut replay) = self.begin(start, observer)?;
+        let (mut scratch, mut replay) = self.begin(from.before(), observer)?;
         let machine = &mut scratch.machine;
-        let entries = self.last_index().saturating_sub(machine.progress().index());
-        let parts = (entries / KEPT_MAX).isqrt().max(PARTS_MIN);
+        let mut index = machine.progress().index();
+        let entries = self.last_index().min(self.last_kept).saturating_sub(index);
+        let parts = (entries / BLOCK_ENTRIES).isqrt().max(PARTS_MIN);
         let every = every.unwrap_or(entries.div_ceil(parts)).max(1);
-        let mut spans = Vec::<Span>::new();
-        loop {
-            let index = machine.progress().index();
-            let verdict = judge(self.rule, &machine.reader().view())?;
-            let is_broken = matches!(verdict, Verdict::Broken(_));
-            match spans.last_mut().filter(|span| span.verdict == verdict) {
-                Some(span) => span.last = index,
-                None => spans.push(Span { first: index, last: index, verdict }),
-            }
-            if is_broken {
-                break;
-            }
-            replay.run(Some(Point::Index(index.saturating_add(every))), machine, observer)?;
-            if machine.progress().index() == index {
-                // At the end, this only settles the digests.
-                replay.run(self.until, machine, observer)?;
-            }
-            if machine.progress().index() == index {
-                // A backup can be ahead of the log.
-                if self.until.is_none() && index < self.last_index() {
-                    let verdict = Verdict::Unchecked("the archive lacks these entries".into());
-                    spans.push(Span { first: index + 1, last: self.last_index(), verdict });
-                }
-                break;
-            }
+        let mut survey = Survey { every, spans: Vec::new(), bounds: None };
+        if !from.includes(index, machine.progress().time_ms) && index > 0 {
+            let asked = if let Point::Index(asked) = from { asked } else { 0 };
+            let restored = machine.reader().view().gaps().last().map_or(0, |gap| gap.end);
+            survey.leave_out(asked.max(unseen).max(restored), index - 1, "before the first backup");
         }
-        Ok(Survey { every, spans })
+        if index > self.last_kept {
+            survey.leave_out(index, self.last_index().max(index), DISCARDED);
+            return Ok(survey);
+        }
+        let mut previous = None;
+        let verdict = loop {
+            let verdict = self.judge(&machine.reader().view())?;
+            survey.add(index, verdict.clone());
+            let is_final = matches!(verdict, Verdict::Broken(_) | Verdict::Exhausted(_));
+            if is_final || index == self.last_kept {
+                break verdict;
+            }
+            let next = Point::Index(index.saturating_add(every).min(self.last_kept));
+            replay.run_while(Some(next), |entry| !changes_modules(entry), machine, observer)?;
+            if machine.progress().index() == index {
+                replay.run(Some(Point::Index(index + 1)), machine, observer)?;
+            }
+            if machine.progress().index() == index {
+                break verdict;
+            }
+            previous = Some(index);
+            index = machine.progress().index();
+        };
+        replay.settle(machine, observer)?;
+        drop(scratch);
+        match verdict {
+            Verdict::Broken(_) => survey.bounds = previous.zip(Some(index)),
+            Verdict::Exhausted(_) => {
+                survey.leave_out(index + 1, self.last_index(), "the search has stopped");
+            }
+            _ if index == self.last_kept => {
+                survey.leave_out(index + 1, self.last_index(), DISCARDED);
+            }
+            _ => self.check_backup_after(index, &mut survey, observer)?,
+        }
+        Ok(survey)
     }
 
-    /// `None` if no state of the survey is broken, or its first is.
+    /// A backup can be ahead of the log, which ends at `index`.
+    fn check_backup_after(
+        &self,
+        index: u64,
+        survey: &mut Survey,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let backup = self.history.backups.iter().rfind(|it| {
+            (index + 1..=self.last_kept).contains(&it.last)
+                && self.until.is_none_or(|end| end.includes(it.last, it.time_ms))
+        });
+        let Some(backup) = backup else { return Ok(()) };
+        survey.leave_out(index + 1, backup.last - 1, "the archive lacks these entries");
+        let mut scratch = Scratch::new(self.engine.clone())?;
+        self.archive.open_backup(self.history, backup)?.install(&mut scratch.machine, observer)?;
+        survey.add(backup.last, self.judge(&scratch.machine.reader().view())?);
+        Ok(())
+    }
+
+    /// `None` if no state of the survey is broken, or if no entries led to it.
     pub(crate) fn culprit(
         &self,
         survey: &Survey,
         observer: &mut dyn Observer,
     ) -> Result<Option<Culprit>, Error> {
-        let Some((mut good, mut bad)) = survey.bounds() else { return Ok(None) };
-        if bad - good > KEPT_MAX {
-            let part = Self { until: Some(Point::Index(bad)), ..*self };
-            let closer = part.survey(Point::Index(good), Some(KEPT_MAX), observer)?;
-            (good, bad) = closer.bounds().unwrap_or((good, bad));
-        }
-        let part = Self { until: Some(Point::Index(bad)), ..*self };
-        let (mut scratch, mut replay) = part.begin(Point::Index(good), observer)?;
+        let Some((mut good, bad)) = survey.bounds else { return Ok(None) };
+        // The survey has settled the digests.
+        let (mut scratch, mut replay) = self.begin(Point::Index(good), observer)?;
         let mut steps = Vec::new();
-        while let Some(step) = replay.step(&mut scratch.machine, observer, Step::apply)? {
-            steps.push(step);
+        loop {
+            let end = bad.min(good + BLOCK_ENTRIES);
+            for _ in good..end {
+                steps.extend(replay.step(&mut scratch.machine, observer, Step::apply)?);
+            }
+            if end == bad || self.judge(&scratch.machine.reader().view())?.is_broken() {
+                break;
+            }
+            good = end;
+            steps.clear();
         }
         // The state before the first step is not broken, and that after the last is.
         while steps.len() > 1 {
             let later = steps.split_off(steps.len() / 2);
-            if !matches!(judge(self.rule, &later[0].before)?, Verdict::Broken(_)) {
+            if !self.judge(&later[0].before)?.is_broken() {
                 steps = later;
             }
         }
         let Some(step) = steps.pop() else { return Ok(None) };
-        let before = judge(self.rule, &step.before)?;
-        let after = judge(self.rule, &step.after)?;
+        let before = self.judge(&step.before)?;
+        let after = self.judge(&step.after)?;
         Ok(Some(Culprit { step, before, after, _scratch: scratch }))
+    }
+
+    fn judge(&self, view: &View) -> Result<Verdict, Error> {
+        let begun = Instant::now();
+        let verdict = judge(self.rule, view)?;
+        self.check_time.set(self.check_time.get() + begun.elapsed());
+        Ok(verdict)
     }
 
     fn begin(
@@ -139,10 +208,20 @@ impl<'a> Search<'a> {
         Ok((scratch, replay))
     }
 
-    /// Of the file in which the search ends.
-    fn last_index(&self) -> u64 {
+    /// Where the search ends. For a time, that is only known by the file.
+    pub(crate) fn last_index(&self) -> u64 {
         let mut logs = self.history.logs.iter();
         let beyond = self.until.and_then(|end| logs.find(|it| !end.includes(it.last, it.time_ms)));
-        beyond.or(self.history.end()).map_or(0, |file| file.last)
+        let last = beyond.or(self.history.end()).map_or(0, |file| file.last);
+        if let Some(Point::Index(end)) = self.until { last.min(end) } else { last }
     }
+}
+
+/// Whether states that cannot be checked may begin here. They would hide a breach just before them.
+fn changes_modules(entry: &Entry) -> bool {
+    let Some(Payload::Command(command)) = &entry.payload else { return false };
+    matches!(
+        Command::decode(command.clone()).unwrap_or_default().kind,
+        Some(Kind::Activate(_) | Kind::Deactivate(_) | Kind::Drop(_) | Kind::SetPolicy(_))
+    )
 }

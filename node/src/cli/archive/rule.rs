@@ -6,7 +6,7 @@ use balsa_engine::command::Outcome;
 use balsa_engine::inspect::collections::kind;
 use balsa_engine::inspect::{self, Change};
 use balsa_engine::state_machine::{ActiveModule, View};
-use balsa_engine::wasm::{HostFault, Module};
+use balsa_engine::wasm::{HostFault, MethodKind, Module};
 use balsa_sdk::abi::{Collection, Kind};
 use serde_json::{Value, json};
 
@@ -18,14 +18,22 @@ pub(crate) enum Verdict {
     Broken(String),
     /// With the reason.
     Unchecked(String),
+    /// Unchecked, because it has used up its fuel or memory. That takes long, so it is not repeated.
+    Exhausted(String),
 }
 
 impl Verdict {
+    pub(crate) fn is_broken(&self) -> bool {
+        matches!(self, Self::Broken(_))
+    }
+
     pub(crate) fn to_json(&self) -> Value {
         match self {
             Self::Holds => json!({ "verdict": "holds" }),
             Self::Broken(why) => json!({ "verdict": "broken", "message": why }),
-            Self::Unchecked(why) => json!({ "verdict": "unchecked", "message": why }),
+            Self::Unchecked(why) | Self::Exhausted(why) => {
+                json!({ "verdict": "unchecked", "message": why })
+            }
         }
     }
 }
@@ -35,7 +43,9 @@ impl fmt::Display for Verdict {
         match self {
             Self::Holds => f.write_str("holds"),
             Self::Broken(why) => write!(f, "broken: {}", printable(why)),
-            Self::Unchecked(why) => write!(f, "not checked: {}", printable(why)),
+            Self::Unchecked(why) | Self::Exhausted(why) => {
+                write!(f, "not checked: {}", printable(why))
+            }
         }
     }
 }
@@ -50,6 +60,9 @@ pub(crate) fn judge(rule: &Module, view: &View) -> Result<Verdict, HostFault> {
         let version = active.module.version();
         return Ok(Verdict::Unchecked(format!("the rows are those of {version}: {why}")));
     }
+    if let Some(why) = unfit_callee(rule, view)? {
+        return Ok(Verdict::Unchecked(why));
+    }
     // The SDK's check would leave out the invariant, and succeed.
     if view.tasks()?.iter().any(|task| task.module == name && task.kind == kind::INDEX) {
         return Ok(Verdict::Unchecked("an index is being built".into()));
@@ -61,11 +74,30 @@ pub(crate) fn judge(rule: &Module, view: &View) -> Result<Verdict, HostFault> {
     let Some(why) = balsa_host::why(&ran.outcome, ran.trap_detail.as_deref()) else {
         return Ok(Verdict::Holds);
     };
+    let version = active.module.version();
+    let may_convert = rule.has_migrate() && rule.version() != version;
     Ok(match ran.outcome {
         Outcome::Refused(_) => Verdict::Unchecked(why),
-        Outcome::Trap(class) if class.is_limit() => Verdict::Unchecked(why),
+        Outcome::Trap(class) if class.is_limit() => Verdict::Exhausted(why),
+        _ if may_convert => Verdict::Broken(format!(
+            "{why} (a false alarm if `migrate` converts these rows of {version})"
+        )),
         _ => Verdict::Broken(why),
     })
+}
+
+/// Why `rule` would misunderstand a query of another module, for example by taking a field that
+/// came later for zero. The engine itself refuses the call of an absent method.
+fn unfit_callee(rule: &Module, view: &View) -> Result<Option<String>, HostFault> {
+    let change = Change { old: None, view: Some(view), ..Change::between(rule, rule) };
+    let is_queried = |path: &str| {
+        let served = view.registry().resolve(path);
+        rule.needs().calls.contains_key(path)
+            && served.is_some_and(|(.., method)| method.kind != MethodKind::Command)
+    };
+    let objections = inspect::compare(&change)?.objections.into_iter();
+    let mut about_calls = objections.filter(|it| it.kind == inspect::Kind::Call);
+    Ok(about_calls.find(|it| is_queried(&format!("/{}", it.place))).map(|it| it.text))
 }
 
 /// Why `rule` would misunderstand the rows that `writer` keeps.

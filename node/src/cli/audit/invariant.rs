@@ -5,7 +5,7 @@ use std::path::Path;
 use balsa_archive::{Archive, History, Point};
 use serde_json::{Value, json};
 
-use super::{Args, explain};
+use super::{Args, discarded, explain};
 use crate::cli::archive::{Culprit, Search, Span, Survey, Verdict};
 use crate::cli::module::{engine, load, read};
 use crate::cli::progress::Reading;
@@ -33,25 +33,41 @@ pub(super) fn run(
     let engine = engine()?;
     let mut is_broken = false;
     let mut end_holds = false;
-    for history in histories {
+    for (at, history) in histories.iter().enumerate() {
         terminal.flush()?;
         terminal.note(&format!("history {history}"));
-        let search = Search { archive, history, until, engine: &engine, rule: &code.module };
+        let gaps = discarded(archive, history, terminal).unwrap_or_default();
+        let lost = history.end().and_then(|end| gaps.iter().find(|it| it.contains(&end.last)));
+        let search = Search {
+            archive,
+            history,
+            until,
+            engine: &engine,
+            rule: &code.module,
+            last_kept: lost.map_or(u64::MAX, |gap| gap.start - 1),
+            check_time: Default::default(),
+        };
+        let cluster = &history.folder.cluster_id;
+        let earlier = histories[..at].iter().filter(|it| it.folder.cluster_id == *cluster);
+        let unseen = earlier.filter_map(|it| Some(it.end()?.last + 1)).max().unwrap_or(0);
         let mut reading = Reading::on(terminal);
-        let survey = search.survey(from.before(), args.every, &mut reading)?;
+        let survey = search.survey(from, unseen, args.every, &mut reading)?;
         let culprit = search.culprit(&survey, &mut reading)?;
         drop(reading);
-        let last = &survey.spans.last().expect("the first state is checked").verdict;
-        is_broken |= matches!(last, Verdict::Broken(_));
+        let last = &survey.spans.last().expect("the first state is named").verdict;
+        is_broken |= last.is_broken();
         end_holds = *last == Verdict::Holds;
         if terminal.is_json() {
-            terminal.line(to_json(history, &survey, culprit.as_ref(), args)?.to_string())?;
+            terminal.line(to_json(&search, &survey, culprit.as_ref(), args)?.to_string())?;
         } else {
             print(&survey, culprit.as_ref(), args, terminal)?;
         }
     }
     let is_ok = end_holds && !is_broken;
     if !terminal.is_json() {
+        if code.module.checks_effects() {
+            terminal.warn(balsa_host::EFFECTS_UNCHECKED)?;
+        }
         terminal.verdict(is_ok)?;
     }
     Ok(if is_ok { Exit::Ok } else { Exit::No })
@@ -85,7 +101,7 @@ fn print(
 }
 
 fn to_json(
-    history: &History,
+    search: &Search<'_>,
     survey: &Survey,
     culprit: Option<&Culprit>,
     args: &Args,
@@ -96,9 +112,20 @@ fn to_json(
         json["last"] = last.to_string().into();
         json
     };
-    let ranges: Vec<_> = survey.spans.iter().map(range).collect();
-    let mut json =
-        json!({ "history": history.folder.to_string(), "every": survey.every, "ranges": ranges });
+    let mut ranges: Vec<_> = survey.spans.iter().map(range).collect();
+    let last = search.last_index();
+    if let Some(broken) = survey.spans.last().filter(|it| it.verdict.is_broken() && it.last < last)
+    {
+        let verdict = Verdict::Unchecked("the search has stopped".into());
+        ranges.push(range(&Span { first: broken.last + 1, last, verdict }));
+    }
+    let mut json = json!({
+        "history": search.history.folder.to_string(), "every": survey.every, "ranges": ranges,
+        "check_ms": search.check_time.get().as_millis() as u64,
+    });
+    if search.rule.checks_effects() {
+        json["effects_unchecked"] = true.into();
+    }
     if let Some(Culprit { step, before, after, .. }) = culprit {
         let entry = explain(step, args, Some(&json!({})))?;
         let name = if *before == Verdict::Holds { "broken_by" } else { "first_seen" };

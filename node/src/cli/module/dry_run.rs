@@ -41,7 +41,7 @@ use super::verdict::{Compared, Overrides};
 use super::{check, engine, load, on_a_deep_stack, read, rows};
 use crate::cli::archive::{Verdict, judge};
 use crate::cli::backup::place;
-use crate::cli::output::{BAD, escape, time};
+use crate::cli::output::{BAD, WARNING, escape, time};
 use crate::cli::progress::Reading;
 use crate::cli::serve::lines;
 use crate::cli::{Error, Exit, Terminal};
@@ -76,6 +76,9 @@ pub(crate) struct Args {
     /// With --replay: how many differences of each method are listed
     #[arg(long, value_name = "N", default_value_t = 10)]
     limit: usize,
+    /// Exit code 1 unless the invariant has run and holds, also after --replay
+    #[arg(long)]
+    require_invariant: bool,
     #[command(flatten)]
     decrypt: place::Decrypt,
     #[command(flatten)]
@@ -116,6 +119,10 @@ pub(super) struct Ran {
     first_rows: Rows,
     /// Of the invariant and the indexes, afterwards.
     check: Option<Verdict>,
+    /// Otherwise, a check only compares indexes.
+    has_invariant: bool,
+    /// The check after the commands of an archive.
+    last_check: Option<Verdict>,
     /// Of timers that were due, by target.
     effects: BTreeMap<String, usize>,
 }
@@ -127,23 +134,30 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (engine, name) = (engine()?, args.file.display().to_string());
     let wasm = read(&args.file, terminal)?;
     let module = load(&engine, &name, &wasm)?;
+    let code = balsa_host::Code { module: module.clone(), wasm: wasm.into() };
+    let has_invariant = code.has_invariant();
+    if args.require_invariant && !has_invariant {
+        return Err(Error::Usage("the module has no invariant"));
+    }
     let place = args.backup.as_ref().or(args.replay.as_ref()).expect("clap requires one");
     let change = |rehearsal: &mut Rehearsal| {
         let view = rehearsal.machine().reader().view();
         let compared = compare(&view, &module, &args.overrides, &engine, place)?;
         let mut ran = match &compared.refusal {
             Some(why) => Ran { failure: Some(refused(why)), ..Ran::default() },
-            None => logged(|| rehearsal.activate(&module, wasm.into(), None))?,
+            None => logged(|| rehearsal.activate(&module, code.wasm, None))?,
         };
         if ran.failure.is_none() && module.has_check() {
+            ran.has_invariant = has_invariant;
             ran.check = Some(judge(&module, &rehearsal.machine().reader().view())?);
         }
         // Rows that were wrong before must not keep out the version that may be their remedy.
         if matches!(ran.check, Some(Verdict::Broken(_))) && ran.rows_changed > 0 {
             let old = view.registry().get(module.name());
             let before = old.map(|old| judge(&old.module, &view)).transpose()?;
-            if !matches!(before, Some(Verdict::Broken(_))) {
-                ran.failure = Some("the changed state would break its invariant".into());
+            if !matches!(before, Some(Verdict::Broken(_) | Verdict::Exhausted(_))) {
+                ran.failure =
+                    Some("the activation changes rows, and leaves the invariant broken".into());
             }
         }
         let (registry, limits) = (view.registry().clone(), *view.limits());
@@ -154,7 +168,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         if args.replay.is_none() {
             let backup = args.decrypt.backup(place, terminal)?;
             let mut rehearsal = Rehearsal::open(backup, engine.clone(), terminal)?;
-            return report(&module, change(&mut rehearsal)?, None, terminal);
+            return report(&module, change(&mut rehearsal)?, None, args, terminal);
         }
         let archive = args.decrypt.archive(place, terminal)?;
         // Two engines, so that the versions do not take each other's instance.
@@ -166,8 +180,8 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         let mut reading = Reading::on(terminal);
         let replay = Replay::begin(&archive, history, Some(start), args.until, real, &mut reading)?;
         let mut rehearsal = Rehearsal::beside(real, history, engine.clone())?;
-        let changed = reading.above(|_| change(&mut rehearsal))?;
-        let differences = changed.1.failure.is_none().then(|| {
+        let (state, mut ran) = reading.above(|_| change(&mut rehearsal))?;
+        let differences = ran.failure.is_none().then(|| {
             Differences::find(
                 module.name(),
                 args.limit,
@@ -177,7 +191,11 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
             )
         });
         drop(reading);
-        report(&module, changed, differences.transpose()?, terminal)
+        let differences = differences.transpose()?;
+        if differences.is_some() && !matches!(ran.check, None | Some(Verdict::Exhausted(_))) {
+            ran.last_check = Some(judge(&module, &rehearsal.machine().reader().view())?);
+        }
+        report(&module, (state, ran), differences, args, terminal)
     })
 }
 
@@ -185,10 +203,14 @@ fn report(
     module: &Module,
     (state, ran): (Before, Ran),
     differences: Option<Differences>,
+    args: &Args,
     terminal: &mut Terminal,
 ) -> Result<Exit, Error> {
     let before = state.registry.row(module.name());
-    let ok = ran.failure.is_none() && differences.as_ref().is_none_or(Differences::is_same);
+    let doubt = ran.doubt();
+    let ok = ran.failure.is_none()
+        && differences.as_ref().is_none_or(Differences::is_same)
+        && (doubt.is_none() || !args.require_invariant);
     if terminal.is_json() {
         let figures = ran.has_run_code().then(|| {
             json!({
@@ -207,8 +229,15 @@ fn report(
         }
         if let Some(check) = &ran.check {
             json["check"] = check.to_json();
+            json["has_invariant"] = ran.has_invariant.into();
+        }
+        if module.checks_effects() {
+            json["effects_unchecked"] = true.into();
         }
         differences.inspect(|found| json["replay"] = found.to_json());
+        if let Some(check) = &ran.last_check {
+            json["replay"]["check"] = check.to_json();
+        }
         terminal.line(state.compared.add_to(json).to_string())?;
     } else {
         terminal.line(&state.line)?;
@@ -220,21 +249,32 @@ fn report(
         if ran.has_run_code() {
             ran.print(&state, module, terminal)?;
         }
-        match &ran.check {
-            Some(check) if *check == Verdict::Holds || ran.failure.is_some() => {
-                terminal.line(format!("check: {check}"))?;
+        let print = |name: &str, check: &Option<Verdict>, terminal: &mut Terminal| match check {
+            Some(Verdict::Holds) if !ran.has_invariant => {
+                terminal.line(format!("{name}: indexes agree; the module has no invariant"))
             }
-            Some(check) => terminal.warn(format!("check: {check}"))?,
-            None => {}
-        }
+            Some(check) if *check == Verdict::Holds || !ok => {
+                terminal.line(format!("{name}: {check}"))
+            }
+            Some(check) => terminal.warn(format!("{name}: {check}")),
+            None => Ok(()),
+        };
+        print("check", &ran.check, terminal)?;
         if let Some(failure) = &ran.failure {
             terminal.styled(BAD, failure)?;
         }
         differences.iter().try_for_each(|found| found.print(terminal))?;
+        print("check after the replay", &ran.last_check, terminal)?;
         ran.activated.warning.iter().try_for_each(|warning| terminal.warn(warning))?;
         check::warnings(module).iter().try_for_each(|warning| terminal.warn(warning))?;
+        if module.checks_effects() {
+            terminal.warn(balsa_host::EFFECTS_UNCHECKED)?;
+        }
         state.compared.note_unchecked(terminal);
-        terminal.verdict(ok)?;
+        match doubt.filter(|_| ok) {
+            Some(doubt) => terminal.styled(WARNING, format!("OK, but {doubt}"))?,
+            None => terminal.verdict(ok)?,
+        }
     }
     Ok(if ok { Exit::Ok } else { Exit::No })
 }
@@ -444,6 +484,15 @@ fn changed_rows(before: &View, after: &View, name: &str) -> Result<(usize, Rows)
 }
 
 impl Ran {
+    /// The worst result of the checks, unless they hold.
+    fn doubt(&self) -> Option<&'static str> {
+        let mut checks = self.check.iter().chain(&self.last_check);
+        if checks.clone().any(Verdict::is_broken) {
+            return Some("an invariant is broken");
+        }
+        checks.any(|it| *it != Verdict::Holds).then_some("the state was not checked")
+    }
+
     /// Whether code of a module ran, in `init`, `migrate`, `configure` or a later step.
     fn has_run_code(&self) -> bool {
         self.activated.fuel > 0 || self.activated.configured.is_some() || self.steps > 1

@@ -16,10 +16,10 @@ use super::*;
 
 /// Writes a history. Entry `i` has the log time `1000 + i`.
 pub(super) struct Recorder {
-    folder: PathBuf,
+    pub(super) folder: PathBuf,
     pub(super) state: Scratch,
     pending: LogFile,
-    is_wrong: bool,
+    pub(super) is_wrong: bool,
 }
 
 fn tape() -> Tape<'static> {
@@ -58,7 +58,7 @@ impl Recorder {
         recorder
     }
 
-    fn log(&mut self, kind: Kind) {
+    pub(super) fn log(&mut self, kind: Kind) {
         let machine = &mut self.state.machine;
         let entry = entry(machine.progress().index() + 1, kind);
         let encoded = entry.encode_to_vec().into();
@@ -85,6 +85,17 @@ impl Recorder {
         let path = self.folder.join(Name::of_backup(self.state.machine.progress()).to_string());
         fs::write(&path, writer.finish().unwrap().file).unwrap();
         path
+    }
+
+    /// Makes this the history of a cluster that was restored from its present state.
+    pub(super) fn restore(&mut self) {
+        fs::remove_dir_all(&self.folder).unwrap();
+        fs::create_dir(&self.folder).unwrap();
+        let machine = &mut self.state.machine;
+        let mut last = machine.progress().last_applied.unwrap();
+        last.index = 100;
+        machine.begin_anew(last, Default::default()).unwrap();
+        self.back_up();
     }
 
     /// Files that end at 4, 6 and 8, and the backup after 7.
@@ -535,13 +546,8 @@ fn an_audit_marks_what_a_restore_has_discarded() {
     let mut restored = Recorder::begin(dir.path(), "b");
     assert_eq!(marks(), json!([null, null]));
 
-    fs::remove_file(restored.back_up()).unwrap();
     restored.log(call("Put", "a=3"));
     restored.log(call("Put", "a=4"));
-    let machine = &mut restored.state.machine;
-    let mut last = machine.progress().last_applied.unwrap();
-    last.index = 100;
-    machine.begin_anew(last, Default::default()).unwrap();
-    restored.back_up();
+    restored.restore();
     assert_eq!(marks(), json!([false, true]));
 }

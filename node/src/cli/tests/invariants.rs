@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
-use balsa_engine::testing::{install, relay};
+use balsa_engine::testing::{COMMAND, ModuleSection, QUERY, append_section, install, relay, shelf};
 use balsa_protocol::command::{self as pb, command::Kind};
+use balsa_sdk::abi::{self, Declaration};
+use prost::Message;
 
 use super::archive::Recorder;
 use super::*;
@@ -13,6 +15,13 @@ const RULE: &str = r#"(data (i32.const 3000) "x")
   (func (export "balsa_check") (result i32)
     (i32.mul (i32.const 13) (i64.ge_s
       (call $get (i32.const 3000) (i32.const 1) (i32.const 0) (i32.const 0)) (i64.const 0))))"#;
+/// It queries `b`, and fails whatever the answer is.
+const ASKS_B: &str = r#"(data (i32.const 3000) "<balsa.calls /relay.v1.B/Q>")
+  (func (export "balsa_check") (result i32)
+    (drop (call $invoke (i32.const 3013) (i32.const 13)
+      (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0)))
+    (i32.const 13))"#;
+const ENDLESS: &str = r#"(func (export "balsa_check") (result i32) (loop (br 0)) (i32.const 0))"#;
 const BAD_MIGRATION: &str = r#"(func (export "balsa_migrate") (param i32) (result i32)
     (call $put (i32.const 3000) (i32.const 1) (i32.const 3000) (i32.const 1)) (i32.const 0))"#;
 
@@ -29,9 +38,71 @@ fn recorder(dir: &Path) -> Recorder {
 }
 
 fn audit(dir: &Path, rule: &str, more: &str) -> Ran {
+    audit_with(dir, &relay::wasm("a", "A", rule), more)
+}
+
+fn audit_with(dir: &Path, wasm: &[u8], more: &str) -> Ran {
     let words = ["audit", "--archive", dir.to_str().unwrap(), "--invariant", "a.wasm"];
     let words: Vec<_> = words.into_iter().chain(more.split_whitespace()).collect();
-    Shell::new(&words).file("a.wasm", &relay::wasm("a", "A", rule)).run()
+    Shell::new(&words).file("a.wasm", wasm).run()
+}
+
+/// `place` is an archive or a backup.
+fn dry_run(place: &Path, code: &str, more: &str) -> Ran {
+    let option = if place.is_dir() { "--replay" } else { "--backup" };
+    let words = ["module", "dry-run", "a.wasm", option, place.to_str().unwrap()];
+    let words: Vec<_> = words.into_iter().chain(more.split_whitespace()).collect();
+    Shell::new(&words).file("a.wasm", &relay::wasm("a", "A", code)).run()
+}
+
+/// It prints these parts, in their order.
+#[track_caller]
+fn prints(ran: Ran, exit: Exit, parts: &[&str]) {
+    let ran = ran.exits(exit);
+    let rest = parts.iter().try_fold(ran.text(), |rest, part| Some(rest.split_once(part)?.1));
+    assert!(rest.is_some(), "{}", ran.text());
+}
+
+fn call(method: &str, request: Vec<u8>) -> Kind {
+    Kind::Call(pb::Call { method: method.into(), request: request.into(), ..Default::default() })
+}
+
+/// A version of `shelf` with this code, and with more fields in its section.
+fn shelf_rule(code: &str, fields: &[(u32, Vec<u8>)]) -> Vec<u8> {
+    let text = format!(
+        r#"(module
+          (import "balsa_v1" "get" (func $get (param i32 i32 i32 i32) (result i64)))
+          (import "balsa_v1" "invoke" (func $invoke (param i32 i32 i32 i32 i32 i32) (result i64)))
+          (import "balsa_v1" "running" (func (result i64)))
+          (memory (export "memory") 1)
+          (func (export "balsa_abi_1"))
+          (func (export "balsa_call") (param i32 i32) (result i32) (i32.const 0))
+          {code})"#
+    );
+    let mut wasm = wat::parse_str(text).unwrap();
+    let section = ModuleSection::of_service("shelf", "Shelf", &[("Put", COMMAND)], false);
+    let declaration = Some(shelf::declaration().encode_to_vec());
+    let mut section = ModuleSection { declaration, ..section }.encode_to_vec();
+    for (number, bytes) in fields {
+        prost::encoding::bytes::encode(*number, bytes, &mut section);
+    }
+    append_section(&mut wasm, "balsa.module", &section);
+    wasm
+}
+
+/// A version of `shelf` with another declaration.
+fn shelf_with(change: impl FnOnce(&mut Declaration)) -> Vec<u8> {
+    let mut declaration = shelf::declaration();
+    change(&mut declaration);
+    shelf::version("0.0.9", &declaration, &[])
+}
+
+fn shelf_with_other_keys() -> Vec<u8> {
+    shelf_with(|it| it.collections[1].key = "u32".into())
+}
+
+fn put(key: &[u8], value: &[u8]) -> Kind {
+    call(shelf::PUT, shelf::put(key, value))
 }
 
 #[test]
@@ -43,10 +114,11 @@ fn a_rule_of_today_names_the_command_that_broke_it() {
         11 => command("-x"),
         _ => command("+a1"),
     }));
-    // With the largest distance, all three replays are needed.
+    // With the largest distance, the second replay has two blocks.
     for (more, index) in [("", "1234"), ("--every 5000", "1234"), ("--every 1", "10")] {
         let found = audit(dir, RULE, &format!("-o json {more}")).exits(Exit::No).json();
-        assert_eq!(found["ranges"][0]["message"], "a is not active");
+        assert_eq!(found["ranges"][1]["message"], "a is not active");
+        assert_eq!(found["ranges"].as_array().unwrap().last().unwrap()["last"], "1500");
         let found = &found["broken_by"];
         assert_eq!([&found["index"], &found["before"]["verdict"]], [index, "holds"]);
         let entry = &found["entry"];
@@ -63,28 +135,246 @@ fn a_rule_of_today_names_the_command_that_broke_it() {
 #[test]
 fn the_fuel_of_a_rule_grows_with_the_state_and_still_ends() {
     let dir = tempfile::tempdir().unwrap();
-    recorder(dir.path()).file([command("K")]);
-    let endless = r#"(func (export "balsa_check") (result i32) (loop (br 0)) (i32.const 0))"#;
-    let ran = audit(dir.path(), endless, "--every 9").exits(Exit::No);
-    assert!(ran.text().contains("index 5 to 5: not checked"), "{}", ran.text());
-    assert!(ran.text().contains("the limit is 20202"), "{}", ran.text());
+    recorder(dir.path()).file(["K", "+a1", "+a2"].map(command));
+    let rest = "index 6 to 7: not checked: the search has stopped";
+    let parts = ["index 5 to 5: not checked", "the limit is 20202", rest];
+    prints(audit(dir.path(), ENDLESS, "--from 6"), Exit::No, &parts);
 }
 
 #[test]
 fn a_dry_run_fails_if_its_migration_leaves_the_rule_broken() {
     let dir = tempfile::tempdir().unwrap();
     let mut recorder = recorder(dir.path());
-    let dry_run = |backup: PathBuf, code: &str| {
-        let words = ["module", "dry-run", "a.wasm", "--backup", backup.to_str().unwrap()];
-        Shell::new(&words).file("a.wasm", &relay::wasm("a", "A", code)).run()
-    };
-    assert!(dry_run(recorder.back_up(), RULE).exits(Exit::Ok).text().contains("check: holds"));
-    let migrated = dry_run(recorder.back_up(), &[RULE, BAD_MIGRATION].concat()).exits(Exit::No);
-    assert!(migrated.text().contains("check: broken"));
+    let migrating = [RULE, BAD_MIGRATION].concat();
+    let backup = recorder.back_up();
+    prints(dry_run(&backup, RULE, "--require-invariant"), Exit::Ok, &["check: holds", "\nOK\n"]);
+    prints(dry_run(&backup, &migrating, ""), Exit::No, &["check: broken"]);
     recorder.file([command("+x1")]);
-    let untouched = dry_run(recorder.back_up(), RULE).exits(Exit::Ok);
-    assert!(untouched.text().contains("warning: check: broken"));
     recorder.file(install("a", &relay::wasm("a", "A", RULE), 4));
-    let known = dry_run(recorder.back_up(), &[RULE, BAD_MIGRATION].concat()).exits(Exit::Ok);
-    assert!(known.text().contains("rows changed: 1"), "{}", known.text());
+    prints(dry_run(&recorder.back_up(), &migrating, ""), Exit::Ok, &["rows changed: 1", "OK, but"]);
+}
+
+#[test]
+fn a_dry_run_ends_with_its_doubt_and_fails_on_it_by_an_option() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut recorder = recorder(dir.path());
+    recorder.file([command("+x1")]);
+    let backup = recorder.back_up();
+    let broken = "\nOK, but an invariant is broken\n";
+    for (place, code, more, line, last) in [
+        (&*backup, RULE, "", "check: broken", broken),
+        (&*backup, ASKS_B, "", "check: not checked", "\nOK, but the state was not checked\n"),
+        (dir.path(), RULE, "--from 5", "check after the replay: broken", broken),
+    ] {
+        prints(dry_run(place, code, more), Exit::Ok, &[line, last]);
+        let required = dry_run(place, code, &format!("{more} --require-invariant"));
+        prints(required, Exit::No, &[line, "\nNOT OK\n"]);
+    }
+    let json = dry_run(dir.path(), RULE, "--from 5 -o json").json();
+    assert_eq!(json["check"]["verdict"], "holds");
+    assert_eq!(json["replay"]["check"]["verdict"], "broken");
+    dry_run(&backup, "", "--require-invariant").exits(Exit::Usage);
+}
+
+#[test]
+fn a_callee_that_is_absent_or_lacks_a_field_breaks_no_rule() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut recorder = Recorder::begin(dir.path(), "a");
+    recorder.file(install("shelf", &shelf::wasm(), 0));
+    recorder.file(install("b", &relay::wasm("b", "B", ""), 0));
+    let served =
+        ModuleSection::of_service("relay", "B", &[("Q", QUERY)], false).file_descriptor_set;
+    let mut later = prost_types::FileDescriptorSet::decode(&*served).unwrap();
+    let fields = &mut later.file[0].message_type[0].field;
+    fields.push(prost_types::FieldDescriptorProto {
+        name: Some("sum".into()),
+        number: Some(2),
+        json_name: None,
+        ..fields[0].clone()
+    });
+    let audit = |callee| audit_with(dir.path(), &shelf_rule(ASKS_B, &[(13, callee)]), "");
+    let absent = "index 4 to 5: not checked";
+    prints(audit(served), Exit::No, &[absent, "no active module serves", "index 6: broken"]);
+    let unfit = "index 6 to 6: not checked: shelf calls relay.v1.B/Q, and b lacks";
+    prints(audit(later.encode_to_vec()), Exit::No, &[absent, unfit]);
+}
+
+#[test]
+fn ranges_with_other_types_or_an_unfinished_index_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut recorder = Recorder::begin(dir.path(), "a");
+    let work = |phase: abi::Phase| {
+        let work = abi::Work { phase: phase.into(), ..Default::default() };
+        put(&shelf::stored(abi::WORK, &"owners".to_owned()), &work.encode_to_vec())
+    };
+    let unindexed = shelf_with(|it| it.collections.retain(|it| it.name != "owners"));
+    recorder.file(install("shelf", &shelf_with_other_keys(), 0));
+    recorder.file(install("shelf", &unindexed, 4));
+    recorder.file(install("shelf", &shelf::wasm(), 6));
+    recorder.file([work(abi::Phase::Fill), put(b"x", b"1"), work(abi::Phase::Unspecified)]);
+    let audit = |more| audit_with(dir.path(), &shelf_rule(RULE, &[]), more);
+    let parts = [
+        "index 4 to 5: not checked: the rows are those of 0.0.9: ",
+        "totals",
+        "index 6 to 7: not checked: the rows are those of 0.0.9: `owners` is not built",
+        "index 8 to 8: holds",
+        "index 9 to 10: not checked: an index is being built",
+        "index 11: broken",
+        "an earlier entry may have caused it",
+    ];
+    prints(audit(""), Exit::No, &parts);
+    assert_eq!(audit("-o json").json()["first_seen"]["index"], "11");
+    audit("--to 8").exits(Exit::Ok);
+    audit("--to 10").exits(Exit::No);
+}
+
+#[test]
+fn an_unchecked_range_hides_no_culprit_before_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut recorder = Recorder::begin(dir.path(), "a");
+    recorder.file(install("shelf", &shelf::wasm(), 0));
+    recorder.file([b"a", b"x", b"b"].map(|key| put(key, b"1")));
+    recorder.file(install("shelf", &shelf_with_other_keys(), 4));
+    let ran = audit_with(dir.path(), &shelf_rule(RULE, &[]), "--every 100 -o json");
+    assert_eq!(ran.exits(Exit::No).json()["broken_by"]["index"], "6");
+}
+
+#[test]
+fn a_breach_in_rows_that_migrate_may_convert_is_doubted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut recorder = Recorder::begin(dir.path(), "a");
+    recorder.file(install("shelf", &shelf_with(|_| ()), 0).chain([put(b"x", b"1")]));
+    let migrate = r#"(func (export "balsa_migrate") (param i32) (result i32) (i32.const 0))"#;
+    for more in ["", migrate] {
+        let ran = audit_with(dir.path(), &shelf_rule(&[RULE, more].concat(), &[]), "");
+        assert_eq!(ran.exits(Exit::No).text().contains("a false alarm if"), more == migrate);
+    }
+}
+
+#[test]
+fn a_culprit_is_named_only_once_a_digest_agrees() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut recorder = recorder(dir.path());
+    recorder.is_wrong = true;
+    recorder.file(["+a1", "+x1", "+a2"].map(command));
+    assert!(audit(dir.path(), RULE, "").exits(Exit::Usage).err.contains("agree up to index 4"));
+    recorder.is_wrong = false;
+    recorder.file([command("+a3")]);
+    prints(audit(dir.path(), RULE, ""), Exit::No, &["before entry 6: holds"]);
+}
+
+#[test]
+fn a_breach_that_a_restore_has_discarded_shows_only_in_its_own_folder() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut old = recorder(dir.path());
+    old.file(["+a1", "+x1", "+a2"].map(command));
+    let mut new = Recorder::begin(dir.path(), "b");
+    new.file(install("a", &relay::wasm("a", "A", ""), 0).chain([command("+a1")]));
+    new.restore();
+    let parts = ["index 6 to 7: not checked: a restore has discarded", "index 100 to 100: holds"];
+    for more in ["", "--from 7"] {
+        prints(audit(dir.path(), RULE, more), Exit::Ok, &parts);
+    }
+    prints(audit(&old.folder, RULE, ""), Exit::No, &["before entry 6: holds"]);
+}
+
+#[test]
+fn what_lies_before_the_first_backup_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    recorder(dir.path());
+    for (from, first) in [("1", 1), ("1970-01-01T00:00:01Z", 0)] {
+        let line = format!("index {first} to 1: not checked: before the first backup");
+        prints(audit(dir.path(), RULE, &format!("--from {from}")), Exit::Ok, &[&line]);
+    }
+    assert!(!audit(dir.path(), RULE, "--from 2").exits(Exit::Ok).text().contains("backup"));
+}
+
+#[test]
+fn a_backup_that_is_ahead_of_the_log_is_checked_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut recorder = recorder(dir.path());
+    recorder.log(command("+a1"));
+    recorder.log(command("+a2"));
+    recorder.back_up();
+    let parts = ["index 5 to 5: not checked: the archive lacks", "index 6 to 6: holds"];
+    prints(audit(dir.path(), RULE, ""), Exit::Ok, &parts);
+    recorder.log(command("+x1"));
+    recorder.back_up();
+    let parts = ["index 5 to 6: not checked", "index 7: broken", "not checked\nNOT OK"];
+    prints(audit(dir.path(), RULE, ""), Exit::No, &parts);
+    audit(dir.path(), RULE, "--to 4").exits(Exit::Ok);
+}
+
+#[test]
+fn a_rule_about_effects_is_named_as_left_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = recorder(dir.path()).back_up();
+    let effects = r#"(func (export "balsa_check_effects") (param i32) (result i32) (unreachable))"#;
+    let code = [RULE, effects].concat();
+    let both = |more| [audit(dir.path(), &code, more), dry_run(&backup, &code, more)];
+    for (text, json) in both("").into_iter().zip(both("-o json")) {
+        prints(text, Exit::Ok, &[balsa_host::EFFECTS_UNCHECKED]);
+        assert_eq!(json.json()["effects_unchecked"], true);
+    }
+}
+
+mod long {
+    use std::ops::ControlFlow;
+
+    use balsa_engine::storage::keys;
+    use balsa_engine::testing::module_wasm;
+    use prost_reflect::DynamicMessage;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn call_ledger(recorder: &mut Recorder, method: &str, request: Value) {
+        let path = format!("/ledger.v1.Ledger/{method}");
+        let registry = recorder.state.machine.reader().registry();
+        let input = registry.resolve(&path).unwrap().2.descriptor.input();
+        let request = DynamicMessage::deserialize(input, request).unwrap();
+        recorder.log(call(&path, request.encode_to_vec()));
+        recorder.state.machine.checkpoint_if_due().unwrap();
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn the_rule_of_the_ledger_reads_a_million_rows_and_an_endless_one_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut recorder = recorder(dir.path());
+        let ledger = module_wasm("ledger");
+        recorder.file(install("ledger", &ledger, 0));
+        let account = |number: u32| format!("customer-{}", number % 1000);
+        for number in 0..1000 {
+            let request = json!({ "name": account(number), "unit": "EUR", "limits": {} });
+            call_ledger(&mut recorder, "OpenAccount", request);
+        }
+        for number in 0..250_000 {
+            let postings = json!([
+                { "account": account(number), "amount": -1 },
+                { "account": account(number + 1), "amount": 1 },
+            ]);
+            let request = json!({ "postings": postings, "reference": number.to_string() });
+            call_ledger(&mut recorder, "Transfer", request);
+        }
+        recorder.file([]);
+        recorder.back_up();
+        let view = recorder.state.machine.reader().view();
+        let prefix = keys::state_prefix("ledger");
+        let mut rows = 0;
+        let counted = view.state().each(&prefix, keys::after_prefix(&prefix).as_deref(), |_, _| {
+            rows += 1;
+            ControlFlow::Continue(())
+        });
+        assert!(counted.is_ok() && rows > 1_000_000, "{rows}");
+        recorder.file((0..100).map(|_| command("+a1")));
+
+        let from = format!("-o json --from {}", view.index() + 1);
+        let once = format!("{from} --to {}", view.index());
+        let held = audit_with(dir.path(), &ledger, &once).exits(Exit::Ok).json();
+        let ended = audit(dir.path(), ENDLESS, &from).exits(Exit::No).json();
+        eprintln!("{rows} rows\n{held}\n{ended}");
+        assert!(ended["ranges"][0]["message"].as_str().unwrap().contains("fuel"));
+        assert_eq!(ended["ranges"][1]["message"], "the search has stopped");
+    }
 }
