@@ -9,13 +9,14 @@ use crate::harness::projects::{BUILD, new_project, target_dir};
 use crate::harness::{program_at, turn};
 
 /// Applies a part of a diff to the one file that it fits.
-fn edit(project: &Path, hunk: &str) {
+pub(super) fn edit(project: &Path, hunk: &str) {
     let [old, new] = ['+', '-'].map(|other| {
         let lines = hunk.split_inclusive('\n').filter(|line| !line.starts_with(other));
         lines.map(|line| &line[1..]).collect::<String>()
     });
     let mut places = 0;
-    for file in ["proto/pantry.proto", "src/lib.rs", "src/tests.rs"].map(|it| project.join(it)) {
+    let proto = format!("proto/{}.proto", project.file_name().unwrap().display());
+    for file in [&*proto, "src/lib.rs", "src/tests.rs"].map(|it| project.join(it)) {
         let text = fs::read_to_string(&file).unwrap();
         if text.contains(&old) {
             places += text.matches(&old).count();
@@ -31,7 +32,7 @@ fn words(text: &str) -> String {
     lines.collect::<String>().replace(|it: char| it.is_ascii_digit() || it == ' ', "")
 }
 
-async fn run(project: &Path, command: &str, shown: &str) {
+pub(super) async fn run(project: &Path, command: &str, shown: &str) {
     let programs = Path::new(env!("CARGO_BIN_EXE_balsa")).parent().unwrap().display();
     let mut shell = program_at(Path::new("sh"));
     shell.args(["-c", &format!("exec {command} 2>&1")]).current_dir(project);

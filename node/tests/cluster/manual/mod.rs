@@ -3,6 +3,7 @@
 mod examples;
 mod formats;
 mod fuzzing;
+mod history;
 mod links;
 
 use std::fs;
