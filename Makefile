@@ -555,6 +555,10 @@ bench-typescript: release setup-test # Compare booking in TypeScript with the on
 bench-tables: release setup-wasm # Compare import with single commands, and export with a backup
 	@PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/bench-tables $(BENCH_ARGS)
 
+.PHONY: bench-history
+bench-history: release setup-wasm # Compare the search for a rule's breach with a plain replay
+	@PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/bench-history $(BENCH_ARGS)
+
 .PHONY: bench-swap
 bench-swap: release setup-wasm # Measure how clients are affected when a module changes
 	@$(BUILD_BENCH)

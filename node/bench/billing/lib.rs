@@ -1,7 +1,7 @@
-//! Invoices with an index. `bench-tables` puts this file into a new project.
+//! Invoices with an index. Benchmarks put this file into a new project.
 
 use balsa_sdk::collections::Collections;
-use balsa_sdk::{Context, Index, IndexedMap, Status};
+use balsa_sdk::{Context, Index, IndexedMap, Status, View};
 use proto::billing::v1::{Added, Billing, BillingServer, Invoice};
 
 mod proto;
@@ -24,4 +24,19 @@ impl Billing for Module {
     }
 }
 
-balsa_sdk::export!(BillingServer<Module>, editable = true, collections = COLLECTIONS);
+fn check(ctx: &View) -> Result<(), Status> {
+    for row in INVOICES.range(ctx, ..) {
+        let (id, invoice) = row?;
+        if invoice.cents < 0 {
+            return Err(Status::internal(format!("invoice {id} is negative")));
+        }
+    }
+    Ok(())
+}
+
+balsa_sdk::export!(
+    BillingServer<Module>,
+    invariant = check,
+    editable = true,
+    collections = COLLECTIONS
+);
