@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use balsa_sdk::effects::{Effects, Outcome};
 use balsa_sdk::{Code, Status, View};
 
 use crate::deposit::DEPOSIT_CENTS;
 use crate::ledger::{GetTransferRequest, LedgerClient, ListHistoryRequest};
-use crate::payment::{DEADLINES, RETRIES};
+use crate::payment::{CANCELLED, CHARGED, DEADLINES, OK, RETRIES};
 use crate::{EXPIRIES, SEATS, State, find};
 
 const BOX_OFFICE: &str = "box-office";
@@ -41,6 +42,25 @@ pub(crate) fn check(ctx: &View) -> Result<(), Status> {
             if find(ctx, number, state).is_err() {
                 return broken(number, &format!("has a timer from being {}", state.as_str_name()));
             }
+        }
+    }
+    Ok(())
+}
+
+/// A charge that may have been made is the only one for a taken seat, unless it is cancelled.
+pub(crate) fn check_charges(ctx: &View, effects: &Effects) -> Result<(), Status> {
+    let mut cancels = effects.of(&CANCELLED)?;
+    cancels.retain(|it| matches!(&it.outcome, Some(Outcome::Answered(it)) if it.status() == OK));
+    let cancelled: BTreeSet<_> = cancels.into_iter().map(|it| it.path).collect();
+    for charge in effects.of(&CHARGED)? {
+        if !charge.may_have_acted || cancelled.contains(&format!("/charges/{}", charge.key)) {
+            continue;
+        }
+        let Some(seat) = SEATS.get(ctx, &charge.tag)? else {
+            return broken(charge.tag, "may be charged, but is not booked");
+        };
+        if seat.charge != charge.key {
+            return broken(charge.tag, "may be charged twice");
         }
     }
     Ok(())

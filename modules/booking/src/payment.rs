@@ -25,7 +25,7 @@ pub(crate) const OVERTAKEN: Map<u32, ()> = Map::new("overtaken");
 const REST_CENTS: &str = "2000";
 const CARD_BYTES_MAX: usize = 256;
 const RETRY_MS: u64 = 5000;
-const OK: u16 = 200;
+pub(crate) const OK: u16 = 200;
 const ACCEPTED: u16 = 202;
 const DECLINED: u16 = 402;
 

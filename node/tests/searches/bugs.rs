@@ -14,7 +14,7 @@ pub(crate) struct Bug {
     pub(crate) from: Option<&'static str>,
 }
 
-pub(crate) const BUGS: [Bug; 10] = [
+pub(crate) const BUGS: [Bug; 12] = [
     // Euros can be exchanged for as many dollars.
     Bug {
         module: "ledger",
@@ -103,6 +103,24 @@ pub(crate) const BUGS: [Bug; 10] = [
         file: "payment.rs",
         right: "DEADLINES.cancel(ctx, &seat.number)?",
         wrong: "RETRIES.cancel(ctx, &seat.number)?",
+        from: None,
+    },
+    // Charged twice: a charge without an answer is sent again, with another key.
+    Bug {
+        module: "booking",
+        name: "twice",
+        file: "payment.rs",
+        right: "\n        _ => abandon(ctx, number),",
+        wrong: "\n        _ => PAYMENTS.post(\"/charges\").send(ctx, &CHARGED, &number).map(drop),",
+        from: None,
+    },
+    // Charged, never booked: a refusal frees the seat, although an earlier attempt may have arrived.
+    Bug {
+        module: "booking",
+        name: "unbooked",
+        file: "payment.rs",
+        right: "DECLINED if is_certain =>",
+        wrong: "DECLINED =>",
         from: None,
     },
 ];

@@ -5,7 +5,7 @@
 
 import { Status, type View, defineModule } from "balsa-sdk";
 import { takeDeposit } from "./deposit.ts";
-import { invariant } from "./invariant.ts";
+import { effectsInvariant, invariant } from "./invariant.ts";
 import { charge, events } from "./payment.ts";
 import { Booking, Ledger, type SeatMap, State } from "./proto.ts";
 import { expiries, find, seats, store } from "./seats.ts";
@@ -52,4 +52,5 @@ export default defineModule({
   calls: [Ledger.transfer, Ledger.getTransfer, Ledger.listHistory],
   configure,
   invariant,
+  effectsInvariant,
 });

@@ -1,8 +1,8 @@
 // What must be true after every command. `balsa module fuzz` searches for steps that break it.
 
-import { Code, Status, type View } from "balsa-sdk";
+import { Code, type Effects, Status, type View } from "balsa-sdk";
 import { BOX_OFFICE, DEPOSIT_CENTS } from "./deposit.ts";
-import { deadlines, retries } from "./payment.ts";
+import { OK, cancelled, charged, deadlines, retries } from "./payment.ts";
 import { type Entry, Ledger, State } from "./proto.ts";
 import { expiries, find, seats } from "./seats.ts";
 
@@ -30,6 +30,18 @@ export function invariant(ctx: View): void {
   for (const [number] of expiries.entries(ctx)) find(ctx, number, State.HELD);
   for (const [number] of deadlines.entries(ctx)) find(ctx, number, State.PAYING);
   for (const [number] of retries.entries(ctx)) find(ctx, number, State.CANCELLING);
+}
+
+/** A charge that may have been made is the only one for a taken seat, unless it is cancelled. */
+export function effectsInvariant(ctx: View, effects: Effects): void {
+  const cancels = effects.of(cancelled).filter((it) => it.outcome?.answer?.status === OK);
+  const paths = new Set(cancels.map((it) => it.path));
+  for (const { key, tag: number, mayHaveActed } of effects.of(charged)) {
+    if (!mayHaveActed || paths.has(`/charges/${key}`)) continue;
+    const seat = seats.get(ctx, number);
+    check(seat !== undefined, `seat ${number} may be charged, but is not booked`);
+    check(seat?.charge === key, `seat ${number} may be charged twice`);
+  }
 }
 
 function check(holds: boolean, otherwise: string): void {

@@ -12,7 +12,7 @@ import { confirmMs } from "./settings.ts";
 const REST_CENTS = "2000";
 const CARD_BYTES_MAX = 256;
 const RETRY_MS = 5000;
-const OK = 200;
+export const OK = 200;
 const ACCEPTED = 202;
 const DECLINED = 402;
 
@@ -36,7 +36,7 @@ export function charge(ctx: Context, { number, expiresMs }: Seat, card: string):
   return payments.post("/charges").form(form).key(id).send(ctx, charged, number);
 }
 
-const charged = handler("charged", value.u32, (ctx, number, { answer, isCertain }) => {
+export const charged = handler("charged", value.u32, (ctx, number, { answer, isCertain }) => {
   // The webhook can overtake the answer.
   if (overtaken.delete(ctx, number)) return;
   const seat = find(ctx, number, State.PAYING);
@@ -76,7 +76,7 @@ function cancel(ctx: Context, number: number): void {
   payments.delete("/charges").segment(seat.charge).send(ctx, cancelled, number);
 }
 
-const cancelled = handler("cancelled", value.u32, (ctx, number, { answer }) => {
+export const cancelled = handler("cancelled", value.u32, (ctx, number, { answer }) => {
   const seat = find(ctx, number, State.CANCELLING);
   if (answer?.status === OK) {
     release(ctx, seat);
