@@ -145,6 +145,11 @@ impl Report {
         for (text, count) in &self.allowed {
             terminal.line(format!("allowed {}: {}", counted(*count, "time"), printable(text)))?;
         }
+        let is_finding = |text: &str| !text.ends_with(&never_succeeded(""));
+        if self.has_check && self.allowed.iter().any(|(text, met)| *met > 0 && is_finding(text)) {
+            terminal
+                .warn("while an allowed rule or index is broken, later rules are not checked")?;
+        }
         if self.effects_unchecked {
             terminal.warn(balsa_host::EFFECTS_UNCHECKED)?;
         }

@@ -31,7 +31,9 @@ pub(super) fn script(
 ) -> Result<(Vec<Deeds>, Option<PathBuf>), Error> {
     let here = terminal.directory.clone();
     let project = Some(Path::new(&args.source)).filter(|it| here.join(it).is_dir());
-    let is_private = args.archive.is_some();
+    let mut scripts = args.examples.iter().chain(&args.setup).map(|path| here.join(path));
+    let is_private =
+        args.archive.is_some() || scripts.any(|path| path.iter().any(|part| part == PRIVATE));
     let shown = match args.save.as_deref() {
         chosen if is_private => chosen.or(project).unwrap_or(Path::new("")).join(PRIVATE),
         Some(chosen) => chosen.into(),
@@ -83,7 +85,7 @@ pub(super) fn script(
     if let Err(error) = &name {
         terminal.note(&format!("warning: cannot save in {}: {error}", here.join(shown).display()));
     }
-    if is_private {
+    if is_private || args.backup.is_some() {
         terminal
             .note("the steps may have data of your customers; replace it before you share them");
     }
