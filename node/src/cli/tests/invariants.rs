@@ -128,6 +128,7 @@ fn a_rule_of_today_names_the_command_that_broke_it() {
     assert!(held.text().contains("index 19 to 1233: holds\none state in"), "{}", held.text());
     let late = audit(dir, RULE, "--from 1300").exits(Exit::No);
     assert!(late.text().starts_with("index 1299: broken") && !late.text().contains("entry"));
+    assert!(late.err.contains("no culprit is named"), "{}", late.err);
     assert!(audit(dir, RULE, "--to 3").exits(Exit::No).text().contains("not checked"));
     assert!(audit(dir, "", "").exits(Exit::Usage).err.contains("has no invariant"));
 }
@@ -346,14 +347,14 @@ mod long {
         recorder.file(install("ledger", &ledger, 0));
         let account = |number: u32| format!("customer-{}", number % 1000);
         for number in 0..1000 {
-            let request = json!({ "name": account(number), "unit": "EUR", "limits": {} });
+            let limits = json!({ "least": -1000 });
+            let request = json!({ "name": account(number), "unit": "EUR", "limits": limits });
             call_ledger(&mut recorder, "OpenAccount", request);
         }
-        for number in 0..250_000 {
-            let postings = json!([
-                { "account": account(number), "amount": -1 },
-                { "account": account(number + 1), "amount": 1 },
-            ]);
+        // A row for each posting, one for the transfer, and one in its index.
+        for number in 0..62_500 {
+            let posting = |(at, amount)| json!({ "account": account(at), "amount": amount });
+            let postings: Value = (number..).zip([-1, 1].repeat(7)).map(posting).collect();
             let request = json!({ "postings": postings, "reference": number.to_string() });
             call_ledger(&mut recorder, "Transfer", request);
         }
