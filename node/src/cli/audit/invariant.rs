@@ -89,7 +89,12 @@ fn print(
         let every = survey.every;
         terminal.line(format!("one state in {every} was checked; `--every 1` checks each"))?;
     }
-    let Some(Culprit { step, before, after, .. }) = culprit else { return Ok(()) };
+    let Some(Culprit { step, before, after, .. }) = culprit else {
+        if survey.spans.last().is_some_and(|span| span.verdict.is_broken()) {
+            terminal.note("no culprit is named: the cause lies before what was replayed");
+        }
+        return Ok(());
+    };
     let index = step.entry.index;
     if *before != Verdict::Holds {
         terminal.warn("the breach shows first here, but an earlier entry may have caused it")?;

@@ -107,6 +107,9 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         Ok(stage) => fuzz(args, stage, &mut report, terminal),
         Err(Error::Found { at, finding }) => {
             terminal.note(&format!("{at} fails, before the search begins"));
+            if args.backup.is_some() {
+                terminal.note("if the backup's rows are the cause, see `balsa audit --invariant`");
+            }
             let finding = *finding;
             report.found = Some(Found { finding, found_steps: 0, steps: Vec::new(), file: None });
             Ok(())
