@@ -31,7 +31,6 @@ pub mod measure;
 #[allow(clippy::disallowed_methods)] // Results are the same on all platforms.
 pub mod platform;
 pub mod policy;
-pub mod read_ahead;
 pub mod sending;
 pub mod state_machine;
 pub mod storage;

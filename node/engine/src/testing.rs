@@ -5,7 +5,6 @@ pub mod almanac;
 mod board;
 mod built;
 pub mod clerk;
-pub mod cold_disk;
 pub mod courier;
 pub mod relay;
 mod rows;

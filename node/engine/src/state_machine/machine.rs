@@ -23,7 +23,6 @@ use super::checkpoint::Checkpoints;
 use super::digest::Recent;
 use super::effects::{EffectEvent, Outboxes};
 use super::query::Shared;
-use super::scouts::Scouts;
 use super::sessions::Sessions;
 use super::snapshot_at::Requests;
 use super::uploads::{self, Uploads};
@@ -122,7 +121,6 @@ impl StateMachine {
             recent: Mutex::new(Recent::default()),
             on_publish: options.on_publish,
             requests: Requests::default(),
-            scouts: Scouts::default(),
         };
         shared.restart(&view.progress);
         Ok(Self {
@@ -136,7 +134,11 @@ impl StateMachine {
             shared: Arc::new(shared),
             feed: ChangeFeed::default(),
             fence,
-            checkpoints: Checkpoints::new(options.checkpoint_bytes, view.progress.last_applied),
+            checkpoints: Checkpoints {
+                bytes_max: options.checkpoint_bytes,
+                writing: None,
+                durable: view.progress.last_applied,
+            },
             changing: false,
             database,
             view,

@@ -35,12 +35,8 @@ use super::pace::Pace;
 use super::pages::{Backend, Pages};
 use super::scrub::Scrub;
 use super::usage::Usage;
-use super::view::{Base, open_table};
+use super::view::Base;
 use super::{Disk, Error, Overlay, ReadView, Report, Row, Scrubbed, Txn, io_error};
-use crate::read_ahead::{Job, ReadAhead};
-
-/// A received file is synced after so many bytes of rows. Until then, its pages take memory.
-const UNSYNCED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// The one table. Its name carries the version of the layout in `keys`: a version that does not
 /// know it finds no table.
@@ -51,8 +47,6 @@ pub(super) const STATE: TableDefinition<'static, &'static [u8], &'static [u8]> =
 pub struct Database {
     layout: Layout,
     file: OpenFile,
-    /// The last checkpoint that has ended.
-    base: Arc<Base>,
     watch: Watch,
     reporter: Arc<Reporter>,
     scrubbed: Scrubbed,
@@ -77,8 +71,6 @@ pub(crate) struct Watch {
 pub(crate) struct Frozen {
     redb: Arc<redb::Database>,
     pages: Arc<Pages>,
-    cache_bytes: usize,
-    read_ahead: Arc<ReadAhead>,
     changes: Layer,
     /// The same, in order of their keys, once they are being written.
     rows: Vec<Row>,
@@ -107,9 +99,6 @@ pub struct Incoming {
 struct OpenFile {
     redb: Arc<redb::Database>,
     pages: Arc<Pages>,
-    cache_bytes: usize,
-    /// For its checkpoints.
-    read_ahead: Arc<ReadAhead>,
     /// Those that read it in the background.
     threads: Vec<Thread>,
 }
@@ -148,8 +137,7 @@ impl Database {
     ) -> Result<Self, Error> {
         let reporter = Arc::new(Reporter::new(disk.clone(), data_dir, watch.on_damage.clone()));
         let layout = Layout { directory: Directory::prepare(disk, data_dir)?, cache_bytes };
-        let opened = layout.open_state(watch.expects_state).and_then(|it| Ok((it.base()?, it)));
-        let (base, file) = opened.inspect_err(|error| {
+        let file = layout.open_state(watch.expects_state).inspect_err(|error| {
             if let Error::Damaged(text) = error {
                 reporter.report(text);
             }
@@ -158,7 +146,6 @@ impl Database {
         let mut database = Self {
             layout,
             file,
-            base,
             watch,
             reporter,
             scrubbed,
@@ -222,8 +209,7 @@ impl Database {
 
     /// The state as of the last checkpoint.
     pub fn view(&self) -> Result<ReadView, Error> {
-        self.file.pages.check()?;
-        Ok(ReadView::new(self.base.clone()))
+        Ok(ReadView::new(Base::of(&self.file.redb, &self.file.pages)?))
     }
 
     /// The counters of the scrub.
@@ -267,12 +253,14 @@ impl Database {
         txn: &mut Txn,
         written: Written,
     ) -> Result<Layer, Error> {
-        self.base = written.base;
-        self.usage = written.usage;
-        if let Some(stepped) = written.stepped {
-            self.end_step(stepped)?;
+        let Written { mut base, usage, stepped } = written;
+        self.usage = usage;
+        if let Some(stepped) = stepped
+            && self.end_step(stepped)?
+        {
+            base = self.view()?.base;
         }
-        let replaced = std::mem::replace(&mut txn.view.base, self.base.clone());
+        let replaced = std::mem::replace(&mut txn.view.base, base);
         self.replaced.retain(|base| base.strong_count() > 0);
         self.replaced.push(Arc::downgrade(&replaced));
         Ok(std::mem::take(&mut txn.view.older))
@@ -313,9 +301,7 @@ impl Database {
         self.old_files.retain(|(pages, _)| pages.strong_count() > 0);
         self.old_files.push((Arc::downgrade(old), counted.min(old.committed().file_bytes)));
         (self.usage, self.file) = (incoming.usage, incoming.adopt()?);
-        self.watch_file()?;
-        self.base = self.file.base()?;
-        Ok(())
+        self.watch_file()
     }
 }
 
@@ -328,33 +314,7 @@ impl Frozen {
             Some(step) => step.make(&self).map(|(usage, stepped)| (usage, Some(stepped))),
             None => Ok((self.commit()?, None)),
         })?;
-        Ok(Written { base: self.base()?, usage, stepped })
-    }
-
-    fn base(&self) -> Result<Arc<Base>, Error> {
-        Base::of(&self.redb, &self.pages, self.cache_bytes)
-    }
-
-    /// Writes `rows` in a transaction of `redb`, while other threads read the pages that they
-    /// change. Returns by how many bytes the table has grown.
-    fn put(
-        &self,
-        redb: &redb::Database,
-        txn: &WriteTransaction,
-        rows: &[Row],
-    ) -> Result<i64, Error> {
-        // A new file has no table yet.
-        let stored = if rows.is_empty() { None } else { Some(Arc::new(open_table(redb)?)) };
-        let job_for = |row: &Row| {
-            let stored = stored.clone().expect("there are rows");
-            let row = row.clone();
-            Job::new(move || Ok(stored.get(row.key()).map(drop).map_err(Error::from)?))
-        };
-        let mut window = self.read_ahead.window(rows);
-        put(txn, rows.iter().map(Row::change), &mut || {
-            self.pages.pace.share_cpu();
-            window.advance(job_for);
-        })
+        Ok(Written { base: Base::of(&self.redb, &self.pages)?, usage, stepped })
     }
 
     fn commit(&self) -> Result<Usage, Error> {
@@ -364,7 +324,8 @@ impl Frozen {
             begin_durable(&self.redb)?.commit()?;
         }
         let txn = begin_durable(&self.redb)?;
-        let usage = self.usage.grown(self.put(&self.redb, &txn, &self.rows)?);
+        let usage =
+            self.usage.grown(put(&txn, self.rows.iter().map(Row::change), &self.pages.pace)?);
         usage.store(&txn)?;
         txn.commit()?;
         Ok(usage)
@@ -382,11 +343,8 @@ impl Incoming {
     /// Adds rows.
     pub fn insert(&mut self, rows: &Overlay) -> Result<(), Error> {
         let mut txn = self.file().redb.begin_write()?;
-        let syncs = self.usage.live / UNSYNCED_BYTES_MAX;
-        self.usage = self.usage.grown(put(&txn, rows.iter(), &mut || ())?);
-        if self.usage.live / UNSYNCED_BYTES_MAX == syncs {
-            txn.set_durability(Durability::None)?;
-        }
+        txn.set_durability(Durability::None)?;
+        self.usage = self.usage.grown(put(&txn, rows.iter(), &Pace::default())?);
         Ok(txn.commit()?)
     }
 
@@ -443,12 +401,7 @@ impl OpenFile {
         let pages = Arc::new(pages);
         let backend = Backend(pages.clone());
         let redb = redb::Builder::new().set_cache_size(cache_bytes).create_with_backend(backend)?;
-        let read_ahead = Arc::default();
-        Ok(Self { redb: Arc::new(redb), pages, cache_bytes, read_ahead, threads: Vec::new() })
-    }
-
-    fn base(&self) -> Result<Arc<Base>, Error> {
-        Base::of(&self.redb, &self.pages, self.cache_bytes)
+        Ok(Self { redb: Arc::new(redb), pages, threads: Vec::new() })
     }
 
     fn frozen(&self, changes: Layer, usage: Usage) -> Frozen {
@@ -456,8 +409,6 @@ impl OpenFile {
         Frozen {
             redb: self.redb.clone(),
             pages: self.pages.clone(),
-            cache_bytes: self.cache_bytes,
-            read_ahead: self.read_ahead.clone(),
             changes,
             rows,
             usage,

@@ -14,7 +14,6 @@
 //!
 //! redb types are named here and nowhere else.
 
-mod bypass;
 mod convert;
 mod damage;
 mod database;
@@ -23,7 +22,6 @@ mod disk;
 mod fence;
 mod filter;
 mod gaps;
-mod hints;
 mod image;
 pub mod keys;
 mod layer;
@@ -36,7 +34,6 @@ mod scrub;
 mod stamp;
 mod sums;
 mod txn;
-mod unsynced;
 mod usage;
 mod view;
 

@@ -58,7 +58,6 @@ mod parts;
 mod profile;
 mod reuse;
 mod run;
-mod scout;
 mod self_test;
 mod services;
 mod situation;

@@ -25,7 +25,6 @@ mod policy;
 mod replay;
 mod rollback;
 mod rows;
-mod scouts;
 mod scripts;
 mod situation;
 mod skipped;
