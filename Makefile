@@ -559,6 +559,15 @@ bench-tables: release setup-wasm # Compare import with single commands, and expo
 bench-history: release setup-wasm # Compare the search for a rule's breach with a plain replay
 	@PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/bench-history $(BENCH_ARGS)
 
+# Both without PGO. BASELINE=FILE compares with another binary than the newest release.
+.PHONY: bench-cold
+bench-cold: setup ledger-module # Measure a state of ten times a node's memory; needs root
+	@$(call BUILD_WITH,) -p balsa -p balsa-etcd-import -p balsa-bench
+	@$(if $(BASELINE),,OPTIMIZED=1 CARGO="$(CARGO)" CARGO_TARGET_DIR="$(TARGET_DIR)" \
+		.ci/previous "$(PREVIOUS)-release")
+	@PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/bench-cold --ledger "$(LEDGER)" \
+		--baseline "$(or $(BASELINE),$$(cat "$(PREVIOUS)-release/path"))" $(BENCH_ARGS)
+
 .PHONY: bench-swap
 bench-swap: release setup-wasm # Measure how clients are affected when a module changes
 	@$(BUILD_BENCH)

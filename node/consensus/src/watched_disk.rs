@@ -113,6 +113,10 @@ impl File for WatchedFile {
         self.file.disable_read_ahead();
     }
 
+    fn prefetch(&self, offset: u64, bytes: u64) {
+        self.disk.watch(|| self.file.prefetch(offset, bytes));
+    }
+
     fn uncache(&self, offset: u64, bytes: u64) {
         self.file.uncache(offset, bytes);
     }

@@ -31,6 +31,7 @@ pub mod measure;
 #[allow(clippy::disallowed_methods)] // Results are the same on all platforms.
 pub mod platform;
 pub mod policy;
+pub mod read_ahead;
 pub mod sending;
 pub mod state_machine;
 pub mod storage;

@@ -5,6 +5,7 @@ pub mod almanac;
 mod board;
 mod built;
 pub mod clerk;
+pub mod cold_disk;
 pub mod courier;
 pub mod relay;
 mod rows;

@@ -27,8 +27,8 @@ pub(crate) const HTTP_PORT: u16 = 6080;
 pub(crate) const RESERVE_BYTES: u64 = 2 << 20;
 /// From a node's end to its next start.
 const RESTART: Duration = Duration::from_millis(500);
-/// Several times what a node has without faults.
-const THREADS_MAX: usize = 64;
+/// Several times what a node has without faults, and those that read ahead.
+const THREADS_MAX: usize = 64 + 48;
 const DESCRIPTORS_MAX: usize = 512;
 
 /// What all nodes' files should say.

@@ -13,7 +13,7 @@ BASE = Path(__file__).resolve().parents[4] / "k8s/base"
 MEMORY_MIB = 512
 
 
-def memory_group(stack: contextlib.ExitStack, node: int) -> Path | None:
+def memory_group(stack: contextlib.ExitStack, node: int, mib: int = MEMORY_MIB) -> Path | None:
     """A new cgroup with limited memory and no swap, if this user may create one."""
     for root, limit, swap in [
         ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.swappiness"),
@@ -24,7 +24,7 @@ def memory_group(stack: contextlib.ExitStack, node: int) -> Path | None:
             group.mkdir()
             stack.callback(group.rmdir)
             if (group / limit).exists():
-                (group / limit).write_text(str(MEMORY_MIB << 20))
+                (group / limit).write_text(str(mib << 20))
                 if (group / swap).exists():
                     (group / swap).write_text("0")
                 return group
@@ -55,6 +55,10 @@ def to_toml(config: Figures) -> str:
 def serve(data: Path, node: int, group: Path | None) -> list[str]:
     """The command that runs a node in its cgroup."""
     command = ["balsa", "serve", f"--name=balsa-{node}", f"--config={data}/balsa.toml"]
+    return within(group, command)
+
+
+def within(group: Path | None, command: list[str]) -> list[str]:
     if group:
         return ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(group), *command]
     return command

@@ -61,6 +61,7 @@ def figures_of(log: str, seconds: int) -> Figures:
 
 class Postgres:
     name = "PostgreSQL"
+    nodes = NODES
 
     def __init__(self, directory: str, accounts: int, buffers_mib: int) -> None:
         self.settings = {**SETTINGS, "shared_buffers": f"{buffers_mib}MB"}
@@ -76,6 +77,9 @@ class Postgres:
     def start_node(self, node: int, creator: str, *options: str) -> None:
         if self.spawn(creator, node, *options).wait():
             sys.exit(self.log.read_text())
+        self.serve(node)
+
+    def serve(self, node: int) -> None:
         settings = {**self.settings, "port": PORTS[node], "cluster_name": f"node{node}"}
         flags = [f"--{name}={value}" for name, value in settings.items()]
         self.servers.append(self.spawn("postgres", node, *flags))
@@ -85,7 +89,7 @@ class Postgres:
             shutil.chown(self.directory, USER)
         self.start_node(0, "initdb", "--username=bench", "--auth=trust", "--locale=C")
         self.wait(lambda: "ready to accept connections" in self.log.read_text())
-        for node in NODES[1:]:
+        for node in self.nodes[1:]:
             self.start_node(node, "pg_basebackup", "-d", PRIMARY, "-R", "--checkpoint=fast")
         self.wait_for_standbys()
         schema = Path(__file__).with_name("ledger.sql")
@@ -107,11 +111,11 @@ class Postgres:
         return run(f"{PROGRAMS}/psql", "-XAtq", "--set=ON_ERROR_STOP=1", *options, PRIMARY)
 
     def wait_for_standbys(self) -> None:
-        """Until both are part of the quorum, and have applied what is written now."""
+        """Until all are part of the quorum, and have applied what is written now."""
         now = self.psql("-c", "select pg_current_wal_flush_lsn()").strip()
         query = f"""select count(*) from pg_stat_replication
             where sync_state = 'quorum' and replay_lsn >= '{now}'"""
-        self.wait(lambda: int(self.psql("-c", query)) == 2)
+        self.wait(lambda: int(self.psql("-c", query)) == len(self.nodes) - 1)
 
     def cpu_seconds(self) -> float:
         """Of the servers and their children, including those that have ended."""
@@ -149,15 +153,21 @@ class Postgres:
         return dict(json.loads(self.psql("-c", query)))
 
 
+def install() -> bool:
+    if subprocess.run([".ci/setup", "postgres"]).returncode:
+        say("there is no PostgreSQL here: measuring without it")
+        return False
+    if subprocess.run(["/usr/bin/test", "-x", PROGRAMS], user=USER).returncode:
+        say(f"PostgreSQL runs as {USER}, who cannot read {PROGRAMS}: measuring without it")
+        return False
+    return True
+
+
 def start_postgres(
     stack: contextlib.ExitStack, accounts: int, buffers_mib: int = 1024
 ) -> Postgres | None:
     """Installs it, and runs it until the stack closes."""
-    if subprocess.run([".ci/setup", "postgres"]).returncode:
-        say("there is no PostgreSQL here: measuring without it")
-        return None
-    if subprocess.run(["/usr/bin/test", "-x", PROGRAMS], user=USER).returncode:
-        say(f"PostgreSQL runs as {USER}, who cannot read {PROGRAMS}: measuring without it")
+    if not install():
         return None
     say("starting PostgreSQL")
     postgres = Postgres(scratch(stack), accounts, buffers_mib)

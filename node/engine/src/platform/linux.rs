@@ -79,6 +79,10 @@ impl Platform for Linux {
         let _ = fadvise(file, 0, None, Advice::Random);
     }
 
+    fn prefetch(&self, file: &File, offset: u64, bytes: u64) {
+        let _ = fadvise(file, offset, NonZero::new(bytes), Advice::WillNeed);
+    }
+
     fn uncache(&self, file: &File, offset: u64, bytes: u64) {
         let Range { start, end } = whole_pages(offset..offset + bytes, page_size() as u64);
         let _ = fadvise(file, start, NonZero::new(end - start), Advice::DontNeed);

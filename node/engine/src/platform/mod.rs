@@ -59,6 +59,9 @@ pub trait Platform {
     /// Advises the system to read only what is asked for. Without it, the file is only slower.
     fn disable_read_ahead(&self, _file: &File) {}
 
+    /// Advises the system to read a part of `file` into its cache. Without it, scans are slower.
+    fn prefetch(&self, _file: &File, _offset: u64, _bytes: u64) {}
+
     /// Advises the system to drop a part of `file` from its cache. Without it, damage on the disk
     /// is found only after the system has evicted the page.
     fn uncache(&self, _file: &File, _offset: u64, _bytes: u64) {}

@@ -55,11 +55,14 @@ impl StateMachine {
         if entries.is_empty() {
             return Ok(0);
         }
-        self.end_checkpoint(false)?;
+        self.throttle()?;
         self.begin_change()?;
         self.feed.begin();
         let mut applied = 0;
+        let reader = self.reader();
+        let mut scouts = reader.shared.scouts.commands.window(entries);
         for (position, entry) in entries.iter().enumerate() {
+            scouts.advance(|later| reader.scout_of(later));
             let made = self.apply_entry(entry)?;
             reply(position, self.view.charged(made));
             applied = position + 1;

@@ -125,11 +125,14 @@ impl Calls {
         }
 
         let (time_ms, is_replicated) = (call.context.time_ms, call.is_replicated());
+        let is_scout = call.is_scout;
         let mut result = active.module.call(call, state)?;
         txn.take_back(&mut *result.state);
         let logged =
             guest_log::Call { module: name, method: &method.path, index, time_ms, is_replicated };
-        self.view.guest_log.finished(logged, &result);
+        if !is_scout {
+            self.view.guest_log.finished(logged, &result);
+        }
 
         let (mut tally, is_ok) = (self.tally.lock(), matches!(result.outcome, Outcome::Ok(_)));
         if let Some(reads) = ModuleState::of(&mut *result.state).reads.take() {

@@ -2,18 +2,22 @@
 //!
 //! [`StateMachine::begin_checkpoint`] freezes what has changed, which takes no time. Another thread
 //! [writes](Checkpoint::write) it, and [`StateMachine::end_checkpoint`] frees its memory. There is
-//! one checkpoint at a time. Entries wait for it only if the changes since it began fill the memory
-//! for them.
+//! one checkpoint at a time. Entries [wait](super::throttle) only if they would fill the memory for
+//! changes before it ends.
 //!
 //! A failed checkpoint is a host fault: the next change returns it, and nothing more is applied.
 
 use std::fmt;
-use std::sync::mpsc::{self, TryRecvError};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
+use std::time::Duration;
 
 use balsa_protocol::raft::LogId;
 
 use super::StateMachine;
+use super::throttle::Throttle;
+use crate::measure::Stopwatch;
 use crate::storage::{Frozen, Offer, Written};
 use crate::wasm::HostFault;
 
@@ -22,6 +26,11 @@ use crate::wasm::HostFault;
 const SKIPPED_MAX: u64 = 100_000;
 /// Bytes of rows for a step of a compaction, and so its rate per second on an idle node.
 const STEP_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// If a checkpoint has slowed entries down and they used this share of the memory for changes, the
+/// next one follows at once.
+const BEHIND_SHARE: f64 = 0.4;
+/// The longest wait of a batch while that memory is not full.
+const THROTTLE_MAX: Duration = Duration::from_millis(250);
 
 pub(super) struct Checkpoints {
     /// Memory for changes until a checkpoint must begin.
@@ -30,18 +39,33 @@ pub(super) struct Checkpoints {
     pub(super) writing: Option<Writing>,
     /// The last entry in the last checkpoint, after which a restart continues.
     pub(super) durable: Option<LogId>,
+    throttle: Throttle,
+    /// Whether entries have waited for the last checkpoint that began.
+    has_throttled: bool,
+}
+
+impl Checkpoints {
+    pub(super) fn new(bytes_max: usize, durable: Option<LogId>) -> Self {
+        let throttle = Throttle::default();
+        Self { bytes_max, writing: None, durable, throttle, has_throttled: false }
+    }
 }
 
 /// Changes to be made durable. Dropping them without [`write`](Self::write) is a fault.
 pub struct Checkpoint {
     last: LogId,
     changes: Frozen,
+    began: Arc<OnceLock<Stopwatch>>,
     written: mpsc::Sender<Result<Written, HostFault>>,
 }
 
 /// The other end of a [`Checkpoint`].
 pub(super) struct Writing {
     last: LogId,
+    /// Empty until it is being written.
+    began: Arc<OnceLock<Stopwatch>>,
+    /// Its share of the memory for changes.
+    share: f64,
     written: mpsc::Receiver<Result<Written, HostFault>>,
 }
 
@@ -51,17 +75,21 @@ impl Checkpoint {
     /// `wait_log_flushed` is called first and must return only when the Raft log is durable up to
     /// that entry: a state that is ahead of its log after a crash cannot be started from.
     pub fn write(self, wait_log_flushed: impl FnOnce(LogId) -> Result<(), HostFault>) {
-        let written = wait_log_flushed(self.last).and_then(|()| Ok(self.changes.write()?));
+        let written = wait_log_flushed(self.last).and_then(|()| {
+            self.began.get_or_init(Stopwatch::start);
+            Ok(self.changes.write()?)
+        });
         // Fails if the state machine was dropped.
         let _ = self.written.send(written);
     }
 }
 
 impl StateMachine {
-    /// Whether a checkpoint should begin: the memory for changes is full, or scans step over many
-    /// deleted rows.
+    /// Whether a checkpoint should begin: the memory for changes is full, entries are faster than
+    /// checkpoints, or scans step over many deleted rows.
     pub fn is_checkpoint_due(&self) -> bool {
-        self.is_full() || self.txn.view().skipped() >= SKIPPED_MAX
+        let is_behind = self.checkpoints.has_throttled && self.used_share() >= BEHIND_SHARE;
+        self.is_full() || is_behind || self.txn.view().skipped() >= SKIPPED_MAX
     }
 
     /// Lets checkpoints compact the state file, with `room_bytes` of the disk. Call it once a
@@ -74,9 +102,25 @@ impl StateMachine {
 
     /// Whether the memory for changes is full.
     pub(super) fn is_full(&self) -> bool {
+        self.used_share() >= 1.0
+    }
+
+    /// How much of that memory is used.
+    fn used_share(&self) -> f64 {
         // Views from before a checkpoint keep its changes in memory, which leaves less for others.
         let bytes = self.checkpoints.bytes_max >> self.database.held().min(4);
-        self.txn.view().recent_bytes() >= bytes
+        self.txn.view().recent_bytes() as f64 / bytes.max(1) as f64
+    }
+
+    /// Waits until further entries may be applied. Ends a checkpoint that is finished by then.
+    pub(super) fn throttle(&mut self) -> Result<(), HostFault> {
+        let wait = self.checkpoints.writing.as_ref().and_then(|writing| {
+            let allowed = self.checkpoints.throttle.allows(writing.share, self.used_share());
+            allowed.checked_sub(writing.elapsed()?)
+        });
+        let wait = wait.unwrap_or_default().min(THROTTLE_MAX);
+        self.checkpoints.has_throttled |= !wait.is_zero();
+        self.end_checkpoint_within(wait)
     }
 
     /// The last entry in the last checkpoint.
@@ -100,19 +144,30 @@ impl StateMachine {
         let last = self.last_applied().filter(|_| !is_durable || self.database.is_compaction_due());
         let (None, Some(last)) = (&self.checkpoints.writing, last) else { return Ok(None) };
         let (sender, written) = mpsc::channel();
-        self.checkpoints.writing = Some(Writing { last, written });
+        let began = Arc::new(OnceLock::new());
+        let bytes = self.txn.view().recent_bytes();
+        let share = bytes as f64 / self.checkpoints.bytes_max.max(1) as f64;
+        self.checkpoints.writing = Some(Writing { last, began: began.clone(), share, written });
+        self.checkpoints.has_throttled = false;
         let changes = self.database.begin_checkpoint(&mut self.txn);
-        Ok(Some(Checkpoint { last, changes, written: sender }))
+        Ok(Some(Checkpoint { last, changes, began, written: sender }))
     }
 
     /// Ends the checkpoint that is being written, if it is finished. With `wait`, waits for that.
     pub fn end_checkpoint(&mut self, wait: bool) -> Result<(), HostFault> {
+        self.end_checkpoint_within(if wait { Duration::MAX } else { Duration::ZERO })
+    }
+
+    fn end_checkpoint_within(&mut self, wait: Duration) -> Result<(), HostFault> {
         self.begin_change()?;
-        if wait {
+        if !wait.is_zero() {
             self.database.hurry();
         }
-        let writing = self.checkpoints.writing.as_ref();
-        if let Some((last, written)) = writing.and_then(|one| one.result(wait)) {
+        if let Some(writing) = &self.checkpoints.writing
+            && let Some(written) = writing.result(wait)
+        {
+            let last = writing.last;
+            self.checkpoints.throttle.learn(writing.share, writing.elapsed().unwrap_or_default());
             assert!(Some(last) >= self.checkpoints.durable, "checkpoint {last} is an old one");
             let memory = self.database.end_checkpoint(&mut self.txn, written?)?;
             (self.checkpoints.writing, self.checkpoints.durable) = (None, Some(last));
@@ -142,17 +197,18 @@ impl StateMachine {
 }
 
 impl Writing {
-    fn result(&self, wait: bool) -> Option<(LogId, Result<Written, HostFault>)> {
-        let written = match wait {
-            true => self.written.recv().map_err(TryRecvError::from),
-            false => self.written.try_recv(),
-        };
-        let written = match written {
-            Err(TryRecvError::Empty) => return None,
-            Err(TryRecvError::Disconnected) => Err(HostFault("a checkpoint was abandoned".into())),
-            Ok(written) => written,
-        };
-        Some((self.last, written))
+    fn elapsed(&self) -> Option<Duration> {
+        self.began.get().map(|began| began.stop().elapsed())
+    }
+
+    fn result(&self, wait: Duration) -> Option<Result<Written, HostFault>> {
+        match self.written.recv_timeout(wait) {
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => {
+                Some(Err(HostFault("a checkpoint was abandoned".into())))
+            }
+            Ok(written) => Some(written),
+        }
     }
 }
 

@@ -178,7 +178,7 @@ impl StateHash {
     /// Hashes everything in `view`. Takes as long as reading it.
     pub fn of(view: &ReadView) -> Result<Self, storage::Error> {
         let mut hasher = StateHasher::new();
-        view.each(b"", None, |key, value| {
+        view.for_full_scan()?.each(b"", None, |key, value| {
             hasher.row(key, value);
             ControlFlow::Continue(())
         })?;

@@ -23,6 +23,7 @@ use super::checkpoint::Checkpoints;
 use super::digest::Recent;
 use super::effects::{EffectEvent, Outboxes};
 use super::query::Shared;
+use super::scouts::Scouts;
 use super::sessions::Sessions;
 use super::snapshot_at::Requests;
 use super::uploads::{self, Uploads};
@@ -121,6 +122,7 @@ impl StateMachine {
             recent: Mutex::new(Recent::default()),
             on_publish: options.on_publish,
             requests: Requests::default(),
+            scouts: Scouts::default(),
         };
         shared.restart(&view.progress);
         Ok(Self {
@@ -134,11 +136,7 @@ impl StateMachine {
             shared: Arc::new(shared),
             feed: ChangeFeed::default(),
             fence,
-            checkpoints: Checkpoints {
-                bytes_max: options.checkpoint_bytes,
-                writing: None,
-                durable: view.progress.last_applied,
-            },
+            checkpoints: Checkpoints::new(options.checkpoint_bytes, view.progress.last_applied),
             changing: false,
             database,
             view,

@@ -22,6 +22,8 @@
 //! | `execute` | a module runs, and its writes stay or not |
 //! | `calls` | a module calls others |
 //! | `checkpoint` | the state becomes durable |
+//! | `throttle` | entries slow down to the speed of checkpoints |
+//! | `scouts` | waiting calls run ahead, to warm the cache |
 //! | `modules` | which module serves which method |
 //! | `module_lifecycle` | modules uploaded, activated, refused, stopped, dropped |
 //! | `uploads` | modules that arrive in parts |
@@ -68,6 +70,7 @@ mod query;
 mod quota;
 mod replay;
 mod rows;
+mod scouts;
 mod sessions;
 mod settings;
 mod snapshot;
@@ -75,6 +78,7 @@ mod snapshot_at;
 mod steps;
 mod tasks;
 mod test_host;
+mod throttle;
 mod uploads;
 
 #[cfg(test)]

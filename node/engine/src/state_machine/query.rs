@@ -27,6 +27,7 @@ use super::alarms::Alarms;
 use super::calls::Calls;
 use super::digest::{Recent, StateHash};
 use super::effects::Outboxes;
+use super::scouts::Scouts;
 use super::snapshot_at::{Requests, SnapshotAt};
 use super::{Progress, Registry, Snapshot, history, sessions, tasks, uploads};
 use crate::command::{Executed, Outcome, Refusal};
@@ -71,6 +72,7 @@ pub(super) struct Shared {
     pub(super) recent: Mutex<Recent>,
     pub(super) on_publish: Arc<dyn Fn(&View) + Send + Sync>,
     pub(super) requests: Requests,
+    pub(super) scouts: Scouts,
 }
 
 /// Why a query has no outcome.

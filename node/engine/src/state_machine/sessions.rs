@@ -178,6 +178,15 @@ pub(super) fn oldest_ms(view: &ReadView, progress: &Progress) -> Result<Option<u
     Ok(oldest)
 }
 
+/// Reads the row of an opaque key into the cache. Those of other keys are near each other.
+pub(super) fn read_ahead(view: &ReadView, module: &str, call: &pb::Call) -> Result<(), HostFault> {
+    let pb::Call { method, key, .. } = call;
+    if !key.is_empty() && uuid_v7(key).is_none() {
+        view.value_len(&Key::OpaqueSession { module, method, key: key.as_bytes() }.encode())?;
+    }
+    Ok(())
+}
+
 /// Applies a narrower window at once. (Left to the next entry, it would look like a leap.)
 pub(super) fn change_window(progress: &mut Progress, limits: &Replicated) {
     if progress.leap_until_ms == 0 {

@@ -161,6 +161,9 @@ impl SnapshotReader {
     /// Adds one frame of rows to the buffer, or the trailer after the last.
     fn fill(&mut self) -> Result<(), storage::Error> {
         let hasher = self.hasher.as_mut().expect("fill is called only before the trailer");
+        if self.next.is_empty() {
+            self.state = self.state.for_full_scan()?;
+        }
         let (mut rows, mut last) = (Vec::new(), None);
         self.state.each(&self.next, None, |key, value| {
             hasher.row(key, value);

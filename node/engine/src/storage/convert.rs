@@ -75,6 +75,6 @@ fn check(
     };
     image::check_integrity(commit.clone(), read.clone(), cache_bytes)?;
     // The check falls back to an older commit in silence. This fails if it has.
-    open_table(&image::open(commit.clone(), read)?)?;
+    open_table(&image::open(commit.clone(), read, 0)?)?;
     Ok(std::mem::take(&mut sums.lock()))
 }

@@ -35,8 +35,12 @@ use super::pace::Pace;
 use super::pages::{Backend, Pages};
 use super::scrub::Scrub;
 use super::usage::Usage;
-use super::view::Base;
+use super::view::{Base, open_table};
 use super::{Disk, Error, Overlay, ReadView, Report, Row, Scrubbed, Txn, io_error};
+use crate::read_ahead::{Job, ReadAhead};
+
+/// A received file is synced after so many bytes of rows. Until then, its pages take memory.
+const UNSYNCED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// The one table. Its name carries the version of the layout in `keys`: a version that does not
 /// know it finds no table.
@@ -47,6 +51,8 @@ pub(super) const STATE: TableDefinition<'static, &'static [u8], &'static [u8]> =
 pub struct Database {
     layout: Layout,
     file: OpenFile,
+    /// The last checkpoint that has ended.
+    base: Arc<Base>,
     watch: Watch,
     reporter: Arc<Reporter>,
     scrubbed: Scrubbed,
@@ -71,6 +77,8 @@ pub(crate) struct Watch {
 pub(crate) struct Frozen {
     redb: Arc<redb::Database>,
     pages: Arc<Pages>,
+    cache_bytes: usize,
+    read_ahead: Arc<ReadAhead>,
     changes: Layer,
     /// The same, in order of their keys, once they are being written.
     rows: Vec<Row>,
@@ -99,6 +107,9 @@ pub struct Incoming {
 struct OpenFile {
     redb: Arc<redb::Database>,
     pages: Arc<Pages>,
+    cache_bytes: usize,
+    /// For its checkpoints.
+    read_ahead: Arc<ReadAhead>,
     /// Those that read it in the background.
     threads: Vec<Thread>,
 }
@@ -137,7 +148,8 @@ impl Database {
     ) -> Result<Self, Error> {
         let reporter = Arc::new(Reporter::new(disk.clone(), data_dir, watch.on_damage.clone()));
         let layout = Layout { directory: Directory::prepare(disk, data_dir)?, cache_bytes };
-        let file = layout.open_state(watch.expects_state).inspect_err(|error| {
+        let opened = layout.open_state(watch.expects_state).and_then(|it| Ok((it.base()?, it)));
+        let (base, file) = opened.inspect_err(|error| {
             if let Error::Damaged(text) = error {
                 reporter.report(text);
             }
@@ -146,6 +158,7 @@ impl Database {
         let mut database = Self {
             layout,
             file,
+            base,
             watch,
             reporter,
             scrubbed,
@@ -209,7 +222,8 @@ impl Database {
 
     /// The state as of the last checkpoint.
     pub fn view(&self) -> Result<ReadView, Error> {
-        Ok(ReadView::new(Base::of(&self.file.redb, &self.file.pages)?))
+        self.file.pages.check()?;
+        Ok(ReadView::new(self.base.clone()))
     }
 
     /// The counters of the scrub.
@@ -253,14 +267,12 @@ impl Database {
         txn: &mut Txn,
         written: Written,
     ) -> Result<Layer, Error> {
-        let Written { mut base, usage, stepped } = written;
-        self.usage = usage;
-        if let Some(stepped) = stepped
-            && self.end_step(stepped)?
-        {
-            base = self.view()?.base;
+        self.base = written.base;
+        self.usage = written.usage;
+        if let Some(stepped) = written.stepped {
+            self.end_step(stepped)?;
         }
-        let replaced = std::mem::replace(&mut txn.view.base, base);
+        let replaced = std::mem::replace(&mut txn.view.base, self.base.clone());
         self.replaced.retain(|base| base.strong_count() > 0);
         self.replaced.push(Arc::downgrade(&replaced));
         Ok(std::mem::take(&mut txn.view.older))
@@ -301,7 +313,9 @@ impl Database {
         self.old_files.retain(|(pages, _)| pages.strong_count() > 0);
         self.old_files.push((Arc::downgrade(old), counted.min(old.committed().file_bytes)));
         (self.usage, self.file) = (incoming.usage, incoming.adopt()?);
-        self.watch_file()
+        self.watch_file()?;
+        self.base = self.file.base()?;
+        Ok(())
     }
 }
 
@@ -314,7 +328,33 @@ impl Frozen {
             Some(step) => step.make(&self).map(|(usage, stepped)| (usage, Some(stepped))),
             None => Ok((self.commit()?, None)),
         })?;
-        Ok(Written { base: Base::of(&self.redb, &self.pages)?, usage, stepped })
+        Ok(Written { base: self.base()?, usage, stepped })
+    }
+
+    fn base(&self) -> Result<Arc<Base>, Error> {
+        Base::of(&self.redb, &self.pages, self.cache_bytes)
+    }
+
+    /// Writes `rows` in a transaction of `redb`, while other threads read the pages that they
+    /// change. Returns by how many bytes the table has grown.
+    fn put(
+        &self,
+        redb: &redb::Database,
+        txn: &WriteTransaction,
+        rows: &[Row],
+    ) -> Result<i64, Error> {
+        // A new file has no table yet.
+        let stored = if rows.is_empty() { None } else { Some(Arc::new(open_table(redb)?)) };
+        let job_for = |row: &Row| {
+            let stored = stored.clone().expect("there are rows");
+            let row = row.clone();
+            Job::new(move || Ok(stored.get(row.key()).map(drop).map_err(Error::from)?))
+        };
+        let mut window = self.read_ahead.window(rows);
+        put(txn, rows.iter().map(Row::change), &mut || {
+            self.pages.pace.share_cpu();
+            window.advance(job_for);
+        })
     }
 
     fn commit(&self) -> Result<Usage, Error> {
@@ -324,8 +364,7 @@ impl Frozen {
             begin_durable(&self.redb)?.commit()?;
         }
         let txn = begin_durable(&self.redb)?;
-        let usage =
-            self.usage.grown(put(&txn, self.rows.iter().map(Row::change), &self.pages.pace)?);
+        let usage = self.usage.grown(self.put(&self.redb, &txn, &self.rows)?);
         usage.store(&txn)?;
         txn.commit()?;
         Ok(usage)
@@ -343,8 +382,11 @@ impl Incoming {
     /// Adds rows.
     pub fn insert(&mut self, rows: &Overlay) -> Result<(), Error> {
         let mut txn = self.file().redb.begin_write()?;
-        txn.set_durability(Durability::None)?;
-        self.usage = self.usage.grown(put(&txn, rows.iter(), &Pace::default())?);
+        let syncs = self.usage.live / UNSYNCED_BYTES_MAX;
+        self.usage = self.usage.grown(put(&txn, rows.iter(), &mut || ())?);
+        if self.usage.live / UNSYNCED_BYTES_MAX == syncs {
+            txn.set_durability(Durability::None)?;
+        }
         Ok(txn.commit()?)
     }
 
@@ -401,7 +443,12 @@ impl OpenFile {
         let pages = Arc::new(pages);
         let backend = Backend(pages.clone());
         let redb = redb::Builder::new().set_cache_size(cache_bytes).create_with_backend(backend)?;
-        Ok(Self { redb: Arc::new(redb), pages, threads: Vec::new() })
+        let read_ahead = Arc::default();
+        Ok(Self { redb: Arc::new(redb), pages, cache_bytes, read_ahead, threads: Vec::new() })
+    }
+
+    fn base(&self) -> Result<Arc<Base>, Error> {
+        Base::of(&self.redb, &self.pages, self.cache_bytes)
     }
 
     fn frozen(&self, changes: Layer, usage: Usage) -> Frozen {
@@ -409,6 +456,8 @@ impl OpenFile {
         Frozen {
             redb: self.redb.clone(),
             pages: self.pages.clone(),
+            cache_bytes: self.cache_bytes,
+            read_ahead: self.read_ahead.clone(),
             changes,
             rows,
             usage,

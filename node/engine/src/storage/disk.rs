@@ -72,6 +72,9 @@ pub trait File: Debug + Send + Sync {
     /// Advises the system to read only what is asked for, and to cache that in single pages.
     fn disable_read_ahead(&self) {}
 
+    /// Advises the system to read a part into its cache, and does not wait for that.
+    fn prefetch(&self, _offset: u64, _bytes: u64) {}
+
     /// Advises the system to drop a part from its cache, so that the next read is from the disk.
     fn uncache(&self, _offset: u64, _bytes: u64) {}
 }
@@ -170,6 +173,10 @@ impl File for fs::File {
 
     fn disable_read_ahead(&self) {
         platform::current().disable_read_ahead(self);
+    }
+
+    fn prefetch(&self, offset: u64, bytes: u64) {
+        platform::current().prefetch(self, offset, bytes);
     }
 
     fn uncache(&self, offset: u64, bytes: u64) {

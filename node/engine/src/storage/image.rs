@@ -17,9 +17,10 @@ struct Image<R> {
 pub(super) fn open(
     commit: Commit,
     read: impl Fn(u64, &mut [u8]) -> Result<(), Error> + Send + Sync + 'static,
+    cache_bytes: usize,
 ) -> Result<redb::Database, Error> {
     let mut builder = redb::Builder::new();
-    builder.set_cache_size(0).set_repair_callback(RepairSession::abort);
+    builder.set_cache_size(cache_bytes).set_repair_callback(RepairSession::abort);
     Ok(builder.create_with_backend(Image { commit, read })?)
 }
 

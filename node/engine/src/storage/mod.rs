@@ -14,6 +14,7 @@
 //!
 //! redb types are named here and nowhere else.
 
+mod bypass;
 mod convert;
 mod damage;
 mod database;
@@ -22,6 +23,7 @@ mod disk;
 mod fence;
 mod filter;
 mod gaps;
+mod hints;
 mod image;
 pub mod keys;
 mod layer;
@@ -34,6 +36,7 @@ mod scrub;
 mod stamp;
 mod sums;
 mod txn;
+mod unsynced;
 mod usage;
 mod view;
 

@@ -18,6 +18,7 @@
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -30,10 +31,10 @@ use super::disk::Seal;
 use super::pace::Pace;
 use super::stamp::{Stamp, first_sector};
 use super::sums::{self, Commit, PAGE_BYTES, Sums, SumsFile, sum};
-use super::{Disk, Error, File, io_error};
+use super::unsynced::Unsynced;
+use super::{Disk, Error, File, hints, io_error};
+use crate::read_ahead;
 
-/// Bytes that are written to the disk between two pauses.
-const STEP_BYTES: u64 = 1024 * 1024;
 /// The size of redb's header.
 pub(super) const HEADER_BYTES: usize = 320;
 
@@ -50,6 +51,7 @@ pub(super) struct Pages {
     pub(super) committing: Mutex<()>,
     /// The header and the size of the file, as redb has last set them.
     pending: Mutex<Commit>,
+    unsynced: Mutex<Unsynced>,
     pub(super) seal: Seal,
     pub(super) pace: Pace,
     fetched_bytes: AtomicU64,
@@ -92,6 +94,7 @@ impl Pages {
     }
 
     fn new(file: Box<dyn File>, path: &Path, sums_file: SumsFile, sums: Sums, at: Commit) -> Self {
+        file.disable_read_ahead();
         Self {
             file,
             path: Mutex::new(path.into()),
@@ -100,6 +103,7 @@ impl Pages {
             committed: Mutex::new(at.clone()),
             committing: Mutex::default(),
             pending: Mutex::new(at),
+            unsynced: Mutex::default(),
             seal: Seal::default(),
             pace: Pace::default(),
             fetched_bytes: AtomicU64::new(0),
@@ -148,6 +152,18 @@ impl Pages {
     /// Bytes that redb has read into its cache so far.
     pub(super) fn fetched_bytes(&self) -> u64 {
         self.fetched_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Reads and verifies pages, and reports damage.
+    pub(super) fn fetch(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
+        self.read(offset, pages).map_err(|error| self.condemn(error))
+    }
+
+    /// Lets the system begin to read these parts of the file.
+    pub(super) fn prefetch(&self, places: Vec<Range<u64>>) {
+        for span in hints::joined(places) {
+            self.file.prefetch(span.start, span.end - span.start);
+        }
     }
 
     /// Reads and verifies pages, from the disk itself if possible. Does not report damage.
@@ -218,6 +234,7 @@ impl Pages {
         self.pace.share_cpu();
         let _open = self.seal.check().map_err(self.failed())?;
         self.file.write_at(pages, offset).map_err(self.failed())?;
+        self.unsynced.lock().add(offset..offset + pages.len() as u64);
         for (page, bytes) in numbered(offset, pages) {
             let sum = sum(bytes);
             self.sums.write().set(page, sum);
@@ -261,14 +278,12 @@ impl Pages {
         Ok(())
     }
 
-    /// Writes the file to the disk in steps, until a sync is urgent. The pauses are for the log,
-    /// whose syncs would otherwise wait for all pages of a checkpoint.
+    /// Writes the file to the disk in steps. The syncs of the log would otherwise wait for all pages
+    /// of a checkpoint.
     fn write_back(&self) -> io::Result<()> {
-        for offset in (0..self.file.size()?).step_by(STEP_BYTES as usize) {
-            if self.pace.is_urgent() {
-                break;
-            }
-            self.pace.share_disk(|| self.file.write_back(offset, STEP_BYTES))?;
+        let unsynced = std::mem::take(&mut *self.unsynced.lock());
+        for step in unsynced.into_steps() {
+            self.pace.share_disk(|| self.file.write_back(step.start, step.end - step.start))?;
         }
         Ok(())
     }
@@ -289,7 +304,14 @@ impl StorageBackend for Backend {
             return Ok(());
         }
         self.0.fetched_bytes.fetch_add(out.len() as u64, Ordering::Relaxed);
-        self.0.read(offset, out).map_err(|error| io::Error::other(self.0.condemn(error)))
+        let (fetched, has_waited) = read_ahead::timed(out.len(), || self.0.fetch(offset, out));
+        let after_run = hints::after_run(offset..offset + out.len() as u64);
+        if has_waited {
+            let mut next = self.0.unsynced.lock().read_after(offset);
+            next.extend(after_run);
+            self.0.prefetch(next);
+        }
+        fetched.map_err(io::Error::other)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -298,7 +320,7 @@ impl StorageBackend for Backend {
 
     fn sync_data(&self) -> io::Result<()> {
         let pending = self.0.pending.lock().clone();
-        if primary_slot(&pending) == primary_slot(&self.0.committed.lock()) {
+        if pending.primary_slot() == self.0.committed.lock().primary_slot() {
             return Ok(());
         }
         self.0.commit(pending).map_err(io::Error::other)
@@ -311,11 +333,6 @@ impl StorageBackend for Backend {
         }
         self.0.write(offset, data).map_err(io::Error::other)
     }
-}
-
-/// The bit that each commit flips: the lowest of the "god byte" in redb's header.
-fn primary_slot(commit: &Commit) -> u8 {
-    commit.header[9] & 1
 }
 
 /// The pages in the bytes at `offset`, with their numbers.

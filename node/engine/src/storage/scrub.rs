@@ -117,7 +117,7 @@ impl Scrub {
         done: &mut Bound<Vec<u8>>,
         mut hold: Option<MutexGuard<'_, ()>>,
     ) -> Result<(), Error> {
-        let redb = image::open(commit.clone(), self.reader(commit.clone()))?;
+        let redb = image::open(commit.clone(), self.reader(commit.clone()), 0)?;
         usage::stored(&redb)?;
         let (table, mut paused_at) = (open_table(&redb)?, self.scrubbed.bytes());
         let start = done.clone();

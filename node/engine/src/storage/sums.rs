@@ -80,6 +80,17 @@ pub(super) struct SumsFile {
 }
 
 impl Commit {
+    /// The bit that each commit flips: the lowest of the "god byte" in redb's header.
+    pub(super) fn primary_slot(&self) -> usize {
+        usize::from(self.header[9] & 1)
+    }
+
+    /// The place and the checksum of the page that leads to all rows.
+    pub(super) fn root(&self) -> &[u8] {
+        let slot = &self.header[64 + 128 * self.primary_slot()..];
+        &slot[8..32]
+    }
+
     pub(super) fn stamp(&self) -> Stamp {
         Stamp { file_id: self.file_id, sequence: self.sequence }
     }

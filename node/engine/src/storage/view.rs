@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use redb::{ReadOnlyTable, ReadableDatabase, TableHandle};
 
+use super::bypass::{self, Bypass};
 use super::database::STATE;
 use super::layer::Layer;
 use super::pages::Pages;
@@ -39,12 +40,18 @@ pub struct ReadView {
     pub(super) base: Arc<Base>,
 }
 
-type Table = ReadOnlyTable<&'static [u8], &'static [u8]>;
+pub(super) type Table = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 /// The rows of the file as of one checkpoint.
 pub(super) struct Base {
-    table: Table,
-    pages: Arc<Pages>,
+    pub(super) table: Table,
+    /// If `table` is read past the cache.
+    _bypass: Option<Bypass>,
+    /// That of its commit.
+    pub(super) root: Vec<u8>,
+    /// Whether a scan of all rows would displace others from the cache.
+    exceeds_cache: bool,
+    pub(super) pages: Arc<Pages>,
     // After `table`: a view keeps its file open, though another may have been installed since.
     redb: Arc<redb::Database>,
     /// How often scans have stepped over a tombstone above these rows.
@@ -52,9 +59,40 @@ pub(super) struct Base {
 }
 
 impl Base {
-    pub(super) fn of(redb: &Arc<redb::Database>, pages: &Arc<Pages>) -> Result<Arc<Self>, Error> {
-        let (table, pages) = (pages.guard(|| open_table(redb))?, pages.clone());
-        Ok(Arc::new(Self { table, pages, redb: redb.clone(), skipped: AtomicU64::new(0) }))
+    /// The last commit. No other may be under way.
+    pub(super) fn of(
+        redb: &Arc<redb::Database>,
+        pages: &Arc<Pages>,
+        cache_bytes: usize,
+    ) -> Result<Arc<Self>, Error> {
+        let commit = pages.committed();
+        Ok(Arc::new(Self {
+            table: pages.guard(|| open_table(redb))?,
+            _bypass: None,
+            root: commit.root().to_vec(),
+            exceeds_cache: commit.file_bytes > cache_bytes as u64,
+            pages: pages.clone(),
+            redb: redb.clone(),
+            skipped: AtomicU64::new(0),
+        }))
+    }
+
+    pub(super) fn for_full_scan(self: &Arc<Self>) -> Result<Arc<Self>, Error> {
+        if !self.exceeds_cache {
+            return Ok(self.clone());
+        }
+        let Some((table, bypass)) = self.pages.guard(|| bypass::open(self))? else {
+            return Ok(self.clone());
+        };
+        Ok(Arc::new(Self {
+            table,
+            _bypass: Some(bypass),
+            root: self.root.clone(),
+            exceeds_cache: false,
+            pages: self.pages.clone(),
+            redb: self.redb.clone(),
+            skipped: AtomicU64::new(0),
+        }))
     }
 }
 
@@ -69,6 +107,11 @@ pub(super) fn open_table(redb: &redb::Database) -> Result<Table, Error> {
 impl ReadView {
     pub(super) fn new(base: Arc<Base>) -> Self {
         Self { recent: Layer::default(), older: Layer::default(), base }
+    }
+
+    /// The same rows, for a scan of all of them: see [`bypass`]. May wait for the disk.
+    pub fn for_full_scan(&self) -> Result<Self, Error> {
+        Ok(Self { base: self.base.for_full_scan()?, ..self.clone() })
     }
 
     /// The bytes of all rows in the file, unless an earlier release has written it last.

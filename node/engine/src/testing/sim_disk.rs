@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::cold_disk::{ColdCache, Misses};
 use crate::storage::{Disk, File};
 
 const SECTOR: usize = 512;
@@ -52,6 +53,7 @@ struct State {
     bad_reads: (u64, u64),
     /// An inode, and an offset in it that cannot be read.
     bad_sector: Option<(usize, usize)>,
+    cache: Option<Arc<ColdCache>>,
 }
 
 type Names = BTreeMap<PathBuf, usize>;
@@ -98,6 +100,20 @@ impl SimDisk {
     /// Reads so far.
     pub fn reads(&self) -> u64 {
         self.0.lock().reads
+    }
+
+    /// From now on, the first read of each page is slow.
+    pub fn drop_cache(&self) {
+        self.0.lock().cache = Some(Arc::default());
+    }
+
+    /// Since the cache was last dropped.
+    pub fn misses(&self) -> Misses {
+        self.cache().map(|cache| cache.misses()).unwrap_or_default()
+    }
+
+    fn cache(&self) -> Option<Arc<ColdCache>> {
+        self.0.lock().cache.clone()
     }
 
     /// Syncs of files so far.
@@ -324,7 +340,16 @@ impl File for SimFile {
         Ok(())
     }
 
+    fn prefetch(&self, offset: u64, bytes: u64) {
+        if let Some(cache) = self.disk.cache() {
+            cache.fetch(self.inode, &(offset..offset + bytes));
+        }
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if let Some(cache) = self.disk.cache() {
+            cache.read(self.inode, &(offset..offset + buffer.len() as u64));
+        }
         let mut state = self.disk.0.lock();
         state.reads += 1;
         if offset >= state.bad_reads.0 && state.bad_reads.1 > 0 {

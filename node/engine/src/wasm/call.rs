@@ -134,6 +134,8 @@ pub struct Call {
     pub callees: Option<Box<dyn Callees>>,
     /// It runs on a thread for live streams.
     pub is_live: bool,
+    /// It runs only to warm the cache, and leaves no trace.
+    pub is_scout: bool,
     /// If another module has made this call.
     pub nesting: Option<Box<Nesting>>,
     /// In a handler, a timer and their callees: stands for the effect or the occurrence, and for this
@@ -398,6 +400,7 @@ impl Call {
             sink: None,
             resumed: None,
             is_live: false,
+            is_scout: false,
             callees: None,
             nesting: None,
             cause: None,
@@ -455,6 +458,9 @@ impl Module {
         call.response_bytes = self.response_bytes().max(RESULT_BYTES_MAX);
         call.stack_slots = stack::budget(self.limits(), &call);
         call.fuel = call.fuel.min(Counter::MAX);
+        if call.is_scout {
+            super::scout::limit(&mut call, self.compiled.initial_memory.size);
+        }
         call.situation.has_seeds = call.context.apply_version >= SEEDS_APPLY_VERSION
             && call.situation.alarm_ms.is_some()
             && (self.sends() || self.invokes());
@@ -469,6 +475,7 @@ impl Module {
     fn slots(&self, call: &Call) -> (&Slots, Option<Instant>) {
         let shared = &self.engine.shared;
         match (call.access, call.depth()) {
+            (_, depth) if call.is_scout => (&shared.scouts[depth], None),
             (Access::Write { .. }, 0) => (&shared.commands, None),
             // Slow clients of other streams do not hold them up.
             (Access::Read { deadline }, 0) if call.is_live || call.resumed.is_some() => {
@@ -508,7 +515,9 @@ impl Module {
         let refuelled = store.data().refuelled;
         let left = store.data().guest.map_or(fuel, |(counter, _)| counter.left(&mut store));
         let fuel_used = fuel + refuelled - left;
-        if let Export::Call(method) = export {
+        if let Export::Call(method) = export
+            && !store.data().call.is_scout
+        {
             let meter = &self.compiled.meters[method as usize];
             meter.fuel.observe(fuel_used);
             meter.memory.observe(memory.unwrap_or(0) as u64);
@@ -586,7 +595,7 @@ impl Module {
     /// that used notably more.
     fn fuel_warning(&self, call: &Call, used: u64) -> Option<String> {
         // An import fits its batches to the limit.
-        if used < call.fuel / 2 || call.export == Export::Edit {
+        if used < call.fuel / 2 || call.export == Export::Edit || call.is_scout {
             return None;
         }
         let mut warned = self.compiled.warned_fuel.lock();

@@ -31,7 +31,7 @@ use super::nested::MODULES_MAX;
 use super::outcome::HostFault;
 use super::reuse::Idle;
 use super::run::Run;
-use super::{profile, self_test, thread};
+use super::{profile, scout, self_test, thread};
 use crate::measure::{ByMethod, RunMeter};
 use crate::platform;
 
@@ -76,6 +76,7 @@ pub(super) struct Shared {
     pub(super) live: Slots,
     pub(super) command_callees: [Slots; MODULES_MAX - 1],
     pub(super) query_callees: [Slots; MODULES_MAX - 1],
+    pub(super) scouts: [Slots; MODULES_MAX],
     pub(super) start_ups: Slots,
     /// Of the methods of what is loaded.
     pub(super) meters: ByMethod<RunMeter>,
@@ -139,6 +140,7 @@ impl Engine {
         let callees =
             query_callees.saturating_add(CALLEE_SLOTS).saturating_mul(MODULES_MAX as u32 - 1);
         let slots = query_slots.saturating_add(others).saturating_add(callees);
+        let slots = slots.saturating_add(scout::SLOTS.iter().sum());
         let fault = |error: wasmtime::Error| {
             HostFault(format!("the wasm engine cannot be set up: {error:#}"))
         };
@@ -158,6 +160,7 @@ impl Engine {
             live: Slots::new(live_slots),
             command_callees: std::array::from_fn(|_| Slots::new(CALLEE_SLOTS)),
             query_callees: std::array::from_fn(|_| Slots::new(query_callees)),
+            scouts: scout::SLOTS.map(Slots::new),
             start_ups: Slots::new(START_UP_SLOTS),
             meters: ByMethod::default(),
             task_meters: ByMethod::default(),

@@ -58,6 +58,7 @@ mod parts;
 mod profile;
 mod reuse;
 mod run;
+mod scout;
 mod self_test;
 mod services;
 mod situation;

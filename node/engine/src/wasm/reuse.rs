@@ -71,11 +71,13 @@ pub(super) struct InitialMemory {
     bytes: Option<Vec<u8>>,
     /// How much of it comes from segments.
     data_bytes: usize,
+    /// In bytes.
+    pub(super) size: u64,
 }
 
 impl Default for InitialMemory {
     fn default() -> Self {
-        Self { bytes: Some(Vec::new()), data_bytes: 0 }
+        Self { bytes: Some(Vec::new()), data_bytes: 0, size: 0 }
     }
 }
 
@@ -90,6 +92,7 @@ impl InitialMemory {
             Payload::MemorySection(memories) => {
                 for memory in memories.clone() {
                     let bytes = memory?.initial.saturating_mul(PAGE_BYTES);
+                    self.size = bytes;
                     let is_small = bytes <= MEMORY_BYTES_MAX as u64;
                     self.bytes = is_small.then(|| vec![0; bytes as usize]);
                 }

@@ -126,10 +126,17 @@ impl Reads {
         let reader = self.applied.reader().clone();
         let is_stale = query.consistency != Consistency::Linearizable;
         let Query { method, request, caller, claims, metadata, client, .. } = query;
-        let run = move || {
+        let scout = (reader.do_queries_wait() && self.queries.waiting() > 0).then(|| {
             let caller = Caller { name: &caller, claims: &claims, metadata: &metadata };
-            match reader.view().for_reads(is_stale).query(&method, caller, request, Some(deadline))
-            {
+            reader.scout_query(&method, caller, request.clone())
+        });
+        let run = move || {
+            drop(scout);
+            let caller = Caller { name: &caller, claims: &claims, metadata: &metadata };
+            let view = reader.view().for_reads(is_stale);
+            let executed = view.query(&method, caller, request, Some(deadline));
+            reader.note_query_waits();
+            match executed {
                 Ok(executed) => Ok(Ok(executed)),
                 Err(QueryError::Fault(fault)) => Err(fault),
                 Err(error) => Ok(Err(refused(&error))),

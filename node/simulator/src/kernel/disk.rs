@@ -22,6 +22,8 @@ use super::{Errno, Kernel, Micros, threads, with};
 const CONTENT: &str = "content";
 /// The time of an operation that needs only the page cache.
 const CACHED: Micros = 10;
+/// The time of a read of the state from a slow disk, after which nodes read ahead.
+const UNCACHED: Micros = 1000;
 
 /// How a host's disk behaves.
 #[derive(Debug, Clone, Copy, Default)]
@@ -304,6 +306,9 @@ pub(super) fn operate(operation: Operation, path: &Path) -> Result<(), Errno> {
         }
     };
     if operation == Operation::Read {
+        if slowness > 0 && !Part::Log.has(path) {
+            threads::sleep(UNCACHED);
+        }
         return Ok(());
     }
     threads::sleep(with(|kernel| {

@@ -25,6 +25,7 @@ mod policy;
 mod replay;
 mod rollback;
 mod rows;
+mod scouts;
 mod scripts;
 mod situation;
 mod skipped;

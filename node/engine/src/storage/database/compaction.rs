@@ -21,8 +21,7 @@ use std::time::Duration;
 use super::super::damage::damaged;
 use super::super::pages::Pages;
 use super::super::usage::{Usage, row_bytes};
-use super::super::view::open_table;
-use super::{Database, Error, Frozen, Incoming, Layout, OpenFile, Row, STATE, begin_durable, put};
+use super::{Database, Error, Frozen, Incoming, Layout, OpenFile, Row, STATE, begin_durable};
 use crate::marks::Mark;
 
 /// The cache of an unfinished copy, which is written in key order.
@@ -128,11 +127,11 @@ impl Database {
         })
     }
 
-    /// Returns whether the file was replaced.
-    pub(super) fn end_step(&mut self, stepped: Stepped) -> Result<bool, Error> {
+    /// A finished copy replaces the file.
+    pub(super) fn end_step(&mut self, stepped: Stepped) -> Result<(), Error> {
         let Compaction { draft, failures, pause_offers, is_logged, .. } = &mut self.compaction;
         match stepped {
-            Stepped::Finished(copy) => return self.switch_to(copy).map(|()| true),
+            Stepped::Finished(copy) => return self.switch_to(copy),
             Stepped::Unfinished(unfinished) => *draft = Some(unfinished),
             Stepped::Postponed(cause) => {
                 *pause_offers = PAUSE_OFFERS << PAUSE_DOUBLINGS_MAX.min(*failures);
@@ -141,7 +140,7 @@ impl Database {
                 tracing::warn!(%cause, seconds = *pause_offers, "the compaction is postponed");
             }
         }
-        Ok(false)
+        Ok(())
     }
 
     fn switch_to(&mut self, copy: Incoming) -> Result<(), Error> {
@@ -200,14 +199,15 @@ impl Draft {
         let (txn, pace) = (begin_durable(&self.copy.file().redb)?, &changes.pages.pace);
         let copied = changes.rows.partition_point(|row| *row.key() < self.next[..]);
         let (behind, ahead) = changes.rows.split_at(copied);
-        let growth = put(&txn, behind.iter().map(Row::change), pace)?;
+        let growth = changes.put(&self.copy.file().redb, &txn, behind)?;
         // New rows come on top of the step, so that no writer can outrun the copy. A hurried
         // checkpoint copies only that much.
         let ahead = ahead.iter().map(Row::change);
         let added: u64 = ahead.filter_map(|(key, value)| Some(row_bytes(key, value?))).sum();
         let (mut table, mut bytes, mut is_complete) = (txn.open_table(STATE)?, 0, true);
-        let (source, start) = (open_table(&changes.redb)?, self.next.clone());
-        for row in source.range::<&[u8]>(&start[..]..)? {
+        let source = changes.base()?.for_full_scan()?;
+        let start = self.next.clone();
+        for row in source.table.range::<&[u8]>(&start[..]..)? {
             let (key, value) = row?;
             if bytes > step_bytes + added || bytes > added && pace.is_urgent() {
                 (self.next, is_complete) = (key.value().to_vec(), false);

@@ -8,7 +8,6 @@ use std::ops::Bound;
 
 use redb::{ReadableTable, WriteTransaction};
 
-use super::super::pace::Pace;
 use super::super::usage::row_bytes;
 use super::{Error, STATE};
 
@@ -23,15 +22,15 @@ type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(super) fn put<'a>(
     txn: &WriteTransaction,
     rows: impl Iterator<Item = Change<'a>>,
-    pace: &Pace,
+    before_row: &mut dyn FnMut(),
 ) -> Result<i64, Error> {
     let (mut table, mut rows, mut growth) = (txn.open_table(STATE)?, rows.peekable(), 0);
     while rows.peek().is_some() {
         let group: Vec<_> = rows.by_ref().take(GROUP_ROWS).collect();
         growth += if is_run(&table, &group)? {
-            put_run(&mut table, &group, pace)?
+            put_run(&mut table, &group, before_row)?
         } else {
-            put_each(&mut table, &group, pace)?
+            put_each(&mut table, &group, before_row)?
         };
     }
     Ok(growth)
@@ -48,10 +47,14 @@ fn is_run(table: &Table<'_>, group: &[Change<'_>]) -> Result<bool, Error> {
             .is_none())
 }
 
-fn put_run(table: &mut Table<'_>, run: &[Change<'_>], pace: &Pace) -> Result<i64, Error> {
+fn put_run(
+    table: &mut Table<'_>,
+    run: &[Change<'_>],
+    before_row: &mut dyn FnMut(),
+) -> Result<i64, Error> {
     let (mut cursor, mut growth) = (table.lower_bound_mut(Bound::Included(run[0].0))?, 0);
     for &(key, value) in run {
-        pace.share_cpu();
+        before_row();
         // There is nothing to delete.
         let Some(value) = value else { continue };
         cursor.insert_before(key, value)?;
@@ -61,10 +64,14 @@ fn put_run(table: &mut Table<'_>, run: &[Change<'_>], pace: &Pace) -> Result<i64
     Ok(growth)
 }
 
-fn put_each(table: &mut Table<'_>, rows: &[Change<'_>], pace: &Pace) -> Result<i64, Error> {
+fn put_each(
+    table: &mut Table<'_>,
+    rows: &[Change<'_>],
+    before_row: &mut dyn FnMut(),
+) -> Result<i64, Error> {
     let mut growth = 0;
     for &(key, value) in rows {
-        pace.share_cpu();
+        before_row();
         let before = match value {
             Some(value) => table.insert(key, value)?,
             None => table.remove(key)?,
@@ -94,7 +101,7 @@ mod tests {
     fn commit(redb: &redb::Database, rows: &[([u8; 8], Option<Vec<u8>>)]) -> i64 {
         let txn = redb.begin_write().unwrap();
         let rows = rows.iter().map(|(key, value)| (&key[..], value.as_deref()));
-        let growth = put(&txn, rows, &Pace::default()).unwrap();
+        let growth = put(&txn, rows, &mut || ()).unwrap();
         txn.commit().unwrap();
         growth
     }

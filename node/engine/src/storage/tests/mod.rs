@@ -1,5 +1,6 @@
 //! Damage is found, and nothing else is taken for damage.
 
+mod cold;
 mod compaction;
 mod conversion;
 mod crash;

@@ -92,6 +92,7 @@ fn inherited(
         surroundings: caller.surroundings.clone(),
         fuel,
         access: caller.access,
+        is_scout: caller.is_scout,
         nesting: Some(Box::new(nesting)),
         cause: caller.cause.clone(),
         salt: caller.salt.clone(),

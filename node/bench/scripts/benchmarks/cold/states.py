@@ -1,0 +1,71 @@
+"""The states, each in an image that is filled once and never changed."""
+
+import argparse
+import json
+import shutil
+import signal
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+from ..clusters import output, run, say
+from . import disks
+from .groups import Groups
+from .nodes import Nodes
+
+# About what each takes of the state file. The tables show its real size.
+ROW_BYTES = {"keys": 310, "accounts": 180}
+FILLS = {"keys": "fill --batches --in-flight=16", "accounts": "transfers open --in-flight=1000"}
+# The kind of rows, and the words for balsa-bench.
+LOADS = {
+    "puts": ("keys", "load --idempotency-keys"),
+    "gets": ("keys", "load --puts=0"),
+    "transfers": ("accounts", "transfers load"),
+}
+
+
+@dataclass
+class State:
+    image: Path
+    rows: int
+    mib: int
+
+
+def rows_in(kind: str, mib: int) -> int:
+    return (mib << 20) // ROW_BYTES[kind]
+
+
+def words(load: str, rows: int, in_flight: int) -> str:
+    kind, command = LOADS[load]
+    return f"{command} --{kind}={rows} --in-flight={in_flight}"
+
+
+def fill(args: argparse.Namespace, kind: str, rows: int, image: Path) -> int:
+    """Returns the MiB of the state file, without its holes."""
+    say(f"writing {rows} {kind}")
+    # With room for three nodes, their snapshots and their logs.
+    disks.create(image, 8 * args.state_mib + 16384)
+    with ExitStack() as stack:
+        place = disks.mount(stack, disks.loop(stack, image, "--direct-io=on"), "discard")
+        if kind == "accounts":
+            shutil.copy(args.ledger, place / "ledger.wasm")
+        nodes = Nodes(stack, args.baseline or args.binary, place, Groups(stack, 0, 0))
+        nodes.config["storage"] |= {"cache_bytes": "1 GiB"}
+        nodes.config["raft"] = {"keep_log_bytes": "0 B"}
+        nodes.start_all()
+        output(nodes.bench(f"{FILLS[kind]} --{kind}={rows}"))
+        nodes.stop(0, signal.SIGTERM)
+        run("sync", "--file-system", str(place))
+        run("fstrim", str(place))
+        return (nodes.data(0) / "state/state.redb").stat().st_blocks * 512 >> 20
+
+
+def state(args: argparse.Namespace, kind: str) -> State:
+    image = args.keep / f"{kind}-{args.state_mib}.ext4"
+    # It is written last, so an interrupted fill begins again.
+    note = image.with_suffix(".json")
+    if not (note.exists() and image.exists()):
+        note.unlink(missing_ok=True)
+        rows = rows_in(kind, args.state_mib)
+        note.write_text(json.dumps({"rows": rows, "mib": fill(args, kind, rows, image)}))
+    return State(image, **json.loads(note.read_text()))

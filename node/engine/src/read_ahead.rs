@@ -1,0 +1,221 @@
+//! Threads that read what another thread will need, so that reads from the disk overlap.
+//!
+//! Their jobs only warm the caches, so each may be late or left out. Waits for the disk pay for
+//! jobs: without waits there is no job and no thread.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, Once};
+
+use crate::measure::Stopwatch;
+use crate::wasm::{self, HostFault};
+
+/// Of one [`ReadAhead`], and so its reads at once.
+pub(crate) const THREADS_MAX: u32 = 16;
+/// A read that takes this long was not from the kernel's cache.
+const WAIT_MIN: Duration = Duration::from_micros(50);
+/// Only this much of a wait counts, since the thread may have waited for a core instead.
+const WAIT_MAX: Duration = Duration::from_millis(1);
+/// About the processor time of a job, and so the wait that pays for one.
+const JOB_TIME: Duration = Duration::from_micros(25);
+/// Jobs that can be paid for in advance, and that can wait for a thread.
+const JOBS_MAX: u32 = 4096;
+/// Credit that is never spent, so that a few slow reads start no threads.
+const CREDIT_MIN: u32 = 200;
+/// How far a [`Window`] reaches. Its pages must stay in the cache until they are used.
+const WINDOW_ITEMS: usize = 256;
+
+thread_local! {
+    /// Jobs that the waits of this thread have paid for, and that no [`ReadAhead`] knows of yet.
+    static EARNED: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Runs a read of the state file, and also returns whether it has waited for the disk.
+pub(crate) fn timed<T>(bytes: usize, read: impl FnOnce() -> T) -> (T, bool) {
+    let watch = Stopwatch::start();
+    let result = read();
+    let copying = Duration::from_nanos(bytes as u64);
+    let took = watch.stop().elapsed().saturating_sub(copying);
+    let has_waited = took >= WAIT_MIN;
+    if has_waited {
+        let jobs = took.min(WAIT_MAX).div_duration_f32(JOB_TIME) as u32;
+        EARNED.set(JOBS_MAX.min(EARNED.get() + jobs));
+    }
+    (result, has_waited)
+}
+
+type Read = dyn Fn() -> Result<(), HostFault> + Send + Sync;
+
+/// Reads that are made ahead, unless this is dropped before a thread is free.
+pub struct Job(Arc<Read>);
+
+impl Job {
+    pub(crate) fn new(read: impl Fn() -> Result<(), HostFault> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(read))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn run_here(self) -> Result<(), HostFault> {
+        self.0()
+    }
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Job")
+    }
+}
+
+/// The threads for one kind of work. They end with it.
+#[derive(Default)]
+pub(crate) struct ReadAhead(Arc<Pool>);
+
+#[derive(Default)]
+struct Pool {
+    /// Jobs that are paid for.
+    credit: AtomicU32,
+    queue: Mutex<Queue>,
+    more: Condvar,
+    warning: Once,
+}
+
+#[derive(Default)]
+struct Queue {
+    jobs: VecDeque<Weak<Read>>,
+    threads: u32,
+    is_closed: bool,
+}
+
+impl ReadAhead {
+    /// Lets the waits of this thread since the last call pay for jobs.
+    pub(crate) fn note_waits(&self) {
+        self.0.note_waits();
+    }
+
+    /// Whether another job is paid for.
+    pub(crate) fn is_useful(&self) -> bool {
+        self.0.credit.load(Relaxed) > CREDIT_MIN
+    }
+
+    pub(crate) fn start(&self, job: Job) -> Job {
+        let _ = self.0.credit.fetch_update(Relaxed, Relaxed, |credit| credit.checked_sub(1));
+        let mut queue = self.0.queue.lock();
+        if queue.jobs.len() < JOBS_MAX as usize {
+            queue.jobs.push_back(Arc::downgrade(&job.0));
+        }
+        if !self.0.more.notify_one() && queue.threads < THREADS_MAX {
+            queue.threads += 1;
+            drop(queue);
+            let pool = self.0.clone();
+            // With fewer threads, fewer reads overlap.
+            let _ = wasm::spawn("read-ahead", move || pool.work());
+        }
+        job
+    }
+
+    /// For a thread that works through `items`, in their order.
+    pub(crate) fn window<'a, T>(&'a self, items: &'a [T]) -> Window<'a, T> {
+        Window { threads: self, waiting: items, jobs: VecDeque::new() }
+    }
+}
+
+impl Drop for ReadAhead {
+    fn drop(&mut self) {
+        self.0.queue.lock().is_closed = true;
+        self.0.more.notify_all();
+    }
+}
+
+impl Pool {
+    fn note_waits(&self) {
+        let earned = EARNED.take();
+        if earned > 0 {
+            let add = |credit| Some(JOBS_MAX.min(credit + earned));
+            let _ = self.credit.fetch_update(Relaxed, Relaxed, add);
+        }
+    }
+
+    fn work(&self) {
+        while let Some(read) = self.next() {
+            // After a failed read, redb fails all others without naming the cause.
+            if let Err(error) = read() {
+                self.warning.call_once(|| tracing::warn!(%error, "reading ahead has failed"));
+            }
+            self.note_waits();
+        }
+    }
+
+    fn next(&self) -> Option<Arc<Read>> {
+        let mut queue = self.queue.lock();
+        while !queue.is_closed {
+            match queue.jobs.pop_front().map(|job| job.upgrade()) {
+                Some(Some(read)) => return Some(read),
+                Some(None) => {}
+                None => self.more.wait(&mut queue),
+            }
+        }
+        None
+    }
+}
+
+/// Keeps jobs running for the next items of a list.
+pub(crate) struct Window<'a, T> {
+    threads: &'a ReadAhead,
+    waiting: &'a [T],
+    /// For the first ones of `waiting`.
+    jobs: VecDeque<Job>,
+}
+
+impl<T> Window<'_, T> {
+    /// Call this before each item.
+    pub(crate) fn advance(&mut self, job_for: impl Fn(&T) -> Job) {
+        self.waiting.split_off_first();
+        self.jobs.pop_front();
+        self.threads.note_waits();
+        while self.threads.is_useful()
+            && self.jobs.len() < WINDOW_ITEMS
+            && let Some(item) = self.waiting.get(self.jobs.len())
+        {
+            self.jobs.push_back(self.threads.start(job_for(item)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many jobs a window has made after each item.
+    fn jobs_made(threads: &ReadAhead, earned: u32) -> Vec<usize> {
+        let made = Cell::new(0);
+        let mut window = threads.window(&[(); 1000]);
+        EARNED.set(CREDIT_MIN + earned);
+        let advance = |_| {
+            window.advance(|()| {
+                made.update(|count| count + 1);
+                Job::new(|| Ok(()))
+            });
+            made.get()
+        };
+        (0..1000).map(advance).collect()
+    }
+
+    #[test]
+    fn a_few_waits_start_no_job_and_no_thread() {
+        let threads = ReadAhead::default();
+        assert_eq!(jobs_made(&threads, 0)[999], 0);
+        assert_eq!(threads.0.queue.lock().threads, 0);
+    }
+
+    #[test]
+    fn jobs_stay_within_the_window_and_end_with_their_credit() {
+        let made = jobs_made(&ReadAhead::default(), 300);
+        assert_eq!([made[0], made[1], made[999]], [WINDOW_ITEMS, WINDOW_ITEMS + 1, 300]);
+    }
+}
