@@ -14,10 +14,20 @@ from benchmarks.report import Figures
 
 # For any one step. Speed is not what is tested.
 PATIENCE_SECONDS = 600
+READ_AHEAD_THREADS = 48
 
 
 class Failure(Exception):
     """Ends the run."""
+
+
+def threads(process: Path) -> int:
+    """Without those that read ahead, which start when the state outgrows the memory."""
+    names = []
+    for task in (process / "task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            names.append((task / "comm").read_text().strip())
+    return len(names) - min(names.count("read-ahead"), READ_AHEAD_THREADS)
 
 
 def descriptors(process: Path) -> int:
@@ -119,6 +129,6 @@ class Nodes:
         return {
             # Without pages of files: the kernel takes them back, which would hide a leak.
             "MiB": (status["RssAnon"] + status["RssShmem"] + status["VmSwap"]) >> 10,
-            "threads": status["Threads"],
+            "threads": threads(process),
             "descriptors": descriptors(process),
         }
