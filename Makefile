@@ -561,11 +561,12 @@ bench-history: release setup-wasm # Compare the search for a rule's breach with 
 
 # Both without PGO. BASELINE=FILE compares with another binary than the newest release.
 .PHONY: bench-cold
-bench-cold: setup ledger-module # Measure a state of ten times a node's memory; needs root
+bench-cold: setup-wasm # Measure a state of ten times a node's memory; needs root
+	@$(BUILD_WASM) -p ledger -p opener
 	@$(call BUILD_WITH,) -p balsa -p balsa-etcd-import -p balsa-bench
 	@$(if $(BASELINE),,OPTIMIZED=1 CARGO="$(CARGO)" CARGO_TARGET_DIR="$(TARGET_DIR)" \
 		.ci/previous "$(PREVIOUS)-release")
-	@PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/bench-cold --ledger "$(LEDGER)" \
+	@PATH="$(dir $(RELEASE)):$$PATH" node/bench/scripts/bench-cold --modules "$(BALSA_MODULES_DIR)" \
 		--baseline "$(or $(BASELINE),$$(cat "$(PREVIOUS)-release/path"))" $(BENCH_ARGS)
 
 .PHONY: bench-swap

@@ -16,6 +16,7 @@ from ..report import Figures
 from .groups import Groups
 
 PATIENCE_SECONDS = 1800
+LEDGER_MODULES = ["ledger", "opener"]
 CHECKPOINTS = "balsa_checkpoint_seconds_count"
 APPLIED = "balsa_raft_applied_index"
 
@@ -36,7 +37,7 @@ class Nodes:
         # Not all loads of balsa-bench reconnect.
         self.config["node"]["max_connection_age_ms"] = 0
         if (place / "ledger.wasm").exists():
-            self.config["module"] = [{"name": "ledger", "path": "ledger.wasm"}]
+            self.config["module"] = [{"name": it, "path": f"{it}.wasm"} for it in LEDGER_MODULES]
 
     def spawn(self, command: list[str], out: int, errors: int | None) -> subprocess.Popen[str]:
         process = subprocess.Popen(command, stdout=out, stderr=errors, text=True)

@@ -4,6 +4,7 @@ import argparse
 import json
 import shutil
 import signal
+import subprocess
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,11 +12,11 @@ from pathlib import Path
 from ..clusters import output, run, say
 from . import disks
 from .groups import Groups
-from .nodes import Nodes
+from .nodes import LEDGER_MODULES, Nodes
 
 # About what each takes of the state file. The tables show its real size.
-ROW_BYTES = {"keys": 310, "accounts": 180}
-FILLS = {"keys": "fill --batches --in-flight=16", "accounts": "transfers open --in-flight=1000"}
+ROW_BYTES = {"keys": 310, "accounts": 245}
+ACCOUNTS_PER_COMMAND = 200
 # The kind of rows, and the words for balsa-bench.
 LOADS = {
     "puts": ("keys", "load --idempotency-keys"),
@@ -40,6 +41,14 @@ def words(load: str, rows: int, in_flight: int) -> str:
     return f"{command} --{kind}={rows} --in-flight={in_flight}"
 
 
+def open_accounts(nodes: Nodes, count: int) -> None:
+    starts = range(0, count, ACCOUNTS_PER_COMMAND)
+    requests = ({"start": it, "end": min(it + ACCOUNTS_PER_COMMAND, count)} for it in starts)
+    lines = "\n".join(map(json.dumps, requests))
+    command = nodes.as_client("call", "Opener/Open", "-", "--timeout=7200s")
+    subprocess.run(command, input=lines, text=True, check=True, stdout=subprocess.DEVNULL)
+
+
 def fill(args: argparse.Namespace, kind: str, rows: int, image: Path) -> int:
     """Returns the MiB of the state file, without its holes."""
     say(f"writing {rows} {kind}")
@@ -48,12 +57,16 @@ def fill(args: argparse.Namespace, kind: str, rows: int, image: Path) -> int:
     with ExitStack() as stack:
         place = disks.mount(stack, disks.loop(stack, image, "--direct-io=on"), "discard")
         if kind == "accounts":
-            shutil.copy(args.ledger, place / "ledger.wasm")
+            for name in LEDGER_MODULES:
+                shutil.copy(args.modules / f"{name}.wasm", place)
         nodes = Nodes(stack, args.baseline or args.binary, place, Groups(stack, 0, 0))
         nodes.config["storage"] |= {"cache_bytes": "1 GiB"}
         nodes.config["raft"] = {"keep_log_bytes": "0 B"}
         nodes.start_all()
-        output(nodes.bench(f"{FILLS[kind]} --{kind}={rows}"))
+        if kind == "accounts":
+            open_accounts(nodes, rows)
+        else:
+            output(nodes.bench(f"fill --batches --in-flight=16 --keys={rows}"))
         nodes.stop(0, signal.SIGTERM)
         run("sync", "--file-system", str(place))
         run("fstrim", str(place))
