@@ -1,4 +1,4 @@
-//! One call, on a new or reset instance.
+//! What a call gets, and what it ends in.
 
 use std::any::Any;
 use std::fmt;
@@ -12,28 +12,19 @@ use balsa_protocol::limits::{MEMORY_BYTES_MAX, RESULT_BYTES_MAX, Replicated};
 use balsa_sdk::abi::Answer;
 use bytes::Bytes;
 use prost::Message;
-use wasmtime::{Store, Trap};
 
-use super::check::{CANNOT_START, Rejection, refuse};
-use super::engine::Slots;
-use super::fuel::{self, Counter};
-use super::module::{Method, MethodKind, Module};
+use super::module::{Method, MethodKind};
 use super::nested::{Callees, Nesting};
-use super::outcome::{self, HostError, HostFault, Interrupted};
-use super::profile::{Sampler, Stacks};
-use super::reuse::{Entry, Faults, Idle};
-use super::run::Run;
+use super::outcome::{HostFault, Interrupted};
+use super::profile::Stacks;
 use super::stack;
-use super::thread::on_a_deep_stack;
-use crate::command::{GuestStatus, Nested, Outcome, SEEDS_APPLY_VERSION, Timing, TrapClass};
+use crate::command::{Nested, Outcome, Timing};
 use crate::measure::{Span, Stopwatch};
 
 /// Fuel of the run that finds out whether a module starts: far more than constructors need.
 const START_UP_FUEL: u64 = 10_000_000;
 /// Bytes of a trap's text: it travels in a header.
 pub(super) const DETAIL_BYTES_MAX: usize = 4 * 1024;
-/// gRPC's code for a call that ended early.
-const CANCELLED: u32 = 1;
 
 /// A module's state, as one call sees it: an overlay of its writes over what was there before.
 ///
@@ -113,11 +104,11 @@ pub struct Call {
     pub config: String,
     /// Only for a query.
     pub surroundings: Option<Arc<dyn super::Surroundings>>,
-    /// The module that runs. [`Module::call`] sets it.
+    /// The module that runs. `Module::call` sets it.
     pub module: Option<ModuleHash>,
-    /// The limit of a message in parts. [`Module::call`] sets it.
+    /// The limit of a message in parts. `Module::call` sets it.
     pub response_bytes: usize,
-    /// The limit of its frames, in slots of 8 bytes. [`Module::call`] sets it.
+    /// The limit of its frames, in slots of 8 bytes. `Module::call` sets it.
     pub stack_slots: u32,
     /// Fuel for all of it: instantiation, constructors, the call, and host functions. The first
     /// call of a stream gets the same amount again after each message that it sends.
@@ -410,7 +401,7 @@ impl Call {
 
     /// The fuel limit, its setting and the remedies, for a trap or a warning. It is one line, since
     /// clients get no more, and does not enter the state.
-    fn fuel_limit(&self) -> String {
+    pub(super) fn fuel_limit(&self) -> String {
         let remedies = |kind| {
             format!(
                 " (`{kind}_fuel` in [limits], or of this module in [[module]]). Raise it there, \
@@ -450,283 +441,6 @@ impl Export {
     }
 }
 
-impl Module {
-    /// Runs an export. `balsa_init` and `balsa_migrate` of a module that does not have them succeed
-    /// without fuel.
-    pub fn call(&self, mut call: Call, state: Box<dyn State>) -> Result<CallResult, HostFault> {
-        call.module = Some(self.hash());
-        call.response_bytes = self.response_bytes().max(RESULT_BYTES_MAX);
-        call.stack_slots = stack::budget(self.limits(), &call);
-        call.fuel = call.fuel.min(Counter::MAX);
-        if call.is_scout {
-            super::scout::limit(&mut call, self.compiled.initial_memory.size);
-        }
-        call.situation.has_seeds = call.context.apply_version >= SEEDS_APPLY_VERSION
-            && call.situation.alarm_ms.is_some()
-            && (self.sends() || self.invokes());
-        match call.export {
-            Export::Init if !self.has_init() => Ok(CallResult::new(state)),
-            Export::Migrate if !self.has_migrate() => Ok(CallResult::new(state)),
-            _ => on_a_deep_stack(|| self.run(call, state))?,
-        }
-    }
-
-    /// The slots for `call`, and how long it waits for one.
-    fn slots(&self, call: &Call) -> (&Slots, Option<Instant>) {
-        let shared = &self.engine.shared;
-        match (call.access, call.depth()) {
-            (_, depth) if call.is_scout => (&shared.scouts[depth], None),
-            (Access::Write { .. }, 0) => (&shared.commands, None),
-            // Slow clients of other streams do not hold them up.
-            (Access::Read { deadline }, 0) if call.is_live || call.resumed.is_some() => {
-                (&shared.live, deadline)
-            }
-            (Access::Read { deadline }, 0) if call.sink.is_some() => (&shared.streams, deadline),
-            (Access::Read { deadline }, 0) => (&shared.queries, deadline),
-            (Access::Read { deadline }, depth) if !call.is_replicated() => {
-                (&shared.query_callees[depth - 1], deadline)
-            }
-            (_, depth) => (&shared.command_callees[depth - 1], None),
-        }
-    }
-
-    fn run(&self, call: Call, state: Box<dyn State>) -> Result<CallResult, HostFault> {
-        let (export, faults) = (call.export, Faults::last_counted());
-        let (fuel, is_stream) = (call.fuel, call.sink.is_some());
-        // First calls of streams are rare, and their many slots would each keep an instance.
-        let keeps_instance = !is_stream || call.resumed.is_some();
-        let (slots, deadline) = self.slots(&call);
-        let Some(mut slot) = slots.take(&self.compiled, deadline) else {
-            let why = Interrupted::Deadline;
-            let result = CallResult::new(state);
-            return Ok(CallResult { outcome: why.outcome(), interrupted: Some(why), ..result });
-        };
-        let watch = Stopwatch::start();
-        let (mut store, mut entry) = match slot.idle.take().filter(|idle| idle.fits(&call)) {
-            Some(idle) => {
-                let (store, entry) = idle.begin(call, state);
-                (store, Some(entry))
-            }
-            None => (self.store(call, state)?, None),
-        };
-        let returned = self.enter(&mut store, &mut entry);
-        let took = watch.stop();
-        let memory = store.data().instance.map(|(_, memory)| memory.data_size(&store));
-        let refuelled = store.data().refuelled;
-        let left = store.data().guest.map_or(fuel, |(counter, _)| counter.left(&mut store));
-        let fuel_used = fuel + refuelled - left;
-        if let Export::Call(method) = export
-            && !store.data().call.is_scout
-        {
-            let meter = &self.compiled.meters[method as usize];
-            meter.fuel.observe(fuel_used);
-            meter.memory.observe(memory.unwrap_or(0) as u64);
-            if !is_stream {
-                meter.time.took(took.elapsed());
-            }
-        }
-        let ended = match returned {
-            Ok(code) => store.data_mut().returned(code).map_err(|error| (error, None)),
-            Err(error) => {
-                entry = None;
-                Err((self.stopped(&mut store, &error), outcome::backtrace(&error)))
-            }
-        };
-        let mut run = match entry.filter(|_| keeps_instance && self.compiled.symbols.is_none()) {
-            Some(entry) => {
-                let run = std::mem::replace(store.data_mut(), Run::none());
-                slot.idle = Idle::new(store, entry, &self.compiled, faults);
-                run
-            }
-            None => store.into_data(),
-        };
-        let panic = run.logs.panic.clone();
-        let (outcome, interrupted, trap_detail) = match ended {
-            Ok(outcome) => (outcome, None, None),
-            Err((HostError::Fault(fault), _)) => return Err(fault),
-            Err((HostError::Interrupted(why), _)) => (why.outcome(), Some(why), None),
-            Err((HostError::Refused(refusal, why), _)) => {
-                let _ = run.flush();
-                (Outcome::Refused(refusal), None, Some(why))
-            }
-            Err((HostError::Trap { class, detail }, backtrace)) => {
-                // The stream's last message was made before the trap. Its client may be gone.
-                let _ = run.flush();
-                // The text of a callee's trap begins with its panic.
-                let panic = run.logs.panic.take().filter(|panic| !detail.starts_with(panic));
-                let detail = Some(detail);
-                // Of a limit, clients get the first line.
-                let [first, second] =
-                    if class.is_limit() { [detail, panic] } else { [panic, detail] };
-                (Outcome::Trap(class), None, Some(describe([first, second, backtrace])))
-            }
-        };
-        let goes_on = matches!(outcome, Outcome::Ok(_))
-            && (!run.waits.ranges.is_empty() || run.waits.until_ms.is_some());
-        // Fuel does not limit a stream that gets more, and a trap is logged in any case.
-        let may_warn =
-            refuelled == 0 && run.call.nesting.is_none() && !matches!(outcome, Outcome::Trap(_));
-        let fuel_warning = may_warn.then(|| self.fuel_warning(&run.call, fuel_used)).flatten();
-        Ok(CallResult {
-            metadata: if trap_detail.is_none() { run.metadata } else { Vec::new() },
-            outcome,
-            interrupted,
-            fuel_used,
-            fuel_limit: fuel + refuelled,
-            profile: run.sampler.map(|sampler| sampler.finish(fuel_used)).unwrap_or_default(),
-            export,
-            is_callee: run.call.nesting.is_some(),
-            took,
-            task: self.task_of(&run.call),
-            nested: Vec::new(),
-            ends_entry: false,
-            memory_bytes: memory.unwrap_or(0) as u64,
-            trap_detail,
-            panic,
-            logs: run.logs.into_lines(),
-            fuel_warning,
-            written: run.written,
-            waits: goes_on.then_some(run.waits),
-            state: run.state,
-        })
-    }
-
-    /// The warning for a call that used at least half of its fuel. It is only repeated for a call
-    /// that used notably more.
-    fn fuel_warning(&self, call: &Call, used: u64) -> Option<String> {
-        // An import fits its batches to the limit.
-        if used < call.fuel / 2 || call.export == Export::Edit || call.is_scout {
-            return None;
-        }
-        let mut warned = self.compiled.warned_fuel.lock();
-        let last = warned.entry(call.export).or_default();
-        if used <= *last + call.fuel / 10 {
-            return None;
-        }
-        *last = used;
-        Some(format!("the call used {used} fuel; {}", call.fuel_limit()))
-    }
-
-    /// Makes an instance and runs what runs before a call, to find out at load whether that works.
-    pub(super) fn start_up(&self) -> Result<(), Rejection> {
-        let _slot = self.engine.shared.start_ups.take(&self.compiled, None);
-        let mut store = self.store(Call::none(), Box::new(()))?;
-        let Err(error) = self.start(&mut store, &mut None) else { return Ok(()) };
-        let why = match self.stopped(&mut store, &error) {
-            HostError::Fault(fault) => return Err(fault.into()),
-            HostError::Trap { class, detail } if class.is_limit() => format!("{class}: {detail}"),
-            stopped => stopped.to_string(),
-        };
-        let why = format!(
-            "{CANNOT_START}: {why}; constructors and `_initialize` must do without input and \
-             state, and be quick"
-        );
-        let mut logs = store.into_data().logs;
-        let panic = logs.panic.take().map(|message| format!("panic: {message}"));
-        let lines = logs.into_lines().into_iter().map(|line| format!("output: {}", line.text));
-        refuse(describe([Some(why), panic, lines.reduce(|all, line| all + "\n" + &line)]))
-    }
-
-    fn store(&self, call: Call, state: Box<dyn State>) -> Result<Store<Run>, HostFault> {
-        let mut store = Store::try_new(&self.engine.shared.wasmtime, Run::new(call, state))
-            .map_err(|error| HostFault(format!("wasm: {error:#}")))?;
-        store.limiter(|run| run);
-        Ok(store)
-    }
-
-    /// Makes an instance, pays for it, and runs its start function.
-    fn instantiate(&self, store: &mut Store<Run>) -> wasmtime::Result<Entry> {
-        let instance = self.compiled.instance.instantiate(&mut *store)?;
-        let entry = Entry::new(store, instance, &self.compiled)?;
-        store.data_mut().guest = Some((entry.fuel, entry.memory));
-        if let Some(symbols) = &self.compiled.symbols {
-            let sampler = Sampler::new(store, instance, symbols.clone());
-            store.data_mut().sampler = Some(Box::new(sampler));
-        }
-        let left = store.data().call.fuel.saturating_sub(self.compiled.instance_fuel);
-        entry.fuel.set(&mut *store, left);
-        if left == 0 && self.compiled.instance_fuel > 0 {
-            return Err(Trap::OutOfFuel.into());
-        }
-        if let Some(start) = instance.get_func(&mut *store, fuel::START) {
-            start.call(&mut *store, &[], &mut [])?;
-        }
-        store.data_mut().instance = Some((instance, entry.memory));
-        Ok(entry)
-    }
-
-    /// Everything before the call itself.
-    fn start<'a>(
-        &self,
-        store: &mut Store<Run>,
-        entry: &'a mut Option<Entry>,
-    ) -> wasmtime::Result<&'a Entry> {
-        let entry = match entry {
-            Some(entry) => entry,
-            None => entry.insert(self.instantiate(store)?),
-        };
-        if let Some(initialize) = &entry.initialize {
-            initialize.call(&mut *store, ())?;
-        }
-        Ok(entry)
-    }
-
-    /// Makes an instance, unless there is an `entry`.
-    fn enter(&self, store: &mut Store<Run>, entry: &mut Option<Entry>) -> wasmtime::Result<u32> {
-        let entry = self.start(store, entry)?;
-        let run = store.data_mut();
-        run.begun = true;
-        let (export, input_len) = (run.call.export, run.call.input.len());
-        let input_len = u32::try_from(input_len).expect("requests are bounded far below 4 GiB");
-        let (instance, slots) = (entry.instance, run.call.stack_slots);
-        if slots > stack::SLOTS {
-            stack::counter(&mut *store, instance).set(&mut *store, slots.cast_signed().into())?;
-        }
-        match export {
-            Export::Call(method) => entry.call.call(store, (method, input_len)),
-            Export::Init | Export::Alarm | Export::Configure | Export::Check => {
-                instance.get_typed_func::<(), u32>(&mut *store, export.name())?.call(store, ())
-            }
-            Export::Migrate
-            | Export::Backfill
-            | Export::AlarmFailed
-            | Export::Answer
-            | Export::CheckEffects
-            | Export::Edit => {
-                let function = instance.get_typed_func::<u32, u32>(&mut *store, export.name())?;
-                function.call(store, input_len)
-            }
-        }
-    }
-
-    fn stopped(&self, store: &mut Store<Run>, error: &wasmtime::Error) -> HostError {
-        if store.data().guest.is_some_and(|(counter, _)| counter.is_spent(&mut *store)) {
-            return HostError::trap(TrapClass::OutOfFuel, store.data().call.fuel_limit());
-        }
-        // What overflows in a start function is `Unreachable`, everywhere.
-        let stack_spent = store.data().instance.is_some_and(|(instance, _)| {
-            stack::counter(&mut *store, instance).get(&mut *store).i32() == Some(stack::SPENT)
-        });
-        let run = store.data();
-        match outcome::stopped(error, run.denied.as_deref(), stack_spent) {
-            HostError::Trap { class: TrapClass::OutOfFuel, .. } => {
-                HostError::trap(TrapClass::OutOfFuel, run.call.fuel_limit())
-            }
-            // That of a callee has its text already.
-            HostError::Trap { class: class @ TrapClass::StackOverflow, .. }
-                if error.is::<Trap>() =>
-            {
-                let slots = run.call.stack_slots;
-                HostError::trap(
-                    class,
-                    format!("the limit is {slots} slots of 8 bytes for all frames"),
-                )
-            }
-            stopped => stopped,
-        }
-    }
-}
-
 impl CallResult {
     /// How long it and its callees ran.
     pub(crate) fn timing(&self) -> Timing {
@@ -759,20 +473,6 @@ impl CallResult {
             state,
         }
     }
-}
-
-impl Interrupted {
-    fn outcome(self) -> Outcome {
-        let (code, message) = (CANCELLED, self.to_string());
-        Outcome::Status(GuestStatus { code, message, details: Bytes::new() })
-    }
-}
-
-/// A trap's text: what the guest said, what the host saw, and where.
-fn describe(parts: [Option<String>; 3]) -> String {
-    let mut text = parts.into_iter().flatten().collect::<Vec<_>>().join("\n");
-    text.truncate(text.floor_char_boundary(DETAIL_BYTES_MAX));
-    text
 }
 
 /// No state, for a start-up run: host functions refuse access to it before they get here.
@@ -820,11 +520,5 @@ mod tests {
         ] {
             assert_eq!(call.fuel_limit(), expected, "{call:?}");
         }
-    }
-
-    #[test]
-    fn the_text_of_a_trap_is_cut_between_characters() {
-        let text = describe([Some("\u{e4}".repeat(3_000)), None, None]);
-        assert_eq!(text.len(), DETAIL_BYTES_MAX);
     }
 }

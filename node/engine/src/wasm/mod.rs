@@ -46,6 +46,7 @@ mod compile_memory;
 mod declaration;
 pub mod embedded;
 mod engine;
+mod execute;
 mod fuel;
 mod host;
 mod image;
