@@ -6,7 +6,7 @@ use super::cells::Cells;
 use super::encoder::{Encoder, is_value};
 use super::reader::Reader;
 use super::spool::Spool;
-use super::{Error, Flaw, Imported, Observer, Style, spelling};
+use super::{Error, Flaw, Imported, Observer, Style, counters};
 use crate::{Filter, Layout, Row, Source, Table, Type};
 
 /// Between two reports of progress.
@@ -173,7 +173,7 @@ impl<'a> Check<'a> {
     }
 
     fn count(&self, cells: &Cells, checked: &mut Checked<'_>) {
-        let number = |at| spelling::integer::<i128>(cells.get(at)?).ok();
+        let number = |at: usize| counters::number_in(&self.table.columns[at], cells.get(at)?);
         for &at in &self.ids {
             checked.highest[at] = checked.highest[at].max(number(at));
         }

@@ -98,7 +98,8 @@ impl Correction {
         let named = named.transpose()?.unwrap_or_default();
         let mut highest = vec![None; table.columns.len()];
         for at in counters::id_columns(table, &named) {
-            highest[at] = row.get(at).and_then(|cell| cell.parse().ok());
+            highest[at] =
+                row.get(at).and_then(|cell| counters::number_in(&table.columns[at], cell));
         }
         let ids = [Ids { name: "this edit", table, highest: &highest }];
         if !self.needs_no_counter {

@@ -6,10 +6,11 @@
 use balsa_sdk::abi::{Mode, RowEdit};
 
 use super::cells::Cells;
-use super::check::Checked;
 use super::encoder::Encoder;
-use super::{Error, Observer, Options, Style, Target, reader};
+use super::{Error, Observer, Options, Style, Target, reader, spelling};
 use crate::{Column, Layout, Row, Source, Table, Type};
+
+const UUID_DIGITS: usize = 32;
 
 /// An item, and a column with the ids that it gives out.
 pub(super) struct Counter<'a> {
@@ -50,26 +51,50 @@ fn holds_integers(table: &Table) -> bool {
     table.columns.iter().any(|it| it.source == Source::Value && is_integer(it))
 }
 
-/// Fails if overwriting may lower counters in a map.
-pub(super) fn check_maps(files: &[Checked<'_>], options: &Options) -> Result<(), Error> {
-    let mut tables = files.iter().filter(|it| it.spool.count > 0).map(|it| it.table);
-    match tables.find(|it| is_map_of_integers(it) && !only_rises(it, options)) {
-        Some(Table { name, .. }) if options.overwrites => Err(Error::Usage(format!(
-            "--overwrite can lower the numbers in {name}; pass --counter {name} if they must \
-             only rise, or else --no-counter"
-        ))),
-        _ => Ok(()),
+/// Fails if overwriting may lower counters in a map, or in the fields of an item.
+pub(super) fn check_overwrite(table: &Table, options: &Options) -> Result<(), Error> {
+    if !options.overwrites || only_rises(table, options) {
+        return Ok(());
     }
+    let name = &table.name;
+    let remedy = if is_map_of_integers(table) {
+        format!("pass --counter {name} if they must only rise, or else --no-counter")
+    } else if table.layout == Layout::Item && table.columns.iter().any(is_integer) {
+        "leave that item out if one of them counts ids, or else pass --no-counter".into()
+    } else {
+        return Ok(());
+    };
+    Err(Error::Usage(format!("--overwrite can lower the numbers in {name}; {remedy}")))
+}
+
+/// The number in a cell. Of text such as `INV-7`, it is the digits at its end.
+pub(super) fn number_in(column: &Column, cell: &str) -> Option<i128> {
+    if !is_text(column) {
+        return spelling::integer(cell).ok();
+    }
+    let start = cell.trim_end_matches(|it: char| it.is_ascii_digit());
+    let last_word = start.rsplit(|it: char| !it.is_alphanumeric()).next()?;
+    let is_random = cell.len() >= UUID_DIGITS || last_word.contains(char::is_numeric);
+    if is_random { None } else { cell[start.len()..].parse().ok() }
+}
+
+fn is_text(column: &Column) -> bool {
+    matches!(column.kind, Type::Text)
 }
 
 fn is_integer(column: &Column) -> bool {
     matches!(column.kind, Type::Integer { .. })
 }
 
-/// The numbers in the key of a map.
-fn numbers_in_key(table: &Table) -> Vec<usize> {
+/// The numbers in the key of a map, or else its last text.
+fn ids_in_key(table: &Table) -> Vec<usize> {
+    let numbers = parts_of_key(table, is_integer);
+    if numbers.is_empty() { Vec::from_iter(parts_of_key(table, is_text).pop()) } else { numbers }
+}
+
+fn parts_of_key(table: &Table, fits: fn(&Column) -> bool) -> Vec<usize> {
     let is_map = matches!(table.layout, Layout::Map | Layout::Versions);
-    (0..table.key_columns().len()).filter(|at| is_map && is_integer(&table.columns[*at])).collect()
+    (0..table.key_columns().len()).filter(|at| is_map && fits(&table.columns[*at])).collect()
 }
 
 /// The columns of a table that may have ids.
@@ -79,7 +104,7 @@ pub(super) fn id_columns(table: &Table, counters: &[Counter<'_>]) -> Vec<usize> 
     }
     let named = counters.iter().filter(|it| it.table.name == table.name);
     let named: Vec<_> = named.map(|it| it.column).collect();
-    if named.is_empty() { numbers_in_key(table) } else { named }
+    if named.is_empty() { ids_in_key(table) } else { named }
 }
 
 /// Reads `[TABLE[.COLUMN]=]ITEM`. Without a table, it counts for all of `tables`.
@@ -100,8 +125,9 @@ pub(super) fn parse<'a>(
     for &table in tables {
         let named = place.strip_prefix(&table.name).and_then(|rest| rest.strip_prefix('.'));
         let columns = match named.and_then(|name| reader::find(table, name).ok()) {
-            Some(at) if is_integer(&table.columns[at]) => vec![at],
-            _ if place.is_empty() || place == table.name => numbers_in_key(table),
+            Some(at) if is_integer(&table.columns[at]) || is_text(&table.columns[at]) => vec![at],
+            _ if place == table.name => ids_in_key(table),
+            _ if place.is_empty() => parts_of_key(table, is_integer),
             _ => continue,
         };
         if columns.len() > 1 {
@@ -145,6 +171,7 @@ pub(super) async fn demand(
         let behind = others.iter().filter(|(_, number)| *number <= highest);
         let behind = behind.map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
         let table = &file.table.name;
+        let has_numbers = !parts_of_key(file.table, is_integer).is_empty();
         let remedy = match (behind.is_empty(), has_counters) {
             (false, true) => format!(
                 "pass --counter {table}=ITEM with the item that counts them ({behind}), or \
@@ -154,7 +181,7 @@ pub(super) async fn demand(
                 "if a field of an item counts them ({behind}), raise it with `balsa module edit`; \
                  then pass --no-counter"
             ),
-            (true, false) if highest > target.index.into() => format!(
+            (true, false) if has_numbers && highest > target.index.into() => format!(
                 "pass --no-counter, unless it makes them from the log index, which is only {}",
                 target.index
             ),

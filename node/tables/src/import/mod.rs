@@ -143,7 +143,9 @@ pub async fn run(
         .collect();
     if !options.needs_no_counter {
         counters::demand(target, &ids, &counters, is_export).await?;
-        counters::check_maps(&files, options)?;
+        for file in files.iter().filter(|it| it.spool.count > 0) {
+            counters::check_overwrite(file.table, options)?;
+        }
     }
     let raises = counters.iter().map(|it| it.raise(&ids)).collect::<Result<Vec<_>, _>>()?;
     if options.only_checks {

@@ -83,6 +83,9 @@ async fn it_checks_first_and_resumes_at_a_mended_row(cluster: &Cluster) {
     says(cluster, "import M done.csv --overwrite", 2, "--counter done").await;
     says(cluster, "import M done.csv --overwrite --counter done", 0, "1 changed, 1 unchanged")
         .await;
+    write(cluster, "done.csv", "key,value\nINV-350,1\n");
+    says(cluster, "import M done.csv", 2, "keys up to 350").await;
+    says(cluster, "import M done.csv --counter done=last-seat", 0, "raised to 351").await;
 }
 
 async fn chosen_rows_of_yesterday_come_back(cluster: &Cluster) {

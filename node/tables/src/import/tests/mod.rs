@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+mod counters;
 mod files;
 mod round_trip;
 
