@@ -6,8 +6,8 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ const WINDOW_ITEMS: usize = 256;
 thread_local! {
     /// Jobs that the waits of this thread have paid for, and that no [`ReadAhead`] knows of yet.
     static EARNED: Cell<u32> = const { Cell::new(0) };
+    /// The bytes that it has read in those waits.
+    static COLD_BYTES: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Runs a read of the state file, and also returns whether it has waited for the disk.
@@ -46,6 +48,7 @@ pub(crate) fn timed<T>(bytes: usize, read: impl FnOnce() -> T) -> (T, bool) {
     if has_waited {
         let jobs = took.min(WAIT_MAX).div_duration_f32(JOB_TIME) as u32;
         EARNED.set(JOBS_MAX.min(EARNED.get() + jobs));
+        COLD_BYTES.set(COLD_BYTES.get() + bytes);
     }
     (result, has_waited)
 }
@@ -80,6 +83,7 @@ pub(crate) struct ReadAhead(Arc<Pool>);
 struct Pool {
     /// Jobs that are paid for.
     credit: AtomicU32,
+    cold_bytes: AtomicUsize,
     queue: Mutex<Queue>,
     more: Condvar,
     warning: Once,
@@ -96,6 +100,11 @@ impl ReadAhead {
     /// Lets the waits of this thread since the last call pay for jobs.
     pub(crate) fn note_waits(&self) {
         self.0.note_waits();
+    }
+
+    /// What this kind of work and its jobs have read from the disk so far.
+    pub(crate) fn cold_bytes(&self) -> usize {
+        self.0.cold_bytes.load(Relaxed)
     }
 
     /// Whether another job is paid for.
@@ -138,6 +147,7 @@ impl Pool {
         if earned > 0 {
             let add = |credit| Some(JOBS_MAX.min(credit + earned));
             let _ = self.credit.fetch_update(Relaxed, Relaxed, add);
+            self.cold_bytes.fetch_add(COLD_BYTES.take(), Relaxed);
         }
     }
 

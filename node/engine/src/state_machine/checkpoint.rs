@@ -5,6 +5,9 @@
 //! one checkpoint at a time. Entries [wait](super::throttle) only if they would fill the memory for
 //! changes before it ends.
 //!
+//! A checkpoint reads the pages again that commands have read. If those came from the disk, it must
+//! begin while the kernel still has them. So they count like a second memory for changes.
+//!
 //! A failed checkpoint is a host fault: the next change returns it, and nothing more is applied.
 
 use std::fmt;
@@ -28,13 +31,21 @@ const SKIPPED_MAX: u64 = 100_000;
 const STEP_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// If a checkpoint has slowed entries down and they used this share of the memory for changes, the
 /// next one follows at once.
-const BEHIND_SHARE: f64 = 0.4;
+const BEHIND_SHARE: f64 = 0.3;
+/// What commands may read from the disk between two checkpoints, within two to eight times the
+/// memory for changes. The kernel's cache should hold about five times as much.
+const COLD_BYTES: usize = 40 * 1024 * 1024;
+/// A small row changes at most so many times its memory in pages. Further reads do not count.
+const COLD_PER_CHANGED: usize = 64;
 /// The longest wait of a batch while that memory is not full.
 const THROTTLE_MAX: Duration = Duration::from_millis(250);
 
 pub(super) struct Checkpoints {
     /// Memory for changes until a checkpoint must begin.
     pub(super) bytes_max: usize,
+    pub(super) cold_bytes_max: usize,
+    /// What commands had read from the disk when the last checkpoint began.
+    cold_bytes_before: usize,
     /// The checkpoint that is being written.
     pub(super) writing: Option<Writing>,
     /// The last entry in the last checkpoint, after which a restart continues.
@@ -46,8 +57,16 @@ pub(super) struct Checkpoints {
 
 impl Checkpoints {
     pub(super) fn new(bytes_max: usize, durable: Option<LogId>) -> Self {
-        let throttle = Throttle::default();
-        Self { bytes_max, writing: None, durable, throttle, has_throttled: false }
+        Self {
+            bytes_max,
+            cold_bytes_max: COLD_BYTES
+                .clamp(bytes_max.saturating_mul(2), bytes_max.saturating_mul(8)),
+            cold_bytes_before: 0,
+            writing: None,
+            durable,
+            throttle: Throttle::default(),
+            has_throttled: false,
+        }
     }
 }
 
@@ -100,7 +119,7 @@ impl StateMachine {
         self.database.is_compaction_due()
     }
 
-    /// Whether the memory for changes is full.
+    /// Whether the memory for changes is full, or that for reads from the disk.
     pub(super) fn is_full(&self) -> bool {
         self.used_share() >= 1.0
     }
@@ -108,8 +127,18 @@ impl StateMachine {
     /// How much of that memory is used.
     fn used_share(&self) -> f64 {
         // Views from before a checkpoint keep its changes in memory, which leaves less for others.
-        let bytes = self.checkpoints.bytes_max >> self.database.held().min(4);
-        self.txn.view().recent_bytes() as f64 / bytes.max(1) as f64
+        self.share_of(self.checkpoints.bytes_max >> self.database.held().min(4))
+    }
+
+    fn share_of(&self, bytes_max: usize) -> f64 {
+        let changed = self.txn.view().recent_bytes() as f64 / bytes_max.max(1) as f64;
+        changed.max(self.cold_share())
+    }
+
+    fn cold_share(&self) -> f64 {
+        let bytes = self.shared.scouts.commands.cold_bytes() - self.checkpoints.cold_bytes_before;
+        let bytes = bytes.min(COLD_PER_CHANGED * self.txn.view().recent_bytes());
+        (bytes as f64 / self.checkpoints.cold_bytes_max.max(1) as f64).min(1.0)
     }
 
     /// Waits until further entries may be applied. Ends a checkpoint that is finished by then.
@@ -131,7 +160,7 @@ impl StateMachine {
     /// Ends the pauses of a checkpoint before the memory for changes is full. Steps of migrations
     /// stop earlier.
     pub(super) fn hurry_if_nearly_full(&self) {
-        if self.txn.view().recent_bytes() >= self.checkpoints.bytes_max / 4 * 3 {
+        if self.share_of(self.checkpoints.bytes_max) >= 0.75 {
             self.database.hurry();
         }
     }
@@ -145,8 +174,8 @@ impl StateMachine {
         let (None, Some(last)) = (&self.checkpoints.writing, last) else { return Ok(None) };
         let (sender, written) = mpsc::channel();
         let began = Arc::new(OnceLock::new());
-        let bytes = self.txn.view().recent_bytes();
-        let share = bytes as f64 / self.checkpoints.bytes_max.max(1) as f64;
+        let share = self.share_of(self.checkpoints.bytes_max);
+        self.checkpoints.cold_bytes_before = self.shared.scouts.commands.cold_bytes();
         self.checkpoints.writing = Some(Writing { last, began: began.clone(), share, written });
         self.checkpoints.has_throttled = false;
         let changes = self.database.begin_checkpoint(&mut self.txn);

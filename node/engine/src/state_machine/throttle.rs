@@ -8,9 +8,9 @@ use std::time::Duration;
 /// The share of the memory that is free at once.
 const AT_ONCE: f64 = 0.05;
 /// The share that is free when the checkpoint should end.
-const IN_TIME: f64 = 0.75;
+const IN_TIME: f64 = 0.6;
 /// The rest is for a checkpoint that is late, and lasts this many times as long for its size.
-const LATE_FACTOR: f64 = 3.0;
+const LATE_FACTOR: f64 = 2.0;
 /// Checkpoints of a smaller share say little, since they mostly wait for their syncs.
 const TELLING: f64 = 0.1;
 
@@ -24,9 +24,12 @@ pub(super) struct Throttle {
 impl Throttle {
     /// Notes the time of a checkpoint that had this share of the memory.
     pub(super) fn learn(&mut self, share: f64, took: Duration) {
-        if share >= TELLING {
-            self.whole = took.div_f64(share);
+        if share < TELLING {
+            return;
         }
+        let whole = took.div_f64(share);
+        // One odd checkpoint must not set the pace alone.
+        self.whole = if self.whole.is_zero() { whole } else { (self.whole + whole) / 2 };
     }
 
     /// How long after the start of a checkpoint of `share`, later changes may have the share `used`.
@@ -45,9 +48,10 @@ mod tests {
     fn the_memory_lasts_for_twice_the_expected_time_in_similar_steps() {
         let mut throttle = Throttle::default();
         throttle.learn(0.5, Duration::from_millis(700));
+        throttle.learn(1.0, Duration::from_millis(800));
         throttle.learn(0.001, Duration::from_millis(100));
         let ms = |percent| throttle.allows(0.5, f64::from(percent) / 100.0).as_secs_f64() * 1e3;
-        let times = [0, 5, 6, 74, 75, 76, 100].map(|percent| ms(percent).round() as u32);
-        assert_eq!(times, [0, 0, 10, 690, 700, 730, 1450]);
+        let times = [0, 5, 6, 59, 60, 61, 100].map(|percent| ms(percent).round() as u32);
+        assert_eq!(times, [0, 0, 10, 540, 550, 570, 1350]);
     }
 }

@@ -60,6 +60,25 @@ fn commands_overlap_their_reads_and_reach_the_same_state() {
 }
 
 #[test]
+fn reads_from_the_disk_bring_the_next_checkpoint_forward() {
+    on_a_wasm_thread(|| {
+        let disk = SimDisk::default();
+        let mut machine = store(&disk);
+        machine.checkpoints.cold_bytes_max = 1 << 20;
+        let puts = log(machine.progress().index() as usize + 1, (0..KEYS).map(put));
+        disk.drop_cache();
+        let is_due = puts.chunks(1).any(|put| {
+            machine.apply(put, &mut |_, _| ()).unwrap();
+            machine.is_checkpoint_due()
+        });
+        assert!(is_due);
+        assert!(machine.dirty_bytes() < machine.checkpoints.bytes_max as u64 / 2);
+        checkpoint(&mut machine).unwrap();
+        assert!(!machine.is_checkpoint_due());
+    });
+}
+
+#[test]
 fn a_query_after_its_scout_does_not_wait() {
     let disk = SimDisk::default();
     let reader = store(&disk).reader();
