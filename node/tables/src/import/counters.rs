@@ -73,8 +73,8 @@ pub(super) fn number_in(column: &Column, cell: &str) -> Option<i128> {
         return spelling::integer(cell).ok();
     }
     let start = cell.trim_end_matches(|it: char| it.is_ascii_digit());
-    let last_word = start.rsplit(|it: char| !it.is_alphanumeric()).next()?;
-    let is_random = cell.len() >= UUID_DIGITS || last_word.contains(char::is_numeric);
+    let is_hex = cell.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-');
+    let is_random = is_hex && cell.len() >= UUID_DIGITS;
     if is_random { None } else { cell[start.len()..].parse().ok() }
 }
 
@@ -126,7 +126,9 @@ pub(super) fn parse<'a>(
         let named = place.strip_prefix(&table.name).and_then(|rest| rest.strip_prefix('.'));
         let columns = match named.and_then(|name| reader::find(table, name).ok()) {
             Some(at) if is_integer(&table.columns[at]) || is_text(&table.columns[at]) => vec![at],
-            _ if place == table.name => ids_in_key(table),
+            _ if place == table.name || (place.is_empty() && tables.len() == 1) => {
+                ids_in_key(table)
+            }
             _ if place.is_empty() => parts_of_key(table, is_integer),
             _ => continue,
         };

@@ -15,10 +15,10 @@ fn overwriting_an_item_with_an_integer_field_is_refused() {
 fn text_has_a_number_at_its_end_unless_it_looks_random() {
     let item = table(Kind::Item, "", "t.Note", 0);
     let number = |cell| number_in(&item.columns[0], cell);
-    for id in ["7", "INV-7", "ü7", "2026/0007"] {
+    for id in ["7", "INV-7", "ü7", "FY26INV0007", "organizations/acme/invoices/00007"] {
         assert_eq!(number(id), Some(7), "{id}");
     }
-    for other in ["", "ann", "a1b7", "0190163d-8694-739b-aea5-966026118391"] {
+    for other in ["", "ann", "0190163d-8694-739b-aea5-966026118391"] {
         assert_eq!(number(other), None, "{other}");
     }
 }
