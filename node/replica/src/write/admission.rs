@@ -20,7 +20,7 @@ use balsa_consensus::log_store::Backlog;
 use balsa_protocol::limits::{
     PENDING_BYTES_MAX, PENDING_COMMANDS_MAX, STREAMED_BYTES_MAX, STREAMED_COMMAND_BYTES,
 };
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
 use super::turns::{Ticket, Turns};
@@ -50,8 +50,6 @@ pub(super) struct Admission {
     room: Arc<Semaphore>,
     /// How many permits of `room` the next command takes.
     room_each: AtomicU32,
-    /// Held by the next command, while it waits for `room`.
-    next: Mutex<()>,
     /// For new idempotency keys.
     keys: Semaphore,
     /// Entries can be applied long before they are synced here.
@@ -67,7 +65,6 @@ impl Admission {
             streamed: Arc::new(Semaphore::new(STREAMED_BYTES_MAX)),
             room: Arc::new(Semaphore::new(PENDING_COMMANDS_MAX)),
             room_each: AtomicU32::new(1),
-            next: Mutex::default(),
             keys: Semaphore::new(PENDING_COMMANDS_MAX),
             backlog,
             turns: Turns::default(),
@@ -132,17 +129,27 @@ impl Admission {
         let permits = async {
             let mut ticket = self.turns.enter(command);
             ticket.turn().await;
-            // One after the other, so that a new limit also holds for those that wait.
-            let _next = self.next.lock().await;
-            self.backlog.has_room().await;
-            let each = self.room_each.load(Ordering::Relaxed);
-            let room = self.room.clone().acquire_many_owned(each).await.expect(NEVER_CLOSED);
+            let room = self.wait_for_room().await;
             Permits { ticket, _held: [place, bytes, room] }
         };
         // A leader without a majority applies nothing, and releases no permits.
         timeout_at(deadline.into(), permits)
             .await
             .map_err(|_| ServiceError::Overloaded("too many commands are waiting to be applied"))
+    }
+
+    /// Commands must not queue at a lock here. It would pass one in each round of the scheduler,
+    /// and Raft would get no batches for as long as the load lasts.
+    async fn wait_for_room(&self) -> OwnedSemaphorePermit {
+        loop {
+            let each = self.room_each.load(Ordering::Relaxed);
+            let room = self.room.clone().acquire_many_owned(each).await.expect(NEVER_CLOSED);
+            self.backlog.has_room().await;
+            // A lower limit also holds for those that have waited.
+            if self.room_each.load(Ordering::Relaxed) <= each {
+                return room;
+            }
+        }
     }
 
     /// Sets how many commands may be logged and not applied yet. `max` is at least one.
@@ -173,6 +180,7 @@ impl Admission {
 mod tests {
 
     use balsa_protocol::limits::UNSYNCED_BYTES_MAX;
+    use futures::FutureExt;
 
     use super::*;
 
@@ -219,6 +227,18 @@ mod tests {
         assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
         let (next, ()) = tokio::join!(admit(&admission, false), async { backlog.remove(1) });
         assert!(next.is_ok());
+    }
+
+    #[tokio::test]
+    async fn commands_that_get_room_do_not_wait_for_each_other() {
+        let admission = Admission::new(Backlog::default());
+        admission.limit_logged(2);
+        let logged =
+            [admit(&admission, false).await.unwrap(), admit(&admission, false).await.unwrap()];
+        let mut waiting = [(); 2].map(|()| Box::pin(admit(&admission, false)));
+        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
+        drop(logged);
+        assert!(matches!(waiting[1].as_mut().now_or_never(), Some(Ok(_))));
     }
 
     #[tokio::test]
