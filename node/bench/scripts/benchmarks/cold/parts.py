@@ -20,6 +20,12 @@ def rate(nodes: Nodes, load: str, args: argparse.Namespace) -> Iterator[Figures]
     yield nodes.measure(load, args.seconds)
 
 
+def slow_syncs(nodes: Nodes, node: int) -> float:
+    """These stop all commands, however even the checkpoints are."""
+    fast = nodes.metric(node, 'balsa_log_fsync_seconds_bucket{le="0.25"}')
+    return nodes.metric(node, "balsa_log_fsync_seconds_count") - fast
+
+
 def tail(nodes: Nodes, load: str, args: argparse.Namespace) -> Iterator[Figures]:
     leader = nodes.leader()
     warmup = nodes.begin(load)
@@ -27,7 +33,9 @@ def tail(nodes: Nodes, load: str, args: argparse.Namespace) -> Iterator[Figures]
     time.sleep(args.warmup)
     nodes.wait("a checkpoint", lambda: nodes.metric(leader, CHECKPOINTS) > before)
     nodes.end(warmup)
+    earlier = slow_syncs(nodes, leader)
     figures = nodes.measure(load, args.seconds)
+    figures["slow_syncs"] = slow_syncs(nodes, leader) - earlier
     yield figures | {"tail": figures["p999_ms"] / figures["p50_ms"]}
 
 

@@ -16,6 +16,7 @@ ROWS = {
     "errors": ("errors", 0),
     "read_kb": ("KB read for a call", 1),
     "checkpoints": ("checkpoints", 0),
+    "slow_syncs": ("syncs of the log above 250 ms", 0),
     "before_per_second": ("gets/s before", 0),
     "after_per_second": ("gets/s after", 0),
     "before_mib": ("MiB read before", 1),
