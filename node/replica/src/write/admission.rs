@@ -252,7 +252,7 @@ mod tests {
             drop(logged);
         };
         let (next, last, ()) =
-            tokio::join!(admit(&admission, false), admit(&admission, false), applied);
+            futures::join!(admit(&admission, false), admit(&admission, false), applied);
         assert_eq!((next.is_ok(), last.is_ok()), (true, false));
     }
 
