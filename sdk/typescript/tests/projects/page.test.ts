@@ -23,4 +23,5 @@ test.skipIf(lacksBrowser)("a new page works under `balsa dev`, for two users", a
 
   await stop();
   await expect.poll(() => fetch(url).catch(() => "gone")).toBe("gone");
+  await project.run(0, "npm", "run", "fuzz", "--", "--seed=1", "--steps=500");
 });
