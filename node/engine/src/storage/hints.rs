@@ -33,7 +33,7 @@ pub(super) fn after_run(read: Range<u64>) -> Option<Range<u64>> {
     (follows && reads >= RUN_READS_MIN).then_some(read.end..read.end + SPAN_BYTES_MAX)
 }
 
-/// The small pages below `page`, in a file with this header. redb's `docs/design.md` has the layout.
+/// The small pages below `page`, in a file with this header. redb's design notes have the layout.
 pub(super) fn children(page: &[u8], header: &[u8]) -> Vec<Range<u64>> {
     let [BRANCH, _, low, high, ..] = *page else { return Vec::new() };
     let count = usize::from(u16::from_le_bytes([low, high])) + 1;
