@@ -6,7 +6,8 @@
 //! changes before it ends.
 //!
 //! A checkpoint reads the pages again that commands have read. If those came from the disk, it must
-//! begin while the kernel still has them. So they count like a second memory for changes.
+//! begin while the kernel still has them. So they count like a second memory for changes, except
+//! that they only slow entries down, and never stop them.
 //!
 //! A failed checkpoint is a host fault: the next change returns it, and nothing more is applied.
 
@@ -119,26 +120,35 @@ impl StateMachine {
         self.database.is_compaction_due()
     }
 
-    /// Whether the memory for changes is full, or that for reads from the disk.
+    /// Whether the memory for changes is full. That for reads from the disk counts only if a
+    /// checkpoint can begin at once.
     pub(super) fn is_full(&self) -> bool {
-        self.used_share() >= 1.0
+        let can_begin = self.checkpoints.writing.is_none();
+        self.changed_share(self.room_bytes()) >= 1.0 || can_begin && self.cold_share() >= 1.0
     }
 
-    /// How much of that memory is used.
+    /// How much of the fuller memory is used.
     fn used_share(&self) -> f64 {
-        // Views from before a checkpoint keep its changes in memory, which leaves less for others.
-        self.share_of(self.checkpoints.bytes_max >> self.database.held().min(4))
+        self.share_of(self.room_bytes())
+    }
+
+    /// Views from before a checkpoint keep its changes in memory, which leaves less for others.
+    fn room_bytes(&self) -> usize {
+        self.checkpoints.bytes_max >> self.database.held().min(4)
     }
 
     fn share_of(&self, bytes_max: usize) -> f64 {
-        let changed = self.txn.view().recent_bytes() as f64 / bytes_max.max(1) as f64;
-        changed.max(self.cold_share())
+        self.changed_share(bytes_max).max(self.cold_share())
+    }
+
+    fn changed_share(&self, bytes_max: usize) -> f64 {
+        self.txn.view().recent_bytes() as f64 / bytes_max.max(1) as f64
     }
 
     fn cold_share(&self) -> f64 {
         let bytes = self.shared.scouts.commands.cold_bytes() - self.checkpoints.cold_bytes_before;
         let bytes = bytes.min(COLD_PER_CHANGED * self.txn.view().recent_bytes());
-        (bytes as f64 / self.checkpoints.cold_bytes_max.max(1) as f64).min(1.0)
+        bytes as f64 / self.checkpoints.cold_bytes_max.max(1) as f64
     }
 
     /// Waits until further entries may be applied. Ends a checkpoint that is finished by then.

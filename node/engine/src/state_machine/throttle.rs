@@ -33,10 +33,12 @@ impl Throttle {
     }
 
     /// How long after the start of a checkpoint of `share`, later changes may have the share `used`.
+    ///
+    /// Reads from the disk can take both above 1. The pace then stays that of a full memory.
     pub(super) fn allows(&self, share: f64, used: f64) -> Duration {
         let in_time = used.clamp(AT_ONCE, IN_TIME) - AT_ONCE;
-        let late = used.clamp(IN_TIME, 1.0) - IN_TIME;
-        self.whole.mul_f64(share * (in_time + LATE_FACTOR * late) / (IN_TIME - AT_ONCE))
+        let late = used.max(IN_TIME) - IN_TIME;
+        self.whole.mul_f64(share.min(1.0) * (in_time + LATE_FACTOR * late) / (IN_TIME - AT_ONCE))
     }
 }
 
@@ -53,5 +55,14 @@ mod tests {
         let ms = |percent| throttle.allows(0.5, f64::from(percent) / 100.0).as_secs_f64() * 1e3;
         let times = [0, 5, 6, 59, 60, 61, 100].map(|percent| ms(percent).round() as u32);
         assert_eq!(times, [0, 0, 10, 540, 550, 570, 1350]);
+    }
+
+    #[test]
+    fn the_pace_stays_the_same_beyond_a_full_memory() {
+        let mut throttle = Throttle::default();
+        throttle.learn(2.0, Duration::from_millis(2200));
+        let ms = |share, used| (throttle.allows(share, used).as_secs_f64() * 1e3).round() as u32;
+        assert_eq!([0.9, 1.0, 1.1].map(|used| ms(1.0, used)), [2300, 2700, 3100]);
+        assert_eq!(ms(3.0, 1.1), 3100);
     }
 }

@@ -79,6 +79,25 @@ fn reads_from_the_disk_bring_the_next_checkpoint_forward() {
 }
 
 #[test]
+fn reads_from_the_disk_do_not_stop_commands_until_a_late_checkpoint_ends() {
+    on_a_wasm_thread(|| {
+        let disk = SimDisk::default();
+        let mut machine = store(&disk);
+        machine.checkpoints.cold_bytes_max = 1 << 18;
+        let puts = log(machine.progress().index() as usize + 1, (0..KEYS).map(put));
+        let (first, rest) = puts.split_at(1);
+        machine.apply(first, &mut |_, _| ()).unwrap();
+        let late = machine.begin_checkpoint().unwrap().unwrap();
+        disk.drop_cache();
+        assert_eq!(machine.apply(rest, &mut |_, _| ()).unwrap(), rest.len());
+        assert!(machine.begin_checkpoint().unwrap().is_none());
+        late.write(|_| Ok(()));
+        machine.end_checkpoint(false).unwrap();
+        assert!(machine.is_checkpoint_due());
+    });
+}
+
+#[test]
 fn a_query_after_its_scout_does_not_wait() {
     let disk = SimDisk::default();
     let reader = store(&disk).reader();
