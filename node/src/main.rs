@@ -27,14 +27,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Returns free memory to the system, once a second. The allocator does so only while threads
 /// allocate and free, so an idle node would keep the memory that it needed to start.
-#[allow(unsafe_code, reason = "the allocator's crate has no safe function for this")]
 async fn return_free_memory() {
-    unsafe extern "C" {
-        safe fn mi_collect(force: bool);
-    }
+    // By default, it keeps free memory for four seconds, which would raise the peak.
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        mi_collect(false);
+        mimalloc::collect(false);
     }
 }
 
