@@ -18,18 +18,21 @@ pub(crate) async fn stop_all(cluster: &mut Cluster) {
 
 /// The members' ids, once each running node has the present addresses of all in its log.
 pub(crate) async fn logged(cluster: &Cluster) -> Vec<u64> {
-    let present: Vec<_> = cluster.running().map(|it| (it.peer_address(), it.address())).collect();
     let mut ids = Vec::new();
     for node in cluster.running() {
-        ids = until(&format!("{} has the addresses {present:?}", node.name), async || {
-            let members = node.client().members().await.ok()?.members;
-            let (ids, addresses): (_, Vec<_>) =
-                members.into_iter().map(|it| (it.id, (it.peer_addr, it.client_addr))).unzip();
-            (addresses == present).then_some(ids)
-        })
-        .await;
+        let what = format!("{} has the present addresses", node.name);
+        ids = until(&what, async || logged_by(cluster, node).await).await;
     }
     ids
+}
+
+/// The members' ids, if `node` has their present addresses.
+async fn logged_by(cluster: &Cluster, node: &Node) -> Option<Vec<u64>> {
+    let present: Vec<_> = cluster.running().map(|it| (it.peer_address(), it.address())).collect();
+    let members = node.client().members().await.ok()?.members;
+    let (ids, addresses): (_, Vec<_>) =
+        members.into_iter().map(|it| (it.id, (it.peer_addr, it.client_addr))).unzip();
+    (addresses == present).then_some(ids)
 }
 
 /// Checks that each running node has the fruit, and takes commands.
@@ -247,6 +250,14 @@ mod long {
             cluster.nodes[at].start_with(&toml);
         }
         cluster.start_all();
+        // Those two do not find each other, so only the third can log all addresses.
+        let third = &cluster.nodes[2];
+        let transfer = ["--endpoints", &third.address(), "member", "transfer-leader", &third.name];
+        until("the third node has led", async || {
+            balsa(cluster.dir(), &transfer).await;
+            logged_by(&cluster, third).await
+        })
+        .await;
         logged(&cluster).await;
         assert_serves(&cluster).await;
         for leader in 0..3 {
