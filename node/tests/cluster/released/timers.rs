@@ -63,6 +63,8 @@ async fn they_keep_their_keys_over_a_restore_and_share_none() {
         let [old, new] = [old, new].map(|wasm| Code::load(&engine, wasm).unwrap());
         let of_cluster = |seed| {
             let host = &mut Host::new(engine.clone(), seed).unwrap();
+            // Older SDKs do not declare their targets, so the host would not know this one.
+            host.set_target(balsa_host::target("bank")).unwrap();
             host.activate(&old, &Activation::default()).unwrap();
             renew(host, "a");
             let waiting = keys(host);
