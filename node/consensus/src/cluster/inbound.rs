@@ -121,7 +121,12 @@ impl Cluster {
         if self.lacks_lost_entries(&request) {
             return self.refuse_vote().await;
         }
-        Ok(self.raft.pre_vote(request).await.map_err(unavailable)?.pb())
+        let rival = (request.last_log_id, from);
+        let response = self.raft.pre_vote(request).await.map_err(unavailable)?;
+        if response.vote_granted && rival > (response.last_log_id, self.own_id()) {
+            self.network.rivals.note_better();
+        }
+        Ok(response.pb())
     }
 
     /// Raft compares a candidate's log only with what is left of this node's.

@@ -17,6 +17,7 @@ pub mod patience;
 pub mod peers;
 pub mod plausible;
 pub mod read_index;
+mod rivals;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;

@@ -42,6 +42,7 @@ use super::invariants::ballot;
 use super::patience::{Patience, SLACK_MAX};
 use super::peers::{Client, Peers, Purpose};
 use super::plausible::check_term;
+use super::rivals::Rivals;
 use super::types::{Entry, Member, TypeConfig, Vote, trace_of};
 use crate::config;
 use crate::fatal::{Fatal, PanicGuard};
@@ -74,6 +75,7 @@ pub struct Network {
     pub acks: Acks,
     /// How far slow syncs stretch the timeouts.
     pub patience: Patience,
+    pub(crate) rivals: Rivals,
     /// Requests for pre-votes fail after this time, so a longer round trip allows no election.
     late: Duration,
     /// How long a leader goes on without answers from a majority.
@@ -91,6 +93,7 @@ impl Network {
             peers,
             acks: Acks::default(),
             patience,
+            rivals: Rivals::default(),
             late,
             lease,
             warned_at: Arc::default(),
@@ -327,10 +330,15 @@ impl NetVote<TypeConfig> for Link {
             Mark::ElectionPostponed.note();
             return Err(Unreachable::from_string("the last sync was slow").into());
         }
+        let asked_at = Instant::now();
         let response = self
             .call(Purpose::Heartbeat, option.hard_ttl(), request.pb(), PeerClient::pre_vote)
             .await?;
-        vote_response(response, &request.vote)
+        let response = vote_response(response, &request.vote)?;
+        if response.vote_granted {
+            self.network.rivals.give_way(asked_at.elapsed()).await;
+        }
+        Ok(response)
     }
 }
 

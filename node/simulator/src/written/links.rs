@@ -19,6 +19,8 @@ super::scenarios! {
     old_answers_confirm_no_query_at_a_deposed_leader,
     a_majority_replaces_a_leader_that_reaches_only_one_of_them,
     a_cluster_with_round_trips_of_300_ms_works,
+    distant_voters_do_not_split_their_votes,
+    a_rival_that_cannot_win_does_not_prevent_an_election,
     a_distant_leader_stays_and_warns_only_of_late_answers,
     a_distant_follower_gets_ready_while_clients_write,
     a_follower_that_accepts_no_connections_is_not_ready_and_ends_its_watches,
@@ -85,6 +87,39 @@ async fn a_cluster_with_round_trips_of_300_ms_works() -> Rc<World> {
     world.cluster.borrow_mut().lose_volume(old);
     world.revive(&[old]);
     world.reaches(observer::leader(), Mark::LearnerPromoted).await;
+    world
+}
+
+/// Five nodes with round trips of almost 300 ms.
+async fn distant_five() -> Rc<World> {
+    World::serving(Scenario { delay: 130_000, ..Scenario::plain(5) }).await
+}
+
+/// A bare majority needs each vote. Random timeouts alone would split most of these elections.
+async fn distant_voters_do_not_split_their_votes() -> Rc<World> {
+    let world = distant_five().await;
+    for _ in 0..4 {
+        let ([old, absent, rest @ ..], term) = (world.roles::<5>(), observer::term());
+        world.cut(&[old, absent], &rest);
+        world.serves(world.replaces(old).await).await;
+        assert_eq!(observer::term(), term + 1);
+        world.heal();
+        join_all((0..5).map(|node| world.serves(node))).await;
+    }
+    world
+}
+
+async fn a_rival_that_cannot_win_does_not_prevent_an_election() -> Rc<World> {
+    let world = distant_five().await;
+    // Ids are random, so several nodes take the middle.
+    for _ in 0..3 {
+        let [old, middle, left, right, absent] = world.roles();
+        world.cut(&[old, absent], &[middle, left, right]);
+        world.cut(&[left], &[right]);
+        assert_eq!(world.replaces(old).await, middle);
+        world.heal();
+        join_all((0..5).map(|node| world.serves(node))).await;
+    }
     world
 }
 
