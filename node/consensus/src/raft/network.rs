@@ -31,7 +31,7 @@ use openraft::raft::{
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{sleep_until, timeout};
 use tonic::{Code, Request, Response, Status};
 
 use self::heartbeats::Heartbeats;
@@ -335,8 +335,10 @@ impl NetVote<TypeConfig> for Link {
             .call(Purpose::Heartbeat, option.hard_ttl(), request.pb(), PeerClient::pre_vote)
             .await?;
         let response = vote_response(response, &request.vote)?;
-        if response.vote_granted {
-            self.network.rivals.give_way(asked_at.elapsed()).await;
+        if response.vote_granted
+            && let Some(end) = self.network.rivals.end_of_head_start(asked_at.elapsed())
+        {
+            sleep_until(end).await;
         }
         Ok(response)
     }

@@ -5,13 +5,16 @@
 //! before its own answers. So the one with the shorter log, or else the lower id, holds its answers
 //! back. Its rival's request for a vote arrives meanwhile, and ends its attempt.
 //!
-//! Answers are never dropped: a rival that cannot reach a majority keeps asking.
+//! Answers are never dropped: a rival that cannot reach a majority keeps asking. openraft counts
+//! a late answer also in its next round, as long as that is for the same term.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
+
+use super::patience::SLACK_MAX;
 
 /// A rival stands after one round trip. The other is for its sync, and for slower links.
 const HEAD_START_ROUND_TRIPS: u32 = 2;
@@ -26,9 +29,25 @@ impl Rivals {
         *self.0.lock() = Some(Instant::now());
     }
 
-    /// Waits until that node has had the time to ask for a vote.
-    pub(super) async fn give_way(&self, round_trip: Duration) {
-        let Some(granted_at) = *self.0.lock() else { return };
-        sleep_until(granted_at + HEAD_START_ROUND_TRIPS * round_trip).await;
+    /// When that node has had the time to ask for a vote.
+    pub(super) fn end_of_head_start(&self, round_trip: Duration) -> Option<Instant> {
+        // With long timeouts, an answer may have stalled for much longer than a round trip.
+        let head_start = SLACK_MAX.min(HEAD_START_ROUND_TRIPS * round_trip);
+        self.0.lock().map(|granted_at| granted_at + head_start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_answer_gives_no_long_head_start() {
+        let (rivals, stall) = (Rivals::default(), Duration::from_secs(20));
+        assert_eq!(rivals.end_of_head_start(stall), None);
+        let before = Instant::now();
+        rivals.note_better();
+        let end = rivals.end_of_head_start(stall).unwrap();
+        assert!((before..=Instant::now()).contains(&(end - SLACK_MAX)));
     }
 }
