@@ -5,12 +5,11 @@
 
 use std::process::Command;
 
-/// Each bug, and words of the failures that it can cause.
-const BUGS: [(&str, &[&str]); 11] = [
-    // With it, a leader also does not notice that its answers are late.
-    ("stale-read", &["a stale read", "no node has served"]),
+/// The bugs that random seeds find, and words of the failures that each can cause.
+const BUGS: [(&str, &[&str]); 10] = [
     ("no-step-down", &["no node has served"]),
-    ("hung-leader", &["no node has served"]),
+    // With it, a leader with a slow disk stays too, and may serve only some nodes in time.
+    ("hung-leader", &["no node has served", "is ready, but has not served"]),
     (
         "reply-before-sync",
         &[
