@@ -51,15 +51,14 @@ pub(crate) async fn pause(usual: Duration) {
     sleep(usual.mul_f64(random_range(0.0..2.0))).await;
 }
 
-/// Whether an error of a command promises that it was not applied.
-pub(crate) fn was_not_applied(world: &World, error: &Error) -> bool {
+/// Whether an error of a command promises that it was not applied. `seen` is the highest index that
+/// any client had seen when the call began.
+pub(crate) fn was_not_applied(world: &World, error: &Error, seen: u64) -> bool {
     let is_explained = |reason: Option<&str>| match reason {
         Some("DISK_FULL" | "REPLY_TOO_LARGE") => world.scenario.has(faults::Kind::FullDisk),
         Some("KEY_INVALID") => world.history.borrow().may_lag,
         // A new cluster can have the shop before the books.
-        Some("UNKNOWN_METHOD") => {
-            world.scenario.has_effects && world.history.borrow().acknowledged() == 0
-        }
+        Some("UNKNOWN_METHOD") => world.scenario.has_effects && seen == 0,
         _ => reason == Some("NO_MODULE"),
     };
     match error {
@@ -97,9 +96,10 @@ pub(crate) async fn append(world: &World, client: &Client, book: u64) -> bool {
         request: padded(world, book, token),
         kind: new_key(world, token),
     };
+    let seen = world.history.borrow().acknowledged();
     let mut result = client.call(&call).await;
     match &result {
-        Err(error) if was_not_applied(world, error) => {
+        Err(error) if was_not_applied(world, error, seen) => {
             holds(world.history.borrow_mut().refuse(token))
         }
         // As if the reply had been lost.
@@ -119,7 +119,7 @@ pub(crate) async fn append(world: &World, client: &Client, book: u64) -> bool {
         Err(Error::Unavailable { last, .. }) if last.contains("over the rate") => {
             "command over the rate"
         }
-        Err(error) if was_not_applied(world, error) => "command not applied",
+        Err(error) if was_not_applied(world, error, seen) => "command not applied",
         Err(_) => "command with unknown outcome",
     };
     count("calls", outcome);
@@ -177,6 +177,7 @@ pub(crate) async fn attempt(
         }
         request(book, token, padding)
     });
+    let seen = world.history.borrow().acknowledged();
     let mut unanswered = tokens;
     let answered = async {
         let call = Call { path: path.into(), request: Default::default(), kind };
@@ -193,7 +194,7 @@ pub(crate) async fn attempt(
         Ok(()) => return true,
         // Without a key, commands after a refused one may have been applied.
         Err(Error::Refused(_)) if unanswered.end - unanswered.start > 1 => {}
-        Err(error) if was_not_applied(world, &error) && !has_key => {
+        Err(error) if was_not_applied(world, &error, seen) && !has_key => {
             unanswered.for_each(|token| holds(world.history.borrow_mut().refuse(token)));
         }
         Err(_) => {}
@@ -226,12 +227,13 @@ pub(crate) async fn write_streams(world: Rc<World>, book: u64) {
 
 /// Asks for the last line of a book, and returns it if there is an answer.
 pub(crate) async fn last(world: &World, client: &Client, book: u64, read: Read) -> Option<Line> {
+    let seen = world.history.borrow().acknowledged();
     let (after, name) = match read {
-        Read::Linearizable => (world.history.borrow().acknowledged(), "query"),
+        Read::Linearizable => (seen, "query"),
         Read::Stale { min_index } => (min_index, "stale query"),
     };
     let reply = client.query(LAST, request(book, 0, 0), read).await;
-    let reply = reply.inspect_err(|error| _ = was_not_applied(world, error)).ok()?;
+    let reply = reply.inspect_err(|error| _ = was_not_applied(world, error, seen)).ok()?;
     let (index, line) = (reply.index.expect("a query has an index"), Line::of(&reply.message));
     holds(world.history.borrow_mut().read(book, after, index, line, true_time_ms()));
     count("calls", name);

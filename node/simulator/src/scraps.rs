@@ -41,7 +41,9 @@ pub(crate) fn command(row: u64, bytes: usize, reply_bytes: u64) -> Call {
 
 /// Sends such a command, and fails the run on an error that no fault explains.
 pub(crate) async fn send(world: &World, client: &Client, call: &Call) -> Result<Scrap, Error> {
-    let reply = client.call(call).await.inspect_err(|error| _ = was_not_applied(world, error))?;
+    let seen = world.history.borrow().acknowledged();
+    let reply = client.call(call).await;
+    let reply = reply.inspect_err(|error| _ = was_not_applied(world, error, seen))?;
     Ok(Scrap::decode(reply.message).expect("the module sends a scrap"))
 }
 

@@ -97,18 +97,19 @@ impl Market {
     /// Returns whether the order is known to be applied.
     async fn buy(&self, client: &Client, plan: Plan) -> bool {
         let token = self.record.borrow_mut().order(plan);
+        let seen = self.world.history.borrow().acknowledged();
         let result = client.command(shop::BUY, Order { token }.encode_to_vec()).await;
         let mut record = self.record.borrow_mut();
         match &result {
             Ok(reply) => record.see(token, &decode::<String>(&reply.message)),
             Err(Error::Rejected(_)) if plan.fails_command() => count("effects", "command failed"),
-            Err(error) if self.was_refused(error) => record.refuse(token),
+            Err(error) if self.was_refused(error, seen) => record.refuse(token),
             Err(_) => {}
         }
         result.is_ok()
     }
 
-    fn was_refused(&self, error: &Error) -> bool {
+    fn was_refused(&self, error: &Error, seen: u64) -> bool {
         // A new cluster gets its modules and its target one by one.
         let reasons = ["UNKNOWN_METHOD", "TARGET_NOT_ALLOWED"];
         if let Error::Refused(refusal) = error
@@ -117,7 +118,7 @@ impl Market {
             count("effects", &format!("command refused: {reason}"));
             return true;
         }
-        was_not_applied(&self.world, error)
+        was_not_applied(&self.world, error, seen)
     }
 
     async fn operate(self: Rc<Self>) {
