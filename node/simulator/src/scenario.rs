@@ -116,7 +116,8 @@ impl Scenario {
             drawn.faults.extend((nodes > 1).then_some(Kind::NewLeader));
         }
         // A new segment takes several syncs. One for every few commands would overload such a disk.
-        if drawn.sync >= 20_000 && drawn.padding_max >= 8000 {
+        let has_large_commands = drawn.padding_max >= 8000 || drawn.has_scraps;
+        if drawn.sync >= 20_000 && has_large_commands {
             drawn.log.segment_bytes = 256 * KIB;
         }
         drawn
