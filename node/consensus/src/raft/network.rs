@@ -25,8 +25,8 @@ use openraft::network::{
     Backoff, NetBackoff, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ use super::patience::{Patience, SLACK_MAX};
 use super::peers::{Client, Peers, Purpose};
 use super::plausible::check_term;
 use super::rivals::Rivals;
-use super::types::{Entry, Member, TypeConfig, Vote, trace_of};
+use super::types::{Entry, LogId, Member, TypeConfig, Vote, trace_of};
 use crate::config;
 use crate::fatal::{Fatal, PanicGuard};
 use crate::log_store::Pin;
@@ -421,8 +421,23 @@ impl ToPb<pb::AppendResponse> for AppendResult<TypeConfig> {
             Err(AppendError::Conflict { log_id: at, hint: _ }) => Pb::Conflict(at.pb()),
             Err(AppendError::HigherVote(vote)) => Pb::HigherVote(vote.pb()),
         };
-        pb::AppendResponse { result: Some(result), commit_may_wait: false }
+        let samples = match self {
+            Err(AppendError::Conflict { hint: Some(hint), .. }) => {
+                hint.log_ids.iter().map(ToPb::pb).collect()
+            }
+            _ => Vec::new(),
+        };
+        pb::AppendResponse { result: Some(result), commit_may_wait: false, samples }
     }
+}
+
+/// A conflict at `log_id`, with a hint if the samples can be of a log that ends before it.
+fn conflict(log_id: LogId, samples: Vec<LogId>) -> AppendError<TypeConfig> {
+    let are_in_order = samples.is_sorted_by(|a, b| a < b && a.index() < b.index());
+    // No samples would mean an empty log to openraft, but may come from an earlier release.
+    let ends_before = samples.last().is_some_and(|last| last.index() < log_id.index());
+    let hint = (are_in_order && ends_before).then(|| ConflictHint::new(samples));
+    AppendError::Conflict { log_id, hint }
 }
 
 /// Rejects a peer's vote with an implausible term. `own` is this node's vote.
@@ -440,7 +455,10 @@ fn append_result(
     Ok(match response.result {
         Some(Pb::Matched(id)) => Ok(Some(id.raft())),
         Some(Pb::MatchedNone(_)) => Ok(None),
-        Some(Pb::Conflict(at)) => Err(AppendError::Conflict { log_id: at.raft(), hint: None }),
+        Some(Pb::Conflict(at)) => {
+            let samples = response.samples.into_iter().map(ToRaft::raft).collect();
+            Err(conflict(at.raft(), samples))
+        }
         Some(Pb::HigherVote(vote)) => Err(AppendError::HigherVote(checked(vote.raft(), own)?)),
         None => return Err(NetworkError::from_string("unknown response to an append").into()),
     })

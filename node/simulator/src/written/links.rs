@@ -21,6 +21,7 @@ super::scenarios! {
     a_cluster_with_round_trips_of_300_ms_works,
     distant_voters_do_not_split_their_votes,
     a_rival_that_cannot_win_does_not_prevent_an_election,
+    a_new_leader_soon_finds_the_end_of_a_distant_log,
     a_distant_leader_stays_and_warns_only_of_late_answers,
     a_distant_follower_gets_ready_while_clients_write,
     a_follower_that_accepts_no_connections_is_not_ready_and_ends_its_watches,
@@ -120,6 +121,23 @@ async fn a_rival_that_cannot_win_does_not_prevent_an_election() -> Rc<World> {
         world.heal();
         join_all((0..5).map(|node| world.serves(node))).await;
     }
+    world
+}
+
+async fn a_new_leader_soon_finds_the_end_of_a_distant_log() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [old, ahead, behind] = world.roles();
+    for _ in 0..16 {
+        assert_eq!(join_all((0..32).map(|_| world.put(old, RECOVERY))).await, [true; 32]);
+    }
+    world.serves(behind).await;
+    world.cut(&[old], &[behind]);
+    world.serves(ahead).await;
+    world.cut(&[old], &[ahead]);
+    world.suffer(&between(&[ahead], &[behind], OnLink::Delay(130_000)));
+    assert_eq!(world.replaces(old).await, ahead);
+    // A binary search of these entries would take six round trips more.
+    assert!(world.put(ahead, 2 * SECOND).await);
     world
 }
 

@@ -176,9 +176,9 @@ fn response(
 #[tokio::test]
 async fn the_last_answer_decides_whether_a_commit_index_waits() {
     let accepted = Ok::<_, AppendError<_>>(None).pb();
-    let answers =
-        [true, false].map(|commit_may_wait| pb::AppendResponse { commit_may_wait, ..accepted });
-    let addr = peer(move |_| ready(response(stream::iter(answers)))).await;
+    let answers = [true, false]
+        .map(|commit_may_wait| pb::AppendResponse { commit_may_wait, ..accepted.clone() });
+    let addr = peer(move |_| ready(response(stream::iter(answers.clone())))).await;
     let mut link = link(addr, Purpose::Replication);
     let delay = Arc::clone(&link.commit_delay);
     let requests = stream::iter([request(), request()]).boxed();
@@ -280,6 +280,18 @@ async fn a_late_conflict_is_not_taken_for_one_with_another_entry() {
     answer.send(Err(AppendError::Conflict { log_id: log_id(1, 5), hint: None })).unwrap();
     answer.send(Ok(None)).unwrap();
     assert_eq!(link.heartbeat(&request()).await.unwrap(), Ok(None));
+}
+
+#[test]
+fn a_conflict_keeps_only_a_plausible_hint() {
+    let with = |hint| Err(AppendError::Conflict { log_id: log_id(3, 9), hint });
+    let hint = |samples: &[LogId]| Some(ConflictHint::new(samples.to_vec()));
+    let received = |sent: AppendResult<_>| append_result(sent.pb(), &request().vote).unwrap();
+    let (first, last) = (log_id(1, 2), log_id(2, 8));
+    assert_eq!(received(with(hint(&[first, last]))), with(hint(&[first, last])));
+    for other in [None, hint(&[last, first]), hint(&[first, log_id(2, u64::MAX)])] {
+        assert_eq!(received(with(other)), with(None));
+    }
 }
 
 #[tokio::test]
