@@ -18,7 +18,7 @@ pub fn module_path(package: &str) -> PathBuf {
     directory.join(format!("{}.wasm", package.replace('-', "_")))
 }
 
-/// The contents of [`module_path`].
+/// The contents of [`module_path()`].
 pub fn module_wasm(package: &str) -> Vec<u8> {
     read(&module_path(package))
 }
