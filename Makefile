@@ -111,7 +111,8 @@ typescript-runtime: setup-modules setup-quick # Update sdk/typescript/module/run
 
 # With the features that tests enable, so that both use one build. They add helpers for tests, which
 # the binary does not call.
-BALSA := -p balsa --features balsa-client/testing,balsa-consensus/testing
+TESTING := balsa-client/testing,balsa-consensus/testing
+BALSA := -p balsa --features $(TESTING)
 ETCD_IMPORT := -p balsa-etcd-import --features balsa-features/testing
 print-%:
 	@echo $($*)
@@ -201,7 +202,7 @@ static: setup-sbom installed-modules # Link the debug binary statically, for ima
 	@cp "$(TARGET_DIR)/debug/balsa" "$(TARGET_DIR)/static/balsa.new"
 	@mv "$(TARGET_DIR)/static/balsa.new" "$(TARGET_DIR)/static/balsa"
 	@install -m 644 $(INSTALLED_WASM) "$(TARGET_DIR)/debug/balsa.d" "$(TARGET_DIR)/static/"
-	@.ci/sbom "$(TARGET_DIR)/static" etcd $(PARTS)
+	@SBOM_FEATURES=$(TESTING) .ci/sbom "$(TARGET_DIR)/static" etcd $(PARTS)
 
 .PHONY: static-etcd
 static-etcd: static # Put etcd's tool beside that binary
