@@ -57,6 +57,20 @@ def test_the_configuration_for_etcd_differs_only_in_module_and_memory():
     assert etcd == base | {"module": etcd["module"]}
 
 
+def test_a_server_in_production_has_the_memory_to_receive_a_snapshot():
+    def mib(size):
+        number, unit = re.fullmatch(r"(\d+) ?([MG])iB?", size).groups()
+        return int(number) * {"M": 1, "G": 1024}[unit]
+
+    [servers] = [it for it in rendered("overlays/production") if it["kind"] == "StatefulSet"]
+    container = pod_of(servers)["spec"]["containers"][0]
+    [cache] = [it["value"] for it in container["env"] if it["name"] == "BALSA_STORAGE__CACHE_BYTES"]
+    memory = mib(container["resources"]["limits"]["memory"])
+    # The rule of docs/operating/sizing.md.
+    clients = memory / 4
+    assert 2.3 * mib(cache) + clients + 320 <= memory
+
+
 def images(overlay):
     return {
         IMAGES[each["kind"]]: pod_of(each)["spec"]["containers"][0]["image"]

@@ -23,7 +23,8 @@ spec:
           env:
             # These override balsa.toml.
             - name: BALSA_STORAGE__CACHE_BYTES
-              value: 2 GiB
+              # A server that receives a snapshot has two caches (docs/operating/sizing.md).
+              value: 1 GiB
             - name: BALSA_TLS__CLIENTS
               value: required
             - name: BALSA_TLS__PEERS
