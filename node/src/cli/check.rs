@@ -6,7 +6,7 @@
 //! `kvstore.v1` nothing is written.
 //!
 //! Nodes may stop and come back meanwhile: every step is retried until `--timeout`, which is for
-//! the whole check.
+//! the whole check. Without that flag, the hashes get more time than the steps before them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::kv::{read, remove_all, write};
 use super::output::BAD;
 use super::progress::Progress;
-use super::{Error, Exit, Session, TIMEOUT, Terminal};
+use super::{Error, Exit, SLOW_TIMEOUT, Session, TIMEOUT, Terminal};
 
 /// Between two requests to nodes that are not yet at one index.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -50,7 +50,7 @@ pub(super) struct Args {
     /// What the keys begin with; only those that this check writes are deleted at the end
     #[arg(long, default_value = PREFIX)]
     prefix: String,
-    /// Also compare a hash of all that the nodes store: slow if that is much
+    /// Also compare a hash of all that the nodes store, within 10 minutes or --timeout
     #[arg(long)]
     deep: bool,
 }
@@ -115,10 +115,9 @@ struct Node {
 }
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
-    let deadline = Instant::now() + session.global.timeout.unwrap_or(TIMEOUT);
     let client = session.client()?;
     let prefix = format!("{}{}/", args.prefix, uuid::Uuid::now_v7());
-    let found = check(args, &prefix, &client.until(deadline), deadline, session.terminal).await;
+    let found = check(args, &prefix, &client, session).await;
     let cleanup = client.until(Instant::now() + CLEANUP_TIMEOUT);
     if let Err(error) = remove_all(&cleanup, prefix.clone().into()).await
         && !is_unknown_method(&error)
@@ -142,9 +141,12 @@ async fn check(
     args: &Args,
     prefix: &str,
     client: &Client,
-    deadline: Instant,
-    terminal: &mut Terminal,
+    session: &mut Session<'_>,
 ) -> Result<Report, Error> {
+    let start = Instant::now();
+    let deadline = start + session.global.timeout.unwrap_or(TIMEOUT);
+    let client = &client.until(deadline);
+    let terminal = &mut *session.terminal;
     let keys: Vec<_> = (0..args.values).map(|at| format!("{prefix}{at:06}")).collect();
     let size = args.size.unwrap_or(VALUE_BYTES) as usize;
     let written = write_all(&keys, size, client).await?;
@@ -170,8 +172,8 @@ async fn check(
     let digests = compare_digests(client, nodes.len(), since, deadline).await;
     report.digest = report.add(digests, terminal)?;
     if args.deep {
-        let states = compare_states(&nodes, since, deadline, &mut report, terminal).await?;
-        report.state_hash = report.add(states, terminal)?;
+        let states = compare_states(&nodes, since, start, &mut report, session).await?;
+        report.state_hash = report.add(states, session.terminal)?;
     }
     Ok(report)
 }
@@ -276,14 +278,26 @@ async fn compare_digests(client: &Client, count: usize, since: u64, deadline: In
 async fn compare_states(
     nodes: &[Node],
     since: u64,
-    deadline: Instant,
+    start: Instant,
     report: &mut Report,
-    terminal: &mut Terminal,
+    session: &mut Session<'_>,
 ) -> Result<Compared, Error> {
-    let clients: Vec<_> = nodes.iter().map(|node| node.client.clone()).collect();
+    let deadline = start + session.global.timeout.unwrap_or(SLOW_TIMEOUT);
+    let patient = session.client_within(SLOW_TIMEOUT)?;
+    let endpoints = nodes.iter().flat_map(|node| node.client.endpoints());
+    let clients: Vec<_> = endpoints.map(|at| patient.pinned(at.clone())).collect();
+    let terminal = &mut *session.terminal;
     let progress = Progress::waiting("hashing the state of each node");
-    let hashes = hash_states(&clients, since, deadline).await?;
+    let hashes = hash_states(&clients, since, deadline).await;
     drop(progress);
+    let is_unfinished = match &hashes {
+        Ok(hashes) => hashes.iter().any(|state| state.hash.is_empty()),
+        Err(error) => matches!(error, balsa_client::Error::Unavailable { .. }),
+    };
+    if is_unfinished {
+        terminal.note("not all nodes have sent a hash; a large state needs a longer --timeout");
+    }
+    let hashes = hashes?;
     for (Node { name, .. }, _) in nodes.iter().zip(&hashes).filter(|(_, it)| it.log_unfinished) {
         report.unverified_logs.push(name.clone());
         terminal.note(&format!("{name} has not verified all of its log; raise --timeout"));
@@ -292,7 +306,7 @@ async fn compare_states(
         let (name, damage) = (&node.name, &found.log_damage);
         report.differences.push(format!("the log of {name}, which it now repairs: {damage}"));
     }
-    if hashes.iter().any(|state| state.hash.is_empty()) {
+    if is_unfinished {
         let indexes: Vec<_> = hashes.iter().map(|state| state.index).collect();
         return Ok(Err(format!("states were never hashed at one index (last {indexes:?})")));
     }

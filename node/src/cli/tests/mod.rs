@@ -437,6 +437,16 @@ fn a_check_of_nodes_that_agree_is_ok_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_deep_check_waits_for_a_large_state_or_asks_for_more_time() {
+    let cluster = FakeCluster::of(3);
+    cluster.change(|cluster| cluster.hash_ms = 180_000);
+    Shell::on(&cluster, &["check", "--deep"]).run().exits(Exit::Ok);
+    let hurried = ["check", "--deep", "--values=1", "--timeout=5s"];
+    let ran = Shell::on(&cluster, &hurried).run().exits(Exit::Unavailable);
+    assert!(ran.err.contains("a large state needs a longer --timeout"), "{}", ran.err);
+}
+
+#[test]
 fn a_check_writes_values_of_a_size_under_a_prefix_and_deletes_only_its_own() {
     use prost::Message;
 

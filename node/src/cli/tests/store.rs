@@ -46,6 +46,8 @@ pub(super) struct Cluster {
     pub(super) history: Vec<Activation>,
     /// Another module than the key/value store serves.
     pub(super) no_store: bool,
+    /// How long a node needs to hash its state.
+    pub(super) hash_ms: u64,
     /// The stream of a backup.
     pub(super) snapshot: Vec<Bytes>,
     /// What the module `tape` has stored.
@@ -154,7 +156,12 @@ impl Cluster {
                 self.reply(&ConsoleTokenResponse { token, client_addr, tls: true })
             }
             "DeepCheck" => {
-                self.reply(&self.deep_check(node, &DeepCheckRequest::decode(message).unwrap()))
+                let request = DeepCheckRequest::decode(message).unwrap();
+                let timeout_ms = 2 * request.log_ms;
+                if timeout_ms < self.hash_ms {
+                    return Err(Status::deadline_exceeded("still hashing"));
+                }
+                self.reply(&self.deep_check(node, &request))
             }
             other => Err(Status::unimplemented(other)),
         }
