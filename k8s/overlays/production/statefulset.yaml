@@ -22,8 +22,8 @@ spec:
         - name: balsa
           env:
             # These override balsa.toml.
+            # A server that receives a snapshot has two caches (docs/operating/sizing.md).
             - name: BALSA_STORAGE__CACHE_BYTES
-              # A server that receives a snapshot has two caches (docs/operating/sizing.md).
               value: 1 GiB
             - name: BALSA_TLS__CLIENTS
               value: required
