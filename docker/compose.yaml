@@ -5,7 +5,7 @@
 name: balsa
 
 x-node: &node
-  image: balsa:0.3.0
+  image: balsa:0.4.0
   restart: unless-stopped
   # A stopping node transfers leadership, drains and writes its state.
   stop_grace_period: 60s
@@ -21,7 +21,7 @@ x-node: &node
 services:
   # Creates a CA and a certificate for all nodes. Each `up` renews the certificate.
   certs:
-    image: balsa:0.3.0
+    image: balsa:0.4.0
     command: ["cert", "create", "/var/lib/balsa", "--config", "/etc/balsa/balsa.toml"]
     read_only: true
     network_mode: none
@@ -64,7 +64,7 @@ services:
       - ./balsa.toml:/etc/balsa/balsa.toml:ro
 
   client:
-    image: balsa-client:0.3.0
+    image: balsa-client:0.4.0
     build:
       context: ..
       dockerfile: docker/Dockerfile

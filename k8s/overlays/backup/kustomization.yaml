@@ -24,4 +24,4 @@ labels:
 
 images:
   - name: balsa-client
-    newTag: 0.3.0
+    newTag: 0.4.0

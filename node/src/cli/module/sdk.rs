@@ -19,7 +19,7 @@ use super::typescript::Package;
 use crate::cli::{Error, file_error};
 
 /// Orders copies, since the SDK's version number does not: the number of this release of Balsa.
-const RELEASE: i64 = 5;
+const RELEASE: i64 = 6;
 const STAMP: &str = "copy.toml";
 /// A file while it is written.
 const DRAFT: &str = ".draft";
