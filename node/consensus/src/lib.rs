@@ -20,6 +20,7 @@ pub mod deliver;
 pub mod error;
 pub mod fatal;
 pub mod heal;
+pub mod holds;
 pub mod log_store;
 pub mod meta;
 pub mod offline;

@@ -17,7 +17,10 @@ const SLOW_BYTES_PER_MS: u64 = 16 * 1024;
 
 /// The real file system, watched. Clones share their operations.
 #[derive(Debug, Clone, Default)]
-pub struct WatchedDisk(Arc<Mutex<Vec<Instant>>>);
+pub struct WatchedDisk {
+    running: Arc<Mutex<Vec<Instant>>>,
+    written_bytes: Arc<AtomicU64>,
+}
 
 #[derive(Debug)]
 struct WatchedFile {
@@ -29,14 +32,19 @@ struct WatchedFile {
 impl WatchedDisk {
     /// How long the oldest operation has been waiting.
     pub fn stall(&self) -> Duration {
-        self.0.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
+        self.running.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
+    /// All bytes that were written to its files.
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
     }
 
     /// Runs an operation, which counts as waiting from `since` on.
     pub fn watch_since<T>(&self, since: Instant, operation: impl FnOnce() -> T) -> T {
-        self.0.lock().push(since);
+        self.running.lock().push(since);
         let result = operation();
-        let mut running = self.0.lock();
+        let mut running = self.running.lock();
         let at = running.iter().position(|at| *at == since).expect("it was added above");
         running.swap_remove(at);
         result
@@ -97,6 +105,7 @@ impl File for WatchedFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.unsynced_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.disk.written_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.disk.watch(|| self.file.write_at(bytes, offset))
     }
 

@@ -29,6 +29,8 @@ pub enum FailPoint {
     UncountedReplies,
     /// Timeouts of elections never grow.
     FixedTimeouts,
+    /// A stream to a member that does not answer keeps the log from being purged.
+    PinnedLog,
     /// Some effects wait again after their handler has run.
     AnswerTwice,
     /// Later leaders send an effect with another key.

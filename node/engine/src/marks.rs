@@ -40,6 +40,7 @@ marks! {
     // Time
     ClockWrong "clock found wrong",
     TimeAwaited "new leader waits for the time",
+    TimeRenewed "log time renewed after an outage",
 
     // Starts
     CatchUpRestarted "start catches up with another leader",
@@ -47,6 +48,7 @@ marks! {
 
     // The log
     LogTrimmed "log trimmed",
+    MemberLeftBehind "member left behind by the log",
     TornWrite "torn write truncated",
     LogEndLost "end of a log found lost",
     VoteWithheld "vote withheld for lost entries",
@@ -64,12 +66,14 @@ marks! {
     StateHealed "state healed",
     UncommittedEntriesKept "uncommitted entries kept beyond a snapshot",
     EntryContradicted "entry contradicted by a snapshot",
+    ReaderEnded "slow reader of the state ended",
     StateCompacted "state compacted",
     BallastFreed "ballast freed",
 
     // Commands
     GrowthRefused "growth refused",
     BudgetSpent "budget of a full disk spent",
+    LeaderlessRefusal "call refused without a leader",
     CallOverdue "overdue call refused",
     KeysEvicted "expired keys deleted",
     AnswerHeld "answer of an effect held",

@@ -1,5 +1,5 @@
-//! Checkpoints by time, compaction, the length of the log, the ballast, and the file with the
-//! members' addresses.
+//! Checkpoints by time, compaction, the length of the log, slow readers, the ballast, and the file
+//! with the members' addresses.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -15,8 +15,12 @@ use balsa_engine::marks::Mark;
 
 use crate::base::{Applied, Base, Space, Volume, every, start};
 
-/// The log is kept for a member until its Raft has not answered for this long.
-const FOLLOWS_FOR: Duration = Duration::from_secs(5);
+/// The log grows by up to so many times the state for members that are behind. If a member's link
+/// is faster than the writes, less than one state is written while it receives a snapshot. The rest
+/// is for its disk.
+const STATES_OF_LOG: u64 = 4;
+/// A reader of the state whose receiver takes nothing for so long is worth little space.
+const READER_STALL: Duration = Duration::from_secs(60);
 
 /// Keeps the data directory in order.
 pub(crate) struct Maintenance {
@@ -36,6 +40,7 @@ impl Maintenance {
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
         start!(fatal, keep, self => maintain_storage, note_members, scrub_log, scrub_identity);
+        start!(fatal, keep, self => end_costly_readers);
         start!(fatal, spawn, self => create_ballast, regain_entries);
     }
 
@@ -115,16 +120,41 @@ impl Maintenance {
         }
         Mark::LogTrimmed.note();
         tracing::info!(upto, bytes, "trimming the log");
-        self.cluster.purge(upto).await;
-        Some(upto)
+        debug_assert!(upto <= self.applied.published(), "only applied entries are purged");
+        self.cluster.purge(upto).await.then_some(upto)
     }
 
     /// The first entry that a snapshot on its way or a member that follows the log needs next.
+    /// Without it, a member would need another snapshot, and under steady load one after the other.
+    /// Those that are too far behind do not count.
     fn needed_from(&self) -> u64 {
-        let (log, ages) = (self.volume.log(), self.cluster.heartbeat_ages());
-        let members = self.cluster.matched().into_iter();
-        let members = members.filter_map(|(id, end)| Some((end?.index(), *ages.get(&id)?)));
-        needed_from(log.range().start, log.pinned(), members)
+        let (log, config) = (self.volume.log(), self.volume.config());
+        let extra = config.storage.log.segment_bytes + STATES_OF_LOG * self.volume.state_bytes();
+        let longest = config.raft.snapshot_log_bytes + config.raft.keep_log_bytes + extra;
+        let first = log.index_keeping(longest).unwrap_or(0).max(log.range().start);
+
+        let needed = self.cluster.needed_by_followers().into_iter().chain(log.pinned());
+        needed.filter(|next| *next >= first).min().unwrap_or(u64::MAX)
+    }
+
+    /// Ends the [readers](balsa_consensus::holds) for which the state's file grows too much.
+    async fn end_costly_readers(&self) {
+        let mut ticks = every(Duration::from_millis(500));
+        loop {
+            ticks.tick().await;
+            for hold in self.cluster.holds().open() {
+                let bytes = hold.cost(self.volume.disks().state.written_bytes());
+                if bytes > self.volume.space().room_for_reader(hold.stall() >= READER_STALL) {
+                    Mark::ReaderEnded.note();
+                    tracing::warn!(
+                        bytes,
+                        "ending {}: it is read too slowly, and the state's file grows meanwhile",
+                        hold.reading()
+                    );
+                    hold.end();
+                }
+            }
+        }
     }
 
     /// Creates the ballast as soon as there is room for it.
@@ -169,26 +199,6 @@ fn checkpoint_period(uptime: Duration, interval: Duration, ordinal: u32) -> u128
     (uptime + interval * (ordinal % 3) / 3).as_millis() / interval.as_millis()
 }
 
-/// The first entry of a log that begins at `first` that is needed: after a snapshot on its way
-/// (`pinned`), or after the ends of members' logs that this one goes on from. Without it a member
-/// would need another snapshot, and under steady load one after the other.
-///
-/// `members`: where the log of each ends, and how long ago its Raft answered. One that is lost or
-/// fenced does not follow.
-fn needed_from(
-    first: u64,
-    pinned: Option<u64>,
-    members: impl Iterator<Item = (u64, Duration)>,
-) -> u64 {
-    let follow = members.filter(|(_, heard)| *heard < FOLLOWS_FOR);
-    follow
-        .map(|(end, _)| end + 1)
-        .filter(|next| *next >= first)
-        .chain(pinned)
-        .min()
-        .unwrap_or(u64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -201,23 +211,5 @@ mod tests {
             (1..=18).filter(|second| period(*second) != period(second - 1)).collect()
         };
         assert_eq!([0, 1, 2, 3].map(due), [[9, 18], [6, 15], [3, 12], [9, 18]]);
-    }
-
-    #[test]
-    fn the_log_stays_for_a_snapshot_on_its_way_and_for_members_that_follow() {
-        let needed = |pinned, ends: &[u64]| {
-            needed_from(10, pinned, ends.iter().map(|end| (*end, Duration::ZERO)))
-        };
-        assert_eq!(needed(None, &[90, 80]), 81);
-        assert_eq!(needed(Some(50), &[90, 80]), 50);
-        // That one needs a snapshot anyway.
-        assert_eq!(needed(None, &[90, 3]), 91);
-        assert_eq!(needed(None, &[]), u64::MAX);
-    }
-
-    #[test]
-    fn the_log_does_not_stay_for_a_member_whose_raft_does_not_answer() {
-        let members = [(90, Duration::ZERO), (80, FOLLOWS_FOR)];
-        assert_eq!(needed_from(10, None, members.into_iter()), 91);
     }
 }

@@ -181,7 +181,21 @@ pub type Outcomes = BoxStream<'static, Result<Executed>>;
 
 /// A snapshot's stream (`state_machine/snapshot.rs`), in pieces of about 1 MiB. It ends early after
 /// a fault.
-pub type BackupStream = BoxStream<'static, Result<Bytes, HostFault>>;
+pub type BackupStream = BoxStream<'static, Result<Bytes, BackupError>>;
+
+/// Why a backup has ended early.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The state cannot be read.
+    #[error(transparent)]
+    Fault(#[from] HostFault),
+    /// The node has ended it, to protect its disk.
+    #[error(
+        "the backup was read too slowly, and the node's state file grew too much meanwhile; write \
+         it to a faster place or under less load, or give the node a larger volume"
+    )]
+    TooSlow,
+}
 
 /// The recent lines of modules.
 pub type Lines = BoxStream<'static, Result<admin::LogsResponse>>;

@@ -93,6 +93,8 @@ pub struct ApplyMeter {
     pub checkpoint: Histogram,
     /// Changed bytes since the last checkpoint.
     pub dirty_bytes: Arc<AtomicU64>,
+    /// Bytes of the rows in the state's file.
+    pub live_bytes: Arc<AtomicU64>,
     /// Free bytes in the state's file.
     pub reusable_bytes: Arc<AtomicU64>,
     /// The last entry that was applied since the start, which may not be published yet.
@@ -102,8 +104,8 @@ pub struct ApplyMeter {
 impl Default for ApplyMeter {
     fn default() -> Self {
         let [batch, checkpoint] = [LATENCY_NS; 2].map(Histogram::new);
-        let [dirty_bytes, reusable_bytes, applied] = Default::default();
-        Self { batch, checkpoint, dirty_bytes, reusable_bytes, applied }
+        let [dirty_bytes, live_bytes, reusable_bytes, applied] = Default::default();
+        Self { batch, checkpoint, dirty_bytes, live_bytes, reusable_bytes, applied }
     }
 }
 

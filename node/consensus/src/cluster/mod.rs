@@ -33,6 +33,7 @@ use self::settings::{identity, raft_config};
 use crate::config::Config;
 use crate::error::{Result, ServiceError};
 use crate::fatal::Fatal;
+use crate::holds::Holds;
 use crate::log_store::{LogHandle, LogStore, Lost};
 use crate::meta::Meta;
 use crate::raft::Raft;
@@ -231,6 +232,11 @@ impl Cluster {
     /// The connections to other nodes.
     pub fn peers(&self) -> &Peers {
         &self.peers
+    }
+
+    /// The readers of this node's old states.
+    pub fn holds(&self) -> &Holds {
+        &self.network.holds
     }
 
     /// Who this node is, and which cluster it looks for.
@@ -516,6 +522,13 @@ impl Cluster {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let leads = metrics.state == ServerState::Leader;
         metrics.replication.filter(|_| leads).unwrap_or_default()
+    }
+
+    /// On the leader: the next entry that each member needs whose Raft answers.
+    pub fn needed_by_followers(&self) -> Vec<u64> {
+        let (term, members) = (self.term(), self.matched().into_iter());
+        let followers = members.filter(|(id, _)| self.network.acks.follows(*id, term));
+        followers.filter_map(|(_, end)| Some(end?.index() + 1)).collect()
     }
 
     /// On the leader: whether a majority has answered a heartbeat that is younger than the lease.

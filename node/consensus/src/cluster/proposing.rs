@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use balsa_engine::command::Reply;
+use balsa_engine::fail_point::FailPoint;
 use balsa_protocol::ids::NodeId;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -23,6 +24,11 @@ use crate::raft::types::{Command, Member, Membership, StoredMembership, TypeConf
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the state may take to become durable before the log is trimmed.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a purge waits for members that are only just behind it.
+const PURGE_GRACE: Duration = Duration::from_secs(1);
+/// How long it waits for their streams to end. One that is being opened can take three seconds.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(4);
+const PURGE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A command that was proposed. Completes when it is applied, or its fate cannot be learned.
 #[derive(Debug)]
@@ -163,11 +169,28 @@ impl Cluster {
         waited.inspect_err(|error| tracing::warn!(%error, "the log stays as long as it is")).is_ok()
     }
 
-    /// Drops the entries up to `index`, as far as a [snapshot](Self::snapshot) has them.
-    pub async fn purge(&self, index: u64) {
+    /// Drops the entries up to `index`, which a [snapshot](Self::snapshot) must have, even if
+    /// members still need them. Returns whether they are gone.
+    pub async fn purge(&self, index: u64) -> bool {
         if let Err(error) = self.raft.trigger().purge_log(index).await {
             tracing::warn!(%error, "cannot trim the log");
+            return false;
         }
+        if self.is_purged_within(index, PURGE_GRACE).await || FailPoint::PinnedLog.is_on() {
+            return true;
+        }
+
+        self.network.laggards.leave_behind(index, self.is_purged_within(index, PURGE_TIMEOUT)).await
+    }
+
+    /// Asks the log itself: Raft's metrics also count a purge that waits for a closed stream.
+    async fn is_purged_within(&self, index: u64, timeout: Duration) -> bool {
+        let purged = async {
+            while self.log.range().start <= index {
+                tokio::time::sleep(PURGE_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(timeout, purged).await.is_ok()
     }
 }
 

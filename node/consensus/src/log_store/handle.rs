@@ -179,9 +179,9 @@ impl LogHandle {
         pin
     }
 
-    /// The lowest pinned index. The node must not let Raft purge beyond it.
-    pub fn pinned(&self) -> Option<u64> {
-        self.0.view.lock().pins.iter().filter_map(Weak::upgrade).map(|index| *index).min()
+    /// The pinned indexes. The node decides how much of the log they are worth.
+    pub fn pinned(&self) -> Vec<u64> {
+        self.0.view.lock().pins.iter().filter_map(Weak::upgrade).map(|index| *index).collect()
     }
 
     /// Counters of the log.

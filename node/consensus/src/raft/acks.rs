@@ -6,7 +6,7 @@
 //! exactly the request that it answers. Reads rely on this record, not on openraft's.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use balsa_engine::fail_point::FailPoint;
 use balsa_protocol::ids::NodeId;
@@ -14,6 +14,9 @@ use openraft::raft::{AppendError, AppendResult};
 use tokio::sync::watch;
 
 use super::types::TypeConfig;
+
+/// A member follows its leader until its Raft has not answered for this long.
+const FOLLOWS_FOR: Duration = Duration::from_secs(5);
 
 /// When a request was sent, and in which term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +50,13 @@ impl Acks {
         acks.iter().filter(|(_, sent)| sent.term == term).map(|(id, sent)| (*id, sent.at)).collect()
     }
 
+    /// Whether `member` has lately accepted a request of `term`. One that is gone or fenced, or
+    /// whose disk hangs, has not.
+    pub fn follows(&self, member: NodeId, term: u64) -> bool {
+        let acks = self.0.borrow();
+        acks.get(&member).is_some_and(|sent| sent.term == term && sent.at.elapsed() < FOLLOWS_FOR)
+    }
+
     /// Waits until a majority of each set of `voters` has accepted a request in the term of `since`
     /// that was sent later. The `leader` counts as one that has.
     pub async fn majority_after(&self, since: Sent, leader: NodeId, voters: &[BTreeSet<NodeId>]) {
@@ -61,8 +71,6 @@ impl Acks {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::FutureExt;
 
     use super::*;
@@ -98,6 +106,19 @@ mod tests {
         let joint: &[&[u64]] = &[&[1, 2, 3], &[1, 4, 5]];
         assert!(!confirms(joint, &[(2, 2, 11), (3, 2, 11)]));
         assert!(confirms(joint, &[(2, 2, 11), (5, 2, 11)]));
+    }
+
+    #[test]
+    fn a_member_follows_only_while_its_raft_answers() {
+        let (acks, now) = (Acks::default(), Instant::now());
+        acks.note(NodeId(2), Sent { term: 2, at: now }, &Ok(None));
+        acks.note(
+            NodeId(3),
+            Sent { term: 2, at: now.checked_sub(FOLLOWS_FOR).unwrap() },
+            &Ok(None),
+        );
+        acks.note(NodeId(4), Sent { term: 1, at: now }, &Ok(None));
+        assert_eq!([2, 3, 4, 5].map(|id| acks.follows(NodeId(id), 2)), [true, false, false, false]);
     }
 
     #[test]

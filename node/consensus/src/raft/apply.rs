@@ -434,6 +434,7 @@ impl ApplyThread {
 
     fn measure(&self) {
         self.meter.dirty_bytes.store(self.state_machine.dirty_bytes(), Ordering::Relaxed);
+        self.meter.live_bytes.store(self.state_machine.live_bytes(), Ordering::Relaxed);
         self.meter.reusable_bytes.store(self.state_machine.reusable_bytes(), Ordering::Relaxed);
     }
 

@@ -1,11 +1,12 @@
 //! Implements openraft's network with the peer protocol.
 //!
 //! Log entries are replicated over one bidirectional stream for each peer. openraft waits for
-//! responses without a timeout; HTTP/2 keepalive ends the stream if the peer is gone. Then openraft
-//! starts the next stream: immediately if the peer had accepted something, else after
-//! [`RETRY_DELAY`]. [`heartbeats`] have a stream of their own.
+//! responses without a timeout; HTTP/2 keepalive ends the stream if the peer is gone, and
+//! [`laggards`] if it is too slow. Then openraft starts the next stream: immediately if the peer had
+//! accepted something, else after [`RETRY_DELAY`]. [`heartbeats`] have a stream of their own.
 
 mod heartbeats;
+mod laggards;
 mod snapshots;
 
 use std::collections::VecDeque;
@@ -35,6 +36,7 @@ use tokio::time::{sleep_until, timeout};
 use tonic::{Code, Request, Response, Status};
 
 use self::heartbeats::Heartbeats;
+use self::laggards::Laggards;
 use self::snapshots::Transfer;
 use super::acks::{Acks, Sent};
 use super::codec::{Malformed, ToPb, ToRaft};
@@ -46,6 +48,7 @@ use super::rivals::Rivals;
 use super::types::{Entry, LogId, Member, TypeConfig, Vote, trace_of};
 use crate::config;
 use crate::fatal::{Fatal, PanicGuard};
+use crate::holds::Holds;
 use crate::log_store::Pin;
 use balsa_telemetry::traces::Parent;
 
@@ -76,6 +79,8 @@ pub struct Network {
     /// How far slow syncs stretch the timeouts.
     pub patience: Patience,
     pub(crate) rivals: Rivals,
+    pub(crate) laggards: Laggards,
+    pub(crate) holds: Holds,
     /// Requests for pre-votes fail after this time, so a longer round trip allows no election.
     late: Duration,
     /// How long a leader goes on without answers from a majority.
@@ -94,6 +99,8 @@ impl Network {
             acks: Acks::default(),
             patience,
             rivals: Rivals::default(),
+            laggards: Laggards::default(),
+            holds: Holds::default(),
             late,
             lease,
             warned_at: Arc::default(),
@@ -222,7 +229,7 @@ impl Link {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
-        let vote = first.vote;
+        let (vote, prev) = (first.vote, first.prev_log_id);
         let sent_at = Arc::new(Mutex::new(VecDeque::new()));
         let sending = Arc::clone(&sent_at);
         let delay = Arc::clone(&self.commit_delay);
@@ -248,7 +255,7 @@ impl Link {
             }
             result
         });
-        Ok(answers.boxed())
+        Ok(self.until_left_behind(prev, answers.boxed()))
     }
 }
 

@@ -3,6 +3,7 @@
 //! The state machine defines the format (`state_machine/snapshot.rs`). Here it is split into
 //! messages. Reading and writing the state blocks, so both run on threads of their own.
 
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,10 +11,12 @@ use balsa_engine::state_machine::{Received, Receiver, Snapshot};
 use balsa_protocol::peer as pb;
 use futures::{Stream, TryStreamExt};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use crate::holds::Hold;
 use crate::log_store::Pin;
 use balsa_telemetry::measure::{RECEIVED, ReplicationMeter, SENT};
 
@@ -41,11 +44,12 @@ pub enum SnapshotData {
 }
 
 impl SnapshotData {
-    /// Returns the snapshot as messages, and the pin of the log after it. If reading fails, the
-    /// trailer is missing, and the peer rejects the snapshot.
+    /// Returns the snapshot as messages, and the pin of the log after it. If reading fails or
+    /// `hold` is ended, the trailer is missing, and the peer rejects the snapshot.
     pub fn into_chunks(
         self,
         header: pb::SnapshotHeader,
+        hold: Arc<Hold>,
         meter: ReplicationMeter,
     ) -> (ReceiverStream<pb::SnapshotChunk>, Option<Pin>) {
         let (snapshot, pin) = match self {
@@ -56,34 +60,45 @@ impl SnapshotData {
         let part = Some(pb::snapshot_chunk::Part::Header(header));
         queue.try_send(pb::SnapshotChunk { part }).expect("the queue is empty");
         if let Some(snapshot) = snapshot {
-            read_into(queue, *snapshot, meter);
+            read_into(queue, *snapshot, hold, meter);
         }
         (ReceiverStream::new(chunks), pin)
     }
 }
 
 /// Returns `snapshot` as messages, without a header.
-pub fn send(snapshot: Snapshot, meter: ReplicationMeter) -> ReceiverStream<pb::SnapshotChunk> {
+pub fn send(
+    snapshot: Snapshot,
+    hold: Arc<Hold>,
+    meter: ReplicationMeter,
+) -> ReceiverStream<pb::SnapshotChunk> {
     let (queue, chunks) = mpsc::channel(CHUNKS_QUEUED);
-    read_into(queue, snapshot, meter);
+    read_into(queue, snapshot, hold, meter);
     ReceiverStream::new(chunks)
 }
 
-fn read_into(queue: mpsc::Sender<pb::SnapshotChunk>, snapshot: Snapshot, meter: ReplicationMeter) {
+fn read_into(
+    queue: mpsc::Sender<pb::SnapshotChunk>,
+    snapshot: Snapshot,
+    hold: Arc<Hold>,
+    meter: ReplicationMeter,
+) {
+    let runtime = Handle::current();
     let spawned = thread::Builder::new().name("snapshot-out".into()).spawn(move || {
-        let (mut reader, mut sent) = (snapshot.reader(), 0);
+        let mut reader = snapshot.reader();
         loop {
             let bytes = match reader.next_chunk() {
                 Ok(Some(bytes)) => bytes,
-                Ok(None) => return meter.snapshot_whole(&SENT, sent),
+                Ok(None) => return meter.snapshot_whole(&SENT, hold.sent_bytes()),
                 Err(fault) => {
                     return tracing::error!(%fault, "cannot read the state for a snapshot");
                 }
             };
-            meter.snapshot_piece(&SENT, bytes.len());
-            sent += bytes.len() as u64;
+
+            let size = bytes.len();
+            meter.snapshot_piece(&SENT, size);
             let part = Some(pb::snapshot_chunk::Part::Data(bytes));
-            if queue.blocking_send(pb::SnapshotChunk { part }).is_err() {
+            if !hold.send(&runtime, &queue, pb::SnapshotChunk { part }, size) {
                 return;
             }
         }

@@ -158,6 +158,11 @@ impl StateMachine {
         self.txn.view().changed_bytes() as u64
     }
 
+    /// The bytes of all rows, as of the last checkpoint.
+    pub fn live_bytes(&self) -> u64 {
+        self.database.live_bytes()
+    }
+
     /// About how many bytes of rows the state's file has room for without growing.
     pub fn reusable_bytes(&self) -> u64 {
         self.database.reusable_bytes()

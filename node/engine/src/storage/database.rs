@@ -231,6 +231,11 @@ impl Database {
         self.scrubbed.clone()
     }
 
+    /// The bytes of the rows in the file.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.usage.live
+    }
+
     /// About how many bytes of rows the file has room for without growing: what deleted ones left.
     /// Includes space that comes back when replaced files are closed.
     pub fn reusable_bytes(&self) -> u64 {

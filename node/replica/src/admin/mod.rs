@@ -3,6 +3,7 @@
 
 mod archiving;
 mod audit;
+mod backup;
 mod follow;
 mod logs;
 mod report;
@@ -39,9 +40,7 @@ use crate::checks::Checks;
 use crate::health::{Health, PeerStatus};
 use crate::leader::{SEND_TIMEOUT, Seat, Stages, expect_edits};
 use crate::read::Reads;
-use crate::service::{
-    BackupStream, Consistency, Events, PushPermit, Result, ServiceError, why_refused,
-};
+use crate::service::{Events, PushPermit, Result, ServiceError, why_refused};
 use crate::write::{less_certain, unanswered};
 
 /// Timeout of a call, except of a push, which takes as long as its operator waits.
@@ -57,10 +56,6 @@ const STAGES_QUEUED: usize = 64;
 /// How long a node waits for the entry after which its state is to be hashed. An idle leader logs
 /// one a second, and a follower may be behind by some.
 const STATE_AFTER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for a state that has everything that was acknowledged.
-const BACKUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Chunks of a backup that are read ahead of the network; about 1 MiB each.
-const CHUNKS_QUEUED: usize = 4;
 
 /// Answers operators.
 pub(crate) struct Admin {
@@ -157,41 +152,6 @@ impl Admin {
                 .map(|error| error.to_string())
                 .unwrap_or_default(),
         })
-    }
-
-    /// Streams what a follower would get as a snapshot. Reading it pins the pages of that state, so
-    /// that the file grows meanwhile: therefore one at a time.
-    pub(crate) async fn backup(&self, consistency: Consistency) -> Result<BackupStream> {
-        self.backup_with(&self.backups, consistency).await
-    }
-
-    async fn backup_with(
-        &self,
-        permits: &Arc<Semaphore>,
-        consistency: Consistency,
-    ) -> Result<BackupStream> {
-        match (consistency, self.lifecycle.fenced()) {
-            // Without a majority, a node that has restarted never serves.
-            (Consistency::Stale { .. }, None) => {}
-            _ => self.lifecycle.serving()?,
-        }
-        let permit = acquire(permits, "another backup of this node is under way")?;
-        // Unlike a stale query, a stale backup also works on a node that applies nothing.
-        if consistency != (Consistency::Stale { min_index: 0 }) {
-            self.reads.wait_consistent(consistency, Instant::now() + BACKUP_TIMEOUT).await?;
-        }
-        let snapshot = self.applied.reader().snapshot().ok_or(ServiceError::NoModule)?;
-        let ((queue, chunks), fatal) = (mpsc::channel(CHUNKS_QUEUED), self.fatal.clone());
-        tokio::task::spawn_blocking(move || {
-            let (_permit, mut reader) = (permit, snapshot.reader());
-            while let Some(chunk) = reader.next_chunk().transpose() {
-                let failed = chunk.as_ref().inspect_err(|fault| fatal.raise(fault)).is_err();
-                if queue.blocking_send(chunk).is_err() || failed {
-                    return;
-                }
-            }
-        });
-        Ok(ReceiverStream::new(chunks).boxed())
     }
 
     pub(crate) fn cluster_id(&self) -> String {

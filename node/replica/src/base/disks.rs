@@ -17,6 +17,9 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
+    /// How the reason of a failed check begins.
+    pub(crate) const SILENT: &str = "its disk has not answered";
+
     /// How long the oldest operation has been waiting.
     pub(crate) fn stall(&self) -> Duration {
         self.log.stall().max(self.state.stall())
@@ -25,6 +28,11 @@ impl Disks {
     /// Whether this process should go on running; if not, why.
     pub(crate) fn check_liveness(&self) -> Result<(), String> {
         answers(self.stall(), STALL_MAX)
+    }
+
+    /// Whether an operation on the state takes longer than one on the log may.
+    pub(crate) fn is_state_stalled(&self) -> bool {
+        self.state.stall() >= LOG_STALL_MAX
     }
 
     /// Whether the log can be written; if not, why. A slow sync of the state delays no command.
@@ -36,6 +44,6 @@ impl Disks {
 fn answers(stall: Duration, max: Duration) -> Result<(), String> {
     match stall < max {
         true => Ok(()),
-        false => Err(format!("its disk has not answered for {} s", stall.as_secs())),
+        false => Err(format!("{} for {} s", Disks::SILENT, stall.as_secs())),
     }
 }

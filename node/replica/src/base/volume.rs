@@ -3,7 +3,7 @@
 //!
 //! | free space | |
 //! |---|---|
-//! | at least twice `storage.reserve_bytes` | the log is kept as configured, and for slow members |
+//! | at least twice `storage.reserve_bytes` | the log is kept as configured, and some more for slow members |
 //! | less | the log is kept short |
 //! | less than the reserve | the node reports that its disk is full |
 //!
@@ -23,8 +23,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use balsa_consensus::config::Config;
 use balsa_consensus::log_store::LogHandle;
@@ -36,6 +36,9 @@ use balsa_engine::storage::Files;
 use balsa_engine::wasm::Cache;
 use balsa_protocol::peer::SnapshotChunk;
 use balsa_telemetry::measure::ReplicationMeter;
+use futures::TryStreamExt;
+use parking_lot::Mutex;
+use prost::Message;
 use tonic::{Status, Streaming};
 
 use crate::base::Disks;
@@ -84,6 +87,12 @@ impl Space {
     /// Bytes for a compaction. It gets a part of the reserve, because it helps a full disk most.
     pub(crate) fn room_for_copy(self) -> u64 {
         self.available.saturating_sub(self.reserve / 4 * 3)
+    }
+
+    /// How much may have been written to the state's file while one reader holds its pages. Those
+    /// writes take from the room, so a reader gets half of it, and later ones reuse that half.
+    pub(crate) fn room_for_reader(self, is_stalled: bool) -> u64 {
+        if is_stalled { self.budget() } else { self.room().max(self.budget()) }
     }
 
     /// Why the state must not grow; empty if it may.
@@ -156,6 +165,8 @@ pub(crate) struct Volume {
     receiver: Receiver,
     /// The disk when the last snapshot did not fit.
     too_little: TooLittle,
+    /// The bytes so far of the snapshot that arrives, if one does.
+    received: Mutex<Weak<AtomicU64>>,
 }
 
 impl Volume {
@@ -166,7 +177,8 @@ impl Volume {
         applier: Applier,
         receiver: Receiver,
     ) -> Arc<Self> {
-        Arc::new(Self { config, disks, log, applier, receiver, too_little: TooLittle::default() })
+        let (too_little, received) = Default::default();
+        Arc::new(Self { config, disks, log, applier, receiver, too_little, received })
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -199,6 +211,21 @@ impl Volume {
         space
     }
 
+    /// The bytes of all rows, which is about the size of a snapshot.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.applier.meter().live_bytes.load(Ordering::Relaxed)
+    }
+
+    /// How much has arrived of a snapshot, while this node receives one.
+    pub(crate) fn received_bytes(&self) -> Option<u64> {
+        self.received.lock().upgrade().map(|bytes| bytes.load(Ordering::Relaxed))
+    }
+
+    /// Whether more entries would fill the disk, because the checkpoint hangs that a trim needs.
+    pub(crate) fn is_clogged(&self) -> bool {
+        self.disks.is_state_stalled() && self.space().is_scarce()
+    }
+
     /// By how many bytes this node's state may grow.
     pub(crate) fn room(&self) -> u64 {
         self.space().room()
@@ -226,6 +253,12 @@ impl Volume {
             let space = self.space();
             space.available.saturating_sub(space.reserve / 2)
         };
+
+        let received = Arc::<AtomicU64>::default();
+        *self.received.lock() = Arc::downgrade(&received);
+        let chunks = chunks.inspect_ok(|chunk| {
+            received.fetch_add(chunk.encoded_len() as u64, Ordering::Relaxed);
+        });
         snapshot::receive(&self.receiver, chunks, meter, room, &self.too_little).await
     }
 }
@@ -271,6 +304,12 @@ mod tests {
     fn a_compaction_does_not_fill_the_disk() {
         assert_eq!([200, 100, 60].map(|free| space(free, 500).room_for_copy()), [125, 25, 0]);
         assert!(!space(200 - 125, 125).is_full());
+    }
+
+    #[test]
+    fn a_reader_gets_the_room_unless_it_stalls_and_a_little_on_a_full_disk() {
+        assert_eq!([false, true].map(|stalls| space(900, 0).room_for_reader(stalls)), [800, 13]);
+        assert_eq!(space(60, 0).room_for_reader(false), 13);
     }
 
     #[test]

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::heal;
+use balsa_consensus::holds::Reading;
 use balsa_consensus::raft::codec::ToPb;
 use balsa_consensus::raft::snapshot;
 use balsa_consensus::start::blocking;
+use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer::{PullEntriesResponse, SnapshotChunk};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -43,6 +45,7 @@ impl Pulls {
     /// without its trailer.
     pub(super) fn answer_pull(
         self: &Arc<Self>,
+        from: NodeId,
         index_min: u64,
     ) -> Result<BoxStream<'static, Result<SnapshotChunk, Status>>, Status> {
         self.vouch()?;
@@ -55,10 +58,14 @@ impl Pulls {
         let permit = self.permits.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| Status::resource_exhausted("it sends too many snapshots"))?;
+
+        let name = self.cluster.membership().get_node(&from).map(|member| member.name.clone());
+        let reading = Reading::Snapshot(name.unwrap_or_else(|| from.to_string()));
+        let hold = self.cluster.holds().begin(reading);
         // If this node leads, the member then needs no second snapshot.
         let pin = self.volume.log().pin(index + 1);
         let (pulls, meter) = (self.clone(), self.cluster.peers().meter().clone());
-        let chunks = snapshot::send(snapshot, meter).map(move |chunk| {
+        let chunks = snapshot::send(snapshot, hold, meter).map(move |chunk| {
             let _held = (&permit, &pin);
             pulls.vouch().map(|()| chunk)
         });

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use balsa_consensus::holds::{Hold, Reading};
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{QueryError, Reader, View};
 use balsa_engine::wasm;
@@ -70,8 +71,9 @@ impl Reads {
         let (index, generation) = (view.index(), generation(&view, &query.method).unwrap_or(0));
         let inbox = requests.map(|requests| live.inbox(requests));
         let client = live.client(sender, query.deadline, memory, inbox, listening);
+        let hold = self.cluster.holds().begin(Reading::Query(query.method.clone()));
         let run = move || {
-            if let Err(fault) = run(&live, reader, view, query, deadline, client, unread) {
+            if let Err(fault) = run(&live, reader, (view, hold), query, deadline, client, unread) {
                 fatal.raise(fault);
             }
         };
@@ -141,14 +143,15 @@ impl Reads {
     }
 }
 
-/// Runs the query on this thread. Ends it early if a new policy no longer allows it.
+/// Runs the query on this thread. Ends it early if a new policy no longer allows it, or the
+/// hold on its view is ended.
 ///
 /// `unread` is the memory of messages that the client has not taken yet. A slow client can need it
 /// long after the query has ended.
 pub(crate) fn run(
     live: &Live,
     reader: Reader,
-    view: Arc<View>,
+    (view, hold): (Arc<View>, Arc<Hold>),
     query: Query,
     deadline: Instant,
     mut client: Client,
@@ -166,9 +169,10 @@ pub(crate) fn run(
         }
     };
     let (queue, may_go_on) = (client.sender.clone(), is_allowed.clone());
-    let sink = move |message| {
+    let sink = move |message: Bytes| {
+        hold.note_sent(message.len());
         let latest = deadline.min(Instant::now() + STALL_TIMEOUT);
-        match may_go_on() && queue.send(message, latest).is_ok() {
+        match may_go_on() && !hold.is_ended() && queue.send(message, latest).is_ok() {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),
         }

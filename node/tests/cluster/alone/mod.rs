@@ -6,6 +6,7 @@ mod bounded;
 mod converted;
 mod crowded;
 mod disks;
+mod laggards;
 mod paused;
 mod slow_link;
 mod stalled;

@@ -177,16 +177,16 @@ fn a_batch_retires_one_purged_segment_and_an_idle_log_retires_the_rest() {
 }
 
 #[test]
-fn the_lowest_pinned_index_counts() {
+fn an_index_is_pinned_while_its_pin_exists() {
     let handle = rig().store.handle();
-    assert_eq!(handle.pinned(), None);
+    assert!(handle.pinned().is_empty());
     let (first, second, later) = (handle.pin(20), handle.pin(20), handle.pin(30));
     drop(first);
-    assert_eq!(handle.pinned(), Some(20));
+    assert_eq!(handle.pinned(), [20, 30]);
     drop(second);
-    assert_eq!(handle.pinned(), Some(30));
+    assert_eq!(handle.pinned(), [30]);
     drop(later);
-    assert_eq!(handle.pinned(), None);
+    assert!(handle.pinned().is_empty());
 }
 
 #[test]

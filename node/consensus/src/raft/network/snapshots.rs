@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::{Link, checked};
+use crate::holds::Reading;
 use crate::raft::codec::{ToPb, ToRaft};
 use crate::raft::peers::Purpose;
 use crate::raft::snapshot::SnapshotData;
@@ -39,7 +40,8 @@ pub(super) struct Transfer {
 impl Transfer {
     fn begin(link: &mut Link, header: pb::SnapshotHeader, data: SnapshotData) -> Self {
         let peers = link.network.peers.clone();
-        let (chunks, pin) = data.into_chunks(header.clone(), peers.meter().clone());
+        let hold = link.network.holds.begin(Reading::Snapshot(link.member.name.clone()));
+        let (chunks, pin) = data.into_chunks(header.clone(), hold, peers.meter().clone());
         link.kept_log = pin;
         let target = link.target;
         let last = header.last.map(|last| last.index);
@@ -55,7 +57,7 @@ impl Transfer {
         let addr = link.addr();
         let mut task = JoinSet::new();
         // Without a timeout, since the state may be large. HTTP/2 keepalive detects a peer that is
-        // gone.
+        // gone, and the node limits what a slow one holds of its log and state.
         task.spawn(async move {
             peers.send(&addr, Purpose::Snapshot, Duration::MAX, request, PeerClient::snapshot).await
         });
@@ -85,12 +87,19 @@ impl NetSnapshot<TypeConfig> for Link {
         };
         // The response to an older snapshot would not prove that the peer has this one.
         let begun = self.transfer.take().filter(|begun| begun.header == header);
+        if begun.is_none() && !self.network.acks.follows(self.target, vote.leader_id.term) {
+            // It could not store the snapshot either, and would hold the log and the state.
+            self.kept_log = None;
+            return Err(self.unreachable(&Status::unavailable("it answers no heartbeats")).into());
+        }
+
         let transfer = begun.unwrap_or_else(|| Transfer::begin(self, header, snapshot.snapshot));
         let response = tokio::select! {
             response = self.transfer.insert(transfer).response() => response,
             closed = cancel => return Err(closed.into()),
         };
         self.transfer = None;
+        self.kept_log.take_if(|_| response.is_err());
         let response = response.map_err(|status| self.snapshot_failed(&status))?;
         Ok(SnapshotResponse::new(checked(response.vote.unwrap_or_default().raft(), &vote)?))
     }

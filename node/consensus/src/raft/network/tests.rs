@@ -383,8 +383,10 @@ async fn a_snapshot_outlasts_a_lapse_of_the_lease_but_confirms_no_newer_one() {
     let mut link = link(addr.await, Purpose::Snapshot);
     // Drops the call, as openraft does, if it begins a transfer. Then the peer installs that.
     let mut begins_transfer = async |index| {
+        let snapshot = snapshot(index);
+        link.network.acks.note(NodeId(2), Sent { term: 1, at: Instant::now() }, &Ok(None));
         let install = tokio::select! {
-            sent = link.full_snapshot(vote, snapshot(index), pending(), OPTION()) => {
+            sent = link.full_snapshot(vote, snapshot, pending(), OPTION()) => {
                 assert_eq!(sent.unwrap().vote, vote);
                 return false;
             }
@@ -398,4 +400,17 @@ async fn a_snapshot_outlasts_a_lapse_of_the_lease_but_confirms_no_newer_one() {
     assert!(begins_transfer(5).await, "a response counts once");
     assert!(begins_transfer(6).await);
     assert!(!begins_transfer(6).await);
+}
+
+#[tokio::test]
+async fn an_overdue_purge_ends_only_a_stream_that_needs_its_entries() {
+    let (mut link, answer) = scripted(Purpose::Replication).await;
+    let laggards = link.network.laggards.clone();
+    let mut answers = link.stream_append(stream::iter([request()]), OPTION()).await.unwrap();
+    answer.send(Ok(Some(log_id(1, 5)))).unwrap();
+    answers.next().await.unwrap().unwrap().unwrap();
+
+    assert!(laggards.leave_behind(5, async { answers.next().now_or_never() }).await.is_none());
+    assert!(laggards.leave_behind(6, answers.next()).await.unwrap().is_err());
+    assert!(answers.next().await.is_none());
 }

@@ -4,6 +4,7 @@ mod archive;
 mod audience;
 mod effects;
 mod gauges;
+mod laggards;
 mod losses;
 mod names;
 mod room;
@@ -180,11 +181,12 @@ impl Report {
         if audience != Audience::Operators {
             audience::withhold_settings(&mut nodes, view.registry());
         }
+        let notes = self.new_cluster(&nodes).into_iter().chain(names);
         admin::StatusResponse {
             cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
             answered_by: self.cluster.own_name().to_owned(),
             warnings,
-            notes: self.new_cluster(&nodes).into_iter().chain(names).collect(),
+            notes: notes.chain(laggards::notes(&nodes)).collect(),
             changes: nodes.iter().flat_map(|node| node.changes.clone()).collect(),
             apply_version: self.applied.apply_version(),
             archive: archive::best(nodes.iter()).cloned(),
@@ -253,6 +255,7 @@ impl Report {
             known_apply_version: APPLY_VERSION,
             held_apply_version: self.volume.config().held_apply_version.unwrap_or(0),
             archive,
+            transfers: self.transfers(),
             tls_clients: files.clients.to_string(),
             tls_peers: self.volume.config().tls.mode().to_string(),
             open: files.is_reachable && self.applied.has_module() && !has_rules,

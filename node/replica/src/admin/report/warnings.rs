@@ -43,6 +43,7 @@ impl Report {
         let store = view.registry().get(embedded::NAME);
         warnings.extend(store.and_then(|store| older_store(store.module.version())));
         warnings.extend(nodes.iter().flat_map(warnings_of));
+        warnings.extend(super::laggards::warnings(nodes));
         // Without a majority of the voters, the files are not what is wrong.
         let (heard, voters) = self.agreement.desired_states();
         if heard.len() > voters / 2 {

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use balsa_consensus::holds::{Holds, Reading};
 use balsa_engine::command::apply_version;
 use balsa_engine::state_machine::{Options, StateMachine};
 use balsa_engine::testing::{FOLLOW, HEAR, PUT, Text, board, install};
@@ -118,7 +119,8 @@ impl Rig {
         };
         let (view, reader) = (self.machine.reader().view(), self.machine.reader());
         let deadline = Instant::now() + Duration::from_secs(20);
-        streams::run(&self.live, reader, view, query, deadline, client, unread).unwrap();
+        let hold = Holds::default().begin(Reading::Query(query.method.clone()));
+        streams::run(&self.live, reader, (view, hold), query, deadline, client, unread).unwrap();
     }
 
     /// Begins to follow `key`, and the keys that are sent later.

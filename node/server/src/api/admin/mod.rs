@@ -21,7 +21,9 @@ use balsa_protocol::limits::{MODULE_BYTES_MAX, PUSHED_BY_BYTES_MAX, SERVICE_REQU
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::peer_server::PeerServer;
 use balsa_replica::Replica;
-use balsa_replica::service::{AdminBackend, Backend, Consistency, PushPermit, ServiceError};
+use balsa_replica::service::{
+    AdminBackend, Backend, BackupError, Consistency, PushPermit, ServiceError,
+};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::{HeaderValue, Method, StatusCode, Version};
@@ -362,7 +364,8 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         let chunks = self.backend.backup(consistency).await.map_err(of_error)?;
         let chunks = chunks.map(|chunk| match chunk {
             Ok(data) => Ok(pb::BackupChunk { data }),
-            Err(fault) => Err(Status::data_loss(fault.to_string())),
+            Err(BackupError::Fault(fault)) => Err(Status::data_loss(fault.to_string())),
+            Err(error @ BackupError::TooSlow) => Err(Status::resource_exhausted(error.to_string())),
         });
         let mut response = Response::new(chunks.boxed());
         let cluster_id = self.backend.cluster_id().parse().expect("hex digits are ASCII");
