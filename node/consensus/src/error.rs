@@ -96,6 +96,13 @@ pub enum ServiceError {
     NotAllowed(String),
 }
 
+impl ServiceError {
+    /// The refusal of a node that has had no leader for longer than an election takes.
+    pub fn cut_off() -> Self {
+        Self::NotReady("it has had no leader for several election timeouts".into())
+    }
+}
+
 /// A state that cannot be read ends the node wherever it is used.
 impl From<HostFault> for ServiceError {
     fn from(fault: HostFault) -> Self {

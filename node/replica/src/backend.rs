@@ -63,6 +63,7 @@ impl Backend for Replica {
 
     async fn refresh(&self) -> Result<()> {
         self.0.base.lifecycle.serving()?;
+        self.0.base.quorum.expect_leader_soon()?;
         self.0.base.quorum.read_index().await.map(drop)
     }
 

@@ -309,6 +309,10 @@ impl Admin {
             if let Err(error) = self.lifecycle.serving() {
                 return Err(less_certain(last, error));
             }
+            if !is_push && last != OutcomeUnknown {
+                self.quorum.expect_leader_soon()?;
+            }
+
             let leader = self.cluster.leader();
             let attempt = match &leader {
                 Leader::This => self.seat.carry_out(call.clone(), stages).await,

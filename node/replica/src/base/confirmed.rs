@@ -28,16 +28,31 @@ pub(crate) struct Leadership {
     confirmed: Option<Instant>,
     /// The leader's commit index then.
     committed: Option<u64>,
+    /// When the first of the confirmations began that have failed since.
+    failing_since: Option<Instant>,
 }
 
 impl Leadership {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { started: now, confirmed: None, committed: None }
+        Self { started: now, confirmed: None, committed: None, failing_since: None }
     }
 
     /// Records that a majority has confirmed the leader, whose commit index is `committed`.
     pub(super) fn confirm(&mut self, committed: u64, now: Instant) {
         (self.confirmed, self.committed) = (Some(now), Some(committed));
+        self.failing_since = None;
+    }
+
+    /// Records that a confirmation has failed which was `begun` then.
+    pub(super) fn fail(&mut self, begun: Instant) {
+        self.failing_since.get_or_insert(begun);
+    }
+
+    /// Whether confirmations have failed for longer than a failover with a split vote takes. The
+    /// age of the last one would also count a pause of this process.
+    pub(super) fn keeps_failing(&self, election: Duration, now: Instant) -> bool {
+        let limit = election.max(INTERVAL) * (FAILOVER_ELECTIONS + 1);
+        self.failing_since.is_some_and(|since| now.saturating_duration_since(since) > limit)
     }
 
     pub(crate) fn committed(&self) -> Option<u64> {
@@ -106,6 +121,21 @@ mod tests {
         assert_eq!([5, 6].map(|at| leadership.is_lost(second, start + at * second)), [false, true]);
         assert!(!leadership.is_lost(second / 10, start + 5 * second));
         assert!(!leadership.is_lost(2 * second, start + 8 * second));
+    }
+
+    #[test]
+    fn only_confirmations_that_fail_for_four_elections_keep_failing() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let mut leadership = Leadership::new(start);
+        assert!(!leadership.keeps_failing(second, start + 60 * second), "none was tried");
+
+        [1, 3].into_iter().for_each(|at| leadership.fail(start + at * second));
+        let fails = [5, 6].map(|at| leadership.keeps_failing(second, start + at * second));
+        assert_eq!(fails, [false, true]);
+        assert!(!leadership.keeps_failing(2 * second, start + 9 * second));
+
+        leadership.confirm(1, start + 7 * second);
+        assert!(!leadership.keeps_failing(second, start + 7 * second));
     }
 
     #[test]

@@ -89,6 +89,24 @@ impl Quorum {
         self.confirmed.lock().is_lost(self.cluster.election_timeout(), Instant::now())
     }
 
+    /// Refuses a call that needs a leader, if none is to be expected soon. Its client can then try
+    /// another node.
+    pub(crate) fn expect_leader_soon(&self) -> Result<()> {
+        let (cluster, election) = (&self.cluster, self.cluster.election_timeout());
+        if !self.confirmed.lock().keeps_failing(election, Instant::now()) {
+            return Ok(());
+        }
+
+        // Such leaders take commands, although they are not confirmed in time.
+        let is_new = cluster.leader() != Leader::Unknown && cluster.leader_age() < ASK_TIMEOUT;
+        let has_slow_disks = cluster.patience().slack() > election;
+        if is_new || has_slow_disks {
+            return Ok(());
+        }
+        Mark::LeaderlessRefusal.note();
+        Err(ServiceError::cut_off())
+    }
+
     /// Whether this node has applied what was committed a moment ago; if not, why.
     pub(crate) fn expect_caught_up(&self) -> Result<(), String> {
         self.lag.lock().check(self.applied.published(), Instant::now())
@@ -195,9 +213,13 @@ impl Quorum {
         let mut ticks = every(confirmed::INTERVAL);
         loop {
             ticks.tick().await;
+            let begun = Instant::now();
             match self.confirm_leader().await {
                 Ok(committed) => self.confirmed.lock().confirm(committed, Instant::now()),
-                Err(_) => ticks.reset_after(confirmed::RETRY_INTERVAL),
+                Err(_) => {
+                    self.confirmed.lock().fail(begun);
+                    ticks.reset_after(confirmed::RETRY_INTERVAL);
+                }
             }
         }
     }

@@ -37,6 +37,9 @@ use crate::service::{Consistency, Query, Result, ServiceError};
 /// How long a query without a deadline is tried, and how long any waits for its `min_index`.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Between two attempts to get a read index from the same leader.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
 /// How long after the answer to a command stale reads wait for this node to apply it.
 const APPLY_DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -177,7 +180,7 @@ impl Reads {
     }
 
     /// Waits until this node's state meets `consistency`, and returns the lowest index that does.
-    /// Retries within the deadline while there is no leader or this node is behind.
+    /// Retries within the deadline during an election, and while this node is behind.
     pub(crate) async fn wait_consistent(
         &self,
         consistency: Consistency,
@@ -193,6 +196,7 @@ impl Reads {
         }
         let mut error = NoLeader;
         loop {
+            self.quorum.expect_leader_soon()?;
             let leader = self.cluster.leader();
             let index = self.quorum.read_index();
             match tokio::time::timeout_at(deadline.into(), index).await {
@@ -207,7 +211,7 @@ impl Reads {
             if !is_transient || Instant::now() >= deadline {
                 return Err(error);
             }
-            self.cluster.leader_change(&leader, Duration::from_millis(50)).await;
+            self.cluster.leader_change(&leader, RETRY_DELAY).await;
         }
     }
 }

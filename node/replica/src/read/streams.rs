@@ -18,7 +18,7 @@ use futures::stream::{BoxStream, StreamExt};
 
 use super::live::{Client, FULL, Incoming, Patience, StandingQuery, generation, party};
 use crate::base::every;
-use crate::read::{Live, QUERY_TIMEOUT, Reads, refused};
+use crate::read::{Live, QUERY_TIMEOUT, RETRY_DELAY, Reads, refused};
 use crate::service::{
     Consistency, Lasting, Memory, Permit, Query, Requests, Result, ServiceError, Streaming, Turn,
 };
@@ -90,6 +90,7 @@ impl Reads {
         lasting: Option<Lasting>,
         deadline: Instant,
     ) -> Result<Consistency> {
+        const STALE: Consistency = Consistency::Stale { min_index: 0 };
         let may_be_stale = wanted == Consistency::Linearizable
             && lasting.is_some_and(|it| it.is_stale_without_leader);
         let leaderless = async {
@@ -99,8 +100,11 @@ impl Reads {
         };
         tokio::select! {
             biased;
-            () = leaderless, if may_be_stale => Ok(Consistency::Stale { min_index: 0 }),
-            waited = self.wait_consistent(wanted, deadline) => waited.map(|_| wanted),
+            () = leaderless, if may_be_stale => Ok(STALE),
+            waited = self.wait_consistent(wanted, deadline) => match waited {
+                Err(error) if may_be_stale && error == ServiceError::cut_off() => Ok(STALE),
+                waited => waited.map(|_| wanted),
+            },
         }
     }
 
@@ -122,7 +126,9 @@ impl Reads {
                     match reads.wait_readable(wanted, lasting, deadline).await {
                         Ok(consistency) => return Ok((message, consistency)),
                         // Until `watch_live_streams` ends the stream.
-                        Err(NoLeader | NotLeader { .. } | NotReady(_)) if lasting.is_some() => {}
+                        Err(NoLeader | NotLeader { .. } | NotReady(_)) if lasting.is_some() => {
+                            tokio::time::sleep(RETRY_DELAY).await;
+                        }
                         Err(error) => return Err(ServiceError::StreamEnded(error.to_string())),
                     }
                 }

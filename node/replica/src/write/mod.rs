@@ -228,6 +228,10 @@ impl Writes {
             if last == ServiceError::OutcomeUnknown && self.may_outlast_key(&command, begun) {
                 return Err(last);
             }
+            if last != ServiceError::OutcomeUnknown {
+                self.quorum.expect_leader_soon()?;
+            }
+
             let leader = self.cluster.leader();
             let attempt = match &leader {
                 Leader::This => self.propose_call(&command, deadline).await,
@@ -424,8 +428,8 @@ impl Writes {
     }
 
     async fn until_deposed(&self) {
-        // Raft does not announce it if this node resigns.
-        while self.cluster.is_leader() {
+        // Raft does not announce it if this node resigns, or is cut off.
+        while self.cluster.is_leader() && self.quorum.expect_leader_soon().is_ok() {
             tokio::time::sleep(4 * RETRY_DELAY).await;
         }
     }

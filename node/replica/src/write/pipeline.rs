@@ -42,7 +42,7 @@ use super::admission::Permits;
 use super::messages::{answered, executed};
 use crate::base::every;
 use crate::service::{Commands, Execute, Outcomes, Result, ServiceError};
-use crate::write::{COMMAND_TIMEOUT, Writes, unanswered};
+use crate::write::{COMMAND_TIMEOUT, RETRY_DELAY, Writes, unanswered};
 
 /// How often the age of the oldest command is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,15 +96,28 @@ impl Writes {
         let (writes, is_lasting) = (self.clone(), first.is_lasting);
         let rest = commands.map(move |command| writes.receive(command));
         let commands = stream::iter([self.receive(first)]).chain(rest).boxed();
-        match is_lasting {
-            true => Ok(lasting::run(self.clone(), commands)),
-            false => self.pass_to_leader(commands).await,
+        if is_lasting {
+            return Ok(lasting::run(self.clone(), commands));
+        }
+
+        self.await_election().await?;
+        self.pass_to_leader(commands).await
+    }
+
+    /// Waits while no leader is known, but one is to be expected.
+    async fn await_election(&self) -> Result<()> {
+        let deadline = Instant::now() + COMMAND_TIMEOUT;
+        loop {
+            self.quorum.expect_leader_soon()?;
+            if self.cluster.leader() != Leader::Unknown || Instant::now() >= deadline {
+                return Ok(());
+            }
+            self.cluster.leader_change(&Leader::Unknown, RETRY_DELAY).await;
         }
     }
 
     /// Has the present leader run a stream of commands.
     async fn pass_to_leader(self: &Arc<Self>, commands: Commands) -> Result<Outcomes> {
-        self.cluster.leader_change(&Leader::Unknown, COMMAND_TIMEOUT).await;
         match self.cluster.leader() {
             Leader::This => Ok(self.lead_commands(commands)),
             Leader::Other(id, member) => {

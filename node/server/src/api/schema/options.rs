@@ -271,6 +271,11 @@ impl Options {
     /// An error as the clients of this service get it.
     pub(crate) fn reword(&self, status: Status) -> Status {
         let errors = Some(&self.service.errors).filter(|errors| !errors.is_empty());
+        // Clients of such a service know a missing leader only by its words for that.
+        let words_no_leader = errors.is_some_and(|it| it.contains_key(Reason::NoLeader.name()));
+        let is_cut_off = words_no_leader && status.message() == ServiceError::cut_off().to_string();
+        let status = if is_cut_off { of_error(ServiceError::NoLeader) } else { status };
+
         match errors.and_then(|errors| errors.get(own_reason(&status)?.name())) {
             Some((code, message)) => reworded(&status, *code, message.as_deref()),
             None => status,

@@ -105,6 +105,8 @@ async fn each_kind_of_call_fails_in_the_words_of_its_service() {
         server.fake.answer(Err(ServiceError::NoLeader));
         answers.push(client.call(&path(method), &[], b"").await);
     }
+    server.fake.answer(Err(ServiceError::cut_off()));
+    answers.push(client.call(&path("Put"), &[], b"").await);
     let call = begin(&server, "Await", &[], b"").await;
     let stream = server.fake.next_stream().await;
     stream.send("first".into(), Instant::now() + TIMEOUT).unwrap();
