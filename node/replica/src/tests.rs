@@ -40,7 +40,7 @@ use tonic::body::Body;
 use tower::{Service, service_fn};
 
 use crate::Replica;
-use crate::base::{Base, Opened};
+use crate::base::{Base, Opened, start};
 use crate::desired::FileState;
 use crate::health::Health;
 use crate::read::{Live, Reads};
@@ -175,12 +175,14 @@ impl Rig {
     }
 }
 
-/// Makes a node the only voter, with the modules `board` and `tape`, and starts no background work.
-pub(crate) async fn lead_alone(base: &Base, writes: &Writes) {
+/// Makes a node the only voter, with the modules `board` and `tape`, and starts what queries need.
+pub(crate) async fn lead_alone(base: &Base, writes: &Arc<Writes>) {
     let Base { cluster, applied, lifecycle, quorum, fatal, .. } = base;
     cluster.bootstrap().await.unwrap();
     quorum.start(fatal);
+    start!(fatal, keep, *writes => renew_time);
     until(|| lifecycle.accepting().is_ok()).await;
+    quorum.read_index().await.unwrap();
     let deadline = Instant::now() + Duration::from_secs(20);
     let (board, tape) = (board(), tape("Tape", ""));
     for kind in install("board", &board, 0).chain(install("tape", &tape, 0)) {

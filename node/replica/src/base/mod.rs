@@ -6,6 +6,7 @@ mod disks;
 pub(crate) mod lag;
 mod lifecycle;
 mod open;
+mod outages;
 mod quorum;
 mod volume;
 

@@ -15,6 +15,7 @@ use balsa_protocol::peer::read_index_response::Result as Answer;
 use parking_lot::Mutex;
 
 use super::confirmed::Leadership;
+use super::outages::Outages;
 use crate::base::{Applied, Lag, Lifecycle, confirmed, every, lag, start};
 use crate::service::{Result, ServiceError};
 
@@ -38,6 +39,7 @@ pub(crate) struct Quorum {
     confirmed: Mutex<Leadership>,
     /// How far applying is behind committing.
     lag: Mutex<Lag>,
+    outages: Outages,
 }
 
 impl Quorum {
@@ -55,6 +57,7 @@ impl Quorum {
             any_lead: ReadIndexBatcher::default(),
             confirmed: Mutex::new(Leadership::new(Instant::now())),
             lag: Mutex::default(),
+            outages: Outages::default(),
         })
     }
 
@@ -74,7 +77,24 @@ impl Quorum {
         self.leadership.read_index().await
     }
 
-    /// The same for whichever node leads.
+    /// The same for a request of any node. The index of a query also has the present log time.
+    pub(crate) async fn answer_read_index(&self, request: ReadIndexRequest) -> Result<u64> {
+        let committed = self.confirm_own_lead().await?;
+        if !request.for_query {
+            return Ok(committed);
+        }
+
+        match tokio::time::timeout(CONFIRM_TIMEOUT, self.outages.renewed_at()).await {
+            Ok(renewed) => Ok(committed.max(renewed)),
+            Err(_) => Err(ServiceError::NotReady("log time is still from before an outage".into())),
+        }
+    }
+
+    pub(crate) fn outages(&self) -> &Outages {
+        &self.outages
+    }
+
+    /// Has a majority confirm whichever node leads.
     pub(crate) async fn confirm_any_lead(&self) -> Result<u64> {
         self.any_lead.read_index().await
     }
@@ -119,19 +139,28 @@ impl Quorum {
 
     /// Has the leader confirm that it leads; returns the index that is committed then.
     async fn confirm_leader(&self) -> Result<u64> {
+        self.ask_leader(ReadIndexRequest { for_query: false }).await
+    }
+
+    async fn ask_leader(&self, request: ReadIndexRequest) -> Result<u64> {
         match self.cluster.leader() {
-            Leader::This => self.leadership.read_index().await,
+            Leader::This => self.answer_read_index(request).await,
             Leader::Other(id, member) => {
-                let asked = self.ask_read_index(id, &member.peer_addr);
+                let asked = self.ask_read_index(id, &member.peer_addr, request);
                 self.cluster.unless_replaced(asked).await.unwrap_or(Err(ServiceError::NoLeader))
             }
             Leader::Unknown => Err(ServiceError::NoLeader),
         }
     }
 
-    async fn ask_read_index(&self, id: NodeId, addr: &str) -> Result<u64> {
+    async fn ask_read_index(
+        &self,
+        id: NodeId,
+        addr: &str,
+        request: ReadIndexRequest,
+    ) -> Result<u64> {
         let peers = self.cluster.peers();
-        let request = peers.addressed(id, ReadIndexRequest {});
+        let request = peers.addressed(id, request);
         let (purpose, rpc) = (Purpose::Heartbeat, PeerClient::read_index);
         match peers.send(addr, purpose, ASK_TIMEOUT, request, rpc).await.map(|it| it.result) {
             Ok(Some(Answer::Index(index))) => Ok(index),
@@ -142,7 +171,7 @@ impl Quorum {
 
     /// Confirms an index, and waits until it can be read here.
     async fn linearizable_round(&self) -> Result<u64> {
-        let index = self.confirm_leader().await?;
+        let index = self.ask_leader(ReadIndexRequest { for_query: true }).await?;
         self.applied.wait_published(index, Instant::now() + CONFIRM_TIMEOUT).await?;
         Ok(index)
     }
@@ -165,7 +194,13 @@ impl Quorum {
     }
 
     async fn confirm_for_followers(&self) {
-        self.leadership.run(|| self.cluster.confirm_leadership()).await;
+        self.leadership.run(|| self.leadership_round()).await;
+    }
+
+    async fn leadership_round(&self) -> Result<u64> {
+        let committed = self.cluster.confirm_leadership().await?;
+        self.outages.note_confirmed(self.cluster.term(), Instant::now());
+        Ok(committed)
     }
 
     async fn confirm_for_streams(&self) {

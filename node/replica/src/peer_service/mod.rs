@@ -195,9 +195,9 @@ impl Peer for PeerService {
         request: Request<pb::ReadIndexRequest>,
     ) -> Answer<pb::ReadIndexResponse> {
         use pb::read_index_response::Result as Pb;
-        self.admit(request)?;
+        let (_, message) = self.admit(request)?;
         let index = match self.cluster.is_leader() {
-            true => self.quorum.confirm_own_lead().await,
+            true => self.quorum.answer_read_index(message).await,
             false => Err(ServiceError::NotLeader { leader: None }),
         };
         let result = index.map_or_else(|error| Pb::Failure((&error).into()), Pb::Index);

@@ -6,6 +6,7 @@ mod limits;
 mod messages;
 mod pipeline;
 mod rates;
+mod time;
 mod turns;
 
 pub(crate) use self::messages::{decode, unanswered};
@@ -96,7 +97,7 @@ impl Writes {
     }
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
-        start!(fatal, keep, self => adapt_limits);
+        start!(fatal, keep, self => adapt_limits, renew_time);
     }
 
     /// The number of commands that are not applied yet.
