@@ -327,6 +327,16 @@ groups:
           description: It differs from the other nodes' clocks. Above five seconds, the node leads only if no other can.
           runbook: docs/operating/alerts.md#balsaclockoff
 
+      - alert: BalsaLogTimeAhead
+        expr: max by (job) (balsa_log_time_seconds) - time() > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Log time of Balsa in job {{ $labels.job }} is ahead
+          description: It is {{ $value | humanizeDuration }} ahead of real time, so jobs run early.
+          runbook: docs/operating/alerts.md#balsalogtimeahead
+
       # Each election counts twice: the old leader is lost, the new one is known.
       - alert: BalsaElections
         expr: max by (job) (increase(balsa_raft_leader_changes_total[30m])) > 8

@@ -41,6 +41,7 @@ tests:
       - {series: 'balsa_module_stalled{namespace="a",pod="balsa-0",module="kv",task="timer"}', values: 0+0x120}
       - {series: 'balsa_clock_off{namespace="a",pod="balsa-0"}', values: 0+0x120}
       - {series: 'balsa_clock_offset_seconds{namespace="a",pod="balsa-0"}', values: -0.03x120}
+      - {series: 'balsa_log_time_seconds{namespace="a",pod="balsa-0"}', values: 2+60x120}
       - {series: 'balsa_raft_leader_changes_total{namespace="a",pod="balsa-0"}', values: 1x120}
       - {series: 'balsa_pending{namespace="a",pod="balsa-0",queue="commands"}', values: 400x120}
       - {series: 'balsa_pending_limit{namespace="a",pod="balsa-0",queue="commands"}', values: 16384x120}
@@ -142,6 +143,7 @@ tests:
       - {series: 'balsa_module_active{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 7x120}
       - {series: 'balsa_clock_off{namespace="a",pod="balsa-0"}', values: 1x120}
       - {series: 'balsa_clock_offset_seconds{namespace="a",pod="balsa-2"}', values: -3x120}
+      - {series: 'balsa_log_time_seconds{namespace="a",pod="balsa-0"}', values: 28800+30x120}
       - {series: 'balsa_raft_leader_changes_total{namespace="a",pod="balsa-0"}', values: 0+1x120}
       - {series: 'balsa_pending{namespace="a",pod="balsa-0",queue="commands"}', values: 16000x120}
       - {series: 'balsa_pending_limit{namespace="a",pod="balsa-0",queue="commands"}', values: 16384x120}
@@ -190,6 +192,7 @@ tests:
       BalsaModuleNotActive: [{namespace: a, pod: balsa-0, module: kv, hash: "22"}]
       BalsaModuleStalled: [{namespace: a, module: kv, task: index}]
       BalsaClockOff: [{namespace: a, pod: balsa-0}, {namespace: a, pod: balsa-2}]
+      BalsaLogTimeAhead: [{namespace: a}]
       BalsaElections: [{namespace: a}]
       BalsaOverloaded: [{namespace: a, pod: balsa-0, queue: commands}]
       BalsaStreamsRefused: [{namespace: a, pod: balsa-0}]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use balsa_engine::clock::{LogClock, Stamp, wall_clock_ms};
+use balsa_engine::clock::{CLOCK_OFFSET_MAX_MS, LogClock, Stamp, wall_clock_ms};
 use balsa_engine::marks::Mark;
 use parking_lot::Mutex;
 
@@ -15,6 +15,7 @@ pub(crate) struct Clock {
     applied: Arc<Applied>,
     log: Mutex<LogClock>,
     is_off: AtomicBool,
+    was_log_ahead: AtomicBool,
 }
 
 impl Clock {
@@ -22,6 +23,7 @@ impl Clock {
         Arc::new(Self {
             applied: base.applied.clone(),
             is_off: AtomicBool::new(false),
+            was_log_ahead: AtomicBool::new(false),
             log: Mutex::new(LogClock::new(base.applied.view().progress().time_ms, Instant::now())),
         })
     }
@@ -61,6 +63,30 @@ impl Clock {
         self.is_off.load(Ordering::Relaxed)
     }
 
+    /// A warning if log time is ahead of the majority's clocks.
+    pub(crate) fn log_ahead(&self) -> Option<String> {
+        let time_ms = self.applied.view().progress().time_ms;
+        let ahead_ms = u64::try_from(self.log.lock().offset_ms(time_ms, Instant::now())?).ok()?;
+        (ahead_ms > CLOCK_OFFSET_MAX_MS).then(|| {
+            format!(
+                "log time is {} ahead of the nodes' clocks, so jobs run early; if the clocks are \
+                 right, it runs at half speed for {} to let them catch up",
+                in_words(ahead_ms),
+                in_words(ahead_ms.saturating_mul(2))
+            )
+        })
+    }
+
+    /// Logs when that warning begins and ends.
+    fn note_log_ahead(&self) {
+        let warning = self.log_ahead();
+        match (self.was_log_ahead.swap(warning.is_some(), Ordering::Relaxed), warning) {
+            (false, Some(warning)) => tracing::warn!("{warning}"),
+            (true, None) => tracing::info!("log time agrees with the nodes' clocks again"),
+            _ => {}
+        }
+    }
+
     /// Whether a clock that shows `clock_ms` at `now` agrees with the majority's.
     pub(super) fn agrees_with(&self, clock_ms: u64, now: Instant) -> bool {
         self.log.lock().agrees_with(clock_ms, now)
@@ -80,6 +106,10 @@ impl Clock {
             clock.set_clocks(wall_clock_ms(), others, voters, now);
             clock.is_off()
         };
+        if self.offset_ms().is_some() {
+            self.note_log_ahead();
+        }
+
         match (off, self.is_off.swap(off, Ordering::Relaxed)) {
             (true, false) => {
                 Mark::ClockWrong.note();
@@ -94,5 +124,13 @@ impl Clock {
             _ => {}
         }
         off
+    }
+}
+
+fn in_words(ms: u64) -> String {
+    match ms / 1000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} minutes", (seconds + 30) / 60),
+        seconds => format!("{} hours", (seconds + 1800) / 3600),
     }
 }
