@@ -92,6 +92,8 @@ impl SegmentAllocator {
     /// Reuses or removes the file of a segment that was purged durably. `newest` is the current
     /// segment. A file that is still being read is removed; its readers keep it open.
     pub(super) fn retire(&mut self, segment: Arc<Segment>, newest: u64) -> Result<(), Error> {
+        assert!(segment.number < newest, "the segment that is being written stays");
+
         let name = segment_name(segment.number);
         let is_unread = Arc::into_inner(segment)
             .is_some_and(|segment| segment.file_bytes == self.segment_bytes);

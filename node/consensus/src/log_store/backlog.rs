@@ -48,6 +48,7 @@ impl Backlog {
     pub fn remove(&self, bytes: usize) {
         self.0.send_if_modified(|all| {
             let is_awaited = all.is_full() || all.is_stalled();
+            debug_assert!(bytes <= all.bytes, "only queued bytes are synced");
             all.bytes -= bytes;
             all.since = Some(Instant::now());
             is_awaited

@@ -22,6 +22,9 @@ impl Cache {
 
     /// Appends the next entry of the log.
     pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
+        let last = self.entries.back().map(|(last, _)| last.log_id.index);
+        assert!(last.is_none_or(|last| last + 1 == entry.log_id.index), "the cache has no gap");
+
         self.bytes += bytes;
         self.entries.push_back((entry, bytes));
     }
@@ -48,6 +51,7 @@ impl Cache {
 
     fn pop_front(&mut self) {
         self.bytes -= self.entries.pop_front().map_or(0, |(_, bytes)| bytes);
+        debug_assert!(self.bytes == 0 || !self.entries.is_empty(), "an empty cache has no bytes");
     }
 
     /// The entry at `index`.

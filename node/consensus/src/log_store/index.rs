@@ -69,6 +69,9 @@ pub(super) struct Index {
 impl Index {
     /// Adds a new segment, which begins with a header of `bytes`.
     pub(super) fn add_segment(&mut self, segment: Arc<Segment>, bytes: u64) {
+        let is_newest = self.segments.back().is_none_or(|(last, _)| last.number < segment.number);
+        debug_assert!(is_newest, "segments are added in order");
+
         self.segments.push_back((segment, self.end));
         self.end += bytes;
     }
@@ -81,6 +84,8 @@ impl Index {
     /// Adds a record at `offsets` in the last segment.
     pub(super) fn apply(&mut self, record: &Record, offsets: Range<u64>) {
         let (segment, begin) = self.segments.back().expect("records are in a segment").clone();
+        debug_assert!(begin + offsets.start >= self.end, "records do not overlap");
+
         match record {
             Record::Entry(id) => self.push(*id, segment, offsets.start, begin + offsets.start),
             Record::Truncate(after) => self.truncate(next(*after)),

@@ -88,6 +88,11 @@ impl LogHandle {
     fn take_entries(&self, range: Range<u64>) -> io::Result<Option<(Vec<Entry>, Range<u64>)>> {
         let entries = self.read(range.clone())?;
         if let Some(last) = entries.last() {
+            debug_assert_eq!(
+                last.log_id.index + 1,
+                range.start + entries.len() as u64,
+                "a read has no gap"
+            );
             let rest = last.log_id.index + 1..range.end;
             return Ok(Some((entries, rest)));
         }

@@ -67,6 +67,7 @@ impl View {
         assert_keeps_committed(after.max(self.state.purged), self.state.committed);
         self.state.apply(&Record::Truncate(after)).expect("a truncation always applies");
         self.cache.truncate(next(self.state.last));
+        debug_assert!(self.cache.get(self.range().end).is_none(), "no truncated entry is cached");
         true
     }
 
@@ -77,6 +78,7 @@ impl View {
         }
         self.state.apply(&Record::Purge(upto)).expect("a purge always applies");
         self.cache.purge(upto.index + 1);
+        debug_assert_eq!(self.range().start, upto.index + 1, "the log begins after its purge");
         true
     }
 

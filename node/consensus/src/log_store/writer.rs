@@ -171,6 +171,7 @@ impl Writer {
             return Ok(());
         }
         self.write_records(batch, |writer| writer.write_receipt(true))?;
+        debug_assert_eq!(self.tail.synced, self.tail.end, "a batch is durable before its receipt");
         self.write_receipt(false)?;
         self.retire()?;
         if self.tail.end > self.tail.segment.file_bytes / 2 {
@@ -199,6 +200,8 @@ impl Writer {
             record::stamp(&mut bytes[at..at + FRAME_BYTES], self.key(), self.tail.synced);
             at += size;
         }
+        debug_assert_eq!(at, bytes.len(), "the records make up the batch");
+
         self.fill_page(bytes, from);
         self.commit(&bytes[from..], &records[first..])
     }
@@ -239,6 +242,10 @@ impl Writer {
         if records.is_empty() {
             return Ok(());
         }
+        let end = self.tail.end + bytes.len() as u64;
+        assert!(end <= self.tail.segment.file_bytes, "a start reads no record beyond its segment");
+        debug_assert!(self.tail.synced <= self.tail.end, "synced records are never overwritten");
+
         let watch = Stopwatch::start();
         self.tail.segment.write(bytes, self.tail.end)?;
         match records.iter().rfind(|(record, _)| matches!(record, Record::Vote(_))) {
@@ -274,6 +281,7 @@ impl Writer {
     fn roll(&mut self, size: usize) -> Result<(), Error> {
         self.log.metrics().segment_waits.inc_by(u64::from(!self.allocator.is_ready()));
         let mut segment = self.allocator.take(self.tail.segment.number + 1)?;
+        assert_eq!(segment.number, self.tail.segment.number + 1, "a gap would look like a loss");
         self.log.metrics().segments_begun.inc();
         let needed = (record::HEADER_BYTES_MAX + size + FRAME_BYTES) as u64;
         if needed > segment.file_bytes {
@@ -284,6 +292,7 @@ impl Writer {
         self.tail = Tail { segment: Arc::new(segment), end: 0, synced: 0 };
         self.write_unsynced(&header)?;
         self.log.update(|view| view.index.add_segment(self.tail.segment.clone(), self.tail.end));
+        debug_assert!(self.fits(size), "a new segment has room for its first record");
         Ok(())
     }
 

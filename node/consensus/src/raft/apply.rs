@@ -371,6 +371,7 @@ impl ApplyThread {
             let span = entry_watch.lap();
             let timing = Timing { applied: Some(span), ..reply.timing };
             let (entry, responder) = &mut batch[at];
+            debug_assert!(reply.index <= entry.log_id.index, "no reply is of a later entry");
             meter.applied.store(entry.log_id.index, Ordering::Relaxed);
             if let Some(responder) = responder.take() {
                 reply.effects.iter().for_each(|event| traces.handled(event));
@@ -386,6 +387,7 @@ impl ApplyThread {
                 replies.send_if_due(span.to);
             }
         })?;
+        debug_assert!((1..=entries.len()).contains(&applied), "each batch makes progress");
         meter.batch.took(watch.stop().elapsed());
         Ok(applied)
     }

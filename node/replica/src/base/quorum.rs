@@ -173,6 +173,7 @@ impl Quorum {
     async fn linearizable_round(&self) -> Result<u64> {
         let index = self.ask_leader(ReadIndexRequest { for_query: true }).await?;
         self.applied.wait_published(index, Instant::now() + CONFIRM_TIMEOUT).await?;
+        debug_assert!(self.applied.view().index() >= index, "a published index can be read");
         Ok(index)
     }
 

@@ -162,10 +162,13 @@ impl Reads {
             if let Some(executed) = speculate(run, consistent, &self.unconfirmed).await? {
                 return Ok(executed);
             }
-        } else {
-            consistent.await?;
+            return self.run(query, deadline).await;
         }
-        self.run(query, deadline).await
+
+        let index = consistent.await?;
+        let executed = self.run(query, deadline).await?;
+        debug_assert!(executed.index >= index, "a query sees the index that it has waited for");
+        Ok(executed)
     }
 
     /// Waits until the state has the commands that this node has answered. Their replies leave

@@ -154,6 +154,7 @@ impl Admission {
 
     /// Sets how many commands may be logged and not applied yet. `max` is at least one.
     pub(super) fn limit_logged(&self, max: usize) {
+        debug_assert!(max > 0, "some command can always be logged");
         let each = u32::try_from(PENDING_COMMANDS_MAX.div_ceil(max)).expect("the limit is 16 384");
         self.room_each.store(each, Ordering::Relaxed);
     }

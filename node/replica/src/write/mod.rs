@@ -229,7 +229,9 @@ impl Writes {
             if last == ServiceError::OutcomeUnknown && self.may_outlast_key(&command, begun) {
                 return Err(last);
             }
-            if last != ServiceError::OutcomeUnknown {
+            if last == ServiceError::OutcomeUnknown {
+                assert!(command.key.is_some(), "only a key keeps a retry from running twice");
+            } else {
                 self.quorum.expect_leader_soon()?;
             }
 

@@ -308,6 +308,7 @@ impl Pipeline {
             Ok(result) => {
                 let at = Instant::now();
                 self.proposed.push_back(Proposed { at, result, permits });
+                debug_assert!(self.proposed.len() <= STREAMED_COMMANDS_MAX, "a stream is bounded");
             }
             Err(error) => self.error = Some(error),
         }

@@ -233,6 +233,10 @@ impl Queue {
         }
         let result = change(flow, &self.totals);
         self.totals.add(id, flow);
+
+        let Totals { ready, active, logged, logged_fuel } = &self.totals;
+        debug_assert!(ready.len() as u64 <= *active, "only flows with commands are ready");
+        debug_assert!(*logged > 0 || *logged_fuel == 0, "an empty window has no fuel");
         result
     }
 }
@@ -247,7 +251,8 @@ impl Totals {
 
     fn remove(&mut self, id: FlowId, flow: &Flow) {
         if let Some(rank) = flow.rank(id) {
-            self.ready.remove(&rank);
+            let was_ready = self.ready.remove(&rank);
+            debug_assert!(was_ready, "a rank changes only while it is out of the totals");
         }
         self.active -= u64::from(flow.is_active());
         self.logged -= flow.logged;

@@ -365,6 +365,8 @@ impl Charge {
     }
 
     fn add_within(&mut self, more: usize, max: usize) -> Result<(), Full> {
+        debug_assert!(max <= self.usage.budget(self.share), "no charge widens its budget");
+
         let share = self.share as usize;
         let Caller { budgets, held, .. } = &*self.usage.caller;
         let is_check = self.share == Share::Bytes && self.amount + more <= CHECK_BYTES;
@@ -411,7 +413,8 @@ impl Drop for Charge {
         let caller = &self.usage.caller;
         if self.amount > 0 {
             for held in [&self.usage.held, &caller.held, &caller.budgets.held] {
-                held[share].fetch_sub(self.amount, Ordering::Relaxed);
+                let before = held[share].fetch_sub(self.amount, Ordering::Relaxed);
+                debug_assert!(before >= self.amount, "a charge returns only what it has taken");
             }
         }
         self.usage.progress.fetch_add(1, Ordering::Relaxed);

@@ -58,6 +58,7 @@ impl Lasting {
     /// Waits until a command is unanswered. `None` at the end of the stream.
     async fn await_command(&mut self) -> Option<()> {
         while self.unanswered.is_empty() {
+            debug_assert_eq!(self.unanswered_bytes, 0, "answered commands take no memory");
             let next = match self.leg.is_some() {
                 true => timeout(PAUSE, self.commands.next()).await.ok().flatten(),
                 false => Some(self.commands.next().await?),
