@@ -20,6 +20,7 @@ mod lines;
 mod module;
 mod moves;
 mod observer;
+mod ordeals;
 mod pages;
 mod promises;
 mod queues;
@@ -44,7 +45,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-const BUGS: [(&str, FailPoint); 16] = [
+const BUGS: [(&str, FailPoint); 17] = [
     ("stale-read", FailPoint::StaleRead),
     ("no-step-down", FailPoint::NoStepDown),
     ("hung-leader", FailPoint::HungLeader),
@@ -56,6 +57,7 @@ const BUGS: [(&str, FailPoint); 16] = [
     ("no-log-repair", FailPoint::NoLogRepair),
     ("uncounted-replies", FailPoint::UncountedReplies),
     ("fixed-timeouts", FailPoint::FixedTimeouts),
+    ("pinned-log", FailPoint::PinnedLog),
     ("answer-twice", FailPoint::AnswerTwice),
     ("key-of-leader", FailPoint::KeyOfLeader),
     ("lost-effect", FailPoint::LostEffect),

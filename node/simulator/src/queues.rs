@@ -1,4 +1,4 @@
-//! Checks the queues of a node, by its metrics.
+//! Checks the queues and the log of a node, by its metrics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +18,16 @@ const PENDING_MAX: f64 = 2000.0;
 const LIVE_STREAMS_MAX: f64 = 64.0;
 /// What one entry writes at most, besides its padding and its reply.
 const ENTRY_BYTES: u64 = 48 << 10;
+/// What the clients can log between two trims.
+const UNTRIMMED_BYTES: u64 = 4 << 20;
+
+/// The longest log that the manual allows a healthy node, whatever the other members do.
+pub(crate) fn log_bytes_max(scenario: &Scenario, state_bytes: u64) -> u64 {
+    let segment = scenario.log.segment_bytes;
+    let kept = scenario.snapshot_log_bytes + scenario.keep_log_bytes + segment + 4 * state_bytes;
+    // A trim must be worth a checkpoint, ends at a signpost of the index, and frees whole segments.
+    kept + scenario.snapshot_log_bytes / 2 + (192 << 10) + segment
+}
 
 /// A node's whole HTTP response; `None` if it does not answer.
 pub(crate) async fn page(node: usize, path: &str) -> Option<String> {
@@ -31,7 +41,7 @@ pub(crate) async fn page(node: usize, path: &str) -> Option<String> {
     Some(page)
 }
 
-/// A node's metrics, each summed over its labels.
+/// A node's metrics, each summed over its labels. Those of the stores also have a series each.
 pub(crate) struct Gauges(BTreeMap<String, f64>);
 
 impl Gauges {
@@ -42,6 +52,9 @@ impl Gauges {
         for line in page.lines().filter(|line| line.starts_with("balsa_")) {
             let (name, value) = (line.split(['{', ' ']).next()?, line.rsplit(' ').next()?);
             *sums.entry(name.into()).or_default() += value.parse::<f64>().ok()?;
+            if name == "balsa_storage_bytes" {
+                sums.insert(line.split(' ').next()?.into(), value.parse().ok()?);
+            }
         }
         // While it opens, a node has only a few.
         sums.contains_key("balsa_pending").then_some(Self(sums))
@@ -65,6 +78,20 @@ impl Gauges {
             }
         }
         count("checks", "queues bounded");
+    }
+
+    /// Fails if the log of a node without faults is too long, even for one under load.
+    pub(crate) fn check_log(&self, node: usize, scenario: &Scenario) {
+        let limit = log_bytes_max(scenario, self.stored("state")) + UNTRIMMED_BYTES;
+        if self.stored("log") > limit {
+            fail(format!("node {node} keeps {} bytes of log, above {limit}", self.stored("log")));
+        }
+        count("checks", "log bounded");
+    }
+
+    /// The bytes on disk of the `log` or the `state`.
+    pub(crate) fn stored(&self, store: &str) -> u64 {
+        self.0[&format!("balsa_storage_bytes{{store=\"{store}\"}}")] as u64
     }
 
     /// The size of the stored keys and replies.

@@ -83,6 +83,7 @@ pub(crate) async fn run(seed: u64, has_etcd: bool, has_effects: bool) {
     if let Some(effects) = effects {
         effects.check().await;
     }
+    world.undergo_an_ordeal(&mut Dice::seed_from_u64((seed % SCENARIOS) << 16)).await;
     if world.scenario.has(Kind::FullDisk) {
         world.squeeze(world.any_node()).await;
         world.settle().await;
@@ -217,6 +218,10 @@ impl World {
             let node = self.any_node();
             if let Some(gauges) = Gauges::of(node).await {
                 gauges.check(node, &self.scenario);
+                let since = kernel::now().saturating_sub(RECOVERY);
+                if self.was_able(node, since, since) {
+                    gauges.check_log(node, &self.scenario);
+                }
             }
         }
     }

@@ -6,7 +6,9 @@
 use std::process::Command;
 
 /// The bugs that random seeds find, and words of the failures that each can cause.
-const BUGS: [(&str, &[&str]); 10] = [
+const BUGS: [(&str, &[&str]); 12] = [
+    ("stale-read", &["a stale read"]),
+    ("pinned-log", &["bytes of log"]),
     ("no-step-down", &["no node has served"]),
     // With it, a leader with a slow disk stays too, and may serve only some nodes in time.
     ("hung-leader", &["no node has served", "is ready, but has not served"]),
@@ -46,6 +48,7 @@ const RARE: &[&str] = &[
     "joint membership completed",
     "lost entries fetched without a leader",
     "no member gives a snapshot",
+    "slow reader of the state ended",
 ];
 
 /// A path that needs `--effects`.
@@ -79,7 +82,8 @@ fn assert_reached(printed: &str, names: &[&str]) {
     }
 }
 
-/// Demands that one of `seeds` finds `bug`, and prints the command that replays it.
+/// Demands that one of `seeds` finds `bug`, prints the command that replays it, and passes without
+/// the bug. Options follow the range in `seeds`.
 fn finds(bug: &str, seeds: &[&str], words: &[&str]) {
     let (printed, has_passed) =
         simulate(&[seeds, &["--bug", bug, "--failures=1", "--jobs=1"]].concat());
@@ -87,6 +91,9 @@ fn finds(bug: &str, seeds: &[&str], words: &[&str]) {
     let lines: Vec<_> = printed.lines().collect();
     assert!(words.iter().any(|words| lines[0].contains(words)), "{bug}: {printed}");
     assert!(lines[1].ends_with(&format!("BUG={bug} LOG=info")), "{printed}");
+
+    let seed = lines[0].split(' ').nth(1).unwrap();
+    passes(&[&[seed, "--jobs=1"], &seeds[1..]].concat());
 }
 
 /// These use all the processor time that they get.
@@ -112,7 +119,7 @@ mod fixed {
     mod written {
         use super::*;
 
-        scenarios!(archives, disks, keys, links, live, log, members, space, starts, time);
+        scenarios!(archives, disks, keys, laggards, links, live, log, members, space, starts, time);
     }
 
     #[test]

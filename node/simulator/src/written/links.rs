@@ -3,14 +3,15 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use balsa_client::{Error, Kind, Read};
+use balsa_client::{Call, Error, Kind, Read};
 use balsa_engine::marks::Mark;
 use futures::future::join_all;
+use futures::stream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::CLIENT_PORT;
 use crate::faults::{Fault, OnLink, OnNode, between};
-use crate::module::{APPEND, FOLLOW, SINGLE, request};
+use crate::module::{APPEND, APPEND_MANY, FOLLOW, LAST, SINGLE, request};
 use crate::scenario::Scenario;
 use crate::world::{RECOVERY, World, true_time_ms};
 use crate::{clients, kernel, observer};
@@ -26,6 +27,7 @@ super::scenarios! {
     a_distant_follower_gets_ready_while_clients_write,
     a_follower_that_accepts_no_connections_is_not_ready_and_ends_its_watches,
     calls_that_wait_for_a_silent_leader_go_to_the_new_one_at_once,
+    a_node_that_is_cut_off_soon_refuses_all_but_stale_reads,
     a_leader_that_accepts_no_connections_hands_over,
     a_leader_whose_large_packets_are_lost_hands_over,
     a_leader_whose_round_trips_exceed_its_lease_is_replaced,
@@ -196,6 +198,37 @@ async fn calls_that_wait_for_a_silent_leader_go_to_the_new_one_at_once() -> Rc<W
     let (_, elected) = tokio::join!(calls, async { (world.replaces(old).await, Instant::now()).1 });
     // Keepalive takes about four seconds longer than an election.
     assert!(elected.elapsed() < 3 * SECOND / 2, "{:?}", elected.elapsed());
+    world
+}
+
+async fn a_node_that_is_cut_off_soon_refuses_all_but_stale_reads() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    for role in [1, 0] {
+        let node = world.roles::<3>()[role];
+        let client = World::client_of([node], CLIENT_PORT, 6 * RECOVERY);
+        let refuses = async |path: &str, kind, limit| {
+            let call = Call { path: path.into(), request: Default::default(), kind };
+            let requests = stream::iter([request(SINGLE[1], 0, 0)]);
+            let attempt = async { client.stream(&call, requests).await?.next().await };
+            let error = timeout(limit, attempt).await.expect(path).expect_err(path).to_string();
+            assert!(error.contains("has had no leader") && error.contains("NOT_READY"), "{error}");
+        };
+
+        world.cut(&[node], &[0, 1, 2]);
+        refuses(LAST, Kind::Query(Read::Linearizable), RECOVERY).await;
+        for path in [LAST, FOLLOW] {
+            refuses(path, Kind::Query(Read::Linearizable), SECOND / 10).await;
+        }
+        // The history fails the run if one of them is applied.
+        for path in [APPEND, APPEND_MANY] {
+            refuses(path, Kind::Command { key: String::new() }, SECOND / 10).await;
+        }
+        let stale = Read::Stale { min_index: 0 };
+        assert!(clients::last(&world, &client, SINGLE[1], stale).await.is_some());
+
+        world.heal();
+        world.serves(node).await;
+    }
     world
 }
 

@@ -5,6 +5,7 @@
 mod archives;
 mod disks;
 mod keys;
+mod laggards;
 mod links;
 mod live;
 mod log;
@@ -38,6 +39,7 @@ pub(crate) fn all() -> impl Iterator<Item = (String, Play)> {
         ("archives", archives::ALL),
         ("disks", disks::ALL),
         ("keys", keys::ALL),
+        ("laggards", laggards::ALL),
         ("links", links::ALL),
         ("live", live::ALL),
         ("log", log::ALL),

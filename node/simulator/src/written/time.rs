@@ -7,9 +7,10 @@ use balsa_engine::marks::Mark;
 use futures::future::join_all;
 use tokio::time::sleep;
 
+use crate::cluster::CLIENT_PORT;
 use crate::faults::OnNode;
 use crate::scenario::Scenario;
-use crate::world::World;
+use crate::world::{World, true_time_ms};
 use crate::{faults, kernel, observer};
 
 super::scenarios! {
@@ -17,6 +18,9 @@ super::scenarios! {
     a_leader_that_is_cut_off_goes_on_waiting_for_the_time,
     a_sole_node_knows_the_time_after_an_outage,
     a_clock_that_is_behind_does_not_count_while_another_node_is_cut_off,
+    no_query_sees_the_time_from_before_an_outage,
+    nor_does_one_at_a_sole_node,
+    log_time_that_is_ahead_of_all_clocks_is_reported,
 }
 
 /// Far more than log time may be wrong.
@@ -93,5 +97,57 @@ async fn a_clock_that_is_behind_does_not_count_while_another_node_is_cut_off() -
     sleep(Duration::from_secs(16)).await;
     world.serves(leader).await;
     assert_eq!(observer::term(), term);
+    world
+}
+
+/// Ends an outage, and checks the log time of each node at its first linearizable query.
+async fn assert_queries_see_the_present(world: &World) {
+    sleep(Duration::from_secs(4)).await;
+    world.heal();
+    let (healed, healed_ms) = (kernel::now(), true_time_ms());
+
+    let check = async |node| {
+        while !world.get(node, 20 * MOMENT).await {
+            assert!(kernel::now() < healed + PATIENCE, "node {node} does not serve");
+            sleep(MOMENT).await;
+        }
+        let status = World::client_of([node], CLIENT_PORT, PATIENCE).status().await;
+        let time_ms = status.expect("it serves").nodes[node].time_ms;
+        assert!(time_ms + 1000 >= healed_ms, "node {node} is {} ms behind", healed_ms - time_ms);
+    };
+    join_all((0..world.replicas()).map(check)).await;
+}
+
+async fn after_crashes_and_pauses(nodes: usize) -> Rc<World> {
+    let world = World::serving(Scenario::plain(nodes)).await;
+    (0..nodes).for_each(|node| world.crash(node));
+    assert_queries_see_the_present(&world).await;
+
+    (0..nodes).for_each(|node| world.trouble(node, OnNode::Paused));
+    assert_queries_see_the_present(&world).await;
+    world
+}
+
+async fn no_query_sees_the_time_from_before_an_outage() -> Rc<World> {
+    let world = after_crashes_and_pauses(3).await;
+    world.cut(&[0, 1, 2], &[0, 1, 2]);
+    assert_queries_see_the_present(&world).await;
+    world
+}
+
+async fn nor_does_one_at_a_sole_node() -> Rc<World> {
+    after_crashes_and_pauses(1).await
+}
+
+async fn log_time_that_is_ahead_of_all_clocks_is_reported() -> Rc<World> {
+    let world = World::serving(Scenario::plain(1)).await;
+    world.trouble(0, OnNode::Clock(-8 * 3_600_000));
+    world.reports(0, "log time is 8 hours ahead").await;
+
+    world.heal();
+    let client = World::client_of([0], CLIENT_PORT, PATIENCE);
+    let is_quiet =
+        async || client.status().await.is_ok_and(|it| !it.warnings.concat().contains("log time"));
+    world.within(PATIENCE, "the warning ends", is_quiet).await;
     world
 }

@@ -63,7 +63,7 @@ impl World {
     }
 
     /// Whether a node answers a command in time.
-    pub(super) async fn put(&self, node: usize, limit: Duration) -> bool {
+    pub(crate) async fn put(&self, node: usize, limit: Duration) -> bool {
         clients::append(self, &Self::client_of([node], CLIENT_PORT, limit), SINGLE[1]).await
     }
 
@@ -111,6 +111,16 @@ impl World {
         let has = |page: String| page.lines().any(|it| it == line);
         let shows = async || crate::queues::page(node, "/metrics").await.is_some_and(has);
         self.within(RECOVERY, &format!("node {node} shows {line}"), shows).await;
+    }
+
+    /// Demands that the status of a node has a warning or a note with these words in that time.
+    pub(super) async fn reports(&self, node: usize, words: &str) {
+        let client = Self::client_of([node], CLIENT_PORT, RECOVERY);
+        let says = async || {
+            let status = client.status().await.unwrap_or_default();
+            status.warnings.iter().chain(&status.notes).any(|text| text.contains(words))
+        };
+        self.within(RECOVERY, &format!("node {node} reports {words:?}"), says).await;
     }
 
     /// Runs until something holds, and fails after `limit`.

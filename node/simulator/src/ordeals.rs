@@ -1,0 +1,107 @@
+//! Single faults that show their harm only under a certain load. The seed chooses the fault, its
+//! node and its timing. The usual clients have ended by then.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use futures::future::join_all;
+use rand::RngExt;
+use rand::seq::SliceRandom;
+use tokio::time::{Instant, sleep};
+
+use crate::archive::state_of;
+use crate::cluster::CLIENT_PORT;
+use crate::faults::{Fault, OnLink, OnNode, span};
+use crate::kernel::{Hang, Part};
+use crate::queues::{Gauges, log_bytes_max};
+use crate::report::{count, fail};
+use crate::scenario::{Dice, pick};
+use crate::world::{RECOVERY, World};
+use crate::{observer, scraps};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The size of each command of a flood, and the row that they all replace.
+pub(crate) const FLOOD_BYTES: usize = 40_000;
+const FLOOD_ROW: u64 = u64::MAX - 1;
+
+/// What can be wrong with a follower whose process goes on, and whose connections may.
+pub(crate) fn sicknesses(leader: usize, follower: usize) -> [Fault; 6] {
+    [
+        Fault::Node(follower, OnNode::Hung(Part::All, Hang::Syncs)),
+        Fault::Node(follower, OnNode::Hung(Part::Log, Hang::Syncs)),
+        Fault::Node(follower, OnNode::Hung(Part::State, Hang::Syncs)),
+        Fault::Node(follower, OnNode::Slow(Part::All, 8_000_000)),
+        Fault::Node(follower, OnNode::Paused),
+        // It still answers heartbeats.
+        Fault::Link(leader, follower, OnLink::LosesLarge),
+    ]
+}
+
+impl World {
+    /// Does nothing in some runs. Begins and ends without faults.
+    pub(crate) async fn undergo_an_ordeal(&self, dice: &mut Dice) {
+        let leader = observer::leader();
+        let mut followers: Vec<_> = (0..self.replicas()).filter(|it| *it != leader).collect();
+        followers.shuffle(dice);
+
+        match (dice.random_range(0..4), followers.first()) {
+            (0, Some(&sick)) => {
+                self.suffer(&[pick(dice, &sicknesses(leader, sick))]);
+                self.outgrow_the_log(sick).await;
+            }
+            (1, Some(_)) => self.read_at_a_deposed_leader(leader, &followers, dice).await,
+            _ => return,
+        }
+        self.settle().await;
+    }
+
+    /// Logs about so many bytes, or what fits into 15 s. The state hardly grows.
+    pub(crate) async fn flood(&self, bytes: u64) {
+        let (begun, commands) = (Instant::now(), bytes.div_ceil(FLOOD_BYTES as u64));
+        let client = Self::client_of([observer::leader()], CLIENT_PORT, RECOVERY);
+        for _ in (0..commands).take_while(|_| begun.elapsed() < 15 * SECOND) {
+            let _ = scraps::send(self, &client, &scraps::command(FLOOD_ROW, FLOOD_BYTES, 0)).await;
+        }
+    }
+
+    /// Logs more than a log may keep for the `sick` member, and checks the bounds of all others.
+    pub(crate) async fn outgrow_the_log(&self, sick: usize) {
+        let Some(state) = state_of(observer::leader()).await else { return };
+        // With what rows take besides their bytes, and with the flood's row and keys.
+        let state_bytes = state.bytes + 16 * state.keys + 2 * FLOOD_BYTES as u64;
+        let limit = log_bytes_max(&self.scenario, state_bytes);
+        self.flood(limit + limit / 4).await;
+
+        for node in (0..self.replicas()).filter(|node| *node != sick) {
+            let bytes = RefCell::new(None);
+            let is_bounded = async || {
+                let Some(gauges) = Gauges::of(node).await else { return false };
+                gauges.check(node, &self.scenario);
+                bytes.replace(Some(gauges.stored("log")));
+                gauges.stored("log") <= limit
+            };
+            if !self.waits_for(RECOVERY, is_bounded).await {
+                let bytes = bytes.take();
+                fail(format!(
+                    "node {node} keeps {bytes:?} bytes of log for node {sick}, above {limit}"
+                ));
+            }
+        }
+        count("checks", "logs bounded beside a sick member");
+    }
+
+    /// Answers from before an election reach the old leader after it, while queries wait there.
+    async fn read_at_a_deposed_leader(&self, old: usize, followers: &[usize], dice: &mut Dice) {
+        let late = OnLink::Delay(dice.random_range(3_000_000..5_000_000));
+        followers.iter().for_each(|it| self.suffer(&[Fault::Link(*it, old, late)]));
+        self.get(old, span(dice, 200..800)).await;
+        followers.iter().for_each(|it| self.suffer(&[Fault::Link(old, *it, OnLink::Cut)]));
+
+        let reads = join_all((0..36).map(async |at| {
+            sleep(at * SECOND / 6).await;
+            self.get(old, SECOND).await
+        }));
+        tokio::join!(self.put(followers[0], RECOVERY), reads);
+        count("checks", "queries at a deposed leader");
+    }
+}
