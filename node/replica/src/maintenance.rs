@@ -40,7 +40,7 @@ impl Maintenance {
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
         start!(fatal, keep, self => maintain_storage, note_members, scrub_log, scrub_identity);
-        start!(fatal, keep, self => end_costly_readers);
+        start!(fatal, keep, self => guard_space);
         start!(fatal, spawn, self => create_ballast, regain_entries);
     }
 
@@ -137,22 +137,29 @@ impl Maintenance {
         needed.filter(|next| *next >= first).min().unwrap_or(u64::MAX)
     }
 
-    /// Ends the [readers](balsa_consensus::holds) for which the state's file grows too much.
-    async fn end_costly_readers(&self) {
+    /// Keeps slow work from filling the disk, which would make the whole cluster refuse commands.
+    /// Unlike a trim, this never waits for the disk.
+    async fn guard_space(&self) {
         let mut ticks = every(Duration::from_millis(500));
         loop {
             ticks.tick().await;
-            for hold in self.cluster.holds().open() {
-                let bytes = hold.cost(self.volume.disks().state.written_bytes());
-                if bytes > self.volume.space().room_for_reader(hold.stall() >= READER_STALL) {
-                    Mark::ReaderEnded.note();
-                    tracing::warn!(
-                        bytes,
-                        "ending {}: it is read too slowly, and the state's file grows meanwhile",
-                        hold.reading()
-                    );
-                    hold.end();
-                }
+            self.volume.log().backlog().set_clogged(self.volume.is_clogged());
+            self.end_costly_readers();
+        }
+    }
+
+    /// Ends the [readers](balsa_consensus::holds) for which the state's file grows too much.
+    fn end_costly_readers(&self) {
+        for hold in self.cluster.holds().open() {
+            let bytes = hold.cost(self.volume.disks().state.written_bytes());
+            if bytes > self.volume.space().room_for_reader(hold.stall() >= READER_STALL) {
+                Mark::ReaderEnded.note();
+                tracing::warn!(
+                    bytes,
+                    "ending {}: it is read too slowly, and the state's file grows meanwhile",
+                    hold.reading()
+                );
+                hold.end();
             }
         }
     }

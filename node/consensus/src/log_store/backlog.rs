@@ -20,11 +20,12 @@ struct Waiting {
     bytes: usize,
     /// Since when none of them was synced.
     since: Option<Instant>,
+    is_clogged: bool,
 }
 
 impl Waiting {
     fn is_full(&self) -> bool {
-        self.bytes >= UNSYNCED_BYTES_MAX
+        self.bytes >= UNSYNCED_BYTES_MAX || self.is_clogged
     }
 
     fn is_stalled(&self) -> bool {
@@ -52,6 +53,13 @@ impl Backlog {
             all.bytes -= bytes;
             all.since = Some(Instant::now());
             is_awaited
+        });
+    }
+
+    /// Sets whether new entries must wait, because the disk has no room for a longer log.
+    pub fn set_clogged(&self, is_clogged: bool) {
+        self.0.send_if_modified(|all| {
+            std::mem::replace(&mut all.is_clogged, is_clogged) && !is_clogged
         });
     }
 

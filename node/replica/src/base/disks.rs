@@ -30,11 +30,6 @@ impl Disks {
         answers(self.stall(), STALL_MAX)
     }
 
-    /// Whether an operation on the state takes longer than one on the log may.
-    pub(crate) fn is_state_stalled(&self) -> bool {
-        self.state.stall() >= LOG_STALL_MAX
-    }
-
     /// Whether the log can be written; if not, why. A slow sync of the state delays no command.
     pub(crate) fn check_log(&self) -> Result<(), String> {
         answers(self.log.stall(), LOG_STALL_MAX)

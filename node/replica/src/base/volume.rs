@@ -221,9 +221,15 @@ impl Volume {
         self.received.lock().upgrade().map(|bytes| bytes.load(Ordering::Relaxed))
     }
 
-    /// Whether more entries would fill the disk, because the checkpoint hangs that a trim needs.
+    /// Whether more entries would fill the disk, because applying, checkpoints and so trims do not
+    /// keep up. Only committed entries count: later ones may be needed to commit the others.
     pub(crate) fn is_clogged(&self) -> bool {
-        self.disks.is_state_stalled() && self.space().is_scarce()
+        let (first, reserve) = (self.log.range().start, self.config.storage.reserve_bytes);
+        let committed = self.log.committed().map_or(0, |id| id.index);
+        let bytes = self.log.bytes_from(first).saturating_sub(self.log.bytes_from(committed));
+
+        // Trims to 5/8 of the reserve have been due since twice the reserve was free.
+        bytes > reserve / 4 * 3 && self.space().available < reserve.saturating_add(reserve / 2)
     }
 
     /// By how many bytes this node's state may grow.

@@ -3,7 +3,6 @@
 mod pulls;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::raft::codec::ToPb;
@@ -29,8 +28,6 @@ use crate::write::Writes;
 
 /// How many forwarded commands of a follower run at once. Further ones wait in the stream.
 const FORWARDED_MAX: usize = 1024;
-/// How often a follower checks whether its volume is still clogged.
-const CLOG_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The answer to a call.
 type Answer<T> = Result<Response<T>, Status>;
@@ -104,15 +101,6 @@ fn outcome(result: Result<Executed, ServiceError>) -> pb::ExecuteResponse {
     pb::ExecuteResponse { result: Some(result), number: 0 }
 }
 
-/// Holds back an answer to the leader, and so its next entries. The leader then goes on without
-/// this node, whereas a full disk here would make it refuse commands.
-async fn unless_clogged<T>(volume: Arc<Volume>, answer: T) -> T {
-    while volume.is_clogged() {
-        tokio::time::sleep(CLOG_INTERVAL).await;
-    }
-    answer
-}
-
 #[tonic::async_trait]
 impl Peer for PeerService {
     type AppendStream = BoxStream<'static, Result<pb::AppendResponse, Status>>;
@@ -130,9 +118,6 @@ impl Peer for PeerService {
         let answers = self.cluster.append(from, inbound)?.map(move |answer| {
             Ok(pb::AppendResponse { commit_may_wait: !reads.has_readers(), ..answer? })
         });
-
-        let volume = self.volume.clone();
-        let answers = answers.then(move |answer| unless_clogged(volume.clone(), answer));
         Ok(Response::new(answers.boxed()))
     }
 

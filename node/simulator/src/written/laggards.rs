@@ -20,6 +20,7 @@ super::scenarios! {
     so_is_one_that_answers_only_heartbeats,
     a_snapshot_that_hangs_is_shown_and_keeps_no_long_log,
     a_follower_whose_checkpoint_hangs_does_not_fill_its_disk,
+    nor_does_one_whose_checkpoints_are_slow,
     a_member_on_a_slow_link_catches_up_with_one_snapshot,
     a_backup_that_is_not_read_ends_once_it_costs_space,
 }
@@ -79,15 +80,23 @@ async fn a_snapshot_that_hangs_is_shown_and_keeps_no_long_log() -> Rc<World> {
 }
 
 async fn a_follower_whose_checkpoint_hangs_does_not_fill_its_disk() -> Rc<World> {
+    on_a_small_volume(HUNG_STATE).await
+}
+
+async fn nor_does_one_whose_checkpoints_are_slow() -> Rc<World> {
+    on_a_small_volume(OnNode::Slow(Part::State, 2_000_000)).await
+}
+
+async fn on_a_small_volume(fault: OnNode) -> Rc<World> {
     let world = World::serving(short_log(3)).await;
     let [leader, sick, _] = world.roles();
     let opened = observer::opened(sick);
-    world.trouble(sick, OnNode::Full(kernel::volume_bytes(sick) + 2 * RESERVE_BYTES));
-    world.trouble(sick, HUNG_STATE);
+    world.trouble(sick, OnNode::Full(kernel::volume_bytes(sick) + 5 * RESERVE_BYTES / 2));
+    world.trouble(sick, fault);
 
-    // Small commands, as a real reserve holds far more than is on its way to a follower.
-    for _ in 0..12 {
-        add_rows(&world, 30, 8000).await;
+    // A real reserve also takes the writes of several seconds. Two rows fill a segment.
+    for _ in 0..15 {
+        add_rows(&world, 8, 30_000).await;
         sleep(SECOND).await;
     }
     world.reaches(leader, Mark::MemberLeftBehind).await;
