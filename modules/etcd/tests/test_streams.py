@@ -3,6 +3,7 @@
 import contextlib
 import json
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -122,8 +123,9 @@ def test_without_a_majority_only_streams_that_asked_for_a_leader_end(pool, leads
                     with pytest.raises(grpc.RpcError, match="etcdserver: no leader"):
                         stream.read()
                 late = patient.watch(key=b"a")
-                # The outage lasts longer than other calls wait.
+                # The outage lasts longer than any call waits.
                 for _ in range(2):
+                    time.sleep(10)
                     assert request(port, "/v3/kv/range", {"key": "YQ=="}).status >= 500
                 patient.watcher.send(progress_request={})
                 assert patient.watcher.read().header.revision == revision

@@ -21,6 +21,11 @@ const ELECTIONS: u32 = 10;
 /// An ordinary failover takes fewer election timeouts.
 const FAILOVER_ELECTIONS: u32 = 3;
 
+/// How long calls wait for a leader: as long as a failover with a split vote takes.
+pub(super) fn calls_wait(election: Duration) -> Duration {
+    election.max(INTERVAL) * (FAILOVER_ELECTIONS + 1)
+}
+
 /// The last confirmation of the leader.
 #[derive(Debug)]
 pub(crate) struct Leadership {
@@ -48,10 +53,10 @@ impl Leadership {
         self.failing_since.get_or_insert(begun);
     }
 
-    /// Whether confirmations have failed for longer than a failover with a split vote takes. The
-    /// age of the last one would also count a pause of this process.
+    /// Whether confirmations have failed for longer than calls wait. The age of the last one would
+    /// also count a pause of this process.
     pub(super) fn keeps_failing(&self, election: Duration, now: Instant) -> bool {
-        let limit = election.max(INTERVAL) * (FAILOVER_ELECTIONS + 1);
+        let limit = calls_wait(election);
         self.failing_since.is_some_and(|since| now.saturating_duration_since(since) > limit)
     }
 

@@ -127,6 +127,18 @@ impl Quorum {
         Err(ServiceError::cut_off())
     }
 
+    /// The same for a query, which also needs the leader's entries. This node has them up to `last`.
+    pub(crate) fn expect_entries_soon(&self, last: u64) -> Result<()> {
+        self.expect_leader_soon()?;
+
+        let missing_for = self.lag(last);
+        if missing_for <= confirmed::calls_wait(self.cluster.election_timeout()) {
+            return Ok(());
+        }
+        let seconds = missing_for.as_secs();
+        Err(ServiceError::NotReady(format!("it lacks entries that were committed {seconds} s ago")))
+    }
+
     /// Whether this node has applied what was committed a moment ago; if not, why.
     pub(crate) fn expect_caught_up(&self) -> Result<(), String> {
         self.lag.lock().check(self.applied.published(), Instant::now())
@@ -253,7 +265,9 @@ impl Quorum {
             match self.confirm_leader().await {
                 Ok(committed) => self.confirmed.lock().confirm(committed, Instant::now()),
                 Err(_) => {
-                    self.confirmed.lock().fail(begun);
+                    // If it took longer than its timeout, this process was paused.
+                    let pause = begun.elapsed().saturating_sub(ASK_TIMEOUT);
+                    self.confirmed.lock().fail(begun + pause);
                     ticks.reset_after(confirmed::RETRY_INTERVAL);
                 }
             }

@@ -199,7 +199,7 @@ impl Reads {
         }
         let mut error = NoLeader;
         loop {
-            self.quorum.expect_leader_soon()?;
+            self.quorum.expect_entries_soon(self.volume.log().range().end.saturating_sub(1))?;
             let leader = self.cluster.leader();
             let index = self.quorum.read_index();
             match tokio::time::timeout_at(deadline.into(), index).await {

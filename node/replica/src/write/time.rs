@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use balsa_consensus::cluster::Leader;
 use balsa_engine::marks::Mark;
 use balsa_protocol::command::Tick;
 use balsa_protocol::command::command::Kind;
@@ -19,7 +20,8 @@ impl Writes {
             let (outage, leader) = (self.quorum.outages().next().await, self.cluster.leader());
             match self.index_with_present_time().await {
                 Ok(index) => self.quorum.outages().note_renewed(outage, index),
-                Err(_) => self.cluster.leader_change(&leader, RETRY_DELAY).await,
+                Err(_) if leader == Leader::This => tokio::time::sleep(RETRY_DELAY).await,
+                Err(_) => self.cluster.leader_change(&leader, COMMAND_TIMEOUT).await,
             }
         }
     }

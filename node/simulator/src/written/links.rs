@@ -183,6 +183,9 @@ async fn a_follower_that_accepts_no_connections_is_not_ready_and_ends_its_watche
     let ended = ended.await.expect("a watch that misses changes ends");
     assert!(matches!(ended, Err(Error::Interrupted(_))), "{ended:?}");
     world.has_metric(deaf, "balsa_ready", 0).await;
+
+    let error = refusal(deaf, LAST, Kind::Query(Read::Linearizable), RECOVERY).await;
+    assert!(error.contains("it lacks entries"), "{error}");
     world
 }
 
@@ -201,17 +204,26 @@ async fn calls_that_wait_for_a_silent_leader_go_to_the_new_one_at_once() -> Rc<W
     world
 }
 
+/// The `NOT_READY` with which a node answers one patient attempt within `limit`.
+async fn refusal(node: usize, path: &str, kind: Kind, limit: Duration) -> String {
+    let client = World::client_of([node], CLIENT_PORT, 6 * RECOVERY);
+    let call = Call { path: path.into(), request: Default::default(), kind };
+    let requests = stream::iter([request(SINGLE[1], 0, 0)]);
+    let attempt = async { client.stream(&call, requests).await?.next().await };
+
+    let error = timeout(limit, attempt).await.expect(path).expect_err(path).to_string();
+    assert!(error.contains("NOT_READY"), "{error}");
+    error
+}
+
 async fn a_node_that_is_cut_off_soon_refuses_all_but_stale_reads() -> Rc<World> {
     let world = World::serving(Scenario::plain(3)).await;
     for role in [1, 0] {
         let node = world.roles::<3>()[role];
         let client = World::client_of([node], CLIENT_PORT, 6 * RECOVERY);
         let refuses = async |path: &str, kind, limit| {
-            let call = Call { path: path.into(), request: Default::default(), kind };
-            let requests = stream::iter([request(SINGLE[1], 0, 0)]);
-            let attempt = async { client.stream(&call, requests).await?.next().await };
-            let error = timeout(limit, attempt).await.expect(path).expect_err(path).to_string();
-            assert!(error.contains("has had no leader") && error.contains("NOT_READY"), "{error}");
+            let error = refusal(node, path, kind, limit).await;
+            assert!(error.contains("has had no leader"), "{error}");
         };
 
         world.cut(&[node], &[0, 1, 2]);
