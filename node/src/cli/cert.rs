@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use super::output::time;
-use super::{Error, Exit, Terminal, file_error};
+use super::{Error, Exit, Terminal, file_error, no_global_dir};
 
 /// Names in each node's certificate: those for clients on the same machine, and `balsa`, which
 /// clients with a list of addresses expect (docs/modules/clients.md).
@@ -35,6 +35,7 @@ pub(super) enum Command {
         nodes: Nodes,
     },
     /// Create a certificate for the client cert:NAME, in NAME.crt and NAME.key
+    #[command(arg = no_global_dir())]
     Client {
         name: String,
         /// The directory with the CA
@@ -42,6 +43,7 @@ pub(super) enum Command {
         dir: PathBuf,
     },
     /// Create or renew the nodes' certificate, and print it as a Secret for kubectl apply -f -
+    #[command(arg = no_global_dir())]
     Secret {
         /// The directory with the CA, which is created if there is none
         #[arg(long, value_name = "DIR", default_value = "tls")]

@@ -147,6 +147,15 @@ struct Global {
     output: Format,
 }
 
+/// Keeps the global `--dir` out of a command that has a `--dir` of its own.
+///
+/// clap copies a global argument into each command that has none with its id, and shares the values
+/// of all that have it. So the command's own flag needs another id, or `BALSA_DIR` would set it, and
+/// this placeholder takes the global one. It cannot be typed, because `=` ends a flag's name.
+fn no_global_dir() -> clap::Arg {
+    clap::Arg::new("local_dir").long("dir=").hide(true)
+}
+
 // clap identifies arguments by their field, and subcommands have a field `key` too.
 #[derive(Debug, Default, clap::Args)]
 struct Credentials {

@@ -12,7 +12,7 @@ use super::generate::Code;
 use super::language::Language;
 use super::sdk::SdkCopy;
 use super::workspace::Exclusion;
-use crate::cli::{Error, Exit, Terminal, file_error};
+use crate::cli::{Error, Exit, Terminal, file_error, no_global_dir};
 
 /// `{{name}}`, `{{snake}}`, `{{service}}` and `{{module}}` stand for names of the new module.
 const RUST: &[(&str, &str)] = &[
@@ -59,6 +59,7 @@ const PNPM: (&str, &str) =
 const NAME_BYTES_MAX: usize = 63;
 
 #[derive(Debug, clap::Args)]
+#[command(arg = no_global_dir())]
 pub(crate) struct Args {
     /// Name of the module and its package: lower-case letters, digits, - and _
     #[arg(value_name = "NAME", value_parser = check_name)]

@@ -143,6 +143,21 @@ fn the_arguments_of_all_commands_are_consistent() {
 }
 
 #[test]
+fn a_commands_own_dir_is_not_that_of_the_local_cluster() {
+    for command in ["module new shop", "cert client ann", "cert secret"] {
+        for own in ["", "--dir own", "--dir=own"] {
+            let line = format!("balsa --dir local {command} {own}");
+            let args = parse(line.split_whitespace().map(Into::into)).unwrap();
+            assert_eq!(args.global.local_dir, Some("local".into()), "{line}");
+
+            let parsed = format!("{:?}", args.command);
+            assert!(!parsed.contains("local"), "{parsed}");
+            assert_eq!(parsed.contains("own"), !own.is_empty(), "{parsed}");
+        }
+    }
+}
+
+#[test]
 fn help_is_a_result_and_lists_the_exit_codes() {
     let ran = Shell::new(&["--help"]).run().exits(Exit::Ok);
     for code in 0..=5 {
