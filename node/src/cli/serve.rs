@@ -33,6 +33,8 @@ use super::output::printable;
 use super::{Error, Exit};
 
 #[derive(Debug, Clone, clap::Args)]
+// clap names a group after each struct, and this one is a part of others of the same name.
+#[group(skip)]
 pub(super) struct Args {
     /// The configuration, the same file for every node [default: the environment only]
     #[arg(long, env = CONFIG, value_name = "FILE")]
