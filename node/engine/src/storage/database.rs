@@ -448,6 +448,9 @@ impl OpenFile {
         let pages = Arc::new(pages);
         let backend = Backend(pages.clone());
         let redb = redb::Builder::new().set_cache_size(cache_bytes).create_with_backend(backend)?;
+        // With its assertions, redb has just read all pages, and kept any of them.
+        pages.forget_fetched();
+
         let read_ahead = Arc::default();
         Ok(Self { redb: Arc::new(redb), pages, cache_bytes, read_ahead, threads: Vec::new() })
     }

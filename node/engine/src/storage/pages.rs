@@ -154,6 +154,11 @@ impl Pages {
         self.fetched_bytes.load(Ordering::Relaxed)
     }
 
+    /// Begins that count anew.
+    pub(super) fn forget_fetched(&self) {
+        self.fetched_bytes.store(0, Ordering::Relaxed);
+    }
+
     /// Reads and verifies pages, and reports damage.
     pub(super) fn fetch(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
         self.read(offset, pages).map_err(|error| self.condemn(error))

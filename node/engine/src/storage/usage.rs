@@ -46,7 +46,7 @@ impl Usage {
 }
 
 /// The live and the reusable bytes, if the last commit has them.
-pub(super) fn stored(redb: &redb::Database) -> Result<(Option<u64>, Option<u64>), Error> {
+pub(super) fn stored(redb: &impl ReadableDatabase) -> Result<(Option<u64>, Option<u64>), Error> {
     let table = match redb.begin_read()?.open_table(FILE) {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok((None, None)),
         table => table?,

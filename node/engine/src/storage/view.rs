@@ -18,11 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use redb::{ReadOnlyTable, ReadableDatabase, TableHandle};
 
-use super::bypass::{self, Bypass};
 use super::database::STATE;
 use super::layer::Layer;
 use super::pages::Pages;
-use super::{Error, Overlay, Row, usage};
+use super::{Error, Overlay, Row, bypass, usage};
 
 /// Rows of other batches that a scan steps over before they count like tombstones. There are many
 /// only while an old view is held.
@@ -45,8 +44,6 @@ pub(super) type Table = ReadOnlyTable<&'static [u8], &'static [u8]>;
 /// The rows of the file as of one checkpoint.
 pub(super) struct Base {
     pub(super) table: Table,
-    /// If `table` is read past the cache.
-    _bypass: Option<Bypass>,
     /// That of its commit.
     pub(super) root: Vec<u8>,
     /// Whether a scan of all rows would displace others from the cache.
@@ -67,8 +64,7 @@ impl Base {
     ) -> Result<Arc<Self>, Error> {
         let commit = pages.committed();
         Ok(Arc::new(Self {
-            table: pages.guard(|| open_table(redb))?,
-            _bypass: None,
+            table: pages.guard(|| open_table(&**redb))?,
             root: commit.root().to_vec(),
             exceeds_cache: commit.file_bytes > cache_bytes as u64,
             pages: pages.clone(),
@@ -81,12 +77,11 @@ impl Base {
         if !self.exceeds_cache {
             return Ok(self.clone());
         }
-        let Some((table, bypass)) = self.pages.guard(|| bypass::open(self))? else {
+        let Some(table) = self.pages.guard(|| bypass::open(self))? else {
             return Ok(self.clone());
         };
         Ok(Arc::new(Self {
             table,
-            _bypass: Some(bypass),
             root: self.root.clone(),
             exceeds_cache: false,
             pages: self.pages.clone(),
@@ -97,7 +92,7 @@ impl Base {
 }
 
 /// The rows of the last commit.
-pub(super) fn open_table(redb: &redb::Database) -> Result<Table, Error> {
+pub(super) fn open_table(redb: &impl ReadableDatabase) -> Result<Table, Error> {
     match redb.begin_read()?.open_table(STATE) {
         Err(redb::TableError::TableDoesNotExist(_)) => Err(Error::UnknownLayout),
         table => Ok(table?),
@@ -116,7 +111,7 @@ impl ReadView {
 
     /// The bytes of all rows in the file, unless an earlier release has written it last.
     pub fn live_bytes(&self) -> Result<Option<u64>, Error> {
-        self.base.pages.guard(|| Ok(usage::stored(&self.base.redb)?.0))
+        self.base.pages.guard(|| Ok(usage::stored(&*self.base.redb)?.0))
     }
 
     /// The value under `key`.
