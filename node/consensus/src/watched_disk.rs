@@ -103,6 +103,10 @@ impl File for WatchedFile {
         self.disk.watch(|| self.file.read_at(buffer, offset))
     }
 
+    fn read_from_disk(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.disk.watch(|| self.file.read_from_disk(buffer, offset))
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.unsynced_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.disk.written_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);

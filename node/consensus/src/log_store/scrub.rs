@@ -9,11 +9,12 @@ use balsa_engine::storage::SCRUB_BYTES_PER_SECOND;
 use tokio::time::sleep;
 
 use super::LogHandle;
+use super::dir::Dir;
 use super::error::{Damage, Error};
 use super::receipt::{Place, RECEIPT};
 use super::record::{FRAME_BYTES, Frame, Key};
 use super::recover::read_salt;
-use super::segment::Segment;
+use super::segment::{META, Segment, segment_name};
 use crate::start::blocking;
 
 /// Bytes that are read at once, unless a record is larger.
@@ -45,9 +46,7 @@ impl LogHandle {
             let (mut at, is_live) = (0, || self.0.view.lock().index.has_segment(number));
             while at < end && is_live() {
                 let log = self.clone();
-                let step = move || log.verify_step((number, at), end, file_bytes);
-                // One bad read may be a passing fault of the memory or of the way to the disk.
-                match blocking(move || step().or_else(|_| step())).await {
+                match blocking(move || log.verify_or_repeat((number, at), end, file_bytes)).await {
                     Ok(next) => at = next,
                     Err(error) if is_live() => return Err(self.noted(missing(error))),
                     Err(_) => {}
@@ -59,11 +58,21 @@ impl LogHandle {
         }
         let (dir, receipt) = (self.0.dir.clone(), self.0.dir.path.join(RECEIPT));
         let opened = blocking(move || {
+            uncache(&dir, META);
             read_salt(&dir)?;
             // Each batch overwrites the receipt, so only its name can stay damaged.
             dir.disk.open(&receipt).map(drop).map_err(Error::io("open", &receipt))
         });
         opened.await.map_err(|error| self.noted(missing(error)))
+    }
+
+    /// One bad read may be a passing fault of the memory or of the way to the disk.
+    fn verify_or_repeat(&self, place: Place, end: u64, expected: u64) -> Result<u64, Error> {
+        self.verify_step(place, end, expected).or_else(|_| {
+            // The repair reads through the page cache, where a sound copy would hide the damage.
+            uncache(&self.0.dir, &segment_name(place.0));
+            self.verify_step(place, end, expected)
+        })
     }
 
     /// Verifies some records of a segment whose last one ends at `end`. Returns where the next is.
@@ -89,6 +98,13 @@ impl LogHandle {
             }
             at = next;
         }
+    }
+}
+
+/// Drops a whole file from the page cache. The read that follows reports any error.
+fn uncache(dir: &Dir, name: &str) {
+    if let Ok(file) = dir.disk.open(&dir.path.join(name)) {
+        file.uncache(0, u64::from(u32::MAX));
     }
 }
 

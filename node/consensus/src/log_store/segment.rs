@@ -1,5 +1,6 @@
 //! A segment: one file of the log.
 
+use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -80,19 +81,23 @@ impl Segment {
     /// Fills `buffer` from `offset`. Bytes that cannot be read twice in a row are damaged.
     pub(super) fn read(&self, buffer: &mut [u8], offset: u64) -> Result<(), Error> {
         let read = self.file.read_at(buffer, offset).or_else(|_| self.file.read_at(buffer, offset));
-        read.map_err(|error| match is_unreadable(&error) {
-            true => self.damaged(offset, Damage::Unreadable(error.to_string())),
-            false => Error::io("read", &self.path)(error),
-        })
+        read.map_err(|error| self.read_error(offset, error))
     }
 
-    /// Reads past the page cache.
+    /// The same past the page cache.
     pub(super) fn read_from_disk(&self, offsets: Range<u64>) -> Result<Vec<u8>, Error> {
-        let mut bytes = vec![0; (offsets.end - offsets.start) as usize];
-        // The system drops only whole pages.
-        let start = offsets.start - offsets.start % ZERO_WRITE_BYTES as u64;
-        self.file.uncache(start, offsets.end.next_multiple_of(ZERO_WRITE_BYTES as u64) - start);
-        self.read(&mut bytes, offsets.start).map(|()| bytes)
+        let Range { start, end } = offsets;
+        let mut bytes = vec![0; (end - start) as usize];
+        let read = self.file.read_from_disk(&mut bytes, start);
+        let read = read.or_else(|_| self.file.read_from_disk(&mut bytes, start));
+        read.map(|()| bytes).map_err(|error| self.read_error(start, error))
+    }
+
+    fn read_error(&self, offset: u64, error: io::Error) -> Error {
+        match is_unreadable(&error) {
+            true => self.damaged(offset, Damage::Unreadable(error.to_string())),
+            false => Error::io("read", &self.path)(error),
+        }
     }
 
     /// Writes without syncing.

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::num::NonZero;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -81,6 +81,32 @@ impl Platform for Linux {
 
     fn prefetch(&self, file: &File, offset: u64, bytes: u64) {
         let _ = fadvise(file, offset, NonZero::new(bytes), Advice::WillNeed);
+    }
+
+    fn read_direct(&self, file: &File, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
+        // The flag would affect all users of `file`. This path also leads to a renamed file.
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+        let Ok(direct) = File::options().read(true).custom_flags(libc::O_DIRECT).open(path) else {
+            return Ok(false);
+        };
+
+        // The offset, the length and the memory must all be aligned.
+        let page = page_size();
+        let Range { start, end } = whole_pages(offset..offset + buffer.len() as u64, page as u64);
+        let (skipped, length) = ((offset - start) as usize, (end - start) as usize);
+        let mut memory = vec![0_u8; length + page];
+        let padding = memory.as_ptr().align_offset(page);
+        let pages = &mut memory[padding..][..length];
+
+        match direct.read_at(pages, start) {
+            Ok(read) if read >= skipped + buffer.len() => {
+                buffer.copy_from_slice(&pages[skipped..][..buffer.len()]);
+                Ok(true)
+            }
+            Err(error) if self.is_data_loss(&error) => Err(error),
+            // Some file systems take the flag, and refuse the read.
+            _ => Ok(false),
+        }
     }
 
     fn uncache(&self, file: &File, offset: u64, bytes: u64) {

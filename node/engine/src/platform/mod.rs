@@ -62,7 +62,13 @@ pub trait Platform {
     /// Advises the system to read a part of `file` into its cache. Without it, scans are slower.
     fn prefetch(&self, _file: &File, _offset: u64, _bytes: u64) {}
 
-    /// Advises the system to drop a part of `file` from its cache. Without it, damage on the disk
+    /// Fills `buffer` from the disk, and leaves the system's cache as it is. `false` if that is not
+    /// possible, or if the file is too short.
+    fn read_direct(&self, _file: &File, _buffer: &mut [u8], _offset: u64) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// Advises the system to drop a part of `file` from its cache. Without both, damage on the disk
     /// is found only after the system has evicted the page.
     fn uncache(&self, _file: &File, _offset: u64, _bytes: u64) {}
 

@@ -1,9 +1,14 @@
 //! The fallback, compared with Linux.
 
+use std::fs;
+use std::io::{ErrorKind, Read};
 use std::process::Command;
+
+use nix::sys::resource::{UsageWho, getrusage};
 
 use super::linux::{Linux, whole_pages};
 use super::{Platform, Portable};
+use crate::storage::File;
 
 #[test]
 fn the_fallback_gives_the_golden_digests_and_fuel() {
@@ -31,4 +36,55 @@ fn a_page_of_the_state_is_uncached_with_the_kernels_page_that_holds_it() {
     assert_eq!(whole_pages(20_480..24_576, 4096), 20_480..24_576);
     assert_eq!(whole_pages(20_480..24_576, 16_384), 16_384..32_768);
     assert_eq!(whole_pages(61_440..69_632, 65_536), 0..131_072);
+}
+
+/// A synced file and its content. It is beside this program, since `/tmp` may be in memory.
+fn file_on_disk(bytes: usize) -> (fs::File, Vec<u8>) {
+    let file = tempfile::tempfile_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+    let content: Vec<_> = (0..bytes).map(|at| (at % 251) as u8).collect();
+    file.write_at(&content, 0).unwrap();
+    file.sync().unwrap();
+    (file, content)
+}
+
+/// The bytes that `work` reads from a disk.
+fn disk_bytes(work: impl FnOnce()) -> u64 {
+    let before = getrusage(UsageWho::RUSAGE_THREAD).unwrap().block_reads();
+    work();
+    512 * (getrusage(UsageWho::RUSAGE_THREAD).unwrap().block_reads() - before) as u64
+}
+
+#[test]
+fn a_page_comes_from_the_disk_after_another_program_has_read_the_file() {
+    let (mut file, _) = file_on_disk(32 << 20);
+    file.uncache(0, 32 << 20);
+    if disk_bytes(|| _ = file.read_to_end(&mut Vec::new()).unwrap()) == 0 {
+        return balsa_skip::skipped("a file system that counts reads");
+    }
+
+    for offset in (0..32).map(|mib| (mib << 20) + 8192) {
+        let read = disk_bytes(|| file.read_from_disk(&mut [0; 4096], offset).unwrap());
+        assert!(read >= 4096, "the page at {offset} came from the cache");
+    }
+}
+
+#[test]
+fn any_part_of_a_file_can_be_read_from_the_disk() {
+    let (file, content) = file_on_disk(10_000);
+    for part in [0..1, 4096..8192, 4095..8193, 9000..10_000, 0..10_000] {
+        let mut bytes = vec![0; part.len()];
+        file.read_from_disk(&mut bytes, part.start as u64).unwrap();
+        assert!(bytes == content[part.clone()], "{part:?}");
+    }
+
+    let beyond = file.read_from_disk(&mut [0; 2], 9999).unwrap_err();
+    assert_eq!(beyond.kind(), ErrorKind::UnexpectedEof);
+}
+
+#[test]
+fn a_file_system_without_direct_reads_is_read_all_the_same() {
+    let (file, mut bytes) = (fs::File::open("/proc/version").unwrap(), [0; 5]);
+    assert!(!Linux.read_direct(&file, &mut bytes, 0).unwrap());
+    file.read_from_disk(&mut bytes, 0).unwrap();
+    assert_eq!(&bytes, b"Linux");
 }

@@ -76,7 +76,14 @@ pub trait File: Debug + Send + Sync {
     fn prefetch(&self, _offset: u64, _bytes: u64) {}
 
     /// Advises the system to drop a part from its cache, so that the next read is from the disk.
+    /// Linux keeps a large unit of its cache (a folio) that is only partly in the range, and any
+    /// program that reads the file from end to end creates those.
     fn uncache(&self, _offset: u64, _bytes: u64) {}
+
+    /// Like [`read_at`](Self::read_at), but past the system's cache if possible.
+    fn read_from_disk(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_at(buffer, offset)
+    }
 }
 
 /// The real file system.
@@ -181,6 +188,14 @@ impl File for fs::File {
 
     fn uncache(&self, offset: u64, bytes: u64) {
         platform::current().uncache(self, offset, bytes);
+    }
+
+    fn read_from_disk(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if platform::current().read_direct(self, buffer, offset)? {
+            return Ok(());
+        }
+        self.uncache(offset, buffer.len() as u64);
+        self.read_exact_at(buffer, offset)
     }
 
     fn write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {

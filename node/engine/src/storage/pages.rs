@@ -38,6 +38,9 @@ use crate::read_ahead;
 /// The size of redb's header.
 pub(super) const HEADER_BYTES: usize = 320;
 
+/// A way to read a file: through the system's cache, or past it.
+type Read = fn(&(dyn File + 'static), &mut [u8], u64) -> io::Result<()>;
+
 /// An open state file. It has no locks on the disk: the data directory has one.
 pub(super) struct Pages {
     file: Box<dyn File>,
@@ -161,7 +164,8 @@ impl Pages {
 
     /// Reads and verifies pages, and reports damage.
     pub(super) fn fetch(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
-        self.read(offset, pages).map_err(|error| self.condemn(error))
+        let read = self.read_once(File::read_at, offset, pages);
+        read.or_else(|_| self.read_again(offset, pages)).map_err(|error| self.condemn(error))
     }
 
     /// Lets the system begin to read these parts of the file.
@@ -173,21 +177,18 @@ impl Pages {
 
     /// Reads and verifies pages, from the disk itself if possible. Does not report damage.
     pub(super) fn read_from_disk(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
-        self.file.uncache(offset, pages.len() as u64);
-        self.read(offset, pages)
+        let read = self.read_once(File::read_from_disk, offset, pages);
+        read.or_else(|_| self.read_again(offset, pages))
     }
 
-    /// Reads and verifies pages. One bad read may be a passing fault of the memory or of the way to
+    /// Repeats a failed read. One bad read may be a passing fault of the memory or of the way to
     /// the disk, so only the second one counts. A page that cannot be read is damaged too, if the
     /// disk itself works: that is a bad sector, or a checksum of the file system.
-    fn read(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
-        if self.read_once(offset, pages).is_ok() {
-            return Ok(());
-        }
-        self.file.uncache(0, PAGE_BYTES as u64);
-        let disk_works = self.file.read_at(&mut [0], 0).is_ok();
+    fn read_again(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
+        let disk_works = self.file.read_from_disk(&mut [0], 0).is_ok();
+        // The system may have a bad copy.
         self.file.uncache(offset, pages.len() as u64);
-        self.read_once(offset, pages).map_err(|error| match error {
+        self.read_once(File::read_from_disk, offset, pages).map_err(|error| match error {
             Error::Io { path, source, .. }
                 if disk_works && crate::platform::current().is_data_loss(&source) =>
             {
@@ -198,9 +199,9 @@ impl Pages {
         })
     }
 
-    fn read_once(&self, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
+    fn read_once(&self, read: Read, offset: u64, pages: &mut [u8]) -> Result<(), Error> {
         let path = || self.path.lock().clone();
-        let read = self.file.read_at(pages, offset);
+        let read = read(&*self.file, pages, offset);
         read.map_err(|error| read_error(&path(), offset, error))?;
         for (page, bytes) in numbered(offset, pages) {
             if sum(bytes) != self.sums.read().get(page) {
@@ -217,7 +218,6 @@ impl Pages {
             io::ErrorKind::NotFound => damaged(&path, "the file is missing"),
             _ => io_error("open", &path)(error),
         })?;
-        file.uncache(0, PAGE_BYTES as u64);
         let (stamp, sums) = {
             let sums_file = self.sums_file.lock();
             let (stamp, commit) =

@@ -55,6 +55,6 @@ pub(super) fn first_sector(file: &dyn File, path: &Path) -> Result<[u8; SECTOR_B
     match size {
         0 => Err(damaged(path, "the file is empty")),
         _ if size < SECTOR_BYTES as u64 => Err(damaged(path, format!("it has only {size} bytes"))),
-        _ => file.read_at(&mut sector, 0).map(|()| sector).map_err(io_error("read", path)),
+        _ => file.read_from_disk(&mut sector, 0).map(|()| sector).map_err(io_error("read", path)),
     }
 }

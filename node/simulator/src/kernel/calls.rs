@@ -399,6 +399,10 @@ calls! {
             // Its numbers are not simulated.
             return answer(Err(libc::ENOENT));
         }
+        if flags & libc::O_DIRECT != 0 {
+            // As on some file systems. Such reads would wait for the real disk.
+            return answer(Err(libc::EINVAL));
+        }
         let Some(path) = on_volume(path) else { return real() };
         let is_new = || flags & libc::O_CREAT != 0 && !path.exists();
         let operation = if is_new() { Operation::Name } else { Operation::Read };
