@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -31,6 +31,9 @@ const CREDIT_MIN: u32 = 200;
 /// How far a [`Window`] reaches. Its pages must stay in the cache until they are used.
 const WINDOW_ITEMS: usize = 256;
 
+static WAITS: AtomicU64 = AtomicU64::new(0);
+static WAITED_MICROS: AtomicU64 = AtomicU64::new(0);
+
 thread_local! {
     /// Jobs that the waits of this thread have paid for, and that no [`ReadAhead`] knows of yet.
     static EARNED: Cell<u32> = const { Cell::new(0) };
@@ -49,8 +52,15 @@ pub(crate) fn timed<T>(bytes: usize, read: impl FnOnce() -> T) -> (T, bool) {
         let jobs = took.min(WAIT_MAX).div_duration_f32(JOB_TIME) as u32;
         EARNED.set(JOBS_MAX.min(EARNED.get() + jobs));
         COLD_BYTES.set(COLD_BYTES.get() + bytes);
+        WAITS.fetch_add(1, Relaxed);
+        WAITED_MICROS.fetch_add(took.as_micros() as u64, Relaxed);
     }
     (result, has_waited)
+}
+
+/// How many reads of a state file in this process have waited for the disk, and how long in all.
+pub fn waits() -> (u64, Duration) {
+    (WAITS.load(Relaxed), Duration::from_micros(WAITED_MICROS.load(Relaxed)))
 }
 
 type Read = dyn Fn() -> Result<(), HostFault> + Send + Sync;

@@ -185,6 +185,10 @@ metrics! {
     storage_bytes: Gauges, "Size on disk";
     storage_cache_limit_bytes: Gauge, "Limit of the state's cache";
     storage_dirty_bytes: Gauge, "Changes of the state since the last checkpoint";
+    storage_read_waits: Counter,
+        "Reads of the state that waited for the disk, without scrubs and full scans";
+    storage_read_wait_seconds: Counter<f64, AtomicU64>,
+        "Time of those reads of the state that waited for the disk";
     disk_stall_seconds: Seconds, "How long the oldest operation on the disk has been waiting";
     scrub_read_bytes: Counter, "Bytes of the state that the scrub has verified";
     scrub_passes: Counter, "Times that the scrub has verified the whole state";

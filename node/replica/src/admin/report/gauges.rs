@@ -5,6 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use balsa_consensus::heal;
 use balsa_engine::inspect::collections::{DONE, kind};
+use balsa_engine::read_ahead;
 use balsa_protocol::admin;
 use balsa_protocol::ids::short;
 use balsa_protocol::limits::{PENDING_COMMANDS_MAX, PENDING_QUERIES_MAX, STREAMS_MAX};
@@ -40,6 +41,13 @@ fn set_archive_gauges(metrics: &Metrics, archive: Option<&admin::ArchiveStatus>)
     }
 }
 
+fn set_read_waits(metrics: &Metrics) {
+    let (waits, time) = read_ahead::waits();
+    metrics.storage_read_waits.inner().store(waits, Ordering::Relaxed);
+    let bits = time.as_secs_f64().to_bits();
+    metrics.storage_read_wait_seconds.inner().store(bits, Ordering::Relaxed);
+}
+
 impl Report {
     /// Sets every gauge to its present value.
     pub(crate) fn set_gauges(&self, metrics: &Metrics) {
@@ -49,6 +57,7 @@ impl Report {
         self.set_raft_gauges(metrics, &status);
         self.set_member_gauges(metrics, &status);
         self.set_storage_gauges(metrics);
+        set_read_waits(metrics);
         self.set_damage_gauges(metrics);
         self.set_queue_gauges(metrics);
         self.set_health_gauges(metrics);
