@@ -1,23 +1,29 @@
 //! Threads that read what another thread will need, so that reads from the disk overlap.
 //!
 //! Their jobs only warm the caches, so each may be late or left out. Waits for the disk pay for
-//! jobs: without waits there is no job and no thread.
+//! jobs: without waits there is no job and no thread. They leave enough threads for other work:
+//! see [`Share`].
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, Once};
 
 use crate::measure::Stopwatch;
+use crate::platform::allowance::Allowance;
 use crate::wasm::{self, HostFault};
 
 /// Of one [`ReadAhead`], and so its reads at once.
 pub(crate) const THREADS_MAX: u32 = 16;
+/// Commands, queries and checkpoints each have a [`ReadAhead`].
+const KINDS: u32 = 3;
+/// A thread ends after this time without a job.
+const IDLE_MAX: Duration = Duration::from_secs(1);
 /// A read that takes this long was not from the kernel's cache.
 const WAIT_MIN: Duration = Duration::from_micros(50);
 /// Only this much of a wait counts, since the thread may have waited for a core instead.
@@ -89,8 +95,18 @@ impl fmt::Debug for Job {
 #[derive(Default)]
 pub(crate) struct ReadAhead(Arc<Pool>);
 
+/// The threads of a process that read ahead. The default is the share of this process.
+#[derive(Clone)]
+struct Share {
+    /// The limit of each [`ReadAhead`].
+    each: Arc<AtomicU32>,
+    /// The threads of all of them.
+    running: Arc<AtomicU32>,
+}
+
 #[derive(Default)]
 struct Pool {
+    share: Share,
     /// Jobs that are paid for.
     credit: AtomicU32,
     cold_bytes: AtomicUsize,
@@ -106,6 +122,34 @@ struct Queue {
     is_closed: bool,
 }
 
+impl Default for Share {
+    fn default() -> Self {
+        static OWN: LazyLock<Share> =
+            LazyLock::new(|| Share::new(Allowance::current().read_ahead_threads()));
+        OWN.clone()
+    }
+}
+
+impl Share {
+    fn new(threads: u64) -> Self {
+        let each = (threads / u64::from(KINDS)).min(THREADS_MAX.into()) as u32;
+        Self { each: Arc::new(each.into()), running: Arc::default() }
+    }
+
+    fn each(&self) -> u32 {
+        self.each.load(Relaxed)
+    }
+
+    /// Gives up half of the running threads for good, because the system has refused one. A limit
+    /// may be shared with other processes, or hidden, like that of a pod.
+    fn give_way(&self) {
+        let each = (self.running.load(Relaxed) / 2 / KINDS).max(1);
+        if self.each.fetch_min(each, Relaxed) > each {
+            tracing::warn!(threads = each * KINDS, "no thread is left, so fewer read ahead");
+        }
+    }
+}
+
 impl ReadAhead {
     /// Lets the waits of this thread since the last call pay for jobs.
     pub(crate) fn note_waits(&self) {
@@ -117,9 +161,9 @@ impl ReadAhead {
         self.0.cold_bytes.load(Relaxed)
     }
 
-    /// Whether another job is paid for.
+    /// Whether another job is paid for, and can get a thread.
     pub(crate) fn is_useful(&self) -> bool {
-        self.0.credit.load(Relaxed) > CREDIT_MIN
+        self.0.credit.load(Relaxed) > CREDIT_MIN && self.0.share.each() > 0
     }
 
     pub(crate) fn start(&self, job: Job) -> Job {
@@ -128,12 +172,14 @@ impl ReadAhead {
         if queue.jobs.len() < JOBS_MAX as usize {
             queue.jobs.push_back(Arc::downgrade(&job.0));
         }
-        if !self.0.more.notify_one() && queue.threads < THREADS_MAX {
+        if !self.0.more.notify_one() && queue.threads < self.0.share.each() {
             queue.threads += 1;
             drop(queue);
             let pool = self.0.clone();
-            // With fewer threads, fewer reads overlap.
-            let _ = wasm::spawn("read-ahead", move || pool.work());
+            if wasm::spawn("read-ahead", move || pool.work()).is_err() {
+                self.0.queue.lock().threads -= 1;
+                self.0.share.give_way();
+            }
         }
         job
     }
@@ -162,6 +208,7 @@ impl Pool {
     }
 
     fn work(&self) {
+        self.share.running.fetch_add(1, Relaxed);
         while let Some(read) = self.next() {
             // After a failed read, redb fails all others without naming the cause.
             if let Err(error) = read() {
@@ -169,17 +216,21 @@ impl Pool {
             }
             self.note_waits();
         }
+        self.share.running.fetch_sub(1, Relaxed);
     }
 
+    /// The next job of this thread; `None` if the thread must end.
     fn next(&self) -> Option<Arc<Read>> {
-        let mut queue = self.queue.lock();
-        while !queue.is_closed {
+        let (mut queue, mut is_idle) = (self.queue.lock(), false);
+        while !queue.is_closed && queue.threads <= self.share.each() {
             match queue.jobs.pop_front().map(|job| job.upgrade()) {
                 Some(Some(read)) => return Some(read),
                 Some(None) => {}
-                None => self.more.wait(&mut queue),
+                None if is_idle => break,
+                None => is_idle = self.more.wait_for(&mut queue, IDLE_MAX).timed_out(),
             }
         }
+        queue.threads -= 1;
         None
     }
 }
@@ -209,6 +260,8 @@ impl<T> Window<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
 
     /// How many jobs a window has made after each item.
@@ -224,6 +277,46 @@ mod tests {
             made.get()
         };
         (0..1000).map(advance).collect()
+    }
+
+    fn with_share(threads: u64) -> ReadAhead {
+        ReadAhead(Arc::new(Pool { share: Share::new(threads), ..Pool::default() }))
+    }
+
+    fn until(mut condition: impl FnMut() -> bool) {
+        let watch = Stopwatch::start();
+        while !condition() {
+            assert!(watch.stop().elapsed() < Duration::from_secs(120));
+            std::thread::park_timeout(Duration::from_millis(1));
+        }
+    }
+
+    #[test]
+    fn without_spare_threads_there_are_no_jobs() {
+        assert_eq!(jobs_made(&with_share(0), 300)[999], 0);
+    }
+
+    #[test]
+    fn busy_threads_give_way_and_idle_ones_end() {
+        let threads = with_share(36);
+        let share = &threads.0.share;
+        let (release, released) = mpsc::channel();
+        let released = Arc::new(Mutex::new(released));
+        let mut jobs = Vec::new();
+        for released in std::iter::repeat_n(released, 100) {
+            jobs.push(threads.start(Job::new(move || {
+                let _ = released.lock().recv();
+                Ok(())
+            })));
+        }
+        until(|| share.running.load(Relaxed) == 12);
+
+        share.give_way();
+        (0..12).for_each(|_| release.send(()).unwrap());
+        until(|| share.running.load(Relaxed) == 2);
+
+        drop(release);
+        until(|| share.running.load(Relaxed) == 0);
     }
 
     #[test]

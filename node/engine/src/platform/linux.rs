@@ -15,7 +15,9 @@ use libc::{SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RA
 use nix::sys::resource::{UsageWho, getrusage};
 use rustix::fs::{Advice, MemfdFlags, fadvise, memfd_create};
 use rustix::param::page_size;
-use rustix::process::{Signal, set_parent_process_death_signal, setpriority_process};
+use rustix::process::{
+    Resource, Signal, getrlimit, set_parent_process_death_signal, setpriority_process,
+};
 use rustix::thread::disable_transparent_huge_pages;
 
 use super::{Platform, Portable};
@@ -156,21 +158,31 @@ impl Platform for Linux {
         Some(fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
     }
 
+    fn threads_max(&self) -> Option<u64> {
+        let of_groups = group_limits("pids.max", ("pids", "pids.max"));
+        of_groups.into_iter().chain(getrlimit(Resource::Nproc).current).min()
+    }
+
     fn memory_bytes(&self) -> Option<u64> {
         let machine = rustix::system::sysinfo();
         let machine = machine.totalram as u64 * u64::from(machine.mem_unit);
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        // In a container, its own group is the root. The second file is of version 1.
-        let paths = groups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).chain([""]);
-        let limits = paths.flat_map(|path| {
-            [
-                format!("/sys/fs/cgroup{path}/memory.max"),
-                format!("/sys/fs/cgroup/memory{path}/memory.limit_in_bytes"),
-            ]
-        });
-        let limits = limits.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
-        Some(limits.fold(machine, u64::min))
+        let limits = group_limits("memory.max", ("memory", "memory.limit_in_bytes"));
+        Some(limits.into_iter().fold(machine, u64::min))
     }
+}
+
+/// The numbers in a file of this process's control groups. Version 1 has it below its controller.
+fn group_limits(file: &str, (controller, old_file): (&str, &str)) -> Vec<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    // In a container, its own group is the root.
+    let groups = groups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).chain([""]);
+    let paths = groups.flat_map(|group| {
+        [
+            format!("/sys/fs/cgroup{group}/{file}"),
+            format!("/sys/fs/cgroup/{controller}{group}/{old_file}"),
+        ]
+    });
+    paths.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok()).collect()
 }
 
 /// Widens `range` to pages of the kernel, which drops no page that is only partly in a range. On

@@ -5,6 +5,7 @@
 //!
 //! With `BALSA_TEST_PORTABLE` in its environment, a debug build uses the fallback on Linux too.
 
+pub mod allowance;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(all(test, target_os = "linux"))]
@@ -105,6 +106,11 @@ pub trait Platform {
     /// The host's name, which may be empty.
     fn host_name(&self) -> Option<String> {
         rustix::system::uname().nodename().to_str().ok().map(str::to_owned)
+    }
+
+    /// The threads that its container, service or user may have, if it can see a limit.
+    fn threads_max(&self) -> Option<u64> {
+        None
     }
 
     /// Memory that this process may use: that of its container or service, else of the machine.

@@ -10,18 +10,35 @@ use super::linux::{Linux, whole_pages};
 use super::{Platform, Portable};
 use crate::storage::File;
 
-#[test]
-fn the_fallback_gives_the_golden_digests_and_fuel() {
-    let tests = [
-        "fuel_costs_match_the_golden_file",
-        "digests_depend_on_everything",
-        "what_a_call_changes_in_its_instance_is_not_there_for_the_next",
-    ];
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.env("BALSA_TEST_PORTABLE", "1").args(tests);
+/// Tests of this program that compare digests and fuel with recorded ones.
+const GOLDEN: [&str; 3] = [
+    "fuel_costs_match_the_golden_file",
+    "digests_depend_on_everything",
+    "what_a_call_changes_in_its_instance_is_not_there_for_the_next",
+];
+
+/// Runs other tests of this program, after a command of the shell.
+fn assert_pass_after(prelude: &str, tests: &[&str]) {
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!(r#"{prelude} && exec "$@""#), "sh"]);
+    command.arg(std::env::current_exe().unwrap()).args(tests);
     let ran = command.env_remove("BALSA_BLESS").env_remove("UPDATE_GOLDENFILES").output().unwrap();
     let printed = String::from_utf8_lossy(&ran.stdout);
     assert!(printed.contains(&format!("ok. {} passed", tests.len())), "{printed}");
+}
+
+#[test]
+fn the_fallback_gives_the_golden_digests_and_fuel() {
+    assert_pass_after("export BALSA_TEST_PORTABLE=1", &GOLDEN);
+}
+
+#[test]
+fn a_small_address_space_gives_the_golden_digests_fuel_and_traps() {
+    let traps = [
+        "each_limit_of_fuel_has_its_recorded_outcome",
+        "each_way_to_misbehave_ends_as_it_should_every_time",
+    ];
+    assert_pass_after(&format!("ulimit -v {}", 16 << 20), &[&GOLDEN[..], &traps].concat());
 }
 
 #[test]

@@ -34,6 +34,7 @@ use super::run::Run;
 use super::{profile, scout, self_test, thread};
 use crate::measure::{ByMethod, RunMeter};
 use crate::platform;
+use crate::platform::allowance::Allowance;
 
 /// Elements of a module's table: functions whose address is taken. The kvstore has about 50.
 pub(super) const TABLE_ELEMENTS_MAX: usize = 10_000;
@@ -50,6 +51,12 @@ const COMPILED_MAX: usize = 8;
 /// are looked at, so more costs nothing; without, all of it is cleared by every call, so it is no
 /// more than a small module's data.
 const KEEP_RESIDENT_BYTES: (usize, usize) = (1024 * 1024, 64 * 1024);
+
+/// Address space of a slot in the pool: all that a module can address, so that its code needs no
+/// checks of bounds.
+const SLOT_BYTES: u64 = 4 << 30;
+/// Address space of an instance without the pool. A memory that outgrows it is moved, once.
+const UNPOOLED_BYTES: u64 = 32 << 20;
 
 /// What a module may use of WebAssembly: what `wasm32-wasip1` compilers emit by default, and SIMD.
 /// Threads, 64-bit memory, relaxed SIMD, tail calls (they would escape `stack.rs`), exceptions and
@@ -87,8 +94,8 @@ pub(super) struct Shared {
 }
 
 impl Engine {
-    /// Reserves address space for as many queries at once. Fails on a host where modules would not
-    /// run as on all others.
+    /// An engine for as many queries at once. Fails on a host where modules would not run as on
+    /// all others.
     pub fn new(query_slots: u32) -> Result<Self, HostFault> {
         let engine = Self::configured(query_slots, |_| ())?;
         self_test::run(&engine)?;
@@ -146,7 +153,7 @@ impl Engine {
         };
         let mut config = config(slots);
         change(&mut config);
-        let wasmtime = wasmtime::Engine::new(&config).map_err(fault)?;
+        let wasmtime = within_address_space(config, slots).map_err(fault)?;
         let mut linker = host::linker(&wasmtime).map_err(fault)?;
         if profiles {
             profile::link(&mut linker).map_err(fault)?;
@@ -197,6 +204,25 @@ impl fmt::Debug for Engine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Engine").finish_non_exhaustive()
     }
+}
+
+/// An engine with the pool of `config` if there is ample address space for it. Otherwise each
+/// instance maps its own memory, and code checks bounds. Outcomes and fuel are the same.
+fn within_address_space(mut config: Config, slots: u32) -> wasmtime::Result<wasmtime::Engine> {
+    let pool_bytes = u64::from(slots) * SLOT_BYTES;
+    // Only the attempt shows how many addresses the kernel has.
+    if pool_bytes <= Allowance::current().pool_bytes()
+        && let Ok(engine) = wasmtime::Engine::new(&config)
+    {
+        return Ok(engine);
+    }
+
+    tracing::info!(pool_bytes, "modules run more slowly, for lack of address space");
+    config.allocation_strategy(InstanceAllocationStrategy::OnDemand);
+    config.memory_reservation(UNPOOLED_BYTES);
+    config.memory_reservation_for_growth(MEMORY_BYTES_MAX);
+    config.memory_guard_size(super::check::PAGE_BYTES);
+    wasmtime::Engine::new(&config)
 }
 
 /// Every knob of wasmtime that decides what a call computes, what it costs, or how fast it is.

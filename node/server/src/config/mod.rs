@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use balsa_consensus::config as consensus;
 use balsa_engine::platform;
+use balsa_engine::platform::allowance::Allowance;
 use serde::Deserialize;
 
 pub use self::issuer::Issuer;
@@ -426,14 +427,17 @@ pub fn host_name() -> Option<String> {
     platform::current().host_name().filter(|name| !name.is_empty())
 }
 
-/// Memory that this process may use: that of its container or service, else of the machine.
+/// Memory that this process may use: that of its container or service, else of the machine. A
+/// small address space lowers it.
 pub fn memory_bytes() -> Option<u64> {
-    platform::current().memory_bytes()
+    Some(platform::current().memory_bytes()?.min(Allowance::current().memory_bytes()))
 }
 
-/// Cores that this process may use, within the quota of its container or service.
+/// Cores that this process may use, within the quota of its container or service, and as far as it
+/// has threads for them.
 pub fn cores() -> Option<u64> {
-    std::thread::available_parallelism().ok().map(|cores| cores.get() as u64)
+    let cores = std::thread::available_parallelism().ok()?.get() as u64;
+    Some(cores.min(Allowance::current().cores()))
 }
 
 /// The process's environment. What is not text keeps U+FFFD, which names and addresses refuse.

@@ -3,6 +3,7 @@
 
 mod amplified;
 mod bounded;
+mod confined;
 mod converted;
 mod crowded;
 mod disks;

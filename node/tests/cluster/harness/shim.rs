@@ -1,6 +1,6 @@
 //! A library that is preloaded into a node (`shim.c`). It makes the node's syncs wait, sets its
 //! wall clock ahead, and gives its connections a source address by which the
-//! [`network`](super::network) knows it.
+//! [`network`](super::network) knows it. It can also slow reads, and limit threads and addresses.
 
 use std::fs;
 use std::net::Ipv4Addr;

@@ -98,3 +98,19 @@ fn no_engine_starts_where_madvise_does_nothing() {
     let why = started.unwrap_err().to_string();
     assert!(why.contains("an earlier call had written") && why.contains("madvise"), "{why}");
 }
+
+#[test]
+fn modules_run_where_the_kernel_has_too_few_addresses_for_the_pool() {
+    // Its pool would take more than 48 bits.
+    let unpooled = Engine::new(10_000).unwrap();
+    // The memory moves, and keeps its data.
+    let body = "(drop (memory.grow (i32.const 1000)))
+        (i64.store (i32.const 60000000) (i64.load (i32.const 70000)))
+        (call $reply (i64.load (i32.const 60000000)))";
+    let wasm = with_items(&format!(r#"(data (i32.const 70000) "\07") {}"#, function(body)));
+
+    let [usual, other] = [load(&wasm), Module::load(&unpooled, &wasm).unwrap()]
+        .map(|module| Try { memory_bytes: 64 << 20, ..Try::default() }.run(&module).unwrap());
+    assert_eq!(usual.trap_detail, None);
+    assert_eq!((other.outcome, other.fuel_used), (usual.outcome, usual.fuel_used));
+}
