@@ -74,6 +74,7 @@ impl StateMachine {
                 break;
             }
         }
+        debug_assert!(self.digests.is_empty(), "the batch has ended with unpublished entries");
         self.end_change();
         self.hurry_if_nearly_full();
         Ok(applied)
@@ -89,6 +90,9 @@ impl StateMachine {
                  is missing or came twice"
             )));
         }
+
+        assert!(!self.txn.has_written(), "entry {got} would take over writes from before it");
+        debug_assert!(self.effects.is_empty(), "entry {got} would report effects from before it");
         let mut fold = Fold::begin(self.view.progress.digest(), entry);
         let time_ms = self.view.progress.time_ms;
         self.budget = None;
@@ -230,6 +234,7 @@ impl StateMachine {
         let outcome = pb::Outcome::decode(reply.outcome.clone()).expect("it was encoded here");
         if !matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_))) {
             let failed = &mut self.view.progress.failed_streams;
+            debug_assert!(!failed.contains(&stream), "stream {stream} went on after a failure");
             if failed.len() == FAILED_STREAMS_MAX {
                 failed.remove(0);
             }
@@ -294,6 +299,7 @@ impl StateMachine {
         let (ran_before, traceparent) = (ran_at.is_some(), &call.traceparent);
         let (method, answered) = (&method.path, None);
         let job = Job { name, active, method, may_grow, ran_before, traceparent, answered };
+        debug_assert!(!self.txn.has_written(), "a failed call would undo writes of the host");
         let result = self.execute(job, run)?;
         let timing = result.timing();
         let reply = match result.outcome {
@@ -416,6 +422,13 @@ impl StateMachine {
     }
 
     pub(super) fn publish(&mut self) {
+        debug_assert!(!self.txn.has_written(), "readers would see a part of an entry");
+        debug_assert!(self.sessions.is_written_back(), "readers would miss idempotency keys");
+        debug_assert!(
+            self.digests.last().is_none_or(|(index, _)| *index == self.view.index()),
+            "the last digest is not of the published entry"
+        );
+
         self.view.state = self.txn.view().clone();
         let view = Arc::new(self.view.clone());
         self.shared.view.store(view.clone());

@@ -51,6 +51,7 @@ impl Room {
 impl StateMachine {
     /// Begins an entry with this budget; 0: it has none.
     pub(super) fn begin_budget(&mut self, bytes: u64) {
+        debug_assert!(!self.txn.has_written(), "earlier writes would count against this budget");
         let progress = &mut self.view.progress;
         self.budget =
             (bytes > 0).then_some(Budget { bytes, session_bytes: progress.session_bytes });

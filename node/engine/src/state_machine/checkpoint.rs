@@ -182,6 +182,9 @@ impl StateMachine {
         let is_durable = self.checkpoints.durable == self.last_applied();
         let last = self.last_applied().filter(|_| !is_durable || self.database.is_compaction_due());
         let (None, Some(last)) = (&self.checkpoints.writing, last) else { return Ok(None) };
+        assert!(self.sessions.is_written_back(), "checkpoint {last} would lack idempotency keys");
+        debug_assert!(self.digests.is_empty(), "checkpoint {last} would have a part of a batch");
+
         let (sender, written) = mpsc::channel();
         let began = Arc::new(OnceLock::new());
         let share = self.share_of(self.checkpoints.bytes_max);
@@ -208,6 +211,7 @@ impl StateMachine {
             let last = writing.last;
             self.checkpoints.throttle.learn(writing.share, writing.elapsed().unwrap_or_default());
             assert!(Some(last) >= self.checkpoints.durable, "checkpoint {last} is an old one");
+            debug_assert!(Some(last) <= self.last_applied(), "checkpoint {last} is ahead");
             let memory = self.database.end_checkpoint(&mut self.txn, written?)?;
             (self.checkpoints.writing, self.checkpoints.durable) = (None, Some(last));
             self.publish();
@@ -231,6 +235,7 @@ impl StateMachine {
             checkpoint.write(wait_log_flushed);
             self.end_checkpoint(true)?;
         }
+        debug_assert_eq!(self.durable(), self.last_applied(), "applied entries are not durable");
         Ok(())
     }
 }

@@ -58,6 +58,18 @@ impl StateMachine {
             (result.outcome, result.trap_detail) = (Outcome::Refused(refusal), detail);
             self.view.guest_log.runs.undo_last(&result);
         }
+        debug_assert!(
+            matches!(result.outcome, Outcome::Ok(_))
+                || !self.txn.has_written()
+                || FailPoint::EffectOfFailure.is_on(),
+            "a call of {name} has failed, and left writes"
+        );
+        debug_assert!(
+            !(job.ran_before && self.txn.has_written()),
+            "a repeated command has written"
+        );
+        debug_assert!(result.interrupted.is_none(), "a deadline or a client has ended a command");
+
         result.ends_entry &= matches!(result.outcome, Outcome::Ok(_));
         self.observe(job, context, &result);
         Ok(result)

@@ -209,6 +209,7 @@ impl StateMachine {
         // It would be written to a file that is replaced.
         self.end_checkpoint(true)?;
         self.begin_change()?;
+        assert!(self.checkpoints.writing.is_none(), "a checkpoint would replace the snapshot");
         let (incoming, registry) = received.into_parts();
         self.database.install(incoming)?;
         let (state, guest_log) = (self.database.view()?, self.view.guest_log.clone());
@@ -218,6 +219,7 @@ impl StateMachine {
         self.uploads = uploads::load(&state)?;
         (self.txn, self.sessions) = (Txn::new(state), Sessions::default());
         self.checkpoints.durable = self.view.progress.last_applied;
+        debug_assert_eq!(self.last_applied(), snapshot, "another state was installed");
         self.digests.clear();
         self.feed.changes = Changes::all();
         self.shared.restart(&self.view.progress);
@@ -263,6 +265,7 @@ impl StateMachine {
     }
 
     pub(super) fn end_change(&mut self) {
+        debug_assert!(self.changing, "a change ends that has not begun");
         self.changing = false;
     }
 }

@@ -225,6 +225,10 @@ impl Sessions {
         }
         let is_ahead = forgotten > self.now_ms.saturating_add(KEY_AHEAD_MAX_MS);
         progress.forgotten_before_ms = if is_ahead { before } else { forgotten.max(before) };
+        debug_assert!(
+            progress.forgotten_before_ms <= self.now_ms.saturating_add(KEY_AHEAD_MAX_MS),
+            "the keys of clients with right clocks would all be refused"
+        );
         // A leader that does not know the majority's clock yet must not make log time count again.
         progress.leap_until_ms = if clock_ms == 0 { 0 } else { doubted_until };
     }
@@ -285,6 +289,11 @@ impl Sessions {
     /// Completes the state, before it is published.
     pub(super) fn write_back(&mut self, txn: &mut Txn, progress: &Progress) {
         self.packs.write_back(txn, progress.time_ms);
+    }
+
+    /// Whether the state has all keys.
+    pub(super) fn is_written_back(&self) -> bool {
+        self.packs.is_written_back()
     }
 
     /// The encoded session of a key.
@@ -363,6 +372,12 @@ impl Sessions {
         if FailPoint::ForgottenKey.is_on() && index.is_multiple_of(64) {
             return Ok(true);
         }
+        debug_assert!(progress.session_rows < progress.keys_max(limits), "a key exceeds the limit");
+        debug_assert!(
+            slot.at.minted_ms.is_none_or(|minted| minted >= progress.forgotten_before_ms),
+            "entry {index} has run under a forgotten key"
+        );
+
         let is_small = outcome.encoded_len() <= SMALL_REPLY_BYTES;
         let is_ok = matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_)));
         let received_ms = slot.received_ms.min(self.now_ms.saturating_add(KEY_AHEAD_MAX_MS));
@@ -392,6 +407,7 @@ impl Sessions {
             }
             row.outcome = None;
         }
+        debug_assert!(row.outcome.is_some() || !txn.has_written(), "a retry would write again");
         let is_small = is_small || row.outcome.is_none();
         if is_small && !slot.room.fits(cost(&row)) {
             return Ok(false);
@@ -516,6 +532,7 @@ fn take_range(
         rows.push((key.to_vec(), value.to_vec()));
         ControlFlow::Continue(())
     })?;
+    debug_assert!(next >= *from, "the eviction of keys goes backwards");
     *from = next;
     Ok(rows)
 }

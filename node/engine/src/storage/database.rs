@@ -272,6 +272,8 @@ impl Database {
         txn: &mut Txn,
         written: Written,
     ) -> Result<Layer, Error> {
+        let is_of_state = Arc::ptr_eq(&written.base.pages, &self.file.pages);
+        assert!(is_of_state, "a checkpoint was written to a file that has been replaced");
         self.base = written.base;
         self.usage = written.usage;
         if let Some(stepped) = written.stepped {
@@ -328,6 +330,7 @@ impl Frozen {
     /// Makes the changes durable, all together.
     pub(crate) fn write(mut self) -> Result<Written, Error> {
         self.rows = self.changes.iter().collect();
+        debug_assert!(self.rows.is_sorted_by(|a, b| a < b), "changed rows are out of order");
         let step = self.step.take();
         let (usage, stepped) = self.pages.guard(|| match step {
             Some(step) => step.make(&self).map(|(usage, stepped)| (usage, Some(stepped))),

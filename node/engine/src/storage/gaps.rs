@@ -21,6 +21,7 @@ impl Gaps {
 
     /// Adds a gap, or extends the one that it overlaps or follows.
     pub(super) fn add(&mut self, start: Vec<u8>, end: Vec<u8>) {
+        debug_assert!(start < end, "a gap has no keys");
         match self.0.iter_mut().find(|gap| gap.0 <= start && start <= gap.1) {
             Some(gap) if gap.1 >= end => {}
             Some(gap) => gap.1 = end,

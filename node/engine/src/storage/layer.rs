@@ -77,6 +77,7 @@ impl Layer {
             self.bytes -= shared.begin_generation(&self.generation);
             self.generation = Arc::new(shared.newest);
         }
+        debug_assert_eq!(Arc::strong_count(&self.generation), 1, "a view would see this change");
         let Shared { rows, filter, newest, pinned, forgotten } = &mut *shared;
         let (new, key_bytes) = (Version { since: *newest, row, before: None }, key.memory());
         match rows.entry(key) {
@@ -106,6 +107,7 @@ impl Layer {
         }
         let shared = self.shared.read();
         if !shared.filter.may_have(key) {
+            debug_assert!(!shared.rows.contains_key(key), "the filter hides a changed row");
             return None;
         }
         shared.rows.get(&Key::from(key))?.seen_by(*self.generation)
@@ -133,6 +135,10 @@ impl Shared {
     /// Returns the memory that it has freed.
     fn begin_generation(&mut self, last: &Arc<u64>) -> usize {
         self.pinned.retain(|(_, pin)| pin.strong_count() > 0);
+        debug_assert!(
+            self.pinned.last().is_none_or(|(pin, _)| *pin < **last),
+            "pinned generations are out of order"
+        );
         self.pinned.push((**last, Arc::downgrade(last)));
         self.newest += 1;
         let (oldest, mut freed) = (self.pinned[0].0, 0);
@@ -162,6 +168,7 @@ impl Version {
 
     /// Keeps only those older versions that a pinned generation sees.
     fn replace(&mut self, new: Self, pinned: &[(u64, Weak<u64>)]) {
+        debug_assert!(new.since >= self.since, "the versions of a row are out of order");
         let mut older = Some(std::mem::replace(self, new));
         let mut kept = self;
         while let Some(mut version) = older {

@@ -269,6 +269,7 @@ impl Pages {
         let _open = self.seal.check().map_err(self.failed())?;
         let mut sums_file = self.sums_file.lock();
         let next = Commit { sequence: self.committed().sequence + 1, ..next };
+        assert_eq!(next.file_id, self.committed().file_id, "the commit is of another file");
         let changed = self.sums.write().take_changed();
         if sums_file.has_doubled(&self.sums.read()) {
             let record = self.sums.read().whole_record(next.clone());

@@ -83,6 +83,7 @@ impl Txn {
 
     /// The [growth](Self::growth) of the rows with this prefix since the last savepoint.
     pub(crate) fn recent_growth(&self, prefix: &[u8]) -> Result<i64, HostFault> {
+        debug_assert!(self.undo.is_some(), "there is no savepoint to count from");
         let mut growth = 0;
         for (row, before) in self.undo.iter().flatten() {
             let Some(key) = row.key().strip_prefix(prefix) else { continue };
@@ -98,6 +99,7 @@ impl Txn {
 
     /// Keeps the writes since a savepoint. An earlier one can still undo them.
     pub(crate) fn release(&mut self, Savepoint(earlier): Savepoint) {
+        debug_assert!(self.undo.is_some(), "the savepoint is of another transaction");
         let since = replace(&mut self.undo, earlier).unwrap_or_default();
         if let Some(earlier) = &mut self.undo {
             earlier.extend(since);
@@ -106,6 +108,7 @@ impl Txn {
 
     /// Undoes the writes since a savepoint.
     pub(crate) fn roll_back_to(&mut self, Savepoint(earlier): Savepoint) {
+        assert!(self.undo.is_some(), "the writes since the savepoint were not recorded");
         for (row, before) in replace(&mut self.undo, earlier).into_iter().flatten().rev() {
             match before {
                 Some(before) => self.command.insert(before),
@@ -145,16 +148,19 @@ impl Txn {
 
     /// Forgets the running command's writes.
     pub fn roll_back(&mut self) {
+        debug_assert!(self.undo.is_none(), "a savepoint could bring the writes back");
         self.command = Overlay::default();
     }
 
     /// Merges the running command's writes into the state, showing each to `seen`, in order of
     /// their keys.
     pub fn merge(&mut self, mut seen: impl FnMut(&[u8], Option<&[u8]>)) {
+        assert!(self.undo.is_none(), "writes are merged that a savepoint may still undo");
         for row in take(&mut self.command).into_rows() {
             seen(row.key(), row.value());
             if row.value().is_some() {
                 self.gaps.fill(row.key());
+                debug_assert!(self.gaps.end(row.key()).is_none(), "a gap hides a new row");
             }
             self.view.change(row);
         }
@@ -173,6 +179,7 @@ impl Txn {
 
     /// Takes what was written to `state`, which [`Txn::lend`] made.
     pub fn take_back(&mut self, state: &mut dyn State) {
+        assert!(!self.has_written(), "writes beside a lent transaction would be lost");
         let lent = &mut ModuleState::of(state).txn;
         self.undo = lent.undo.take();
         (self.command, self.gaps) = (take(&mut lent.command), take(&mut lent.gaps));
@@ -269,6 +276,7 @@ impl State for ModuleState {
         }
         let (mut first, skipped) = (None, txn.view.skipped());
         txn.scan(&start, end.as_deref(), range.reverse, &mut |key, value| {
+            debug_assert!(key.starts_with(&self.prefix), "a module sees a row of another");
             first.get_or_insert_with(|| key.to_vec());
             visit(&key[own..], value)
         })?;

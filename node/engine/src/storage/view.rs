@@ -226,6 +226,10 @@ impl ReadView {
                 continue;
             }
             let Some(changed) = changed.cloned() else { break };
+            debug_assert!(
+                start <= changed.key() && end.is_none_or(|end| changed.key() < end),
+                "a scan has left its range"
+            );
             match changed.value().map(|value| visit(changed.key(), value)) {
                 Some(ControlFlow::Break(())) => break,
                 Some(ControlFlow::Continue(())) => {}

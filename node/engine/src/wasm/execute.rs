@@ -87,6 +87,11 @@ impl Module {
         let memory = store.data().instance.map(|(_, memory)| memory.data_size(&store));
         let refuelled = store.data().refuelled;
         let left = store.data().guest.map_or(fuel, |(counter, _)| counter.left(&mut store));
+        debug_assert!(left <= fuel + refuelled, "a call has gained fuel");
+        debug_assert!(
+            memory.is_none_or(|bytes| bytes as u64 <= store.data().call.memory_bytes),
+            "a call has more memory than its limit"
+        );
         let fuel_used = fuel + refuelled - left;
         if let Export::Call(method) = export
             && !store.data().call.is_scout
@@ -113,6 +118,10 @@ impl Module {
             }
             None => store.into_data(),
         };
+        debug_assert!(
+            matches!(run.call.access, Access::Write { .. }) || run.written.count == 0,
+            "a query has written"
+        );
         let panic = run.logs.panic.clone();
         let (outcome, interrupted, trap_detail) = match ended {
             Ok(outcome) => (outcome, None, None),

@@ -103,6 +103,7 @@ impl Run {
         (writes_max, bytes_max): (u64, u64),
     ) -> Result<(), HostError> {
         let written = &mut self.written;
+        debug_assert!(written.bytes <= bytes_max, "a call has written more than its limit");
         let limit = if written.count >= writes_max {
             format!("{writes_max} puts and deletes")
         } else if bytes > bytes_max - written.bytes {

@@ -127,6 +127,7 @@ impl Packs {
             key = place.pack(period.last);
         }
         pack.extend_from_slice(&record);
+        debug_assert!(pack.len() <= PACK_BYTES.max(record.len()), "a pack outgrows its page");
         period.fingerprints.insert((fingerprint(&place.id), period.last));
         super::lower(&mut self.from, &key);
         self.grown.insert(key, pack);
@@ -151,6 +152,10 @@ impl Packs {
         }
     }
 
+    pub(super) fn is_written_back(&self) -> bool {
+        self.grown.is_empty()
+    }
+
     /// Deletes a pack that was written back, and returns the number of its keys.
     pub(super) fn delete(
         &mut self,
@@ -158,6 +163,7 @@ impl Packs {
         key: Vec<u8>,
         pack: &[u8],
     ) -> Result<u64, HostFault> {
+        assert!(!self.grown.contains_key(&key), "a deleted pack of keys would come back");
         self.periods.remove(&decode_key(&key)?.0);
         txn.delete(key);
         records(pack).map(|record| record.map(|_| 1)).sum()
@@ -180,6 +186,7 @@ fn open<'a>(
 
 impl Period {
     fn read(txn: &Txn, period_ms: u64) -> Result<Self, HostFault> {
+        debug_assert_eq!(period_ms, period_of(period_ms), "two periods would overlap");
         let (mut period, mut result) = (Self::default(), Ok(()));
         let times = [period_ms, period_ms + PERIOD_MS];
         let [start, end] = times.map(|time| keys::session_packs_before(time).1);
