@@ -11,7 +11,7 @@ from stores import Balsa, Etcd, ReusableBalsa, Tls, run, tool
 def pytest_addoption(parser):
     parser.addoption("--baseline", action="store_true", help="test etcd in place of Balsa")
     parser.addoption("--left-out", action="store_true", help="run the Go tests in left_out.toml")
-    parser.addoption("--attempts", type=int, default=3, help="of each Go test")
+    parser.addoption("--attempts", type=int, default=3, help="of a Go test that times out")
     parser.addoption("--go-timeout", default="5m", help="of each attempt")
     parser.addoption("--seeds", default="10-29", help="FIRST-LAST, for the long comparison")
 

@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 
 import left_out
 from stores import environment, tool
+from timeouts import has_pytest_only_timed_out
 
 
 def test_the_suite_of_aetcd_passes(store, tmp_path):
@@ -24,12 +25,12 @@ def test_the_suite_of_aetcd_passes(store, tmp_path):
     ]
     command += [f"--deselect=tests/integration/{name}" for name in left_out.of_suite("aetcd")]
     passed = set()
-    # Many allow one second for a step, which a busy machine can exceed. Failed ones run again.
     for _ in range(3):
         ran = subprocess.run(command, cwd=tool("aetcd", ""), env=env, timeout=900)
-        cases = ElementTree.parse(report).iter("testcase")
+        results = ElementTree.parse(report)
+        cases = results.iter("testcase")
         passed |= {(case.get("classname"), case.get("name")) for case in cases if len(case) == 0}
-        if ran.returncode == 0:
+        if not has_pytest_only_timed_out(results):
             break
         store.empty()
     assert (ran.returncode, len(passed)) == (0, 59)

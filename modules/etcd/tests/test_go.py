@@ -15,6 +15,7 @@ import go_suites
 import left_out
 import pytest
 from stores import Tls, environment, until
+from timeouts import has_go_only_timed_out
 
 pytestmark = pytest.mark.long
 
@@ -136,29 +137,28 @@ def attempt(suite, name, control, timeout):
     """Whether the test succeeds, and its output."""
     flags = f"-test.run=^{name}$", "-test.v", "-test.parallel=1", f"-test.timeout={timeout}"
     ran = subprocess.run(
-        [go_suites.build(suite), *flags],
+        [go_suites.build(suite), *flags, "-test.fullpath"],
         cwd=go_suites.SOURCES / go_suites.SUITES[suite],
         env=environment(CONTROL=f"127.0.0.1:{control.server_address[1]}"),
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         errors="replace",
     )
-    lines = [line[:400] for line in ran.stdout.splitlines() if not line.startswith("=== ")]
+    lines = [line[:600] for line in ran.stdout.splitlines() if not line.startswith("=== ")]
     return ran.returncode == 0, "\n".join(lines)
 
 
 def test_go(suite, name, pool, start_store, pytestconfig):
-    # Many allow a fraction of a second for a step.
     for remaining in reversed(range(pytestconfig.getoption("attempts"))):
         with controlling(pool, start_store) as control:
             has_succeeded, output = attempt(suite, name, control, pytestconfig.option.go_timeout)
         if has_succeeded:
             break
-        if not remaining:
+        if not remaining or not has_go_only_timed_out(output):
             pytest.fail(output, pytrace=False)
-        warnings.warn(f"an attempt has failed:\n{output[:1000]}", stacklevel=1)
+        warnings.warn(f"an attempt has timed out:\n{output[:1000]}", stacklevel=1)
     if f"--- SKIP: {name} " in output:
-        reason = re.findall(r"^ +\w+\.go:\d+: (.*)", output, re.M)[-1]
+        reason = re.findall(r"^ +/.+?\.go:\d+: (.*)", output, re.M)[-1]
         pytest.skip(f"{name}: {reason[:100]}")
     assert f"--- PASS: {name} " in output
     assert control.stores, "the test has used no store"
