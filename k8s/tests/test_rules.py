@@ -12,6 +12,7 @@ import pytest
 import yaml
 from conftest import ROOT, rendered
 
+RELEASES = re.findall(r"^[0-9a-f]{8}", (ROOT / ".ci/releases").read_text(), re.MULTILINE)
 MONITORING = ROOT / "k8s/overlays/monitoring"
 PLAIN = ROOT / "k8s/prometheus"
 RULES = yaml.safe_load((MONITORING / "prometheusrule.yaml").read_text())["spec"]
@@ -117,7 +118,7 @@ def test_alerts_md_describes_all_alerts_in_order():
     assert re.findall(r"^## (Balsa\w+)$", text, re.MULTILINE) == list(ALERTS)
 
 
-@pytest.mark.parametrize("release", ["dc83a70", "0670b9a", "c2421df8", "f2c971ea"])
+@pytest.mark.parametrize("release", RELEASES)
 def test_the_runbook_links_of_released_alerts_lead_on(release):
     rules = f"{release}:k8s/overlays/monitoring/prometheusrule.yaml"
     shown = subprocess.run(["git", "show", rules], cwd=ROOT, capture_output=True, text=True)

@@ -14,9 +14,9 @@ const PASSWORD_HASH: &str = "pbkdf2-sha256:600000:852ccf01edf7c1c2dde99e927d8603
 const LEFT_OUT: [&str; 3] = [
     "allow.issuer allow.subjects allow.claim allow.values allow.roles_from issuer.discovery \
      issuer.jwks_url issuer.ca issuer.bearer_file issuer.refresh_ms issuer.keep_ms \
-     target.url_file target.oauth2 module.url module.sha256 allow.scopes",
+     target.url_file target.oauth2 module.url module.sha256 module.bearer_file allow.scopes",
     "allow.who allow.claim allow.values issuer.jwks issuer.jwks_url target.url module.url \
-     module.sha256 target.bearer_file allow.scopes",
+     module.sha256 module.bearer_file target.bearer_file allow.scopes",
     "allow.who allow.subjects issuer.jwks issuer.discovery target.url target.oauth2 module.path \
      allow.scopes",
 ];
