@@ -51,6 +51,8 @@ use std::{env, fs};
 use compiled::Compiled;
 pub use error::Error;
 use generator::Generator;
+#[doc(hidden)]
+pub use project::NEWEST_EDITION;
 use project::{Files, Settings};
 use protox::prost_reflect::MethodDescriptor;
 

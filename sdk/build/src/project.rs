@@ -12,6 +12,9 @@ use crate::sources::{self, Directory};
 /// Folders with copies of others' files, whose services a module rarely has.
 const COPIED: [&str; 2] = ["google", "grpc"];
 
+/// The newest edition, which templates set. docs/modules/project.md lists what each one refuses.
+pub const NEWEST_EDITION: i64 = 2;
+
 /// `[package.metadata.balsa]`
 #[derive(Debug)]
 pub(crate) struct Settings {
@@ -52,7 +55,7 @@ impl Settings {
     pub(crate) fn of(section: &Table) -> Result<Self, String> {
         let mut settings = Self::default();
         for (key, value) in section {
-            let wrong = |why| format!("`{key}` in [package.metadata.balsa] {why}");
+            let wrong = |why: &str| format!("`{key}` in [package.metadata.balsa] {why}");
             let list = || {
                 let texts = value.as_array().and_then(|list| {
                     list.iter().map(|text| text.as_str().map(str::to_owned)).collect::<Option<_>>()
@@ -60,6 +63,7 @@ impl Settings {
                 texts.ok_or_else(|| wrong("must be a list of strings"))
             };
             match key.as_str() {
+                "edition" => check_edition(value).map_err(|why| wrong(&why))?,
                 "queries" => settings.queries = list()?,
                 "protos" => settings.protos = list()?,
                 "clients" => settings.clients = list()?,
@@ -68,12 +72,24 @@ impl Settings {
                         value.as_bool().ok_or_else(|| wrong("must be true or false"))?;
                 }
                 _ => {
-                    let why = "is unknown; there are `queries`, `protos`, `clients` and `comments`";
+                    let why = "is unknown; there are `edition`, `queries`, `protos`, `clients` and \
+                               `comments`";
                     return Err(wrong(why));
                 }
             }
         }
         Ok(settings)
+    }
+}
+
+fn check_edition(value: &Value) -> Result<(), String> {
+    let known = format!("from 1 to {NEWEST_EDITION}");
+    match value.as_integer() {
+        Some(1..=NEWEST_EDITION) => Ok(()),
+        Some(later) if later > NEWEST_EDITION => Err(format!(
+            "is {later}, but this Balsa has editions {known}; correct it, or upgrade Balsa"
+        )),
+        _ => Err(format!("must be a number {known}, without quotes")),
     }
 }
 

@@ -34,9 +34,10 @@ pub(crate) struct Args {
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let code = Code::of(&project(&args.path, terminal))?;
-    let (place, settings) = match code.language {
-        Language::Rust => (CODE, "[package.metadata.balsa] in Cargo.toml"),
-        Language::TypeScript => (typescript::CODE, "\"balsa\" in package.json"),
+    let settings = code.language.settings();
+    let place = match code.language {
+        Language::Rust => CODE,
+        Language::TypeScript => typescript::CODE,
     };
     for file in &code.api.overlooked {
         terminal.note(&format!(

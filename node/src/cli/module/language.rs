@@ -21,7 +21,15 @@ impl Language {
         found.ok_or_else(|| Error::NoProject(project.into()))
     }
 
-    fn manifest(self) -> &'static str {
+    /// Where a project has its settings, for messages.
+    pub(super) fn settings(self) -> &'static str {
+        match self {
+            Self::Rust => "[package.metadata.balsa] in Cargo.toml",
+            Self::TypeScript => "\"balsa\" in package.json",
+        }
+    }
+
+    pub(super) fn manifest(self) -> &'static str {
         match self {
             Self::Rust => "Cargo.toml",
             Self::TypeScript => typescript::MANIFEST,

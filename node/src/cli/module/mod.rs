@@ -7,6 +7,7 @@ pub(super) mod check;
 mod collections;
 mod dry_run;
 mod edit;
+mod edition;
 mod fuzz;
 pub(super) mod generate;
 pub(super) mod host;

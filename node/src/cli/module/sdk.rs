@@ -20,6 +20,8 @@ use crate::cli::{Error, file_error};
 
 /// Orders copies, since the SDK's version number does not: the number of this release of Balsa.
 const RELEASE: i64 = 6;
+/// The number of 0.3.0. Its SDK always behaves as in edition 2, and earlier ones as in edition 1.
+const LAST_WITHOUT_EDITIONS: i64 = 5;
 const STAMP: &str = "copy.toml";
 /// A file while it is written.
 const DRAFT: &str = ".draft";
@@ -126,6 +128,27 @@ impl SdkCopy {
             None => self.found != self.ours,
         };
         differs && !self.is_newer()
+    }
+
+    /// The edition by which this copy behaves, in a project that declares this one.
+    pub(super) fn edition(&self, declared: Option<i64>) -> i64 {
+        match self.stamp.as_ref().map(|stamp| stamp.release) {
+            Some(..LAST_WITHOUT_EDITIONS) => 1,
+            // Its author may ask for fallbacks before the upgrade.
+            Some(LAST_WITHOUT_EDITIONS) => declared.unwrap_or(2).min(2),
+            Some(_) => declared.unwrap_or(1),
+            None if self.found.is_empty() => declared.unwrap_or(1),
+            None if self.has_files_of_edition_2() => declared.unwrap_or(2),
+            None => 1,
+        }
+    }
+
+    /// Tells the age of a copy that has lost its stamp.
+    fn has_files_of_edition_2(&self) -> bool {
+        self.found.contains_key(match self.language {
+            Language::Rust => "src/edit.rs",
+            Language::TypeScript => "module/src/time-zones.ts",
+        })
     }
 
     /// Whether it is known which files the author has edited.

@@ -5,12 +5,17 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use super::edition::Setting;
 use super::generate::{CODE, Code};
 use super::language::Language;
 use super::manifest::Manifest;
 use super::sdk::SdkCopy;
 use super::{project, shown};
 use crate::cli::{Error, Exit, Terminal, file_error};
+
+const FALLBACKS: &str = "in edition 1, a call goes on if it catches the lack of Intl, Buffer or the \
+    like, and a library may then give a wrong result; once no call logs a warning of that, set \
+    `edition` to 2";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -42,6 +47,10 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     // generates its code in a build script.
     let has_code = copy.language == Language::TypeScript || project.join(CODE).exists();
     let code = has_code.then(|| Code::of(&project)).transpose()?;
+
+    // Before the copy is replaced, since its age decides. A build script may have a generator that
+    // does not know the setting.
+    let edition = if has_code { keep_edition(&project, &copy)? } else { None };
     let saved = copy.save_edited().map_err(file_error("write", &copy.folder))?;
     let saved = saved.map(|saved| shown(&saved, terminal));
     copy.write().map_err(file_error("write", &copy.folder))?;
@@ -59,19 +68,41 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         format!("the replaced files are in {saved}; delete it unless you need edits of yours")
     }));
     lines.extend(generated.iter().map(|file| format!("updated {file}")));
+    lines.extend(edition.map(|edition| {
+        let settings = copy.language.settings();
+        format!("wrote `edition` {edition} under {settings}, so that the SDK gets no stricter")
+    }));
     if added.iter().chain(&changed).any(|file| file.ends_with("package.json")) {
         lines.push("now run `npm install`".into());
     }
-    let warnings = Vec::from_iter(overflow_warning(&project));
+
+    let mut warnings = Vec::from_iter(overflow_warning(&project));
+    if edition == Some(1) && copy.language == Language::TypeScript {
+        warnings.push(FALLBACKS.into());
+    }
+
     let json = json!({
         "sdk": folder, "added": added, "changed": changed, "removed": removed, "saved": saved,
-        "generated": generated, "warnings": warnings,
+        "generated": generated, "edition": edition, "warnings": warnings,
     });
     terminal.result(&json, lines.join("\n"))?;
     if !terminal.is_json() {
         warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
     }
     Ok(Exit::Ok)
+}
+
+/// Writes down the edition by which the project behaves. Returns it, if the manifest has changed.
+fn keep_edition(project: &Path, copy: &SdkCopy) -> Result<Option<i64>, Error> {
+    let setting = Setting::read(project, copy.language)?;
+    let declared = setting.get();
+    let edition = copy.edition(declared);
+    if declared == Some(edition) {
+        return Ok(None);
+    }
+
+    setting.set(edition)?;
+    Ok(Some(edition))
 }
 
 fn expect_replaceable(copy: &SdkCopy, folder: &str) -> Result<(), Error> {

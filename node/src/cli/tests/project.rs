@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use balsa_build::NEWEST_EDITION;
 use balsa_engine::wasm::embedded::KVSTORE;
 
 use super::*;
@@ -36,6 +37,10 @@ impl Project {
 
     fn edit(&self, file: &str, edit: impl FnOnce(String) -> String) {
         self.write(file, &edit(fs::read_to_string(self.path(file)).unwrap()));
+    }
+
+    fn declare_edition(&self, line: &str) {
+        self.edit("Cargo.toml", |text| text.replace(&format!("edition = {NEWEST_EDITION}"), line));
     }
 
     /// Gives the copy a file of another SDK.
@@ -126,6 +131,56 @@ fn an_upgrade_makes_an_old_project_a_new_one_also_after_an_interruption() {
     assert!(ran.text().ends_with(end), "{}", ran.text());
     assert!(project.files() == new && !project.path("balsa-sdk/src/gone").exists());
     assert_eq!(project.warnings(), "");
+}
+
+#[test]
+fn templates_have_the_newest_edition() {
+    for (template, key) in [
+        (include_str!("../module/project/Cargo.toml.in"), "edition ="),
+        (include_str!("../module/project/typescript/package.json.in"), "\"edition\":"),
+        (include_str!("../module/project/react/package.json.in"), "\"edition\":"),
+    ] {
+        assert!(template.contains(&format!("{key} {NEWEST_EDITION}")), "{template}");
+    }
+}
+
+#[test]
+fn an_upgrade_keeps_the_edition_by_which_a_project_behaves() {
+    for (release, declared, kept) in [
+        ("4", "", 1),
+        ("4", "edition = 2", 1),
+        ("5", "", 2),
+        ("5", "edition = 1", 1),
+        ("6", "", 1),
+        ("6", "edition = 2", 2),
+        ("damaged", "", 2),
+        ("damaged", "edition = 1", 1),
+    ] {
+        let project = Project::new();
+        project.declare_edition(declared);
+        let stamped = format!("release = {release} #");
+        project.edit("balsa-sdk/copy.toml", |stamp| stamp.replace("release = ", &stamped));
+
+        for _ in 0..2 {
+            project.run(&["upgrade"]).exits(Exit::Ok);
+            let manifest = fs::read_to_string(project.path("Cargo.toml")).unwrap();
+            assert!(manifest.contains(&format!("edition = {kept}\n")), "{release}: {manifest}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_edition_is_named() {
+    for (value, why) in [
+        ("0", "must be a number from 1 to"),
+        ("'2'", "must be a number from 1 to"),
+        ("2024", "is 2024, but this Balsa has editions from 1 to"),
+    ] {
+        let project = Project::new();
+        project.declare_edition(&format!("edition = {value}"));
+        let error = project.refusal(&[], Exit::Usage);
+        assert!(error.contains(&format!("`edition` in [package.metadata.balsa] {why}")), "{error}");
+    }
 }
 
 #[test]

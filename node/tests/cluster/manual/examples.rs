@@ -44,7 +44,7 @@ async fn the_code_of_the_guides_works_in_a_new_project() {
     }
     let settings = blocks("toml").into_iter().find(|block| block.contains("]\nclients")).unwrap();
     let settings = settings.replace("\"]", r#"", "kvstore.proto", "lock.proto", "queue.proto"]"#);
-    write("Cargo.toml", read("Cargo.toml") + &settings);
+    write("Cargo.toml", read("Cargo.toml").replace("[package.metadata.balsa]", &settings));
     write("proto/checkout.proto", fill(include_str!("examples.proto.in"), "protobuf"));
     balsa(&project, &["module", "generate"]).await.ends(0);
 

@@ -13,6 +13,7 @@ import { asyncFunctions } from "./promises.mjs";
 const ENTRY = "src/index.ts";
 const SDK = fileURLToPath(new URL("../src/", import.meta.url));
 const ZONES = `${SDK}time-zones.ts`;
+const NEWEST_EDITION = 2;
 
 /**
  * @param {string} source a path in the source map
@@ -47,6 +48,18 @@ export async function bundle({ isStrict = false } = {}) {
 }
 
 /**
+ * `balsa` has checked the setting, but may know more editions than this SDK.
+ * @returns {number}
+ */
+function edition() {
+  // Trimming removes a byte order mark.
+  const manifest = JSON.parse(readFileSync("package.json", "utf8").trimStart());
+  const declared = Number(manifest.balsa?.edition ?? 1);
+  if (declared <= NEWEST_EDITION) return declared;
+  throw new Error(`this SDK lacks the edition ${declared}; run \`balsa module upgrade\``);
+}
+
+/**
  * @param {string[]} imports
  * @returns {Promise<import("esbuild").BuildResult<{ metafile: true, write: false }>>}
  */
@@ -65,7 +78,7 @@ function link(imports) {
     // Libraries then choose their code that does without Node.js.
     platform: "browser",
     target: "es2023",
-    define: { "process.env.NODE_ENV": '"production"' },
+    define: { "process.env.NODE_ENV": '"production"', __balsaEdition: String(edition()) },
     outfile: "bundle.js",
     sourcemap: "external",
     sourcesContent: false,

@@ -28,7 +28,8 @@ async function build(folder) {
   const table = lineTable(map, isSdk);
   const hook = `globalThis.__balsaTrace = (${mapTrace}).bind(null, ${JSON.stringify(table)});`;
   // The hook runs first, but stands last, so that the lines keep their numbers.
-  const script = `__balsaBegin(); ${code}function __balsaBegin() { ${hook.replaceAll("\r", "")} }`;
+  const begin = `function __balsaBegin() { ${hook.replaceAll("\r", "")} }`;
+  const script = `__balsaBegin(); ${code}globalThis.__balsaLoaded = true; ${begin}`;
   const worker = new Worker(new URL("snapshot.mjs", import.meta.url), {
     workerData: { folder, table, code: script },
     resourceLimits: { stackSizeMb: STACK_MB },

@@ -66,7 +66,9 @@ test("what a project lacks is named", async () => {
   expect(await project.build(2)).toContain("run `npm install`");
   project.write("src/proto.ts", "// Mine.");
   expect(await project.build(2)).toContain("would replace this file");
-  project.edit("package.json", '"private"', '"balsa": { "client": [] }, "private"');
+  project.edit("package.json", '"edition": ', '"edition": 9');
+  expect(await project.build(2)).toMatch(/`edition` in "balsa" is 9\d, but this Balsa has editions/);
+  project.edit("package.json", '"edition"', '"client"');
   expect(await project.build(2)).toContain('`client` in "balsa" is unknown');
   project.edit("package.json", '"shop"', '"../shop"');
   expect(await project.build(2)).toContain('needs a "name"');

@@ -67,7 +67,8 @@ test("the compiler and the runtime agree on awkward names and types", async () =
   project.write("src/index.ts", SOURCE);
   expect(await project.build(2)).toContain('`queries` under "balsa" in package.json');
   project.write("proto/ledger.proto", project.read("balsa-sdk/modules/ledger.proto"));
-  project.edit("package.json", '"shop"', `"@acme/shop", "balsa": ${JSON.stringify(settings)}`);
+  project.edit("package.json", '"shop"', '"@acme/shop"');
+  project.edit("package.json", '"edition"', `${JSON.stringify(settings).slice(1, -1)}, "edition"`);
   expect(await project.run(1, balsa, "module", "generate", "--check")).toContain("src/proto.ts");
   expect(await project.build()).toContain("bank");
   const marks = project.read("dist/shop.wasm").toString().match(/<balsa\.calls \/[\w./]+>/g);

@@ -1,5 +1,6 @@
 // Globals that a module cannot have. Their errors say what to use instead.
 
+import { enforce, isInCall } from "../edition.ts";
 import { console } from "./console.ts";
 import { isLoadingLibrary } from "./loading.ts";
 
@@ -8,13 +9,18 @@ export const USE_ZONES = `for dates and time zones, import "balsa-sdk/time-zones
 const USE_TIMERS = "declare a timer with timer() or timers()";
 
 /**
- * Fails a call even if the error is caught: zod would take it for an invalid address, and
- * date-fns for an invalid zone. Top-level code may catch it, since polyfills probe in this way.
+ * A library may catch the error: zod would take it for an invalid address, and date-fns for an
+ * invalid zone. Top-level code may catch it in any edition, since polyfills probe in this way.
  */
+const RULE = "this fails a call even if it is caught";
+
 export function refuse(error: Error): never {
-  __balsa.failCall(error);
-  const isProbe = isLoadingLibrary() && !error.message.endsWith(USE_ZONES);
-  if (!isProbe) console.warn("warning: top-level code uses what a module lacks:", error);
+  if (isInCall()) {
+    enforce(2, RULE, () => error);
+  } else {
+    const isProbe = isLoadingLibrary() && !error.message.endsWith(USE_ZONES);
+    if (!isProbe) console.warn("warning: top-level code uses what a module lacks:", error);
+  }
   throw error;
 }
 
@@ -36,7 +42,22 @@ const ADVICE = new Map([
   ["URLSearchParams", fromNpm("URLSearchParams")],
 ]);
 
-const URL = missing("URL", fromNpm("URL"));
+/** Top-level code has none, nor has the function of an index or of a value's upgrade. */
+function hasClock(): boolean {
+  try {
+    __balsa.now();
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** No edition lets a method catch this. */
+function URL(): never {
+  const error = new Error(`a module has no URL: ${fromNpm("URL")}`);
+  if (hasClock()) __balsa.failCall(error);
+  refuse(error);
+}
 
 export const absent = {
   URL: Object.assign(URL, { canParse: URL, parse: URL }),
@@ -48,6 +69,10 @@ export const absent = {
   /** QuickJS calls this before it throws for an undefined variable. */
   __balsaUndefined(name: string): void {
     const advice = ADVICE.get(name);
-    if (advice) refuse(new ReferenceError(`${name} is not defined: ${advice}`));
+    if (!advice) return;
+
+    const cause = (): Error => new ReferenceError(`${name} is not defined: ${advice}`);
+    if (isInCall()) enforce(2, RULE, cause);
+    else refuse(cause());
   },
 };

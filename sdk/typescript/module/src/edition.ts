@@ -1,0 +1,30 @@
+// How strict the SDK is: what a later edition refuses gets a warning in an earlier one.
+
+import { console } from "./globals/console.ts";
+
+/** The build sets it, from package.json. */
+declare const __balsaEdition: number;
+
+/** The rules of which this call has warned. Each call begins with the memory of the build. */
+const warned = new Set<string>();
+
+/** Whether the top-level code has ended, as the build notes. */
+export const isInCall = (): boolean => "__balsaLoaded" in globalThis;
+
+/**
+ * Reports that a call breaks a rule. From the edition `since` on, that ends the call. Before, it
+ * gets one warning for each rule, so that a loop needs little more fuel than without the rule.
+ */
+export function enforce(since: number, rule: string, cause: () => Error): void {
+  if (warned.has(rule)) return;
+  warned.add(rule);
+
+  const error = cause();
+  const setting = `balsa.edition in package.json is ${__balsaEdition}`;
+  const note = `. From edition ${since} on, ${rule}; ${setting}`;
+  if (__balsaEdition >= since) {
+    error.message += note;
+    __balsa.failCall(error);
+  }
+  console.warn(`warning: ${String(error)}${note}`);
+}
