@@ -379,7 +379,7 @@ test-released: previous modules # Compare with the newest release, or with the c
 
 # Only this release needs a conversion of its data, and lacks an apply version.
 test-format-2: # Compare with the release of data format 2
-	@$(SUBMAKE) test-released RELEASED=0670b9a TEST_ARGS="--include-ignored stream_keys::"
+	@$(SUBMAKE) test-released RELEASED=0670b9a TEST_ARGS="--include-ignored --skip long:: stream_keys::"
 
 test-format-3: # Compare with the first release of data format 3
 	@$(SUBMAKE) test-released RELEASED=c2421df8

@@ -4,6 +4,7 @@
 //! last commit in `.ci/releases`, or in `make test-long` an older one. All that these tests know of
 //! it comes from that binary and from git, so a new release needs only its line in that file.
 
+mod answers;
 mod command_line;
 mod elections;
 mod migrations;
@@ -42,6 +43,15 @@ async fn balsa_at(binary: &Path, dir: &Path, arguments: &[&str]) -> Ran {
     run(command).await
 }
 
+/// The lines of `.ci/releases`, oldest first.
+fn lines() -> impl Iterator<Item = &'static str> {
+    include_str!("../../../../.ci/releases").lines().filter(|line| !line.starts_with('#'))
+}
+
+fn commits() -> Vec<&'static str> {
+    lines().map(|line| line.split(' ').next().unwrap()).collect()
+}
+
 struct Release {
     commit: &'static str,
     /// `version` in its `node.meta`.
@@ -57,8 +67,7 @@ impl Release {
             balsa_skip::skipped("the binary of a release");
             return None;
         };
-        let lines = include_str!("../../../../.ci/releases").lines();
-        let mut releases = lines.filter(|line| !line.starts_with('#')).map(|line| {
+        let mut releases = lines().map(|line| {
             let fields: Vec<_> = line.split(' ').collect();
             let data_format = fields[1].parse().unwrap();
             Self { commit: fields[0], data_format, binary: PathBuf::from(&binary) }
