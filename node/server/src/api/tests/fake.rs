@@ -333,7 +333,7 @@ impl AdminBackend for Fake {
     async fn backup(&self, _: Consistency) -> Result<BackupStream, ServiceError> {
         let chunks =
             [Ok("one".into()), Ok("two".into()), Err(HostFault("the disk is gone".into()))];
-        Ok(futures::stream::iter(chunks).boxed())
+        Ok(futures::stream::iter(chunks.map(|chunk| chunk.map_err(Into::into))).boxed())
     }
 
     /// The entries `from` and `to`. If the last is 0, it comes after [`Fake::open`].
