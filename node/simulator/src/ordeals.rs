@@ -23,6 +23,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The size of each command of a flood, and the row that they all replace.
 pub(crate) const FLOOD_BYTES: usize = 40_000;
 const FLOOD_ROW: u64 = u64::MAX - 1;
+/// Each takes a descriptor, and they are a thousand times smaller than real ones.
+const FLOOD_SEGMENTS_MAX: u64 = 100;
 
 /// What can be wrong with a follower whose process goes on, and whose connections may.
 pub(crate) fn sicknesses(leader: usize, follower: usize) -> [Fault; 6] {
@@ -70,7 +72,8 @@ impl World {
         // With what rows take besides their bytes, and with the flood's row and keys.
         let state_bytes = state.bytes + 16 * state.keys + 2 * FLOOD_BYTES as u64;
         let limit = log_bytes_max(&self.scenario, state_bytes);
-        self.flood(limit + limit / 4).await;
+        self.flood((limit + limit / 4).min(FLOOD_SEGMENTS_MAX * self.scenario.log.segment_bytes))
+            .await;
 
         for node in (0..self.replicas()).filter(|node| *node != sick) {
             let bytes = RefCell::new(None);
