@@ -2,7 +2,7 @@
 //!
 //! A query sees the log time of the last entry, and during an outage there are no entries. Keys
 //! that have expired meanwhile would be served until the next one. So after each outage, queries
-//! get no read index until the leader has [renewed](crate::write) the time.
+//! get no read index until the leader has renewed the time.
 
 use std::time::{Duration, Instant};
 
