@@ -101,6 +101,11 @@ impl Moves {
         self.superseded.get().map(String::as_str)
     }
 
+    /// The address of a member after its last known move.
+    pub(super) fn addr_of(&self, id: NodeId) -> Option<String> {
+        self.places.lock().get(&id).map(|place| place.addr.clone())
+    }
+
     /// Adds this node's place to a call or a refusal, and those of the `others`.
     pub(super) fn tell(&self, metadata: &mut MetadataMap, others: impl Fn(NodeId) -> bool) {
         let text = lines(&self.places.lock(), |id| id == self.own || others(id));

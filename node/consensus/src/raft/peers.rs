@@ -162,6 +162,13 @@ impl Peers {
         self.0.left.lock().get(&key).cloned().unwrap_or(key.1)
     }
 
+    /// Where any member has said that this one has moved to. Nothing if this node has left one of
+    /// its addresses, since that move may be of the original of a copy.
+    pub fn moved_to(&self, id: NodeId) -> Option<String> {
+        let has_left = self.0.left.lock().keys().any(|(member, _)| *member == id);
+        self.0.moves.addr_of(id).filter(|_| !has_left)
+    }
+
     /// Calls the member at `new` instead of `old`, where the original of a copy may run.
     pub(crate) fn leave(&self, id: NodeId, old: String, new: String) {
         self.0.left.lock().insert((id, old), new);

@@ -1,9 +1,10 @@
 //! The status of the other members. Each node asks for it once a second.
 //!
 //! These calls also find members that have moved. One that did not answer the last call is asked at
-//! its address in the membership, at the one that it gives in its own calls, and at the one in this
-//! node's file. Only a node with the right cluster id and node id accepts the call. All other calls
-//! then go there, so a leader can be elected, which logs the addresses that the members give.
+//! its address in the membership, at the one that it gives in its own calls or that others tell,
+//! and at the one in this node's file. Only a node with the right cluster id and node id accepts the
+//! call. All other calls then go there, so a leader can be elected, which logs the addresses that
+//! the members give.
 //!
 //! An address that this node has left in a move is asked only if the member gives it, as after a
 //! move back. The original of a copy does not: it has never heard of this node's address.
@@ -174,11 +175,17 @@ impl PeerStatus {
             return vec![self.cluster.peers().route(id, &member.peer_addr)];
         }
         let given = self.addrs.lock().get(&id).cloned();
+        // It makes no calls to a node that its own log does not have yet.
+        let moved = self.cluster.peers().moved_to(id);
         let configured = self.cluster.identity().configured_addr(&member.name);
         let expected = self.cluster.peers().expected(id, &member.peer_addr);
-        let mut addrs = vec![expected.clone()];
-        addrs.extend(given.into_iter().chain(configured).filter(|addr| *addr != expected));
-        addrs.dedup();
+
+        let mut addrs = vec![expected];
+        for addr in [given, moved, configured].into_iter().flatten() {
+            if !addrs.contains(&addr) {
+                addrs.push(addr);
+            }
+        }
         addrs
     }
 

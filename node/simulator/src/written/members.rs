@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::marks::Mark;
+use balsa_protocol::admin::{MemberChange, member_change};
 
 use crate::cluster::PEER_PORT;
 use crate::faults::{Fault, OnLink};
@@ -15,6 +16,7 @@ use crate::{clients, versions};
 super::scenarios! {
     an_old_directory_elects_no_member_that_lacks_a_write,
     members_move_at_once_and_back_and_a_leader_retires_an_old_directory,
+    a_member_that_moves_is_found_by_one_that_it_does_not_know,
     each_version_waits_for_the_last_member_that_holds_it_back,
     a_leader_that_is_cut_off_retires_no_member_that_it_does_not_know,
 }
@@ -58,6 +60,28 @@ async fn members_move_at_once_and_back_and_a_leader_retires_an_old_directory() -
     is_known(&world, &left).await;
     world.suffer(&[leader, other].map(|to| Fault::Link(moved, to, OnLink::Barred)));
     retires(&world, moved, left).await;
+    world
+}
+
+async fn a_member_that_moves_is_found_by_one_that_it_does_not_know() -> Rc<World> {
+    let world = World::serving(Scenario::plain(5)).await;
+    let [leader, moved, new, ..] = world.roles::<5>();
+    world.crash(moved);
+    world.cluster.borrow_mut().lose_volume(new);
+    world.reaches(leader, Mark::LearnerPromoted).await;
+    world.serves(new).await;
+
+    let (kind, name) = (member_change::Kind::TransferLeader.into(), format!("balsa-{new}"));
+    let change = MemberChange { kind, name, ..MemberChange::default() };
+    let operator = World::client_of([leader], PEER_PORT, RECOVERY);
+    world
+        .within(RECOVERY, "it leads", async || operator.change_member(&change).await.is_ok())
+        .await;
+    assert_eq!(world.replaces(leader).await, new);
+
+    world.move_node(moved, 1);
+    world.heal();
+    world.serves(moved).await;
     world
 }
 
