@@ -1,5 +1,7 @@
 //! The fallback, compared with Linux.
 
+#![allow(clippy::unwrap_used)]
+
 use std::fs;
 use std::io::{ErrorKind, Read};
 use std::process::Command;
