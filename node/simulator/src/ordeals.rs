@@ -95,16 +95,20 @@ impl World {
 
     /// Answers from before an election reach the old leader after it, while queries wait there.
     async fn read_at_a_deposed_leader(&self, old: usize, followers: &[usize], dice: &mut Dice) {
-        let late = OnLink::Delay(dice.random_range(3_000_000..5_000_000));
+        // After the pause of its heartbeats, and before keepalive gives up.
+        let late = OnLink::Delay(dice.random_range(3_700_000..4_300_000));
         followers.iter().for_each(|it| self.suffer(&[Fault::Link(*it, old, late)]));
-        self.get(old, span(dice, 200..800)).await;
+        self.get(old, span(dice, 250..500)).await;
         followers.iter().for_each(|it| self.suffer(&[Fault::Link(old, *it, OnLink::Cut)]));
 
-        let reads = join_all((0..36).map(async |at| {
+        // Only a query that begins after the new leader's command can miss it.
+        self.demand("another node leads", async || observer::leader() != old).await;
+        self.put(observer::leader(), RECOVERY).await;
+        join_all((0..20).map(async |at| {
             sleep(at * SECOND / 6).await;
             self.get(old, SECOND).await
-        }));
-        tokio::join!(self.put(followers[0], RECOVERY), reads);
+        }))
+        .await;
         count("checks", "queries at a deposed leader");
     }
 }
