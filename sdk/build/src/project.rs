@@ -89,7 +89,8 @@ fn check_edition(value: &Value) -> Result<(), String> {
         Some(later) if later > NEWEST_EDITION => Err(format!(
             "is {later}, but this Balsa has editions {known}; correct it, or upgrade Balsa"
         )),
-        _ => Err(format!("must be a number {known}, without quotes")),
+        _ if value.is_str() => Err(format!("must be a number {known}, without quotes")),
+        _ => Err(format!("must be a number {known}")),
     }
 }
 

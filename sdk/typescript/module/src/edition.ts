@@ -26,5 +26,5 @@ export function enforce(since: number, rule: string, cause: () => Error): void {
     error.message += note;
     __balsa.failCall(error);
   }
-  console.warn(`warning: ${String(error)}${note}`);
+  console.warn(`${String(error)}${note}`);
 }
