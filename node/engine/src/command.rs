@@ -16,7 +16,7 @@ use crate::state_machine::EffectEvent;
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Raised with any
 /// change of that meaning. A cluster uses it once all of its members know it.
-pub const APPLY_VERSION: u32 = 11;
+pub const APPLY_VERSION: u32 = 12;
 
 /// The version that every member knows without saying so, and that needs no agreement.
 pub const BASE_APPLY_VERSION: u32 = 3;
@@ -90,6 +90,9 @@ pub const EDITS_APPLY_VERSION: u32 = 11;
 
 /// The version from which a stream without a key stops at a command that fails.
 pub const STREAMS_APPLY_VERSION: u32 = 11;
+
+/// The version from which the position of an import records the module's migrations.
+pub const POSITIONS_APPLY_VERSION: u32 = 12;
 
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older

@@ -41,6 +41,8 @@ pub enum FailPoint {
     EffectOfFailure,
     /// The writes of a callee stay although it returns an error.
     CalleeNotUndone,
+    /// An import takes rows that were exported before a migration.
+    UnmigratedImport,
 }
 
 static ON: OnceLock<FailPoint> = OnceLock::new();

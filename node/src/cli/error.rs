@@ -122,6 +122,8 @@ pub(super) enum Error {
          see `balsa module list`"
     )]
     Undecided { stage: String, last: String },
+    #[error("this version of {module} cannot convert the copy: {why}")]
+    Conversion { module: String, why: String },
     #[error("the node that answered is too old to look up a key; upgrade it, or leave out the key")]
     NoLookup,
     #[error(

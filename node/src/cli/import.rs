@@ -50,6 +50,9 @@ pub(super) struct Args {
     /// Start at the first row, wherever an earlier run has stopped
     #[arg(long)]
     again: bool,
+    /// This migration does not concern these rows, so they need not have it; can be repeated
+    #[arg(long, value_name = "MIGRATION")]
+    unaffected_by: Vec<String>,
     /// Only check the files, and count rows and overdue timers
     #[arg(long)]
     check: bool,
@@ -90,6 +93,7 @@ pub(super) async fn run(args: Args, session: &mut Session<'_>) -> Result<Exit, E
         sets_timers: args.timers,
         starts_again: args.again,
         only_checks: args.check,
+        unaffected_by: args.unaffected_by,
     };
     let mut report = Report { only_checks: args.check, ..Report::on(session.terminal) };
     import::run(&target, &options, &mut report).await?;

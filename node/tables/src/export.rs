@@ -2,18 +2,20 @@
 
 mod warnings;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use balsa_archive::{Observer, Work};
+use balsa_engine::inspect::Conversions;
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::HostFault;
 use tempfile::TempDir;
 
 use self::warnings::Problems;
 use crate::format::{Format, Lines};
-use crate::manifest::{self, Exported, Manifest};
+use crate::manifest::{self, Exported, Manifest, Migrations};
 use crate::sql::{self, Dialect};
 use crate::{Filter, Layout, Row, SelectError, Selection, Source, Table, Tables};
 
@@ -76,6 +78,7 @@ pub fn write(
         spreadsheet: options.spreadsheet,
         conditions: options.selection.conditions.iter().map(ToString::to_string).collect(),
         tables: Vec::new(),
+        migrations: BTreeMap::new(),
         warnings: warnings::of_state(view, &all, &options.selection)?,
     };
     observer.begin(Work::Export);
@@ -138,6 +141,11 @@ impl<'a> Export<'a> {
             undecoded: problems.undecoded(),
         });
         self.files.push((table, writer.seen));
+
+        let Conversions { finished, half_done, unnamed_by, .. } =
+            self.view.conversions(&table.module)?;
+        let migrations = Migrations { finished, half_done, unnamed_by };
+        self.manifest.migrations.insert(table.module.clone(), migrations);
         Ok(())
     }
 

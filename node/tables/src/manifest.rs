@@ -1,5 +1,7 @@
 //! What an export says about itself.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::format::Format;
@@ -21,8 +23,21 @@ pub struct Manifest {
     /// The conditions that chose its rows.
     pub conditions: Vec<String>,
     pub tables: Vec<Exported>,
+    /// By module. Exports of 0.3.0 have none.
+    pub migrations: BTreeMap<String, Migrations>,
     /// What it lacks, for people.
     pub warnings: Vec<String>,
+}
+
+/// What had converted the rows of a module.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Migrations {
+    pub finished: Vec<String>,
+    /// These had converted only some rows.
+    pub half_done: Vec<String>,
+    /// The last version whose `migrate` may have converted rows.
+    pub unnamed_by: String,
 }
 
 /// A table of an export.

@@ -36,6 +36,7 @@ mod warnings;
 
 use balsa_protocol::command as pb;
 
+pub use self::migrations::Conversions;
 pub use self::needs::{callers, unmet_needs};
 pub use self::verdict::{Allowed, Kind, Objection, Verdict, why_refused};
 pub use self::warnings::{add_late_losses, add_warnings, foresee_repetition};

@@ -42,10 +42,9 @@ impl Edits {
     pub(super) async fn carry_out(&self, request: EditRowsRequest) -> Result<EditRowsResponse> {
         expect_edits(&self.applied, &self.quorum).await?;
         if request.edit.is_empty() && request.from == request.to {
-            let progress = self.progress(&request).await?;
-            let schema = self.applied.view().module_schema(&request.module);
-            let schema = Some(schema.ok_or_else(|| not_active(&request.module))?);
-            return Ok(EditRowsResponse { schema, ..progress });
+            self.quorum.read_index().await?;
+            let described = self.applied.view().describe_import(&request)?;
+            return described.ok_or_else(|| not_active(&request.module));
         }
         self.check(&request).await?;
         if request.edit.len() > EDIT_BYTES_MAX {

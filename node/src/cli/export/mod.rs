@@ -16,7 +16,7 @@ use balsa_tables::sql::Dialect;
 use balsa_tables::{Condition, Selection};
 
 use super::backup::{blocking, place};
-use super::module::{engine, on_a_deep_stack};
+use super::module::{convert_copy, engine, load_code, on_a_deep_stack};
 use super::output::{PLAIN, time};
 use super::progress::{Progress, Reading, Unit};
 use super::restore::Origin;
@@ -43,6 +43,9 @@ pub(super) struct Args {
     /// With --archive: the last log index or time, such as 2026-12-27T08:30:00Z [default: its end]
     #[arg(long, value_name = "TIME|INDEX", requires = "archive")]
     until: Option<Point>,
+    /// First run this version's migrations on the copy, so that the rows fit it; can be repeated
+    #[arg(long, value_name = "FILE", conflicts_with = "follow")]
+    with_module: Vec<PathBuf>,
     /// Only this module's tables, or this table; can be repeated
     #[arg(long = "table", value_name = "MODULE[.COLLECTION]")]
     tables: Vec<String>,
@@ -91,7 +94,11 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let format = args.file_format()?;
     export::check_directory(&directory)?;
 
-    let mut scratch = on_a_deep_stack(|| Ok::<_, Error>(Scratch::small(engine()?)?))?;
+    let engine = engine()?;
+    let versions = args.with_module.iter().map(|file| load_code(&engine, file, session.terminal));
+    let versions = versions.collect::<Result<Vec<_>, _>>()?;
+
+    let mut scratch = on_a_deep_stack(|| Ok::<_, Error>(Scratch::small(engine.clone())?))?;
     let machine = &mut scratch.machine;
     let terminal = &mut *session.terminal;
     let cluster_id = match (&args.backup, &args.archive) {
@@ -99,9 +106,13 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         (_, Some(place)) => on_a_deep_stack(|| copy_archive(place, args, machine, terminal))?,
         _ => copy_cluster(machine, session).await?,
     };
+    for code in versions {
+        scratch = on_a_deep_stack(|| convert_copy(scratch, code))?;
+    }
+
     let options =
         Options { cluster_id, selection: args.selection(), format, spreadsheet: args.spreadsheet };
-    let view = machine.reader().view();
+    let view = scratch.machine.reader().view();
     let manifest = export::write(&view, &options, &directory, &mut Reading::on(session.terminal))?;
     report(name, &manifest, session.terminal)?;
     Ok(if manifest.tables.iter().any(|it| it.undecoded > 0) { Exit::No } else { Exit::Ok })
@@ -155,7 +166,7 @@ fn copy_archive(
 
 fn report(name: &Path, manifest: &Manifest, terminal: &mut Terminal) -> Result<(), Error> {
     if terminal.is_json() {
-        return terminal.line(serde_json::to_string(manifest).expect("it has no maps"));
+        return terminal.line(serde_json::to_string(manifest).expect("its keys are texts"));
     }
     let Manifest { index, time_ms, .. } = *manifest;
     terminal.line(format!(

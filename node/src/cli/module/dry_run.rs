@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use balsa_archive::store::Place;
@@ -20,7 +20,7 @@ use balsa_engine::inspect::collections::{DONE, kind};
 use balsa_engine::state_machine::{Fate, Registry, StateMachine, View, upload_parts};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{Engine, HostFault, Module};
-use balsa_host::entries;
+use balsa_host::{Code, entries};
 use balsa_protocol::admin::Task;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::command::{self as pb, Activated};
@@ -131,10 +131,9 @@ pub(super) struct Ran {
 pub(super) type Rows = BTreeMap<Vec<u8>, (Option<Vec<u8>>, Option<Vec<u8>>)>;
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
-    let (engine, name) = (engine()?, args.file.display().to_string());
-    let wasm = read(&args.file, terminal)?;
-    let module = load(&engine, &name, &wasm)?;
-    let code = balsa_host::Code { module: module.clone(), wasm: wasm.into() };
+    let engine = engine()?;
+    let code = load_code(&engine, &args.file, terminal)?;
+    let module = code.module.clone();
     let has_invariant = code.has_invariant();
     if args.require_invariant && !has_invariant {
         return Err(Error::Usage("the module has no invariant"));
@@ -197,6 +196,31 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         }
         report(&module, (state, ran), differences, args, terminal)
     })
+}
+
+pub(crate) fn load_code(
+    engine: &Engine,
+    file: &Path,
+    terminal: &mut Terminal,
+) -> Result<Code, Error> {
+    let wasm = read(file, terminal)?;
+    Ok(Code { module: load(engine, &file.display().to_string(), &wasm)?, wasm: wasm.into() })
+}
+
+/// Lets a version take over a copy of a state, and convert its rows. The copy keeps its log index.
+pub(crate) fn convert_copy(scratch: Scratch, code: Code) -> Result<Scratch, Error> {
+    let Code { module, wasm } = code;
+    let failed = |why| Error::Conversion { module: module.name().into(), why };
+    if scratch.machine.reader().registry().row(module.name()).is_none() {
+        return Err(failed("the state has no module with this name".into()));
+    }
+
+    let mut copy =
+        Rehearsal { scratch, origin: String::new(), keeps_index: true, effects: BTreeMap::new() };
+    match logged(|| copy.convert(&module, wasm))? {
+        Some(why) => Err(failed(why)),
+        None => Ok(copy.scratch),
+    }
 }
 
 fn report(
@@ -386,6 +410,35 @@ impl Rehearsal {
         }));
         (ran.rows_changed, ran.first_rows) = changed_rows(&before, &after, name)?;
         Ok(ran)
+    }
+
+    /// Activates the module, and runs only as much as converts its rows. Returns why that has failed.
+    fn convert(&mut self, module: &Module, wasm: Bytes) -> Result<Option<String>, Error> {
+        let (name, reader) = (module.name(), self.scratch.machine.reader());
+        for part in upload_parts(module.hash(), wasm) {
+            self.apply(Kind::Upload(part))?;
+        }
+        let activate = entries::activation(&reader.view(), module, None);
+        let (outcome, _) = self.apply(Kind::Activate(activate))?;
+        if let Err(why) = entries::activated(&reader.view(), name, &outcome)? {
+            return Ok(Some(refused(&why)));
+        }
+
+        let converts =
+            |it: &Task| it.module == name && [kind::BACKFILL, kind::REWRITE].contains(&&*it.kind);
+        loop {
+            let Some(task) = reader.view().tasks()?.into_iter().find(converts) else {
+                return Ok(None);
+            };
+            if task.failures > 0 || !is_due(&reader.view(), name) {
+                return Ok(Some(format!("its {} stops: {}", task.kind, task.detail)));
+            }
+            // A timer that always sets itself for now would keep a rewrite waiting at one time.
+            let later_ms =
+                self.scratch.machine.progress().time_ms + u64::from(task.kind == kind::REWRITE);
+            self.scratch.machine.idle_until(0, later_ms);
+            self.apply(Kind::Alarm(pb::Alarm { module: name.into(), bounded: false }))?;
+        }
     }
 
     /// The module whose alarm, or step of a backfill, is due.

@@ -42,6 +42,7 @@ use balsa_replica::service::why_refused;
 use balsa_server::files::binary;
 use serde_json::json;
 
+pub(super) use self::dry_run::{convert_copy, load_code};
 use super::{Error, Exit, SLOW_TIMEOUT, Session, TIMEOUT, Terminal, file_error};
 
 #[derive(Debug, clap::Subcommand)]

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use super::target::why_fixed;
 use super::{Error, Observer, Options, Target};
-use crate::manifest::{self, Exported, Manifest};
+use crate::manifest::{self, Exported, Manifest, Migrations};
 use crate::{Filter, Selection, Table};
 
+#[derive(Clone)]
 pub(super) struct Input<'a> {
     /// As it was given.
     pub(super) path: PathBuf,
@@ -18,6 +19,8 @@ pub(super) struct Input<'a> {
     /// How many it must have, if it comes with the directory of an export.
     pub(super) rows: Option<u64>,
     pub(super) filter: Option<Filter>,
+    /// If its export records them.
+    pub(super) migrations: Option<Migrations>,
 }
 
 pub(super) fn find<'a>(
@@ -92,6 +95,7 @@ fn of_export<'a>(
             is_for_spreadsheets: Some(manifest.spreadsheet),
             rows,
             filter: None,
+            migrations: manifest.migrations.get(module).cloned(),
         });
     }
     Ok(inputs)
@@ -112,7 +116,15 @@ fn of_file<'a>(target: &'a Target<'_>, path: &Path, options: &Options) -> Result
     }
     exported.map(|it| check_version(it, table)).transpose()?;
     let is_for_spreadsheets = exported.map(|_| manifest.spreadsheet);
-    Ok(Input { path: path.into(), table, is_for_spreadsheets, rows: None, filter: None })
+    let migrations = exported.and_then(|it| manifest.migrations.get(&it.module)).cloned();
+    Ok(Input {
+        path: path.into(),
+        table,
+        is_for_spreadsheets,
+        rows: None,
+        filter: None,
+        migrations,
+    })
 }
 
 fn read_manifest(dir: &Path, options: &Options) -> Result<Option<Manifest>, Error> {

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `inputs`, `lines`, `csv`, `jsonl`, `reader`, `cells` | from files to cells |
 //! | `spelling`, `times`, `fields`, `encoder` | from cells to stored rows |
-//! | `check`, `spool`, `counters` | what happens before the first row is sent |
+//! | `check`, `spool`, `counters`, `migrations` | what happens before the first row is sent |
 //! | `target`, `send`, `position` | batches, and resuming |
 //! | `correction` | one row |
 
@@ -22,6 +22,7 @@ mod fields;
 mod inputs;
 mod jsonl;
 mod lines;
+mod migrations;
 mod position;
 mod reader;
 mod send;
@@ -65,6 +66,8 @@ pub struct Options {
     pub sets_timers: bool,
     pub starts_again: bool,
     pub only_checks: bool,
+    /// Migrations that do not concern the rows.
+    pub unaffected_by: Vec<String>,
 }
 
 /// What a file does not say about itself.
@@ -130,10 +133,19 @@ pub async fn run(
 
     observer.checking();
     let mut files = Vec::new();
-    for input in inputs {
-        files.push(check(target, input, &counters, options, observer)?);
+    for input in &inputs {
+        let is_sent = options.sets_timers || input.table.layout != Layout::Timers;
+        let file = check(target, input.clone(), &counters, options, observer);
+        // A migration also explains columns that are gone.
+        if is_sent && !file.as_ref().is_ok_and(|file| file.spool.count == 0) {
+            migrations::check_export(target, input, options, observer)?;
+        }
+        files.extend(is_sent.then_some(file?));
     }
-    files.retain(|file| options.sets_timers || file.table.layout != Layout::Timers);
+    if inputs.iter().any(|input| input.migrations.is_none()) {
+        migrations::check_positions(target, &mut files, options, observer).await?;
+    }
+
     if files.is_empty() && !options.only_checks {
         return Err(Error::Usage("no table is left to import".into()));
     }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use balsa_protocol::admin::edit_failure::Kind;
 use balsa_protocol::admin::{EditFailure, EditRowsRequest};
+use balsa_protocol::command::Migrations;
 use balsa_sdk::abi::{Mode, RowEdit};
 use bytes::Bytes;
 
@@ -33,11 +34,9 @@ pub(super) async fn send(
         true => Mode::Overwrite,
         false => Mode::Insert,
     };
-    // Neither a new name nor a mended row changes the first key.
-    let id = Bytes::copy_from_slice(blake3::hash(&first.key).as_bytes());
-    let question = EditRowsRequest { import_id: id.clone(), ..target.request(Vec::new()) };
+    let question = question(target, &first);
     let position = target.edit(&question, observer).await?.position;
-    let mut sender = Sender { target, observer, id, mode, position, imported };
+    let mut sender = Sender { target, observer, id: question.import_id, mode, position, imported };
     let mut resumes = !options.starts_again && mode != Mode::Raise;
     loop {
         let sent = if resumes { sender.sent(file)? } else { Some(Prefix::default()) };
@@ -64,6 +63,43 @@ pub(super) async fn send(
     Ok(Imported { earlier: rows.saturating_sub(changed + unchanged + expired), ..sender.imported })
 }
 
+/// A run that has sent the first rows of a file, or all.
+pub(super) struct EarlierRun {
+    pub(super) is_finished: bool,
+    /// Those that the module declared then, if the cluster has recorded them.
+    pub(super) migrations: Option<Migrations>,
+}
+
+pub(super) async fn earlier_run(
+    target: &Target<'_>,
+    file: &mut Checked<'_>,
+    observer: &mut dyn Observer,
+) -> Result<Option<EarlierRun>, Error> {
+    let Some(first) = file.spool.rows()?.next().transpose()? else { return Ok(None) };
+    let answer = target.edit(&question(target, &first), observer).await?;
+
+    let sent = rows_before(answer.position, file)?;
+    let is_finished = sent.end() == answer.position;
+    let is_of_file = is_finished || sent.count > 0 && sent.position() == answer.position;
+    let migrations = answer.position_migrations;
+    Ok(is_of_file.then_some(EarlierRun { is_finished, migrations }))
+}
+
+/// Asks for the position of a file. Neither a new name nor a mended row changes its first key.
+fn question(target: &Target<'_>, first: &Spooled) -> EditRowsRequest {
+    let import_id = Bytes::copy_from_slice(blake3::hash(&first.key).as_bytes());
+    EditRowsRequest { import_id, ..target.request(Vec::new()) }
+}
+
+fn rows_before(position: u64, file: &mut Checked<'_>) -> Result<Prefix, Error> {
+    let count = position::count(position).map_or(usize::MAX, |it| it as usize);
+    let mut rows = Prefix::default();
+    for row in file.spool.rows()?.take(count) {
+        rows.add(&row?);
+    }
+    Ok(rows)
+}
+
 struct Sender<'a> {
     target: &'a Target<'a>,
     observer: &'a mut dyn Observer,
@@ -77,12 +113,8 @@ struct Sender<'a> {
 impl Sender<'_> {
     /// The rows that the cluster has got. `None` if this import is finished.
     fn sent(&self, file: &mut Checked<'_>) -> Result<Option<Prefix>, Error> {
-        let count = position::count(self.position);
-        let mut sent = Prefix::default();
-        for row in file.spool.rows()?.take(count.map_or(usize::MAX, |it| it as usize)) {
-            sent.add(&row?);
-        }
-        match count {
+        let sent = rows_before(self.position, file)?;
+        match position::count(self.position) {
             None => Ok((sent.end() != self.position).then(Prefix::default)),
             Some(count) if count == 0 || sent.position() == self.position => Ok(Some(sent)),
             Some(count) => Err(Error::Usage(format!(

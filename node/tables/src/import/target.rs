@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use balsa_client::Client;
 use balsa_protocol::admin::edit_failure::Kind;
 use balsa_protocol::admin::{EditRowsRequest, EditRowsResponse, ModuleSchema, RowsRequest};
+use balsa_protocol::command::Migrations;
 use balsa_sdk::abi::{Declaration, Edit, RowEdit};
 use bytes::Bytes;
 use prost::Message;
@@ -20,6 +21,7 @@ pub struct Target<'a> {
     client: &'a Client,
     pub(super) schema: ModuleSchema,
     pub(super) tables: Tables,
+    pub(super) declared_migrations: Vec<String>,
     /// The log index at which the schema was read.
     pub(super) index: u64,
 }
@@ -46,7 +48,14 @@ impl<'a> Target<'a> {
             };
             return Err(Error::Refused(format!("{module} takes no edits of its rows; {remedy}")));
         }
-        Ok(Self { client, schema, tables, index: answer.index })
+        let declared_migrations = declaration.unwrap_or_default().migrations;
+        Ok(Self { client, schema, tables, declared_migrations, index: answer.index })
+    }
+
+    /// What has converted the module's rows by the time of an edit. Nodes of 0.3.0 do not say.
+    pub(super) fn migrations(&self) -> Migrations {
+        let declared = || Migrations { names: self.declared_migrations.clone(), ..<_>::default() };
+        self.schema.migrations.clone().unwrap_or_else(declared)
     }
 
     /// The log time of the next entry. On a quiet cluster, that of the last one can be old.

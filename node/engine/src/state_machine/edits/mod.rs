@@ -11,7 +11,7 @@ mod report;
 
 pub use self::report::{describe_edit, edit_result};
 
-use balsa_protocol::admin::ModuleSchema;
+use balsa_protocol::admin::{EditRowsRequest, EditRowsResponse, ModuleSchema};
 use balsa_protocol::command as pb;
 use balsa_protocol::limits::RECENT_EDITS_MAX;
 use balsa_sdk::abi::Edited;
@@ -21,7 +21,8 @@ use prost::Message;
 use super::alarms::reply_of;
 use super::execute::Job;
 use super::{ActiveModule, StateMachine, View, rows};
-use crate::command::{Outcome, Refusal, Reply};
+use crate::command::{Outcome, POSITIONS_APPLY_VERSION, Refusal, Reply};
+use crate::inspect::Conversions;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, Context, HostFault};
 
@@ -60,6 +61,8 @@ impl StateMachine {
         let Outcome::Ok(output) = &result.outcome else { return Ok(reply_of(&result)) };
         // The counts are only shown, so a module need not give them.
         let Edited { changed, unchanged } = Edited::decode(&output[..]).unwrap_or_default();
+        let records_migrations =
+            !edit.import_id.is_empty() && context.apply_version >= POSITIONS_APPLY_VERSION;
         let done = pb::RecentEdit {
             request_id: edit.request_id,
             index: context.index,
@@ -67,6 +70,7 @@ impl StateMachine {
             unchanged,
             import_id: edit.import_id.clone(),
             position: edit.to,
+            migrations: records_migrations.then(|| declared_migrations(active)),
         };
         let reply = Reply { timing: result.timing(), ..success(&done) };
         remember(&mut recent.edits, done);
@@ -113,7 +117,29 @@ impl View {
         Ok(position(&recent, import_id))
     }
 
-    /// What it takes to encode rows for a module, if it is active.
+    /// The answer to a request that only asks, if its module is active.
+    pub fn describe_import(
+        &self,
+        request: &EditRowsRequest,
+    ) -> Result<Option<EditRowsResponse>, HostFault> {
+        let Some(mut schema) = self.module_schema(&request.module) else { return Ok(None) };
+        let Conversions { finished, running, unnamed_by, .. } =
+            self.conversions(&request.module)?;
+        schema.migrations =
+            Some(pb::Migrations { names: [finished, running].concat(), unnamed_by });
+
+        let recent = rows::load(&self.state, Key::Edits(&request.module))?.unwrap_or_default();
+        let last = last_batch(&recent, &request.import_id).cloned().unwrap_or_default();
+        Ok(Some(EditRowsResponse {
+            index: self.index(),
+            position: last.position,
+            position_migrations: last.migrations,
+            schema: Some(schema),
+            ..EditRowsResponse::default()
+        }))
+    }
+
+    /// What it takes to encode rows for a module, if it is active. It reads only memory.
     pub fn module_schema(&self, name: &str) -> Option<ModuleSchema> {
         let active = self.registry.get(name)?;
         let module = &active.module;
@@ -126,6 +152,7 @@ impl View {
             fuel: self.limits_of(active).command_fuel,
             time_ms: self.progress.time_ms,
             running_ms: self.progress.running_ms(),
+            migrations: None,
         })
     }
 }
@@ -135,8 +162,16 @@ fn success(edit: &pb::RecentEdit) -> Reply {
 }
 
 fn position(recent: &pb::RecentEdits, import_id: &Bytes) -> u64 {
-    let last = recent.edits.iter().find(|it| is_import(it) && it.import_id == *import_id);
-    last.map_or(0, |it| it.position)
+    last_batch(recent, import_id).map_or(0, |it| it.position)
+}
+
+fn last_batch<'a>(recent: &'a pb::RecentEdits, import_id: &Bytes) -> Option<&'a pb::RecentEdit> {
+    recent.edits.iter().find(|it| is_import(it) && it.import_id == *import_id)
+}
+
+fn declared_migrations(active: &ActiveModule) -> pb::Migrations {
+    let names = active.module.declaration().map(|it| it.migrations.clone()).unwrap_or_default();
+    pb::Migrations { names, unnamed_by: String::new() }
 }
 
 fn is_import(edit: &pb::RecentEdit) -> bool {

@@ -1,0 +1,117 @@
+//! Whether rows still mean what they meant when they were exported, or first sent.
+//!
+//! A migration can change the meaning of a field and keep its type, as from euros to cents. Nothing
+//! says which tables it concerns, so any difference counts until the operator says otherwise.
+
+use std::collections::BTreeSet;
+
+use balsa_engine::fail_point::FailPoint;
+
+use super::check::Checked;
+use super::inputs::Input;
+use super::{Error, Observer, Options, Target, send};
+use crate::manifest::Migrations;
+
+/// Refuses a file of an export whose rows have other migrations than the module's.
+pub(super) fn check_export(
+    target: &Target<'_>,
+    input: &Input<'_>,
+    options: &Options,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let (file, now) = (input.path.display(), target.migrations());
+    let Some(Migrations { finished, half_done, unnamed_by }) = &input.migrations else {
+        if input.is_for_spreadsheets.is_some() {
+            warn_of_unknown(&format!("the export of {file}"), &now.names, options, observer);
+        }
+        return Ok(());
+    };
+
+    warn_of_unnamed(target, &file.to_string(), unnamed_by, observer);
+
+    let convert = "export them again with --with-module FILE, which first runs today's version";
+    for (names, relation, remedy) in [
+        (unexcused(half_done, &[], options), "in the middle of", convert),
+        (unexcused(&now.names, finished, options), "before", convert),
+        (unexcused(finished, &now.names, options), "after", "activate a version with it first"),
+    ] {
+        if !names.is_empty() && !FailPoint::UnmigratedImport.is_on() {
+            return Err(refusal(&format!("{file} was exported {relation}"), &names, remedy));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to go on with an import that has begun under other migrations. A file that was finished
+/// then tells the same of the files beside it.
+pub(super) async fn check_positions(
+    target: &Target<'_>,
+    files: &mut [Checked<'_>],
+    options: &Options,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let (mut refused, mut sends_any) = (None, options.starts_again);
+    for file in files.iter_mut().filter(|file| file.spool.count > 0) {
+        let earlier = send::earlier_run(target, file, observer).await?;
+        let is_sent = options.starts_again || !earlier.as_ref().is_some_and(|run| run.is_finished);
+        sends_any |= is_sent;
+
+        let (Some(earlier), now) = (earlier, &target.declared_migrations) else { continue };
+        let Some(then) = earlier.migrations else {
+            if is_sent {
+                warn_of_unknown(&format!("the position of {}", file.name), now, options, observer);
+            }
+            continue;
+        };
+        warn_of_unnamed(target, &file.name, &then.unnamed_by, observer);
+
+        let differing =
+            &unexcused(now, &then.names, options) | &unexcused(&then.names, now, options);
+        if !differing.is_empty() {
+            let cause = format!("an earlier run has sent rows of {} before", file.name);
+            let remedy = "convert them and add --again, leave out a file that was finished";
+            refused.get_or_insert(refusal(&cause, &differing, remedy));
+        }
+    }
+    refused.filter(|_| sends_any).map_or(Ok(()), Err)
+}
+
+/// A `migrate` without a name counts as a conversion even if it has only looked at the rows.
+fn warn_of_unnamed(target: &Target<'_>, file: &str, then: &str, observer: &mut dyn Observer) {
+    if let Some(now) = target.schema.migrations.as_ref().filter(|now| now.unnamed_by != then) {
+        observer.note(&format!(
+            "warning: a `migrate` may have changed what the rows of {file} mean: the last one was \
+             that of version {then:?} then, and is that of {:?} now",
+            now.unnamed_by
+        ));
+    }
+}
+
+/// The `names` that are not among `others`, and may concern the rows.
+fn unexcused(names: &[String], others: &[String], options: &Options) -> BTreeSet<String> {
+    let counts = |name: &&String| !others.contains(name) && !options.unaffected_by.contains(name);
+    names.iter().filter(counts).cloned().collect()
+}
+
+fn warn_of_unknown(what: &str, names: &[String], options: &Options, observer: &mut dyn Observer) {
+    let names = unexcused(names, &[], options);
+    if !names.is_empty() {
+        observer.note(&format!(
+            "warning: {what} records no migrations; rows from before {} are not converted",
+            listed(&names)
+        ));
+    }
+}
+
+fn refusal(cause: &str, names: &BTreeSet<String>, remedy: &str) -> Error {
+    Error::Usage(format!(
+        "{cause} {}, so the rows can mean something else here; {remedy}, or pass \
+         --unaffected-by NAME for each migration that does not concern them",
+        listed(names)
+    ))
+}
+
+fn listed(names: &BTreeSet<String>) -> String {
+    let quoted: Vec<_> = names.iter().map(|name| format!("`{}`", name.escape_debug())).collect();
+    format!("the migration{} {}", if names.len() == 1 { "" } else { "s" }, quoted.join(", "))
+}
