@@ -290,6 +290,13 @@ impl Migrated {
     }
 }
 
+impl Work {
+    /// The row under the name of an index that has differed from its map.
+    pub fn report(repaired: u64) -> Self {
+        Self { time_ms: crate::alarm::NEVER, is_check: true, repaired, ..Self::default() }
+    }
+}
+
 impl Declaration {
     /// The collection with this name that is not an item, or else the item.
     pub fn get(&self, name: &str) -> Option<&Collection> {

@@ -63,7 +63,7 @@ use std::fmt;
 
 use crate::abi::{self, Kind};
 use crate::context::Context;
-use crate::local::{self, Declared};
+use crate::local::{self, Declared, Listing};
 use crate::name;
 use crate::service::equal;
 use crate::status::Status;
@@ -270,9 +270,13 @@ impl Declared for Collections {
         }
     }
 
-    fn expect_index(&self, name: &str, is_write: bool) -> Result<(), Status> {
+    fn expect_index(&self, name: &str, is_write: bool) -> Result<Listing, Status> {
         self.get(name.as_bytes()).ok_or_else(|| unlisted(name.as_bytes()))?;
         building::expect_index(name, is_write)
+    }
+
+    fn note_difference(&self, ctx: &mut Context, index: &str) -> Result<(), Status> {
+        building::note_difference(ctx, index)
     }
 
     fn arm(&self, ctx: &mut Context) -> Result<(), Status> {

@@ -18,13 +18,23 @@ pub(crate) trait Declared {
     /// Called after each put, and each delete of a key that existed.
     fn written(&self, ctx: &mut Context, stored_key: &[u8], value: Option<&[u8]>);
     /// Fails while this index cannot be read, or cannot tell whether a new key is unique.
-    fn expect_index(&self, name: &str, is_write: bool) -> Result<(), Status>;
+    fn expect_index(&self, name: &str, is_write: bool) -> Result<Listing, Status>;
+    /// A write has found that an entry lacks its row in this index.
+    fn note_difference(&self, ctx: &mut Context, index: &str) -> Result<(), Status>;
     /// Sets the host's alarm for the first timer, entry of a schedule, or step of work.
     fn arm(&self, ctx: &mut Context) -> Result<(), Status>;
     /// Sets or cancels the timer of [`Context::alarm_at`].
     fn set_alarm(&self, ctx: &mut Context, time_ms: Option<u64>);
     /// Removes the entry of a schedule with this state key, if it waits for a retry.
     fn cancel_failed(&self, ctx: &mut Context, stored_key: &[u8]) -> bool;
+}
+
+/// The rows of an index that can be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listing {
+    Exact,
+    /// It is being repaired, and has rows that an earlier function has made.
+    WithOldKeys,
 }
 
 /// What a `migrate` has done with its module's state.

@@ -396,16 +396,16 @@ fn plan(ctx: &mut Context, collection: &Collection, is_unchanged: bool) -> Resul
         return Ok(());
     }
     let mut work = building::WORK.take(ctx, name)?;
-    let mut check = work.take_if(|work| work.is_check);
+    let (mut check, report) = (None, work.take_if(|work| work.is_check));
     if collection.kind == Kind::Index {
-        check = building::WORK.take(ctx, &building::check_of(name))?.or(check);
+        check = building::WORK.take(ctx, &building::check_of(name))?;
     }
     let unfinished = work.map(|work| work.phase());
     let is_done = is_unchanged && unfinished.is_none();
     match collection.code {
         // If its function has evidently changed, lookups wait for a build.
         Code::Index(index) if is_done && building::agrees(ctx, collection, index) => {
-            building::begin_check(ctx, collection, check)
+            building::begin_check(ctx, collection, [check, report])
         }
         Code::Index(_) => {
             let rows = [collection.range(), crate::name::map_range(collection.map)];

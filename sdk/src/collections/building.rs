@@ -4,7 +4,10 @@
 //! right, and the index is complete after the last phase.
 //!
 //! The function of an index can change without any sign. So each activation begins a *check*, which
-//! has the phases of a build, but lets lookups serve.
+//! lets lookups serve. It fills before it sweeps, so that an entry always has its old or its new key.
+//!
+//! Once an index is known to differ, it has a *report*: from the check, from a write, or from the
+//! host, which has rehearsed the check. Until the check has filled it, it takes no new unique key.
 
 use prost::bytes::Bytes;
 use prost_types::Any;
@@ -14,11 +17,12 @@ use super::{Code, Collection, Collections, pending, tasks, times};
 use crate::abi::{self, Kind, Phase, Work};
 use crate::context::{Context, View};
 use crate::item::check_size;
+use crate::local::Listing;
 use crate::map::{Map, Rebuild};
 use crate::scan::{Page, Range};
 use crate::status::Status;
 use crate::value::take_version;
-use crate::{alarm, imports, local, name};
+use crate::{imports, local, name};
 
 pub(super) const WORK: Map<String, Work> = Map::new(abi::WORK);
 
@@ -46,20 +50,24 @@ pub(super) fn check_of(index: &str) -> String {
     [index, abi::CHECK].concat()
 }
 
-/// Begins the check of an index, unless [`agrees`] has seen all of its rows. `earlier` is that of
-/// the previous version.
+/// Begins the check of an index, unless [`agrees`] has seen all of its rows. `earlier` is what the
+/// previous version has left: its check, and its report.
 #[cold]
 pub(super) fn begin_check(
     ctx: &mut Context,
     index: &Collection,
-    earlier: Option<Work>,
+    earlier: [Option<Work>; 2],
 ) -> Result<(), Status> {
     let is_large =
         |name| ctx.scan(&name::map_range(name).keys_only().limit(SAMPLE_ROWS)).has_more();
-    if earlier.is_none() && !is_large(index.map) && !is_large(index.name) {
+    if matches!(earlier, [None, None]) && !is_large(index.map) && !is_large(index.name) {
         return Ok(());
     }
-    let phase = Phase::Sweep.into();
+    if matches!(earlier, [Some(check), Some(_)] if check.phase() != Phase::Verify) {
+        report(ctx, index.name, 0)?;
+    }
+
+    let phase = Phase::Fill.into();
     go_on(
         ctx,
         &check_of(index.name),
@@ -70,8 +78,14 @@ pub(super) fn begin_check(
 /// Notes the repairs of a check, for the status. An SDK without checks takes that row for an
 /// unfinished build, so a rollback to it gets its own index again.
 fn report(ctx: &mut Context, name: &str, repaired: u64) -> Result<(), Status> {
-    let report = Work { time_ms: alarm::NEVER, is_check: true, repaired, ..Work::default() };
-    WORK.insert(ctx, name, &report)
+    WORK.insert(ctx, name, &Work::report(repaired))
+}
+
+/// A write has found that an entry lacks its row in this index.
+#[cold]
+pub(super) fn note_difference(ctx: &mut Context, name: &str) -> Result<(), Status> {
+    let is_news = !WORK.contains(ctx, name) && WORK.contains(ctx, &check_of(name));
+    if is_news { report(ctx, name, 0) } else { Ok(()) }
 }
 
 /// Has an index built from the start, after a write that has passed it by.
@@ -87,13 +101,20 @@ pub(super) fn begin_again(collections: &Collections, index: &str) -> Result<(), 
     tasks::arm(collections, ctx)
 }
 
-pub(super) fn expect_index(name: &str, is_write: bool) -> Result<(), Status> {
-    let build = WORK.get(&Context::new(), name)?.filter(|work| !work.is_check);
-    let Some(work) = build else { return Ok(()) };
+pub(super) fn expect_index(name: &str, is_write: bool) -> Result<Listing, Status> {
+    let Some(mut work) = WORK.get(&Context::new(), name)? else { return Ok(Listing::Exact) };
+    if work.is_check {
+        match WORK.get(&Context::new(), &check_of(name))? {
+            Some(check) if is_write && check.phase() == Phase::Fill => work = check,
+            Some(check) if check.phase() != Phase::Verify => return Ok(Listing::WithOldKeys),
+            _ => return Ok(Listing::Exact),
+        }
+    }
+
     // Once the index has all rows, writes are checked, and can remove its duplicates. Those of a
     // migration come before the build, which waits for them.
     if is_write && (work.phase() == Phase::Verify || local::IS_MIGRATING.get()) {
-        return Ok(());
+        return Ok(Listing::Exact);
     }
     let message = match work.failures {
         0 => format!("the index `{name}` is being built"),
@@ -127,7 +148,6 @@ pub(super) fn step(
         _ => name::map_range(name),
     };
     let page = next_page(ctx, range, &work);
-    let mut next = None;
     match (phase, collection.map(|collection| (collection, collection.code))) {
         (Phase::Delete, _) => page.iter().for_each(|(key, _)| _ = imports::delete(key)),
         (Phase::Rewrite, Some((map, _))) => rewrite(map, &page)?,
@@ -138,9 +158,8 @@ pub(super) fn step(
                     work.repaired += u64::from(work.is_check);
                 }
             }
-            next = Some(Phase::Fill);
         }
-        (Phase::Fill, Some((collection, Code::Index(index)))) => {
+        (Phase::Fill, Some((_, Code::Index(index)))) => {
             for (key, value) in &page {
                 for row in index.rows_of(key, page.slice(value))? {
                     check_size(&row, &[])?;
@@ -150,7 +169,6 @@ pub(super) fn step(
                     }
                 }
             }
-            next = collection.unique.then_some(Phase::Verify);
         }
         (Phase::Verify, Some((_, Code::Index(index)))) => {
             if let Some(duplicates) = duplicates(ctx, index, &work.after, &page) {
@@ -165,13 +183,29 @@ pub(super) fn step(
         report(ctx, name, work.repaired)?;
     }
     work.rows += page.len() as u64;
+    let next = next_phase(&work, collection.is_some_and(|it| it.unique));
     match (page.last_key().filter(|_| page.has_more()), next) {
         (Some(last), _) => work.after = page.slice(last),
         (None, Some(next)) => (work.phase, work.after, work.rows) = (next.into(), Bytes::new(), 0),
         (None, None) if phase == Phase::Delete => return free_name(collections, ctx, name),
-        (None, None) => return finish(ctx, key),
+        (None, None) => {
+            if work.repaired == 0 {
+                // The report of a difference that commands have mended.
+                WORK.remove(ctx, name);
+            }
+            return finish(ctx, key);
+        }
     }
     go_on(ctx, key, work)
+}
+
+fn next_phase(work: &Work, is_unique: bool) -> Option<Phase> {
+    match (work.phase(), work.is_check) {
+        (Phase::Sweep, false) => Some(Phase::Fill),
+        (Phase::Fill, true) => Some(Phase::Sweep),
+        (Phase::Sweep | Phase::Fill, _) => is_unique.then_some(Phase::Verify),
+        _ => None,
+    }
 }
 
 /// The rows of a step.

@@ -17,6 +17,7 @@ use crate::collections::{Code, Collection, Feed};
 use crate::context::{Context, View};
 use crate::item::{admit, check_size};
 use crate::key::{AsKey, Key, Prefix};
+use crate::local::Listing;
 use crate::scan::{Listed, Range, prefix_end};
 use crate::status::Status;
 use crate::value::{Value, take_version};
@@ -171,7 +172,7 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
     /// Stores an entry, and replaces one with the same key. Fails with ALREADY_EXISTS if another
     /// entry has the same key in a unique index, with RESOURCE_EXHAUSTED if a key or the value
     /// exceeds its [limit](crate::limits), and if the previous value does not decode. Fails with
-    /// UNAVAILABLE if the entry gets a new key in a unique index that is being built, and with
+    /// UNAVAILABLE if the entry gets a new key in a unique index that is being filled, and with
     /// FAILED_PRECONDITION if that index evidently has the keys of earlier
     /// [`Versioned`](crate::Versioned) values. Then nothing is written.
     pub fn insert<Q: AsKey<K> + ?Sized>(
@@ -203,7 +204,7 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
             ctx.put(&row.stored_key, &[]);
         }
         for row in old.iter().filter(|row| !new.contains(row)) {
-            unlist(ctx, row);
+            self.unlist(ctx, row, &old)?;
         }
         Ok(())
     }
@@ -218,8 +219,8 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         let Some(value) = get(ctx, &stored_key)? else { return Ok(None) };
         let rows = self.rows(&self.read_key(&stored_key)?, &value);
         ctx.delete(&stored_key);
-        for row in rows {
-            unlist(ctx, &row);
+        for row in &rows {
+            self.unlist(ctx, row, &rows)?;
         }
         Ok(Some(value))
     }
@@ -331,6 +332,17 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         Ok(())
     }
 
+    fn unlist(&self, ctx: &mut Context, row: &IndexRow, all: &[IndexRow]) -> Result<(), Status> {
+        UNLISTED.set(UNLISTED.get() + 1);
+        // The function of an index may return a key twice.
+        let was_missing =
+            !remove(ctx, &row.stored_key) && all.iter().filter(|it| *it == row).count() == 1;
+        match local::DECLARED.get().filter(|_| was_missing) {
+            Some(declared) => declared.note_difference(ctx, self.index_of(row).name()),
+            None => Ok(()),
+        }
+    }
+
     fn begins_with_earlier_version(&self, view: &View) -> bool {
         let first = view.scan(&name::map_range(self.entries.name).limit(1));
         let version =
@@ -381,9 +393,12 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
     }
 }
 
-fn unlist(ctx: &mut Context, row: &IndexRow) {
-    UNLISTED.set(UNLISTED.get() + 1);
-    remove(ctx, &row.stored_key);
+/// During a repair: whether a row stands for its entry, which should have `rows`. An old key does
+/// until the new ones are there, so that a range has the entry neither twice nor not at all.
+#[cold]
+fn stands_for(view: &View, row: &[u8], rows: &[IndexRow]) -> bool {
+    rows.iter().any(|it| it.stored_key == row)
+        || rows.iter().any(|it| view.get_head(&it.stored_key, 0).is_none())
 }
 
 /// The key of the entry to which a row of an index refers.
@@ -481,10 +496,10 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
         }
     }
 
-    fn expect_ready(&self, view: &View) -> Result<(), Status> {
+    fn expect_ready(&self, view: &View) -> Result<Listing, Status> {
         match local::DECLARED.get() {
             Some(declared) => declared.expect_index(self.keys.name, false),
-            None => self.map.expect_first_rows(view, self, &[]),
+            None => self.map.expect_first_rows(view, self, &[]).map(|()| Listing::Exact),
         }
     }
 
@@ -494,7 +509,8 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
         let index = self.map.indexes.iter().find(|index| index.name() == name);
         let index =
             *index.unwrap_or_else(|| panic!("`{name}` is not in the list of indexes of `{map}`"));
-        let error = self.expect_ready(&Context::new()).err();
+        let ready = self.expect_ready(&Context::new());
+        let (has_old_keys, error) = (matches!(ready, Ok(Listing::WithOldKeys)), ready.err());
         let listed = Listed { map, key_of: entry_key::<I>, wait: crate::sender::wait_for_entries };
         let unlisted = UNLISTED.get();
         let rows = Range { listed: Some(listed), ..range.clone() };
@@ -502,10 +518,15 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
             let view = Context::new();
             let Some(stored_key) = listed.entry(&row.stored_key) else { return Ok(None) };
             // A loop can have moved or removed the entry after this page was read.
-            if UNLISTED.get() != unlisted && view.get_head(&row.stored_key, 0).is_none() {
+            let is_gone = UNLISTED.get() != unlisted && view.get_head(&row.stored_key, 0).is_none();
+            if is_gone || has_old_keys {
                 let Some(value) = get(&view, &stored_key)? else { return Ok(None) };
                 let rows = index.rows(&read_key(&stored_key, map.len() + 1)?, &value);
-                if !rows.iter().any(|row| range.contains(&row.stored_key)) {
+                let is_listed = match is_gone {
+                    true => rows.iter().any(|row| range.contains(&row.stored_key)),
+                    false => stands_for(&view, &row.stored_key, &rows),
+                };
+                if !is_listed {
                     return Ok(None);
                 }
             } else if may_be_stale::<V>() && !index.is_current(&view, &row.stored_key)? {

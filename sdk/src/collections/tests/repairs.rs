@@ -21,19 +21,21 @@ fn key_of(host: &mut Host, price: u64) -> Option<u8> {
 }
 
 #[test]
-fn all_rows_are_repaired_while_lookups_and_writes_serve() {
+fn all_rows_are_repaired_while_lookups_serve() {
     let mut host = changed(505);
     while host.step().unwrap() {
         assert_eq!(key_of(&mut host, 70), Some(7));
-        host.change(|ctx| ROUNDED_PRICES.insert(ctx, &3, &(10 * (900_000 - ctx.index())))).unwrap();
+        assert_eq!(key_of(&mut host, 500).xor(key_of(&mut host, 505)), Some(50));
+        assert_eq!(host.read(|ctx| Ok(BY_ROUNDED.range(ctx, ..).keys().count())), Ok(100));
     }
     assert_eq!([key_of(&mut host, 500), key_of(&mut host, 505)], [Some(50), None]);
     assert_eq!(work(&mut host, "by-price").unwrap().repaired, 2);
     assert_eq!((host.check(), host.alarm()), (Ok(()), None));
 
     host.activate("0.3.1", &ROUNDED, nothing).unwrap();
-    // An earlier SDK would build the index again.
     while host.step().unwrap() {
+        host.change(|ctx| ROUNDED_PRICES.insert(ctx, &3, &(10 * (900_000 - ctx.index())))).unwrap();
+        // An earlier SDK would build the index again.
         assert_eq!(work(&mut host, "by-price"), None);
     }
 }
@@ -50,4 +52,22 @@ fn a_conflict_is_reported_and_blocks_neither_lookups_nor_the_way_back() {
     host.advance(SECOND);
     assert_eq!(host.read(|ctx| BY_PRICE.get(ctx, &495)), Ok(Some((50, 495))));
     assert_eq!(work(&mut host, "by-price?"), None);
+}
+
+#[test]
+fn after_a_difference_only_new_keys_wait_also_under_the_next_version() {
+    let mut host = changed(505);
+    host.change(|ctx| ROUNDED_PRICES.remove(ctx, &50)).unwrap();
+    assert_eq!(host.read(|ctx| Ok(BY_ROUNDED.of(ctx, &505).keys().count())), Ok(0));
+
+    for version in ["0.3.1", "0.3.2"] {
+        let refused = host.change(|ctx| ROUNDED_PRICES.insert(ctx, &200, &2000)).unwrap_err();
+        assert_eq!(refused.code(), crate::Code::Unavailable);
+        host.change(|ctx| ROUNDED_PRICES.insert(ctx, &7, &71)).unwrap();
+        host.activate(version, &ROUNDED, nothing).unwrap();
+    }
+
+    host.advance(SECOND);
+    host.change(|ctx| ROUNDED_PRICES.insert(ctx, &200, &2000)).unwrap();
+    assert_eq!(host.check(), Ok(()));
 }
