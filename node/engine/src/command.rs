@@ -94,6 +94,10 @@ pub const STREAMS_APPLY_VERSION: u32 = 11;
 /// The version from which the position of an import records the module's migrations.
 pub const POSITIONS_APPLY_VERSION: u32 = 12;
 
+/// The version from which new modules [count equal effects](pb::ActiveModule::counts_equal_effects),
+/// and effects that may have been sent before a restore are known as such.
+pub const REPEATS_APPLY_VERSION: u32 = 12;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.

@@ -43,6 +43,8 @@ pub enum FailPoint {
     CalleeNotUndone,
     /// An import takes rows that were exported before a migration.
     UnmigratedImport,
+    /// The keys of a new module's effects depend on their position among all.
+    KeyByPosition,
 }
 
 static ON: OnceLock<FailPoint> = OnceLock::new();

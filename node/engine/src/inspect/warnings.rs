@@ -8,12 +8,16 @@ use prost::Message;
 use super::rows::{Rows, record_key};
 use super::{Change, Kind, Verdict, stored};
 use crate::command::Outcome;
-use crate::state_machine::View;
+use crate::state_machine::{ActiveModule, View};
 use crate::storage::Txn;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, HostFault, Module};
 
 const REMEDY: &str = "a Migration runs once: see docs/reference/conversions.md";
+
+const KEYS_BY_POSITION: &str = "this module was installed by an earlier release, so if a timer or a \
+    handler sends several effects, a restore can give them new keys; name each key with `.key(..)`: \
+    see docs/modules/effects.md, Naming the key";
 
 /// Before an activation: a warning if the `migrate` of `new` may convert data twice. It runs that
 /// function on a copy of the state, so it blocks.
@@ -63,6 +67,9 @@ pub fn add_warnings(view: &View, row: &mut pb::Activation) -> Result<(), HostFau
     if is_rebuild && has_written(record.as_ref(), row.index, done.writes) {
         add(done, repetition("has written", &row.version, &done.from_version));
     }
+    if view.registry().get(&row.name).is_some_and(has_keys_by_position) {
+        add(done, KEYS_BY_POSITION.into());
+    }
     let recurring = record.iter().flat_map(|record| &record.new_recurring);
     for timer in recurring.filter_map(|name| declaration?.get(name)) {
         if rows.count(timer)? + rows.retries(&timer.name)? == 0 {
@@ -87,6 +94,10 @@ pub fn add_late_losses(change: &Change<'_>, row: &mut pb::Activation) -> Result<
         add(done, format!("commands have written since the check: {}; {remedy}", lost.text));
     }
     Ok(())
+}
+
+fn has_keys_by_position(active: &ActiveModule) -> bool {
+    !active.counts_equal_effects && !active.module.needs().targets.is_empty()
 }
 
 fn add(done: &mut pb::Activated, warning: String) {

@@ -120,8 +120,12 @@ impl Calls {
         state.reads = tally.notes_reads.then(|| tally.reads.remove(name).unwrap_or_default());
         drop(tally);
         let seed = [*b"callee #", number.to_le_bytes()];
-        for bytes in [&mut call.context.random].into_iter().chain(call.cause.as_deref_mut()) {
-            *bytes = blake3::keyed_hash(bytes, seed.as_flattened()).into();
+        call.context.random = blake3::keyed_hash(&call.context.random, seed.as_flattened()).into();
+        call.counts_equal_effects = active.counts_equal_effects;
+        match &mut call.cause {
+            Some(cause) if active.counts_equal_effects => cause.pass_to_module(name),
+            Some(cause) => cause.pass_to_place(seed.as_flattened()),
+            None => {}
         }
 
         let (time_ms, is_replicated) = (call.context.time_ms, call.is_replicated());

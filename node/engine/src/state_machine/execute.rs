@@ -44,6 +44,7 @@ impl StateMachine {
         call.situation = self.view.situation(&self.txn, name, active.limits.max_bytes, may_grow)?;
         let context = call.context;
         call.config.clone_from(&active.config);
+        call.counts_equal_effects = active.counts_equal_effects;
         let calls = self.view.connect(name, active, &mut call, may_grow);
         let mut result = self.run(name, job.method, &active.module, call)?;
         // Its view would keep the rows that the next merge replaces.

@@ -33,7 +33,9 @@ use prost::Message;
 use super::modules::kept_code;
 use super::rows::corrupt;
 use super::{ActiveModule, Registry, StateMachine, history, uploads};
-use crate::command::{Outcome, ROLLBACK_APPLY_VERSION, Refusal, Reply, STEPS_APPLY_VERSION};
+use crate::command::{
+    Outcome, REPEATS_APPLY_VERSION, ROLLBACK_APPLY_VERSION, Refusal, Reply, STEPS_APPLY_VERSION,
+};
 use crate::storage::keys::{self, Key};
 use crate::wasm::{Call, CallResult, Context, Export, HostFault, Module, Rejection};
 
@@ -129,12 +131,17 @@ impl StateMachine {
             return Ok(Reply::refused(Refusal::DiskFull, None));
         }
         let limits = change.activate.limits.unwrap_or_default();
+        let counts_equal_effects = match &change.row {
+            Some(old) => old.counts_equal_effects,
+            None => change.context.apply_version >= REPEATS_APPLY_VERSION,
+        };
         if is_new_code && change.context.apply_version >= STEPS_APPLY_VERSION {
             let active = ActiveModule {
                 generation: change.context.index,
                 module: module.clone(),
                 limits,
                 config: change.activate.config.clone(),
+                counts_equal_effects,
             };
             if let Some(failed) = self.try_first_steps(name, &active, change.context)? {
                 return self.fail(change, version, failed, Export::Backfill);
@@ -161,6 +168,7 @@ impl StateMachine {
             config: change.activate.config.clone(),
             previous,
             next_effect: Bytes::new(),
+            counts_equal_effects,
         };
         if let Some(old) = &change.row {
             self.delete_code(old, Some(&row));

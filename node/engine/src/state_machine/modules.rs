@@ -34,6 +34,8 @@ pub struct ActiveModule {
     pub limits: pb::ModuleLimits,
     /// Its settings.
     pub config: String,
+    /// As in its [row](pb::ActiveModule::counts_equal_effects).
+    pub counts_equal_effects: bool,
 }
 
 /// All modules that have state here, by name.
@@ -52,6 +54,7 @@ impl ActiveModule {
             module,
             limits: row.limits.unwrap_or_default(),
             config: row.config.clone(),
+            counts_equal_effects: row.counts_equal_effects,
         }
     }
 }

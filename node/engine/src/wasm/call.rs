@@ -129,9 +129,10 @@ pub struct Call {
     pub is_scout: bool,
     /// If another module has made this call.
     pub nesting: Option<Box<Nesting>>,
-    /// In a handler, a timer and their callees: stands for the effect or the occurrence, and for this
-    /// call's place. It is the same if they run again after a restore.
-    pub cause: Option<Box<[u8; 32]>>,
+    /// In a handler, a timer and their callees.
+    pub cause: Option<Box<super::Cause>>,
+    /// With a cause, the key of an effect depends on no effect with another request.
+    pub counts_equal_effects: bool,
     /// Keeps the seeds apart of handlers whose effects have the same named key.
     pub salt: String,
 }
@@ -358,7 +359,7 @@ impl Call {
 
     /// `balsa_answer`, with the limits of a command.
     pub fn answer(answer: &Answer, context: Context, limits: &Replicated) -> Self {
-        let cause = Some(Box::new(blake3::hash(answer.key.as_bytes()).into()));
+        let cause = Some(super::Cause::new(blake3::hash(answer.key.as_bytes()).into()));
         let input = answer.encode_to_vec().into();
         let task = answer.handler.clone();
         Self { export: Export::Answer, task, input, cause, ..Self::alarm(context, limits) }
@@ -395,6 +396,7 @@ impl Call {
             callees: None,
             nesting: None,
             cause: None,
+            counts_equal_effects: false,
             salt: String::new(),
         }
     }

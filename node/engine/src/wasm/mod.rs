@@ -41,6 +41,7 @@
 mod blank;
 mod cache;
 mod call;
+mod cause;
 mod check;
 mod compile_memory;
 mod declaration;
@@ -76,6 +77,7 @@ pub use call::{
     Access, Call, CallResult, Context, Export, KeyRange, LogLine, Resumed, ScanRange, Sink, State,
     Visit, Waits, Written,
 };
+pub use cause::Cause;
 pub use check::{Inspection, Rejection};
 pub use declaration::value_type;
 pub use engine::Engine;

@@ -8,6 +8,8 @@ use wasmtime::{Caller, Linker};
 
 use super::invoke::reply;
 use super::{ABI, Guest, Span, bad_host_call, cost, host};
+use crate::fail_point::FailPoint;
+use crate::wasm::Cause;
 use crate::wasm::call::{Call, Export};
 use crate::wasm::outcome::HostError;
 use crate::wasm::run::Run;
@@ -110,7 +112,7 @@ pub(super) fn name_cause(guest: &mut Guest<'_>, from: Span) -> Result<(), HostEr
         return Err(bad_host_call("keep: only a stream or an alarm can call this"));
     }
     let cause = blake3::derive_key("balsa.timer.1", from.of(guest.memory)?);
-    guest.run.call.cause = Some(Box::new(cause));
+    guest.run.call.cause = Some(Cause::new(cause));
     Ok(())
 }
 
@@ -120,7 +122,9 @@ pub(super) fn seed(guest: &mut Guest<'_>, to: Span) -> Result<i32, HostError> {
     guest.meter.charge(cost::RANDOM.call)?;
     let call = &guest.run.call;
     let seed = match &call.cause {
-        Some(cause) => blake3::keyed_hash(cause, &[b"balsa.seed.1", call.salt.as_bytes()].concat()),
+        Some(cause) => {
+            blake3::keyed_hash(&cause.hash, &[b"balsa.seed.1", call.salt.as_bytes()].concat())
+        }
         None => blake3::keyed_hash(&call.context.random, &call.context.index.to_le_bytes()),
     };
     let to = to.of_mut(guest.memory)?;
@@ -144,8 +148,22 @@ fn checked(encoded: &[u8]) -> Result<Effect, String> {
 /// A restore can bring back a timer or a handler that has run. If that asks for the same request
 /// again, it gets the same key, so that the target does not act twice.
 fn key(call: &Call, position: u64, effect: &Effect) -> String {
-    let mut hasher =
-        blake3::Hasher::new_keyed(call.cause.as_deref().unwrap_or(&call.context.random));
+    let position = match &call.cause {
+        Some(cause) if call.counts_equal_effects && !FailPoint::KeyByPosition.is_on() => {
+            cause.count(hash(call, 0, effect))
+        }
+        _ => position,
+    };
+
+    let mut bytes = hash(call, position, effect);
+    (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
+    let hex = blake3::Hash::from(bytes).to_hex();
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32]].join("-")
+}
+
+fn hash(call: &Call, position: u64, effect: &Effect) -> [u8; 32] {
+    let base = call.cause.as_ref().map_or(&call.context.random, |cause| &cause.hash);
+    let mut hasher = blake3::Hasher::new_keyed(base);
     hasher.update(b"balsa.effect.1").update(&position.to_le_bytes());
     if call.cause.is_some() {
         let Effect { target, method, path, headers, body, .. } = effect;
@@ -157,10 +175,7 @@ fn key(call: &Call, position: u64, effect: &Effect) -> String {
     } else {
         hasher.update(&call.context.index.to_le_bytes());
     }
-    let mut bytes = *hasher.finalize().as_bytes();
-    (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
-    let hex = blake3::Hash::from(bytes).to_hex();
-    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32]].join("-")
+    hasher.finalize().into()
 }
 
 #[cfg(test)]
@@ -171,7 +186,7 @@ mod tests {
 
     #[test]
     fn the_key_of_a_handlers_effect_depends_on_all_that_the_target_gets() {
-        let call = Call { cause: Some(Box::new([7; 32])), ..Call::none() };
+        let call = Call { cause: Some(Cause::new([7; 32])), ..Call::none() };
         let changes: [fn(&mut Effect); 8] = [
             |_| (),
             |it| it.target = "a".into(),
@@ -188,5 +203,22 @@ mod tests {
             key(&call, 0, &effect)
         });
         assert_eq!((BTreeSet::from_iter(&keys).len(), &keys[7]), (7, &keys[0]));
+    }
+
+    #[test]
+    fn only_equal_requests_count_for_a_new_module_also_across_its_calls() {
+        let keys = |counts_equal_effects, paths: &str| -> Vec<_> {
+            let mut cause = Cause::new([7; 32]);
+            let in_own_call = |(position, path): (u64, char)| {
+                cause.pass_to_module("callee");
+                let call =
+                    Call { cause: Some(cause.clone()), counts_equal_effects, ..Call::none() };
+                key(&call, position, &Effect { path: path.into(), ..Effect::default() })
+            };
+            (0..).zip(paths.chars()).map(in_own_call).collect()
+        };
+        assert_eq!(keys(true, "abcb")[1..], keys(true, "bcb"));
+        assert_eq!(BTreeSet::from_iter(keys(true, "abcb")).len(), 4);
+        assert_ne!(keys(false, "ab")[1..], keys(false, "b"));
     }
 }
