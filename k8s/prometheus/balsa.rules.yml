@@ -283,8 +283,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Balsa in job {{ $labels.job }} holds answers of target {{ $labels.target }}
-          description: Their handlers cannot run. balsa effects list shows why.
+          summary: Balsa in job {{ $labels.job }} holds effects of target {{ $labels.target }}
+          description: Their handlers cannot run, or they may have been sent before a restore and need an operator. balsa effects list shows why.
           runbook: docs/operating/alerts.md#balsaeffectsheld
 
       - alert: BalsaEffectsFailed

@@ -292,8 +292,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Balsa in {{ $labels.namespace }} holds answers of target {{ $labels.target }}
-            description: Their handlers cannot run. balsa effects list shows why.
+            summary: Balsa in {{ $labels.namespace }} holds effects of target {{ $labels.target }}
+            description: Their handlers cannot run, or they may have been sent before a restore and need an operator. balsa effects list shows why.
             runbook: docs/operating/alerts.md#balsaeffectsheld
 
         - alert: BalsaEffectsFailed

@@ -108,6 +108,7 @@ pub fn apply_version(kind: &Kind) -> u32 {
         {
             SCOPES_APPLY_VERSION
         }
+        Kind::Answers(all) if all.answers.iter().any(|it| it.is_in_doubt) => REPEATS_APPLY_VERSION,
         Kind::EditRows(_) => EDITS_APPLY_VERSION,
         Kind::Call(call) | Kind::BoundedCall(call)
             if call.turn.as_ref().is_some_and(|turn| turn.stream != 0) =>

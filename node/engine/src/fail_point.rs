@@ -45,6 +45,8 @@ pub enum FailPoint {
     UnmigratedImport,
     /// The keys of a new module's effects depend on their position among all.
     KeyByPosition,
+    /// The effects of a timer that runs again after a restore count as new.
+    AgeFromRestore,
 }
 
 static ON: OnceLock<FailPoint> = OnceLock::new();

@@ -1,13 +1,14 @@
 //! The rules for sending effects that a leader and a test host share. Applying an entry depends on
 //! none of them.
 
-use balsa_protocol::command::Target;
+use balsa_protocol::command::{Answer, Effect, Target};
 use balsa_sdk::Code;
 
 /// Why an effect is given up that is no longer wanted.
 pub const WITHDRAWN: &str = "the module has withdrawn the effect";
 /// Why one is given up after its only attempt.
 pub const NOT_TWICE: &str = "it may have arrived, and is not sent again (at_most_once)";
+const TOO_LATE: &str = "it may have arrived, and is not sent again this late (key_lifetime_ms)";
 
 /// Like 5xx, these leave open whether the target has acted.
 const ALWAYS_RETRIED: [Code; 6] = [
@@ -61,6 +62,32 @@ pub fn retries_grpc(target: &Target, code: u32) -> bool {
 /// gRPC's CANCELLED.
 pub fn is_conclusive(status: u32) -> bool {
     !matches!(status, 300..400 | 499)
+}
+
+/// Why the target could act twice on an effect that may have arrived `age_ms` ago.
+pub fn why_not_again(
+    target: &Target,
+    key_lifetime_ms: Option<u64>,
+    effect: &Effect,
+    age_ms: u64,
+) -> Option<&'static str> {
+    if effect.intent.is_some() || target.at_most_once {
+        return Some(NOT_TWICE);
+    }
+    (age_ms.saturating_add(target.timeout_ms) >= key_lifetime_ms?).then_some(TOO_LATE)
+}
+
+/// What to log in place of giving such an effect up, if a restore may have repeated it. Nobody knows
+/// whether it was ever sent, so an operator decides.
+pub fn doubt(effect: &Effect, why_not_again: &str) -> Option<Answer> {
+    effect.repeats_ms.map(|_| Answer {
+        target: effect.target.clone(),
+        number: effect.number,
+        key: effect.key.clone(),
+        reason: if why_not_again == NOT_TWICE { "at_most_once" } else { "key_lifetime_ms" }.into(),
+        is_in_doubt: true,
+        ..Answer::default()
+    })
 }
 
 /// Why an effect is given up that has waited too long.

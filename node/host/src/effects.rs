@@ -113,7 +113,7 @@ impl Host {
     pub(crate) fn retry_held(&mut self) -> Result<(), Error> {
         for outbox in self.view().outboxes() {
             let held = outbox.queue(EffectState::Held);
-            let mut next = (held.count > 0).then_some(held.first);
+            let mut next = outbox.has_held_answers().then_some(held.first);
             while let Some(first) = next.take() {
                 let change = pb::ChangeEffects { first, ..outbox.retry(EffectState::Held) };
                 let reply = self.log(Kind::ChangeEffects(change))?;

@@ -46,7 +46,7 @@ impl Host {
         let mut answers = self.queued(Failed)?;
         // Answers rightly wait for these.
         if !tasks.iter().any(|task| [kind::BACKFILL, kind::INDEX].contains(&&*task.kind)) {
-            answers.extend(self.queued(Held)?);
+            answers.extend(self.queued(Held)?.into_iter().filter(|row| !row.is_in_doubt));
         }
         let handlers =
             answers.into_iter().filter(|row| !row.handler.is_empty()).map(|row| Failure {

@@ -24,7 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// For `restore` and `recover`.
 pub(super) const PAUSED: &str = "\
 Effects are paused, because the old cluster may have sent some of those that wait.
-Check them with `balsa effects list`, and then run `balsa effects resume`.";
+Check them with `balsa effects list`, and then run `balsa effects resume`.
+Timers that were due since then run again. Their effects are held if the target could act twice
+(key_lifetime_ms, at_most_once): retry or drop each one of `balsa effects list --state held`.";
 
 /// Whether a new cluster with this state has targets, for which its pause matters.
 pub(super) fn will_wait(view: &View, config: &Config) -> bool {
@@ -45,8 +47,14 @@ pub(super) enum Command {
         after: Option<String>,
     },
     /// Try effects again now; if a handler has failed, only the handler runs again
-    Retry(Filter),
-    /// Delete effects; the handler of a waiting one is told that the outcome is unknown
+    Retry {
+        #[command(flatten)]
+        filter: Filter,
+        /// Without keys, also send those that may have been sent before a restore
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Delete effects; the handler of an unanswered one is told that the outcome is unknown
     Drop {
         #[command(flatten)]
         filter: Filter,
@@ -91,7 +99,7 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
             print(&find(&session.operator(TIMEOUT).await?, request).await?, session.terminal)?;
             Ok(Exit::Ok)
         }
-        Command::Retry(filter) | Command::Drop { filter, .. }
+        Command::Retry { filter, .. } | Command::Drop { filter, .. }
             if filter.keys.is_empty() && filter.state.is_none() =>
         {
             Err(Error::Usage("pass the keys of effects, or --state"))
@@ -99,8 +107,8 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::Drop { filter, yes: false } if filter.keys.is_empty() => {
             Err(Error::Usage("this drops all effects that match, for good; pass --yes to confirm"))
         }
-        Command::Retry(filter) => change(Kind::Retry, filter.into(), session).await,
-        Command::Drop { filter, .. } => change(Kind::Drop, filter.into(), session).await,
+        Command::Retry { filter, yes } => change(Kind::Retry, filter.into(), yes, session).await,
+        Command::Drop { filter, yes } => change(Kind::Drop, filter.into(), yes, session).await,
         Command::Pause => {
             switch(Kind::Pause, "paused; requests under way may still arrive", session).await
         }
@@ -169,15 +177,27 @@ fn describe(effect: &EffectStatus) -> String {
     data.fold(lines, |lines, (name, text)| format!("{lines}\n  {name}: {}", printable(text)))
 }
 
+fn has_doubts(place: &EffectsChange, found: &EffectsResponse) -> bool {
+    place.queue() == EffectState::Held
+        && found.targets.iter().any(|target| target.name == place.target && target.in_doubt > 0)
+}
+
 async fn change(
     kind: Kind,
     request: EffectsRequest,
+    is_confirmed: bool,
     session: &mut Session<'_>,
 ) -> Result<Exit, Error> {
     let client = session.operator(TIMEOUT).await?;
     let (found, places) = if request.keys.is_empty() {
         let found = client.effects(&EffectsRequest { limit: 1, ..request.clone() }).await?;
         let places = of_queues(&request, &found);
+        if !is_confirmed && places.iter().any(|place| has_doubts(place, &found)) {
+            return Err(Error::Usage(
+                "some held effects may have been sent before a restore, and their target could act \
+                 twice; name those to send by their keys, or pass --yes to send all",
+            ));
+        }
         (found, places)
     } else {
         let found = find(&client, request.clone()).await?;

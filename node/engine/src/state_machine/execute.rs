@@ -1,5 +1,7 @@
 //! Runs a module that serves, and decides whether its writes stay.
 
+use balsa_protocol::command as pb;
+
 use super::calls::Calls;
 use super::{ActiveModule, StateMachine, tasks};
 use crate::command::{Outcome, Refusal, TASKS_APPLY_VERSION};
@@ -28,8 +30,8 @@ pub(super) struct Job<'a> {
     pub(super) ran_before: bool,
     /// The trace that its effects continue. Empty: none.
     pub(super) traceparent: &'a str,
-    /// For a handler: the target that has answered.
-    pub(super) answered: Option<&'a str>,
+    /// For a handler: the effect with its answer.
+    pub(super) answered: Option<&'a pb::Effect>,
 }
 
 impl StateMachine {
@@ -103,7 +105,12 @@ impl StateMachine {
             let why = tasks::waits_for_index(&result.outcome).filter(|_| can_wait);
             return Ok(why.map(|why| (Refusal::Backfilling, Some(why))));
         }
+        let repeats_ms = match export {
+            Export::Alarm | Export::Answer => self.note_repeat(job, &result.written)?,
+            _ => None,
+        };
         if !result.written.effects.is_empty() {
+            result.written.effects.iter_mut().for_each(|effect| effect.repeats_ms = repeats_ms);
             result.written.sign(job.name);
             let effects = std::mem::take(&mut result.written.effects);
             if let Some(refused) = self.store_effects(effects, job)? {

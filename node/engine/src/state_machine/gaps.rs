@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use prost::Message;
 
+use super::repeats::LostTime;
 use super::{StateMachine, View, rows};
 use crate::storage::ReadView;
 use crate::storage::keys::Key;
@@ -17,14 +18,17 @@ use crate::wasm::HostFault;
 const GAPS_MAX: usize = 16;
 
 #[derive(Message)]
-struct Row {
+pub(super) struct Row {
     /// The first index of each gap, and the first one after it.
     #[prost(uint64, repeated, tag = "1")]
     bounds: Vec<u64>,
+    /// Of the last restore, if the state had modules with timers.
+    #[prost(message, optional, tag = "2")]
+    pub(super) lost: Option<LostTime>,
 }
 
 pub(super) fn load(view: &ReadView) -> Result<Arc<[Range<u64>]>, HostFault> {
-    let Row { bounds } = rows::load(view, Key::Gaps)?.unwrap_or_default();
+    let Row { bounds, .. } = rows::load(view, Key::Gaps)?.unwrap_or_default();
     Ok(bounds.as_chunks().0.iter().map(|[start, end]| *start..*end).collect())
 }
 
@@ -37,10 +41,10 @@ impl View {
 
 impl StateMachine {
     /// Records that the log continues at `next` instead of after the last applied entry.
-    pub(super) fn add_gap(&mut self, next: u64) {
+    pub(super) fn add_gap(&mut self, next: u64) -> Result<(), HostFault> {
         let gap = self.view.progress.index() + 1..next;
         if gap.is_empty() {
-            return;
+            return Ok(());
         }
         let mut gaps = [&self.view.gaps[..], &[gap]].concat();
         if gaps.len() > GAPS_MAX {
@@ -48,7 +52,10 @@ impl StateMachine {
             gaps[0].start = oldest.start;
         }
         let bounds = gaps.iter().flat_map(|gap| [gap.start, gap.end]).collect();
-        self.txn.put(Key::Gaps.encode(), Row { bounds }.encode_to_vec());
+        // The new log begins at the time of the restore, in microseconds.
+        let lost = self.lost_time(next / 1000)?;
+        self.txn.put(Key::Gaps.encode(), Row { bounds, lost }.encode_to_vec());
         self.view.gaps = gaps.into();
+        Ok(())
     }
 }

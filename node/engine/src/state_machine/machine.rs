@@ -232,7 +232,7 @@ impl StateMachine {
     /// whose log continues after `last`. Effects are paused: the earlier cluster may have sent them.
     pub fn begin_anew(&mut self, last: LogId, membership: Membership) -> Result<(), HostFault> {
         self.begin_change()?;
-        self.add_gap(last.index);
+        self.add_gap(last.index)?;
         // Also before the apply version of effects: earlier releases keep the row without reading it.
         self.pause_effects(true);
         self.view.progress.last_applied = Some(last);

@@ -37,6 +37,7 @@
 //! | `settings` | the replicated limits and the policy |
 //! | `progress` | the row that changes with every batch |
 //! | `gaps` | log indexes that restores have skipped |
+//! | `repeats` | timers that run again after a restore |
 //! | `large_replies` | the memory that large replies of commands hold |
 //! | `rows` | rows as messages |
 //! | `digest` | the rolling digest and the deep hash |
@@ -68,6 +69,7 @@ mod modules;
 mod progress;
 mod query;
 mod quota;
+mod repeats;
 mod replay;
 mod rows;
 mod scouts;

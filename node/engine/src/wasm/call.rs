@@ -285,6 +285,8 @@ pub struct Written {
     /// Its effects, and those of its callees that succeeded. One with `is_withdrawn` asks to
     /// withdraw the earlier ones with its target and key.
     pub effects: Vec<Effect>,
+    /// In an alarm: the key of its first write, if that is a delete. A timer begins with its own row.
+    pub first_deleted: Option<Box<[u8]>>,
 }
 
 impl Written {

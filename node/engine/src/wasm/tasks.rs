@@ -83,12 +83,10 @@ pub(super) fn declared(metadata: &Metadata, meters: &ByMethod<TaskMeter>) -> Vec
 }
 
 impl Call {
-    /// The first write of the call deletes `key`.
+    /// The first write of an alarm deletes `key`.
     pub(super) fn deletes_first(&mut self, key: &[u8]) {
-        if self.export == Export::Alarm {
-            let name = key.split(|byte| *byte <= 1).next().unwrap_or_default();
-            self.task = String::from_utf8_lossy(name).into();
-        }
+        let name = key.split(|byte| *byte <= 1).next().unwrap_or_default();
+        self.task = String::from_utf8_lossy(name).into();
     }
 }
 

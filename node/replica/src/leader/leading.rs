@@ -72,8 +72,24 @@ impl Leading {
         let alarms = Alarms::new(base, health, &self.writes, &self.term);
         start!(base.fatal, spawn, self => lead);
         start!(base.fatal, spawn, self.members => reconcile_members);
-        start!(base.fatal, spawn, alarms => run_alarms);
+        let leading = self.clone();
+        base.fatal.spawn("run_alarms", async move {
+            leading.await_restored_version().await;
+            drop(leading);
+            alarms.run_alarms().await;
+        });
         start!(base.fatal, spawn, self.effects => send_effects);
+    }
+
+    /// A backup of an earlier release has an apply version under which timers would not be known as
+    /// repeats. The restored node is alone at first, so it can switch before the first one runs.
+    async fn await_restored_version(&self) {
+        while !self.term.has_ended()
+            && !self.applied.view().gaps().is_empty()
+            && self.members.can_raise_apply_version_alone()
+        {
+            tokio::time::sleep(GENESIS_INTERVAL).await;
+        }
     }
 
     pub(super) fn term(&self) -> &Arc<Term> {

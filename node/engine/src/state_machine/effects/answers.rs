@@ -76,6 +76,10 @@ impl StateMachine {
             }
             if self.view.is_dropped(&row.module) {
                 self.end_effect(&stored, row, Fate::Dropped)?;
+            } else if answer.is_in_doubt && !row.is_withdrawn {
+                row.is_in_doubt = true;
+                self.move_effect(&stored, &mut row, EffectState::Held)?;
+                self.effects.push(EffectEvent::new(row, Fate::Held));
             } else if !row.handler.is_empty() {
                 self.handle(&stored, row, &mut step)?;
             } else if has_succeeded(&row) || FailPoint::LostEffect.is_on() {
@@ -173,7 +177,7 @@ impl StateMachine {
         let (context, limits) = (Context { random, ..entry }, self.view.limits_of(active));
         let call = Call { salt: row.salt.clone(), ..Call::answer(&input(row), context, &limits) };
         let (may_grow, traceparent) = (step.may_grow, row.traceparent.as_str());
-        let (method, answered) = ("answer", Some(row.target.as_str()));
+        let (method, answered) = ("answer", Some(row));
         let job = Job { name, active, method, may_grow, ran_before: false, traceparent, answered };
         let result = self.execute(job, call)?;
         step.fuel_left = match result.outcome {

@@ -42,7 +42,9 @@ impl StateMachine {
                 break;
             }
             after = row.number;
-            if change.module.is_empty() || change.module == row.module {
+            let needs_operator =
+                row.is_in_doubt && (change.proposed_by.is_empty() || context.is_none());
+            if !needs_operator && (change.module.is_empty() || change.module == row.module) {
                 self.change_effect(&row, change.drop, &mut step)?;
                 step.count += 1;
                 self.merge(fold)?;
@@ -58,19 +60,22 @@ impl StateMachine {
         drop: bool,
         step: &mut Step,
     ) -> Result<(), HostFault> {
-        let (row, has_handler) = (stored.clone(), !stored.handler.is_empty());
+        let row = pb::Effect { is_in_doubt: false, ..stored.clone() };
+        let has_handler = !row.handler.is_empty();
         // In another queue, the steps that drop its module could miss it.
         if self.view.is_dropped(&row.module) {
             return self.end_effect(stored, row, Fate::Dropped);
         }
         match (drop, has_handler) {
-            (true, true) if row.state() == EffectState::Waiting => {
+            (true, true) if row.state() == EffectState::Waiting || stored.is_in_doubt => {
                 let row = pb::Effect { reason: DROPPED.into(), is_dropped: true, ..row };
                 self.handle(stored, row, step)
             }
             (true, _) => self.end_effect(stored, row, Fate::Dropped),
-            (false, true) => self.handle(stored, row, step),
-            (false, false) => {
+            (false, true) if !stored.is_in_doubt => self.handle(stored, row, step),
+            (false, _) => {
+                // The operator vouches that the target has not acted on one that was in doubt.
+                let row = pb::Effect { is_certain: row.is_certain || stored.is_in_doubt, ..row };
                 let row = retried(row, step.context.map_or(0, |entry| entry.index));
                 let mut row = pb::Effect { response: None, reason: String::new(), ..row };
                 row.excerpt.clear();

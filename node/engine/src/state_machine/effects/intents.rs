@@ -32,6 +32,9 @@ pub enum Departure {
 impl View {
     /// Whether a waiting `row` may have reached its target.
     pub fn departure(&self, row: &pb::Effect) -> Departure {
+        if let Some(since_ms) = row.repeats_ms {
+            return Departure::Possible { since_ms };
+        }
         let (index, since_ms) = match row.renewed_index {
             // It has waited before, and an operator has retried it.
             0 if row.since_ms != row.time_ms => {
@@ -47,6 +50,13 @@ impl View {
             Some(0) if !is_restored => Departure::Never,
             Some(_) => Departure::Possible { since_ms },
         }
+    }
+
+    /// From when on the cluster before a restore may have given this response to its handler.
+    pub(in crate::state_machine) fn handled_since(&self, row: &pb::Effect) -> Option<u64> {
+        row.response.as_ref()?;
+        let is_restored = row.index.max(row.renewed_index) < self.gaps.last()?.end;
+        row.repeats_ms.or(is_restored.then_some(row.time_ms))
     }
 }
 
@@ -75,13 +85,14 @@ impl StateMachine {
     }
 }
 
-/// A failed row without a handler, which entry `index` lets wait again. It counts as new if the
+/// A row with its request, which entry `index` lets wait again. It counts as new if the
 /// target has certainly not acted.
 pub(super) fn retried(row: pb::Effect, index: u64) -> pb::Effect {
     let is_new = row.is_certain;
     pb::Effect {
         renewed_index: if is_new { index } else { 0 },
         intent: row.intent.map(|id| if is_new { 0 } else { id }),
+        repeats_ms: row.repeats_ms.filter(|_| !is_new),
         is_certain: false,
         ..row
     }

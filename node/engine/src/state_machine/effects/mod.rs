@@ -14,6 +14,9 @@
 //! its handler. So the module gets one answer for each effect, however many are logged. A row that
 //! has an answer for its handler has lost its request, and cannot be sent again.
 //!
+//! An effect that a restore may [repeat](super::repeats), and that is not safe to send twice, is *in
+//! doubt*: it is held with its request, until an operator lets it wait again or drops it.
+//!
 //! The *outbox* of a target has a queue for each state, and a row that counts them.
 
 mod answers;
@@ -51,7 +54,7 @@ pub enum Fate {
     Asked,
     /// It was answered, and is deleted.
     Done,
-    /// Its handler cannot run now.
+    /// Its handler cannot run now, or it is in doubt.
     Held,
     /// It needs an operator.
     Failed,
@@ -85,6 +88,11 @@ pub fn effect_problem(row: &pb::Effect) -> String {
     let pb::Effect { handler, failure, .. } = row;
     match (row.state(), &row.response) {
         (pb::EffectState::Waiting, _) => String::new(),
+        _ if row.is_in_doubt => format!(
+            "it may have been sent before the restore, and the target could act twice ({}); look it \
+             up there, and then retry or drop it",
+            row.reason
+        ),
         (pb::EffectState::Held, _) => format!("handler {handler} cannot run now: {failure}"),
         (pb::EffectState::Failed, _) if !handler.is_empty() => {
             format!("handler {handler} failed: {failure}")

@@ -77,6 +77,16 @@ impl Outbox {
         self.row.queues.get(state as usize).copied().unwrap_or_default()
     }
 
+    /// The held effects that may have been sent before a restore, and wait for an operator.
+    pub fn in_doubt(&self) -> u64 {
+        self.row.in_doubt
+    }
+
+    /// Whether any held effect has an answer, which the leader gives to its handler again.
+    pub fn has_held_answers(&self) -> bool {
+        self.queue(EffectState::Held).count > self.in_doubt()
+    }
+
     /// The number of the row that last entered any of its queues.
     pub fn last_number(&self) -> u64 {
         self.row.last_number

@@ -69,7 +69,7 @@ impl StateMachine {
             // Waiting effects do not leave a clogged outbox until its held answers are taken.
             let unclogs = |from: &str| from == row.target && self.view.outbox(from).is_clogged();
             let is_full = match job.answered {
-                Some(from) => outbox.exceeds_for_handlers(rows_max) && !unclogs(from),
+                Some(from) => outbox.exceeds_for_handlers(rows_max) && !unclogs(&from.target),
                 None => outbox.exceeds(rows_max),
             };
             if is_full {
@@ -120,6 +120,7 @@ impl StateMachine {
     ) -> Result<Outbox, HostFault> {
         let (mut outbox, pauses) = (self.outbox(&row.target)?, self.view.outboxes.pauses);
         outbox.last_number += 1;
+        outbox.in_doubt += u64::from(row.is_in_doubt);
         row.set_state(state);
         (row.number, row.since_ms) = (outbox.last_number, self.view.progress.time_ms);
         row.paused_ms = paused_ms(pauses, row.since_ms);
@@ -157,6 +158,7 @@ impl StateMachine {
     /// Deletes a row, which must be as it is stored.
     pub(super) fn remove_effect(&mut self, stored: &pb::Effect) -> Result<(), HostFault> {
         let mut outbox = self.outbox(&stored.target)?;
+        outbox.in_doubt -= u64::from(stored.is_in_doubt);
         let queue = &mut outbox.queues[stored.state() as usize];
         queue.count -= 1;
         queue.bytes -= stored.encoded_len() as u64;
@@ -179,7 +181,7 @@ impl StateMachine {
         row: &mut pb::Effect,
         state: EffectState,
     ) -> Result<(), HostFault> {
-        if stored.state() != state {
+        if (stored.state(), stored.is_in_doubt) != (state, row.is_in_doubt) {
             self.remove_effect(stored)?;
             self.push_effect(row, state)?;
         } else if stored != row {

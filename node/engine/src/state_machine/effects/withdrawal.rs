@@ -25,7 +25,8 @@ fn index_key(row: &pb::Effect, number: u64) -> Vec<u8> {
 
 /// The key of a row in the index, if it belongs there.
 pub(super) fn indexed(row: &pb::Effect) -> Option<Vec<u8>> {
-    let belongs = row.is_withdrawable && !row.is_withdrawn && row.state() == EffectState::Waiting;
+    let may_be_sent = row.state() == EffectState::Waiting || row.is_in_doubt;
+    let belongs = row.is_withdrawable && !row.is_withdrawn && may_be_sent;
     belongs.then(|| index_key(row, row.number))
 }
 
@@ -40,9 +41,16 @@ impl StateMachine {
             ControlFlow::Continue(())
         })?;
         for number in numbers {
-            let stored = self.effect(&like.target, EffectState::Waiting, number)?;
+            let stored = match self.effect(&like.target, EffectState::Waiting, number)? {
+                None => self.effect(&like.target, EffectState::Held, number)?,
+                waiting => waiting,
+            };
             let stored = stored.ok_or_else(|| rows::corrupt("a key leads to no waiting effect"))?;
-            let mut row = pb::Effect { is_withdrawn: true, ..without_request(stored.clone()) };
+            let mut row = pb::Effect {
+                is_withdrawn: true,
+                is_in_doubt: false,
+                ..without_request(stored.clone())
+            };
             self.move_effect(&stored, &mut row, EffectState::Waiting)?;
             self.txn.delete(index_key(like, number));
         }

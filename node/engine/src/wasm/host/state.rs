@@ -281,8 +281,9 @@ fn delete(guest: &mut Guest<'_>, key: Span) -> Result<u32, HostError> {
     guest.meter.charge(cost::DELETE.call + cost::DELETE.byte * key.bytes())?;
     let key = key.of(guest.memory)?;
     check_key(key)?;
-    if guest.run.written.count == 0 {
+    if guest.run.written.count == 0 && guest.run.call.export == crate::wasm::Export::Alarm {
         guest.run.call.deletes_first(key);
+        guest.run.written.first_deleted = Some(key.into());
     }
     guest.run.count_write(key.len() as u64, limits)?;
     let deleted = guest.run.state.delete(key)?;

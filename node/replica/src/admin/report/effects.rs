@@ -34,7 +34,7 @@ pub(super) fn fill(view: &View, target: &TargetStatus) -> f64 {
 
 fn warning(target: &TargetStatus, fill: f64, is_paused: bool) -> Option<String> {
     let TargetStatus { name, waiting, held, failed, unknown, oldest_ms, max_waiting, .. } = target;
-    let failed = failed - unknown;
+    let (failed, held, in_doubt) = (failed - unknown, held - target.in_doubt, target.in_doubt);
     let cap = if *unknown >= UNKNOWN_EFFECTS_MAX { " (only the newest are kept)" } else { "" };
     let troubles = [
         (*max_waiting == 0 && *waiting > 0, "it is not in balsa.toml, so nothing is sent".into()),
@@ -43,7 +43,8 @@ fn warning(target: &TargetStatus, fill: f64, is_paused: bool) -> Option<String> 
             *oldest_ms > LATE_MS && !is_paused,
             format!("an effect has waited {} s", oldest_ms / 1000),
         ),
-        (*held > 0, format!("{held} held")),
+        (held > 0, format!("{held} held")),
+        (in_doubt > 0, format!("{in_doubt} held that may have been sent before the restore")),
         (failed > 0, format!("{failed} failed")),
         (*unknown > 0, format!("{unknown} unknown{cap}")),
     ];

@@ -68,7 +68,7 @@ impl Entries {
         let mut rounds = 0;
         loop {
             sleep(back_off(rounds, HELD_DELAY_MAX).max(INTERVAL)).await;
-            if outbox().queue(EffectState::Held).count == 0 {
+            if !outbox().has_held_answers() {
                 rounds = 0;
                 continue;
             }
@@ -118,6 +118,7 @@ impl Entries {
     fn report(&self, EffectEvent { effect, fate, detail, .. }: EffectEvent) {
         let pb::Effect { target: to, module, key, .. } = &effect;
         let what = match fate {
+            Fate::Held if effect.is_in_doubt => "an effect is held after a restore",
             Fate::Held => {
                 Mark::AnswerHeld.note();
                 "an answer is held"

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use balsa_engine::command::{EXCERPT_APPLY_VERSION, ONCE_APPLY_VERSION};
 use balsa_engine::fail_point::FailPoint;
-use balsa_engine::sending::{NOT_TWICE, WITHDRAWN, given_up, is_conclusive};
+use balsa_engine::sending::{NOT_TWICE, WITHDRAWN, doubt, given_up, is_conclusive, why_not_again};
 use balsa_engine::state_machine::{Outbox, View};
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::EffectState::Waiting;
@@ -32,8 +32,6 @@ use crate::target::{Client, Failure, Sent};
 const ROWS_MAX: usize = 64;
 /// Of the bodies in flight. One that exceeds its share counts as several requests.
 const BODIES_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-const TOO_LATE: &str = "it may have arrived, and is not sent again this late (key_lifetime_ms)";
 
 /// There is at most one for each request in flight, batch under way, or effect that an operator
 /// names.
@@ -218,10 +216,10 @@ impl Lane {
                     let (first_ms, now_ms) =
                         (self.first_ms(&effect), self.effects.clock.clients_ms());
                     let age_ms = first_ms.map(|first_ms| now_ms.abs_diff(first_ms));
-                    if let Some(why) = age_ms.and_then(|it| why_not_again(client, &effect, it)) {
-                        let tried = self.schedule().attempts(number).filter(|it| it.failed > 0);
-                        let cause = tried.map(|it| format!(": {}", it.last_error));
-                        self.give_up(&effect, why.to_owned() + &cause.unwrap_or_default());
+                    let lifetime_ms = client.endpoint.options.key_lifetime_ms;
+                    let risk = |age_ms| why_not_again(&client.target, lifetime_ms, &effect, age_ms);
+                    if let Some(why) = age_ms.and_then(risk) {
+                        self.withhold(&effect, why);
                         continue;
                     }
                     let share = BODIES_BYTES_MAX / client.in_flight_max as usize;
@@ -238,6 +236,18 @@ impl Lane {
             }
         }
         Ok(Some(now))
+    }
+
+    /// Ends the attempts of an effect on which the target could act twice.
+    fn withhold(&mut self, effect: &pb::Effect, why: &str) {
+        if let Some(answer) = doubt(effect, why) {
+            self.schedule().finish(effect.number);
+            return self.answers.push(answer);
+        }
+
+        let tried = self.schedule().attempts(effect.number).filter(|it| it.failed > 0);
+        let cause = tried.map(|it| format!(": {}", it.last_error));
+        self.give_up(effect, why.to_owned() + &cause.unwrap_or_default());
     }
 
     /// See [`Arrivals::first_ms`].
@@ -410,13 +420,4 @@ impl Lane {
             });
         }
     }
-}
-
-/// Why the target could act twice on an effect that may have arrived `age_ms` ago.
-fn why_not_again(client: &Client, effect: &pb::Effect, age_ms: u64) -> Option<&'static str> {
-    if effect.intent.is_some() || client.target.at_most_once {
-        return Some(NOT_TWICE);
-    }
-    let arrives_ms = age_ms.saturating_add(client.target.timeout_ms);
-    (arrives_ms >= client.endpoint.options.key_lifetime_ms?).then_some(TOO_LATE)
 }

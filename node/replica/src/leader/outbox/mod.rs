@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{EFFECTS_APPLY_VERSION, Outcome};
+use balsa_engine::policy::OPERATOR;
 use balsa_engine::state_machine::View;
 use balsa_protocol::admin::effects_change::Kind as Asked;
 use balsa_protocol::admin::{
@@ -106,7 +107,8 @@ impl Outbox {
                     last,
                     module,
                     drop: asked == Asked::Drop,
-                    proposed_by: changed_by,
+                    // Without a name, the entry would be the leader's own.
+                    proposed_by: if changed_by.is_empty() { OPERATOR.into() } else { changed_by },
                     bounded: false,
                 })
             }

@@ -51,6 +51,7 @@ pub(crate) fn target_status(view: &View) -> Vec<TargetStatus> {
             oldest_ms: if waiting.count > 0 { age_ms } else { 0 },
             max_waiting: view.target(outbox.target()).map_or(0, |target| target.max_waiting),
             last_number: outbox.last_number(),
+            in_doubt: outbox.in_doubt(),
         }
     };
     view.outboxes().iter().map(of).collect()
@@ -162,7 +163,7 @@ fn status(row: Effect) -> EffectStatus {
         status: row.response.map(|response| response.status),
         attempts: 0,
         index: row.index,
-        time_ms: row.time_ms,
+        time_ms: row.repeats_ms.unwrap_or(row.time_ms),
         queue: row.state,
         number: row.number,
         tag: row.tag,
