@@ -98,6 +98,10 @@ pub const POSITIONS_APPLY_VERSION: u32 = 12;
 /// and effects that may have been sent before a restore are known as such.
 pub const REPEATS_APPLY_VERSION: u32 = 12;
 
+/// The version from which an activation names the unique indexes that its rehearsal has found to
+/// differ, and an operator can correct the row at which a migration has stopped.
+pub const REHEARSAL_APPLY_VERSION: u32 = 12;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
@@ -109,6 +113,9 @@ pub fn apply_version(kind: &Kind) -> u32 {
             SCOPES_APPLY_VERSION
         }
         Kind::Answers(all) if all.answers.iter().any(|it| it.is_in_doubt) => REPEATS_APPLY_VERSION,
+        Kind::Activate(activate) if !activate.changed_indexes.is_empty() => {
+            activate.apply_version.max(REHEARSAL_APPLY_VERSION)
+        }
         Kind::EditRows(_) => EDITS_APPLY_VERSION,
         Kind::Call(call) | Kind::BoundedCall(call)
             if call.turn.as_ref().is_some_and(|turn| turn.stream != 0) =>

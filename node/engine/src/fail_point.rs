@@ -47,6 +47,10 @@ pub enum FailPoint {
     KeyByPosition,
     /// The effects of a timer that runs again after a restore count as new.
     AgeFromRestore,
+    /// A rehearsal compares no index.
+    UncomparedIndex,
+    /// A rehearsal runs no step of a migration.
+    UnrehearsedMigration,
 }
 
 static ON: OnceLock<FailPoint> = OnceLock::new();

@@ -1,12 +1,16 @@
 //! Activations and rollbacks, with a leader's guards.
 
 use balsa_engine::inspect::{Allowed, Change, compare};
+use balsa_engine::rehearsal::{Findings, Rehearsal, has_unique_index};
 use balsa_engine::state_machine::upload_parts;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::ModuleHash;
 
 use crate::{Activation, Code, Error, Host, entries, lines, target};
+
+/// Ends the rehearsal of a migration that would never end.
+const REHEARSED_STEPS_MAX: usize = 100_000;
 
 impl Host {
     /// The active modules, by name.
@@ -49,7 +53,25 @@ impl Host {
         compare(&change)?.refusal(&change).map_or(Ok(()), |why| Err(Error::Refused(why)))
     }
 
-    fn switch(&mut self, module: &Module, activate: pb::Activate) -> Result<pb::Activated, Error> {
+    /// Rehearses an activation as a leader does. [`activate`](Self::activate) only takes the changed
+    /// indexes from that, so that a test can see what a failing step does.
+    pub fn rehearse(&self, module: &Module, activate: &pb::Activate) -> Findings {
+        let Some(rehearsal) = Rehearsal::of(&self.view(), module, activate, None) else {
+            return Findings::default();
+        };
+        let mut steps = 0..REHEARSED_STEPS_MAX;
+        rehearsal
+            .run(&mut |_, _| steps.next().map(drop).ok_or_else(|| "it has too many steps".into()))
+    }
+
+    fn switch(
+        &mut self,
+        module: &Module,
+        mut activate: pb::Activate,
+    ) -> Result<pb::Activated, Error> {
+        if has_unique_index(module) {
+            activate.changed_indexes = self.rehearse(module, &activate).changed_indexes;
+        }
         let reply = self.log(Kind::Activate(activate))?;
         let view = self.view();
         let activated = entries::activated(&view, module.name(), &entries::outcome(&reply).0)?;

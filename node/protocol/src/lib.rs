@@ -63,3 +63,6 @@ pub struct FileSet {
 
 /// The file descriptors of [`kvstore`].
 pub const KVSTORE_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/kvstore.bin"));
+
+/// How the stages of a push begin while the leader rehearses it.
+pub const REHEARSING: &str = "rehearsing";

@@ -5,12 +5,13 @@ from pathlib import Path
 from conftest import FOLLOW, background, query, section, sh
 from shell import until
 
-# Its last step fails. The activation does not get that far.
+# It never ends, so its rehearsal runs out of time.
 MIGRATION = """migrations: [migration.inSteps("move", (ctx, token) => {
   const step = (token[0] ?? 0) * 256 + (token[1] ?? 0) + 1;
   if (step === 1) post(ctx, 1n, 5);
+  if (step === 299) console.log("stuck");
   if (step < 300) return Uint8Array.of(step >> 8, step);
-  throw Status.internal("stuck");
+  return token;
 })], editable"""
 BALANCES = "SELECT key, balance FROM bank.accounts ORDER BY key"
 
@@ -19,7 +20,7 @@ def push(*replacements):
     code = Path("bank/src/index.ts")
     for old, new in replacements:
         code.write_text(code.read_text().replace(old, new))
-    sh("(cd bank && balsa module build) && balsa module push bank/dist/bank.wasm")
+    sh("(cd bank && balsa module build) && balsa module push bank/dist/bank.wasm --timeout 3m")
 
 
 def says(text):
@@ -47,5 +48,5 @@ def test_a_filtered_copy_waits_for_a_migration():
         says("until bank has converted")
         until(lambda: "stuck" in sh("balsa logs"))
         assert query("live", BALANCES) == "1|0\n2|0"
-        push(('throw Status.internal("stuck")', "post(ctx, 2n, -5); return new Uint8Array()"))
+        push(("return token", "post(ctx, 2n, -5); return new Uint8Array()"))
         until(lambda: query("live", BALANCES) == "1|5\n2|-5")

@@ -10,8 +10,8 @@ use crate::context::Context;
 use crate::edit::Refusal;
 use crate::item::check_size;
 use crate::map::{NEWEST, StoredVersion};
-use crate::name;
 use crate::status::Status;
+use crate::{local, name};
 
 impl Collections {
     /// Sets the editor of each listed collection. Without them, the linker drops their code.
@@ -23,6 +23,11 @@ impl Collections {
     /// What `balsa_edit` runs.
     #[doc(hidden)]
     pub fn edit(&self, ctx: &mut Context, edit: Edit) -> Result<Edited, Status> {
+        // The correction of a row that stops a migration cannot wait for an index, which waits too.
+        if let Some(runner) = self.runner {
+            local::IS_MIGRATING.set(runner.is_running(self.migrations, ctx)?);
+        }
+
         let mut has_timers = false;
         let edited = edit.apply(|row| {
             check_size(&row.key, &[])?;

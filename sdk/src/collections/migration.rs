@@ -92,6 +92,8 @@ pub(super) trait Runner: Sync {
     ) -> Result<Progress, Status>;
     /// Runs the next step.
     fn step(&self, all: &[Migration], ctx: &mut Context) -> Result<(), Status>;
+    /// Whether a step is left.
+    fn is_running(&self, all: &[Migration], ctx: &Context) -> Result<bool, Status>;
 }
 
 impl Collections {
@@ -166,7 +168,7 @@ impl Migration {
     ///
     /// A step has the limits of a command. If it fails, its writes are undone, and it runs again
     /// later. A version that takes over before the end continues with the same token. Nodes refuse
-    /// a version whose first step fails.
+    /// a version if a step fails in its rehearsal.
     pub const fn in_steps(
         name: &'static str,
         step: fn(&mut Context, Bytes) -> Result<Bytes, Status>,
@@ -285,6 +287,10 @@ impl Migration {
 struct InOrder;
 
 impl Runner for InOrder {
+    fn is_running(&self, all: &[Migration], ctx: &Context) -> Result<bool, Status> {
+        Ok(next(all, ctx)?.is_some())
+    }
+
     #[cold]
     fn begin(
         &self,

@@ -13,8 +13,8 @@ use balsa_sdk::abi::{self, Declaration, Failure, Kind, Phase, Work};
 use prost::Message;
 
 use super::typed_keys;
-use crate::state_machine::View;
-use crate::storage::keys;
+use crate::state_machine::{View, sdk_rows};
+use crate::storage::{Txn, keys};
 use crate::wasm::{HostFault, Module};
 
 /// Collections of a module whose work, or whose next timer, is shown.
@@ -72,7 +72,12 @@ impl View {
                 tasks.iter_mut().for_each(|task| task.late_ms = 0);
             }
             let alarm = self.alarms().find(|row| row.module == module);
-            let alarm = alarm.and_then(|row| self.alarm(row, &active.module));
+            let mut alarm = alarm.and_then(|row| self.alarm(row, &active.module));
+            if let Some(step) =
+                alarm.as_mut().filter(|it| it.kind == kind::BACKFILL && it.failures > 0)
+            {
+                step.detail = describe_next_step(&Txn::new(self.state().clone()), module)?;
+            }
             let tasks = alarm.into_iter().chain(tasks);
             all.extend(tasks.map(|task| Task { module: module.into(), ..task }));
         }
@@ -224,6 +229,23 @@ impl Declared<'_> {
         let parts = typed_keys::read(self.declaration, row).ok()?.parts;
         parts.iter().find(|(own, _)| *own == name).map(|(_, part)| line(&part.to_string()))
     }
+}
+
+/// The migration whose step is next, and its row. Empty if it has no name.
+pub(crate) fn describe_next_step(txn: &Txn, module: &str) -> Result<String, HostFault> {
+    let Some(step) = sdk_rows::next_step(txn, module)? else { return Ok(String::new()) };
+    let migration = format!("migration `{}`", line(&step.migration));
+    let Some(row) = step.row else { return Ok(migration) };
+
+    // The record also has the earlier maps that a migration copies.
+    let collections = sdk_rows::record(txn, module)?.collections;
+    let declaration = Declaration { collections, ..Declaration::default() };
+    let typed = typed_keys::read(&declaration, &row).ok();
+    let row = match typed.as_ref().and_then(|it| Some((it.name, it.parts.first()?))) {
+        Some((map, (_, key))) => format!("{} of `{}`", line(&key.to_string()), line(map)),
+        None => raw(&row),
+    };
+    Ok(format!("{migration} at row {row}"))
 }
 
 fn raw(key: &[u8]) -> String {

@@ -39,7 +39,7 @@ use balsa_protocol::command as pb;
 pub use self::migrations::Conversions;
 pub use self::needs::{callers, unmet_needs};
 pub use self::verdict::{Allowed, Kind, Objection, Verdict, why_refused};
-pub use self::warnings::{add_late_losses, add_warnings, foresee_repetition};
+pub use self::warnings::{add_late_losses, add_warning, add_warnings, foresee_repetition};
 use crate::state_machine::{Registry, View};
 use crate::wasm::{HostFault, Module};
 

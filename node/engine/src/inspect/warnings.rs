@@ -65,10 +65,10 @@ pub fn add_warnings(view: &View, row: &mut pb::Activation) -> Result<(), HostFau
     let is_rebuild =
         !done.from_hash.is_empty() && is_same_release(&done.from_version, &row.version);
     if is_rebuild && has_written(record.as_ref(), row.index, done.writes) {
-        add(done, repetition("has written", &row.version, &done.from_version));
+        add_warning(done, repetition("has written", &row.version, &done.from_version));
     }
     if view.registry().get(&row.name).is_some_and(has_keys_by_position) {
-        add(done, KEYS_BY_POSITION.into());
+        add_warning(done, KEYS_BY_POSITION.into());
     }
     let recurring = record.iter().flat_map(|record| &record.new_recurring);
     for timer in recurring.filter_map(|name| declaration?.get(name)) {
@@ -76,7 +76,7 @@ pub fn add_warnings(view: &View, row: &mut pb::Activation) -> Result<(), HostFau
             let name = timer.name.escape_debug();
             let why = "so it does not run until a command sets it; `init` runs only in a new state, \
                        but a job starts by itself";
-            add(done, format!("the new recurring timer `{name}` is not set, {why}"));
+            add_warning(done, format!("the new recurring timer `{name}` is not set, {why}"));
         }
     }
     Ok(())
@@ -91,7 +91,10 @@ pub fn add_late_losses(change: &Change<'_>, row: &mut pb::Activation) -> Result<
     stored::compare(change, old, &mut verdict)?;
     for lost in verdict.standing(change.allowed).filter(|it| it.kind == Kind::Lost) {
         let remedy = format!("activate {} again before those rows are written", old.version());
-        add(done, format!("commands have written since the check: {}; {remedy}", lost.text));
+        add_warning(
+            done,
+            format!("commands have written since the check: {}; {remedy}", lost.text),
+        );
     }
     Ok(())
 }
@@ -100,7 +103,8 @@ fn has_keys_by_position(active: &ActiveModule) -> bool {
     !active.counts_equal_effects && !active.module.needs().targets.is_empty()
 }
 
-fn add(done: &mut pb::Activated, warning: String) {
+/// Adds a warning after those that an activation has.
+pub fn add_warning(done: &mut pb::Activated, warning: String) {
     let all: Vec<_> = done.warning.take().into_iter().chain([warning]).collect();
     done.warning = Some(all.join("\nwarning: "));
 }

@@ -31,6 +31,7 @@ use super::{
     Progress, Reader, Received, Receiver, Registry, Snapshot, View, alarms, gaps, rows, settings,
 };
 use crate::guest_log::GuestLog;
+use crate::rehearsal::ScratchFiles;
 use crate::storage::keys::Key;
 use crate::storage::{Database, Disk, Fence, Files, ReadView, Report, Scrubbed, Txn, Watch};
 use crate::wasm::{Engine, HostFault};
@@ -192,6 +193,11 @@ impl StateMachine {
     /// What receives snapshots, on any thread.
     pub fn receiver(&self) -> Receiver {
         Receiver::new(self.engine.clone(), self.database.receiver())
+    }
+
+    /// Makes temporary files beside the state, on any thread. The next start removes what is left.
+    pub fn scratch_files(&self) -> ScratchFiles {
+        Arc::new(self.database.scratch())
     }
 
     /// Replaces the whole state by a received snapshot, durably. After a crash it is the old state

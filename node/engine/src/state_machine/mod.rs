@@ -40,6 +40,7 @@
 //! | `repeats` | timers that run again after a restore |
 //! | `large_replies` | the memory that large replies of commands hold |
 //! | `rows` | rows as messages |
+//! | `sdk_rows` | the rows about migrations and indexes that the SDK shares |
 //! | `digest` | the rolling digest and the deep hash |
 //! | `query` | reading: views, queries |
 //! | `snapshot_at` | the state right after one entry |
@@ -73,6 +74,7 @@ mod repeats;
 mod replay;
 mod rows;
 mod scouts;
+pub(crate) mod sdk_rows;
 mod sessions;
 mod settings;
 mod snapshot;

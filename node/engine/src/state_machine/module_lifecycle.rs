@@ -32,7 +32,7 @@ use prost::Message;
 
 use super::modules::kept_code;
 use super::rows::corrupt;
-use super::{ActiveModule, Registry, StateMachine, history, uploads};
+use super::{ActiveModule, Registry, StateMachine, history, sdk_rows, uploads};
 use crate::command::{
     Outcome, REPEATS_APPLY_VERSION, ROLLBACK_APPLY_VERSION, Refusal, Reply, STEPS_APPLY_VERSION,
 };
@@ -124,6 +124,9 @@ impl StateMachine {
         };
         if let Some(previous) = &mut previous {
             previous.converted |= configured.is_some_and(|it| it.writes > 0);
+        }
+        for index in &change.activate.changed_indexes {
+            sdk_rows::report_difference(&mut self.txn, name, index)?;
         }
         if !self.room()?.fits(0) {
             // It is not recorded, so the leader tries again.

@@ -42,6 +42,8 @@ use crate::read_ahead::{Job, ReadAhead};
 /// A received file is synced after so many bytes of rows. Until then, its pages take memory.
 const UNSYNCED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
+const SCRATCH_CACHE_BYTES: usize = 16 * 1024 * 1024;
+
 /// The one table. Its name carries the version of the layout in `keys`: a version that does not
 /// know it finds no table.
 pub(super) const STATE: TableDefinition<'static, &'static [u8], &'static [u8]> =
@@ -293,6 +295,13 @@ impl Database {
     /// What makes an [`Incoming`] without the database, for a thread that does not own it.
     pub fn receiver(&self) -> impl Fn() -> Result<Incoming, Error> + Send + Sync + Clone + use<> {
         let layout = self.layout.clone();
+        move || layout.incoming()
+    }
+
+    /// The same with a small cache, for rows that never become the state.
+    pub(crate) fn scratch(&self) -> impl Fn() -> Result<Incoming, Error> + Send + Sync + use<> {
+        let cache_bytes = self.layout.cache_bytes.min(SCRATCH_CACHE_BYTES);
+        let layout = Layout { cache_bytes, ..self.layout.clone() };
         move || layout.incoming()
     }
 

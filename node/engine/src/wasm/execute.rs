@@ -49,6 +49,7 @@ impl Module {
         let shared = &self.engine.shared;
         match (call.access, call.depth()) {
             (_, depth) if call.is_scout => (&shared.scouts[depth], None),
+            _ if call.is_rehearsed => (&shared.streams, None),
             (Access::Write { .. }, 0) => (&shared.commands, None),
             // Slow clients of other streams do not hold them up.
             (Access::Read { deadline }, 0) if call.is_live || call.resumed.is_some() => {

@@ -149,6 +149,7 @@ impl Opened {
         }
         let fenced = machine.fence().reason().map_err(HostFault::from)?;
         let (reader, receiver) = (machine.reader(), machine.receiver());
+        let scratch_files = machine.scratch_files();
         let last = log.flushed().map_or(0, |id| id.index);
         tracing::info!(applied = machine.progress().index(), last, "opened the log and the state");
         let stored = Stored {
@@ -192,7 +193,7 @@ impl Opened {
             lifecycle.fence(why);
         }
         let quorum = Quorum::new(&cluster, &applied, &lifecycle);
-        let volume = Volume::new(config, disks, log, applier, receiver);
+        let volume = Volume::new(config, disks, log, applier, receiver, scratch_files);
         Ok(Base {
             cluster,
             applied,

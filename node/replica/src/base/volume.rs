@@ -31,6 +31,7 @@ use balsa_consensus::log_store::LogHandle;
 use balsa_consensus::raft::apply::Applier;
 use balsa_consensus::raft::snapshot;
 use balsa_consensus::raft::snapshot::TooLittle;
+use balsa_engine::rehearsal::ScratchFiles;
 use balsa_engine::state_machine::{Received, Receiver};
 use balsa_engine::storage::Files;
 use balsa_engine::wasm::Cache;
@@ -163,6 +164,7 @@ pub(crate) struct Volume {
     log: LogHandle,
     applier: Applier,
     receiver: Receiver,
+    scratch_files: ScratchFiles,
     /// The disk when the last snapshot did not fit.
     too_little: TooLittle,
     /// The bytes so far of the snapshot that arrives, if one does.
@@ -176,9 +178,19 @@ impl Volume {
         log: LogHandle,
         applier: Applier,
         receiver: Receiver,
+        scratch_files: ScratchFiles,
     ) -> Arc<Self> {
         let (too_little, received) = Default::default();
-        Arc::new(Self { config, disks, log, applier, receiver, too_little, received })
+        Arc::new(Self {
+            config,
+            disks,
+            log,
+            applier,
+            receiver,
+            scratch_files,
+            too_little,
+            received,
+        })
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -195,6 +207,10 @@ impl Volume {
 
     pub(crate) fn applier(&self) -> &Applier {
         &self.applier
+    }
+
+    pub(crate) fn scratch_files(&self) -> ScratchFiles {
+        self.scratch_files.clone()
     }
 
     pub(crate) fn space(&self) -> Space {

@@ -6,10 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use balsa_client::Client;
+use balsa_protocol::REHEARSING;
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::command::Activation;
 use balsa_server::config;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::verdict::Overrides;
 use super::{is_refused, outcome, read_file, title};
@@ -19,6 +21,8 @@ use crate::cli::{Error, Exit, Session, Terminal};
 
 /// Voters may have to compile the largest module.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+/// Without `--timeout`, a rehearsal takes as long as it needs, and all else has [`TIMEOUT`].
+const UNLIMITED: Duration = Duration::from_secs(30 * 24 * 3600);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -34,8 +38,10 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let file = read_file(&args.file, session.terminal)?;
-    let client = session.operator(TIMEOUT).await?;
+    let client = session.operator(UNLIMITED).await?;
+    let rehearsal = session.global.timeout.map_or(UNLIMITED, |timeout| timeout / 2);
     let request = ModulePushRequest {
+        rehearsal_ms: Some(rehearsal.as_millis() as u64),
         without: args.without.clone(),
         pushed_by: pushed_by(),
         wasm: file.into(),
@@ -69,12 +75,23 @@ pub(crate) async fn push(
     request: &ModulePushRequest,
     on_stage: &(dyn Fn(&str) + Sync),
 ) -> Result<Activation, Error> {
-    let last = Mutex::new(String::new());
+    let (last, rehearses) = (Mutex::new(String::new()), Notify::new());
     let on_stage = |stage: &str| {
         on_stage(stage);
         stage.clone_into(&mut last.lock());
+        if stage.starts_with(REHEARSING) {
+            rehearses.notify_one();
+        }
     };
-    let pushed = client.module_push(request, &on_stage).await;
+
+    let is_unlimited = request.rehearsal_ms == Some(UNLIMITED.as_millis() as u64);
+    let stalls =
+        async { while tokio::time::timeout(TIMEOUT, rehearses.notified()).await.is_ok() {} };
+    let pushed = tokio::select! {
+        pushed = client.module_push(request, &on_stage) => pushed,
+        () = stalls, if is_unlimited => return Err(stalled(&last.lock())),
+    };
+
     let stage = last.into_inner();
     pushed.map_err(|error| match error {
         balsa_client::Error::Unavailable { last, .. } if !stage.is_empty() => {
@@ -82,6 +99,11 @@ pub(crate) async fn push(
         }
         error => error.into(),
     })
+}
+
+fn stalled(stage: &str) -> Error {
+    let stage = if stage.is_empty() { "waiting for a leader" } else { stage };
+    Error::Undecided { stage: stage.into(), last: format!("no answer within {TIMEOUT:?}") }
 }
 
 /// `user@host`, as far as known: for the history, not for trust.

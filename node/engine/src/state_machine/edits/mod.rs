@@ -14,15 +14,16 @@ pub use self::report::{describe_edit, edit_result};
 use balsa_protocol::admin::{EditRowsRequest, EditRowsResponse, ModuleSchema};
 use balsa_protocol::command as pb;
 use balsa_protocol::limits::RECENT_EDITS_MAX;
-use balsa_sdk::abi::Edited;
+use balsa_sdk::abi::{Edit, Edited};
 use bytes::Bytes;
 use prost::Message;
 
 use super::alarms::reply_of;
 use super::execute::Job;
-use super::{ActiveModule, StateMachine, View, rows};
-use crate::command::{Outcome, POSITIONS_APPLY_VERSION, Refusal, Reply};
+use super::{ActiveModule, StateMachine, View, rows, sdk_rows};
+use crate::command::{Outcome, POSITIONS_APPLY_VERSION, REHEARSAL_APPLY_VERSION, Refusal, Reply};
 use crate::inspect::Conversions;
+use crate::storage::Txn;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, Context, HostFault};
 
@@ -47,6 +48,13 @@ impl StateMachine {
         if let Some((refusal, why)) = self.view.refuses_edit(edit, active, &recent) {
             return Ok(Reply::refused(refusal, Some(format!("module {name} {why}"))));
         }
+        if self.view.is_backfilling(name) && !self.corrects_failing_row(edit)? {
+            let why = format!("module {name} is converting its data; retry later");
+            return Ok(Reply::refused(Refusal::Backfilling, Some(why)));
+        }
+
+        // An alarm that the edit sets waits for the migration, which then goes on at once.
+        let token = self.pause_backfill(name)?;
         let job = Job {
             name,
             active,
@@ -59,6 +67,10 @@ impl StateMachine {
         let call = Call::edit(edit.edit.clone(), context, &self.view.limits_of(active));
         let result = self.execute(job, call)?;
         let Outcome::Ok(output) = &result.outcome else { return Ok(reply_of(&result)) };
+        if let Some(token) = token {
+            self.set_backfill(name, token)?;
+        }
+
         // The counts are only shown, so a module need not give them.
         let Edited { changed, unchanged } = Edited::decode(&output[..]).unwrap_or_default();
         let records_migrations =
@@ -70,12 +82,28 @@ impl StateMachine {
             unchanged,
             import_id: edit.import_id.clone(),
             position: edit.to,
-            migrations: records_migrations.then(|| declared_migrations(active)),
+            migrations: records_migrations
+                .then(|| migrations(&self.txn, name, active))
+                .transpose()?,
         };
         let reply = Reply { timing: result.timing(), ..success(&done) };
         remember(&mut recent.edits, done);
         self.txn.put(key, recent.encode_to_vec());
         Ok(reply)
+    }
+
+    /// Whether an edit has only the row at which a migration has stopped. Of any other row, the
+    /// operator could not tell whether it is converted.
+    fn corrects_failing_row(&self, edit: &pb::EditRows) -> Result<bool, HostFault> {
+        let has_failed = self.view.alarms.get(&edit.module).is_some_and(|step| step.failures > 0);
+        let is_known = self.view.progress.apply_version() >= REHEARSAL_APPLY_VERSION;
+        if !has_failed || !is_known || !edit.import_id.is_empty() {
+            return Ok(false);
+        }
+
+        let failing = sdk_rows::next_step(&self.txn, &edit.module)?.and_then(|step| step.row);
+        let rows = Edit::decode(edit.edit.clone()).unwrap_or_default().rows;
+        Ok(matches!(&rows[..], [row] if failing.is_some_and(|key| row.key == key)))
     }
 
     /// Forgets the edits of a module whose state is dropped.
@@ -104,8 +132,6 @@ impl View {
             Some((Refusal::GenerationMismatch, "has another version than the rows were made for"))
         } else if position(recent, &edit.import_id) != edit.from {
             Some((Refusal::OutOfTurn, "has this import at another position; does it run twice?"))
-        } else if self.is_backfilling(&edit.module) {
-            Some((Refusal::Backfilling, "is converting its data; retry later"))
         } else {
             None
         }
@@ -169,9 +195,9 @@ fn last_batch<'a>(recent: &'a pb::RecentEdits, import_id: &Bytes) -> Option<&'a 
     recent.edits.iter().find(|it| is_import(it) && it.import_id == *import_id)
 }
 
-fn declared_migrations(active: &ActiveModule) -> pb::Migrations {
+fn migrations(txn: &Txn, name: &str, active: &ActiveModule) -> Result<pb::Migrations, HostFault> {
     let names = active.module.declaration().map(|it| it.migrations.clone()).unwrap_or_default();
-    pb::Migrations { names, unnamed_by: String::new() }
+    Ok(pb::Migrations { names, unnamed_by: sdk_rows::record(txn, name)?.last_unnamed().into() })
 }
 
 fn is_import(edit: &pb::RecentEdit) -> bool {

@@ -1,8 +1,8 @@
 //! One change of a module, conducted by the leader.
 //!
 //! ```text
-//! bytes ─▶ check ─▶ upload, in parts ─▶ voters check and compile ─▶ Activate ─▶ recorded outcome
-//!            └─▶ Refuse
+//! bytes ─▶ check ─▶ rehearse ─▶ upload ─▶ voters check and compile ─▶ Activate ─▶ recorded outcome
+//!            └─────────┴─▶ Refuse
 //! ```
 //!
 //! Everything before `Activate` can be repeated, by this leader or the next one: parts that are
@@ -17,8 +17,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::{CHECKED_APPLY_VERSION, Outcome, Refusal, apply_version};
-use balsa_engine::inspect::{self, Allowed, Verdict, add_warnings};
+use balsa_engine::command::{
+    CHECKED_APPLY_VERSION, Outcome, REHEARSAL_APPLY_VERSION, Refusal, apply_version,
+};
+use balsa_engine::inspect::{self, Allowed, Verdict, add_warning, add_warnings};
+use balsa_engine::rehearsal::Findings;
 use balsa_engine::state_machine::{View, upload_parts};
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::command::activation::Outcome as Recorded;
@@ -27,6 +30,7 @@ use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::REASON_BYTES_MAX;
 use balsa_protocol::{admin, command as pb};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::{Modules, log_decision};
 use crate::checks::{blocking, foresee_repetition};
@@ -59,6 +63,8 @@ pub(super) struct Change {
     pub(super) wanted_by: String,
     /// The operator that pushed the module, unless it is from the files.
     pub(super) operator: Option<Operator>,
+    /// The generation that the version was rehearsed on, and the result.
+    pub(super) rehearsed: Mutex<Option<(u64, Findings)>>,
 }
 
 /// An operator that waits for the change.
@@ -68,6 +74,7 @@ pub(super) struct Operator {
     pub(super) without: Vec<String>,
     /// The code that the state has kept, if the operator has not sent any.
     pub(super) rollback: Option<admin::Rollback>,
+    pub(super) rehearsal_time: Duration,
 }
 
 /// Why a change was not decided.
@@ -243,6 +250,13 @@ impl Change {
         };
         // Voters may take long to compile, and an old view costs memory and disk.
         drop(view);
+
+        let activate = self.activation(&row, module.apply_version());
+        let findings = self.rehearse(&module, &activate).await?;
+        if let Some(why) = findings.failure {
+            return self.refuse(&row, why).await;
+        }
+
         if active.as_ref().map(Module::hash) != Some(self.hash) {
             let uploaded = self.upload().await?;
             self.preflight(uploaded).await?;
@@ -255,7 +269,7 @@ impl Change {
             }
         }
         self.stage("activating");
-        let mut recorded = self.activate(&row, module.apply_version(), checked).await?;
+        let mut recorded = self.activate(activate, checked, findings).await?;
         let Some(old) = active.filter(|_| verdict.depends_on_rows) else { return Ok(recorded) };
         let view = self.modules.applied.view();
         let allowed = self.allowed();
@@ -326,13 +340,8 @@ impl Change {
         Ok(index)
     }
 
-    async fn activate(
-        &self,
-        row: &pb::ActiveModule,
-        apply_version: u32,
-        checked: pb::Checked,
-    ) -> Result<pb::Activation, Undecided> {
-        let activate = pb::Activate {
+    fn activation(&self, row: &pb::ActiveModule, apply_version: u32) -> pb::Activate {
+        pb::Activate {
             name: row.name.clone(),
             expected_generation: row.generation,
             proposed_by: self.wanted_by.clone(),
@@ -343,9 +352,22 @@ impl Change {
             limits: if self.operator.is_some() { row.limits } else { self.spec.limits },
             config: if self.operator.is_some() { &row.config } else { &self.spec.config }.clone(),
             apply_version,
-            checked: (self.modules.applied.apply_version() >= CHECKED_APPLY_VERSION)
-                .then_some(checked),
-        };
+            ..pb::Activate::default()
+        }
+    }
+
+    async fn activate(
+        &self,
+        mut activate: pb::Activate,
+        checked: pb::Checked,
+        findings: Findings,
+    ) -> Result<pb::Activation, Undecided> {
+        let (name, in_use) = (activate.name.clone(), self.modules.applied.apply_version());
+        activate.checked = (in_use >= CHECKED_APPLY_VERSION).then_some(checked);
+        if in_use >= REHEARSAL_APPLY_VERSION {
+            activate.changed_indexes = findings.changed_indexes;
+        }
+
         let index = match self.modules.log_change(Kind::Activate(activate)).await {
             Ok((index, _)) => index,
             // These are recorded in the history.
@@ -358,7 +380,11 @@ impl Change {
             )) => index,
             Err(error) => return Err(error),
         };
-        let mut recorded = self.recorded(&row.name, index)?;
+
+        let mut recorded = self.recorded(&name, index)?;
+        if let Some(Recorded::Activated(done)) = &mut recorded.outcome {
+            findings.warnings.into_iter().for_each(|warning| add_warning(done, warning));
+        }
         add_warnings(&self.modules.applied.view(), &mut recorded).map_err(ServiceError::from)?;
         Ok(recorded)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use balsa_engine::command::Refusal;
 use balsa_engine::inspect;
@@ -15,6 +16,7 @@ use prost::Message;
 use super::Modules;
 use super::change::{Change, Operator, Undecided};
 use super::reconcile::is_undecided;
+use super::rehearse::DEFAULT_TIME;
 use crate::checks::rollback;
 use crate::leader::Stages;
 use crate::service::{Result, ServiceError};
@@ -51,7 +53,9 @@ impl Modules {
                 stages: stages.clone(),
                 without: push.without,
                 rollback: push.rollback,
+                rehearsal_time: push.rehearsal_ms.map_or(DEFAULT_TIME, Duration::from_millis),
             }),
+            rehearsed: None.into(),
         };
         Ok(change.conduct().await?)
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use balsa_engine::command::PACKS_APPLY_VERSION;
+use balsa_engine::rehearsal;
 use balsa_engine::state_machine::{View, clamp};
 use balsa_engine::wasm::{Engine, Module, embedded};
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
@@ -48,7 +49,8 @@ fn refusal_by_check(
     let last = decided.get(&spec.name).filter(|it| it.refused && !is_undecided(spec, decided))?;
     let history = view.history(Some(&spec.name)).ok()?;
     let row = history.into_iter().find(|row| row.index == last.index)?;
-    let has_reason = matches!(&row.outcome, Some(Outcome::Refused(it)) if !it.reason.is_empty());
+    let Some(Outcome::Refused(pb::Refused { reason, .. })) = &row.outcome else { return None };
+    let has_reason = !reason.is_empty() && !reason.starts_with(rehearsal::FAILED);
     (has_reason || row.version.is_empty()).then_some(row)
 }
 
@@ -183,6 +185,7 @@ impl Modules {
             source: if is_first { pb::Source::Genesis } else { pb::Source::Files },
             wanted_by,
             operator: None,
+            rehearsed: None.into(),
         }
     }
 

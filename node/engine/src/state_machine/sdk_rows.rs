@@ -1,0 +1,84 @@
+//! The rows about migrations and indexes that the SDK shares with the host, as `sdk/ABI.md` has them.
+//! Outcomes depend on how this file reads them. A row that does not decode counts as absent.
+
+use std::ops::ControlFlow;
+
+use balsa_sdk::abi::{self, Migrated, Record, Work};
+use balsa_sdk::{Item, Map};
+use prost::Message;
+
+use crate::storage::Txn;
+use crate::storage::keys::{self, Key};
+use crate::wasm::HostFault;
+
+/// The migration whose step is next.
+pub(crate) struct NextStep {
+    pub(crate) migration: String,
+    /// In a migration of each row: the key of that row in the module's state.
+    pub(crate) row: Option<Vec<u8>>,
+}
+
+/// `None` if no migration with a name is running.
+pub(crate) fn next_step(txn: &Txn, module: &str) -> Result<Option<NextStep>, HostFault> {
+    for migration in record(txn, module)?.migrating {
+        let key = Map::<String, Migrated>::new(abi::MIGRATIONS).stored_key(&migration);
+        let Some(Migrated { is_pending: true, map, token, .. }) = read(txn, module, &key)? else {
+            continue;
+        };
+        let row = if map.is_empty() { None } else { row_after(txn, module, &map, &token)? };
+        return Ok(Some(NextStep { migration, row }));
+    }
+    Ok(None)
+}
+
+/// The key in the module's state of a collection's first row after a page's `token`.
+pub(crate) fn row_after(
+    txn: &Txn,
+    module: &str,
+    collection: &str,
+    token: &[u8],
+) -> Result<Option<Vec<u8>>, HostFault> {
+    let state = keys::state_prefix(module);
+    let prefix = [&state, collection.as_bytes(), &[1]].concat();
+    let start = if token.is_empty() { prefix.clone() } else { [&prefix, token, &[0]].concat() };
+
+    let mut row = None;
+    txn.scan(&start, keys::after_prefix(&prefix).as_deref(), false, &mut |key, _| {
+        row = Some(key[state.len()..].to_vec());
+        ControlFlow::Break(())
+    })?;
+    Ok(row)
+}
+
+pub(crate) fn record(txn: &Txn, module: &str) -> Result<Record, HostFault> {
+    Ok(read(txn, module, &Item::<Record>::new(abi::RECORD).stored_key())?.unwrap_or_default())
+}
+
+/// The check of an index, until it has ended.
+pub(crate) fn check(txn: &Txn, module: &str, index: &str) -> Result<Option<Work>, HostFault> {
+    read(txn, module, &work_key(index, abi::CHECK))
+}
+
+pub(crate) fn set_check(txn: &mut Txn, module: &str, index: &str, check: &Work) {
+    txn.put(
+        Key::State { module, key: &work_key(index, abi::CHECK) }.encode(),
+        check.encode_to_vec(),
+    );
+}
+
+/// Tells the SDK that an index differs from its map, if it is checking that one.
+pub(super) fn report_difference(txn: &mut Txn, module: &str, index: &str) -> Result<(), HostFault> {
+    let key = Key::State { module, key: &work_key(index, "") }.encode();
+    if check(txn, module, index)?.is_some() && txn.value_len(&key)?.is_none() {
+        txn.put(key, Work::report(0).encode_to_vec());
+    }
+    Ok(())
+}
+
+fn work_key(collection: &str, suffix: &str) -> Vec<u8> {
+    Map::<String, Work>::new(abi::WORK).stored_key(&[collection, suffix].concat())
+}
+
+fn read<M: Message + Default>(txn: &Txn, module: &str, key: &[u8]) -> Result<Option<M>, HostFault> {
+    Ok(txn.get(&Key::State { module, key }.encode())?.and_then(|row| M::decode(&*row).ok()))
+}
