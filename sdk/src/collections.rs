@@ -29,7 +29,7 @@
 //! - Each [`Migration`] runs once.
 //! - [`Versioned`](crate::Versioned) values of maps and items are rewritten with a new version.
 //! - A [`Timer`], or [`Timers`] with keys, call the module at the times that it sets.
-//! - A [`Job`] runs at its interval, or its time of day.
+//! - A [`Job`] runs at its interval, its time of day, or times that it computes.
 //! - A [`Feed`] records the changes of a map.
 //! - `balsa module rows` shows keys, and values with the field names of their `.proto`.
 //! - With [`editable = true`](crate::export!), operators can import and correct rows.

@@ -63,7 +63,7 @@ impl Due for Owned<&dyn Due> {
     }
 
     fn activate(&self, ctx: &mut Context) -> Result<(), Status> {
-        self.1.activate(ctx)
+        self.with(|it| it.activate(ctx))
     }
 
     fn index(&self, ctx: &mut Context, work: Option<Work>) -> Result<(), Status> {

@@ -42,10 +42,17 @@ const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 pub struct Job {
     name: &'static str,
     handler: Handler,
-    period_ms: u64,
-    /// Its first time after the start of 1970.
-    offset_ms: u64,
+    times: Times,
 }
+
+#[derive(Clone, Copy)]
+enum Times {
+    /// A period, and the first time after the start of 1970.
+    Every(u64, u64),
+    Computed(Next),
+}
+
+type Next = fn(u64) -> Result<u64, Status>;
 
 type Handler = fn(&mut Context) -> Result<(), Status>;
 
@@ -55,13 +62,25 @@ impl Job {
     pub const fn every(name: &'static str, period_ms: u64, handler: Handler) -> Self {
         name::check(name);
         assert!(period_ms > 0, "the period of a job is at least one millisecond");
-        Self { name, handler, period_ms, offset_ms: 0 }
+        Self { name, handler, times: Times::Every(period_ms, 0) }
     }
 
     /// Runs each day at `time`, such as `"03:30"`.
     pub const fn daily_at_utc(name: &'static str, time: &str, handler: Handler) -> Self {
         let minutes = minutes(time).expect("the time of a job is \"00:00\" to \"23:59\"");
-        Self { offset_ms: minutes * MINUTE_MS, ..Self::every(name, DAY_MS, handler) }
+        Self {
+            times: Times::Every(DAY_MS, minutes * MINUTE_MS),
+            ..Self::every(name, DAY_MS, handler)
+        }
+    }
+
+    /// Runs at times that a function computes, such as 09:00 in Berlin. `next` returns the first one
+    /// after the time that it gets, both in milliseconds since 1970.
+    ///
+    /// It is called in each activation and before each run, which fail unless its result is later.
+    pub const fn at(name: &'static str, next: Next, handler: Handler) -> Self {
+        name::check(name);
+        Self { name, handler, times: Times::Computed(next) }
     }
 
     #[doc(hidden)]
@@ -72,10 +91,19 @@ impl Job {
 
     fn set_next(&self, ctx: &mut Context) -> Result<(), Status> {
         let now_ms = ctx.now_ms();
-        let next_ms = match now_ms.checked_sub(self.offset_ms) {
-            Some(since_ms) => (now_ms - since_ms % self.period_ms).saturating_add(self.period_ms),
-            None => self.offset_ms,
+        let next_ms = match self.times {
+            Times::Every(period_ms, offset_ms) => match now_ms.checked_sub(offset_ms) {
+                Some(since_ms) => (now_ms - since_ms % period_ms).saturating_add(period_ms),
+                None => offset_ms,
+            },
+            Times::Computed(next) => next(now_ms)?,
         };
+        if next_ms <= now_ms {
+            return Err(Status::failed_precondition(format!(
+                "the job `{}` needs a next time after {now_ms} ms, and not {next_ms}",
+                self.name
+            )));
+        }
         timer::set(ctx, self.name, next_ms, now_ms)
     }
 }

@@ -4,6 +4,7 @@
 //! their maps. These calls cannot reach other modules or targets, and their lines are not logged.
 
 mod rows;
+mod timers;
 
 use balsa_protocol::command as pb;
 use balsa_protocol::limits::Replicated;
@@ -66,7 +67,10 @@ pub type Watcher<'a> = dyn FnMut(Stage<'_>, bool) -> Result<(), String> + 'a;
 pub struct Rehearsal {
     new: ActiveModule,
     from_version: String,
+    new_timers: Vec<String>,
     rows: Rows,
+    /// The name under which calls find the rows.
+    state: String,
     /// `None`: all changes stay in memory.
     files: Option<ScratchFiles>,
     limits: Replicated,
@@ -96,7 +100,9 @@ impl Rehearsal {
     ) -> Option<Self> {
         let name = module.name();
         let old = view.registry().row(name).filter(|old| old.hash != module.hash().0[..])?;
-        if view.is_backfilling(name) || !(module.has_backfill() || has_unique_index(module)) {
+        let new_timers = timers::added(view, module);
+        let has_work = module.has_backfill() || has_unique_index(module) || !new_timers.is_empty();
+        if view.is_backfilling(name) || !has_work {
             return None;
         }
 
@@ -118,7 +124,9 @@ impl Rehearsal {
         };
         Some(Self {
             from_version: old.version.clone(),
+            new_timers,
             rows: Rows::over(view.state().clone()),
+            state: name.into(),
             files,
             limits: view.limits_of(&new),
             context: view.context(view.index(), view.progress().digest().0),
@@ -151,7 +159,7 @@ impl Rehearsal {
         for index in declared(&self.new.module.clone()).filter(|it| it.unique) {
             self.compare_index(&index.name, watcher)?;
         }
-        Ok(())
+        Ok(self.compare_new_timers()?)
     }
 
     /// Returns the token of the first step, if there is one, or the module's error.
@@ -240,7 +248,7 @@ impl Rehearsal {
 
         let txn = &mut self.rows.txn;
         let savepoint = txn.savepoint();
-        let mut result = self.new.module.call(call, txn.lend(self.new.module.name()))?;
+        let mut result = self.new.module.call(call, txn.lend(&self.state))?;
         txn.take_back(&mut *result.state);
         if let Some(why) = failure(&result) {
             txn.roll_back_to(savepoint);

@@ -33,6 +33,13 @@ fn fill(frame: &str, language: &str) -> String {
     filled
 }
 
+/// Projects build offline, and no build of the workspace downloads jiff.
+fn fetch_locked_crates() {
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.args(["fetch", "--locked", "--target", "wasm32-wasip1"]).current_dir(root());
+    assert!(cargo.status().unwrap().success());
+}
+
 #[tokio::test]
 async fn the_code_of_the_guides_works_in_a_new_project() {
     let _turn = turn().await;
@@ -49,5 +56,7 @@ async fn the_code_of_the_guides_works_in_a_new_project() {
     balsa(&project, &["module", "generate"]).await.ends(0);
 
     write("src/lib.rs", fill(include_str!("examples.rs.in"), "rust"));
+    fetch_locked_crates();
+    cargo(&project, "add jiff --no-default-features --features static").await;
     cargo(&project, "test").await;
 }

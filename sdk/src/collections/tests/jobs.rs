@@ -60,3 +60,21 @@ fn a_time_of_day_is_checked() {
         );
     }
 }
+
+#[test]
+fn a_job_computes_its_times_and_each_must_be_later() {
+    const DOUBLING: Job =
+        Job::at("job", |ms| Ok((ms / HOUR_MS + 1).next_power_of_two() * HOUR_MS), note);
+    const STUCK: Job = Job::at("job", Ok, note);
+    static VERSIONS: [Collections; 2] = [collections![RUNS, DOUBLING], collections![RUNS, STUCK]];
+
+    let mut host = Host::with(&NONE);
+    host.activate("0.2.0", &VERSIONS[0], nothing).unwrap();
+    host.advance(3 * HOUR);
+    host.advance_without_timers(7 * HOUR);
+    host.advance(7 * HOUR);
+    assert_eq!(minutes(&mut host), [60, 120, 600, 960]);
+
+    let refused = host.activate("0.3.0", &VERSIONS[1], nothing).unwrap_err();
+    assert!(refused.message().contains("`job` needs a next time after"), "{refused}");
+}

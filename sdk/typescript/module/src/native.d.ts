@@ -59,6 +59,7 @@ export interface Job {
   run: Code;
   everyMs?: number | undefined;
   dailyAtUtc?: string | undefined;
+  next?: ((afterMs: number) => number) | undefined;
 }
 
 /** `run(ctx)`, or in steps `run(ctx, token)`, which returns the next token or `undefined`. */

@@ -69,15 +69,21 @@ export function timers<K>(
   };
 }
 
-/** At each multiple of a period since 1970, or each day at a time such as "03:30". */
-type JobTimes = { everyMs: number; dailyAtUtc?: never } | { dailyAtUtc: string; everyMs?: never };
+/**
+ * At each multiple of a period since 1970, each day at a time such as "03:30", or at the first time
+ * after `afterMs`, which `next` computes.
+ */
+type JobTimes =
+  | { everyMs: number; dailyAtUtc?: never; next?: never }
+  | { dailyAtUtc: string; everyMs?: never; next?: never }
+  | { next: (afterMs: number) => number; everyMs?: never; dailyAtUtc?: never };
 
 /** Declares a function that runs again and again. Any version can add, change or remove a job. */
 export function job(name: string, run: (ctx: Context) => Done, times: JobTimes): void {
   const what = `the job "${name}"`;
-  expectOptions(what, times, ["everyMs", "dailyAtUtc"]);
-  if ((times?.everyMs === undefined) === (times?.dailyAtUtc === undefined)) {
-    throw new TypeError(`${what} needs either everyMs or dailyAtUtc`);
+  expectOptions(what, times, ["everyMs", "dailyAtUtc", "next"]);
+  if (Object.values(times ?? {}).filter((it) => it !== undefined).length !== 1) {
+    throw new TypeError(`${what} needs either everyMs or dailyAtUtc or next`);
   }
   declare({ ...times, kind: "job", name, run: action(what, run) });
 }

@@ -26,6 +26,8 @@ pub(crate) struct Declared {
     map: Option<&'static Self>,
     /// `undefined` if it has none.
     pub(crate) function: Js,
+    /// Of a job that computes its times.
+    next: Option<Js>,
 }
 
 pub(crate) enum Kind {
@@ -124,16 +126,14 @@ impl Declared {
                 Kind::Feed(map.feed(name, of.get("keep")?.to_bound()?))
             }
             ("timer", None) => timer(name, key.is_some(), of)?,
-            ("job", None) => Kind::Job(match of.optional("dailyAtUtc", Js::to_text)? {
-                Some(time) => Job::daily_at_utc(name, &time, run),
-                None => Job::every(name, of.get("everyMs")?.to_u64()?, run),
-            }),
+            ("job", None) => Kind::Job(job(name, of)?),
             ("migration", map) => migration(name, map, of)?,
             ("handler", None) => Kind::Handler(of.optional("response", Js::to_u32)?.map(Type)),
             _ => return Err(of.is_not("a declaration")),
         };
         let (key, function) = (key.unwrap_or_default(), function.unwrap_or(Js::UNDEFINED));
-        Ok(Self { id: 0, name, kind, key, value, map, function })
+        let next = of.optional("next", Js::to_function)?;
+        Ok(Self { id: 0, name, kind, key, value, map, function, next })
     }
 
     /// The map of an index or a feed, and otherwise itself.
@@ -182,6 +182,22 @@ fn timer(name: &'static str, has_keys: bool, of: &Js) -> Result<Kind> {
         let new = if is_running { Timer::running } else { Timer::new };
         Kind::Timer(period.into_iter().fold(new(name, run), Timer::every))
     })
+}
+
+fn job(name: &'static str, of: &Js) -> Result<Job> {
+    Ok(match (of.optional("dailyAtUtc", Js::to_text)?, of.optional("everyMs", Js::to_u64)?) {
+        (Some(time), _) => Job::daily_at_utc(name, &time, run),
+        (None, Some(period_ms)) => Job::every(name, period_ms, run),
+        (None, None) => Job::at(name, next_time, run),
+    })
+}
+
+/// It runs as a query, because libraries of dates read the clock.
+fn next_time(after_ms: u64) -> Result<u64, Status> {
+    let job = in_scope();
+    let next = job.next.as_ref().ok_or_else(|| job.unfit())?;
+    let time = call::run(Mode::Query, next, [&Js::time(Some(after_ms))])?.to_u64();
+    Ok(time.map_err(|thrown| thrown.at(&format!("the next time of `{}`", job.name)))?)
 }
 
 fn migration(name: &'static str, map: Option<&'static Kind>, of: &Js) -> Result<Kind> {
