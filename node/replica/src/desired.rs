@@ -2,8 +2,8 @@
 //!
 //! Files only propose changes. The leader carries out what more than half of the voters agree on.
 
+pub(crate) mod grants;
 mod mask;
-pub(crate) mod roles;
 mod targets;
 pub mod urls;
 
@@ -212,7 +212,7 @@ pub fn next_policy(
         };
         let mut left = in_force.clone();
         left.tokens.retain(|token| stays(&|file| file.tokens.contains(token)));
-        left.rules.retain(|rule| stays(&|file| file.rules.contains(rule)));
+        left.rules.retain(|rule| stays(&|file| grants::is_within(rule, file)));
         left
     });
     let has_rules = |policy: &&Policy| !policy.rules.is_empty();

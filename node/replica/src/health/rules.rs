@@ -1,7 +1,7 @@
 //! The access rules that the voters' files ask for, and whether they are in force.
 //!
-//! No broken module or limit delays a revocation; only new callers can wait for a module
-//! ([`roles`]). No missing line widens access: a cluster that has had rules keeps one, for nobody,
+//! No broken module or limit delays a revocation; only new [`grants`] wait for a
+//! module. No missing line widens access: a cluster that has had rules keeps one, for nobody,
 //! when its files have none.
 
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use balsa_engine::policy::has_scopes;
 use balsa_protocol::command::{People, Policy, Rule};
 
 use crate::base::{Applied, Base, Files, Lifecycle};
-use crate::desired::{next_policy, roles};
+use crate::desired::grants::{self, Served};
+use crate::desired::next_policy;
 use crate::health::Agreement;
 use crate::service::{Result, ServiceError};
 
@@ -58,32 +59,46 @@ impl Rules {
         self.plan(in_force).map(|(policy, _)| policy)
     }
 
-    /// The same, and the modules for whose settings new callers wait.
+    /// The same, and the modules for which new grants wait.
     fn plan(&self, in_force: &Policy) -> Option<(Policy, Vec<String>)> {
         let (states, voters) = self.agreement.desired_states();
         let files: Vec<_> =
             states.values().map(|it| it.policy.clone().unwrap_or_default()).collect();
         let mut next = next_policy(in_force, &files, voters, self.applied.apply_version())?;
-        let registry = self.applied.reader().registry();
-        let mut awaited = Vec::new();
-        // Those of any voter, since files can agree on rules and differ in modules.
-        for spec in states.values().flat_map(|state| &state.modules) {
-            if let Some(active) = registry.get(&spec.name).and(registry.row(&spec.name))
-                && roles::hold_back(&mut next, in_force, &active.config, &spec.config)
-            {
-                awaited.push(spec.name.clone());
-            }
+        if next.rules == in_force.rules {
+            return Some((next, Vec::new()));
         }
-        Some((next, awaited))
+
+        // Files can agree on rules and differ in modules. Those with older rules have no say.
+        let (view, mut methods) = (self.applied.view(), Vec::new());
+        let decided = view.decisions().ok()?;
+        let is_agreed =
+            |own: &Policy| files.iter().filter(|it| it.rules == own.rules).count() > voters / 2;
+        let granting: Vec<_> =
+            states.values().filter(|it| it.policy.as_ref().is_some_and(is_agreed)).collect();
+        for (module, active) in view.registry().iter() {
+            let row = view.registry().row(module)?;
+            let settled = granting.iter().filter(|files| grants::is_settled(files, row, &decided));
+            let is_pending = settled.count() <= voters / 2;
+            methods.extend(active.module.methods().iter().map(|method| Served {
+                module,
+                path: method.path.trim_start_matches('/'),
+                kind: method.kind,
+                is_pending,
+            }));
+        }
+
+        let awaited = grants::hold_back(&mut next, &in_force.clone().into(), &methods);
+        Some((next, awaited.into_iter().map(String::from).collect()))
     }
 
-    /// A warning for each module for whose settings new callers wait.
+    /// A warning for each module for which new grants wait.
     pub(crate) fn waiting_callers(&self) -> impl Iterator<Item = String> {
         let (_, awaited) = self.plan(self.applied.reader().policy().pb()).unwrap_or_default();
         awaited.into_iter().map(|name| {
             format!(
-                "new callers in [[allow]] are refused until the `config` of module {name}, which \
-                 names their role, has taken effect"
+                "new callers in [[allow]] are refused, and other new grants to call module {name} \
+                 wait, until its version and settings in balsa.toml have taken effect"
             )
         })
     }
@@ -108,7 +123,14 @@ impl Rules {
         let holds =
             |wanted: Option<Policy>| wanted.map(compared) == Some(compared(policy.pb().clone()));
         let is_own = holds(next_policy(policy.pb(), &own, 1, self.applied.apply_version()));
-        if !(is_own || has_caught_up && holds(self.wanted_policy(policy.pb()))) {
+        let is_planned = |(wanted, awaited): (Policy, Vec<String>)| {
+            // A leader of an earlier release holds back fewer grants, and in another form.
+            let Policy { tokens, rules, .. } = policy.pb();
+            let grants_less =
+                *tokens == wanted.tokens && rules.iter().all(|it| grants::is_within(it, &own[0]));
+            !awaited.is_empty() && grants_less || holds(Some(wanted))
+        };
+        if !(is_own || has_caught_up && self.plan(policy.pb()).is_some_and(is_planned)) {
             return Err(ServiceError::NotReady(NO_RULES.into()));
         }
         self.held.fetch_or(has_caught_up, Ordering::Relaxed);

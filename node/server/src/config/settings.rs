@@ -267,6 +267,16 @@ impl Config {
         self.settings.origin("limits", "idempotency_keys") != DEFAULT
     }
 
+    /// This configuration with the `[[module]]` sections that its file has now, if those are valid.
+    pub(crate) fn with_new_modules(&self) -> Option<Self> {
+        let Settings { source, text, .. } = &self.settings;
+        let mut new: Table = text::read(source.path.as_ref()?).ok()?.parse().ok()?;
+        let mut tried: Table = text.parse().ok()?;
+        tried.remove("module");
+        tried.extend(new.remove_entry("module"));
+        source.parse(&tried.to_string()).ok()
+    }
+
     /// This configuration, with the access control that its file has now, as far as that is valid.
     /// So no mistake delays a revocation, and an entry with a mistake allows nothing. `None` if
     /// there is no file of TOML.

@@ -236,11 +236,19 @@ impl Watcher {
             state.modules =
                 if config.modules.is_empty() { vec![EMBEDDED.clone()] } else { modules };
         }
+        let delayed_modules =
+            if problems.is_empty() { Vec::new() } else { delayed(&config, &wanted) };
         let hidden = config.modules.iter().filter(|module| module.hide_config);
         hidden_configs.extend(hidden.map(|module| module.name.clone()));
         hidden_configs.sort();
         hidden_configs.dedup();
-        state.desired = DesiredState { boot, sequence, hidden_configs, ..desired(&config, wanted) };
+        state.desired = DesiredState {
+            boot,
+            sequence,
+            hidden_configs,
+            delayed_modules,
+            ..desired(&config, wanted)
+        };
         let mut unused = self.security.apply(&config, security);
         unused.extend(targets::problems(&state.targets));
         // A certificate may become valid without a change of its file.
@@ -288,6 +296,19 @@ fn specs(config: &Config, files: &[Held]) -> Vec<ModuleSpec> {
     modules.sort_by(|a, b| a.name.cmp(&b.name));
     modules.iter_mut().for_each(|module| module.spec_hash = spec_hash(module));
     modules
+}
+
+/// The modules that the files would change without their mistake, while the `kept` ones stay.
+fn delayed(config: &Config, kept: &[ModuleSpec]) -> Vec<String> {
+    let read = |path| Held::of(binary::read(path).unwrap_or_default());
+    let intended = config.with_new_modules();
+    let intended = intended.as_ref().map_or(Vec::new(), |new| {
+        specs(new, &Vec::from_iter(new.modules.iter().filter_map(Module::file).map(read)))
+    });
+
+    let changed = kept.iter().filter(|old| !intended.contains(old));
+    let added = intended.iter().filter(|new| kept.iter().all(|old| old.name != new.name));
+    changed.chain(added).map(|spec| spec.name.clone()).collect()
 }
 
 fn downloads(config: &Config) -> Vec<Download> {

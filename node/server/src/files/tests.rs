@@ -107,6 +107,25 @@ fn invalid_files_leave_the_desired_state_unchanged() {
 }
 
 #[test]
+fn a_mistake_delays_only_the_modules_that_the_files_may_change() {
+    let files = [("balsa.toml", ONE.as_bytes()), ("a.wasm", &wasm(1)), ("b.wasm", &wasm(2))];
+    let (mut world, typo) = (World::new(&files), "[log]\nlevle = 'info'\n");
+    for (text, delayed) in [
+        (format!("{ONE}{typo}"), ""),
+        (ONE.replace("a.wasm", "b.wasm") + typo, "a"),
+        (format!("{ONE}config.mode = 'strict'\n{typo}"), "a"),
+        (format!("{ONE}confg.mode = 'strict'\n"), "a"),
+        (ONE.replace("a.wasm", "missing.wasm"), "a"),
+        ("[no toml".into(), "a"),
+        (ONE.replace("a.wasm", "b.wasm"), ""),
+    ] {
+        world.put("balsa.toml", &text);
+        world.settled();
+        assert_eq!(world.watcher.state.desired.delayed_modules.join(" "), delayed, "{text}");
+    }
+}
+
+#[test]
 fn a_file_that_keeps_changing_delays_modules_and_no_rule() {
     let mut world = World::new(&[("balsa.toml", ONE.as_bytes()), ("a.wasm", &wasm(1))]);
     let before = world.watcher.state.desired.modules.clone();
