@@ -146,6 +146,7 @@ macro_rules! export_module {
             #[cfg(target_arch = "wasm32")]
             #[inline(always)]
             fn balsa_register() {
+                $crate::private::Module::use_edition(const { MODULE.edition() });
                 $crate::export_handlers!(register $functions);
             }
 
@@ -471,6 +472,7 @@ macro_rules! export_native {
             env!("CARGO_PKG_VERSION"),
             &[$((<$server as $crate::Service>::METHODS, <$server as $crate::Service>::call)),+],
         )
+        $(.edition(<$server as $crate::Service>::MODULE.edition()))+
         $(.collections(&$collections))?
         $(.$name($function))*;
     };

@@ -91,6 +91,7 @@ mod context;
 #[doc(hidden)]
 pub mod dynamic;
 mod edit;
+mod edition;
 pub mod effects;
 mod export;
 mod imports;

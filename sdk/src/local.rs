@@ -60,6 +60,9 @@ pub(crate) enum Backfill {
 thread_local! {
     pub(crate) static DECLARED: Cell<Option<&'static dyn Declared>> = const { Cell::new(None) };
     pub(crate) static HANDLERS: Cell<Handlers> = const { Cell::new(&[]) };
+    pub(crate) static EDITION: Cell<u8> = const { Cell::new(0) };
+    /// Of what a later edition refuses.
+    pub(crate) static HAS_WARNED: Cell<bool> = const { Cell::new(false) };
     /// The call is `init`, `migrate`, or a step of a backfill or of work on a collection.
     pub(crate) static IS_MIGRATING: Cell<bool> = const { Cell::new(false) };
     /// Only while the `migrate` of a module with a declaration runs.
@@ -108,7 +111,9 @@ pub(crate) fn note(done: Migration) {
 
 /// Begins a call of the test host.
 #[cfg(not(target_arch = "wasm32"))]
-pub(crate) fn reset(declared: Option<&'static dyn Declared>, handlers: Handlers) {
+pub(crate) fn reset(declared: Option<&'static dyn Declared>, handlers: Handlers, edition: u8) {
+    EDITION.set(edition);
+    HAS_WARNED.set(false);
     HANDLERS.set(handlers);
     DECLARED.set(declared);
     IS_MIGRATING.set(false);
@@ -135,6 +140,7 @@ pub(crate) fn save() -> impl FnOnce() {
     }
     let (unread, answered) = (UNREAD.take(), ANSWERED.take());
     let all = [
+        saved(&EDITION),
         saved(&HANDLERS),
         saved(&DECLARED),
         saved(&IS_MIGRATING),

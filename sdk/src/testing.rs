@@ -531,7 +531,7 @@ impl<'a> Entered<'a> {
         let outer = imports::replace(Some(call));
         assert!(outer.is_none(), "a method cannot call a host");
         let declared = host.declared.as_ref().map(|(collections, _)| *collections as _);
-        local::reset(declared, host.module.exports.handlers);
+        local::reset(declared, host.module.exports.handlers, host.module.exports.edition);
         Self { host, keep: false }
     }
 }

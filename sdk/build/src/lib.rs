@@ -118,6 +118,7 @@ pub fn generate_api(project: &Path, out_dir: &Path) -> Result<Api, Error> {
 /// Returns the files read.
 fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let Compiled { pool, descriptors, described, table, called, metadata, read, .. } = compiled;
+    let metadata = metadata::with_edition(metadata, settings.edition);
     fs::create_dir_all(out_dir).map_err(Error::Generate)?;
     let mut config = prost_build::Config::new();
     let is_called = |name: &String| !described.contains(name) || settings.clients.contains(name);

@@ -53,3 +53,9 @@ pub(crate) fn encode(
     }
     .encode_to_vec()
 }
+
+/// Puts field 15 first, where `export!` finds it, and any earlier SDK ignores it. In Rust, the
+/// editions before the third do not differ.
+pub(crate) fn with_edition(metadata: Vec<u8>, edition: u8) -> Vec<u8> {
+    if edition < 3 { metadata } else { [&[15 << 3, edition], &metadata[..]].concat() }
+}

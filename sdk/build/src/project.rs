@@ -13,7 +13,7 @@ use crate::sources::{self, Directory};
 const COPIED: [&str; 2] = ["google", "grpc"];
 
 /// The newest edition, which templates set. docs/modules/project.md lists what each one refuses.
-pub const NEWEST_EDITION: i64 = 2;
+pub const NEWEST_EDITION: i64 = 3;
 
 /// `[package.metadata.balsa]`
 #[derive(Debug)]
@@ -26,11 +26,18 @@ pub(crate) struct Settings {
     pub(crate) clients: Vec<String>,
     /// Whether the descriptors have comments.
     pub(crate) comments: bool,
+    pub(crate) edition: u8,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { queries: Vec::new(), protos: Vec::new(), clients: Vec::new(), comments: true }
+        Self {
+            queries: Vec::new(),
+            protos: Vec::new(),
+            clients: Vec::new(),
+            comments: true,
+            edition: 1,
+        }
     }
 }
 
@@ -63,7 +70,7 @@ impl Settings {
                 texts.ok_or_else(|| wrong("must be a list of strings"))
             };
             match key.as_str() {
-                "edition" => check_edition(value).map_err(|why| wrong(&why))?,
+                "edition" => settings.edition = check_edition(value).map_err(|why| wrong(&why))?,
                 "queries" => settings.queries = list()?,
                 "protos" => settings.protos = list()?,
                 "clients" => settings.clients = list()?,
@@ -82,10 +89,10 @@ impl Settings {
     }
 }
 
-fn check_edition(value: &Value) -> Result<(), String> {
+fn check_edition(value: &Value) -> Result<u8, String> {
     let known = format!("from 1 to {NEWEST_EDITION}");
     match value.as_integer() {
-        Some(1..=NEWEST_EDITION) => Ok(()),
+        Some(edition @ 1..=NEWEST_EDITION) => Ok(edition as u8),
         Some(later) if later > NEWEST_EDITION => Err(format!(
             "is {later}, but this Balsa has editions {known}; correct it, or upgrade Balsa"
         )),

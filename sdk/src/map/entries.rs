@@ -11,7 +11,7 @@ use crate::limits::STORED_KEY_BYTES_MAX;
 use crate::scan::{Page, Pages, Range};
 use crate::status::Status;
 use crate::value::Value;
-use crate::{local, name};
+use crate::{edition, local, name};
 
 /// An iterator over the entries in a range of a [`Map`](crate::Map), an [`Index`](crate::Index) or
 /// [`Versions`](crate::Versions), as `Result<(K, V), Status>`. An entry that cannot be decoded is a
@@ -46,13 +46,25 @@ pub struct EntryPage<K, V> {
 /// Stored bytes in one page for a client, unless its only entry is larger. Fits a response.
 const PAGE_BYTES: usize = 1024 * 1024;
 
+const LATE_REVERSE: &str = "reverse() after limit() or reverse() does not turn those entries round: \
+    call it once, before limit(), and reverse the collected Vec if you need that. From edition 3 on \
+    (Cargo.toml), this fails the call";
+
 impl<K, V> Entries<K, V> {
     pub(super) fn new(range: Range, prefix_len: usize) -> Self {
         Self { items: RowsOf::new(range, prefix_len), entry: PhantomData }
     }
 
-    /// Descending order.
+    /// Descending order. Call it once, and before [`limit`](Self::limit).
+    ///
+    /// # Panics
+    ///
+    /// Otherwise, from edition 3 on. Earlier editions log a warning.
+    #[track_caller]
     pub fn reverse(self) -> Self {
+        if self.items.range.reverse || self.items.range.limit != u32::MAX {
+            edition::enforce(3, LATE_REVERSE);
+        }
         self.with(Range::reverse)
     }
 

@@ -361,3 +361,24 @@ proptest! {
         prop_assert_eq!(left.len() + expected.len(), entries.len());
     }
 }
+
+fn last_three_in(edition: u8) -> (Vec<u8>, Host) {
+    const ROWS: Map<u8, ()> = Map::new("rows");
+    let mut host = Host::of(crate::testing::Exports::default().edition(edition));
+    host.change(|ctx| (1..=9).try_for_each(|n| ROWS.insert(ctx, &n, &()))).unwrap();
+    let keys = host.read(|ctx| ROWS.range(ctx, ..).reverse().limit(3).reverse().keys().collect());
+    (keys.unwrap(), host)
+}
+
+#[test]
+fn a_reverse_after_a_limit_keeps_its_result_in_earlier_editions_and_warns() {
+    let (keys, mut host) = last_three_in(2);
+    assert_eq!(keys, [9, 8, 7]);
+    assert!(format!("{:?}", host.take_logs()).contains("reverse the collected Vec"));
+}
+
+#[test]
+#[should_panic = "From edition 3 on"]
+fn a_reverse_after_a_limit_is_refused_in_edition_3() {
+    last_three_in(3);
+}

@@ -13,7 +13,7 @@ import { asyncFunctions } from "./promises.mjs";
 const ENTRY = "src/index.ts";
 const SDK = fileURLToPath(new URL("../src/", import.meta.url));
 const ZONES = `${SDK}time-zones.ts`;
-const NEWEST_EDITION = 2;
+const NEWEST_EDITION = 3;
 
 /**
  * @param {string} source a path in the source map

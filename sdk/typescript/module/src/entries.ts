@@ -1,6 +1,7 @@
 // Ranges of maps and indexes.
 
 import type { View } from "./context.ts";
+import { enforce } from "./edition.ts";
 import type { Prefix, Start } from "./key.ts";
 import type { Id, Selection, Shape } from "./native.d.ts";
 import { expectOptions, native } from "./runtime.ts";
@@ -10,6 +11,9 @@ export const PAIRS = 0;
 const KEYS = 1;
 const VALUES = 2;
 const BOUNDS = ["gte", "gt", "lte", "lt"];
+const LATE_REVERSE =
+  "reverse() after limit() takes the entries from the other end: call it before limit(), and use " +
+  ".toArray().reverse() to turn the result round";
 
 /** Results that are read as a loop reaches them. */
 export class Rows<T> implements Iterable<T> {
@@ -48,8 +52,11 @@ export class Rows<T> implements Iterable<T> {
 
 /** A range of entries, as `[key, value]`. */
 export class Entries<K, V> extends Rows<[K, V]> {
-  /** In the opposite order. A limit then counts from the other end. */
+  /** In the opposite order. Call it before `limit`; `toArray().reverse()` turns a result round. */
   reverse(): Entries<K, V> {
+    if (this.selection.limit !== undefined) {
+      enforce(3, "this fails the call", () => new TypeError(LATE_REVERSE));
+    }
     return new Entries(this.id, { ...this.selection, reverse: !this.selection.reverse }, PAIRS);
   }
 

@@ -181,3 +181,8 @@ test("a second reverse undoes the first", async () => {
   });
   expect(keys).toEqual([801, 802]);
 });
+
+test("a reverse after a limit is refused, with the remedy", async () => {
+  const call = inside(({ ctx, posts }) => posts.range(ctx).reverse().limit(3).reverse().toArray());
+  await expect(call).rejects.toThrow(/toArray\(\).reverse\(\).*From edition 3/s);
+});
