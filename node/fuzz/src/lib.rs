@@ -21,6 +21,6 @@ mod values;
 mod tests;
 
 pub use search::{Failure, Plan, Sample, Search};
-pub use shrink::shrink;
+pub use shrink::{remove_ranges, shrink};
 pub use tally::{Calls, Tally};
 pub use values::Constants;

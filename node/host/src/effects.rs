@@ -75,6 +75,40 @@ impl Host {
         Ok(None)
     }
 
+    /// Before an attempt: gives a waiting effect up, or holds it, if its target could act twice.
+    /// Returns whether it has.
+    pub fn withhold(
+        &mut self,
+        effect: &pb::Effect,
+        key_lifetime_ms: Option<u64>,
+    ) -> Result<bool, Error> {
+        let Some(since_ms) = self.arrived_since(effect) else { return Ok(false) };
+        let (target, age_ms) = (self.target_of(effect), self.now_ms().saturating_sub(since_ms));
+        let Some(why) = sending::why_not_again(&target, key_lifetime_ms, effect, age_ms) else {
+            return Ok(false);
+        };
+
+        match sending::doubt(effect, why) {
+            Some(it) => {
+                _ = self.log(Kind::Answers(pb::Answers { answers: vec![it], bounded: false }))?
+            }
+            None => _ = self.end(effect, Err(why.into()), false)?,
+        }
+        Ok(true)
+    }
+
+    /// From when on an attempt may have arrived.
+    fn arrived_since(&self, effect: &pb::Effect) -> Option<u64> {
+        let Attempts { inherited, arrived } = &self.leader.attempts;
+        match self.view().departure(effect) {
+            Departure::Possible { since_ms } => Some(since_ms),
+            Departure::Unlogged { index, since_ms } if index <= *inherited => Some(since_ms),
+            _ => {
+                arrived.contains(&(effect.target.clone(), effect.number)).then_some(effect.since_ms)
+            }
+        }
+    }
+
     /// Runs the handlers again that have failed, as an operator can.
     pub fn retry_handlers(&mut self) -> Result<(), Error> {
         for row in self.queued(Failed)?.into_iter().filter(|row| !row.handler.is_empty()) {
@@ -85,7 +119,8 @@ impl Host {
         Ok(())
     }
 
-    pub(crate) fn queued(&self, state: EffectState) -> Result<Vec<pb::Effect>, Error> {
+    /// The first 1000 effects of each target in this state.
+    pub fn queued(&self, state: EffectState) -> Result<Vec<pb::Effect>, Error> {
         self.first_queued(state, LISTED_MAX)
     }
 
@@ -181,14 +216,9 @@ impl Host {
         result: Result<pb::Response, String>,
         is_certain: bool,
     ) -> Result<Option<Fate>, Error> {
-        let is_inherited = match self.view().departure(effect) {
-            Departure::Never => false,
-            Departure::Unlogged { index, .. } => index <= self.leader.attempts.inherited,
-            Departure::Possible { .. } => true,
-        };
+        let is_certain = is_certain && self.arrived_since(effect).is_none();
         let id = (effect.target.clone(), effect.number);
-        let has_arrived = self.leader.attempts.arrived.remove(&id);
-        let is_certain = is_certain && !is_inherited && !has_arrived;
+        self.leader.attempts.arrived.remove(&id);
         let ((target, number), key) = (id, effect.key.clone());
         let mut answer = pb::Answer { target, number, key, is_certain, ..pb::Answer::default() };
         match result {

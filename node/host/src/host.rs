@@ -253,7 +253,7 @@ impl Host {
         machine
     }
 
-    fn machine_mut(&mut self) -> &mut StateMachine {
+    pub(crate) fn machine_mut(&mut self) -> &mut StateMachine {
         let (Store::Memory(machine) | Store::Copy(Scratch { machine, .. })) = &mut self.store;
         machine
     }

@@ -17,6 +17,7 @@ mod inspect;
 mod lines;
 mod memory;
 mod modules;
+mod operator;
 mod policy;
 pub mod script;
 mod sent;

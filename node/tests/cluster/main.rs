@@ -26,6 +26,7 @@ mod alone;
 mod backups;
 mod calls;
 mod effects;
+mod life;
 mod manual;
 mod members;
 mod modules;

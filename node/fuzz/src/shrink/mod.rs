@@ -11,6 +11,7 @@ mod tests;
 mod trace;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use balsa_host::script::{Finding, Step};
 use balsa_host::{Error, Host, Mark};
@@ -49,6 +50,25 @@ pub fn shrink(
     Ok(Failure { steps, finding: shrinker.finding })
 }
 
+/// Tries to remove ever smaller ranges of a run with `length` steps. If it still fails without one,
+/// `attempt` keeps that run, and returns its length.
+pub fn remove_ranges<E>(
+    mut length: usize,
+    mut attempt: impl FnMut(Range<usize>) -> Result<Option<usize>, E>,
+) -> Result<(), E> {
+    let mut size = length.div_ceil(2);
+    while size > 0 {
+        let mut end = length;
+        while let Some(at) = end.min(length).checked_sub(size) {
+            let shorter = attempt(at..at + size)?;
+            end = if shorter.is_some() || size > 3 { at } else { at + size - 1 };
+            length = shorter.unwrap_or(length);
+        }
+        size = if size > 4 { size.div_ceil(2) } else { size - 1 };
+    }
+    Ok(())
+}
+
 struct Shrinker<'a> {
     host: &'a mut Host,
     /// The simplest run so far, and what its last step finds.
@@ -80,16 +100,10 @@ impl Shrinker<'_> {
     }
 
     fn remove_ranges(&mut self) -> Result<(), Error> {
-        let mut size = self.best.len().div_ceil(2);
-        while size > 0 {
-            let mut end = self.best.len();
-            while let Some(at) = end.min(self.best.len()).checked_sub(size) {
-                let rest = self.best[at + size..].to_vec();
-                end = if self.attempt(at, &rest)? || size > 3 { at } else { at + size - 1 };
-            }
-            size = if size > 4 { size.div_ceil(2) } else { size - 1 };
-        }
-        Ok(())
+        remove_ranges(self.best.len(), |range| {
+            let rest = self.best[range.end..].to_vec();
+            Ok(self.attempt(range.start, &rest)?.then_some(self.best.len()))
+        })
     }
 
     /// Some steps can only go together, such as those that take and release a lock.

@@ -44,7 +44,7 @@ use self::counters::{Counter, Ids};
 pub use self::error::{Error, Flaw};
 use self::inputs::Input;
 pub(crate) use self::spelling::variant;
-pub use self::target::Target;
+pub use self::target::{Answer, Cluster, Target};
 use crate::{Condition, Layout, Table};
 
 /// The flags of `balsa import`.

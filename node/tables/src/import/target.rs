@@ -4,10 +4,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use balsa_client::Client;
 use balsa_protocol::admin::edit_failure::Kind;
-use balsa_protocol::admin::{EditRowsRequest, EditRowsResponse, ModuleSchema, RowsRequest};
+use balsa_protocol::admin::{
+    EditRowsRequest, EditRowsResponse, ModuleSchema, RowsRequest, RowsResponse,
+};
 use balsa_protocol::command::Migrations;
 use balsa_sdk::abi::{Declaration, Edit, RowEdit};
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
 use prost::Message;
 use prost_reflect::DescriptorPool;
 
@@ -16,9 +19,27 @@ use crate::{Layout, Table, Tables};
 
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// What an import asks of a cluster.
+pub trait Cluster: std::fmt::Debug {
+    fn edit_rows<'a>(&'a self, request: &'a EditRowsRequest) -> Answer<'a, EditRowsResponse>;
+    fn rows<'a>(&'a self, request: &'a RowsRequest) -> Answer<'a, RowsResponse>;
+}
+
+pub type Answer<'a, T> = LocalBoxFuture<'a, Result<T, balsa_client::Error>>;
+
+impl Cluster for Client {
+    fn edit_rows<'a>(&'a self, request: &'a EditRowsRequest) -> Answer<'a, EditRowsResponse> {
+        Box::pin(Self::edit_rows(self, request))
+    }
+
+    fn rows<'a>(&'a self, request: &'a RowsRequest) -> Answer<'a, RowsResponse> {
+        Box::pin(Self::rows(self, request))
+    }
+}
+
 #[derive(Debug)]
 pub struct Target<'a> {
-    client: &'a Client,
+    client: &'a dyn Cluster,
     pub(super) schema: ModuleSchema,
     pub(super) tables: Tables,
     pub(super) declared_migrations: Vec<String>,
@@ -28,7 +49,7 @@ pub struct Target<'a> {
 
 impl<'a> Target<'a> {
     /// Fails unless the module takes edits.
-    pub async fn find(client: &'a Client, module: &str) -> Result<Self, Error> {
+    pub async fn find(client: &'a dyn Cluster, module: &str) -> Result<Self, Error> {
         let question = EditRowsRequest { module: module.into(), ..Default::default() };
         let answer = client.edit_rows(&question).await?;
         let schema = answer.schema.unwrap_or_default();

@@ -1,0 +1,110 @@
+//! The service under test: its three versions, built as a user builds them, and its messages.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
+
+use bytes::Bytes;
+
+use crate::harness::projects::target_dir;
+
+const BALSA: &str = env!("CARGO_BIN_EXE_balsa");
+/// More than an activation samples of an index, or tries of a migration.
+pub(super) const FOUNDERS: u64 = 320;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub(super) struct Member {
+    #[prost(uint64, tag = "1")]
+    pub(super) id: u64,
+    #[prost(string, tag = "2")]
+    pub(super) mail: String,
+    #[prost(uint32, tag = "3")]
+    pub(super) cents: u32,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Members {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) members: Vec<Member>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) cursor: Bytes,
+    #[prost(uint32, tag = "3")]
+    pub(super) trial_ms: u32,
+}
+
+pub(super) fn path(method: &str) -> String {
+    format!("/club.v1.Club/{method}")
+}
+
+/// The modules of versions 1 to 3 in `rust` or `ts`. Tests share them, until `balsa` or a source changes.
+pub(super) fn versions(language: &str) -> [Vec<u8>; 3] {
+    let dir = target_dir().with_file_name("module-new-projects").join(format!("life-{language}"));
+    fs::create_dir_all(&dir).unwrap();
+    let lock = fs::File::create(dir.join("lock")).unwrap();
+    lock.lock().unwrap();
+
+    let files = [1, 2, 3].map(|version| dir.join(format!("v{version}.wasm")));
+    let changed = |file: &Path| fs::metadata(file).and_then(|it| it.modified()).ok();
+    let sources = ["club.proto.in", "club.rs.in", "club.ts.in"].map(source);
+    if sources
+        .iter()
+        .map(|it| &**it)
+        .chain([Path::new(BALSA)])
+        .any(|it| changed(it) > changed(&files[2]))
+    {
+        build(&dir, language);
+    }
+    files.map(|file| fs::read(file).unwrap())
+}
+
+fn source(name: &str) -> std::path::PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/life").join(name)
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+fn build(dir: &Path, language: &str) {
+    let project = dir.join("club");
+    let _ = fs::remove_dir_all(&project);
+    balsa(dir, &["module", "new", "club", "--lang", language]);
+    fs::copy(source("club.proto.in"), project.join("proto/club.proto")).unwrap();
+
+    let (code, file, manifest) = match language {
+        "rust" => ("club.rs.in", "src/lib.rs", "Cargo.toml"),
+        _ => {
+            // In place of `npm install`, which needs a registry.
+            let installed = project.join("node_modules");
+            fs::create_dir(&installed).unwrap();
+            symlink("../balsa-sdk/module", installed.join("balsa-sdk")).unwrap();
+            symlink(root().join("sdk/typescript/node_modules/esbuild"), installed.join("esbuild"))
+                .unwrap();
+            ("club.ts.in", "src/index.ts", "package.json")
+        }
+    };
+
+    let [code, settings] =
+        [source(code), project.join(manifest)].map(|it| fs::read_to_string(it).unwrap());
+    for version in ["1", "2", "3"] {
+        fs::write(project.join(file), code.replace("{{version}}", version)).unwrap();
+        fs::write(project.join(manifest), settings.replace("0.1.0", &format!("0.{version}.0")))
+            .unwrap();
+        let built = balsa(&project, &["module", "build"]);
+        fs::copy(project.join(built.lines().next().unwrap()), dir.join(format!("v{version}.wasm")))
+            .unwrap();
+    }
+}
+
+fn balsa(dir: &Path, arguments: &[&str]) -> String {
+    // Where no Node.js was installed, it is beside Python.
+    let path = format!("{}:{}/target/venv/bin", env::var("PATH").unwrap(), root().display());
+    let mut balsa = Command::new(BALSA);
+    balsa.args(arguments).current_dir(dir).env("PATH", path);
+    balsa.env("CARGO_TARGET_DIR", target_dir()).env("CARGO_NET_OFFLINE", "true");
+
+    let output = balsa.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}

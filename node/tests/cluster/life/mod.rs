@@ -1,0 +1,193 @@
+//! A module's whole life, checked against a model.
+//!
+//! A seed interleaves commands with all that authors and operators do to one service, the [`club`].
+//! After each [step](steps), the real engine must agree with a plain [`model`], or refuse as the manual
+//! says. [`nodes`] has the parts that only a cluster and the command line have.
+
+mod club;
+mod model;
+mod nodes;
+mod steps;
+mod tables;
+mod world;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::Range;
+
+use balsa_engine::testing::engine;
+use balsa_engine::wasm::on_a_deep_stack;
+use balsa_host::{Activation, Code, Host, Mark};
+
+use self::club::{FOUNDERS, Member, Members};
+use self::model::Club;
+use self::steps::{IDS, MAILS, Step};
+use self::world::{Verdict, World};
+
+/// Each must take effect near each other one.
+const FEATURES: [&str; 13] = [
+    "command",
+    "id",
+    "version",
+    "rollback",
+    "migration",
+    "repair",
+    "edit",
+    "import",
+    "restore",
+    "timer",
+    "charge",
+    "feed",
+    "live query",
+];
+/// Each must happen.
+const RARE: [&str; 5] =
+    ["failed rehearsal", "corrected row", "refused import", "held and sent", "held and dropped"];
+/// Features meet if they are among so many events in a row.
+const NEAR: usize = 6;
+
+/// A host with the first version and the founders.
+struct Stage {
+    host: Host,
+    versions: Vec<Code>,
+    start: (Mark, Club),
+}
+
+impl Stage {
+    fn new(language: &str) -> Self {
+        let mut files = club::versions(language).to_vec();
+        // A custom section makes another build.
+        files.push([&files[2][..], &[0, 2, 1, b'x']].concat());
+        let mut host = Host::new(engine(), 0).unwrap();
+        let versions: Vec<_> =
+            files.into_iter().map(|it| Code::load(host.engine(), it).unwrap()).collect();
+        host.activate(&versions[0], &Activation::default()).unwrap();
+
+        let mut members: Vec<_> =
+            (1..=FOUNDERS).map(|id| Member { id, mail: format!("m{id:03}"), cents: 0 }).collect();
+        for (id, mail) in [(IDS[0], MAILS[1]), (IDS[1], MAILS[3])] {
+            members[id as usize - 1] = Member { id, mail: mail.into(), cents: 500 };
+        }
+        for members in members.chunks(40).map(Vec::from) {
+            world::call(&mut host, "Put", &Members { members, ..Members::default() }).unwrap();
+        }
+
+        let members = members.into_iter().map(|it| (it.id, it)).collect();
+        let start = (host.mark().unwrap(), Club { members, ..Club::new(host.now_ms()) });
+        Self { host, versions, start }
+    }
+
+    /// Returns the events. After a failure, `steps` ends with the one that has failed.
+    fn play(&mut self, steps: &mut Vec<Step>) -> Verdict<Vec<&'static str>> {
+        self.host.reset(&self.start.0).unwrap();
+        let mut world = World::new(&self.versions, self.start.1.clone());
+        for at in 0..steps.len() {
+            world.take(&mut self.host, &steps[at]).inspect_err(|_| steps.truncate(at + 1))?;
+        }
+        Ok(world.events)
+    }
+
+    /// A few steps that fail in the same way, in words.
+    fn shrink(&mut self, mut steps: Vec<Step>, mut why: String) -> String {
+        let Ok(()) = balsa_fuzz::remove_ranges::<Infallible>(steps.len(), |range| {
+            let mut rest = [&steps[..range.start], &steps[range.end..]].concat();
+            let is_alike = |other: &String| other.split(':').next() == why.split(':').next();
+            let Some(other) = self.play(&mut rest).err().filter(is_alike) else { return Ok(None) };
+            (steps, why) = (rest, other);
+            Ok(Some(steps.len()))
+        });
+        steps.iter().fold(why, |text, step| format!("{text}\n  {step:?}"))
+    }
+}
+
+/// Returns the events of each seed.
+fn search(language: &str, seeds: Range<u64>) -> Verdict<Vec<Vec<&'static str>>> {
+    let run = || {
+        let mut stage = Stage::new(language);
+        let play = |seed| {
+            let mut steps = steps::of_seed(seed);
+            stage
+                .play(&mut steps)
+                .map_err(|why| format!("seed {seed}: {}", stage.shrink(steps, why)))
+        };
+        seeds.map(play).collect()
+    };
+    on_a_deep_stack(run).unwrap()
+}
+
+fn assert_holds(language: &str, seeds: Range<u64>) {
+    let mut met = BTreeMap::<_, u32>::new();
+    for events in search(language, seeds).unwrap_or_else(|why| panic!("{why}")) {
+        for (at, &one) in events.iter().enumerate() {
+            for &other in events[at..].iter().take(NEAR) {
+                *met.entry((one.min(other), one.max(other))).or_default() += 1;
+            }
+        }
+    }
+
+    let pairs = FEATURES.iter().flat_map(|&one| FEATURES.map(|other| (one, other)));
+    let wanted = pairs.filter(|(one, other)| one < other).chain(RARE.map(|it| (it, it)));
+    let mut counts: Vec<_> =
+        wanted.map(|pair| (met.get(&pair).copied().unwrap_or(0), pair)).collect();
+    counts.sort_unstable();
+    println!("how often features have met: {counts:?}");
+    assert!(counts[0].0 > 0, "{:?} have never met", counts[0].1);
+}
+
+#[test]
+fn a_service_in_rust_agrees_with_its_model() {
+    assert_holds("rust", 0..16);
+}
+
+mod long {
+    use std::env;
+    use std::process::Command;
+
+    use balsa_engine::fail_point::FailPoint;
+
+    use super::*;
+
+    const SEEDS: Range<u64> = 0..150;
+    const BUGS: [(FailPoint, &str); 5] = [
+        (FailPoint::UnmigratedImport, "the list differs"),
+        (FailPoint::UncomparedIndex, "an address is taken twice"),
+        (FailPoint::KeyByPosition, "charged twice, under another key"),
+        (FailPoint::AgeFromRestore, "charged twice, under a forgotten key"),
+        (FailPoint::UnrehearsedMigration, "a migration would stop"),
+    ];
+
+    #[test]
+    #[ignore = "long"]
+    fn many_seeds_agree_in_rust() {
+        assert_holds("rust", SEEDS);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_service_in_typescript_agrees_with_its_model() {
+        assert_holds("ts", 0..40);
+    }
+
+    /// A process has one bug for good, so the test runs itself for each.
+    #[test]
+    #[ignore = "long"]
+    fn the_same_seeds_find_each_planted_bug() {
+        const VARIABLE: &str = "BALSA_TEST_BUG";
+        if let Ok(number) = env::var(VARIABLE) {
+            let (bug, words) = BUGS[number.parse::<usize>().unwrap()];
+            assert!(bug.switch_on());
+            let found = search("rust", SEEDS).map(drop).expect_err(words);
+            println!("{bug:?}: {found}");
+            return assert!(found.contains(words));
+        }
+
+        for number in 0..BUGS.len() {
+            let mut test = Command::new(env::current_exe().unwrap());
+            test.args(["--ignored", "--nocapture", "the_same_seeds_find_each_planted_bug"]);
+            let output = test.env(VARIABLE, number.to_string()).output().unwrap();
+            let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            println!("{said}");
+            assert!(said.contains("ok. 1 passed"));
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! What the club should do, in plain maps. This file uses nothing of Balsa.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::club::Member;
+
+pub(super) const TRIAL_MS: u32 = 40_000;
+pub(super) const KEY_LIFETIME_MS: u64 = 150_000;
+const PERIOD_MS: u64 = 60_000;
+/// The migration fails at this fee.
+pub(super) const UNLUCKY_CENTS: u32 = 1300;
+
+/// The unit of the stored fees.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Unit {
+    #[default]
+    Euros,
+    /// The migration has not run a step yet.
+    Planned,
+    /// It has, and may have ended.
+    Mixed,
+    Cents,
+}
+
+/// All that a backup has.
+#[derive(Clone, Default)]
+pub(super) struct Club {
+    pub(super) members: BTreeMap<u64, Member>,
+    /// When each trial ends.
+    pub(super) trials: BTreeMap<u64, u64>,
+    pub(super) next_bill_ms: u64,
+    /// The charges and other requests that timers and handlers have asked for.
+    pub(super) owed: BTreeSet<String>,
+    /// The receipts of answers that wait for the end of the migration.
+    pub(super) held: BTreeSet<String>,
+    /// 4 is another build of 3.
+    pub(super) version: usize,
+    pub(super) previous: Option<usize>,
+    pub(super) unit: Unit,
+    /// The function of the index has changed, and its repair may not have ended.
+    pub(super) is_repairing: bool,
+}
+
+impl Club {
+    pub(super) fn new(now_ms: u64) -> Self {
+        Self { version: 1, next_bill_ms: now_ms + PERIOD_MS, ..Self::default() }
+    }
+
+    pub(super) fn key(&self, mail: &str) -> String {
+        if self.version < 2 { mail.into() } else { mail.to_lowercase() }
+    }
+
+    /// Whether storing `new` would give it the address of another member.
+    pub(super) fn conflicts(&self, new: &Member) -> bool {
+        let has_key = |it: &Member| self.key(&it.mail) == self.key(&new.mail);
+        !self.members.get(&new.id).is_some_and(has_key) && self.members.values().any(has_key)
+    }
+
+    /// A change of the index can make two addresses equal.
+    pub(super) fn has_duplicates(&self) -> bool {
+        BTreeSet::from_iter(self.members.values().map(|it| self.key(&it.mail))).len()
+            < self.members.len()
+    }
+
+    pub(super) fn is_migrating(&self) -> bool {
+        matches!(self.unit, Unit::Planned | Unit::Mixed)
+    }
+
+    /// The first row that the migration cannot convert.
+    pub(super) fn unlucky(&self) -> Option<&Member> {
+        self.members.values().find(|it| it.cents == UNLUCKY_CENTS && self.unit != Unit::Cents)
+    }
+
+    pub(super) fn is_stuck(&self) -> bool {
+        self.is_migrating() && self.unlucky().is_some()
+    }
+
+    pub(super) fn has_converted(&self) -> bool {
+        matches!(self.unit, Unit::Mixed | Unit::Cents)
+    }
+
+    pub(super) fn activate(&mut self, version: usize) {
+        self.is_repairing |= (version < 2) != (self.version < 2);
+        self.previous = Some(std::mem::replace(&mut self.version, version));
+        if !self.has_converted() {
+            self.unit = if version < 3 { Unit::Euros } else { Unit::Planned };
+        }
+    }
+
+    /// The provider has confirmed a charge. That of a trial gets a receipt.
+    pub(super) fn answer(&mut self, charge: &str) {
+        let receipts = if self.is_migrating() { &mut self.held } else { &mut self.owed };
+        receipts.extend(charge.strip_prefix("trial").map(|id| format!("receipt{id}")));
+    }
+
+    /// Some of the work in steps has run.
+    pub(super) fn work(&mut self) {
+        if self.unit == Unit::Planned {
+            self.unit = Unit::Mixed;
+        }
+    }
+
+    /// A call was served, so the migration has ended.
+    pub(super) fn serve(&mut self) {
+        if self.unit == Unit::Mixed && !self.is_stuck() {
+            self.unit = Unit::Cents;
+        }
+    }
+
+    /// All work runs, and all timers up to `until_ms`. Overdue ones run at `from_ms`.
+    pub(super) fn pass(&mut self, from_ms: u64, until_ms: u64) {
+        self.work();
+        if self.is_stuck() {
+            return;
+        }
+        self.serve();
+        self.is_repairing &= self.has_duplicates();
+
+        self.owed.append(&mut self.held);
+        let ended = self.trials.extract_if(.., |_, end_ms| *end_ms <= until_ms);
+        self.owed.extend(ended.map(|(id, _)| format!("trial {id}")));
+        while self.next_bill_ms <= until_ms {
+            let paying = self.members.values().filter(|it| it.cents > 0);
+            self.owed.extend(paying.map(|it| format!("fee {} {}", it.id, self.next_bill_ms)));
+            self.owed.insert(format!("report {}", self.next_bill_ms));
+            self.next_bill_ms = (self.next_bill_ms.max(from_ms) / PERIOD_MS + 1) * PERIOD_MS;
+        }
+    }
+}
+
+/// A payment service that forgets idempotency keys. No restore concerns it.
+#[derive(Default)]
+pub(super) struct Provider {
+    first_ms: BTreeMap<String, u64>,
+    pub(super) charged: BTreeSet<String>,
+}
+
+impl Provider {
+    pub(super) fn receive(&mut self, key: &str, charge: &str, now_ms: u64) -> Result<(), String> {
+        let first_ms = self.first_ms.get(key);
+        if first_ms.is_some_and(|first_ms| now_ms < first_ms + KEY_LIFETIME_MS) {
+            return Ok(());
+        }
+        if !self.charged.insert(charge.into()) {
+            let key = if first_ms.is_some() { "a forgotten key" } else { "another key" };
+            return Err(format!("charged twice, under {key}: {charge}"));
+        }
+        self.first_ms.insert(key.into(), now_ms);
+        Ok(())
+    }
+}
