@@ -8,6 +8,8 @@ declare const __balsaEdition: number;
 /** The rules of which this call has warned. Each call begins with the memory of the build. */
 const warned = new Set<string>();
 
+export const edition = (): number => __balsaEdition;
+
 /** Whether the top-level code has ended, as the build notes. */
 export const isInCall = (): boolean => "__balsaLoaded" in globalThis;
 

@@ -1,7 +1,7 @@
 // Ranges of maps and indexes.
 
 import type { View } from "./context.ts";
-import { enforce } from "./edition.ts";
+import { edition, enforce } from "./edition.ts";
 import type { Prefix, Start } from "./key.ts";
 import type { Id, Selection, Shape } from "./native.d.ts";
 import { expectOptions, native } from "./runtime.ts";
@@ -56,6 +56,8 @@ export class Entries<K, V> extends Rows<[K, V]> {
   reverse(): Entries<K, V> {
     if (this.selection.limit !== undefined) {
       enforce(3, "this fails the call", () => new TypeError(LATE_REVERSE));
+      // Projects of the first edition keep the entries that the limit has chosen.
+      if (edition() === 1 && this.selection.reverse) return this;
     }
     return new Entries(this.id, { ...this.selection, reverse: !this.selection.reverse }, PAIRS);
   }
