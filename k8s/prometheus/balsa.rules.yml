@@ -284,7 +284,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} holds effects of target {{ $labels.target }}
-          description: Their handlers cannot run, or they may have been sent before a restore and need an operator. balsa effects list shows why.
+          description: Their handlers cannot run, or they may have been sent before a restore. balsa effects list shows why.
           runbook: docs/operating/alerts.md#balsaeffectsheld
 
       - alert: BalsaEffectsFailed

@@ -293,7 +293,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} holds effects of target {{ $labels.target }}
-            description: Their handlers cannot run, or they may have been sent before a restore and need an operator. balsa effects list shows why.
+            description: Their handlers cannot run, or they may have been sent before a restore. balsa effects list shows why.
             runbook: docs/operating/alerts.md#balsaeffectsheld
 
         - alert: BalsaEffectsFailed
