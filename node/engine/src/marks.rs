@@ -35,6 +35,7 @@ marks! {
     LeaderYields "restarted leader lets others stand first",
     ElectionPostponed "election postponed after a slow sync",
     LateAnswers "late answers logged",
+    AnswerAfterLease "heartbeat answered after its lease",
     DiskHangs "disk found to hang",
 
     // Time

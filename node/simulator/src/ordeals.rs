@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::archive::state_of;
 use crate::cluster::CLIENT_PORT;
 use crate::faults::{Fault, OnLink, OnNode, span};
-use crate::kernel::{Hang, Part};
+use crate::kernel::{self, Hang, Micros, Part};
 use crate::queues::{Gauges, log_bytes_max};
 use crate::report::{count, fail};
 use crate::scenario::{Dice, pick};
@@ -25,6 +25,9 @@ pub(crate) const FLOOD_BYTES: usize = 40_000;
 const FLOOD_ROW: u64 = u64::MAX - 1;
 /// Each takes a descriptor, and they are a thousand times smaller than real ones.
 const FLOOD_SEGMENTS_MAX: u64 = 100;
+/// How the delay of a deposed leader's answers grows.
+const DELAY_STEPS: u32 = 10;
+const DELAY_STEP_INTERVAL: Duration = Duration::from_millis(150);
 
 /// What can be wrong with a follower whose process goes on, and whose connections may.
 pub(crate) fn sicknesses(leader: usize, follower: usize) -> [Fault; 6] {
@@ -51,7 +54,9 @@ impl World {
                 self.suffer(&[pick(dice, &sicknesses(leader, sick))]);
                 self.outgrow_the_log(sick).await;
             }
-            (1, Some(_)) => self.read_at_a_deposed_leader(leader, &followers, dice).await,
+            (1, Some(_)) => {
+                self.read_at_a_deposed_leader(leader, &followers, span(dice, 2500..4500)).await;
+            }
             _ => return,
         }
         self.settle().await;
@@ -94,21 +99,32 @@ impl World {
     }
 
     /// Answers from before an election reach the old leader after it, while queries wait there.
-    async fn read_at_a_deposed_leader(&self, old: usize, followers: &[usize], dice: &mut Dice) {
-        // After the pause of its heartbeats, and before keepalive gives up.
-        let late = OnLink::Delay(dice.random_range(3_700_000..4_300_000));
-        followers.iter().for_each(|it| self.suffer(&[Fault::Link(*it, old, late)]));
-        self.get(old, span(dice, 250..500)).await;
+    /// Returns when the new leader's command was answered, which these queries must not miss.
+    pub(crate) async fn read_at_a_deposed_leader(
+        &self,
+        old: usize,
+        followers: &[usize],
+        delay: Duration,
+    ) -> Duration {
+        // The delay grows in steps, as in a queue that fills. After a gap in the answers, the leader
+        // would log the time before it confirms a query, and so notice that it has lost its majority.
+        for step in 1..=DELAY_STEPS {
+            let late = OnLink::Delay((delay * step / DELAY_STEPS).as_micros() as Micros);
+            followers.iter().for_each(|it| self.suffer(&[Fault::Link(*it, old, late)]));
+            sleep(DELAY_STEP_INTERVAL).await;
+        }
         followers.iter().for_each(|it| self.suffer(&[Fault::Link(old, *it, OnLink::Cut)]));
 
-        // Only a query that begins after the new leader's command can miss it.
         self.demand("another node leads", async || observer::leader() != old).await;
         self.put(observer::leader(), RECOVERY).await;
+        let overwritten = kernel::now();
+
         join_all((0..20).map(async |at| {
             sleep(at * SECOND / 6).await;
             self.get(old, SECOND).await
         }))
         .await;
         count("checks", "queries at a deposed leader");
+        overwritten
     }
 }

@@ -139,6 +139,12 @@ mod fixed {
     fn a_planted_bug_is_found() {
         finds("forgotten-key", &["1-24"], &["applied twice"]);
     }
+
+    /// Other safeguards can hide this bug, and its scenario would then pass without a purpose.
+    #[test]
+    fn the_scenario_of_the_deposed_leader_finds_a_stale_read() {
+        finds("stale-read", &["1-5", "--scenario=deposed"], &["a stale read"]);
+    }
 }
 
 mod long {
@@ -147,7 +153,6 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn each_bug_is_found_within_200_seeds() {
-        finds("stale-read", &["1-5", "--scenario=deposed"], &["a stale read"]);
         finds("missed-wake-up", &["1-40", "--scenario=live::"], &["stays old", "lines at"]);
         BUGS.iter().for_each(|(bug, words)| finds(bug, &["1-200"], words));
     }

@@ -14,7 +14,7 @@ use crate::faults::{Fault, OnLink, OnNode, between};
 use crate::module::{APPEND, APPEND_MANY, FOLLOW, LAST, SINGLE, request};
 use crate::scenario::Scenario;
 use crate::world::{RECOVERY, World, true_time_ms};
-use crate::{clients, kernel, observer};
+use crate::{clients, observer};
 
 super::scenarios! {
     old_answers_confirm_no_query_at_a_deposed_leader,
@@ -50,19 +50,10 @@ async fn assert_steady(world: &World) {
 async fn old_answers_confirm_no_query_at_a_deposed_leader() -> Rc<World> {
     let world = World::serving(Scenario::plain(3)).await;
     let [old, followers @ ..] = world.roles::<3>();
-    // They arrive just after the pause of its heartbeats, and before keepalive gives up.
-    world.suffer(&followers.map(|it| Fault::Link(it, old, OnLink::Delay(4_000_000))));
-    assert!(!world.get(old, SECOND / 3).await);
-    world.suffer(&followers.map(|it| Fault::Link(old, it, OnLink::Cut)));
-    world.serves(world.replaces(old).await).await;
-    let overwritten = kernel::now();
-    // The history fails the run if one of them misses the new leader's command.
-    join_all((0..20).map(async |at| {
-        sleep(at * SECOND / 6).await;
-        world.get(old, SECOND).await
-    }))
-    .await;
-    assert!(observer::reached(old, Mark::LateAnswers) > Some(overwritten), "no old answer came");
+    // The history fails the run if a query misses the new leader's command.
+    let overwritten = world.read_at_a_deposed_leader(old, &followers, 4 * SECOND).await;
+    let last_answer = observer::reached(old, Mark::AnswerAfterLease);
+    assert!(last_answer > Some(overwritten), "no old answer came");
     world
 }
 

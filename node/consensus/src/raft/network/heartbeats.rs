@@ -9,6 +9,7 @@
 use std::time::{Duration, Instant};
 
 use balsa_engine::fail_point::FailPoint;
+use balsa_engine::marks::Mark;
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
@@ -90,6 +91,9 @@ impl Heartbeats {
                 let sent = Sent { term: heartbeat.vote.leader_id.term, at: heartbeat.at };
                 network.acks.note(target, sent, &answer);
                 network.warn_if_late(&name, "heartbeats", heartbeat.at.elapsed());
+                if heartbeat.at.elapsed() >= network.lease {
+                    Mark::AnswerAfterLease.note();
+                }
                 let _ = answered.send(Ok((heartbeat, answer)));
             }
             Ok(())
