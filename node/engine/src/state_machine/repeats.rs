@@ -4,6 +4,9 @@
 //! So those are as old as the timer's due time, and a target may have forgotten their keys. The same
 //! holds for the further parts of long work, which such a timer, or a handler that runs again, sets
 //! for the present time.
+//!
+//! Running time goes on from the backup, so its timers run again one by one, long after the restore.
+//! Those in the backup are repeats, and so are all that a repeat sets, such as its next occurrence.
 
 use std::ops::ControlFlow;
 
@@ -22,7 +25,7 @@ use crate::wasm::{HostFault, Module, Written};
 const BACKLOG_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The time that a restore has lost. Times are log times, unless they say otherwise.
-#[derive(Clone, Copy, Message)]
+#[derive(Clone, Message)]
 pub(super) struct LostTime {
     #[prost(uint64, tag = "1")]
     backup_ms: u64,
@@ -37,12 +40,13 @@ pub(super) struct LostTime {
     /// The running time of the last such timer in the backup. Later ones are new.
     #[prost(uint64, tag = "5")]
     last_running_ms: u64,
-    #[prost(message, optional, tag = "6")]
-    continued: Option<Continued>,
+    /// At most one for each collection of timers.
+    #[prost(message, repeated, tag = "6")]
+    continued: Vec<Continued>,
 }
 
-/// Repeated timers that were due from `since_ms` on have set others for these times.
-#[derive(Clone, Copy, Message)]
+/// Repeated timers that were due from `since_ms` on have set others for these times, by their clock.
+#[derive(Clone, Message)]
 struct Continued {
     #[prost(uint64, tag = "1")]
     from_ms: u64,
@@ -50,27 +54,35 @@ struct Continued {
     until_ms: u64,
     #[prost(uint64, tag = "3")]
     since_ms: u64,
+    /// As in [`Due`].
+    #[prost(bytes, tag = "4")]
+    timers: Vec<u8>,
 }
 
 /// The time of a timer, by its clock.
-#[derive(Clone, Copy)]
-enum Due {
-    Log(u64),
-    Running(u64),
+struct Due {
+    /// The prefix of the rows of its collection.
+    timers: Vec<u8>,
+    time_ms: u64,
+    is_running: bool,
+}
+
+impl Due {
+    fn of_alarm(module: &str, time_ms: u64) -> Self {
+        Self { timers: entries_prefix(module, abi::ALARM), time_ms, is_running: false }
+    }
 }
 
 impl LostTime {
     /// From when on the earlier cluster may have run a timer that runs now.
-    fn ran_since(&self, due: Due, now_ms: u64) -> Option<u64> {
-        let due_ms = match (due, self.continued) {
-            (Due::Log(ms), Some(it)) if (it.from_ms..=it.until_ms).contains(&ms) => {
-                return Some(it.since_ms);
-            }
-            (Due::Log(ms), _) => ms,
-            (Due::Running(ms), _) if ms <= self.last_running_ms => {
-                ms.saturating_add(self.outages_ms)
-            }
-            (Due::Running(_), _) => return None,
+    fn ran_since(&self, due: &Due, now_ms: u64) -> Option<u64> {
+        let continued = self.continued.iter().find(|it| it.timers == due.timers);
+        let continued = continued.filter(|it| (it.from_ms..=it.until_ms).contains(&due.time_ms));
+        let due_ms = match (due.is_running, continued) {
+            (false, Some(it)) => return Some(it.since_ms),
+            (false, None) => due.time_ms,
+            (true, None) if due.time_ms > self.last_running_ms => return None,
+            (true, _) => due.time_ms.saturating_add(self.outages_ms),
         };
 
         let has_backlog = now_ms < self.restore_ms + BACKLOG_MS;
@@ -78,11 +90,16 @@ impl LostTime {
         (start_ms..=self.restore_ms).contains(&due_ms).then_some(due_ms)
     }
 
-    fn continue_at(&mut self, now_ms: u64, since_ms: u64) {
-        let first = Continued { from_ms: now_ms, until_ms: now_ms, since_ms };
-        let continued = self.continued.get_or_insert(first);
-        continued.until_ms = now_ms;
-        continued.since_ms = continued.since_ms.min(since_ms);
+    /// Notes a timer that a repeat from `since_ms` has set.
+    fn continue_with(&mut self, Due { timers, time_ms, .. }: Due, since_ms: u64) {
+        let Some(known) = self.continued.iter_mut().find(|it| it.timers == timers) else {
+            let first = Continued { from_ms: time_ms, until_ms: time_ms, since_ms, timers };
+            return self.continued.push(first);
+        };
+
+        known.from_ms = known.from_ms.min(time_ms);
+        known.until_ms = known.until_ms.max(time_ms);
+        known.since_ms = known.since_ms.min(since_ms);
     }
 }
 
@@ -108,7 +125,7 @@ impl StateMachine {
             }
         }
 
-        let continued = None;
+        let continued = Vec::new();
         Ok(Some(LostTime {
             backup_ms,
             restore_ms,
@@ -154,14 +171,13 @@ impl StateMachine {
         let mut row: gaps::Row = rows::decode(&self.txn.get(&key)?.unwrap_or_default())?;
         let since_ms = match job.answered {
             Some(effect) => self.view.handled_since(effect),
-            None => self.due(job, written).and_then(|due| row.lost?.ran_since(due, now_ms)),
+            None => self.due(job, written).and_then(|it| row.lost.as_ref()?.ran_since(&it, now_ms)),
         };
         let Some(since_ms) = since_ms else { return Ok(None) };
 
-        if let Some(lost) = &mut row.lost
-            && self.has_set_for_now(job, written)?
-        {
-            lost.continue_at(now_ms, since_ms);
+        let continuations = self.continuations(job, written);
+        if let Some(lost) = row.lost.as_mut().filter(|_| !continuations.is_empty()) {
+            continuations.into_iter().for_each(|next| lost.continue_with(next, since_ms));
             self.txn.put(key, row.encode_to_vec());
         }
         Ok(Some(since_ms))
@@ -170,32 +186,37 @@ impl StateMachine {
     /// The time of the timer that an alarm has run. `None` for other work.
     fn due(&self, job: Job<'_>, written: &Written) -> Option<Due> {
         if !job.active.module.has_tasks() {
-            return Some(Due::Log(self.view.alarms.get(job.name)?.time_ms));
+            return Some(Due::of_alarm(job.name, self.view.alarms.get(job.name)?.time_ms));
         }
 
         let row = written.first_deleted.as_deref()?;
         timers(&job.active.module).find_map(|(name, is_running)| {
             let time_ms = time_of(row.strip_prefix(name.as_bytes())?.strip_prefix(&[1])?)?;
-            Some(if is_running { Due::Running(time_ms) } else { Due::Log(time_ms) })
+            Some(Due { timers: entries_prefix(job.name, name), time_ms, is_running })
         })
     }
 
-    /// Whether a call, or a module that it has called, has set a timer for the present time.
-    fn has_set_for_now(&self, job: Job<'_>, written: &Written) -> Result<bool, HostFault> {
+    /// The timers that a call, or a module that it has called, has set for the present time, or by
+    /// running time.
+    fn continuations(&self, job: Job<'_>, written: &Written) -> Vec<Due> {
         let now_ms = self.view.progress.time_ms;
         if !job.active.module.has_tasks() {
-            return Ok(written.alarm.is_some_and(|time_ms| (1..=now_ms).contains(&time_ms)));
+            let alarm = written.alarm.filter(|time_ms| (1..=now_ms).contains(time_ms));
+            return Vec::from_iter(alarm.map(|_| Due::of_alarm(job.name, now_ms)));
         }
 
+        let mut found = Vec::new();
         for (module, active) in self.view.registry.iter() {
-            for (name, _) in timers(&active.module) {
-                let start = [&entries_prefix(module, name)[..], &now_ms.to_be_bytes()].concat();
-                if self.txn.growth(&start, keys::after_prefix(&start).as_deref(), 0)? > 0 {
-                    return Ok(true);
+            for (name, is_running) in timers(&active.module) {
+                let timers = entries_prefix(module, name);
+                let times =
+                    self.txn.put_keys(&timers).filter_map(|it| time_of(&it[timers.len()..]));
+                for time_ms in times.filter(|time_ms| is_running || *time_ms == now_ms) {
+                    found.push(Due { timers: timers.clone(), time_ms, is_running });
                 }
             }
         }
-        Ok(false)
+        found
     }
 }
 
@@ -218,22 +239,48 @@ fn time_of(key: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_timers_of_the_lost_time_and_their_further_parts_are_repeats() {
-        let mut lost = LostTime {
+    fn lost() -> LostTime {
+        LostTime {
             first_due_ms: 90,
             backup_ms: 100,
             restore_ms: 200,
             outages_ms: 30,
             last_running_ms: 120,
-            continued: None,
-        };
-        lost.continue_at(210, 150);
-        lost.continue_at(212, 160);
+            continued: Vec::new(),
+        }
+    }
 
-        let by_log = [0, 90, 150, 205, 211, 213].map(|ms| lost.ran_since(Due::Log(ms), 300));
-        assert_eq!(by_log, [None, Some(90), Some(150), None, Some(150), None]);
-        assert_eq!([120, 121].map(|ms| lost.ran_since(Due::Running(ms), 300)), [Some(150), None]);
-        assert_eq!([90, 150].map(|ms| lost.ran_since(Due::Log(ms), u64::MAX)), [None, Some(150)]);
+    fn by_log(timers: &str, time_ms: u64) -> Due {
+        Due { timers: timers.into(), time_ms, is_running: false }
+    }
+
+    fn running(timers: &str, time_ms: u64) -> Due {
+        Due { is_running: true, ..by_log(timers, time_ms) }
+    }
+
+    #[test]
+    fn only_timers_of_the_lost_time_and_their_further_parts_are_repeats() {
+        let mut lost = lost();
+        lost.continue_with(by_log("parts", 210), 150);
+        lost.continue_with(by_log("parts", 212), 160);
+
+        let parts = [0, 90, 150, 205, 211, 213].map(|ms| lost.ran_since(&by_log("parts", ms), 300));
+        assert_eq!(parts, [None, Some(90), Some(150), None, Some(150), None]);
+        assert_eq!(lost.ran_since(&by_log("others", 211), 300), None);
+
+        let much_later = [90, 150].map(|ms| lost.ran_since(&by_log("parts", ms), u64::MAX));
+        assert_eq!(much_later, [None, Some(150)]);
+    }
+
+    #[test]
+    fn timers_by_running_time_are_repeats_if_the_backup_has_them_or_a_repeat_has_set_them() {
+        let mut lost = lost();
+        lost.continue_with(running("hourly", 160), 150);
+        lost.continue_with(running("hourly", 200), 190);
+
+        let leases = [120, 160].map(|ms| lost.ran_since(&running("leases", ms), 300));
+        assert_eq!(leases, [Some(150), None]);
+        let hourly = [160, 200].map(|ms| lost.ran_since(&running("hourly", ms), 300));
+        assert_eq!(hourly, [Some(190), None], "the second would have run after the restore");
     }
 }

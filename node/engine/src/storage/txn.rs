@@ -77,6 +77,12 @@ impl Txn {
         self.command.get(key).is_some()
     }
 
+    /// The keys with this prefix under which the running command has stored a value.
+    pub(crate) fn put_keys(&self, prefix: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let changes = self.command.range(prefix, super::keys::after_prefix(prefix).as_deref());
+        changes.filter_map(|(key, value)| value.map(|_| key))
+    }
+
     pub(crate) fn savepoint(&mut self) -> Savepoint {
         Savepoint(self.undo.replace(Vec::new()))
     }

@@ -7,6 +7,7 @@
 mod club;
 mod model;
 mod nodes;
+mod repeats;
 mod steps;
 mod tables;
 mod world;
