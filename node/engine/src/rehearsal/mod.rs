@@ -25,8 +25,10 @@ pub const FAILED: &str = "its rehearsal has failed";
 /// What a rehearsal has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Why the version is to be refused.
+    /// Why a migration would stop.
     pub failure: Option<String>,
+    /// Why a unique index that differs cannot be repaired. It would never take a new key again.
+    beyond_repair: Option<String>,
     /// For [`pb::Activate::changed_indexes`].
     pub changed_indexes: Vec<String>,
     /// Such as that the rehearsal has not come to its end.
@@ -34,6 +36,16 @@ pub struct Findings {
 }
 
 impl Findings {
+    /// Why the version is to be refused. An index blocks no rollback, and becomes a warning.
+    pub fn refusal(&mut self, is_rollback: bool) -> Option<String> {
+        match self.beyond_repair.take() {
+            Some(why) if is_rollback => self.warnings.push(format!("{why}; it takes no new keys")),
+            Some(why) => return Some(format!("{FAILED}: {why}")),
+            None => {}
+        }
+        self.failure.take()
+    }
+
     fn note_check(&mut self, index: &String, check: &Work) {
         if check.repaired > 0 && !self.changed_indexes.contains(index) {
             self.changed_indexes.push(index.clone());
@@ -43,8 +55,7 @@ impl Findings {
         match (check.failures, check.repaired) {
             (0, _) => {}
             (_, 0) => self.warnings.push(why()),
-            // It would never take a new key again.
-            _ => self.failure = Some(format!("{FAILED}: {}", why())),
+            _ => self.beyond_repair = Some(why()),
         }
     }
 }
@@ -287,5 +298,22 @@ fn failure(result: &CallResult) -> Option<String> {
 impl std::fmt::Debug for Rehearsal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Rehearsal").field("findings", &self.findings).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_that_cannot_be_repaired_refuses_a_new_version_but_no_rollback() {
+        let check = Work { repaired: 1, failures: 1, error: "no mail".into(), ..Work::default() };
+        let mut findings = Findings::default();
+        findings.note_check(&"by-mail".into(), &check);
+
+        let why = "the index `by-mail` cannot be checked: no mail";
+        assert_eq!(findings.clone().refusal(false), Some(format!("{FAILED}: {why}")));
+        assert_eq!(findings.refusal(true), None);
+        assert_eq!(findings.warnings, [format!("{why}; it takes no new keys")]);
     }
 }

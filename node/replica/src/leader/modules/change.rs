@@ -252,8 +252,8 @@ impl Change {
         drop(view);
 
         let activate = self.activation(&row, module.apply_version());
-        let findings = self.rehearse(&module, &activate).await?;
-        if let Some(why) = findings.failure {
+        let mut findings = self.rehearse(&module, &activate).await?;
+        if let Some(why) = findings.refusal(self.is_rollback()) {
             return self.refuse(&row, why).await;
         }
 
@@ -311,6 +311,10 @@ impl Change {
         Ok(refusal.is_none() && !verdict.depends_on_rows && !self.has_unread_config(module))
     }
 
+    fn is_rollback(&self) -> bool {
+        self.operator.as_ref().is_some_and(|it| it.rollback.is_some())
+    }
+
     fn allowed(&self) -> Allowed {
         Allowed { all: self.spec.allow_breaking, ids: self.spec.allow.clone() }
     }
@@ -321,8 +325,7 @@ impl Change {
         module: &Module,
         view: &View,
     ) -> Result<(Verdict, Option<String>)> {
-        let is_rollback = self.operator.as_ref().is_some_and(|it| it.rollback.is_some());
-        self.modules.checks.compare(name, module, is_rollback, &self.allowed(), view).await
+        self.modules.checks.compare(name, module, self.is_rollback(), &self.allowed(), view).await
     }
 
     /// Brings the bytes into the log, unless they are there; returns an index at which all are.
