@@ -100,7 +100,7 @@ pub fn add_late_losses(change: &Change<'_>, row: &mut pb::Activation) -> Result<
 }
 
 fn has_keys_by_position(active: &ActiveModule) -> bool {
-    !active.counts_equal_effects && !active.module.needs().targets.is_empty()
+    !active.counts_equal_effects && active.module.sends()
 }
 
 /// Adds a warning after those that an activation has.
