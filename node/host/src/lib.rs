@@ -33,5 +33,6 @@ pub use balsa_engine::state_machine::Fate;
 pub use self::calls::collect;
 pub use self::entries::why;
 pub use self::host::{Host, Input, Mark, START_MS};
+pub use self::lines::settings;
 pub use self::sent::EFFECTS_UNCHECKED;
 pub use self::types::{Activation, Answer, Broken, Call, Called, Caller, Code, Error, Failure};

@@ -29,7 +29,8 @@ pub(crate) fn metadata(declared: &[String], pairs: &Pairs) -> Result<String, Err
     if text.is_ascii() { Ok(text) } else { Err(Error::Invalid("metadata must be ASCII".into())) }
 }
 
-pub(crate) fn settings(pairs: &Pairs) -> Result<String, Error> {
+/// The `config` of an activation with these settings.
+pub fn settings(pairs: &Pairs) -> Result<String, Error> {
     let settings = by_name(pairs);
     if let Some((name, _)) = settings.iter().find(|(_, values)| values.len() > 1) {
         return Err(Error::Invalid(format!("the setting {name:?} has more than one value")));

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use balsa_archive::store::Place;
 use balsa_archive::{Point, Scratch, damaged};
 use balsa_engine::state_machine::StateMachine;
+use balsa_host::Code;
 use balsa_tables::export::{self, Options};
 use balsa_tables::format::Format;
 use balsa_tables::manifest::Manifest;
@@ -16,11 +17,15 @@ use balsa_tables::sql::Dialect;
 use balsa_tables::{Condition, Selection};
 
 use super::backup::{blocking, place};
+use super::module::settings::{self, Settings};
 use super::module::{convert_copy, engine, load_code, on_a_deep_stack};
 use super::output::{PLAIN, time};
 use super::progress::{Progress, Reading, Unit};
 use super::restore::Origin;
 use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
+
+const NEEDS_SETTINGS: &str = "its migrations may depend on its settings; add today's `config`, as in \
+    --settings '{\"rate\":4}', or --settings '{}' if it has none";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -46,6 +51,9 @@ pub(super) struct Args {
     /// First run this version's migrations on the copy, so that the rows fit it; can be repeated
     #[arg(long, value_name = "FILE", conflicts_with = "follow")]
     with_module: Vec<PathBuf>,
+    /// Today's settings, such as '{"rate":4}'; one for each --with-module that reads settings
+    #[arg(long, value_name = "JSON", requires = "with_module", value_parser = settings::parse)]
+    settings: Vec<Settings>,
     /// Only this module's tables, or this table; can be repeated
     #[arg(long = "table", value_name = "MODULE[.COLLECTION]")]
     tables: Vec<String>,
@@ -74,6 +82,28 @@ impl Args {
         Selection { names: self.tables.clone(), conditions: self.conditions.clone() }
     }
 
+    /// The `config` of each version that reads settings. Those in the copy may be from before a
+    /// migration that depends on them.
+    fn configs(&self, versions: &[Code]) -> Result<Vec<Option<String>>, Error> {
+        let (mut given, mut configs) = (self.settings.iter(), Vec::new());
+        for Code { module, .. } in versions {
+            let failed = |why: String| Error::Conversion { module: module.name().into(), why };
+            let config = match module.reads_config().then(|| given.next()) {
+                None => None,
+                Some(None) => return Err(failed(NEEDS_SETTINGS.into())),
+                Some(Some(it)) => {
+                    Some(balsa_host::settings(it).map_err(|it| failed(it.to_string()))?)
+                }
+            };
+            configs.push(config);
+        }
+
+        match given.next() {
+            Some(_) => Err(Error::Usage("--settings is only for a version that reads settings")),
+            None => Ok(configs),
+        }
+    }
+
     fn file_format(&self) -> Result<Format, Error> {
         match self.format.as_deref() {
             None | Some("csv") => Ok(Format::Csv),
@@ -97,6 +127,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let engine = engine()?;
     let versions = args.with_module.iter().map(|file| load_code(&engine, file, session.terminal));
     let versions = versions.collect::<Result<Vec<_>, _>>()?;
+    let configs = args.configs(&versions)?;
 
     let mut scratch = on_a_deep_stack(|| Ok::<_, Error>(Scratch::small(engine.clone())?))?;
     let machine = &mut scratch.machine;
@@ -106,8 +137,8 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         (_, Some(place)) => on_a_deep_stack(|| copy_archive(place, args, machine, terminal))?,
         _ => copy_cluster(machine, session).await?,
     };
-    for code in versions {
-        scratch = on_a_deep_stack(|| convert_copy(scratch, code))?;
+    for (code, config) in versions.into_iter().zip(configs) {
+        scratch = on_a_deep_stack(|| convert_copy(scratch, code, config.as_deref()))?;
     }
 
     let options =

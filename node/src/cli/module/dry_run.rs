@@ -208,7 +208,11 @@ pub(crate) fn load_code(
 }
 
 /// Lets a version take over a copy of a state, and convert its rows. The copy keeps its log index.
-pub(crate) fn convert_copy(scratch: Scratch, code: Code) -> Result<Scratch, Error> {
+pub(crate) fn convert_copy(
+    scratch: Scratch,
+    code: Code,
+    config: Option<&str>,
+) -> Result<Scratch, Error> {
     let Code { module, wasm } = code;
     let failed = |why| Error::Conversion { module: module.name().into(), why };
     if scratch.machine.reader().registry().row(module.name()).is_none() {
@@ -217,7 +221,7 @@ pub(crate) fn convert_copy(scratch: Scratch, code: Code) -> Result<Scratch, Erro
 
     let mut copy =
         Rehearsal { scratch, origin: String::new(), keeps_index: true, effects: BTreeMap::new() };
-    match logged(|| copy.convert(&module, wasm))? {
+    match logged(|| copy.convert(&module, wasm, config))? {
         Some(why) => Err(failed(why)),
         None => Ok(copy.scratch),
     }
@@ -413,12 +417,17 @@ impl Rehearsal {
     }
 
     /// Activates the module, and runs only as much as converts its rows. Returns why that has failed.
-    fn convert(&mut self, module: &Module, wasm: Bytes) -> Result<Option<String>, Error> {
+    fn convert(
+        &mut self,
+        module: &Module,
+        wasm: Bytes,
+        config: Option<&str>,
+    ) -> Result<Option<String>, Error> {
         let (name, reader) = (module.name(), self.scratch.machine.reader());
         for part in upload_parts(module.hash(), wasm) {
             self.apply(Kind::Upload(part))?;
         }
-        let activate = entries::activation(&reader.view(), module, None);
+        let activate = entries::activation(&reader.view(), module, config);
         let (outcome, _) = self.apply(Kind::Activate(activate))?;
         if let Err(why) = entries::activated(&reader.view(), name, &outcome)? {
             return Ok(Some(refused(&why)));

@@ -15,9 +15,9 @@ use balsa_archive::Point;
 use balsa_archive::store::Place;
 use balsa_fuzz::{Failure, Search, Tally, shrink};
 use balsa_host::Host;
-use serde_json::{Map, Value};
 
 use super::on_a_deep_stack;
+use super::settings::{self, Settings};
 use crate::cli::backup::place;
 use crate::cli::{Error, Exit, Terminal};
 use report::{Found, Report};
@@ -25,9 +25,6 @@ use stage::Stage;
 use watch::Watch;
 
 const DURATION: Duration = Duration::from_secs(60);
-
-/// Names and values.
-type Settings = Vec<(String, String)>;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -38,7 +35,7 @@ pub(crate) struct Args {
     #[arg(long = "module", value_name = "NAME|FILE")]
     callees: Vec<String>,
     /// The module's settings, such as '{"seats":4}'
-    #[arg(long, value_name = "JSON", value_parser = settings)]
+    #[arg(long, value_name = "JSON", value_parser = settings::parse)]
     settings: Option<Settings>,
     /// A script that runs once before the search: for roles, targets and first rows
     #[arg(long, value_name = "SCRIPT")]
@@ -78,17 +75,6 @@ pub(crate) struct Args {
     /// Where a failure is saved [default: tests/fuzz in a project, else the current directory]
     #[arg(long, value_name = "DIR")]
     save: Option<PathBuf>,
-}
-
-fn settings(text: &str) -> Result<Settings, String> {
-    let object = serde_json::from_str::<Map<_, _>>(text);
-    let object = object.map_err(|error| format!("it is not an object in JSON: {error}"))?;
-    let pair = |(name, value)| match value {
-        Value::String(text) => Ok((name, text)),
-        Value::Bool(_) | Value::Number(_) => Ok((name, value.to_string())),
-        _ => Err(format!("`{name}` is no string, number or boolean")),
-    };
-    object.into_iter().map(pair).collect()
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

@@ -1,11 +1,27 @@
-//! Tries the `config` of a `[[module]]`, without a cluster.
+//! A module's settings without a cluster: as an argument, and as the `config` of a `[[module]]`.
 
 use balsa_engine::wasm::{Engine, Module};
 use bytes::Bytes;
+use serde_json::{Map, Value};
 
 use super::dry_run::Rehearsal;
 use super::on_a_deep_stack;
 use crate::cli::Error;
+
+/// Names with their values.
+pub(crate) type Settings = Vec<(String, String)>;
+
+/// Reads an argument such as `{"seats":4}`.
+pub(crate) fn parse(text: &str) -> Result<Settings, String> {
+    let object = serde_json::from_str::<Map<_, _>>(text);
+    let object = object.map_err(|error| format!("it is not an object in JSON: {error}"))?;
+    let pair = |(name, value)| match value {
+        Value::String(text) => Ok((name, text)),
+        Value::Bool(_) | Value::Number(_) => Ok((name, value.to_string())),
+        _ => Err(format!("`{name}` is no string, number or boolean")),
+    };
+    object.into_iter().map(pair).collect()
+}
 
 /// Why a new cluster would refuse the module with these settings.
 pub(crate) fn objection(

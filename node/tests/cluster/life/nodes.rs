@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use balsa_client::{Call, Read};
+use balsa_consensus::config::HOLD;
+use balsa_engine::command::REPEATS_APPLY_VERSION;
 use prost::Message;
 
 use super::club::{self, FOUNDERS, Member, Members, path};
 use crate::access::rules::allow;
 use crate::fixtures::operator::{decided, refused};
-use crate::harness::{Act, Cluster, File, Setup, Target, balsa, until};
+use crate::harness::{Act, Cluster, File, Ran, Setup, Target, balsa, until};
 
 fn files(wasm: &[u8]) -> [File<'_>; 1] {
     [File { name: "club", wasm, allow_breaking: false }]
@@ -19,10 +21,14 @@ fn setup<'a>(files: &'a [File<'a>], security: &'a str) -> Setup<'a> {
     Setup { replicas: 1, security, modules: Some(files), ..Setup::default() }
 }
 
-async fn says(cluster: &Cluster, line: &str, code: i32, text: &str) {
+async fn on_socket(cluster: &Cluster, line: &str) -> Ran {
     let socket = cluster.nodes[0].socket().display().to_string();
     let arguments: Vec<_> = ["--socket", &socket].into_iter().chain(line.split(' ')).collect();
-    let ran = balsa(cluster.dir(), &arguments).await;
+    balsa(cluster.dir(), &arguments).await
+}
+
+async fn says(cluster: &Cluster, line: &str, code: i32, text: &str) {
+    let ran = on_socket(cluster, line).await;
     assert!(ran.out.contains(text) || ran.err.contains(text), "{line}: {ran:#?}");
     ran.ends(code);
 }
@@ -74,7 +80,9 @@ async fn a_migration_waits_for_its_odd_row_and_so_do_grants_and_old_rows() {
     assert_eq!(cents(cluster, "m251").await, None);
     assert_eq!(fs::read_dir(cluster.nodes[0].data_dir.join("tmp")).unwrap().count(), 0);
 
-    says(cluster, "export failed --backup night.backup --with-module v3.wasm", 2, row).await;
+    let export = "export failed --backup night.backup --with-module v3.wasm";
+    says(cluster, export, 2, "may depend on its settings").await;
+    says(cluster, &format!("{export} --settings {{}}"), 2, row).await;
     says(cluster, "module edit club members 290 --set fee=14", 0, "13 -> 14").await;
     says(cluster, "backup mended.backup", 0, "").await;
     says(cluster, "module retry club", 0, "").await;
@@ -92,7 +100,11 @@ async fn old_rows_come_back_converted(cluster: &Cluster) {
     says(cluster, "module edit club members 251 --remove", 0, "").await;
     says(cluster, &format!("export old {source}"), 0, "").await;
     says(cluster, "import club old --no-counter", 2, "exported before the migration `cents`").await;
-    says(cluster, &format!("export new {source} --with-module v3.wasm"), 0, "").await;
+    let converted = format!("{source} --with-module v3.wasm --settings");
+    says(cluster, &format!(r#"export tenths {converted} {{"rate":10}}"#), 0, "").await;
+    let tenths = fs::read_to_string(cluster.dir().join("tenths/club.members.csv")).unwrap();
+    assert!(tenths.contains(",m251,120,"), "{tenths}");
+    says(cluster, &format!("export new {converted} {{}}"), 0, "").await;
     says(cluster, "import club new --no-counter", 0, "1 changed").await;
     assert_eq!(cents(cluster, "m251").await, Some(1200));
 
@@ -129,7 +141,19 @@ async fn without_room_for_a_rehearsal_the_odd_row_is_corrected_later() {
 
 #[tokio::test]
 async fn after_a_restore_an_operator_decides_about_the_effects_of_overdue_timers() {
-    let [wasm, ..] = club::versions("rust");
+    let pushed = restore_and_push(None).await;
+    assert!(!pushed.contains("name each key"), "{pushed}");
+}
+
+#[tokio::test]
+async fn so_it_is_with_an_earlier_backup_whose_module_keeps_its_scheme_of_keys() {
+    let pushed = restore_and_push(Some(REPEATS_APPLY_VERSION - 1)).await;
+    assert!(pushed.contains("name each key"), "{pushed}");
+}
+
+/// Restores the backup of a cluster that holds this apply version. Returns what a push then prints.
+async fn restore_and_push(held: Option<u32>) -> String {
+    let [wasm, next, _] = club::versions("rust");
     let (files, pay) = (files(&wasm), Target::start(|_| Act::answer(200, "")).await);
     let join = async |cluster: &Cluster, mail: &str| {
         let members = vec![Member { mail: mail.into(), ..Member::default() }];
@@ -139,11 +163,15 @@ async fn after_a_restore_an_operator_decides_about_the_effects_of_overdue_timers
     };
 
     // Without their target, the timers fail, and so are still in the backup.
-    let mut cluster = Cluster::start(setup(&files, "")).await;
+    let mut cluster = Cluster::stopped(setup(&files, "")).await;
+    cluster.nodes[0].environment.extend(held.map(|version| (HOLD, version.to_string())));
+    cluster.start_all();
+    cluster.ready().await;
     let (sent, dropped) = (join(&cluster, "ann").await, join(&cluster, "bob").await);
     says(&cluster, "backup night.backup", 0, "").await;
     cluster.nodes[0].kill().await;
     cluster.nodes[0].lose_volume();
+    cluster.nodes[0].environment.retain(|(name, _)| *name != HOLD);
 
     let target = format!(
         "[[target]]\nname = 'pay'\nmodules = ['club']\nurl = {:?}\nat_most_once = true\n",
@@ -182,4 +210,10 @@ async fn after_a_restore_an_operator_decides_about_the_effects_of_overdue_timers
     };
     until("two arrive", async || (trials().len() > 1).then_some(())).await;
     assert_eq!(trials(), [sent, new].into());
+
+    fs::write(cluster.dir().join("v2.wasm"), next).unwrap();
+    let ran = on_socket(&cluster, "module push v2.wasm").await;
+    let printed = format!("{}{}", ran.out, ran.err);
+    ran.ends(0);
+    printed
 }
