@@ -29,6 +29,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a query may run: all that time, it holds a thread, and keeps the state file from
 /// reusing the pages of its state.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(300);
+/// Why a query ends whose hold was ended.
+const STATE_HAS_GROWN: &str = "the node's state file grew too much while the query ran";
 /// How soon live streams end on a node that is not ready any more.
 const READY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -175,6 +177,7 @@ pub(crate) fn run(
         }
     };
     let (queue, may_go_on) = (client.sender.clone(), is_allowed.clone());
+    let own_hold = hold.clone();
     let sink = move |message: Bytes| {
         hold.note_sent(message.len());
         let latest = deadline.min(Instant::now() + STALL_TIMEOUT);
@@ -187,7 +190,8 @@ pub(crate) fn run(
     let who = Caller { name: &caller, claims: &claims, metadata: &metadata };
     let ended = view.query_stream(&method, who, request.clone(), Some(deadline), sink, None);
     let (seen, generation) = (view.index(), generation(&view, &method).unwrap_or_default());
-    drop(view);
+    let has_cost_too_much = own_hold.is_ended();
+    drop((view, own_hold));
     client.keep_until_read(unread);
     let end = match ended {
         Err(QueryError::Fault(fault)) => return Err(fault),
@@ -215,6 +219,9 @@ pub(crate) fn run(
             return Ok(());
         }
         Ok((executed, None)) => Ok(executed),
+        Err(QueryError::Interrupted(Interrupted::Disconnected)) if has_cost_too_much => {
+            Err(ServiceError::StreamEnded(STATE_HAS_GROWN.into()))
+        }
         Err(QueryError::Interrupted(Interrupted::Disconnected)) if Instant::now() < deadline => {
             Err(ServiceError::SlowClient)
         }

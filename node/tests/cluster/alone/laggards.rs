@@ -12,6 +12,8 @@ use crate::harness::{Cluster, Disk, Node, Setup, until};
 
 const WRITERS: u64 = 2;
 const VALUE_BYTES: u64 = 512 << 10;
+/// The memory of a server in `k8s/base`.
+const POD_MIB: u64 = 512;
 const SHORT_LOG: &str = "snapshot_log_bytes = \"1 MiB\"\nkeep_log_bytes = 0\n";
 
 /// Puts so many bytes, spread over so many keys. No put may fail.
@@ -58,6 +60,7 @@ async fn write_beside_a_hung_follower(cluster: &mut Cluster, bytes: u64) {
     assert!(!leader.log().contains("disk is full"));
     let memory: Vec<_> = cluster.nodes.iter().map(|node| node.memory_bytes() >> 20).collect();
     println!("{} hangs; the most memory of each node, in MiB: {memory:?}", hung.name);
+    assert!(memory.iter().all(|mib| *mib <= POD_MIB), "{memory:?}");
 
     hung.set_disk(Disk::Healthy);
     cluster.ready().await;

@@ -28,6 +28,8 @@ struct Rig {
     machine: StateMachine,
     live: Arc<Live>,
     deliver: Deliver,
+    /// Whether the node has ended the hold of each query before it runs.
+    is_short_of_space: bool,
     _dir: TempDir,
 }
 
@@ -43,8 +45,8 @@ impl Rig {
             &Fatal::default(),
         );
         machine.set_listener(live.clone());
-        let mut rig =
-            Self { machine, live, deliver: Deliver::start(&Default::default()), _dir: dir };
+        let deliver = Deliver::start(&Default::default());
+        let mut rig = Self { machine, live, deliver, is_short_of_space: false, _dir: dir };
         install("board", &board(), 0).for_each(|kind| rig.apply(kind));
         rig
     }
@@ -120,6 +122,9 @@ impl Rig {
         let (view, reader) = (self.machine.reader().view(), self.machine.reader());
         let deadline = Instant::now() + Duration::from_secs(20);
         let hold = Holds::default().begin(Reading::Query(query.method.clone()));
+        if self.is_short_of_space {
+            hold.end();
+        }
         streams::run(&self.live, reader, (view, hold), query, deadline, client, unread).unwrap();
     }
 
@@ -339,6 +344,20 @@ async fn a_message_that_the_node_cannot_read_for_ends_its_stream() {
     rig.begin(HEAR, "a", client, Box::new(()));
     assert_eq!(next(&mut received).await, Event::Idle);
     assert_eq!(next(&mut received).await, Event::End(Err(error)));
+}
+
+#[tokio::test]
+async fn a_query_whose_state_costs_too_much_space_ends_without_blaming_its_client() {
+    let mut rig = Rig { is_short_of_space: true, ..Rig::new() };
+    rig.put("a=one");
+    let (client, mut received) = rig.client(plenty());
+    rig.begin(FOLLOW, "a", client, Box::new(()));
+
+    let Event::End(Err(error)) = next(&mut received).await else { panic!("it goes on") };
+    assert!(
+        error.to_string().contains("can be opened again: the node's state file grew"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
