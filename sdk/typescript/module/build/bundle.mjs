@@ -49,12 +49,14 @@ export async function bundle({ isStrict = false } = {}) {
 
 /**
  * `balsa` has checked the setting, but may know more editions than this SDK.
- * @returns {number}
+ * @returns {number | null} null if the project has none
  */
 function edition() {
   // Trimming removes a byte order mark.
   const manifest = JSON.parse(readFileSync("package.json", "utf8").trimStart());
-  const declared = Number(manifest.balsa?.edition ?? 1);
+  if (manifest.balsa?.edition === undefined) return null;
+
+  const declared = Number(manifest.balsa.edition);
   if (declared <= NEWEST_EDITION) return declared;
   throw new Error(`this SDK lacks the edition ${declared}; run \`balsa module upgrade\``);
 }

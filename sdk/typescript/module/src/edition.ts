@@ -2,13 +2,13 @@
 
 import { console } from "./globals/console.ts";
 
-/** The build sets it, from package.json. */
-declare const __balsaEdition: number;
+/** The build sets it, from package.json. Without one there, the SDK is as strict as in edition 1. */
+declare const __balsaEdition: number | null;
 
 /** The rules of which this call has warned. Each call begins with the memory of the build. */
 const warned = new Set<string>();
 
-export const edition = (): number => __balsaEdition;
+export const declaredEdition = (): number | null => __balsaEdition;
 
 /** Whether the top-level code has ended, as the build notes. */
 export const isInCall = (): boolean => "__balsaLoaded" in globalThis;
@@ -22,9 +22,9 @@ export function enforce(since: number, rule: string, cause: () => Error): void {
   warned.add(rule);
 
   const error = cause();
-  const setting = `balsa.edition in package.json is ${__balsaEdition}`;
+  const setting = `balsa.edition in package.json is ${__balsaEdition ?? "not set"}`;
   const note = `. From edition ${since} on, ${rule}; ${setting}`;
-  if (__balsaEdition >= since) {
+  if ((__balsaEdition ?? 1) >= since) {
     error.message += note;
     __balsa.failCall(error);
   }

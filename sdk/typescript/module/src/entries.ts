@@ -1,7 +1,7 @@
 // Ranges of maps and indexes.
 
 import type { View } from "./context.ts";
-import { edition, enforce } from "./edition.ts";
+import { declaredEdition, enforce } from "./edition.ts";
 import type { Prefix, Start } from "./key.ts";
 import type { Id, Selection, Shape } from "./native.d.ts";
 import { expectOptions, native } from "./runtime.ts";
@@ -12,8 +12,8 @@ const KEYS = 1;
 const VALUES = 2;
 const BOUNDS = ["gte", "gt", "lte", "lt"];
 const LATE_REVERSE =
-  "reverse() after limit() takes the entries from the other end: call it before limit(), and use " +
-  ".toArray().reverse() to turn the result round";
+  "reverse() after limit() does not turn the result round: call it before limit(), and use " +
+  ".toArray().reverse() for that";
 
 /** Results that are read as a loop reaches them. */
 export class Rows<T> implements Iterable<T> {
@@ -56,8 +56,9 @@ export class Entries<K, V> extends Rows<[K, V]> {
   reverse(): Entries<K, V> {
     if (this.selection.limit !== undefined) {
       enforce(3, "this fails the call", () => new TypeError(LATE_REVERSE));
-      // Projects of the first edition keep the entries that the limit has chosen.
-      if (edition() === 1 && this.selection.reverse) return this;
+      // Projects from 0.2.0 keep the entries that the limit has chosen. One without an edition may
+      // be from 0.3.0.
+      if (declaredEdition() === 1 && this.selection.reverse) return this;
     }
     return new Entries(this.id, { ...this.selection, reverse: !this.selection.reverse }, PAIRS);
   }
