@@ -44,7 +44,9 @@ pub fn generate(
     settings: &toml::Table,
 ) -> Result<Generated, Error> {
     let compile = || {
-        let (settings, folder) = (Settings::of(settings).map_err(mistake)?, project.join("proto"));
+        let settings =
+            Settings::of(settings).map_err(|why| mistake(format!("package.json: {why}")))?;
+        let folder = project.join("proto");
         let Files { served, overlooked } = Files::find(&folder, &settings)?;
         let served: Vec<_> = served.iter().map(|file| folder.join(file)).collect();
         Ok((Compiled::new(&settings, &served, &[folder])?, overlooked))

@@ -67,7 +67,10 @@ test("what a project lacks is named", async () => {
   project.write("src/proto.ts", "// Mine.");
   expect(await project.build(2)).toContain("would replace this file");
   project.edit("package.json", '"edition": ', '"edition": 9');
-  expect(await project.build(2)).toMatch(/`edition` in "balsa" is 9\d, but this Balsa has editions/);
+  expect(await project.build(2)).toMatch(/package.json: `edition` in "balsa" is 9\d, but this/);
+  project.edit("package.json", '"edition": ', '"protos": null, "edition": ');
+  expect(await project.build(2)).toContain('package.json: `protos` in "balsa" is null');
+  project.edit("package.json", '"protos": null, ', "");
   project.edit("package.json", '"edition"', '"client"');
   expect(await project.build(2)).toContain('`client` in "balsa" is unknown');
   project.edit("package.json", '"shop"', '"../shop"');

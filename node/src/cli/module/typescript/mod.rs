@@ -67,6 +67,11 @@ impl Package {
         let mut settings = self.root.get("balsa").cloned();
         if let Some(Value::Object(settings)) = &mut settings {
             settings.remove("web");
+            if let Some((key, _)) = settings.iter().find(|(_, value)| value.is_null()) {
+                return Err(
+                    self.wrong(format!("`{key}` in \"balsa\" is null; set it, or remove it"))
+                );
+            }
         }
         let settings = settings.map(serde_json::from_value).transpose();
         let settings = settings.map_err(|why| self.wrong(format!("\"balsa\": {why}")))?;
