@@ -22,7 +22,14 @@ pub(super) fn check_export(
     let (file, now) = (input.path.display(), target.migrations());
     let Some(Migrations { finished, half_done, unnamed_by }) = &input.migrations else {
         if input.is_for_spreadsheets.is_some() {
-            warn_of_unknown(&format!("the export of {file}"), &now.names, options, observer);
+            let remedy = "if it is that old, export again with --with-module FILE";
+            warn_of_unknown(
+                &format!("the export of {file}"),
+                &now.names,
+                remedy,
+                options,
+                observer,
+            );
         }
         return Ok(());
     };
@@ -59,7 +66,10 @@ pub(super) async fn check_positions(
         let (Some(earlier), now) = (earlier, &target.declared_migrations) else { continue };
         let Some(then) = earlier.migrations else {
             if is_sent {
-                warn_of_unknown(&format!("the position of {}", file.name), now, options, observer);
+                let what = format!("the position of {}", file.name);
+                let remedy =
+                    "if the import is that old, convert the file, and add --again --overwrite";
+                warn_of_unknown(&what, now, remedy, options, observer);
             }
             continue;
         };
@@ -93,11 +103,17 @@ fn unexcused(names: &[String], others: &[String], options: &Options) -> BTreeSet
     names.iter().filter(counts).cloned().collect()
 }
 
-fn warn_of_unknown(what: &str, names: &[String], options: &Options, observer: &mut dyn Observer) {
+fn warn_of_unknown(
+    what: &str,
+    names: &[String],
+    remedy: &str,
+    options: &Options,
+    observer: &mut dyn Observer,
+) {
     let names = unexcused(names, &[], options);
     if !names.is_empty() {
         observer.note(&format!(
-            "warning: {what} records no migrations; rows from before {} are not converted",
+            "warning: {what} records no migrations; rows from before {} are not converted; {remedy}",
             listed(&names)
         ));
     }

@@ -5,7 +5,7 @@ use std::fs;
 
 use balsa_client::{Call, Read};
 use balsa_consensus::config::HOLD;
-use balsa_engine::command::REPEATS_APPLY_VERSION;
+use balsa_engine::command::{POSITIONS_APPLY_VERSION, REPEATS_APPLY_VERSION};
 use prost::Message;
 
 use super::club::{self, FOUNDERS, Member, Members, path};
@@ -19,6 +19,15 @@ fn files(wasm: &[u8]) -> [File<'_>; 1] {
 
 fn setup<'a>(files: &'a [File<'a>], security: &'a str) -> Setup<'a> {
     Setup { replicas: 1, security, modules: Some(files), ..Setup::default() }
+}
+
+/// Starts a node that stays at this apply version.
+async fn start_held(setup: Setup<'_>, held: Option<u32>) -> Cluster {
+    let mut cluster = Cluster::stopped(setup).await;
+    cluster.nodes[0].environment.extend(held.map(|version| (HOLD, version.to_string())));
+    cluster.start_all();
+    cluster.ready().await;
+    cluster
 }
 
 async fn on_socket(cluster: &Cluster, line: &str) -> Ran {
@@ -116,6 +125,24 @@ async fn old_rows_come_back_converted(cluster: &Cluster) {
 }
 
 #[tokio::test]
+async fn a_position_without_migrations_is_refused_once_the_active_version_has_migrated() {
+    let [_, euros, in_cents] = club::versions("rust");
+    let files = files(&euros);
+    let cluster = &start_held(setup(&files, ""), Some(POSITIONS_APPLY_VERSION - 1)).await;
+    let write = |name, text: &[u8]| fs::write(cluster.dir().join(name), text).unwrap();
+    let import = "import club members.csv --no-counter";
+
+    write("members.csv", csv(1..=50, 0).replace("m50", "m49").as_bytes());
+    says(cluster, import, 5, "another entry").await;
+    write("v3.wasm", &in_cents);
+    says(cluster, "module push v3.wasm", 0, "").await;
+    assert_eq!(until("it serves", async || cents(cluster, "m1").await).await, 1200);
+
+    write("members.csv", csv(1..=50, 0).as_bytes());
+    says(cluster, import, 2, "before the migration `cents`").await;
+}
+
+#[tokio::test]
 async fn without_room_for_a_rehearsal_the_odd_row_is_corrected_later() {
     let [_, euros, in_cents] = club::versions("rust");
     let files = files(&euros);
@@ -163,10 +190,7 @@ async fn restore_and_push(held: Option<u32>) -> String {
     };
 
     // Without their target, the timers fail, and so are still in the backup.
-    let mut cluster = Cluster::stopped(setup(&files, "")).await;
-    cluster.nodes[0].environment.extend(held.map(|version| (HOLD, version.to_string())));
-    cluster.start_all();
-    cluster.ready().await;
+    let mut cluster = start_held(setup(&files, ""), held).await;
     let (sent, dropped) = (join(&cluster, "ann").await, join(&cluster, "bob").await);
     says(&cluster, "backup night.backup", 0, "").await;
     cluster.nodes[0].kill().await;

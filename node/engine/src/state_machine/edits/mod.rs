@@ -151,18 +151,43 @@ impl View {
         let Some(mut schema) = self.module_schema(&request.module) else { return Ok(None) };
         let Conversions { finished, running, unnamed_by, .. } =
             self.conversions(&request.module)?;
-        schema.migrations =
-            Some(pb::Migrations { names: [finished, running].concat(), unnamed_by });
+        let now = pb::Migrations { names: [finished, running].concat(), unnamed_by };
 
         let recent = rows::load(&self.state, Key::Edits(&request.module))?.unwrap_or_default();
         let last = last_batch(&recent, &request.import_id).cloned().unwrap_or_default();
+        let position_migrations = match last.migrations {
+            None if is_import(&last) => {
+                self.migrations_before(&request.module, last.index, &now)?
+            }
+            recorded => recorded,
+        };
+
+        schema.migrations = Some(now);
         Ok(Some(EditRowsResponse {
             index: self.index(),
             position: last.position,
-            position_migrations: last.migrations,
+            position_migrations,
             schema: Some(schema),
             ..EditRowsResponse::default()
         }))
+    }
+
+    /// For a position that records no migrations: `now` without those of the active version, if they
+    /// have certainly run after `index`.
+    fn migrations_before(
+        &self,
+        module: &str,
+        index: u64,
+        now: &pb::Migrations,
+    ) -> Result<Option<pb::Migrations>, HostFault> {
+        let record = sdk_rows::record(&Txn::new(self.state().clone()), module)?;
+        if record.migrated_index <= index || record.migrating.is_empty() {
+            return Ok(None);
+        }
+
+        let mut before = now.clone();
+        before.names.retain(|name| !record.migrating.contains(name));
+        Ok(Some(before))
     }
 
     /// What it takes to encode rows for a module, if it is active. It reads only memory.
