@@ -35,7 +35,7 @@ pub(super) fn compare(
     if change.view.is_some_and(|view| view.is_backfilling(change.name)) && !new.has_backfill() {
         let why = format!(
             "{from} is still converting its data, and {to} has no backfill; wait until the \
-             conversion is done"
+             conversion is done, or mend a step that fails (`balsa status`)"
         );
         verdict.object(Kind::Backfill, from, why);
     }

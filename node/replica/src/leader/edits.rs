@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::EDITS_APPLY_VERSION;
+use balsa_engine::inspect::collections::kind::BACKFILL;
 use balsa_engine::state_machine::edit_result;
 use balsa_protocol::admin::edit_failure::Kind as Failure;
-use balsa_protocol::admin::{EditFailure, EditRowsRequest, EditRowsResponse};
+use balsa_protocol::admin::{EditFailure, EditRowsRequest, EditRowsResponse, Task};
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::{EDIT_BYTES_MAX, IMPORT_ID_BYTES_MAX};
@@ -64,11 +65,37 @@ impl Edits {
                 EditRowsResponse { position, changed, unchanged, ..EditRowsResponse::default() }
             }
             Err(failure) => {
-                EditRowsResponse { failure: Some(failure), ..self.progress(&request).await? }
+                let progress = self.progress(&request).await?;
+                EditRowsResponse { failure: Some(self.explain(failure, &request)?), ..progress }
             }
         };
         let fuel = reply.timing.ran.map_or(0, |(_, fuel)| fuel);
         Ok(EditRowsResponse { index: reply.index, fuel, ..response })
+    }
+
+    /// A client waits while a module is busy. But a migration that has stopped needs an operator, who
+    /// may have meant to correct its row.
+    fn explain(&self, failure: EditFailure, request: &EditRowsRequest) -> Result<EditFailure> {
+        if failure.kind() != Failure::Busy {
+            return Ok(failure);
+        }
+
+        let module = &request.module;
+        let has_stopped =
+            |task: &Task| task.module == *module && task.kind == BACKFILL && task.failures > 0;
+        let Some(task) = self.applied.view().tasks()?.into_iter().find(has_stopped) else {
+            return Ok(failure);
+        };
+
+        let place = if task.detail.is_empty() { "its backfill" } else { &task.detail };
+        let message = format!(
+            "module {module} has stopped in {place}; no other row can be edited until it goes on"
+        );
+        if !request.import_id.is_empty() {
+            return Ok(EditFailure { message, ..failure });
+        }
+        let code = tonic::Code::FailedPrecondition as u32;
+        Ok(EditFailure { kind: Failure::Refused.into(), code, message, row: None })
     }
 
     /// Keeps requests out of the log that no state would accept, or that name no module.

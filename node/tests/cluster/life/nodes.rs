@@ -160,6 +160,7 @@ async fn without_room_for_a_rehearsal_the_odd_row_is_corrected_later() {
     says(cluster, "import club members.csv --no-counter", 0, "changed").await;
     says(cluster, "module push v3.wasm", 0, "no room for a copy").await;
     warns(cluster, r#"at row "290" of `members`"#).await;
+    says(cluster, "module edit club members 291 --set fee=14", 5, r#"at row "290""#).await;
 
     says(cluster, "module edit club members 290 --set fee=14 --set mail=short", 0, "13 -> 14")
         .await;
