@@ -24,8 +24,8 @@ use super::progress::{Progress, Reading, Unit};
 use super::restore::Origin;
 use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
 
-const NEEDS_SETTINGS: &str = "its migrations may depend on its settings; add today's `config`, as in \
-    --settings '{\"rate\":4}', or --settings '{}' if it has none";
+const NEEDS_SETTINGS: &str = "its migrations may depend on its settings; add the `config` with \
+    which they have run in the cluster, as in --settings '{\"rate\":4}', or --settings '{}' for none";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -51,7 +51,7 @@ pub(super) struct Args {
     /// First run this version's migrations on the copy, so that the rows fit it; can be repeated
     #[arg(long, value_name = "FILE", conflicts_with = "follow")]
     with_module: Vec<PathBuf>,
-    /// Today's settings, such as '{"rate":4}'; one for each --with-module that reads settings
+    /// Those of the cluster's migration, such as '{"rate":4}'; one for each version that reads settings
     #[arg(long, value_name = "JSON", requires = "with_module", value_parser = settings::parse)]
     settings: Vec<Settings>,
     /// Only this module's tables, or this table; can be repeated
