@@ -75,11 +75,20 @@ async fn shows_only_the_whole_file_of_one_writer(store: &Store) {
     store.blocking().read("large").unwrap().read_to_end(&mut read).unwrap();
     assert!(read == noise(1, LARGE));
 
-    let results = join_all((0..8).map(|seed| store.put("raced", noise(seed, 99)))).await;
-    let stored = store.get("raced").await.unwrap();
-    for (result, seed) in results.into_iter().zip(0..) {
+    join_all((0..4).map(|race| keeps_one_of_three_racing_files(store, race))).await;
+}
+
+/// SeaweedFS lets rivals for a name retry at the same moments, with a growing delay. The last of
+/// eight can wait longer than a server may be silent.
+async fn keeps_one_of_three_racing_files(store: &Store, race: u8) {
+    let name = format!("raced-{race}");
+    let results = join_all((0..3).map(|seed| store.put(&name, noise(seed, 99)))).await;
+    assert!(results.iter().any(Result::is_ok), "{results:?}");
+
+    let stored = store.get(&name).await.unwrap();
+    for (result, seed) in results.iter().zip(0..) {
         let expected = if stored == noise(seed, 99) { Ok(()) } else { Err(Kind::Exists) };
-        assert_eq!(result.map_err(|error| error.kind), expected);
+        assert_eq!(result.clone().map_err(|error| error.kind), expected, "{result:?}");
     }
 }
 
