@@ -25,7 +25,7 @@ def search(browser, word):
         ("quorum", "docs/concepts/consistency.html"),
         ("backpressure", "docs/reference/limits.html"),
         ("cron", "docs/modules/timers.html"),
-        ("PITR", "docs/reference/glossary.html"),
+        ("PITR", "docs/operating/backups.html"),
     ],
 )
 def test_the_first_result_explains_the_word(browser, site, word, page):
