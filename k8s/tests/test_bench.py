@@ -107,13 +107,14 @@ def test_a_part_that_fails_keeps_earlier_figures(tmp_path, error):
 def test_the_page_keeps_its_prose_and_no_table_of_another_run(tmp_path):
     path = tmp_path / "page.md"
     place = "prose\n<!-- bench: {} -->\nstale\n<!-- end -->\n"
-    path.write_text(place.format("rates") + place.format("grown"))
+    path.write_text("".join(map(place.format, [page.ORIGIN, "rates", "grown"])))
     row = {"per_second": 1234, "p50_ms": 1, "p99_ms": 2, "cpu_us": 3, "errors": 0}
     rates = {"method": "once", "figures": report.with_ratios({"put": {"Balsa": [row]}})}
     page.write(path, page.render(RUN | {"parts": {"rates": rates}}))
-    _, first, second = path.read_text().split("prose")
+    _, method, first, second = path.read_text().split("prose")
     origin = f"{RUN['machine']}; {RUN['build']}"
-    assert "1 234" in first and f"{origin}; once" in first
+    assert origin in method and origin not in first
+    assert "1 234" in first and "*once.*" in first
     assert page.MISSING in second and "stale" not in first + second
     assert ElementTree.parse(tmp_path / "performance.svg").getroot()[-1].text == origin
 
@@ -121,4 +122,4 @@ def test_the_page_keeps_its_prose_and_no_table_of_another_run(tmp_path):
 def test_the_loads_of_the_page_fill_its_tables():
     places = {place[2] for place in page.PLACE.finditer((ROOT / page.PAGE).read_text())}
     measured = {name for name, part in parts.PARTS.items() if set(part.loads) & set(parts.PAGE)}
-    assert places == measured
+    assert places == measured | {page.ORIGIN}

@@ -10,15 +10,18 @@ from .report import Figures, Tables, signed
 
 PAGE = Path("docs/reference/performance.md")
 PLACE = re.compile(r"(<!-- bench: (\S+) -->\n).*?(<!-- end -->)", re.S)
+ORIGIN = "origin"
 MISSING = "*Not measured in this run.*"
 
 
 def render(record: Figures) -> Tables:
-    """Each names its processor and build."""
-    origin, rendered = f"{record['machine']}; {record['build']}", {}
+    """Processor and build stand once, and in each picture, since those are shown elsewhere too."""
+    origin = f"{record['machine']}; {record['build']}"
+    rendered = {ORIGIN: textwrap.fill(f"*{origin}; {record['date']}.*", 100)}
+
     for part, saved in record["parts"].items():
         tables = PARTS[part].tables(saved["figures"])
-        note = textwrap.fill(f"*{origin}; {saved['method']}; {record['date']}.*", 100)
+        note = textwrap.fill(f"*{saved['method']}.*", 100)
         for name, text in ({part: tables} if isinstance(tables, str) else tables).items():
             rendered[name] = signed(text, origin) if name.endswith(".svg") else f"{text}\n\n{note}"
     return rendered

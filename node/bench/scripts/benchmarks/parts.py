@@ -52,7 +52,7 @@ PARTS = {
     "watched": Part(rates.WATCHED, rates.watched, table, SHORT),
     "failover": Part(["failover"], failover.measure, lambda times: listing(times, 3)),
     "etcd-api": Part(etcd_api.LOADS, etcd_api.rates, table, SHORT),
-    "memory": Part(["memory"], rates.memory, listing, "range of the three nodes"),
+    "memory": Part(["memory"], rates.memory, listing, "Range of the three nodes"),
     "live": Part(["live"], live.measure, listing, "{fine_rounds} rounds of {seconds} s"),
     "busy-pages": Part(["busy-pages"], busy_pages.measure, busy_pages.tables, "{pages_seconds} s"),
     "wasm": Part(["wasm"], reach.wasm, lambda times: listing(times, 1)),
