@@ -96,7 +96,7 @@ booking-page: # Build the page of modules/booking
 .PHONY: shipped-module
 shipped-module: default-module # Update k8s/base/kvstore.wasm
 	@install -m 644 "$(BALSA_KVSTORE_WASM)" k8s/base/kvstore.wasm
-	@k8s/tests/sources >k8s/tests/kvstore.sources
+	@kvstore-wasm/sources >kvstore-wasm/sources.sha256
 
 # Checked in too, so that neither `balsa` nor a module in TypeScript needs clang.
 RUNTIME := sdk/typescript/runtime
@@ -387,11 +387,11 @@ test-format-3: # Compare with the first release of data format 3
 .PHONY: kubernetes
 kubernetes: # Install kind, and build the image of its nodes
 	$(call say,building the image of kind's nodes (minutes the first time))
-	@timeout --kill-after=10 30m k8s/test/run --prepare || [ $$? = 77 ]
+	@timeout --kill-after=10 30m k8s/tests/kind/run --prepare || [ $$? = 77 ]
 
-# BALSA_BINARY=FILE tests another binary. KUBERNETES_ARGS are those of k8s/test/run.
+# BALSA_BINARY=FILE tests another binary. KUBERNETES_ARGS are those of k8s/tests/kind/run.
 TEST_ON_KUBERNETES = env BALSA_BINARY="$(or $(BALSA_BINARY),$(TARGET_DIR)/static/balsa)" \
-	k8s/test/run $(KUBERNETES_ARGS)
+	k8s/tests/kind/run $(KUBERNETES_ARGS)
 .PHONY: test-kubernetes
 test-kubernetes: $(if $(BALSA_BINARY),,static) # Run the tests on a kind cluster
 	@$(TEST_ON_KUBERNETES)
@@ -472,7 +472,7 @@ test-manifests: setup-manifests default-module # Test manifests and scripts with
 	$(call say,testing the manifests)
 	@$(call with_python,manifests and scripts) \
 		PYTHONDONTWRITEBYTECODE=1 PATH="$(CURDIR)/target/venv/bin:$$PATH" \
-		$(call pytest,900) k8s/tests $(TEST_MANIFESTS_ARGS)
+		$(call pytest,900) k8s/tests .ci/tests docker/tests node/bench/tests $(TEST_MANIFESTS_ARGS)
 
 check: ## Check formatting, dependencies, lints and documentation; changes nothing
 	@.ci/report $(SUBMAKE) checks
@@ -483,7 +483,7 @@ is_current = $(1) | cmp -s - $(2) || \
 .PHONY: check-built
 check-built:
 	$(call say,committed modules)
-	@status=0; $(call is_current,k8s/tests/sources,k8s/tests/kvstore.sources,shipped-module) \
+	@status=0; $(call is_current,kvstore-wasm/sources,kvstore-wasm/sources.sha256,shipped-module) \
 		$(call is_current,$(RUNTIME)/sources,$(RUNTIME)/sources.sha256,typescript-runtime) \
 		exit $$status
 

@@ -1,4 +1,4 @@
-"""The overlays and values for archives. k8s/test/archive.sh runs them on kind."""
+"""The overlays and values for archives. k8s/tests/kind/archive.sh runs them on kind."""
 
 # ruff: noqa: F811 (fixtures)
 import json

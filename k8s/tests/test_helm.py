@@ -1,4 +1,4 @@
-"""The packaged Helm chart, without a cluster. k8s/test/helm.sh installs it on kind."""
+"""The packaged Helm chart, without a cluster. k8s/tests/kind/helm.sh installs it on kind."""
 
 import base64
 import json

@@ -1,19 +1,10 @@
-"""Linters report nothing about manifests and scripts, and do report mistakes."""
+"""Linters report nothing about manifests and images, and do report mistakes."""
 
 import json
-import os
 import subprocess
 
 import pytest
 from conftest import OVERLAYS, ROOT, pod_of, rendered, rendered_text
-
-SHELLS = (b"#!/bin/sh\n", b"#!/bin/bash\n", b"#!/bin/busybox sh\n")
-SCRIPTS = [ROOT / "modules/build"] + sorted(
-    path
-    for directory in [".ci", "docker", "k8s", "node/package", "node/tests/installed"]
-    for path in (ROOT / directory).rglob("*")
-    if path.is_file() and (path.suffix == ".sh" or path.read_bytes().startswith(SHELLS))
-)
 
 
 def run(*arguments, **options):
@@ -33,22 +24,6 @@ def test_yamllint():
 def test_hadolint():
     reports_nothing("hadolint", "docker/Dockerfile")
     assert "DL3006" in run("hadolint", "-", input="FROM debian\n").stdout
-
-
-@pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: str(path.relative_to(ROOT)))
-def test_shellcheck(script):
-    # SC2329 reports functions that only `trap` or `eventually` calls.
-    options = ["--external-sources", "--source-path=SCRIPTDIR", "--exclude=SC2329"]
-    reports_nothing("shellcheck", *options, script)
-
-
-def test_shellcheck_reports_mistakes():
-    assert run("shellcheck", "-", input="#!/bin/sh\nrm $1\n").returncode == 1
-
-
-def test_scripts_are_executable_if_they_name_a_shell():
-    for script in SCRIPTS:
-        assert os.access(script, os.X_OK) == script.read_bytes().startswith(b"#!"), script
 
 
 def trivy(directory):

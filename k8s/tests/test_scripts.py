@@ -1,6 +1,6 @@
 """The scripts in k8s/kind and docker/build.sh, without a cluster: options and errors.
 
-k8s/test/cases runs them on kind.
+k8s/tests/kind/cases runs them on kind.
 """
 
 import os

@@ -25,7 +25,7 @@ def sh(script, **options):
 
 
 def section(heading):
-    run(sys.executable, ROOT / "k8s/test/page", ROOT / PAGE, heading, timeout=4 * PATIENCE_S)
+    run(sys.executable, ROOT / ".ci/page", ROOT / PAGE, heading, timeout=4 * PATIENCE_S)
 
 
 def query(database, sql):

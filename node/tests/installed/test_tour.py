@@ -30,7 +30,7 @@ def test_the_tour_needs_only_the_tarball_and_node(packages, tmp_path):
     with subprocess.Popen(["balsa", "up", "--port", port], **user) as cluster:
         try:
             until((home / ".balsa/endpoints").exists)
-            page = sys.executable, ROOT / "k8s/test/page", tour, "--without=Write it in Rust"
+            page = sys.executable, ROOT / ".ci/page", tour, "--without=Write it in Rust"
             assert "seats.v1.Seats/Book" in run(*page, timeout=BUILD_S, **user)
         finally:
             cluster.terminate()

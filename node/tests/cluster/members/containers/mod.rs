@@ -5,7 +5,7 @@
 //! case every acknowledged write is read, and `balsa check --deep` runs in another container, which
 //! finds the nodes by their names. [`engine`] finds or starts the container engine, and [`fleet`]
 //! is the cluster. Deleted pods and volumes, rollouts and backups are tested on Kubernetes:
-//! `k8s/test/cases`.
+//! `k8s/tests/kind/cases`.
 //!
 //! The network has no way out and no port is published.
 

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# shellcheck disable=SC2154 # k8s/test/cases and k8s/test/run set these variables
+# shellcheck disable=SC2154 # k8s/tests/kind/cases and k8s/tests/kind/run set these variables
 #
-# A case of k8s/test/cases with a kind cluster of its own. Its etcd is the store: three containers
+# A case with a kind cluster of its own. Its etcd is the store: three containers
 # of Balsa, set up as docs/operating/etcd.md describes. Its pods are those of k8s/overlays/etcd.
 
 STORE="store-0 store-1 store-2"
@@ -11,7 +11,7 @@ certify_store() {
     cat >"$store/kubeadm.yaml" <<-YAML
 	apiVersion: kubeadm.k8s.io/v1beta4
 	kind: ClusterConfiguration
-	kubernetesVersion: v$(sed -n 's/^VERSION=//p' k8s/test/node-image)
+	kubernetesVersion: v$(sed -n 's/^VERSION=//p' k8s/tests/kind/node-image)
 	certificatesDir: /store/pki
 	etcd: {local: {serverCertSANs: [store-0, store-1, store-2]}}
 	YAML

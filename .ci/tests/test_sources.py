@@ -4,9 +4,9 @@ import shutil
 import subprocess
 
 import pytest
-from conftest import ROOT
+from checkout import ROOT
 
-FOLDERS = ".ci", "k8s/tests", "kvstore-wasm", "sdk/src", "sdk/build", "sdk/typescript/runtime"
+FOLDERS = ".ci", "kvstore-wasm", "sdk/src", "sdk/build", "sdk/typescript/runtime"
 BOTH = {"shipped-module", "typescript-runtime"}
 
 

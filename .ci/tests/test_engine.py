@@ -4,7 +4,7 @@ import os
 import subprocess
 
 import pytest
-from conftest import ROOT
+from checkout import ROOT
 
 # The exit status if the kernel does not allow containers.
 FORBIDDEN = 77

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# shellcheck disable=SC2154 # k8s/test/cases sets these variables
+# shellcheck disable=SC2154 # k8s/tests/kind/cases sets these variables
 #
-# Cases of k8s/test/cases for the packaged Helm chart, as docs/operating/helm.md describes.
+# Cases of k8s/tests/kind/cases for the packaged Helm chart, as docs/operating/helm.md describes.
 
 # try_upgrade OPTIONS...: of the release $release. Helm's output is in $scratch/why.
 try_upgrade() {

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# shellcheck disable=SC2154 # k8s/test/cases and k8s/test/run set these variables
+# shellcheck disable=SC2154 # k8s/tests/kind/cases and k8s/tests/kind/run set these variables
 #
-# The case of k8s/test/cases that follows docs/operating/kubernetes-archives.md, in the namespace
+# The case that follows docs/operating/kubernetes-archives.md, in the namespace
 # `site`. The writer runs in the client of `default`, and the bucket in a container beside kind.
 
 case_archive() {

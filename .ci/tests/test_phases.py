@@ -6,7 +6,7 @@ import shutil
 import subprocess
 
 import pytest
-from conftest import ROOT
+from checkout import ROOT
 
 # Stands for every program. It fails in one phase of each kind.
 FAKE = r"""#!/bin/sh
@@ -18,7 +18,7 @@ case "$0 $*" in
     *cargo*--doc*) yes 'test result: ok' | head -n 30 ;;
     *python*modules/etcd*) echo 'FAILED test_c.py::test_d - assert 0'; exit 1 ;;
     *npm*' test '*) echo ' FAIL  e.test.ts > f'; echo '      Tests  1 failed (1)'; exit 1 ;;
-    'k8s/test/run ') echo '    12 s  ERROR: a value is lost'; exit 1 ;;
+    'k8s/tests/kind/run ') echo '    12 s  ERROR: a value is lost'; exit 1 ;;
 esac
 """
 SKIPPING = r"""#!/bin/sh
@@ -31,9 +31,9 @@ case "$0 $*" in
 esac
 """
 PROGRAMS = """bin/cargo bin/cargo-deny bin/install .ci/setup .ci/features .ci/previous .ci/version
-    .ci/cache k8s/test/run target/debug/balsa target/venv/bin/python target/venv/ready
+    .ci/cache k8s/tests/kind/run target/debug/balsa target/venv/bin/python target/venv/ready
     target/previous/path .ci/sbom .ci/site bin/npm sdk/typescript/node_modules/.ready
-    sdk/typescript/runtime/cargo modules/build k8s/tests/sources sdk/typescript/runtime/sources"""
+    sdk/typescript/runtime/cargo modules/build kvstore-wasm/sources sdk/typescript/runtime/sources"""
 
 
 def run(checkout, program, *command):
@@ -43,7 +43,7 @@ def run(checkout, program, *command):
         (checkout / name).chmod(0o755)
     for name in "Makefile", ".ci/run", ".ci/report", ".ci/test-rust":
         shutil.copy(ROOT / name, checkout / name)
-    for name in "k8s/tests/kvstore.sources", "sdk/typescript/runtime/sources.sha256":
+    for name in "kvstore-wasm/sources.sha256", "sdk/typescript/runtime/sources.sha256":
         (checkout / name).touch()
     (checkout / "modules/counter-c").mkdir(parents=True, exist_ok=True)
     (checkout / "modules/counter-c/Makefile").write_text("compiler:\n")

@@ -1,9 +1,9 @@
 # shellcheck shell=sh
-# shellcheck disable=SC2154 # k8s/test/cases and k8s/test/run set these variables
+# shellcheck disable=SC2154 # k8s/tests/kind/cases and k8s/tests/kind/run set these variables
 #
-# Cases of k8s/test/cases for the images and the compose file.
+# Cases of k8s/tests/kind/cases for the images and the compose file.
 #
-# No image is pulled. The base of the client is busybox, and k8s/test/rust-image makes the builder.
+# No image is pulled. The base of the client is busybox, and `rust-image` makes the builder.
 
 VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 
@@ -131,7 +131,7 @@ case_source() {
     script close_cl.sh
     CHECKOUT=$scratch/clone
     SCRIPTS=$CHECKOUT/k8s/kind
-    # shellcheck disable=SC2034 # for k8s/test/cases
+    # shellcheck disable=SC2034 # for k8s/tests/kind/cases
     OVERLAY=$CHECKOUT/target/kind
     git clone . "$CHECKOUT" 2>"$scratch/log" || fail_with "$scratch/log" "git clone fails"
     unset BALSA_KIND_BINARY BALSA_COMMIT

@@ -4,7 +4,7 @@ import shutil
 import subprocess
 
 import pytest
-from conftest import ROOT
+from checkout import ROOT
 
 BASICS = "sh cat cmp cut dirname grep id mkdir rm sed sort uname"
 OPTIONAL = "clang", "openssl", "Python", "Node.js", "nginx", "Chromium", "etcd", "Helm"

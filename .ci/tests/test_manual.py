@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from conftest import ROOT
+from checkout import ROOT
 
 RELEASES = "# Commits.\nc2421df80b527670 3 0.1.0\nf2c971ead9e1b534 3 0.2.0\n"
 

@@ -4,7 +4,7 @@ import shutil
 import subprocess
 
 import pytest
-from conftest import ROOT
+from checkout import ROOT
 
 pytestmark = pytest.mark.skipif(not shutil.which("git"), reason="without git")
 

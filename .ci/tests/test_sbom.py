@@ -6,7 +6,7 @@ import runpy
 import subprocess
 
 import pytest
-from conftest import ROOT
+from checkout import ROOT
 
 SCRIPT = ROOT / ".ci/sbom"
 

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# shellcheck disable=SC2154 # k8s/test/cases and k8s/test/run set these variables
+# shellcheck disable=SC2154 # k8s/tests/kind/cases and k8s/tests/kind/run set these variables
 #
-# Cases of k8s/test/cases that follow documents, and take their commands from there.
+# Cases of k8s/tests/kind/cases that follow documents, and take their commands from there.
 
 # block FILE HEADING LANGUAGE: the first such block below the heading.
 block() { sed -n "/^#* $2\$/,\$p" "$1" | sed "1,/^\`\`\`$3/d" | sed '/^```/,$d'; }

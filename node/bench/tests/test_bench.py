@@ -2,11 +2,12 @@
 
 import sys
 from argparse import Namespace
+from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
-from conftest import ROOT
 
+ROOT = Path(__file__).resolve().parents[3]
 sys.path.append(str(ROOT / "node/bench/scripts"))
 
 from benchmarks import (  # noqa: E402

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 import yaml
-from conftest import ROOT
+from checkout import ROOT
 
 WORKFLOWS = ROOT / ".github/workflows"
 ACTIONLINT = shutil.which(ROOT / "target/tools/actionlint/bin/actionlint") or shutil.which(
