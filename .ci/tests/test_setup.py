@@ -7,7 +7,7 @@ import pytest
 from checkout import ROOT
 
 BASICS = "sh cat cmp cut dirname grep id mkdir rm sed sort uname"
-OPTIONAL = "clang", "openssl", "Python", "Node.js", "nginx", "Chromium", "etcd", "Helm"
+OPTIONAL = "clang", "openssl", "Python", "Node.js", "nginx", "Chromium", "etcd", "Helm", "nextest"
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
 
-use crate::harness::{Cluster, Node, Setup};
+use crate::harness::{Cluster, Node, Setup, turn_alone};
 use crate::modules::side_by_side::file;
 
 const STREAMS_OF_A_CONNECTION: usize = 500;
@@ -64,8 +64,8 @@ async fn none_is_refused(counts: [usize; 2], client_memory: &str) {
     let (board, node) =
         (board_with_two_way_streams(), format!("client_memory_bytes = {client_memory:?}\n"));
     let modules = [file("board", &board)];
-    let mut cluster =
-        Cluster::start(Setup { modules: Some(&modules), node: &node, ..Setup::default() }).await;
+    let setup = Setup { modules: Some(&modules), node: &node, ..Setup::default() };
+    let mut cluster = Cluster::start_in(turn_alone().await, setup).await;
     cluster.client().command(PUT, text("k=1")).await.unwrap();
     let at = cluster.follower().await;
     follow(&cluster.nodes[at], counts, ["1", "2"]).await;

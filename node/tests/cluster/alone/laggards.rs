@@ -112,6 +112,7 @@ async fn a_member_on_a_slow_link_needs_one_snapshot_whose_progress_is_shown() {
 
 mod long {
     use super::*;
+    use crate::harness::turn_alone;
 
     const VOLUME_BYTES: u64 = 2 << 30;
 
@@ -148,7 +149,7 @@ mod long {
     #[ignore = "long"]
     async fn backups_that_are_not_read_end_before_the_volume_is_full() {
         let setup = Setup { replicas: 1, raft: Some(SHORT_LOG), ..Setup::default() };
-        let mut cluster = Cluster::stopped(setup).await;
+        let mut cluster = Cluster::stopped_in(turn_alone().await, setup);
         let Some(_mount) = Mount::new(&cluster.nodes[0], VOLUME_BYTES * 5 / 8) else {
             return balsa_skip::skipped("root");
         };

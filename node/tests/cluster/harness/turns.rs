@@ -18,8 +18,8 @@ pub(crate) async fn turn() -> Turn {
     permits(1).await
 }
 
-/// For a test that needs the whole machine: no other test runs nodes meanwhile. Runners that
-/// give each test a process know it only by its name (.config/nextest.toml).
+/// For a test that needs the whole machine: no other test runs nodes meanwhile. nextest,
+/// which gives each test a process, knows it only by its name (.config/nextest.toml).
 pub(crate) async fn turn_alone() -> Turn {
     permits(ALL).await
 }
