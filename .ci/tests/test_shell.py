@@ -7,7 +7,7 @@ import pytest
 from checkout import ROOT
 
 SHELLS = (b"#!/bin/sh\n", b"#!/bin/bash\n", b"#!/bin/busybox sh\n")
-SINGLE = "kvstore-wasm/sources modules/build"
+SINGLE = "kvstore-wasm/sources modules/build modules/recipes node/recipes node/bench/recipes"
 SCRIPTS = [ROOT / name for name in SINGLE.split()] + sorted(
     path
     for directory in [".ci", "docker", "k8s", "node/package", "node/tests/installed"]

@@ -13,7 +13,7 @@ WORKFLOWS = ROOT / ".github/workflows"
 ACTIONLINT = shutil.which(ROOT / "target/tools/actionlint/bin/actionlint") or shutil.which(
     "actionlint"
 )
-MAKEFILE = (ROOT / "Makefile").read_text()
+PHASES = (ROOT / ".ci/phases").read_text()
 
 
 def run(*command, **options):
@@ -37,15 +37,16 @@ def test_actionlint():
 
 
 def test_the_jobs_have_each_phase_of_ci():
-    phases = {it.removesuffix("-built") for it in re.findall(r"phase-(test-\w[\w-]*)", MAKEFILE)}
+    steps = " ".join(re.findall(r"^ +\.ci/together .*", PHASES, re.M))
+    phases = {it.removesuffix("-built") for it in re.findall(r"test-[\w-]+", steps)}
     # A job builds its own tests, and has no others beside those on Kubernetes.
     phases -= {"test-build", "test-beside"}
     assert targets("tests.yml") == phases | {"check", "previous", "test-kubernetes"}
 
 
 def test_the_nightly_jobs_have_each_long_test():
-    parts = re.search(r"^LONG := ((?:.*\\\n)*.*)", MAKEFILE, re.M)[1].replace("\\", "").split()
-    assert targets("nightly.yml") == {"audit", "test-tools", *(f"test-{it}" for it in parts)}
+    parts = re.search(r"^LONG='([^']*)'", PHASES, re.M)[1].split()
+    assert targets("nightly.yml") == {"audit", "test-tools", *parts}
 
 
 def test_the_jobs_build_with_the_image_of_the_dockerfile():

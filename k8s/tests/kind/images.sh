@@ -109,7 +109,7 @@ case_context() {
     files_in "$copied" | grep -vx ./k8s/base/kvstore.wasm >"$scratch/files"
     ! grep -E '^./(\.git|README|docs/|k8s/|target/|node/tests/|node/package/)' "$scratch/files" ||
         fail "a change of these files would cause a new build"
-    (cd "$copied" && make setup-wasm && make --dry-run release PGO= && .ci/sbom "$scratch") \
+    (cd "$copied" && make CARGO=true build etcd-module && .ci/sbom "$scratch") \
         >"$scratch/log" 2>&1 || fail_with "$scratch/log" "the context lacks a manifest or a script"
     [ -e "$BINARY.d" ] || { echo "==> SKIPPED: without balsa.d: the case context"; return; }
     # Cargo's lists of all that the compiler and build scripts have read. The long case `source`
