@@ -1,22 +1,102 @@
 //! The code of the guides compiles in a new project, and its tests pass.
 //!
 //! The files beside this one have what the guides leave to the reader. In them, a line `@ TEXT`
-//! stands for the one block of code that contains `TEXT`.
+//! stands for the one block of code that contains `TEXT`. The blocks in TypeScript get the same
+//! test from `sdk/typescript/tests/projects/manual.test.ts`.
 
 use std::fs;
+use std::path::PathBuf;
 
 use super::{files, read, root};
 use crate::harness::projects::{cargo, new_project};
 use crate::harness::{balsa, turn};
 
-fn blocks(language: &str) -> Vec<String> {
+/// Each block in these languages needs a place in one of the two projects.
+const COMPILED: [&str; 3] = ["protobuf", "rust", "ts"];
+/// Commands, their output, and configuration.
+const NOT_CODE: [&str; 7] = ["", "console", "json", "nginx", "sh", "text", "toml"];
+/// Pages with other code, which is in neither project.
+const OTHER_CODE: [(&str, &[&str]); 9] = [
+    // Tests follow these pages, or compare them with the module that they quote.
+    ("calls-and-effects.md", &["protobuf", "rust", "toml", "ts"]),
+    ("fuzzing.md", &["diff"]),
+    ("history.md", &["diff"]),
+    ("typescript.md", &["diff"]),
+    // Clients. Tests run the first program in Python and in Node.js, and check one in React.
+    ("clients.md", &["go", "java", "js", "python"]),
+    ("http.md", &["js"]),
+    ("typescript-client.md", &["js", "ts", "tsx"]),
+    ("web-app.md", &["diff", "ts"]),
+    // Fragments of `.proto` files.
+    ("service-options.md", &["proto"]),
+];
+/// TypeScript lacks what these describe.
+const ONLY_RUST: [&str; 1] = ["earlier-values.md"];
+
+struct Block {
+    page: String,
+    language: String,
+    code: String,
+}
+
+/// The blocks of a page, without its other code.
+fn blocks_of(page: &str, text: &str) -> Vec<Block> {
+    let block = |fenced: &str| {
+        let (language, code) = fenced.split_once('\n').unwrap();
+        Block { page: page.into(), language: language.into(), code: code.into() }
+    };
+    let mut blocks: Vec<_> = text.split("```").skip(1).step_by(2).map(block).collect();
+
+    if let Some((_, languages)) = OTHER_CODE.iter().find(|(name, _)| *name == page) {
+        blocks.retain(|block| !languages.contains(&&*block.language));
+    }
+    blocks
+}
+
+fn all_blocks() -> Vec<Block> {
     let mut pages = files(&root().join("docs/modules"));
-    // `box_office` compares this one with its module.
-    pages.retain(|page| !page.ends_with("calls-and-effects.md"));
     pages.push(root().join("docs/reference/feeds.md"));
-    let text: String = pages.iter().map(read).collect();
-    let fence = format!("```{language}\n");
-    text.split(&fence).skip(1).map(|rest| rest.split_once("```").unwrap().0.into()).collect()
+    let blocks =
+        |page: PathBuf| blocks_of(page.file_name().unwrap().to_str().unwrap(), &read(&page));
+    pages.into_iter().flat_map(blocks).collect()
+}
+
+fn blocks(language: &str) -> Vec<String> {
+    let blocks = all_blocks().into_iter().filter(|block| block.language == language);
+    blocks.map(|block| block.code).collect()
+}
+
+/// Describes each block that no test would compile, or that lacks its counterpart in TypeScript.
+fn gaps(blocks: &[Block]) -> Vec<String> {
+    let mut gaps = Vec::new();
+    for (place, Block { page, language, code }) in blocks.iter().enumerate() {
+        if !COMPILED.contains(&&**language) && !NOT_CODE.contains(&&**language) {
+            gaps.push(format!("{page}: no test compiles this block of {language}:\n{code}"));
+        }
+
+        let next = blocks.get(place + 1).filter(|next| next.page == *page);
+        let has_counterpart = next.is_some_and(|next| next.language == "ts");
+        if language == "rust" && !has_counterpart && !ONLY_RUST.contains(&&**page) {
+            gaps.push(format!("{page}: no block in TypeScript follows this one:\n{code}"));
+        }
+    }
+    gaps
+}
+
+#[test]
+fn each_example_is_in_both_languages_and_is_compiled() {
+    let gaps = gaps(&all_blocks());
+    assert!(gaps.is_empty(), "{}", gaps.join("\n"));
+}
+
+#[test]
+fn a_missing_counterpart_and_an_unknown_language_are_found() {
+    let page = "```rust\na\n```\n```rust\nb\n```\n```ts\nb\n```\n```typescript\nc\n```\n";
+    let expected = [
+        "a.md: no block in TypeScript follows this one:\na\n",
+        "a.md: no test compiles this block of typescript:\nc\n",
+    ];
+    assert_eq!(gaps(&blocks_of("a.md", page)), expected);
 }
 
 /// Puts each block in this language into its place.

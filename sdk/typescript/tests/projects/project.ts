@@ -14,10 +14,14 @@ export class Project {
   readonly root = fs.mkdtempSync(join(tmpdir(), "café "));
   readonly env = { ...process.env, PATH: `${dirname(balsa)}:${process.env.PATH}`, NO_COLOR: "1" };
 
-  static async create(...options: string[]) {
+  static create(...options: string[]) {
+    return Project.named("shop", ...options);
+  }
+
+  static async named(name: string, ...options: string[]) {
     const project = new Project();
     onTestFinished(() => fs.rmSync(project.root, { recursive: true }));
-    await project.run(0, balsa, "module", "new", "shop", "--lang", "ts", "--dir", ".", ...options);
+    await project.run(0, balsa, "module", "new", name, "--lang", "ts", "--dir", ".", ...options);
     // In place of `npm install`, which needs a registry.
     fs.mkdirSync(project.path("node_modules"));
     const ofModule = [".bin", "@bufbuild", "@types", "esbuild", "typescript", "vitest"];
