@@ -15,12 +15,6 @@ fn main() {
     let commit = given().or_else(|| abbreviate(ARCHIVED)).or_else(checked_out);
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=BALSA_BUILT_FROM={commit}");
-    // New files there are new files in the binary: `balsa module new` writes them.
-    for folder in
-        ["src", "typescript/client/src", "typescript/module/build", "typescript/module/src"]
-    {
-        println!("cargo::rerun-if-changed=../sdk/{folder}");
-    }
     println!("cargo::rerun-if-changed=build.rs");
     // The addresses that a static binary corrects when it starts are a list of a megabyte, of which
     // this leaves some 30 KB. C's start-up code knows that form since glibc 2.36, and a static

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use balsa_consensus::meta;
-use balsa_engine::wasm::{Inspection, embedded};
+use balsa_engine::wasm::{Inspection, binary, embedded};
 use balsa_server::config::{self, Config, Effect, Node, Source};
-use balsa_server::files::{self, binary, download};
+use balsa_server::files::{self, download};
 use serde_json::json;
 use toml::Value;
 

@@ -9,12 +9,15 @@ mod settings;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use balsa_client::Client;
 use balsa_client::endpoint::DEV_DIRECTORY;
 use balsa_engine::inspect::{self, Change, Kind};
 use balsa_engine::wasm::Inspection;
+use balsa_project::build::Build;
+use balsa_project::sources::Sources;
+use balsa_project::{Language, typescript, upgrade, validation};
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::command::Activation;
 use balsa_protocol::command::activation::Outcome;
@@ -24,12 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use self::page::Tokens;
 pub(super) use self::settings::Settings;
-use super::module::build::Build;
-use super::module::generate::CODE;
-use super::module::language::Language;
-use super::module::{
-    check, host, is_refused, load, project, push, typescript, upgrade, validation,
-};
+use super::module::{check, host, is_refused, load, push};
 use super::up::{self, Log};
 use super::{Error, Exit, Session, file_error};
 
@@ -61,7 +59,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
-    let project = project(&args.path, session.terminal);
+    let project = session.terminal.resolve(&args.path);
     if Language::of(&project)? == Language::TypeScript {
         typescript::installed_sdk(&project)?;
     }
@@ -249,7 +247,7 @@ async fn list(
         }
     }
     let why = "it is not active yet; `balsa module list` says why".into();
-    Err(Error::Project { path: file.into(), why })
+    Err(Error::Unusable { path: file.into(), why })
 }
 
 /// Returns the path of the module.
@@ -263,92 +261,16 @@ async fn build(project: &Path, log: &Log) -> Result<PathBuf, Error> {
     if !built.status.success() {
         return Err(Error::Build);
     }
-    build.finish(&built.stdout)
+    Ok(build.finish(&built.stdout)?)
 }
 
-/// Paths and times of files.
-type Sources = Vec<(PathBuf, Option<SystemTime>)>;
-
-/// Other files beside the manifest may be logs and backups, which change while this runs.
+/// The project's sources, and the files with its settings.
 fn sources(project: &Path) -> Sources {
-    let (extensions, generated): (&[&str], _) = match Language::of(project) {
-        Ok(Language::TypeScript) => (
-            &["ts", "js", "json"],
-            [typescript::CODE.into(), "node_modules".into(), project.join(typescript::OUTPUT)],
-        ),
-        _ => (&["rs", "toml"], [CODE, "target", "Cargo.lock"].map(PathBuf::from)),
-    };
-    let is_source = |path: &Path| extensions.iter().any(|it| path.extension() == Some(it.as_ref()));
-    // Vite follows the page.
-    let skipped: Vec<_> = generated.into_iter().chain(typescript::web_folder(project)).collect();
-    let mut files = files(project, &skipped);
-    files.retain(|(path, _)| path.parent() != Some(project) || is_source(path));
+    let mut files = balsa_project::sources::sources(project);
     let dir = project.join(DEV_DIRECTORY);
     let own = settings::is_merged(&dir).then(|| dir.join(settings::OWN));
     for path in own.into_iter().chain([project.join(settings::FILE)]) {
         files.extend(fs::metadata(&path).map(|metadata| (path, metadata.modified().ok())));
     }
     files
-}
-
-/// All files but hidden ones, and those whose paths end like a `generated` one.
-fn files(directory: &Path, generated: &[PathBuf]) -> Sources {
-    let is_generated = |path: &Path| generated.iter().any(|end| path.ends_with(end));
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if is_generated(&path) || entry.file_name().as_encoded_bytes().starts_with(b".") {
-            continue;
-        }
-        if path.is_dir() {
-            found.extend(files(&path, generated));
-        } else {
-            let modified = entry.metadata().and_then(|metadata| metadata.modified());
-            found.push((path, modified.ok()));
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_written_files_are_sources() {
-        let directory = tempfile::tempdir().unwrap();
-        let root = directory.path();
-        for file in [
-            "src/lib.rs",
-            "src/proto/mod.rs",
-            "proto/m.proto",
-            "Cargo.toml",
-            "Cargo.lock",
-            "dev.log",
-            "target/x",
-            ".balsa-dev/balsa.toml",
-        ] {
-            fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
-            fs::write(root.join(file), "").unwrap();
-        }
-        let mut names: Vec<_> = sources(root).into_iter().map(|(path, _)| path).collect();
-        names.sort();
-        let expected = ["Cargo.toml", "proto/m.proto", "src/lib.rs"];
-        assert_eq!(names, expected.map(|file| root.join(file)));
-    }
-
-    #[test]
-    fn packages_and_output_are_no_sources_of_typescript() {
-        let directory = tempfile::tempdir().unwrap();
-        let root = directory.path();
-        let expected = ["package.json", "src/dist/a.ts", "src/target/a.ts"];
-        let others = ["src/proto.ts", "dist/m.wasm", "web/node_modules/a.js", "dev.log"];
-        for file in expected.iter().chain(&others) {
-            fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
-            fs::write(root.join(file), "").unwrap();
-        }
-        let mut names: Vec<_> = sources(root).into_iter().map(|(path, _)| path).collect();
-        names.sort();
-        assert_eq!(names, expected.map(|file| root.join(file)));
-    }
 }

@@ -11,12 +11,12 @@ use std::process::ExitCode;
 use balsa_client::endpoint::{FileError, Source, started_by};
 use balsa_client::{Endpoints, Rejection};
 use balsa_consensus::offline;
+use balsa_engine::wasm::binary;
 use balsa_engine::wasm::{self, HostFault};
 use balsa_protocol::code_name;
 use balsa_protocol::ids::ClusterId;
 use balsa_protocol::limits::KEY_BYTES_MAX;
 use balsa_server::config;
-use balsa_server::files::binary;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{DescriptorPool, DynamicMessage};
@@ -130,22 +130,10 @@ pub(super) enum Error {
         "this node runs an older release, which keeps no previous version; push the previous file"
     )]
     NoRollback,
-    #[error("{} is not empty; choose another name or --dir", .0.display())]
-    NotEmpty(PathBuf),
     #[error(transparent)]
-    Generate(#[from] balsa_build::Error),
-    #[error("{} has no Cargo.toml or package.json; `balsa module new NAME` creates a project", .0.display())]
-    NoProject(PathBuf),
-    #[error("`node` is not on the PATH; a module in TypeScript needs Node.js 20 or newer")]
-    NoNodeJs,
-    #[error("{}: {why}", .path.display())]
-    Project { path: PathBuf, why: String },
-    #[error("{why}; {remedy}")]
-    Upgrade { why: String, remedy: &'static str },
+    Project(#[from] balsa_project::Error),
     #[error("the build failed; the active module stays")]
     Build,
-    #[error("the build made no .wasm file; add to Cargo.toml: [lib] crate-type = [\"cdylib\"]")]
-    NoModule,
     #[error("this machine cannot run modules: {0}")]
     Engine(#[from] HostFault),
     #[error(transparent)]
@@ -171,7 +159,7 @@ pub(super) enum Error {
     Store(#[from] balsa_archive::store::Error),
     #[error("--decrypt-with: {0}")]
     Keys(balsa_archive::seal::Error),
-    /// A file or a directory, of an archive or of a node.
+    /// A file or a directory, of an archive, a node or a project.
     #[error("{}: {why}", .path.display())]
     Unusable { path: PathBuf, why: String },
     #[error(transparent)]
@@ -240,6 +228,7 @@ impl Error {
 
     pub(super) fn exit(&self) -> Exit {
         use balsa_client::Error as Client;
+        use balsa_project::Error as Project;
         match self {
             Self::Client(error) | Self::Call { error, .. } => match error {
                 Client::Unavailable { .. } | Client::Interrupted(_) => Exit::Unavailable,
@@ -268,7 +257,10 @@ impl Error {
             Self::ModuleFile {
                 why: binary::Error::Missing | binary::Error::Unreadable(_), ..
             } => Exit::Usage,
-            Self::ModuleFile { .. } | Self::Module { .. } | Self::Upgrade { .. } => Exit::No,
+            Self::ModuleFile { .. } | Self::Module { .. } => Exit::No,
+            Self::Project(
+                Project::Runtime { .. } | Project::Refused { .. } | Project::Upgrade { .. },
+            ) => Exit::No,
             Self::Effect { .. } => Exit::No,
             Self::LockLost { .. } => Exit::OutcomeUnknown,
             Self::NoRollback => Exit::Rejected,

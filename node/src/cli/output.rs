@@ -7,7 +7,7 @@
 use std::ascii;
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -64,6 +64,11 @@ impl Terminal {
             directory: std::env::current_dir().unwrap_or_else(|_| PathBuf::from(".")),
             format: Format::Text,
         }
+    }
+
+    /// The path of an argument, without the `.` of a default.
+    pub(super) fn resolve(&self, path: &Path) -> PathBuf {
+        self.directory.join(path).components().collect()
     }
 
     pub(super) fn is_json(&self) -> bool {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 pub(crate) use keys::has_private_key;
 pub use keys::{Keys, Recipient};
-pub use opening::{Opened, is_zstd, open};
+pub use opening::{Opened, open};
 
 /// Nodes compress beside their other work. This level needs about 1 MiB.
 const LEVEL: i32 = 1;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, BufReader, Cursor, ErrorKind, Read};
 
 use age::{DecryptError, Decryptor};
+use balsa_engine::wasm::binary::is_zstd;
 
 use super::{Error, Keys};
 
@@ -35,11 +36,6 @@ pub fn open<'a>(from: impl Read + Send + 'a, keys: &Keys) -> Result<Opened<'a>, 
         plain = Box::new(decoder);
     }
     Ok(Opened { plain, is_sealed: is_encrypted || is_compressed })
-}
-
-/// Whether these bytes begin with a zstd frame, or with a skippable one as those of `pzstd` do.
-pub fn is_zstd(bytes: &[u8]) -> bool {
-    matches!(bytes, [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..])
 }
 
 /// The first bytes, which stay to be read.

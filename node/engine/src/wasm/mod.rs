@@ -38,6 +38,7 @@
 
 #![deny(clippy::iter_over_hash_type, clippy::disallowed_methods)]
 
+pub mod binary;
 mod blank;
 mod cache;
 mod call;

@@ -30,6 +30,7 @@ use std::time::Duration;
 use balsa_consensus::config as consensus;
 use balsa_engine::platform;
 use balsa_engine::platform::allowance::Allowance;
+use balsa_engine::wasm::binary;
 use serde::Deserialize;
 
 pub use self::issuer::Issuer;
@@ -50,7 +51,6 @@ use balsa_replica::desired::{Archive, Rate};
 use balsa_tls::{Identity, Mode};
 
 use self::value::{GIB, KIB, MIB, TIB, bytes, number, parsed};
-use crate::files::binary;
 
 /// The exit code of a process whose configuration is wrong.
 pub const EXIT_CODE: u8 = 2;

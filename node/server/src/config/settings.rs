@@ -6,6 +6,7 @@ use std::{fmt, io};
 
 use balsa_consensus::config::HOLD;
 use balsa_engine::command::{APPLY_VERSION, BASE_APPLY_VERSION};
+use balsa_engine::wasm::binary;
 use balsa_protocol::limits::STATE_CACHE_BYTES;
 use balsa_protocol::text;
 use serde::Deserialize;
@@ -17,7 +18,6 @@ use super::policy::closed;
 use super::secrets::without_secrets;
 use super::value::MIB;
 use super::{Config, beside, target};
-use crate::files::binary;
 
 /// Every key with its default; `docs/reference/configuration.md` is generated from it.
 pub(crate) const DEFAULTS: &str = include_str!("defaults.toml");

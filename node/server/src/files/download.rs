@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use balsa_engine::wasm::binary;
 use balsa_protocol::ids::hex;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -18,7 +19,7 @@ use ureq::config::RedirectAuthHeaders;
 use ureq::{Agent, Body};
 use url::Url;
 
-use super::{binary, targets};
+use super::targets;
 use crate::http_client;
 
 /// For a whole fetch: 32 MiB at 2.3 Mbit/s.

@@ -14,7 +14,6 @@
 
 #[cfg(test)]
 mod accidents;
-pub mod binary;
 pub mod download;
 mod masking;
 mod secret;
@@ -32,6 +31,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use balsa_consensus::fatal::Fatal;
+use balsa_engine::wasm::binary;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command::{ModuleLimits, Policy};

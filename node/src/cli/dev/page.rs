@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Stdio;
 
+use balsa_project::typescript;
 use serde_json::json;
 use tokio::process::Command;
 use tokio::sync::watch;
 
-use crate::cli::module::typescript;
 use crate::cli::up::Log;
 
 /// Tokens by the names of their users.

@@ -17,13 +17,13 @@ use std::path::{Path, PathBuf};
 
 use balsa_client::endpoint::DEV_DIRECTORY;
 use balsa_engine::wasm::embedded;
+use balsa_project::replace;
 use balsa_protocol::ids::hex;
 use balsa_protocol::text;
 use balsa_server::config::{self, Source};
 use toml::{Table, Value, toml};
 
 use super::page::Tokens;
-use crate::cli::module::replace;
 use crate::cli::{Error, file_error};
 
 pub(super) const FILE: &str = "balsa.dev.toml";
@@ -54,7 +54,7 @@ impl Settings {
         if !file.exists() && !is_merged(&dir) {
             return Ok(None);
         }
-        let wrong = |why: &str| Error::Project { path: file.clone(), why: why.into() };
+        let wrong = |why: &str| Error::Unusable { path: file.clone(), why: why.into() };
         let mut sections = read(&file)?;
         let config = sections.remove("config").map_or(Ok(Table::new()), Value::try_into);
         let config = config.map_err(|_| wrong("`config` must be a table: [config]"))?;
@@ -110,7 +110,7 @@ impl Settings {
     }
 
     pub(super) fn note_active_config(&self) -> Result<(), Error> {
-        replace(&self.dir.join(ACTIVE_CONFIG), self.config.to_string().as_bytes())
+        Ok(replace(&self.dir.join(ACTIVE_CONFIG), self.config.to_string().as_bytes())?)
     }
 
     fn merged(&self, listed: Table) -> Result<String, Error> {
@@ -145,7 +145,7 @@ impl Settings {
             }
             Err(error) => error.to_string(),
         };
-        Err(Error::Project { path: self.file.clone(), why })
+        Err(Error::Unusable { path: self.file.clone(), why })
     }
 
     /// Returns whether the file has changed.
@@ -154,7 +154,8 @@ impl Settings {
         if fs::read(&path).is_ok_and(|old| old == contents) {
             return Ok(false);
         }
-        replace(&path, contents).map(|()| true)
+        replace(&path, contents)?;
+        Ok(true)
     }
 }
 
@@ -169,7 +170,7 @@ fn read(path: &Path) -> Result<Table, Error> {
         return Ok(Table::new());
     }
     let table = text::read(path).map_err(file_error("read", path))?.parse::<Table>();
-    table.map_err(|why| Error::Project { path: path.into(), why: why.to_string() })
+    table.map_err(|why| Error::Unusable { path: path.into(), why: why.to_string() })
 }
 
 fn is_name(user: &str) -> bool {

@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 
 use balsa_engine::inspect::Change;
 use balsa_engine::wasm::{Engine, Method, MethodKind, Module, Needs};
+use balsa_project::{overflow_warning_around, validation};
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::ids::ModuleHash;
 use balsa_server::api::{RestPaths, problems_of_options};
 use serde_json::json;
 
 use super::dry_run::refused;
-use super::manifest::Manifest;
 use super::verdict::{Compared, Overrides};
-use super::{collections, engine, load, push, read, validation};
+use super::{collections, engine, load, push, read};
 use crate::cli::output::BAD;
 use crate::cli::{Error, Exit, Session, Terminal};
 
@@ -128,8 +128,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     };
     let (terminal, failure) = (&mut *session.terminal, compared.refusal.as_deref().map(refused));
     let (ok, mut warnings) = (failure.is_none(), warnings(&module));
-    let project = Manifest::around(&terminal.directory, name);
-    warnings.extend(project.and_then(|project| project.overflow_warning()));
+    warnings.extend(overflow_warning_around(&terminal.directory, name));
     warnings.extend(compared.warning.clone());
     let paths = RestPaths::of(&module).served;
     if terminal.is_json() {

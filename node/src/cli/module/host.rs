@@ -9,13 +9,14 @@ use balsa_archive::store::Place;
 use balsa_engine::wasm::{Cache, Engine, Module, embedded};
 use balsa_host::script::{Environment, LineError, Replied, Session, Verdict, lines};
 use balsa_host::{Called, Code, Host};
+use balsa_project::build;
 use balsa_protocol::admin::Row;
 use balsa_protocol::command as pb;
 use balsa_server::api::{RowDecoder, status_of};
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::{build, load, on_a_deep_stack, read};
+use super::{load, on_a_deep_stack, read};
 use crate::cli::backup::place::Decrypt;
 use crate::cli::progress::Reading;
 use crate::cli::up::modules::installed;
@@ -146,13 +147,13 @@ impl<'a> Files<'a> {
 
     fn wasm(&self, engine: &Engine, source: &str) -> Result<Vec<u8>, Error> {
         let path = self.directory.join(source);
-        let project = super::project(&path, self.terminal);
+        let project = self.terminal.resolve(&path);
         let file = match source {
             "kvstore" | embedded::NAME => return Ok(embedded::KVSTORE.into()),
             name if !name.contains(['.', '/']) => match installed(name) {
                 Err(_) if project.is_dir() => {
                     let why = format!("`{name}` names an installed module; write ./{name}");
-                    return Err(Error::Project { path: project, why });
+                    return Err(Error::Unusable { path: project, why });
                 }
                 found => found?,
             },

@@ -2,44 +2,36 @@
 //!
 //! The checks are the node's own code on the node's own engine: what passes here passes there.
 
-pub(super) mod build;
+mod build;
 pub(super) mod check;
 mod collections;
 mod dry_run;
 mod edit;
-mod edition;
 mod fuzz;
-pub(super) mod generate;
+mod generate;
 pub(super) mod host;
-pub(super) mod language;
 mod list;
-mod manifest;
 mod new;
 pub(super) mod push;
 mod replay;
 mod rollback;
 mod rows;
-mod sdk;
-mod sdk_files;
 pub(super) mod settings;
 mod try_on;
-pub(super) mod typescript;
-pub(super) mod upgrade;
-pub(super) mod validation;
+mod upgrade;
 mod verdict;
-mod workspace;
 
 use std::fmt::Write as _;
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use balsa_engine::wasm::binary;
 use balsa_engine::wasm::{self, Engine, Inspection, Module, Rejection};
 use balsa_protocol::admin::ModuleRetryRequest;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activated, Activation};
 use balsa_protocol::ids::short;
 use balsa_replica::service::why_refused;
-use balsa_server::files::binary;
 use serde_json::json;
 
 pub(super) use self::dry_run::{convert_copy, load_code};
@@ -149,25 +141,6 @@ pub(super) fn engine() -> Result<Engine, Error> {
 /// Runs `work` on a thread that can run modules, so that each call does not need one of its own.
 pub(super) fn on_a_deep_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     wasm::on_a_deep_stack(work).expect("a thread can be started")
-}
-
-/// The directory of a module's project, without the `.` of the default.
-pub(super) fn project(path: &Path, terminal: &Terminal) -> PathBuf {
-    terminal.directory.join(path).components().collect()
-}
-
-/// Writes a file as a whole, since tests may build a project in several processes at once.
-pub(super) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
-    let draft = path.with_file_name(format!(".draft-{:x}", rand::random::<u64>()));
-    let written = fs::create_dir_all(path.parent().expect("a file is in a folder"))
-        .and_then(|()| fs::write(&draft, bytes))
-        .and_then(|()| fs::rename(&draft, path));
-    written.inspect_err(|_| _ = fs::remove_file(&draft)).map_err(file_error("write", path))
-}
-
-/// A path as the user would type it.
-fn shown(path: &Path, terminal: &Terminal) -> String {
-    path.strip_prefix(&terminal.directory).unwrap_or(path).display().to_string()
 }
 
 /// A module's file as it is, compressed or not.

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use balsa_build::NEWEST_EDITION;
 use balsa_engine::wasm::embedded::KVSTORE;
 
+use balsa_project::upgrade::warnings;
+
 use super::*;
-use crate::cli::module::upgrade::warnings;
 
 struct Project(tempfile::TempDir);
 
@@ -136,9 +137,9 @@ fn an_upgrade_makes_an_old_project_a_new_one_also_after_an_interruption() {
 #[test]
 fn templates_have_the_newest_edition() {
     for (template, key) in [
-        (include_str!("../module/project/Cargo.toml.in"), "edition ="),
-        (include_str!("../module/project/typescript/package.json.in"), "\"edition\":"),
-        (include_str!("../module/project/react/package.json.in"), "\"edition\":"),
+        (include_str!("../../../project/templates/Cargo.toml.in"), "edition ="),
+        (include_str!("../../../project/templates/typescript/package.json.in"), "\"edition\":"),
+        (include_str!("../../../project/templates/react/package.json.in"), "\"edition\":"),
     ] {
         assert!(template.contains(&format!("{key} {NEWEST_EDITION}")), "{template}");
     }

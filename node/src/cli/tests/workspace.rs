@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use balsa_project::upgrade::warnings;
+
 use super::*;
-use crate::cli::module::upgrade::warnings;
 
 fn workspace(manifest: &str) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();

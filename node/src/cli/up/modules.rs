@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use balsa_engine::wasm::binary;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::admin::{NodeStatus, StatusResponse};
 use balsa_replica::desired::urls::NOT_FETCHED;
 use balsa_server::config;
-use balsa_server::files::binary;
 use toml::Value;
 
 use crate::cli::{Error, Session, file_error, module};

@@ -15,7 +15,9 @@ use super::{Release, commits, current, root};
 use crate::harness::projects::{BUILD, target_dir};
 use crate::harness::{program_at, turn};
 
-const TEMPLATES: &str = "node/src/cli/module/project";
+/// Where releases have the templates of projects, the newest first.
+const TEMPLATES: [&str; 3] =
+    ["node/project/templates", "node/src/cli/module/project", FIRST_TEMPLATES];
 /// Those of the first release, whose projects generate their code in a build script.
 const FIRST_TEMPLATES: &str = "node/templates/module";
 /// The releases before 0.2.0.
@@ -72,7 +74,8 @@ impl Project {
         self.write(file, self.read(file).replace(old, new));
     }
 
-    fn add_template(&self, file: &str, folder: &str, template: &str) {
+    fn add_template(&self, file: &str, template: &str) {
+        let folder = TEMPLATES.into_iter().find(|it| self.has_released(it)).unwrap();
         self.write(file, self.released(&format!("{folder}/{template}.in")));
         for (old, new) in [
             ("{{name}}", &*self.name),
@@ -198,19 +201,18 @@ async fn compare_in_rust(commit: &'static str) {
     const CASES: &str = include_str!("answers.rs.in");
     let Some(project) = Project::empty(commit, "rust") else { return };
     let is_first = project.has_released(FIRST_TEMPLATES);
-    let templates = if is_first { FIRST_TEMPLATES } else { TEMPLATES };
     let sdk = format!("{}_sdk", project.name);
 
-    project.add_template("Cargo.toml", templates, "Cargo.toml");
-    project.add_template("proto/shop.proto", templates, "module.proto");
-    project.add_template("src/lib.rs", templates, "lib.rs");
+    project.add_template("Cargo.toml", "Cargo.toml");
+    project.add_template("proto/shop.proto", "module.proto");
+    project.add_template("src/lib.rs", "lib.rs");
     project.add_sdk(&sdk, "sdk", &["Cargo.toml", "src"]);
     project.edit("Cargo.toml", "\"balsa-sdk", &format!("\"{sdk}"));
     if is_first {
-        project.add_template("build.rs", templates, "build.rs");
+        project.add_template("build.rs", "build.rs");
         project.add_sdk(&sdk, "sdk", &["build"]);
     } else {
-        project.add_template(".cargo/config.toml", templates, "config.toml");
+        project.add_template(".cargo/config.toml", "config.toml");
         fs::create_dir(project.dir.join("src/proto")).unwrap();
     }
 
@@ -248,9 +250,9 @@ async fn compare_in_typescript(commit: &'static str) {
     }
     let Some(project) = Project::empty(commit, "ts") else { return };
 
-    project.add_template("package.json", TEMPLATES, "typescript/package.json");
-    project.add_template("proto/shop.proto", TEMPLATES, "module.proto");
-    project.add_template("src/index.ts", TEMPLATES, "typescript/index.ts");
+    project.add_template("package.json", "typescript/package.json");
+    project.add_template("proto/shop.proto", "module.proto");
+    project.add_template("src/index.ts", "typescript/index.ts");
     project.add_sdk("balsa-sdk", "sdk/typescript", &["module"]);
 
     // In place of `npm install`, which needs a registry.

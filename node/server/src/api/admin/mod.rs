@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use balsa_consensus::raft::peers::{MESSAGE_BYTES_MAX, Peers};
 use balsa_engine::wasm::Module;
+use balsa_engine::wasm::binary;
 use balsa_protocol::Reason;
 use balsa_protocol::admin as pb;
 use balsa_protocol::admin::admin_server::{Admin, AdminServer};
@@ -42,7 +43,6 @@ use crate::api::wire::message::{self, RequestBody};
 use crate::api::wire::services::{Check, Services, answer};
 use crate::api::wire::status::{failure, of_error};
 use crate::config::RIGHTS;
-use crate::files::binary;
 use crate::transport::{Service, Share, Usage};
 
 /// Streams between members: those of entries and commands may be idle, and a snapshot is as large

@@ -7,12 +7,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use balsa_archive::seal::is_zstd;
-use balsa_engine::wasm::{Inspection, Rejection};
 use balsa_protocol::limits::MODULE_BYTES_MAX;
 use bytes::Bytes;
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+
+use super::{Inspection, Rejection};
 
 /// Why a file is not a module. The message follows the file's name.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +68,11 @@ pub fn expand(bytes: Vec<u8>) -> Result<Vec<u8>, Error> {
     Ok(expanded)
 }
 
+/// Whether these bytes begin with a zstd frame, or with a skippable one as those of `pzstd` do.
+pub fn is_zstd(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..])
+}
+
 /// Takes a frame from `rest`, and returns its content.
 fn frame(rest: &mut &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
     if !is_zstd(rest) {
@@ -115,10 +120,10 @@ pub fn bounded(file: impl Read) -> io::Result<Option<Vec<u8>>> {
 
 #[cfg(test)]
 mod tests {
-    use balsa_engine::wasm::embedded::KVSTORE;
     use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
     use super::*;
+    use crate::wasm::embedded::KVSTORE;
 
     fn compressed(bytes: &[u8]) -> Vec<u8> {
         compress_to_vec(bytes, CompressionLevel::Fastest)

@@ -6,7 +6,7 @@ use std::{env, fs};
 
 use toml::{Table, Value};
 
-use crate::cli::{Error, file_error};
+use crate::{Error, file_error};
 
 const SDK: &str = "balsa-sdk";
 const CHECKS: &str = "overflow-checks";
@@ -75,7 +75,7 @@ impl Manifest {
     }
 
     /// Of the module that `directory` is in, or else of the workspace's member with this name.
-    pub(super) fn around(directory: &Path, name: &str) -> Option<Self> {
+    fn around(directory: &Path, name: &str) -> Option<Self> {
         let is_module = |manifest: &Self| manifest.dependency().is_some();
         directory.ancestors().filter_map(|folder| Self::read(folder).ok()).find_map(|found| {
             if is_module(&found) {
@@ -184,6 +184,11 @@ impl Manifest {
             .unwrap_or_else(|| (false, set("profile.release", &self.workspace)));
         (!checks).then_some(remedy)
     }
+}
+
+/// Warns if the project of the module `name`, in or around `directory`, does not check overflow.
+pub fn overflow_warning_around(directory: &Path, name: &str) -> Option<String> {
+    Manifest::around(directory, name)?.overflow_warning()
 }
 
 /// What the compiler's flags say about overflow checks. Cargo uses only the first source of them.

@@ -10,7 +10,7 @@ use toml::Value;
 use toml::de::DeTable;
 
 use super::manifest::Toml;
-use crate::cli::{Error, file_error};
+use crate::{Error, file_error};
 
 /// A new entry in the `exclude` of a workspace.
 pub(super) struct Exclusion {

@@ -11,15 +11,14 @@ use std::process::Command;
 use std::{env, fs, io};
 
 use balsa_build::typescript::{Generated, generate};
-use balsa_server::files::binary;
+use balsa_engine::wasm::{Inspection, binary};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::generate::Code;
-use super::{inspect, replace};
-use crate::cli::{Error, file_error};
+use crate::{Error, file_error, replace};
 
 pub(super) const MANIFEST: &str = "package.json";
 /// Where a project has its generated code.
@@ -122,7 +121,7 @@ fn installed(project: &Path, package: &str) -> Option<PathBuf> {
     project.ancestors().map(|it| it.join("node_modules").join(package)).find(|it| it.exists())
 }
 
-pub(crate) fn installed_sdk(project: &Path) -> Result<PathBuf, Error> {
+pub fn installed_sdk(project: &Path) -> Result<PathBuf, Error> {
     installed(project, "balsa-sdk").ok_or_else(|| Error::Project {
         path: project.into(),
         why: "the package balsa-sdk is not installed; run `npm install` there".into(),
@@ -130,7 +129,7 @@ pub(crate) fn installed_sdk(project: &Path) -> Result<PathBuf, Error> {
 }
 
 /// The command that prints type errors, if the project has TypeScript's compiler.
-pub(crate) fn type_check(project: &Path) -> Option<Command> {
+pub fn type_check(project: &Path) -> Option<Command> {
     let compiler = installed(project, "typescript")?.join("bin/tsc");
     let mut node = Command::new("node");
     node.arg(compiler).args(["--noEmit", "--pretty", "false"]).current_dir(project);
@@ -143,7 +142,7 @@ pub(crate) fn web_folder(project: &Path) -> Option<PathBuf> {
 }
 
 /// The command that serves the page, if the project has one, and Vite.
-pub(crate) fn page_server(project: &Path) -> Option<Command> {
+pub fn page_server(project: &Path) -> Option<Command> {
     let folder = web_folder(project).filter(|it| it.join("index.html").exists())?;
     let mut node = Command::new("node");
     node.arg(installed(&folder, "vite")?.join("bin/vite.js")).current_dir(folder);
@@ -151,7 +150,8 @@ pub(crate) fn page_server(project: &Path) -> Option<Command> {
 }
 
 /// A build that waits for its script.
-pub(crate) struct Build {
+#[derive(Debug)]
+pub struct Build {
     scratch: TempDir,
     file: PathBuf,
 }
@@ -165,7 +165,7 @@ impl Build {
         let sdk = installed_sdk(project)?;
         let path = env::var_os(RUNTIME).map_or(sdk.join("runtime.wasm.zst"), PathBuf::from);
         let runtime = binary::expand(fs::read(&path).map_err(file_error("read", &path))?);
-        let runtime = runtime.map_err(|why| Error::ModuleFile { path, why })?;
+        let runtime = runtime.map_err(|why| Error::Runtime { path, why })?;
         let scratch = tempfile::tempdir().and_then(|scratch| {
             fs::write(scratch.path().join("runtime"), runtime)?;
             fs::write(scratch.path().join("metadata"), generated.metadata)?;
@@ -199,7 +199,8 @@ impl Build {
             path: file.clone(),
             why: format!("the SDK's runtime is damaged: {why}"),
         })?;
-        inspect(&file, &wasm)?;
+        Inspection::of(&wasm)
+            .map_err(|why| Error::Refused { path: file.clone(), why: why.into() })?;
         if fs::read(&file).is_ok_and(|old| old == wasm) {
             return Ok(file);
         }

@@ -9,7 +9,7 @@ use super::language::Language;
 
 macro_rules! sdk {
     ($file:literal) => {
-        include_str!(concat!("../../../../sdk/", $file))
+        include_str!(concat!("../../../sdk/", $file))
     };
 }
 
@@ -30,16 +30,16 @@ const BESIDE_CRATE: [(&str, &str); 5] = [
     ("balsa.h", sdk!("balsa.h")),
     ("module.proto", sdk!("module.proto")),
 ];
-static CRATE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../sdk/src");
+static CRATE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../sdk/src");
 
 const PACKAGES: [(&str, &str); 2] = [
     ("client/package.json", sdk!("typescript/client/package.json")),
     ("module/package.json", sdk!("typescript/module/package.json")),
 ];
-static CLIENT: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../sdk/typescript/client/src");
-static MODULE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../sdk/typescript/module/src");
-static BUILD: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../sdk/typescript/module/build");
-static RUNTIME: &[u8] = include_bytes!("../../../../sdk/typescript/module/runtime.wasm.zst");
+static CLIENT: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../sdk/typescript/client/src");
+static MODULE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../sdk/typescript/module/src");
+static BUILD: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../sdk/typescript/module/build");
+static RUNTIME: &[u8] = include_bytes!("../../../sdk/typescript/module/runtime.wasm.zst");
 
 /// Contents, by their paths in a copy.
 type Files = BTreeMap<String, Vec<u8>>;

@@ -3,18 +3,17 @@
 use std::path::Path;
 
 use super::typescript;
-use crate::cli::Error;
+use crate::Error;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Language {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Language {
     Rust,
-    #[value(name = "ts", alias = "typescript")]
     TypeScript,
 }
 
 impl Language {
     /// A project in Rust may have a `package.json` for its web page.
-    pub(crate) fn of(project: &Path) -> Result<Self, Error> {
+    pub fn of(project: &Path) -> Result<Self, Error> {
         let found = [Self::Rust, Self::TypeScript]
             .into_iter()
             .find(|language| project.join(language.manifest()).exists());
@@ -22,7 +21,7 @@ impl Language {
     }
 
     /// Where a project has its settings, for messages.
-    pub(super) fn settings(self) -> &'static str {
+    pub fn settings(self) -> &'static str {
         match self {
             Self::Rust => "[package.metadata.balsa] in Cargo.toml",
             Self::TypeScript => "\"balsa\" in package.json",

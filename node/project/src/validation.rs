@@ -15,12 +15,12 @@ const RULES: [(&str, &str); 5] = [
 ];
 
 /// The [`warning`] for a module that is built.
-pub(crate) fn warning_of_module(methods: &[Method]) -> Option<String> {
+pub fn warning_of_module(methods: &[Method]) -> Option<String> {
     warning(methods.iter().map(|method| &method.descriptor))
 }
 
 /// Names each message, field and oneof with a rule.
-pub(super) fn warning<'a>(methods: impl Iterator<Item = &'a MethodDescriptor>) -> Option<String> {
+pub fn warning<'a>(methods: impl Iterator<Item = &'a MethodDescriptor>) -> Option<String> {
     let mut libraries = BTreeSet::new();
     let mut has_rule = |options: DynamicMessage| {
         let is_set = |name: &str| options.extensions().any(|(it, _)| it.full_name() == name);

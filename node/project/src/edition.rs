@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::language::Language;
-use crate::cli::{Error, file_error};
+use crate::{Error, file_error};
 
 /// A project's `Cargo.toml` or `package.json`.
 pub(super) struct Setting {

@@ -16,7 +16,7 @@ use super::language::Language;
 use super::manifest::{Manifest, Toml};
 use super::sdk_files::files;
 use super::typescript::Package;
-use crate::cli::{Error, file_error};
+use crate::{Error, file_error};
 
 /// Orders copies, since the SDK's version number does not: the number of this release of Balsa.
 const RELEASE: i64 = 6;
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn this_release_follows_the_released_ones() {
-        let lines = include_str!("../../../../.ci/releases").lines();
+        let lines = include_str!("../../../.ci/releases").lines();
         let released = lines.filter(|line| line.starts_with(|it: char| it.is_ascii_hexdigit()));
         assert_eq!(RELEASE, released.count() as i64 + 1, "raise RELEASE after a release");
     }
