@@ -1,8 +1,9 @@
-//! Text as editors and shells save it: UTF-8 or UTF-16, with or without a byte order mark.
+//! Text as editors and shells save it: UTF-8 or UTF-16, with or without a byte order mark. And text
+//! that is safe to print.
 
 use std::borrow::Cow;
 use std::path::Path;
-use std::{fs, io};
+use std::{ascii, fs, io};
 
 const MARK: char = '\u{feff}';
 
@@ -62,6 +63,40 @@ fn utf16(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     }
 }
 
+/// A line with control characters escaped as in JSON: text from peers and modules must neither
+/// control a terminal nor begin a line.
+pub fn printable(line: &str) -> Cow<'_, str> {
+    let hidden = |c: char| c.is_control() && c != '\t';
+    if !line.contains(hidden) {
+        return line.into();
+    }
+    let escaped = |c| match c {
+        '\n' => "\\n".into(),
+        c if hidden(c) => format!("\\u{:04x}", u32::from(c)),
+        c => c.to_string(),
+    };
+    line.chars().map(escaped).collect()
+}
+
+/// Bytes as one line of printable text: `\n`, `\t`, `\r`, `\\`, and `\xNN` for all others that are
+/// not printable UTF-8.
+pub fn escape(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            if c.is_control() || c == '\\' {
+                let mut buffer = [0; 4];
+                let bytes = c.encode_utf8(&mut buffer).bytes().flat_map(ascii::escape_default);
+                text.extend(bytes.map(char::from));
+            } else {
+                text.push(c);
+            }
+        }
+        text += &chunk.invalid().escape_ascii().to_string();
+    }
+    text
+}
+
 /// `text` with Windows' line ends, in each form that [`decode`] reads. For tests.
 #[doc(hidden)]
 pub fn saved_forms(text: &str) -> Vec<Vec<u8>> {
@@ -92,5 +127,20 @@ mod tests {
         assert_eq!(decode(b"\xff\xfea\0b"), Err(Error::NotUtf16));
         assert_eq!(decode(b"\xff\xfe\0\xd8"), Err(Error::NotUtf16));
         assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(Error::Utf32));
+    }
+
+    #[test]
+    fn whatever_is_not_printable_is_escaped_and_nothing_else() {
+        assert_eq!(escape("plain \"ñ\" 木".as_bytes()), "plain \"ñ\" 木");
+        assert_eq!(escape(b"a\\b\nc\td\re"), "a\\\\b\\nc\\td\\re");
+        assert_eq!(escape(b"\x00\x1b[31m\xff\xc3"), "\\x00\\x1b[31m\\xff\\xc3");
+        assert_eq!(escape("\u{85}".as_bytes()), "\\xc2\\x85");
+    }
+
+    #[test]
+    fn no_control_character_of_others_is_printed() {
+        let hostile = "a\x1b]0;t\x07\x1b[2J\u{9b}2J\r\x7f\nb\tc";
+        assert_eq!(printable(hostile), r"a\u001b]0;t\u0007\u001b[2J\u009b2J\u000d\u007f\nb	c");
+        assert!(matches!(printable("plain ñ\t木"), Cow::Borrowed(_)));
     }
 }

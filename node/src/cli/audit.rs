@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use balsa_archive::store::Place;
 use balsa_archive::{Archive, History, Point, Replay, Scratch};
 use balsa_engine::state_machine::View;
+use balsa_history::{Step, row_changes};
 use balsa_protocol::admin::AuditEntry;
 use serde_json::{Value, json};
 
-use super::archive::{Step, row_changes};
 use super::backup::place;
 use super::module::{engine, on_a_deep_stack};
 use super::output::{printable, time, to_json};
@@ -184,7 +184,7 @@ fn explain(step: &Step, args: &Args, marks: Option<&Value>) -> Result<Option<Str
     Ok(Some(lines.collect::<Vec<_>>().join("\n")))
 }
 
-/// The lines of a [`row_change`](super::archive::row_change).
+/// The lines of one of the [`row_changes`].
 pub(super) fn describe_row(row: &Value) -> String {
     let name = row["row"].as_str().unwrap_or_default();
     let module = row["module"].as_str().map(|name| format!("{name}: ")).unwrap_or_default();

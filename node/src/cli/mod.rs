@@ -5,7 +5,6 @@
 //! [`Exit`] or an [`Error`]. Streams, terminal and working directory come in through [`Terminal`],
 //! so that tests run commands in their own process, against a fake node.
 
-mod archive;
 mod audit;
 mod backup;
 mod bench;

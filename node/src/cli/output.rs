@@ -4,14 +4,13 @@
 //! are escaped, so that a value can neither end a line nor control the terminal. JSON output is
 //! protobuf JSON with the field names of the `.proto` files, in which bytes are base64.
 
-use std::ascii;
-use std::borrow::Cow;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anstyle::{AnsiColor, Style};
+pub(super) use balsa_protocol::text::{escape, printable};
 use balsa_protocol::{ADMIN_DESCRIPTORS, KVSTORE_DESCRIPTORS};
 use balsa_server::config::without_secrets;
 use comfy_table::{Table, presets};
@@ -181,40 +180,6 @@ impl Terminal {
     }
 }
 
-/// A line with control characters escaped as in JSON: text from peers and modules must neither
-/// control a terminal nor begin a line.
-pub(super) fn printable(line: &str) -> Cow<'_, str> {
-    let hidden = |c: char| c.is_control() && c != '\t';
-    if !line.contains(hidden) {
-        return line.into();
-    }
-    let escaped = |c| match c {
-        '\n' => "\\n".into(),
-        c if hidden(c) => format!("\\u{:04x}", u32::from(c)),
-        c => c.to_string(),
-    };
-    line.chars().map(escaped).collect()
-}
-
-/// Bytes as one line of printable text: `\n`, `\t`, `\r`, `\\`, and `\xNN` for all others that are
-/// not printable UTF-8.
-pub(super) fn escape(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            if c.is_control() || c == '\\' {
-                let mut buffer = [0; 4];
-                let bytes = c.encode_utf8(&mut buffer).bytes().flat_map(ascii::escape_default);
-                text.extend(bytes.map(char::from));
-            } else {
-                text.push(c);
-            }
-        }
-        text += &chunk.invalid().escape_ascii().to_string();
-    }
-    text
-}
-
 /// Unix time as RFC 3339.
 pub(super) fn time(time_ms: u64) -> String {
     let time = UNIX_EPOCH.checked_add(Duration::from_millis(time_ms));
@@ -238,24 +203,4 @@ pub(super) fn to_json<M: Message + Name>(message: &M) -> Value {
     let options = SerializeOptions::new().skip_default_fields(false).use_proto_field_name(true);
     let json = dynamic.serialize_with_options(serde_json::value::Serializer, &options);
     json.expect("our messages hold nothing without a JSON form")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn whatever_is_not_printable_is_escaped_and_nothing_else() {
-        assert_eq!(escape("plain \"ñ\" 木".as_bytes()), "plain \"ñ\" 木");
-        assert_eq!(escape(b"a\\b\nc\td\re"), "a\\\\b\\nc\\td\\re");
-        assert_eq!(escape(b"\x00\x1b[31m\xff\xc3"), "\\x00\\x1b[31m\\xff\\xc3");
-        assert_eq!(escape("\u{85}".as_bytes()), "\\xc2\\x85");
-    }
-
-    #[test]
-    fn no_control_character_of_others_is_printed() {
-        let hostile = "a\x1b]0;t\x07\x1b[2J\u{9b}2J\r\x7f\nb\tc";
-        assert_eq!(printable(hostile), r"a\u001b]0;t\u0007\u001b[2J\u009b2J\u000d\u007f\nb	c");
-        assert!(matches!(printable("plain ñ\t木"), Cow::Borrowed(_)));
-    }
 }

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use balsa_consensus::start;
+use balsa_engine::guest_log::TARGET;
 use balsa_engine::platform;
 use balsa_server::config::{self, Config, LogFormat, Source};
 use balsa_server::run::{self, Stop};
@@ -174,6 +175,13 @@ where
         LogFormat::Text => lines.with_target(false).boxed(),
         LogFormat::Json => lines.json().boxed(),
     }
+}
+
+/// Runs `work`, and writes what modules log to standard error, as a node does.
+pub(super) fn logged<T>(work: impl FnOnce() -> T) -> T {
+    let targets = Targets::new().with_target(TARGET, LevelFilter::INFO);
+    let lines = lines(LogFormat::Text, io::stderr).with_filter(targets);
+    tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), work)
 }
 
 /// Writes each event, which comes in one piece, without control characters.

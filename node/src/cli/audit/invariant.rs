@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use balsa_archive::{Archive, History, Point};
+use balsa_history::{Culprit, Search, Span, Survey, Verdict};
 use serde_json::{Value, json};
 
 use super::{Args, discarded, explain};
-use crate::cli::archive::{Culprit, Search, Span, Survey, Verdict};
 use crate::cli::module::{engine, load, read};
 use crate::cli::progress::Reading;
 use crate::cli::{Error, Exit, Terminal};

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use balsa_archive::store::Place;
 use balsa_archive::{Point, Scratch, damaged};
 use balsa_engine::state_machine::StateMachine;
+use balsa_history::Rehearsal;
 use balsa_host::Code;
 use balsa_tables::export::{self, Options};
 use balsa_tables::format::Format;
@@ -18,10 +19,11 @@ use balsa_tables::{Condition, Selection};
 
 use super::backup::{blocking, place};
 use super::module::settings::{self, Settings};
-use super::module::{convert_copy, engine, load_code, on_a_deep_stack};
+use super::module::{engine, load_code, on_a_deep_stack};
 use super::output::{PLAIN, time};
 use super::progress::{Progress, Reading, Unit};
 use super::restore::Origin;
+use super::serve::logged;
 use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
 
 const NEEDS_SETTINGS: &str = "its migrations may depend on its settings; add the `config` with \
@@ -193,6 +195,15 @@ fn copy_archive(
     let archive = args.decrypt.archive(place, terminal)?;
     let history = archive.history_to_restore(args.until)?;
     Origin::Archive(&archive, history, args.until).install(machine, terminal)
+}
+
+/// Lets a version take over the copy, and convert its rows.
+fn convert_copy(scratch: Scratch, code: Code, config: Option<&str>) -> Result<Scratch, Error> {
+    let mut copy = Rehearsal::in_place(scratch);
+    match logged(|| copy.convert(&code.module, code.wasm, config))? {
+        Some(why) => Err(Error::Conversion { module: code.module.name().into(), why }),
+        None => Ok(copy.into_scratch()),
+    }
 }
 
 fn report(name: &Path, manifest: &Manifest, terminal: &mut Terminal) -> Result<(), Error> {

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 
 use balsa_engine::inspect::Change;
 use balsa_engine::wasm::{Engine, Method, MethodKind, Module, Needs};
+use balsa_history::refused;
 use balsa_project::{overflow_warning_around, validation};
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::ids::ModuleHash;
 use balsa_server::api::{RestPaths, problems_of_options};
 use serde_json::json;
 
-use super::dry_run::refused;
 use super::verdict::{Compared, Overrides};
 use super::{collections, engine, load, push, read};
 use crate::cli::output::BAD;

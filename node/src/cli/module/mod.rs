@@ -13,7 +13,7 @@ pub(super) mod host;
 mod list;
 mod new;
 pub(super) mod push;
-mod replay;
+mod rehearsal;
 mod rollback;
 mod rows;
 pub(super) mod settings;
@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 
 use balsa_engine::wasm::binary;
 use balsa_engine::wasm::{self, Engine, Inspection, Module, Rejection};
+use balsa_host::Code;
 use balsa_protocol::admin::ModuleRetryRequest;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activated, Activation};
@@ -34,7 +35,6 @@ use balsa_protocol::ids::short;
 use balsa_replica::service::why_refused;
 use serde_json::json;
 
-pub(super) use self::dry_run::{convert_copy, load_code};
 use super::{Error, Exit, SLOW_TIMEOUT, Session, TIMEOUT, Terminal, file_error};
 
 #[derive(Debug, clap::Subcommand)]
@@ -169,6 +169,15 @@ pub(super) fn load(engine: &Engine, name: &str, wasm: &[u8]) -> Result<Module, E
         Rejection::Host(fault) => fault.into(),
         why => Error::Module { name: name.into(), why: why.into() },
     })
+}
+
+pub(super) fn load_code(
+    engine: &Engine,
+    file: &Path,
+    terminal: &mut Terminal,
+) -> Result<Code, Error> {
+    let wasm = read(file, terminal)?;
+    Ok(Code { module: load(engine, &file.display().to_string(), &wasm)?, wasm: wasm.into() })
 }
 
 /// `counter 0.2.0 8f1d5a0c2b3e`, as far as known.

@@ -1,12 +1,12 @@
 //! `balsa module rollback NAME`: pushes the code that the active version has replaced.
 
 use balsa_client::ModuleVerdict;
+use balsa_history::refused;
 use balsa_protocol::admin::{ModulePushRequest, Rollback};
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::{ModuleHash, short};
 use serde_json::json;
 
-use super::dry_run::refused;
 use super::verdict::{Overrides, to_json};
 use super::{push, title};
 use crate::cli::output::BAD;

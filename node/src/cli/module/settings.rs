@@ -1,10 +1,10 @@
 //! A module's settings without a cluster: as an argument, and as the `config` of a `[[module]]`.
 
 use balsa_engine::wasm::{Engine, Module};
+use balsa_history::Rehearsal;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::dry_run::Rehearsal;
 use super::on_a_deep_stack;
 use crate::cli::Error;
 

@@ -1,7 +1,7 @@
 //! `balsa module try FILE --on BACKUP`: the dry run of release dc83a70, for its scripts.
 //!
 //! Its report describes only `init` or `migrate`, with details that applying an entry does not
-//! keep, so that call first runs by itself. The verdict is that of the whole [`dry_run`].
+//! keep, so that call first runs by itself. The verdict is that of the whole dry run.
 
 use std::path::PathBuf;
 
@@ -10,16 +10,18 @@ use balsa_engine::command::Outcome;
 use balsa_engine::state_machine::View;
 use balsa_engine::storage::{Txn, keys};
 use balsa_engine::wasm::{Call, CallResult, HostFault, Module};
+use balsa_history::{ChangedRows, ROWS_SHOWN, Rehearsal, failure, refused};
 use balsa_protocol::ids::{hex, short};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::dry_run::{self, ROWS_SHOWN, Rehearsal, Rows, failure, ms, refused};
+use super::rehearsal::{compare, ms, origin, print_rows};
 use super::verdict::Overrides;
 use super::{check, engine, load, on_a_deep_stack, read};
 use crate::cli::backup::place;
 use crate::cli::output::{BAD, escape};
+use crate::cli::progress::Reading;
 use crate::cli::{Error, Exit, Terminal};
 
 #[derive(Debug, clap::Args)]
@@ -45,7 +47,7 @@ struct Transition {
     deleted: usize,
     /// Rows that were written as they were.
     same: usize,
-    examples: Rows,
+    examples: ChangedRows,
 }
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
@@ -53,10 +55,10 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let module = load(&engine, &args.file.display().to_string(), &wasm)?;
     let file = args.decrypt.backup(&args.on, terminal)?;
     let header = file.header.clone();
-    let mut rehearsal = Rehearsal::open(file, engine.clone(), terminal)?;
+    let mut rehearsal = Rehearsal::open(file, engine.clone(), &mut Reading::on(terminal))?;
     let view = rehearsal.machine().reader().view();
     let (before, limits) = (view.registry().row(module.name()), view.limits());
-    let compared = dry_run::compare(&view, &module, &args.overrides, &engine, &args.on)?;
+    let compared = compare(&view, &module, &args.overrides, &engine, &args.on)?;
     let objection = compared.refusal.clone();
     let ran = match objection {
         Some(_) => None,
@@ -85,7 +87,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         });
         terminal.line(compared.add_to(json).to_string())?;
     } else {
-        terminal.line(rehearsal.describe(&view))?;
+        terminal.line(format!("{}, after index {}", origin(&header), view.index()))?;
         let (name, version, hash) = (module.name(), module.version(), module.hash().short());
         let place = before.map_or("a new module".into(), |row| {
             format!("in place of {} {}", row.version, short(&row.hash))
@@ -123,7 +125,7 @@ impl Transition {
         let mut txn = Txn::new(view.state().clone());
         let mut result = module.call(call, txn.lend(module.name()))?;
         txn.take_back(&mut *result.state);
-        let examples = Rows::new();
+        let examples = ChangedRows::new();
         let mut ran = Self { what, result, added: 0, changed: 0, deleted: 0, same: 0, examples };
         let mut written = Vec::new();
         if ran.is_ok() {
@@ -183,7 +185,7 @@ impl Transition {
             terminal.line(format!("  log     {}", escape(line.text.as_bytes())))?;
         }
         terminal.line(format!("rows: {added} added, {changed} changed, {deleted} deleted"))?;
-        dry_run::print_rows(&self.examples, terminal)?;
+        print_rows(&self.examples, terminal)?;
         match added + changed + deleted - self.examples.len() {
             0 => Ok(()),
             more => terminal.line(format!("  and {more} more")),

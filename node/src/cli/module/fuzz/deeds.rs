@@ -1,13 +1,13 @@
 //! What a step of a failure did: its reply, the tasks that ran, and its rows, effects and timers.
 
 use balsa_archive::Point;
+use balsa_history::row_changes;
 use balsa_host::script::{Done, Step};
 use balsa_host::{Host, why};
 use balsa_sdk::abi::RESERVED;
 use serde_json::{Value, json};
 
 use crate::cli::Error;
-use crate::cli::archive::row_changes;
 use crate::cli::audit::describe_row;
 
 /// Lines of each kind that the text shows for one step.

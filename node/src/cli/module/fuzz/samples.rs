@@ -7,13 +7,13 @@ use balsa_archive::{Archive, Point, Replay, Scratch};
 use balsa_engine::policy;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_fuzz::{Plan, Sample};
+use balsa_history::Step as Entry;
 use balsa_host::script::Step;
 use balsa_host::{Answer, Call, Caller, Fate, Host, Outcome, entries};
 use balsa_protocol::command::{self as pb, command::Kind};
 use bytes::Bytes;
 use prost::Message;
 
-use crate::cli::archive::Step as Entry;
 use crate::cli::progress::Reading;
 use crate::cli::{Error, Terminal};
 

@@ -7,10 +7,10 @@ use balsa_engine::state_machine::{EffectEvent, Fate, View, effect_problem};
 use balsa_engine::storage::keys::Key;
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::command::Kind;
+use balsa_protocol::text::escape;
 use serde_json::{Value, json};
 
 use super::{Rows, Step, row_change};
-use crate::cli::output::escape;
 
 impl Step {
     fn nested(&self) -> impl Iterator<Item = &Nested> {
@@ -19,7 +19,7 @@ impl Step {
     }
 
     /// The modules that took part: its own, callees, and those with effects.
-    pub(crate) fn modules(&self) -> BTreeSet<String> {
+    pub fn modules(&self) -> BTreeSet<String> {
         let mut modules: BTreeSet<_> = self.head().map(|head| head.module).into_iter().collect();
         modules.extend(self.reply.effects.iter().map(|event| event.effect.module.clone()));
         let callees = self.nested().filter_map(|call| self.before.registry().resolve(&call.method));
@@ -35,7 +35,7 @@ impl Step {
     }
 
     /// The first calls between modules.
-    pub(crate) fn calls(&self) -> Vec<Value> {
+    pub fn calls(&self) -> Vec<Value> {
         let call = |Nested { method, depth, is_ok, .. }: &Nested| {
             let method = method.trim_start_matches('/');
             json!({ "method": method, "depth": depth, "ok": is_ok })
@@ -44,7 +44,7 @@ impl Step {
     }
 
     /// The effects that it has asked for, answered or changed, in order.
-    pub(crate) fn effects(&self) -> Result<Vec<Value>, HostFault> {
+    pub fn effects(&self) -> Result<Vec<Value>, HostFault> {
         self.reply.effects.iter().map(|event| self.effect(event)).collect()
     }
 
@@ -81,8 +81,9 @@ impl Step {
     }
 }
 
-/// Each [`row_change`] of `modules` among these keys. Rows of others than `own` name their module.
-pub(crate) fn row_changes<'a>(
+/// Each row of `modules` among these keys that differs, as `{row, before, after}`. Rows of others
+/// than `own` name their module.
+pub fn row_changes<'a>(
     keys: impl Iterator<Item = &'a Vec<u8>> + Clone,
     views: [&View; 2],
     modules: &BTreeSet<String>,

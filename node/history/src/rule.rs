@@ -7,13 +7,12 @@ use balsa_engine::inspect::collections::kind;
 use balsa_engine::inspect::{self, Change};
 use balsa_engine::state_machine::{ActiveModule, View};
 use balsa_engine::wasm::{HostFault, MethodKind, Module};
+use balsa_protocol::text::printable;
 use balsa_sdk::abi::{Collection, Kind};
 use serde_json::{Value, json};
 
-use crate::cli::output::printable;
-
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     Holds,
     Broken(String),
     /// With the reason.
@@ -23,11 +22,11 @@ pub(crate) enum Verdict {
 }
 
 impl Verdict {
-    pub(crate) fn is_broken(&self) -> bool {
+    pub fn is_broken(&self) -> bool {
         matches!(self, Self::Broken(_))
     }
 
-    pub(crate) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         match self {
             Self::Holds => json!({ "verdict": "holds" }),
             Self::Broken(why) => json!({ "verdict": "broken", "message": why }),
@@ -51,7 +50,7 @@ impl fmt::Display for Verdict {
 }
 
 /// Runs the check of `rule` on the rows of the module with its name.
-pub(crate) fn judge(rule: &Module, view: &View) -> Result<Verdict, HostFault> {
+pub fn judge(rule: &Module, view: &View) -> Result<Verdict, HostFault> {
     let name = rule.name();
     let Some(active) = view.registry().get(name) else {
         return Ok(Verdict::Unchecked(format!("{name} is not active")));

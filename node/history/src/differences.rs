@@ -1,4 +1,4 @@
-//! `balsa module dry-run FILE --replay ARCHIVE`: a new version runs the commands of an archive.
+//! A new version runs the commands of an archive.
 //!
 //! Two states apply the same entries, with the same indexes, times and random bytes. One repeats
 //! what the cluster did. The other has the new version from the start, and keeps it.
@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use balsa_archive::{Observer, Point, Replay};
+use balsa_archive::{Error, Observer, Point, Replay};
 use balsa_engine::state_machine::{EffectEvent, Fate, StateMachine, View};
 use balsa_engine::storage::keys::{self, Key};
 use balsa_engine::wasm::HostFault;
+use balsa_protocol::admin::AuditEntry;
 use balsa_protocol::command::EffectState::Waiting;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::{Entry, entry::Payload};
@@ -18,35 +19,32 @@ use balsa_sdk::abi::{MIGRATIONS, RECORD, WORK};
 use prost::Message;
 use serde_json::{Value, json};
 
-use super::dry_run::{Rehearsal, failure};
-use crate::cli::archive::{Rows, Step, effect_changes, row_change, row_changes};
-use crate::cli::audit::{describe, describe_row};
-use crate::cli::output::to_json;
-use crate::cli::{Error, Terminal};
+use crate::reach::effect_changes;
+use crate::{Rehearsal, Rows, Step, failure, row_change, row_changes};
 
 /// Runs of the new version's own timers after one entry. A timer can be due for ever.
 const TIMERS_MAX: usize = 16;
 
 /// Where the new version differs from what has happened.
 #[derive(Default)]
-pub(super) struct Differences {
+pub struct Differences {
     /// How many of each kind are listed.
     limit: usize,
-    last_index: u64,
+    pub last_index: u64,
     /// By method, or `timer`: its runs, those with another answer, and those with other rows.
-    counts: BTreeMap<String, [usize; 3]>,
-    /// The first of them, each with its line.
-    listed: Vec<(String, Value)>,
+    pub counts: BTreeMap<String, [usize; 3]>,
+    /// The first of them, each with its request, rows and outcomes.
+    pub listed: Vec<(AuditEntry, Value)>,
     /// Changes of the module in the archive, which the new version did not get.
-    left_out: Vec<u64>,
+    pub left_out: Vec<u64>,
     /// Rows that differ at the end, and the first of them.
-    rows: usize,
-    first_rows: Vec<Value>,
+    pub rows: usize,
+    pub first_rows: Vec<Value>,
 }
 
 impl Differences {
-    /// Replays the rest on both states. Needs a thread that can run modules.
-    pub(super) fn find(
+    /// Replays the rest on both states.
+    pub fn find(
         module: &str,
         limit: usize,
         (mut replay, real): (Replay<'_>, &mut StateMachine),
@@ -115,12 +113,11 @@ impl Differences {
         *answers += usize::from(differs[0]);
         *with_rows += usize::from(differs[1]);
         if differs[0] && *answers <= self.limit || differs[1] && *with_rows <= self.limit {
-            let mut json = to_json(&head);
-            (json["request"], json["rows"]) = (old.request().into(), rows.into());
+            let mut json = json!({ "request": old.request(), "rows": rows });
             if differs[0] {
                 json["outcome"] = json!({ "before": old.outcome(), "after": new.outcome() });
             }
-            self.listed.push((describe(&head), json));
+            self.listed.push((head, json));
         }
         Ok(())
     }
@@ -154,56 +151,13 @@ impl Differences {
     }
 
     /// Whether something has run, and nothing differs.
-    pub(super) fn is_same(&self) -> bool {
+    pub fn is_same(&self) -> bool {
         !self.counts.is_empty() && self.is_empty()
     }
 
-    fn is_empty(&self) -> bool {
+    /// Whether nothing differs.
+    pub fn is_empty(&self) -> bool {
         self.rows == 0 && self.counts.values().all(|counts| counts[1..] == [0, 0])
-    }
-
-    pub(super) fn to_json(&self) -> Value {
-        let methods = self.counts.iter().map(|(name, [runs, answers, rows])| {
-            json!({ "method": name, "runs": runs, "other_answers": answers, "other_rows": rows })
-        });
-        json!({
-            "index": self.last_index, "methods": methods.collect::<Value>(),
-            "differences": self.listed.iter().map(|(_, json)| json).collect::<Vec<_>>(),
-            "left_out": self.left_out, "rows": self.rows, "first_rows": self.first_rows,
-        })
-    }
-
-    pub(super) fn print(&self, terminal: &mut Terminal) -> Result<(), Error> {
-        let legend = if self.is_empty() { "" } else { "; - is what happened, + this version" };
-        terminal.line(format!("replayed up to index {}{legend}", self.last_index))?;
-        for (line, json) in &self.listed {
-            terminal.line(line)?;
-            if !json["request"].is_null() {
-                terminal.line(format!("  request {}", json["request"]))?;
-            }
-            if let Some(outcome) = json.get("outcome") {
-                let (before, after) = (&outcome["before"], &outcome["after"]);
-                terminal.line(format!("  - outcome {before}\n  + outcome {after}"))?;
-            }
-            let mut rows = json["rows"].as_array().into_iter().flatten();
-            rows.try_for_each(|row| terminal.line(describe_row(row)))?;
-        }
-        if self.counts.is_empty() {
-            terminal.warn("this part of the archive has no command for the module")?;
-        } else {
-            let rows = self.counts.iter().map(|(name, counts)| {
-                [name.clone()].into_iter().chain(counts.map(|it| it.to_string())).collect()
-            });
-            let header = ["METHOD", "RUNS", "OTHER ANSWERS", "OTHER ROWS"];
-            terminal.table(&header, rows, |_| crate::cli::output::PLAIN)?;
-        }
-        if let Some(index) = self.left_out.first() {
-            terminal.line(format!(
-                "the cluster changed the module at index {index}; this version stayed"
-            ))?;
-        }
-        terminal.line(format!("rows that differ at the end: {}", self.rows))?;
-        self.first_rows.iter().try_for_each(|row| terminal.line(describe_row(row)))
     }
 }
 
@@ -274,7 +228,7 @@ fn adapted(
     Entry { payload: Some(Payload::Command(command.encode_to_vec().into())), ..step.entry }
 }
 
-pub(super) fn is_due(view: &View, module: &str) -> bool {
+pub(crate) fn is_due(view: &View, module: &str) -> bool {
     view.alarms().any(|row| row.module == module && row.time_ms <= view.progress().time_ms)
 }
 

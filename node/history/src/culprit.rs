@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use balsa_archive::{Archive, History, Observer, Point, Replay, Scratch};
+use balsa_archive::{Archive, Error, History, Observer, Point, Replay, Scratch};
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::command::{Command, command::Kind};
@@ -16,7 +16,6 @@ use prost::Message;
 
 use super::Step;
 use super::rule::{Verdict, judge};
-use crate::cli::Error;
 
 /// The fewest parts into which the first replay divides a long history.
 const PARTS_MIN: u64 = 32;
@@ -24,39 +23,39 @@ const PARTS_MIN: u64 = 32;
 const BLOCK_ENTRIES: u64 = 1024;
 const DISCARDED: &str = "a restore has discarded these entries";
 
-pub(crate) struct Search<'a> {
-    pub(crate) archive: &'a Archive,
-    pub(crate) history: &'a History,
-    pub(crate) until: Option<Point>,
-    pub(crate) engine: &'a Engine,
-    pub(crate) rule: &'a Module,
+pub struct Search<'a> {
+    pub archive: &'a Archive,
+    pub history: &'a History,
+    pub until: Option<Point>,
+    pub engine: &'a Engine,
+    pub rule: &'a Module,
     /// A restore has discarded the entries after this index.
-    pub(crate) last_kept: u64,
+    pub last_kept: u64,
     /// What the invariant has taken so far.
-    pub(crate) check_time: Cell<Duration>,
+    pub check_time: Cell<Duration>,
 }
 
 /// States in a row that have the same verdict.
-pub(crate) struct Span {
-    pub(crate) first: u64,
-    pub(crate) last: u64,
-    pub(crate) verdict: Verdict,
+pub struct Span {
+    pub first: u64,
+    pub last: u64,
+    pub verdict: Verdict,
 }
 
-pub(crate) struct Survey {
+pub struct Survey {
     /// Entries from one checked state to the next.
-    pub(crate) every: u64,
+    pub every: u64,
     /// Only the last can be broken.
-    pub(crate) spans: Vec<Span>,
+    pub spans: Vec<Span>,
     /// The indexes of the state that was checked before a broken one, and of that one, if the log
     /// leads from one to the other.
     bounds: Option<(u64, u64)>,
 }
 
-pub(crate) struct Culprit {
-    pub(crate) step: Step,
-    pub(crate) before: Verdict,
-    pub(crate) after: Verdict,
+pub struct Culprit {
+    pub step: Step,
+    pub before: Verdict,
+    pub after: Verdict,
     /// The step's views read from it.
     _scratch: Scratch,
 }
@@ -79,7 +78,7 @@ impl Survey {
 impl<'a> Search<'a> {
     /// Checks the states from the one before `from` on, until one is broken. Other histories have
     /// answered for the indexes below `unseen`.
-    pub(crate) fn survey(
+    pub fn survey(
         &self,
         from: Point,
         unseen: u64,
@@ -156,7 +155,7 @@ impl<'a> Search<'a> {
     }
 
     /// `None` if no state of the survey is broken, or if no entries led to it.
-    pub(crate) fn culprit(
+    pub fn culprit(
         &self,
         survey: &Survey,
         observer: &mut dyn Observer,
@@ -209,7 +208,7 @@ impl<'a> Search<'a> {
     }
 
     /// Where the search ends. For a time, that is only known by the file.
-    pub(crate) fn last_index(&self) -> u64 {
+    pub fn last_index(&self) -> u64 {
         let mut logs = self.history.logs.iter();
         let beyond = self.until.and_then(|end| logs.find(|it| !end.includes(it.last, it.time_ms)));
         let last = beyond.or(self.history.end()).map_or(0, |file| file.last);

@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use balsa_client::Code;
 use balsa_engine::command::{Outcome, Reply};
 use balsa_engine::state_machine::{StateMachine, View, edit_result};
 use balsa_engine::storage::keys::Key;
@@ -14,24 +13,24 @@ use balsa_protocol::admin::AuditEntry;
 use balsa_protocol::code_name;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::{Entry, entry::Payload};
+use balsa_protocol::text::escape;
 use balsa_protojson::Shown;
 use balsa_server::api::RowDecoder;
 use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use serde_json::{Map, Value, json};
+use tonic::Code;
 
-use crate::cli::output::escape;
-
-pub(crate) struct Step {
-    pub(crate) entry: Entry,
+pub struct Step {
+    pub entry: Entry,
     /// Empty if the entry is one of Raft's own.
-    pub(crate) command: pb::Command,
-    pub(crate) reply: Reply,
+    pub command: pb::Command,
+    pub reply: Reply,
     /// Stored keys.
-    pub(crate) written: BTreeSet<Vec<u8>>,
-    pub(crate) before: Arc<View>,
-    pub(crate) after: Arc<View>,
+    pub written: BTreeSet<Vec<u8>>,
+    pub before: Arc<View>,
+    pub after: Arc<View>,
 }
 
 /// The input of a method that collects a stream of requests.
@@ -42,7 +41,7 @@ struct Collected {
 }
 
 impl Step {
-    pub(crate) fn apply(entry: Entry, machine: &mut StateMachine) -> Result<Self, HostFault> {
+    pub fn apply(entry: Entry, machine: &mut StateMachine) -> Result<Self, HostFault> {
         let (before, mut reply) = (machine.reader().view(), Reply::default());
         let entries = std::slice::from_ref(&entry);
         let (applied, written) =
@@ -58,7 +57,7 @@ impl Step {
     }
 
     /// Who asked for what. `None` for entries such as ticks, and alarms that were not due.
-    pub(crate) fn head(&self) -> Option<AuditEntry> {
+    pub fn head(&self) -> Option<AuditEntry> {
         let mut head = match &self.command.kind {
             Some(Kind::Alarm(pb::Alarm { module, .. })) if !self.reply.outcome.is_empty() => {
                 let row = self.before.alarms().find(|row| row.module == *module);
@@ -76,7 +75,7 @@ impl Step {
         Some(AuditEntry { index: self.entry.index, time_ms: self.after.progress().time_ms, ..head })
     }
 
-    pub(crate) fn call(&self) -> Option<&pb::Call> {
+    pub fn call(&self) -> Option<&pb::Call> {
         match self.command.kind.as_ref()? {
             Kind::Call(call) | Kind::BoundedCall(call) => Some(call),
             _ => None,
@@ -87,7 +86,7 @@ impl Step {
         Some(self.before.registry().resolve(&self.call()?.method)?.2)
     }
 
-    pub(crate) fn request(&self) -> Option<Value> {
+    pub fn request(&self) -> Option<Value> {
         let (request, method) = (&self.call()?.request, self.method());
         let input = || method.map(|method| method.descriptor.input());
         let collected =
@@ -99,7 +98,7 @@ impl Step {
     }
 
     /// `null` if nothing ran.
-    pub(crate) fn outcome(&self) -> Value {
+    pub fn outcome(&self) -> Value {
         let stored = pb::Outcome::decode(self.reply.outcome.clone()).unwrap_or_default();
         let metadata: Vec<_> =
             stored.metadata.iter().map(|it| json!([it.name, it.value])).collect();
