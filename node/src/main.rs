@@ -17,24 +17,12 @@
 //! `docs/internals/architecture.md` is the guided tour.
 
 mod cli;
-
-use std::time::Duration;
+mod common;
 
 /// A command allocates about a hundred times on three threads. With glibc's allocator, a cluster's
 /// throughput is a tenth lower.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// Returns free memory to the system, once a second. The allocator does so only while threads
-/// allocate and free, so an idle node would keep the memory that it needed to start.
-async fn return_free_memory() {
-    // By default, it keeps free memory for four seconds, which would raise the peak.
-    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
-    loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        mimalloc::collect(false);
-    }
-}
 
 /// Looks up host names only in /etc/hosts and DNS, which a static glibc has built in. Otherwise it
 /// loads the libraries that /etc/nsswitch.conf names, such as systemd's, and crashes in them.

@@ -13,11 +13,10 @@ use balsa_history::{Step, row_changes};
 use balsa_protocol::admin::AuditEntry;
 use serde_json::{Value, json};
 
-use super::backup::place;
-use super::module::{engine, on_a_deep_stack};
-use super::output::{printable, time, to_json};
-use super::progress::Reading;
-use super::{Error, Exit, SLOW_TIMEOUT, Session, Terminal};
+use crate::common::code::{engine, on_a_deep_stack};
+use crate::common::json::to_json;
+use crate::common::progress::Reading;
+use crate::common::{Error, Exit, SLOW_TIMEOUT, Session, Terminal, describe, place};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -66,7 +65,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         let is_before = |point: Point| point.includes(entry.index, entry.time_ms);
         if !is_before(from.before()) && to.is_none_or(is_before) {
             let is_json = terminal.is_json();
-            let line = if is_json { to_json(&entry).to_string() } else { describe(&entry) };
+            let line = if is_json { to_json(&entry).to_string() } else { describe::entry(&entry) };
             result = terminal.line(line);
         }
         if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -180,36 +179,9 @@ fn explain(step: &Step, args: &Args, marks: Option<&Value>) -> Result<Option<Str
     let details = details.chain(calls.into_iter().map(|call| ("call", call)));
     let details = details.chain(effects.into_iter().map(|effect| ("effect", effect)));
     let details = details.map(|(name, value)| format!("  {name} {value}"));
-    let lines = [describe(&head)].into_iter().chain(details).chain(rows.iter().map(describe_row));
+    let lines = [describe::entry(&head)]
+        .into_iter()
+        .chain(details)
+        .chain(rows.iter().map(describe::row_change));
     Ok(Some(lines.collect::<Vec<_>>().join("\n")))
-}
-
-/// The lines of one of the [`row_changes`].
-pub(super) fn describe_row(row: &Value) -> String {
-    let name = row["row"].as_str().unwrap_or_default();
-    let module = row["module"].as_str().map(|name| format!("{name}: ")).unwrap_or_default();
-    let lines =
-        [('-', &row["before"]), ('+', &row["after"])].into_iter().filter_map(|(sign, side)| {
-            let holds = match side {
-                Value::Object(parts) => parts
-                    .iter()
-                    .map(|(part, json)| match &**part {
-                        "value" => format!(" = {json}"),
-                        _ => format!("  {part}={json}"),
-                    })
-                    .collect(),
-                other => format!(" = {}", other.as_str()?),
-            };
-            Some(format!("  {sign} {module}{name}{holds}"))
-        });
-    lines.collect::<Vec<_>>().join("\n")
-}
-
-pub(super) fn describe(entry: &AuditEntry) -> String {
-    let AuditEntry { index, time_ms, caller, method, key, kind, module, detail } = entry;
-    let caller = if caller.is_empty() { "-" } else { caller };
-    let (index, time) = (index.to_string(), time(*time_ms));
-    let method = method.trim_start_matches('/');
-    let parts: [&str; 8] = [&index, &time, caller, kind, module, method, key, detail];
-    parts.into_iter().filter(|part| !part.is_empty()).map(printable).collect::<Vec<_>>().join("  ")
 }

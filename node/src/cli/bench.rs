@@ -14,8 +14,8 @@ use balsa_client::load::{self, Answer, Connection, Load, Store, random_value};
 use balsa_client::{Client, Read};
 use balsa_protocol::limits::VALUE_BYTES_MAX;
 
-use super::kv::Freshness;
-use super::{Exit, Session};
+use crate::common::query::Freshness;
+use crate::common::{self, Exit, Session};
 use report::Report;
 use swap::Swap;
 
@@ -104,25 +104,26 @@ pub(super) enum Error {
     Nothing(String),
 }
 
-impl Error {
-    pub(super) fn exit(&self) -> Exit {
-        match self {
-            Self::ValueSize(_) | Self::SlowSwap(_) => Exit::Usage,
-            Self::Swap(_) => Exit::Rejected,
+impl From<Error> for common::Error {
+    fn from(error: Error) -> Self {
+        let exit = match error {
+            Error::ValueSize(_) | Error::SlowSwap(_) => Exit::Usage,
+            Error::Swap(_) => Exit::Rejected,
             _ => Exit::Unavailable,
-        }
+        };
+        Self::Own { error: error.into(), exit }
     }
 }
 
 /// For `map_err`. Wrong credentials are reported as by other commands.
-fn failed(step: fn(Box<load::Error>) -> Error) -> impl Fn(load::Error) -> super::Error {
+fn failed(step: fn(Box<load::Error>) -> Error) -> impl Fn(load::Error) -> common::Error {
     move |error| match error {
         load::Error::Credentials(error) => error.into(),
         error => step(error.into()).into(),
     }
 }
 
-pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, super::Error> {
+pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, common::Error> {
     if args.value_size > VALUE_BYTES_MAX {
         return Err(Error::ValueSize(args.value_size).into());
     }
@@ -162,7 +163,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     };
     let send = async {
         let ran = load.run(&connections, || start.elapsed() >= window.end, record).await;
-        ran.map_err(super::Error::from)
+        ran.map_err(common::Error::from)
     };
     let push = async {
         let Some(swap) = &swap else { return Ok(None) };
@@ -176,7 +177,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
 }
 
 /// A client of the leader alone.
-async fn leader(client: &Client) -> Result<Client, super::Error> {
+async fn leader(client: &Client) -> Result<Client, common::Error> {
     let nodes = client.status().await?.nodes;
     let leaders = nodes.iter().filter(|node| node.reachable && node.role == "leader");
     let address = leaders.max_by_key(|node| node.term).map(|node| &node.client_addr);

@@ -20,9 +20,9 @@ use prost_types::method_options::IdempotencyLevel;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
-use super::error::REPLAYED;
-use super::kv::Freshness;
-use super::{Error, Exit, Session, Terminal, value};
+use crate::common::error::REPLAYED;
+use crate::common::query::Freshness;
+use crate::common::{Error, Exit, Session, Terminal, value};
 
 /// Messages of the input that are read before the stream takes them.
 const READ_AHEAD: usize = 64;

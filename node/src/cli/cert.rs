@@ -4,7 +4,6 @@
 //! `tls.key` for all nodes, and `NAME.crt` and `NAME.key` for each client. Only `balsa cert` needs
 //! `ca.key`.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -15,12 +14,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-use super::output::time;
-use super::{Error, Exit, Terminal, file_error, no_global_dir};
-
-/// Names in each node's certificate: those for clients on the same machine, and `balsa`, which
-/// clients with a list of addresses expect (docs/modules/clients.md).
-const NAMES: [&str; 4] = ["127.0.0.1", "::1", "balsa", "localhost"];
+use crate::common::certificate::issue;
+use crate::common::output::time;
+use crate::common::{Error, Exit, Terminal, file_error, no_global_dir};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -137,18 +133,6 @@ fn new_ca(dir: &Path) -> String {
          certificate, use the directory with its ca.key",
         dir.display()
     )
-}
-
-/// Writes the nodes' certificate into `dir`. Returns its names, and when it or its CA expires.
-pub(super) fn issue(
-    dir: &Path,
-    cluster: &str,
-    names: impl IntoIterator<Item = String>,
-) -> Result<(Vec<String>, String), Error> {
-    let names: BTreeSet<_> = NAMES.map(str::to_owned).into_iter().chain(names).collect();
-    let names: Vec<_> = names.into_iter().collect();
-    Authority::open_or_create(dir, &format!("{cluster} CA"))?.issue_node(dir, cluster, &names)?;
-    Ok((names, time(Certificates::load(dir, cluster)?.expires_ms)))
 }
 
 fn client(name: &str, dir: &Path, terminal: &mut Terminal) -> Result<Exit, Error> {

@@ -10,7 +10,7 @@ use balsa_server::files::{self, download};
 use serde_json::json;
 use toml::Value;
 
-use super::{Error, Exit, Terminal, module};
+use crate::common::{Error, Exit, Terminal, code, settings};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -102,8 +102,8 @@ fn check(config: &Config) -> Result<Vec<String>, Error> {
                 }
             }
         };
-        let engine = module::engine()?;
-        let module = module::load(&engine, &path, &wasm);
+        let engine = code::engine()?;
+        let module = code::load(&engine, &path, &wasm);
         let module = module.map_err(|why| invalid(why.to_string()))?;
         if module.name() != name {
             let own = module.name();
@@ -118,7 +118,7 @@ fn check(config: &Config) -> Result<Vec<String>, Error> {
         if let Some(taken) = others.find(|other| own().any(|own| own == *other)) {
             return Err(invalid(format!("{path} serves {taken}, and so does another [[module]]")));
         }
-        match module::settings::objection(engine, &module, wasm, settings) {
+        match settings::objection(engine, &module, wasm, settings) {
             Ok(None) => {}
             Ok(Some(why)) => return Err(invalid(format!("module {name}: {why}"))),
             // A container may have no temporary directory.
@@ -130,19 +130,6 @@ fn check(config: &Config) -> Result<Vec<String>, Error> {
         problems.extend(config.unknown_methods(&methods));
     }
     Ok([config.warnings(), problems].concat())
-}
-
-/// Loads a configuration for nodes with these data directories. Modules' files are checked only if
-/// one of the nodes may have to bootstrap a cluster with them.
-pub(super) fn load_to_run(
-    source: &Source,
-    data_dirs: impl FnOnce(&Config) -> Vec<PathBuf>,
-) -> Result<Config, config::Error> {
-    let config = source.load()?;
-    if !data_dirs(&config).iter().all(|dir| meta::has_cluster(dir)) {
-        config.check_modules()?;
-    }
-    Ok(config)
 }
 
 /// A file that can be loaded again, with comments.
@@ -182,8 +169,6 @@ fn show(config: &Config) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     #[test]
@@ -266,27 +251,5 @@ mod tests {
         # Nodes: clients, peers, HTTP; as others reach them
         # balsa-0: 127.0.0.1:6000 127.0.0.1:6001 127.0.0.1:6080; 127.0.0.1:6000 127.0.0.1:6001
         "#);
-    }
-
-    #[test]
-    fn a_node_that_belongs_to_a_cluster_starts_without_its_modules_files() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("balsa.toml");
-        fs::write(&path, "[[module]]\nname = \"a\"\npath = \"a.wasm\"\n").unwrap();
-        let source = Source { path: Some(path), ..Source::default() };
-        let data = |name: &str, cluster: &str| {
-            let dir = directory.path().join(name);
-            fs::create_dir(&dir).unwrap();
-            let meta = "version = 1\nname = \"balsa-0\"\nnode_id = \"00000000000000ab\"\n";
-            fs::write(dir.join("node.meta"), format!("{meta}{cluster}")).unwrap();
-            dir
-        };
-        let member = data("member", &format!("cluster_id = \"{}\"\n", "0".repeat(32)));
-        let (waiting, new) = (data("waiting", ""), directory.path().join("new"));
-        let starts = |dirs: Vec<&PathBuf>| {
-            load_to_run(&source, |_| dirs.into_iter().cloned().collect()).is_ok()
-        };
-        assert!(starts(vec![&member]));
-        assert!(!starts(vec![&waiting]) && !starts(vec![&new]) && !starts(vec![&member, &new]));
     }
 }

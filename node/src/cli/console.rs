@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use super::{Error, Exit, Session, TIMEOUT};
+use crate::common::console::link;
+use crate::common::{Error, Exit, Session};
 
 /// Browsers refuse this port, the default of nodes, because X11 uses it.
 const REFUSED_PORT: u16 = 6000;
@@ -24,18 +25,4 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         session.terminal.note(note);
     }
     Ok(Exit::Ok)
-}
-
-/// Returns a link to a node that answers. The browser reaches this node at `address`.
-pub(super) async fn link(
-    address: Option<String>,
-    session: &mut Session<'_>,
-) -> Result<String, Error> {
-    let mut endpoints = session.operators_endpoints().await?;
-    // The first node of a local cluster often has the refused port.
-    endpoints.list.rotate_left(1);
-    let given = session.connect(endpoints, TIMEOUT).console_token().await?;
-    let scheme = if given.tls { "https" } else { "http" };
-    let address = address.unwrap_or(given.client_addr);
-    Ok(format!("{scheme}://{address}/#token={}", given.token))
 }

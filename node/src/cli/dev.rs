@@ -26,13 +26,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use self::page::Tokens;
-pub(super) use self::settings::Settings;
-use super::module::{check, host, is_refused, load, push};
-use super::up::{self, Log};
-use super::{Error, Exit, Session, file_error};
+use self::settings::Settings;
+use crate::common::code::{self, engine_in, load, older};
+use crate::common::local::{self, Log, Plan, Runner};
+use crate::common::push::{self, is_refused};
+use crate::common::{Error, Exit, Session, file_error};
 
-/// Tells a node to log each effect and its answer.
-pub(super) const SHOWS_EFFECTS: &str = "BALSA_DEV_EFFECTS";
 /// Where the node keeps compiled code, which spares this process the same work.
 const COMPILED: &str = "balsa-0/compiled";
 /// Between two looks at the sources.
@@ -52,7 +51,7 @@ pub(super) struct Args {
     modules: Vec<PathBuf>,
     /// Let all modules send effects to this URL, under this name. Can be repeated
     #[arg(long = "target", value_name = "NAME=URL")]
-    targets: Vec<up::Target>,
+    targets: Vec<local::Target>,
     /// Start with an empty state
     #[arg(long)]
     fresh: bool,
@@ -63,20 +62,29 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     if Language::of(&project)? == Language::TypeScript {
         typescript::installed_sdk(&project)?;
     }
-    let node = up::Args {
+    let node = local::Args {
         nodes: Some(1),
         port: args.port,
         fresh: args.fresh,
         modules: args.modules.clone(),
         adds_modules: true,
         targets: args.targets.clone(),
-        ..up::Args::default()
+        ..local::Args::default()
     };
-    up::run(&node, &project.join(DEV_DIRECTORY), Some(&project), session).await
+    let mut plan = Plan::new(&node, &project.join(DEV_DIRECTORY))?;
+    if let Some(settings) = Settings::of(&project)? {
+        plan.config = settings.apply()?;
+    }
+
+    local::run(&plan, Runner::Dev, session, async |log, session| {
+        local::welcome(&plan, session).await?;
+        follow(&project, &plan.url(), log, session).await
+    })
+    .await
 }
 
 /// Keeps the module, and the page if there is one, up to date with their sources.
-pub(super) async fn follow(
+async fn follow(
     project: &Path,
     node_url: &str,
     log: &Log,
@@ -184,8 +192,8 @@ async fn update(
     let mut of_this_state = client.module_verdict(&request).await?.objections;
     if !active.is_empty() {
         // Also without the state, since that of a cluster has other rows.
-        let engine = host::engine_in(Some(project.join(DEV_DIRECTORY).join(COMPILED)))?;
-        let (old, new) = (check::older(&engine, active)?, load(&engine, "the module", &wasm)?);
+        let engine = engine_in(Some(project.join(DEV_DIRECTORY).join(COMPILED)))?;
+        let (old, new) = (older(&engine, active)?, load(&engine, "the module", &wasm)?);
         let verdict = inspect::compare(&Change::between(&old, &new))?;
         for objection in &verdict.objections {
             let lead = match objection.kind {
@@ -227,7 +235,7 @@ async fn list(
     wasm: &[u8],
     client: &Client,
 ) -> Result<Activation, Error> {
-    let name = super::module::inspect(file, wasm)?.metadata.name;
+    let name = code::inspect(file, wasm)?.metadata.name;
     let history = client.module_history(&name).await?;
     let before = history.last().map(|row| row.index);
     let is_new = settings.list(&name, wasm)?;

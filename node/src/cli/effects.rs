@@ -6,32 +6,19 @@
 use std::time::Duration;
 
 use balsa_client::Client;
-use balsa_engine::state_machine::View;
 use balsa_protocol::admin::effects_change::Kind;
 use balsa_protocol::admin::{EffectStatus, EffectsChange, EffectsRequest, EffectsResponse};
 use balsa_protocol::command::EffectState;
 use balsa_replica::effect_queues;
-use balsa_server::config::Config;
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use serde_json::json;
 
-use super::output::{BAD, PLAIN, WARNING, printable, time, to_json};
-use super::{Error, Exit, Session, Terminal};
+use crate::common::json::to_json;
+use crate::common::output::{BAD, PLAIN, WARNING, printable, time};
+use crate::common::{Error, Exit, Session, Terminal};
 
 /// A call may wait for an election.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// For `restore` and `recover`.
-pub(super) const PAUSED: &str = "\
-Effects are paused, because the old cluster may have sent some of those that wait.
-Check them with `balsa effects list`, and then run `balsa effects resume`.
-Timers that were due since then run again. Resuming holds their effects if the target could act
-twice (key_lifetime_ms, at_most_once). Then retry or drop each of `balsa effects list --state held`.";
-
-/// Whether a new cluster with this state has targets, for which its pause matters.
-pub(super) fn will_wait(view: &View, config: &Config) -> bool {
-    !(view.outboxes().is_empty() && config.targets.is_empty())
-}
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

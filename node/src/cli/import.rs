@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use balsa_tables::Condition;
-use balsa_tables::import::{self, Imported, Observer, Options, Style, Target};
-use serde_json::json;
+use balsa_tables::import::{self, Options, Style, Target};
 
-use super::progress::{Progress, Unit};
-use super::{Error, Exit, Session, Terminal};
+use crate::common::import::{Report, pair};
+use crate::common::{Error, Exit, Session};
 
 /// For one batch with its retries. An import should outlast an election.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -95,81 +94,8 @@ pub(super) async fn run(args: Args, session: &mut Session<'_>) -> Result<Exit, E
         only_checks: args.check,
         unaffected_by: args.unaffected_by,
     };
-    let mut report = Report { only_checks: args.check, ..Report::on(session.terminal) };
+    let mut report = Report::on(session.terminal);
+    report.only_checks = args.check;
     import::run(&target, &options, &mut report).await?;
     report.unprinted.map_or(Ok(Exit::Ok), Err)
-}
-
-pub(super) fn pair(text: &str) -> Result<(String, String), &'static str> {
-    text.split_once('=').map(|(name, value)| (name.into(), value.into())).ok_or("it has no =")
-}
-
-pub(super) struct Report<'a> {
-    terminal: &'a mut Terminal,
-    progress: Option<Progress>,
-    only_checks: bool,
-    /// A closed output does not stop an import.
-    unprinted: Option<Error>,
-}
-
-impl<'a> Report<'a> {
-    pub(super) fn on(terminal: &'a mut Terminal) -> Self {
-        Self { terminal, progress: None, only_checks: false, unprinted: None }
-    }
-}
-
-impl Observer for Report<'_> {
-    fn checking(&mut self) {
-        self.progress = Some(Progress::new("checked", Unit::Rows, None));
-    }
-
-    fn sending(&mut self, rows: u64) {
-        // The old bar goes before the new one is drawn.
-        self.progress = None;
-        self.progress = Some(Progress::new("imported", Unit::Rows, Some(rows)));
-    }
-
-    fn advance(&mut self, rows: usize) {
-        if let Some(progress) = &mut self.progress {
-            progress.add(rows, self.terminal);
-        }
-    }
-
-    fn note(&mut self, text: &str) {
-        match &self.progress {
-            Some(progress) => progress.above(|| self.terminal.note(text)),
-            None => self.terminal.note(text),
-        }
-    }
-
-    fn done(&mut self, file: &Imported) {
-        self.progress = None;
-        let Imported { table, rows, changed, unchanged, earlier, .. } = file;
-        let text = match earlier {
-            _ if self.only_checks => format!("{table}: {rows} checked"),
-            0 => format!("{table}: {changed} changed, {unchanged} unchanged"),
-            _ => {
-                format!("{table}: {changed} changed, {unchanged} unchanged, {earlier} sent earlier")
-            }
-        };
-        let printed = self.terminal.result(&json!(file), text).and_then(|()| self.terminal.flush());
-        self.unprinted = self.unprinted.take().or(printed.err());
-    }
-}
-
-impl From<import::Error> for Error {
-    fn from(error: import::Error) -> Self {
-        match error {
-            import::Error::Client(error) => Self::Client(error),
-            other => Self::Import(Box::new(other)),
-        }
-    }
-}
-
-pub(super) fn exit(error: &import::Error) -> Exit {
-    match error {
-        import::Error::Unmet(_) => Exit::No,
-        import::Error::Refused(_) => Exit::Rejected,
-        _ => Exit::Usage,
-    }
 }

@@ -5,25 +5,24 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-use balsa_client::{Client, Code, Read, Reply};
+use balsa_client::{Client, Code, Read};
 use balsa_protocol::ids::hex;
 use balsa_protocol::kvstore::put_request::Condition;
 use balsa_protocol::kvstore::{
-    DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse, Event, GetRequest,
-    GetResponse, KeepHistoryRequest, KeepHistoryResponse, ListRequest, ListResponse, PutRequest,
-    PutResponse, WatchRequest, WatchResponse,
+    DeleteRequest, DeleteResponse, Event, KeepHistoryRequest, KeepHistoryResponse, ListRequest,
+    ListResponse, PutRequest, PutResponse, WatchRequest, WatchResponse,
 };
 use balsa_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use bytes::Bytes;
 use prost::Message;
 
-use super::output::{escape, to_json};
-use super::{Error, Exit, STREAM_TIMEOUT, Session, Terminal, value};
+use crate::common::json::to_json;
+use crate::common::output::escape;
+use crate::common::query::{Freshness, WATCH_PAUSE};
+use crate::common::store::{PUT, decode, read};
+use crate::common::{Error, Exit, STREAM_TIMEOUT, Session, Terminal, value};
 
-const PUT: &str = "/kvstore.v1.KvStore/Put";
-const GET: &str = "/kvstore.v1.KvStore/Get";
 const DELETE: &str = "/kvstore.v1.KvStore/Delete";
-const DELETE_RANGE: &str = "/kvstore.v1.KvStore/DeleteRange";
 const LIST: &str = "/kvstore.v1.KvStore/List";
 const WATCH: &str = "/kvstore.v1.KvStore/Watch";
 const KEEP_HISTORY: &str = "/kvstore.v1.KvStore/KeepHistory";
@@ -31,8 +30,6 @@ const KEEP_HISTORY: &str = "/kvstore.v1.KvStore/KeepHistory";
 /// The size of a history that `watch` switches on.
 const HISTORY_CHANGES: u64 = 10_000;
 const HISTORY_MIB: u64 = 64;
-/// Before a stream is opened again.
-pub(super) const WATCH_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Put {
@@ -130,19 +127,6 @@ pub(super) struct Watch {
     /// Begin with the changes after this log index [default: the present one]
     #[arg(long, value_name = "INDEX")]
     after: Option<u64>,
-}
-
-#[derive(Debug, clap::Args)]
-pub(super) struct Freshness {
-    /// Read one node's present state, which may be behind; works without a leader
-    #[arg(long)]
-    stale: bool,
-}
-
-impl Freshness {
-    pub(super) fn read(&self) -> Read {
-        if self.stale { Read::Stale { min_index: 0 } } else { Read::Linearizable }
-    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -346,36 +330,4 @@ fn line(event: &Event) -> String {
         Some(value) => format!("{index}\tput\t{key}\t{}", escape(value)),
         None => format!("{index}\tdelete\t{key}"),
     }
-}
-
-pub(super) async fn read(
-    client: &Client,
-    key: Bytes,
-    freshness: Read,
-) -> Result<GetResponse, Error> {
-    decode(GET, client.query(GET, GetRequest { key }.encode_to_vec(), freshness).await?)
-}
-
-/// Returns the log index.
-pub(super) async fn write(client: &Client, key: Bytes, value: Bytes) -> Result<u64, Error> {
-    let request = PutRequest { key, value, ..PutRequest::default() };
-    let response: PutResponse = decode(PUT, client.command(PUT, request.encode_to_vec()).await?)?;
-    Ok(response.mod_index)
-}
-
-/// Deletes all keys that begin with `prefix`, as many at a time as the module does.
-pub(super) async fn remove_all(client: &Client, prefix: Bytes) -> Result<(), Error> {
-    let request = DeleteRangeRequest { prefix, ..DeleteRangeRequest::default() }.encode_to_vec();
-    loop {
-        let reply = client.command(DELETE_RANGE, request.clone()).await?;
-        let response: DeleteRangeResponse = decode(DELETE_RANGE, reply)?;
-        if !response.more {
-            return Ok(());
-        }
-    }
-}
-
-fn decode<M: Message + Default>(path: &str, reply: Reply) -> Result<M, Error> {
-    M::decode(reply.message)
-        .map_err(|source| balsa_client::Error::Undecodable { path: path.into(), source }.into())
 }

@@ -12,8 +12,9 @@ use clap::builder::NonEmptyStringValueParser;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 
-use super::output::{BAD, PLAIN, WARNING, printable, time, to_json};
-use super::{Error, Exit, Session, TIMEOUT, Terminal};
+use crate::common::json::to_json;
+use crate::common::output::{BAD, PLAIN, WARNING, printable, time};
+use crate::common::{Error, Exit, Session, TIMEOUT, Terminal};
 
 /// Between two attempts to follow a node.
 const PAUSE: Duration = Duration::from_secs(1);

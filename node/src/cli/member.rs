@@ -8,8 +8,9 @@ use balsa_protocol::admin::{ClusterMember, MemberChange, member_change::Kind};
 use balsa_protocol::ids::NodeId;
 use serde_json::json;
 
-use super::output::{BAD, GOOD, PLAIN, to_json};
-use super::{Error, Exit, Session};
+use crate::common::json::to_json;
+use crate::common::output::{BAD, GOOD, PLAIN};
+use crate::common::{Error, Exit, Session};
 
 /// A change may wait for an election, and for another change.
 const TIMEOUT: Duration = Duration::from_secs(30);

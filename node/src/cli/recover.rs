@@ -6,14 +6,14 @@
 use balsa_consensus::offline::recover::Survivor;
 use serde_json::json;
 
-use super::module::{engine, on_a_deep_stack};
-use super::restore::refuse_beside_others;
-use super::{Error, Exit, Terminal, effects, keep_private, serve};
+use crate::common::code::{engine, on_a_deep_stack};
+use crate::common::new_cluster::{PAUSED, refuse_beside_others, will_wait};
+use crate::common::{Error, Exit, Terminal, keep_private, node};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]
-    node: serve::Args,
+    node: node::Args,
     /// Do not ask
     #[arg(long)]
     yes: bool,
@@ -42,7 +42,7 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
         }
     }
     let (old, member) = (survivor.node.cluster_id, config.node.member.clone());
-    let look = |view: &_| effects::will_wait(view, &config);
+    let look = |view: &_| will_wait(view, &config);
     let (cluster_id, waits) =
         on_a_deep_stack(|| Ok::<_, Error>(survivor.recover(member, engine()?, look)?))?;
     terminal.result(
@@ -54,7 +54,7 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     )?;
     if waits {
         terminal.flush()?;
-        terminal.note(effects::PAUSED);
+        terminal.note(PAUSED);
     }
     Ok(Exit::Ok)
 }

@@ -5,22 +5,14 @@
 //! compiles the modules before anything takes its place.
 
 use balsa_archive::store::Place;
-use balsa_archive::{Archive, Backup, History, MAY_BE_OLD, Point, Replay};
+use balsa_archive::{Archive, Point};
 use balsa_consensus::offline::restore::{Draft, Restored};
-use balsa_consensus::raft::bootstrap::meet;
-use balsa_consensus::raft::peers::Peers;
-use balsa_consensus::raft::types::Member;
-use balsa_engine::state_machine::StateMachine;
-use balsa_protocol::ids::{NodeId, short};
-use balsa_server::config::Config;
-use balsa_server::files::tls_to_peers;
 use serde_json::json;
 
-use super::backup::place;
-use super::module::{engine, on_a_deep_stack};
-use super::output::time;
-use super::progress::Reading;
-use super::{Error, Exit, Terminal, effects, keep_private, serve, up};
+use crate::common::code::{engine, on_a_deep_stack};
+use crate::common::new_cluster::{PAUSED, refuse_beside_others, will_wait};
+use crate::common::origin::Origin;
+use crate::common::{Error, Exit, Terminal, keep_private, local, node, place};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -33,7 +25,7 @@ pub(super) struct Args {
     #[command(flatten)]
     decrypt: place::Decrypt,
     #[command(flatten)]
-    node: serve::Args,
+    node: node::Args,
     /// Even if nodes of a cluster answer at the configured addresses
     #[arg(long)]
     force: bool,
@@ -69,7 +61,7 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
                 "If the nodes' files have changed since, their modules replace these at the start.",
             );
         }
-        let waits = effects::will_wait(&draft.machine().reader().view(), &config);
+        let waits = will_wait(&draft.machine().reader().view(), &config);
         Ok::<_, Error>((from, draft.machine().progress().clone(), waits, draft.finish(member)?))
     })?;
     let Restored { cluster_id, index, log_begins_after, .. } = restored;
@@ -89,9 +81,9 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     )?;
     if waits {
         terminal.flush()?;
-        terminal.note(effects::PAUSED);
+        terminal.note(PAUSED);
     }
-    if let Some(own) = up::plan::data_dir_of(&config)
+    if let Some(own) = local::data_dir_of(&config)
         && own.canonicalize().ok() != dir.canonicalize().ok()
     {
         let own = own.display();
@@ -99,62 +91,4 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
             .note(&format!("warning: `balsa up` finds this state only if you move it to {own}"));
     }
     Ok(Exit::Ok)
-}
-
-/// Where the state comes from.
-pub(super) enum Origin<'a> {
-    Backup(Box<Backup>),
-    Archive(&'a Archive, &'a History, Option<Point>),
-}
-
-impl Origin<'_> {
-    /// Gives `machine` the state. Returns the id of its cluster.
-    pub(super) fn install(
-        self,
-        machine: &mut StateMachine,
-        terminal: &mut Terminal,
-    ) -> Result<String, Error> {
-        let (archive, history, until) = match self {
-            Self::Archive(archive, history, until) => (archive, history, until),
-            Self::Backup(backup) => {
-                let header = backup.header.clone();
-                if header.is_stale {
-                    terminal.note(&format!("warning: {MAY_BE_OLD}"));
-                }
-                backup.install(machine, &mut Reading::on(terminal))?;
-                return Ok(header.cluster_id);
-            }
-        };
-        terminal.note(&format!("history {history}"));
-        if archive.began_anew(history) {
-            terminal.note("warning: this cluster may be empty, or unrelated to those before it");
-        }
-        let verified =
-            Replay::begin(archive, history, until, until, machine, &mut Reading::on(terminal))?
-                .verified;
-        let (index, time) = (machine.progress().index(), time(machine.progress().time_ms));
-        terminal.note(&format!(
-            "replayed up to index {index} ({time}); digests verified up to index {verified}"
-        ));
-        for row in machine.reader().registry().rows() {
-            terminal.note(&format!("module {} {} {}", row.name, row.version, short(&row.hash)));
-        }
-        Ok(history.folder.cluster_id.clone())
-    }
-}
-
-/// Refuses if a node of a cluster runs at a configured address.
-pub(super) async fn refuse_beside_others(config: &Config) -> Result<(), Error> {
-    let cluster = &config.cluster;
-    let nodes = cluster.nodes.iter().chain([&config.node]).map(|node| &node.member);
-    let places: Vec<Member> = nodes.chain(&cluster.beyond).cloned().collect();
-    let peers = Peers::new(NodeId::default(), None, tls_to_peers(config)?);
-    match meet(&peers, &cluster.name, places.iter()).await.first() {
-        None => Ok(()),
-        Some(met) => Err(Error::ClusterRuns {
-            name: met.place.name.clone(),
-            addr: met.place.peer_addr.clone(),
-            cluster: met.cluster,
-        }),
-    }
 }

@@ -5,16 +5,15 @@
 //! reports problems with its files in `balsa status`.
 
 use std::fmt::Debug;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use balsa_consensus::start;
-use balsa_engine::guest_log::TARGET;
 use balsa_engine::platform;
-use balsa_server::config::{self, Config, LogFormat, Source};
+use balsa_server::config;
 use balsa_server::run::{self, Stop};
 use balsa_server::transport::descriptors;
 use balsa_telemetry::diagnostics::{self, EXIT_TIMEOUT, Queued};
@@ -25,63 +24,18 @@ use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, SubscriberExt};
-use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
-use super::config::load_to_run;
-use super::output::printable;
-use super::{Error, Exit};
-
-#[derive(Debug, Clone, clap::Args)]
-// clap names a group after each struct, and this one is a part of others of the same name.
-#[group(skip)]
-pub(super) struct Args {
-    /// The configuration, the same file for every node [default: the environment only]
-    #[arg(long, env = CONFIG, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// Which node this is, such as balsa-1 [default: the host's name]
-    #[arg(long, value_name = "NAME")]
-    name: Option<String>,
-    /// Where the node keeps its log and state
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
-}
-
-/// Names the configuration of this machine's node.
-const CONFIG: &str = "BALSA_CONFIG";
-
-impl Args {
-    /// Those of a node without arguments.
-    pub(super) fn of_environment() -> Self {
-        let config = std::env::var_os(CONFIG).filter(|path| !path.is_empty());
-        Self { config: config.map(Into::into), name: None, data_dir: None }
-    }
-
-    /// The node's configuration. Modules' files are not checked.
-    pub(super) fn configuration(&self) -> Result<Config, Error> {
-        Ok(self.source().load()?)
-    }
-
-    fn source(&self) -> Source {
-        Source {
-            path: self.config.clone(),
-            env: config::environment(),
-            name: self.name.clone(),
-            data_dir: self.data_dir.clone(),
-            host_name: config::host_name(),
-            memory_bytes: config::memory_bytes(),
-            cores: config::cores(),
-        }
-    }
-}
+use crate::common::log::lines;
+use crate::common::{Error, Exit, keep_private, local, node};
 
 /// Ends the process itself, once the node has ended.
-pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
-    super::up::die_with_parent();
-    super::keep_private();
+pub(super) async fn run(args: &node::Args) -> Result<Exit, Error> {
+    local::die_with_parent();
+    keep_private();
     reload_on_hangups();
-    let config = load_to_run(&args.source(), |config| vec![config.node.data_dir.clone()])?;
+    let config = node::load_to_run(&args.source(), |config| vec![config.node.data_dir.clone()])?;
     let writer = diagnostics::start(io::stderr(), |dropped| tracing::error!("{dropped}"))?;
     let level = start_log(&config.log);
     for warning in config.warnings() {
@@ -89,7 +43,7 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
     }
     balsa_telemetry::panics::count_panics();
     descriptors::raise_limit();
-    tokio::spawn(crate::return_free_memory());
+    tokio::spawn(return_free_memory());
     let set_level = move |level_of_file| {
         if let Err(error) = level.reload(targets(level_of_file)) {
             tracing::warn!(%error, "the log level cannot be changed");
@@ -116,6 +70,17 @@ pub(super) async fn run(args: &Args) -> Result<Exit, Error> {
     drop(writer);
     // Threads that still apply or write are not waited for: as after a crash, nothing is lost.
     std::process::exit(code)
+}
+
+/// Returns free memory to the system, once a second. The allocator does so only while threads
+/// allocate and free, so an idle node would keep the memory that it needed to start.
+async fn return_free_memory() {
+    // By default, it keeps free memory for four seconds, which would raise the peak.
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        mimalloc::collect(false);
+    }
 }
 
 /// Replaces this process with a new run of the same command, under the same process id. For the
@@ -163,42 +128,6 @@ impl<S: Subscriber> Layer<S> for RefusedAuthority {
     }
 }
 
-/// One line for each event, whatever its message holds.
-pub(super) fn lines<S, W>(format: LogFormat, writer: fn() -> W) -> Box<dyn Layer<S> + Send + Sync>
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    W: Write + 'static,
-{
-    let lines =
-        tracing_subscriber::fmt::layer().with_writer(move || Line(writer())).with_ansi(false);
-    match format {
-        LogFormat::Text => lines.with_target(false).boxed(),
-        LogFormat::Json => lines.json().boxed(),
-    }
-}
-
-/// Runs `work`, and writes what modules log to standard error, as a node does.
-pub(super) fn logged<T>(work: impl FnOnce() -> T) -> T {
-    let targets = Targets::new().with_target(TARGET, LevelFilter::INFO);
-    let lines = lines(LogFormat::Text, io::stderr).with_filter(targets);
-    tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), work)
-}
-
-/// Writes each event, which comes in one piece, without control characters.
-struct Line<W>(W);
-
-impl<W: Write> Write for Line<W> {
-    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(event);
-        let line = format!("{}\n", printable(text.trim_end_matches('\n')));
-        self.0.write_all(line.as_bytes()).map(|()| event.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
-}
-
 /// The most that openraft logs, unless the level is DEBUG or TRACE. It logs each of its steps at
 /// INFO, and each attempt to reach a lost peer; the node itself logs once when a peer is lost and
 /// once when it returns. `openraft::raft` logs every call to a fenced node with its contents.
@@ -212,7 +141,7 @@ const OPENRAFT: [(&str, LevelFilter); 6] = [
 ];
 
 fn targets(level: tracing::Level) -> Targets {
-    let is_dev = std::env::var_os(super::dev::SHOWS_EFFECTS).is_some();
+    let is_dev = std::env::var_os(local::SHOWS_EFFECTS).is_some();
     let contents = if is_dev { LevelFilter::DEBUG } else { LevelFilter::OFF };
     let targets = Targets::new().with_default(level).with_target(effects::CONTENTS, contents);
     // Its details have whole URLs and headers, with their secrets.
@@ -251,46 +180,4 @@ fn stops() -> mpsc::Receiver<Stop> {
         }
     });
     stops
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::LazyLock;
-
-    use parking_lot::Mutex;
-
-    use super::*;
-
-    static WRITTEN: LazyLock<Mutex<Vec<u8>>> = LazyLock::new(Mutex::default);
-
-    struct Kept;
-
-    impl Write for Kept {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            WRITTEN.lock().write(bytes)
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    #[test]
-    fn a_message_cannot_begin_a_line_of_the_log_nor_control_a_terminal() {
-        let hostile = "low\n2026-01-01T00:00:00Z ERROR forged\r\x1b[2J\u{9b}2J\x7f";
-        for format in [LogFormat::Text, LogFormat::Json] {
-            let registry = tracing_subscriber::registry().with(lines(format, || Kept));
-            tracing::subscriber::with_default(
-                registry,
-                || tracing::warn!(peer = %hostile, "{hostile}"),
-            );
-            let written = String::from_utf8(std::mem::take(&mut *WRITTEN.lock())).unwrap();
-            let line = written.strip_suffix('\n').unwrap();
-            assert!(!line.contains(char::is_control), "{line:?}");
-            if format == LogFormat::Json {
-                let event: serde_json::Value = serde_json::from_str(line).unwrap();
-                assert_eq!(event["fields"]["message"], hostile);
-            }
-        }
-    }
 }

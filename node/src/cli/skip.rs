@@ -10,8 +10,8 @@ use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::EntryHash;
 use serde_json::json;
 
-use super::module::engine;
-use super::{Error, Exit, Terminal, keep_private, serve};
+use crate::common::code::engine;
+use crate::common::{Error, Exit, Terminal, keep_private, node};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -20,7 +20,7 @@ pub(super) struct Args {
     #[arg(value_name = "INDEX[:HASH]", value_parser = parse)]
     entry: Option<(u64, Option<EntryHash>)>,
     #[command(flatten)]
-    node: serve::Args,
+    node: node::Args,
 }
 
 fn parse(text: &str) -> Result<(u64, Option<EntryHash>), &'static str> {

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use balsa_protocol::admin::{
-    ArchiveStatus, Change, ModuleStatus, NodeStatus, StatusResponse, TargetStatus, Task,
-};
+use balsa_protocol::admin::{ArchiveStatus, Change, NodeStatus, StatusResponse, TargetStatus};
 use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::limits::UNKNOWN_EFFECTS_MAX;
 
-use super::output::{BAD, GOOD, PLAIN, printable, time, to_json};
-use super::{Error, Exit, Session};
+use crate::common::json::to_json;
+use crate::common::output::{BAD, GOOD, PLAIN, printable, time};
+use crate::common::{Error, Exit, Session, describe};
 
 const HEADER: [&str; 11] = [
     "NAME",
@@ -50,7 +49,7 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
         terminal.line(format!("module {name} {} (by {wanted_by}): {stage}", short(hash)))?;
     }
     for task in &status.tasks {
-        terminal.line(format!("module {}: {}", task.module, describe_task(task)))?;
+        terminal.line(format!("module {}: {}", task.module, describe::task(task)))?;
     }
     let paused = if status.effects_paused { " (paused)" } else { "" };
     for TargetStatus { name, waiting, held, failed, unknown, .. } in &status.targets {
@@ -120,29 +119,8 @@ fn row(node: &NodeStatus) -> Vec<String> {
         known(node.committed_index.to_string()),
         known(node.applied_index.to_string()),
         known(node.lag.to_string()),
-        known(node.modules.iter().map(describe).collect::<Vec<_>>().join(", ")),
+        known(node.modules.iter().map(describe::module).collect::<Vec<_>>().join(", ")),
         known(format!("{}@{}", short(&node.digest), node.digest_index)),
         node.client_addr.clone(),
     ]
-}
-
-/// `counter 0.2.0 8f1d5a0c2b3e`, with the use of its quota if it has one.
-pub(super) fn describe(module: &ModuleStatus) -> String {
-    let ModuleStatus { name, version, hash, max_bytes, state_bytes, counting, .. } = module;
-    let title = format!("{name} {version} {}", short(hash));
-    let at_least = if *counting { "at least " } else { "" };
-    match max_bytes {
-        0 => title,
-        _ => format!("{title} ({at_least}{} of {})", mib(*state_bytes), mib(*max_bytes)),
-    }
-}
-
-/// What a module does by itself, in one line.
-pub(super) fn describe_task(Task { text, detail, .. }: &Task) -> String {
-    let colon = if detail.is_empty() { "" } else { ": " };
-    printable(&format!("{text}{colon}{detail}")).into_owned()
-}
-
-pub(super) fn mib(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }

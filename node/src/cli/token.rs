@@ -4,7 +4,7 @@ use balsa_protocol::ids::hex;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
-use super::{Error, Exit, Terminal};
+use crate::common::{Error, Exit, Terminal};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

@@ -1,206 +1,39 @@
 //! `balsa up`: a cluster in one terminal, for development and for a first look.
-//!
-//! Each node is a process, `balsa serve`, so that it can be killed like a real one. A node that
-//! dies is restarted. The cluster's directory holds everything:
-//!
-//! ```text
-//! .balsa/
-//!   balsa.toml     written by the first `up`, then yours to edit (unless --config names another)
-//!   tls/           a CA and the nodes' certificate, so that other users cannot pose as a node
-//!   balsa-0/ ...   the nodes' data; the next `up` continues with it
-//!   endpoints      host:port of each node while the cluster runs; clients find it here
-//!   sockets        unix:/path of each node, for operators
-//!   lock           locked while `up` runs
-//! ```
 
-mod child;
-mod log;
-pub(super) mod modules;
-pub(super) mod plan;
-mod targets;
+use balsa_client::endpoint::LOCAL_DIRECTORY;
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use crate::common::local::{self, Plan, Runner};
+use crate::common::{Error, Exit, Session, check};
 
-use balsa_server::config;
-use balsa_telemetry::diagnostics::{self, EXIT_TIMEOUT, Queued};
-pub(super) use child::die_with_parent;
-use futures::future::select_all;
-pub(super) use log::Log;
-pub(super) use targets::Target;
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
-
-use super::{Credentials, Error, Exit, Session, check, console, dev, health};
-use plan::{Plan, local};
-
-/// The directory for certificates, in that of the cluster.
-pub(super) const TLS_DIRECTORY: &str = "tls";
-
-/// A node transfers leadership, answers its calls and writes a checkpoint.
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// For all modules to be compiled and activated.
-const MODULES_TIMEOUT: Duration = Duration::from_secs(120);
-/// Between two requests to a node that is not ready.
-const READY_INTERVAL: Duration = Duration::from_millis(50);
-/// Between two lines about it.
-const WAITING_INTERVAL: Duration = Duration::from_secs(10);
-
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Number of nodes; another number than before adds or removes members [default: 3]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
-    pub(super) nodes: Option<u16>,
-    /// Use this configuration instead of the directory's own
-    #[arg(long, value_name = "FILE")]
-    pub(super) config: Option<PathBuf>,
-    /// Client port of the first node in a new cluster; the others follow [default: 6000, or 6100
-    /// for a single node]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=64_000))]
-    pub(super) port: Option<u16>,
-    /// Serve this module in a new cluster, instead of the key/value store: the name of one that is
-    /// installed with Balsa, or a file. Can be repeated
-    #[arg(long = "module", value_name = "NAME|FILE", conflicts_with = "config")]
-    pub(super) modules: Vec<PathBuf>,
-    /// Whether they are added to the key/value store, and to a configuration that lacks them.
-    #[arg(skip)]
-    pub(super) adds_modules: bool,
-    /// Let all modules send effects to this URL, under this name. Can be repeated
-    #[arg(long = "target", value_name = "NAME=URL", conflicts_with = "config")]
-    pub(super) targets: Vec<Target>,
-    /// Start with an empty state
-    #[arg(long)]
-    pub(super) fresh: bool,
-    /// Do not restart a node that dies
-    #[arg(long)]
-    pub(super) no_restart: bool,
+    #[command(flatten)]
+    cluster: local::Args,
     /// Run `balsa check` when the cluster is ready
     #[arg(long)]
-    pub(super) check: bool,
+    check: bool,
     /// Stop after that check, with its exit code
     #[arg(long, requires = "check")]
-    pub(super) once: bool,
+    once: bool,
 }
 
-/// Runs a cluster in `dir`, and `balsa dev` for a `project` beside it, until a signal comes or no
-/// node is left.
-pub(super) async fn run(
-    args: &Args,
-    dir: &Path,
-    project: Option<&Path>,
-    session: &mut Session<'_>,
-) -> Result<Exit, Error> {
-    let mut plan = Plan::new(args, dir)?;
-    if let Some(settings) = project.map(dev::Settings::of).transpose()?.flatten() {
-        plan.config = settings.apply()?;
-    }
-    die_with_parent();
-    let name = if project.is_some() { "dev" } else { "up" };
-    let log = Log::new(Queued, name);
-    let (sink, own) = (anstream::AutoStream::auto(std::io::stderr()), log.clone());
-    let _writer = diagnostics::start(sink, move |dropped| own.say(dropped))?;
-    log.say(&format!("starting with {}", plan.config.display()));
-    let mut signals = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()]
-        .map(|kind| signal(kind).expect("these signals can be caught"));
-    let (stop, mut nodes) = (CancellationToken::new(), JoinSet::new());
-    for (at, node) in plan.nodes.iter().enumerate() {
-        let log = log.of_node(&node.name, at);
-        let restart = !args.no_restart;
-        let mut command = plan.serve(node);
-        if project.is_some() {
-            command.env(dev::SHOWS_EFFECTS, "1").env(config::LOCAL_PAGES, "1");
-        }
-        let pid_file = Some(dir.join(format!("{}.pid", node.name)));
-        nodes.spawn(child::supervise(command, pid_file, restart, STOP_TIMEOUT, log, stop.clone()));
-    }
-    // The cluster's own clients find it by its directory.
-    session.global.local_dir = Some(dir.to_owned());
-    session.global.endpoints.clear();
-    session.global.peers.clear();
-    session.global.socket = None;
-    session.global.credentials = Credentials::default();
-    let ended = tokio::select! {
-        ended = serve(&plan, args, project, &log, session) => ended,
-        exit = none_left(&mut nodes) => Ok(exit),
-        () = signalled(&mut signals) => Ok(Exit::Ok),
-    };
-    plan.remove_endpoints();
-    stop.cancel();
-    log.say("stopping; a second signal kills the nodes");
-    tokio::select! {
-        _ = none_left(&mut nodes) => {}
-        () = signalled(&mut signals) => nodes.shutdown().await,
-    }
-    ended
-}
+pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
+    let dir = session.global.local_dir.clone().unwrap_or_else(|| LOCAL_DIRECTORY.into());
+    let plan = Plan::new(&args.cluster, &dir)?;
 
-/// Waits for the nodes, and checks them if asked to.
-async fn serve(
-    plan: &Plan,
-    args: &Args,
-    project: Option<&Path>,
-    log: &Log,
-    session: &mut Session<'_>,
-) -> Result<Exit, Error> {
-    ready(plan, log).await;
-    if let Err(error) = plan.write_endpoints() {
-        log.say(&format!("cannot write the nodes' addresses: {error}; clients need --endpoints"));
-    }
-    // A node is ready with its first module.
-    if plan.modules.len() > 1 {
-        let settled = timeout(MODULES_TIMEOUT, modules::settled(&plan.modules, session)).await;
-        if settled.is_err() {
-            log.say("some modules are not active yet; `balsa module list` says why");
-        }
-    }
-    if args.check {
-        let checked = check::run(&check::Args::default(), session).await;
-        if args.once {
-            return checked;
-        }
-        if let Err(error) = checked {
-            log.say(&error.to_string());
-        }
-    }
-    let link = console::link(None, session).await.ok();
-    // Earlier lines must not come after it.
-    let _ = tokio::task::spawn_blocking(|| diagnostics::flush(EXIT_TIMEOUT)).await;
-    session.terminal.line(plan.welcome(link.as_deref()))?;
-    session.terminal.flush()?;
-    match project {
-        Some(project) => dev::follow(project, &plan.url(), log, session).await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn ready(plan: &Plan, log: &Log) {
-    let mut next = Instant::now() + WAITING_INTERVAL;
-    for node in &plan.nodes {
-        while let Err(reason) = health::ready(&local(node.http_addr).to_string()).await {
-            if Instant::now() > next {
-                log.say(&format!("waiting for {}: {reason}", node.name));
-                next += WAITING_INTERVAL;
+    local::run(&plan, Runner::Up, session, async |log, session| {
+        if args.check {
+            let checked = check::run(&check::Options::default(), session).await;
+            if args.once {
+                return checked;
             }
-            sleep(READY_INTERVAL).await;
+            if let Err(error) = checked {
+                log.say(&error.to_string());
+            }
         }
-    }
-}
 
-/// Waits until no node runs or can be restarted, or one refuses its configuration, as all would.
-async fn none_left(nodes: &mut JoinSet<u8>) -> Exit {
-    while let Some(ended) = nodes.join_next().await {
-        if ended.is_ok_and(|code| code == config::EXIT_CODE) {
-            return Exit::Usage;
-        }
-    }
-    Exit::No
+        local::welcome(&plan, session).await?;
+        std::future::pending().await
+    })
+    .await
 }
-
-async fn signalled(signals: &mut [Signal]) {
-    select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
-}
-
-#[cfg(test)]
-mod tests;

@@ -6,7 +6,7 @@ use balsa_server::password::{BYTES_MAX, PasswordHash};
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
-use super::{Error, Exit, Terminal};
+use crate::common::{Error, Exit, Terminal};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

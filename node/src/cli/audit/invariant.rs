@@ -7,9 +7,9 @@ use balsa_history::{Culprit, Search, Span, Survey, Verdict};
 use serde_json::{Value, json};
 
 use super::{Args, discarded, explain};
-use crate::cli::module::{engine, load, read};
-use crate::cli::progress::Reading;
-use crate::cli::{Error, Exit, Terminal};
+use crate::common::code::{engine, load, read};
+use crate::common::progress::Reading;
+use crate::common::{Error, Exit, Terminal};
 
 pub(super) fn run(
     archive: &Archive,

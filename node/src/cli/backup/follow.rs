@@ -14,9 +14,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::Args;
-use super::source::Nodes;
-use crate::cli::output::time;
-use crate::cli::{Error, Exit, Session, TIMEOUT, file_error};
+use crate::common::output::time;
+use crate::common::source::Nodes;
+use crate::common::{Error, Exit, Session, TIMEOUT, file_error};
 
 const LOCK: &str = ".balsa-lock";
 /// Operators alert if the newest file in a directory, or in its copy, is older than a minute.

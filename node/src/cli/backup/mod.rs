@@ -2,9 +2,7 @@
 //! goes on serving.
 
 mod follow;
-pub(super) mod place;
 mod sink;
-pub(super) mod source;
 mod target;
 mod verify;
 
@@ -24,10 +22,10 @@ use serde_json::json;
 
 use self::sink::Sink;
 use self::target::Target;
-use super::module::{engine, on_a_deep_stack};
-use super::output::time;
-use super::progress::{Progress, Unit};
-use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
+use crate::common::code::{engine, on_a_deep_stack};
+use crate::common::output::time;
+use crate::common::progress::{Progress, Unit};
+use crate::common::{Error, Exit, Session, TIMEOUT, Terminal, blocking, keep_private, place};
 
 // `verify` is no subcommand, because scripts can have a file of that name, or `help`.
 #[derive(Debug, clap::Args)]
@@ -158,10 +156,6 @@ async fn of_running(
         writer = blocking(move || writer.write(&chunk.data).map(|()| writer)).await?;
     }
     Ok(writer)
-}
-
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.expect("it does not panic")
 }
 
 /// The node that has applied the most, of those that answer soon and are not fenced.

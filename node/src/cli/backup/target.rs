@@ -14,7 +14,7 @@ use balsa_engine::clock::wall_clock_ms;
 use tempfile::{NamedTempFile, TempDir, TempPath};
 
 use super::sink::{Output, Sink};
-use crate::cli::{Error, file_error};
+use crate::common::{Error, file_error};
 
 pub(super) struct Target {
     /// Of others than plain files, only for messages.

@@ -9,11 +9,11 @@ use balsa_engine::clock::wall_clock_ms;
 use balsa_protocol::ids::hex;
 use serde_json::{Value, json};
 
-use super::{Args, place};
-use crate::cli::module::{engine, on_a_deep_stack};
-use crate::cli::output::{BAD, WARNING, time};
-use crate::cli::progress::Reading;
-use crate::cli::{Error, Exit, Terminal, file_error};
+use super::Args;
+use crate::common::code::{engine, on_a_deep_stack};
+use crate::common::output::{BAD, WARNING, time};
+use crate::common::progress::Reading;
+use crate::common::{Error, Exit, Terminal, file_error, place};
 
 /// An archive that ends longer ago gets a warning. Even an idle cluster extends it twice a minute.
 const STALLED: Duration = Duration::from_secs(600);

@@ -7,8 +7,8 @@ use balsa_client::load::{Answer, Latencies, Load};
 use serde_json::{Value, json};
 
 use super::Args;
-use crate::cli::output::BAD;
-use crate::cli::{Error, Terminal};
+use crate::common::output::BAD;
+use crate::common::{Error, Terminal};
 
 pub(super) struct Report<'a> {
     args: &'a Args,

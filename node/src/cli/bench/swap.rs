@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use super::Error;
 use super::report::round;
-use crate::cli::module::{push, read_file};
-use crate::cli::{STREAM_TIMEOUT, Session};
+use crate::common::code::read_file;
+use crate::common::{STREAM_TIMEOUT, Session, push};
 
 /// With less fuel, the time of a migration cannot be told from the rest of the swap.
 const FUEL_MIN: u64 = 10_000_000;
@@ -62,7 +62,7 @@ impl Swap {
         file: &Path,
         duration: Duration,
         session: &mut Session<'_>,
-    ) -> Result<Self, crate::cli::Error> {
+    ) -> Result<Self, crate::common::Error> {
         let (wasm, pushed_by) = (read_file(file, session.terminal)?.into(), "balsa bench".into());
         let request = ModulePushRequest { wasm, pushed_by, ..ModulePushRequest::default() };
         let operator = session.operator(duration.min(STREAM_TIMEOUT)).await?;

@@ -9,8 +9,8 @@ use prost_reflect::MethodDescriptor;
 use serde_json::json;
 
 use super::{Args, decode, encode, is_query, name};
-use crate::cli::kv::WATCH_PAUSE;
-use crate::cli::{Error, STREAM_TIMEOUT, Session, Terminal};
+use crate::common::query::WATCH_PAUSE;
+use crate::common::{Error, STREAM_TIMEOUT, Session, Terminal};
 
 /// What the next stream continues with.
 struct Watch<'a> {

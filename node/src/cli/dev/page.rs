@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::process::Command;
 use tokio::sync::watch;
 
-use crate::cli::up::Log;
+use crate::common::local::Log;
 
 /// Tokens by the names of their users.
 pub(super) type Tokens = BTreeMap<String, String>;

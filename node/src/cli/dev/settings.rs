@@ -24,7 +24,7 @@ use balsa_server::config::{self, Source};
 use toml::{Table, Value, toml};
 
 use super::page::Tokens;
-use crate::cli::{Error, file_error};
+use crate::common::{Error, file_error};
 
 pub(super) const FILE: &str = "balsa.dev.toml";
 pub(super) const OWN: &str = "balsa.toml";
@@ -37,7 +37,7 @@ const STORE: &str = "listed/kvstore.wasm";
 const SECTIONS: [&str; 7] = ["allow", "issuer", "limits", "rate", "target", "web", "webhook"];
 
 #[derive(Debug)]
-pub(crate) struct Settings {
+pub(super) struct Settings {
     file: PathBuf,
     /// That of the node.
     dir: PathBuf,
@@ -48,7 +48,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// `None` for a project that has never had the file. Creates the tokens of new users.
-    pub(crate) fn of(project: &Path) -> Result<Option<Self>, Error> {
+    pub(super) fn of(project: &Path) -> Result<Option<Self>, Error> {
         let file = project.join(FILE);
         let dir = project.join(DEV_DIRECTORY);
         if !file.exists() && !is_merged(&dir) {
@@ -75,7 +75,7 @@ impl Settings {
     }
 
     /// Writes the node's configuration, if it is valid, and returns its path.
-    pub(crate) fn apply(&self) -> Result<PathBuf, Error> {
+    pub(super) fn apply(&self) -> Result<PathBuf, Error> {
         let text = self.merged(read(&self.dir.join(LISTED))?)?;
         self.update(MERGED, text.as_bytes())?;
         Ok(self.dir.join(MERGED))

@@ -9,10 +9,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::Args;
-use crate::cli::backup::source::Nodes;
-use crate::cli::module::{engine, on_a_deep_stack};
-use crate::cli::output::time;
-use crate::cli::{Error, Exit, Session, TIMEOUT};
+use crate::common::code::{engine, on_a_deep_stack};
+use crate::common::output::time;
+use crate::common::source::Nodes;
+use crate::common::{Error, Exit, Session, TIMEOUT};
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let format = match args.format.as_deref() {

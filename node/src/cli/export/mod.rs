@@ -17,14 +17,13 @@ use balsa_tables::manifest::Manifest;
 use balsa_tables::sql::Dialect;
 use balsa_tables::{Condition, Selection};
 
-use super::backup::{blocking, place};
-use super::module::settings::{self, Settings};
-use super::module::{engine, load_code, on_a_deep_stack};
-use super::output::{PLAIN, time};
-use super::progress::{Progress, Reading, Unit};
-use super::restore::Origin;
-use super::serve::logged;
-use super::{Error, Exit, Session, TIMEOUT, Terminal, keep_private};
+use crate::common::code::{engine, load_code, on_a_deep_stack};
+use crate::common::log::logged;
+use crate::common::origin::Origin;
+use crate::common::output::{PLAIN, time};
+use crate::common::progress::{Progress, Reading, Unit};
+use crate::common::settings::{self, Settings};
+use crate::common::{Error, Exit, Session, TIMEOUT, Terminal, blocking, keep_private, place};
 
 const NEEDS_SETTINGS: &str = "its migrations may depend on its settings; add the `config` with \
     which they have run in the cluster, as in --settings '{\"rate\":4}', or --settings '{}' for none";

@@ -14,7 +14,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, timeout_at};
 
 use super::signals::Signals;
-use crate::cli::{Error, Exit, Terminal};
+use crate::common::{Error, Exit, Terminal};
 
 /// The pipe to a guard. Dropping it kills the group.
 pub(super) struct Guard {

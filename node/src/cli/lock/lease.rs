@@ -12,7 +12,7 @@ use balsa_engine::platform;
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::cli::{Error, Terminal};
+use crate::common::{Error, Terminal};
 
 const ACQUIRE: &str = "/lock.v1.Lock/Acquire";
 const RENEW: &str = "/lock.v1.Lock/Renew";

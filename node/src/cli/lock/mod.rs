@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Error, Exit, Session, file_error};
+use crate::common::{Error, Exit, Session, file_error};
 use group::Group;
 use guard::Guard;
 use lease::{Lease, Lock};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use balsa_project::{build, shown};
 use serde_json::json;
 
-use crate::cli::{Error, Exit, Terminal};
+use crate::common::{Error, Exit, Terminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -9,18 +9,20 @@
 use std::path::{Path, PathBuf};
 
 use balsa_engine::inspect::Change;
-use balsa_engine::wasm::{Engine, Method, MethodKind, Module, Needs};
+use balsa_engine::wasm::{Method, MethodKind, Needs};
 use balsa_history::refused;
-use balsa_project::{overflow_warning_around, validation};
+use balsa_project::overflow_warning_around;
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::ids::ModuleHash;
-use balsa_server::api::{RestPaths, problems_of_options};
+use balsa_server::api::RestPaths;
 use serde_json::json;
 
+use super::collections;
 use super::verdict::{Compared, Overrides};
-use super::{collections, engine, load, push, read};
-use crate::cli::output::BAD;
-use crate::cli::{Error, Exit, Session, Terminal};
+use super::warnings::warnings;
+use crate::common::code::{self, engine, load, older, read};
+use crate::common::output::BAD;
+use crate::common::{Error, Exit, Session, Terminal, push};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -39,7 +41,7 @@ pub(crate) struct Args {
 
 pub(super) fn inspect(path: &Path, terminal: &mut Terminal) -> Result<Exit, Error> {
     let wasm = read(path, terminal)?;
-    let module = super::inspect(path, &wasm)?;
+    let module = code::inspect(path, &wasm)?;
     let (metadata, hash) = (&module.metadata, ModuleHash::of(&wasm).to_string());
     let declaration = metadata.declared().and_then(Result::ok);
     let handlers = metadata.handler_names();
@@ -155,30 +157,4 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         terminal.verdict(ok)?;
     }
     Ok(if ok { Exit::Ok } else { Exit::No })
-}
-
-/// Loads a version that was active before, which may exceed today's limits for new modules.
-pub(crate) fn older(engine: &Engine, wasm: &[u8]) -> Result<Module, Error> {
-    Module::load(engine, wasm)
-        .map_err(|why| Error::Module { name: "the other version".into(), why: why.into() })
-}
-
-/// What the author may not have meant: commands that sound like queries, REST rules that cannot
-/// work, and validation rules.
-pub(super) fn warnings(module: &Module) -> Vec<String> {
-    let commands = module.methods().iter().filter(|method| method.kind == MethodKind::Command);
-    let suspects = commands.filter(|method| {
-        let name = method.path.rsplit('/').next().unwrap_or_default();
-        name.starts_with("Get") || name.starts_with("List")
-    });
-    let warn = |path: &str| {
-        let path = path.trim_start_matches('/');
-        format!(
-            "{path} is a command; if it only reads, add to its rpc in the .proto: \
-             option idempotency_level = NO_SIDE_EFFECTS;"
-        )
-    };
-    let problems = RestPaths::of(module).problems.into_iter().chain(problems_of_options(module));
-    let problems = problems.chain(validation::warning_of_module(module.methods()));
-    suspects.map(|method| warn(&method.path)).chain(problems).collect()
 }

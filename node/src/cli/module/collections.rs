@@ -4,8 +4,8 @@ use balsa_engine::inspect::typed_keys::kind_name;
 use balsa_sdk::abi::{Collection, Declaration};
 use serde_json::{Value, json};
 
-use crate::cli::output::printable;
-use crate::cli::{Error, Terminal};
+use crate::common::output::printable;
+use crate::common::{Error, Terminal};
 
 pub(super) fn to_json(declaration: &Declaration) -> Value {
     let json = |it: &Collection| {

@@ -16,12 +16,11 @@ use balsa_host::Code;
 use self::report::Report;
 use super::rehearsal::{compare, origin};
 use super::verdict::Overrides;
-use super::{engine, load_code, on_a_deep_stack};
-use crate::cli::backup::place;
-use crate::cli::output::time;
-use crate::cli::progress::Reading;
-use crate::cli::serve::logged;
-use crate::cli::{Error, Exit, Terminal};
+use crate::common::code::{engine, load_code, on_a_deep_stack};
+use crate::common::log::logged;
+use crate::common::output::time;
+use crate::common::progress::Reading;
+use crate::common::{Error, Exit, Terminal, place};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -3,8 +3,8 @@
 use balsa_tables::import::{Change, Correction, Style, Target};
 use serde_json::json;
 
-use crate::cli::import::{Report, pair};
-use crate::cli::{Error, Exit, Session, TIMEOUT};
+use crate::common::import::{Report, pair};
+use crate::common::{Error, Exit, Session, TIMEOUT};
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]

@@ -16,10 +16,9 @@ use balsa_archive::store::Place;
 use balsa_fuzz::{Failure, Search, Tally, shrink};
 use balsa_host::Host;
 
-use super::on_a_deep_stack;
-use super::settings::{self, Settings};
-use crate::cli::backup::place;
-use crate::cli::{Error, Exit, Terminal};
+use crate::common::code::on_a_deep_stack;
+use crate::common::settings::{self, Settings};
+use crate::common::{Error, Exit, Terminal, place};
 use report::{Found, Report};
 use stage::Stage;
 use watch::Watch;

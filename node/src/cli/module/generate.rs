@@ -6,7 +6,7 @@ use balsa_project::generate::Code;
 use balsa_project::validation;
 use serde_json::json;
 
-use crate::cli::{Error, Exit, Terminal};
+use crate::common::{Error, Exit, Terminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -11,10 +11,10 @@ use balsa_protocol::command::{Activation, Source};
 use balsa_protocol::ids::short;
 use serde_json::{Value, json};
 
-use super::{is_refused, outcome, title};
-use crate::cli::output::{BAD, GOOD, PLAIN, WARNING, time, to_json};
-use crate::cli::status::{describe, describe_task};
-use crate::cli::{Error, Exit, Session, Terminal};
+use crate::common::json::to_json;
+use crate::common::output::{BAD, GOOD, PLAIN, WARNING, time};
+use crate::common::push::{is_refused, outcome, title};
+use crate::common::{Error, Exit, Session, Terminal, describe};
 
 pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
     let client = session.observer().await?;
@@ -85,7 +85,7 @@ impl<'a> Module<'a> {
     fn print(&self, terminal: &mut Terminal) -> Result<(), Error> {
         match self.active {
             Some(active) => {
-                let (module, index) = (describe(active), active.generation);
+                let (module, index) = (describe::module(active), active.generation);
                 terminal.styled(GOOD, format!("{module}: active since index {index}"))?;
             }
             None if self.has_state => {
@@ -95,7 +95,7 @@ impl<'a> Module<'a> {
         }
         for task in &self.tasks {
             let style = if task.stalled { BAD } else { PLAIN };
-            terminal.styled(style, format!("  {}", describe_task(task)))?;
+            terminal.styled(style, format!("  {}", describe::task(task)))?;
         }
         for (hash, nodes) in &self.desired {
             terminal.line(format!("  desired: {} on {}", short(hash), nodes.join(", ")))?;

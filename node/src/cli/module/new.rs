@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use balsa_project::new::{self, Template};
 use serde_json::json;
 
-use crate::cli::{Error, Exit, Terminal, no_global_dir};
+use crate::common::{Error, Exit, Terminal, no_global_dir};
 
 #[derive(Debug, clap::Args)]
 #[command(arg = no_global_dir())]

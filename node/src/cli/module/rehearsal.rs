@@ -11,10 +11,10 @@ use balsa_history::ChangedRows;
 use balsa_protocol::command as pb;
 use balsa_protocol::ids::ModuleHash;
 
-use super::check;
 use super::verdict::{Compared, Overrides};
-use crate::cli::output::{escape, time};
-use crate::cli::{Error, Terminal};
+use crate::common::code::older;
+use crate::common::output::{escape, time};
+use crate::common::{Error, Terminal};
 
 /// Characters of a value that are shown.
 const VALUE_SHOWN: usize = 60;
@@ -32,7 +32,7 @@ pub(super) fn compare(
         let hash = ModuleHash::try_from(&row.hash[..]).ok();
         let wasm = hash.map(|hash| view.wasm(hash)).transpose()?.flatten();
         let wasm = wasm.ok_or_else(|| balsa_archive::Error::NotABackup(backup.to_string()))?;
-        check::older(engine, &wasm)
+        older(engine, &wasm)
     };
     let old = view.registry().row(name).filter(|_| !allowed.all).map(load).transpose()?;
     let (old, view) = (old.as_ref(), Some(view));

@@ -8,9 +8,9 @@ use balsa_protocol::ids::{ModuleHash, short};
 use serde_json::json;
 
 use super::verdict::{Overrides, to_json};
-use super::{push, title};
-use crate::cli::output::BAD;
-use crate::cli::{Error, Exit, Session, Terminal};
+use crate::common::output::BAD;
+use crate::common::push::{self, title};
+use crate::common::{Error, Exit, Session, Terminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

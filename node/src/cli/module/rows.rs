@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use balsa_protocol::admin::{Row, RowPart, RowsRequest};
+use balsa_protocol::admin::{Row, RowsRequest};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::cli::output::escape;
-use crate::cli::{Error, Exit, Session, TIMEOUT};
+use crate::common::output::escape;
+use crate::common::{Error, Exit, Session, TIMEOUT, describe};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -44,7 +44,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
             }
             let raw = Row { key: row.key.clone(), value: row.value.clone(), ..Row::default() };
             let row = if args.raw { &raw } else { row };
-            terminal.line(if terminal.is_json() { to_json(row) } else { text(row) })?;
+            terminal.line(if terminal.is_json() { to_json(row) } else { describe::row(row) })?;
             shown += 1;
         }
         match page.rows.last().filter(|_| page.more) {
@@ -97,26 +97,8 @@ impl Args {
 }
 
 /// Whether this is a valid row of one of the SDK's own collections.
-pub(super) fn is_own(row: &Row) -> bool {
+fn is_own(row: &Row) -> bool {
     row.problem.is_empty() && row.collection.starts_with(balsa_sdk::abi::RESERVED)
-}
-
-/// A row in one line, such as `seats ["a",7] = {"owner":"ann"}`. One that
-/// [`RowDecoder`](balsa_server::api::RowDecoder) has not decoded is shown as escaped bytes.
-pub(super) fn text(row: &Row) -> String {
-    let raw = || format!("{} = {}", escape(&row.key), escape(&row.value));
-    if !row.problem.is_empty() {
-        return format!("{}  (not decoded: {})", raw(), escape(row.problem.as_bytes()));
-    }
-    if row.collection.is_empty() {
-        return raw();
-    }
-    let parts = row.parts.iter().map(|RowPart { name, json }| match &**name {
-        "key" => format!(" {json}"),
-        "value" => format!(" = {json}"),
-        _ => format!("  {name}={json}"),
-    });
-    escape(row.collection.as_bytes()) + &parts.collect::<String>()
 }
 
 /// The parts are copied as they are, which keeps the order of fields.

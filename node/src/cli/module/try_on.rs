@@ -18,11 +18,11 @@ use serde_json::{Value, json};
 
 use super::rehearsal::{compare, ms, origin, print_rows};
 use super::verdict::Overrides;
-use super::{check, engine, load, on_a_deep_stack, read};
-use crate::cli::backup::place;
-use crate::cli::output::{BAD, escape};
-use crate::cli::progress::Reading;
-use crate::cli::{Error, Exit, Terminal};
+use super::warnings::warnings;
+use crate::common::code::{engine, load, on_a_deep_stack, read};
+use crate::common::output::{BAD, escape};
+use crate::common::progress::Reading;
+use crate::common::{Error, Exit, Terminal, place};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -70,7 +70,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         true => on_a_deep_stack(|| rehearsal.activate(&module, wasm.into(), None))?.failure,
         false => None,
     };
-    let (ok, warnings) = (may_pass && later.is_none(), check::warnings(&module));
+    let (ok, warnings) = (may_pass && later.is_none(), warnings(&module));
     if terminal.is_json() {
         let json = json!({
             "ok": ok, "cluster_id": header.cluster_id,

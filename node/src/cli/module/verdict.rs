@@ -6,7 +6,7 @@ use balsa_protocol::admin::{ModulePushRequest, Objection};
 use balsa_protocol::command::activation::Outcome;
 use serde_json::{Value, json};
 
-use crate::cli::{Error, Terminal};
+use crate::common::{Error, Terminal};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Overrides {

@@ -9,6 +9,7 @@ mod export;
 mod fuzz;
 mod invariants;
 mod kv;
+mod layers;
 mod manual;
 mod module;
 mod project;
@@ -28,6 +29,7 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 use super::*;
+use crate::common::output::Format;
 use store::FakeCluster;
 
 /// Records standard output or error.

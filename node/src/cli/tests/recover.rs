@@ -173,7 +173,7 @@ fn a_node_without_a_usable_state_is_refused() {
 fn a_restore_says_if_balsa_up_would_not_find_it() {
     let directory = tempfile::tempdir().unwrap();
     let [config, own] = ["balsa.toml", "balsa-0"].map(|name| directory.path().join(name));
-    std::fs::write(&config, crate::cli::up::plan::FIRST_LINE).unwrap();
+    std::fs::write(&config, crate::common::local::FIRST_LINE).unwrap();
     let (config, own) = (config.to_str().unwrap(), own.to_str().unwrap());
     for more in [&[][..], &["--data-dir", own]] {
         let arguments = [&["restore", "b", "--force", "--name=balsa-0", "--config", config], more];

@@ -3,16 +3,16 @@
 use balsa_history::Differences;
 use serde_json::{Value, json};
 
-use crate::cli::audit::{describe, describe_row};
-use crate::cli::output::{self, PLAIN};
-use crate::cli::{Error, Terminal};
+use crate::common::json;
+use crate::common::output::PLAIN;
+use crate::common::{Error, Terminal, describe};
 
 pub(super) fn to_json(found: &Differences) -> Value {
     let methods = found.counts.iter().map(|(name, [runs, answers, rows])| {
         json!({ "method": name, "runs": runs, "other_answers": answers, "other_rows": rows })
     });
     let listed = found.listed.iter().map(|(head, details)| {
-        let mut json = output::to_json(head);
+        let mut json = json::to_json(head);
         for (name, value) in details.as_object().into_iter().flatten() {
             json[name] = value.clone();
         }
@@ -30,7 +30,7 @@ pub(super) fn print(found: &Differences, terminal: &mut Terminal) -> Result<(), 
     let legend = if found.is_empty() { "" } else { "; - is what happened, + this version" };
     terminal.line(format!("replayed up to index {}{legend}", found.last_index))?;
     for (head, json) in &found.listed {
-        terminal.line(describe(head))?;
+        terminal.line(describe::entry(head))?;
         if !json["request"].is_null() {
             terminal.line(format!("  request {}", json["request"]))?;
         }
@@ -39,7 +39,7 @@ pub(super) fn print(found: &Differences, terminal: &mut Terminal) -> Result<(), 
             terminal.line(format!("  - outcome {before}\n  + outcome {after}"))?;
         }
         let mut rows = json["rows"].as_array().into_iter().flatten();
-        rows.try_for_each(|row| terminal.line(describe_row(row)))?;
+        rows.try_for_each(|row| terminal.line(describe::row_change(row)))?;
     }
 
     if found.counts.is_empty() {
@@ -58,5 +58,5 @@ pub(super) fn print(found: &Differences, terminal: &mut Terminal) -> Result<(), 
         ))?;
     }
     terminal.line(format!("rows that differ at the end: {}", found.rows))?;
-    found.first_rows.iter().try_for_each(|row| terminal.line(describe_row(row)))
+    found.first_rows.iter().try_for_each(|row| terminal.line(describe::row_change(row)))
 }

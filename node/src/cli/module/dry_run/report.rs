@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use super::differences;
 use crate::cli::module::rehearsal::{ms, print_rows};
 use crate::cli::module::verdict::Compared;
-use crate::cli::module::{check, rows};
-use crate::cli::output::{BAD, WARNING};
-use crate::cli::{Error, Terminal};
+use crate::cli::module::warnings::warnings;
+use crate::common::output::{BAD, WARNING};
+use crate::common::{Error, Terminal, describe};
 
 /// Characters of a decoded row that are shown.
 const ROW_SHOWN: usize = 160;
@@ -108,7 +108,7 @@ impl Report {
         self.print_check("check after the replay", self.last_check.as_ref(), ok, terminal)?;
 
         self.ran.activated.warning.iter().try_for_each(|warning| terminal.warn(warning))?;
-        check::warnings(module).iter().try_for_each(|warning| terminal.warn(warning))?;
+        warnings(module).iter().try_for_each(|warning| terminal.warn(warning))?;
         if module.checks_effects() {
             terminal.warn(balsa_host::EFFECTS_UNCHECKED)?;
         }
@@ -175,7 +175,7 @@ impl Report {
             for (sign, decoder, value) in sides {
                 let Some(value) = value else { continue };
                 let row =
-                    rows::text(&decoder.decode(key.clone().into(), value.clone().into(), None));
+                    describe::row(&decoder.decode(key.clone().into(), value.clone().into(), None));
                 let end = row.char_indices().nth(ROW_SHOWN).map_or(row.len(), |(end, _)| end);
                 let more = if end < row.len() { "..." } else { "" };
                 terminal.line(format!("  {sign} {}{more}", &row[..end]))?;

@@ -7,8 +7,7 @@ use balsa_host::{Host, why};
 use balsa_sdk::abi::RESERVED;
 use serde_json::{Value, json};
 
-use crate::cli::Error;
-use crate::cli::audit::describe_row;
+use crate::common::{Error, describe};
 
 /// Lines of each kind that the text shows for one step.
 const LINES_MAX: usize = 12;
@@ -56,7 +55,7 @@ impl Deeds {
             Value::Null => format!("ran {}", text(&it["place"])),
             error => format!("ran {}: {}", text(&it["place"]), text(error)),
         });
-        let rows: Vec<_> = list("rows").map(describe_row).collect();
+        let rows: Vec<_> = list("rows").map(describe::row_change).collect();
         let rows = rows.iter().flat_map(|it| it.lines()).map(|it| it.trim_start().to_owned());
         let effects = list("effects").map(|it| {
             let parts = ["target", "method", "path", "request", "body"].map(|name| it.get(name));

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::deeds::Deeds;
 use super::stage::Stage;
-use crate::cli::output::{BAD, PLAIN, WARNING, printable};
-use crate::cli::{Error, Exit, Terminal};
+use crate::common::output::{BAD, PLAIN, WARNING, printable};
+use crate::common::{Error, Exit, Terminal};
 
 /// Characters that the text shows of a refusal, and of a step.
 const REFUSAL_SHOWN: usize = 70;

@@ -14,8 +14,8 @@ use balsa_protocol::command::{self as pb, command::Kind};
 use bytes::Bytes;
 use prost::Message;
 
-use crate::cli::progress::Reading;
-use crate::cli::{Error, Terminal};
+use crate::common::progress::Reading;
+use crate::common::{Error, Terminal};
 
 /// For each method or handler, and for each shape.
 const SHAPES_MAX: usize = 24;

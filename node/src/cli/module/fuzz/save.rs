@@ -12,9 +12,9 @@ use serde_json::json;
 use super::Args;
 use super::deeds::Deeds;
 use super::stage::{Stage, with_source};
-use crate::cli::module::host::Files;
-use crate::cli::output::printable;
-use crate::cli::{Error, Terminal};
+use crate::cli::module::script_files::Files;
+use crate::common::output::printable;
+use crate::common::{Error, Terminal};
 
 /// Where a project's tests look for scripts.
 const IN_A_PROJECT: &str = "tests/fuzz";

@@ -13,9 +13,10 @@ use balsa_host::{Activation, Host, Mark, why};
 use serde_json::Value;
 
 use super::{Args, Settings, constants, samples};
-use crate::cli::module::host::{Files, engine};
-use crate::cli::progress::Reading;
-use crate::cli::{Error, Terminal, file_error};
+use crate::cli::module::script_files::Files;
+use crate::common::code::{cache_dir, engine_in};
+use crate::common::progress::Reading;
+use crate::common::{Error, Terminal, file_error};
 
 pub(super) struct Stage {
     pub(super) host: Host,
@@ -31,7 +32,7 @@ pub(super) struct Stage {
 
 impl Stage {
     pub(super) fn set(args: &Args, seed: u64, terminal: &mut Terminal) -> Result<Self, Error> {
-        let (engine, here) = (engine()?, terminal.directory.clone());
+        let (engine, here) = (engine_in(cache_dir())?, terminal.directory.clone());
         let mut files = Files::new(here.clone(), &args.decrypt, terminal);
         let mut load = |source: &str, settings: &Option<Settings>| {
             let code = files.code(&engine, source).map_err(Error::Fuzz)?;

@@ -6,8 +6,8 @@ use futures::FutureExt;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cli::progress::Progress;
-use crate::cli::{Error, Terminal};
+use crate::common::progress::Progress;
+use crate::common::{Error, Terminal};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 

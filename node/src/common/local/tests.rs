@@ -15,7 +15,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::cli::{Terminal, parse};
+use crate::common::Terminal;
+use crate::common::session::Global;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
@@ -169,13 +170,11 @@ async fn the_cluster_is_ready_with_its_nodes_even_if_their_addresses_cannot_be_w
         directory: dir.path().into(),
         ..Terminal::of_process()
     };
-    let global = parse(["balsa", "up"].map(Into::into)).unwrap().global;
+    let global = Global::default();
     let (log, mut session) =
         (page.log(), Session { global, terminal: &mut terminal, endpoints: None });
-    tokio::select! {
-        ended = serve(&plan, &args, None, &log, &mut session) => panic!("{ended:?}"),
-        _ = async { tokio::join!(node, page.shows("The cluster is ready.")) } => {}
-    }
+    let both = async { tokio::join!(node, wait_until_ready(&plan, &log, &mut session)) };
+    timeout(DEADLINE, both).await.expect("it is ready");
     assert!(page.text().contains("clients need --endpoints"), "{}", page.text());
 }
 
@@ -327,15 +326,9 @@ fn with_a_configuration_the_number_of_nodes_must_be_its_own() {
     let address = |key, at| format!("{key} = \"127.0.0.1:{{{port} + {at} + 100 * ordinal}}\"\n");
     let addresses = [address("client_addr", 0), address("peer_addr", 1), address("http_addr", 80)];
     fs::write(&config, format!("[cluster]\nreplicas = 3\n[node]\n{}", addresses.concat())).unwrap();
-    let args = |nodes| {
-        let arguments = ["balsa", "up", "--nodes", nodes, "--config", config.to_str().unwrap()];
-        match parse(arguments.map(Into::into)).unwrap().command {
-            crate::cli::Command::Up(args) => args,
-            other => panic!("{other:?}"),
-        }
-    };
-    assert_eq!(Plan::new(&args("3"), dir.path()).unwrap().nodes[2].http_addr.port(), port + 280);
-    assert!(refused(&args("1"), dir.path()).starts_with("DIR/other.toml has other nodes"));
+    let args = |nodes| Args { nodes: Some(nodes), config: Some(config.clone()), ..Args::default() };
+    assert_eq!(Plan::new(&args(3), dir.path()).unwrap().nodes[2].http_addr.port(), port + 280);
+    assert!(refused(&args(1), dir.path()).starts_with("DIR/other.toml has other nodes"));
 }
 
 #[test]

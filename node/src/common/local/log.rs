@@ -7,7 +7,7 @@ use anstyle::{AnsiColor, Style};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
-use crate::cli::output::printable;
+use crate::common::output::printable;
 
 /// Readable on dark and light ground; red is for errors.
 const COLOURS: [AnsiColor; 5] =

@@ -1,7 +1,7 @@
 //! The modules of `up --module`: files, or the names of those that are installed with Balsa.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
 use balsa_engine::wasm::binary;
 use balsa_engine::wasm::embedded;
@@ -10,10 +10,10 @@ use balsa_replica::desired::urls::NOT_FETCHED;
 use balsa_server::config;
 use toml::Value;
 
-use crate::cli::{Error, Session, file_error, module};
-
-/// Where packages and images have modules, relative to the parent of the program's directory.
-const INSTALLED: &str = "share/balsa/modules";
+use crate::common::code::{inspect, installed};
+use crate::common::error::{Error, file_error};
+use crate::common::push::is_refused;
+use crate::common::session::Session;
 
 /// A module for the configuration.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl Wanted {
         };
         let unreadable = |error| config::Error::Module { path: path.clone(), error };
         let wasm = binary::read(&path).map_err(unreadable)?;
-        Ok(Self { name: module::inspect(&path, &wasm)?.metadata.name, path })
+        Ok(Self { name: inspect(&path, &wasm)?.metadata.name, path })
     }
 
     /// The built-in store as a file in `dir`, if `others` would stop it.
@@ -78,18 +78,10 @@ pub(super) async fn settled(names: &[String], session: &mut Session<'_>) -> Resu
                 && !status.changes.iter().any(|it| it.name == *name && it.stage == NOT_FETCHED)
         };
         while is_coming(client.status().await?)
-            && !client.module_history(name).await?.last().is_some_and(module::is_refused)
+            && !client.module_history(name).await?.last().is_some_and(is_refused)
         {
             tokio::time::sleep(super::READY_INTERVAL).await;
         }
     }
     Ok(())
-}
-
-/// `make release` leaves modules beside the program.
-pub(crate) fn installed(name: &str) -> Result<PathBuf, Error> {
-    let (program, file) = (env::current_exe().unwrap_or_default(), format!("{name}.wasm"));
-    let dir = program.ancestors().nth(2).unwrap_or(Path::new("/")).join(INSTALLED);
-    let found = [dir.join(&file), program.with_file_name(&file)].into_iter().find(|at| at.exists());
-    found.ok_or_else(|| Error::NotInstalled { name: name.into(), dir })
 }

@@ -13,7 +13,9 @@ use balsa_archive::{Archive, Backup, Input};
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 
-use crate::cli::{Error, Terminal, progress};
+use super::error::Error;
+use super::output::Terminal;
+use super::progress;
 
 /// What `-` stands for, where a backup is read.
 const STDIN: &str = "/dev/stdin";
@@ -29,7 +31,7 @@ pub(crate) struct Decrypt {
 }
 
 impl Decrypt {
-    pub(super) fn keys(&self, terminal: &Terminal) -> Result<Keys, Error> {
+    pub(crate) fn keys(&self, terminal: &Terminal) -> Result<Keys, Error> {
         let Some(path) = &self.decrypt_with else { return Ok(Keys::default()) };
         if path.to_string_lossy().contains("AGE-SECRET-KEY-") {
             return Err(Error::Usage(
@@ -50,7 +52,7 @@ impl Decrypt {
 
 /// Parses a value, and unlike clap does not repeat a wrong one: it may have a secret.
 #[derive(Clone)]
-pub(super) struct Discreet<T>(pub(super) fn(&OsStr) -> Result<T, String>);
+pub(crate) struct Discreet<T>(pub(crate) fn(&OsStr) -> Result<T, String>);
 
 impl<T: Clone + Send + Sync + 'static> TypedValueParser for Discreet<T> {
     type Value = T;
@@ -70,7 +72,7 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Discreet<T> {
 }
 
 /// A backup to write.
-pub(super) fn output() -> impl TypedValueParser<Value = Place> {
+pub(crate) fn output() -> impl TypedValueParser<Value = Place> {
     Discreet(|text| if text == "-" { Ok(Place::Directory(text.into())) } else { parse(text) })
 }
 
@@ -95,7 +97,7 @@ pub(crate) fn resolve(place: &Place, terminal: &Terminal) -> Place {
     place.path().map_or_else(|| place.clone(), |it| Place::Directory(terminal.directory.join(it)))
 }
 
-pub(super) fn open(place: &Place, keys: &Keys) -> Result<Input, balsa_archive::Error> {
+pub(crate) fn open(place: &Place, keys: &Keys) -> Result<Input, balsa_archive::Error> {
     use balsa_archive::Error;
     let Some(path) = place.path() else { return Input::open(place, keys, WAIT) };
     // A socket, or the pipe of another user, cannot be opened by that name.

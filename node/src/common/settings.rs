@@ -5,8 +5,8 @@ use balsa_history::Rehearsal;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::on_a_deep_stack;
-use crate::cli::Error;
+use super::code::on_a_deep_stack;
+use super::error::Error;
 
 /// Names with their values.
 pub(crate) type Settings = Vec<(String, String)>;

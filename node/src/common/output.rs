@@ -6,50 +6,46 @@
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anstyle::{AnsiColor, Style};
-pub(super) use balsa_protocol::text::{escape, printable};
-use balsa_protocol::{ADMIN_DESCRIPTORS, KVSTORE_DESCRIPTORS};
+pub(crate) use balsa_protocol::text::{escape, printable};
 use balsa_server::config::without_secrets;
 use comfy_table::{Table, presets};
-use prost::{Message, Name};
-use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use serde_json::Value;
 
-use super::{Error, Exit};
+use super::error::{Error, Exit};
 
 /// Has no doc comments on its variants: clap would print the help on three pages for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
-pub(super) enum Format {
+pub(crate) enum Format {
     #[default]
     Text,
     Json,
 }
 
-pub(super) const PLAIN: Style = Style::new();
-pub(super) const BAD: Style = AnsiColor::Red.on_default().bold();
-pub(super) const WARNING: Style = AnsiColor::Yellow.on_default();
-pub(super) const GOOD: Style = AnsiColor::Green.on_default();
+pub(crate) const PLAIN: Style = Style::new();
+pub(crate) const BAD: Style = AnsiColor::Red.on_default().bold();
+pub(crate) const WARNING: Style = AnsiColor::Yellow.on_default();
+pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
 
 /// The streams, terminal and working directory of a command.
-pub(super) struct Terminal {
-    pub(super) stdin: Box<dyn Read + Send>,
-    pub(super) in_is_terminal: bool,
-    pub(super) out: Box<dyn Write + Send>,
-    pub(super) err: Box<dyn Write + Send>,
-    pub(super) out_is_terminal: bool,
-    pub(super) out_has_colour: bool,
-    pub(super) err_has_colour: bool,
-    pub(super) directory: PathBuf,
+pub(crate) struct Terminal {
+    pub(crate) stdin: Box<dyn Read + Send>,
+    pub(crate) in_is_terminal: bool,
+    pub(crate) out: Box<dyn Write + Send>,
+    pub(crate) err: Box<dyn Write + Send>,
+    pub(crate) out_is_terminal: bool,
+    pub(crate) out_has_colour: bool,
+    pub(crate) err_has_colour: bool,
+    pub(crate) directory: PathBuf,
     /// Of the result on standard output.
-    pub(super) format: Format,
+    pub(crate) format: Format,
 }
 
 impl Terminal {
     /// This process's.
-    pub(super) fn of_process() -> Self {
+    pub(crate) fn of_process() -> Self {
         // Not a stream of `anstream`, which would remove escape sequences from values, too.
         let has_colour = |choice| choice != anstream::ColorChoice::Never;
         Self {
@@ -66,26 +62,26 @@ impl Terminal {
     }
 
     /// The path of an argument, without the `.` of a default.
-    pub(super) fn resolve(&self, path: &Path) -> PathBuf {
+    pub(crate) fn resolve(&self, path: &Path) -> PathBuf {
         self.directory.join(path).components().collect()
     }
 
-    pub(super) fn is_json(&self) -> bool {
+    pub(crate) fn is_json(&self) -> bool {
         self.format == Format::Json
     }
 
     /// Prints the result: `json` for programs, `text` for people.
-    pub(super) fn result(&mut self, json: &Value, text: impl AsRef<str>) -> Result<(), Error> {
+    pub(crate) fn result(&mut self, json: &Value, text: impl AsRef<str>) -> Result<(), Error> {
         if self.is_json() { self.line(json.to_string()) } else { self.line(text) }
     }
 
     /// Prints one or several lines.
-    pub(super) fn line(&mut self, text: impl AsRef<str>) -> Result<(), Error> {
+    pub(crate) fn line(&mut self, text: impl AsRef<str>) -> Result<(), Error> {
         self.styled(PLAIN, text)
     }
 
     /// Prints lines in a colour, if standard output has colours.
-    pub(super) fn styled(&mut self, style: Style, text: impl AsRef<str>) -> Result<(), Error> {
+    pub(crate) fn styled(&mut self, style: Style, text: impl AsRef<str>) -> Result<(), Error> {
         let style = if self.out_has_colour { style } else { PLAIN };
         for line in text.as_ref().split('\n') {
             writeln!(self.out, "{style}{}{style:#}", printable(line))?;
@@ -93,17 +89,17 @@ impl Terminal {
         Ok(())
     }
 
-    pub(super) fn warn(&mut self, text: impl std::fmt::Display) -> Result<(), Error> {
+    pub(crate) fn warn(&mut self, text: impl std::fmt::Display) -> Result<(), Error> {
         self.styled(WARNING, format!("warning: {text}"))
     }
 
     /// The last line of a check, and its exit code.
-    pub(super) fn verdict(&mut self, ok: bool) -> Result<(), Error> {
+    pub(crate) fn verdict(&mut self, ok: bool) -> Result<(), Error> {
         if ok { self.styled(GOOD, "OK") } else { self.styled(BAD, "NOT OK") }
     }
 
     /// Prints a table. `style` gets the number of the line: a cell may have several.
-    pub(super) fn table(
+    pub(crate) fn table(
         &mut self,
         header: &[&str],
         rows: impl IntoIterator<Item = Vec<String>>,
@@ -121,7 +117,7 @@ impl Terminal {
     }
 
     /// Prints a value: unchanged for a program, escaped and with a newline on a terminal.
-    pub(super) fn value(&mut self, bytes: &[u8]) -> Result<(), Error> {
+    pub(crate) fn value(&mut self, bytes: &[u8]) -> Result<(), Error> {
         if !self.out_is_terminal {
             return Ok(self.out.write_all(bytes)?);
         }
@@ -132,7 +128,7 @@ impl Terminal {
     }
 
     /// Prints what is not the result, on standard error.
-    pub(super) fn note(&mut self, text: &str) {
+    pub(crate) fn note(&mut self, text: &str) {
         for line in text.split('\n') {
             // If standard error is closed, notes are not needed.
             let _ = writeln!(self.err, "{}", printable(line));
@@ -140,7 +136,7 @@ impl Terminal {
     }
 
     /// Prints an error in the form that was asked for.
-    pub(super) fn error(&mut self, error: &Error) {
+    pub(crate) fn error(&mut self, error: &Error) {
         if self.is_json() {
             return self.note(&serde_json::json!({ "error": error.to_json() }).to_string());
         }
@@ -150,7 +146,7 @@ impl Terminal {
     }
 
     /// Asks at the terminal; returns the answer without its end of line.
-    pub(super) fn ask(&mut self, question: &str) -> Result<String, Error> {
+    pub(crate) fn ask(&mut self, question: &str) -> Result<String, Error> {
         write!(self.err, "{} ", printable(question))?;
         self.err.flush()?;
         let (mut answer, mut byte) = (Vec::new(), [0]);
@@ -160,12 +156,12 @@ impl Terminal {
         Ok(String::from_utf8_lossy(&answer).trim().to_owned())
     }
 
-    pub(super) fn flush(&mut self) -> Result<(), Error> {
+    pub(crate) fn flush(&mut self) -> Result<(), Error> {
         Ok(self.out.flush()?)
     }
 
     /// Prints clap's output: help and version are results, the rest is an error.
-    pub(super) fn usage(&mut self, error: &clap::Error) -> Exit {
+    pub(crate) fn usage(&mut self, error: &clap::Error) -> Exit {
         let (stream, colour) = match error.use_stderr() {
             true => (&mut self.err, self.err_has_colour),
             false => (&mut self.out, self.out_has_colour),
@@ -181,26 +177,7 @@ impl Terminal {
 }
 
 /// Unix time as RFC 3339.
-pub(super) fn time(time_ms: u64) -> String {
+pub(crate) fn time(time_ms: u64) -> String {
     let time = UNIX_EPOCH.checked_add(Duration::from_millis(time_ms));
     time.map_or_else(|| "-".into(), |time| humantime::format_rfc3339_seconds(time).to_string())
-}
-
-/// The messages of nodes, of the key/value store, and of `google.rpc`'s error details.
-pub(super) static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let mut pool = DescriptorPool::new();
-    for files in [ADMIN_DESCRIPTORS, KVSTORE_DESCRIPTORS, tonic_types::pb::FILE_DESCRIPTOR_SET] {
-        pool.decode_file_descriptor_set(files).expect("they are compiled and agree");
-    }
-    pool
-});
-
-/// A message as protobuf JSON.
-pub(super) fn to_json<M: Message + Name>(message: &M) -> Value {
-    let descriptor = POOL.get_message_by_name(&M::full_name()).expect("the pool has all messages");
-    let mut dynamic = DynamicMessage::new(descriptor);
-    dynamic.transcode_from(message).expect("it is the same message");
-    let options = SerializeOptions::new().skip_default_fields(false).use_proto_field_name(true);
-    let json = dynamic.serialize_with_options(serde_json::value::Serializer, &options);
-    json.expect("our messages hold nothing without a JSON form")
 }

@@ -10,10 +10,11 @@ use balsa_protocol::ids::unhex;
 use balsa_protocol::text;
 use bytes::Bytes;
 
-use super::{Error, Terminal, file_error};
+use super::error::{Error, file_error};
+use super::output::Terminal;
 
 /// Reads `what`, which has at most `bytes_max` bytes.
-pub(super) fn read(
+pub(crate) fn read(
     what: &'static str,
     text: &OsStr,
     bytes_max: usize,
@@ -31,19 +32,19 @@ pub(super) fn read(
 }
 
 /// Whether it stands for a file or the standard input.
-pub(super) fn is_elsewhere(text: &OsStr) -> bool {
+pub(crate) fn is_elsewhere(text: &OsStr) -> bool {
     let text = text.as_bytes();
     text == b"-" || text.starts_with(b"@") && !text.starts_with(b"@@")
 }
 
 /// The bytes of pairs of hexadecimal digits.
-pub(super) fn from_hex(text: &OsStr) -> Result<Bytes, Error> {
+pub(crate) fn from_hex(text: &OsStr) -> Result<Bytes, Error> {
     let digits = text.to_str().filter(|text| text.bytes().all(|c| c.is_ascii_hexdigit()));
     digits.and_then(unhex).map(Bytes::from).ok_or_else(|| Error::Hex(text.to_owned()))
 }
 
 /// Opens a value of any length. `-` takes the standard input.
-pub(super) fn open(text: &OsStr, terminal: &mut Terminal) -> Result<Box<dyn Read + Send>, Error> {
+pub(crate) fn open(text: &OsStr, terminal: &mut Terminal) -> Result<Box<dyn Read + Send>, Error> {
     Ok(match text.as_bytes() {
         b"-" => std::mem::replace(&mut terminal.stdin, Box::new(io::empty())),
         [b'@', rest @ ..] if !rest.starts_with(b"@") => {
@@ -56,7 +57,7 @@ pub(super) fn open(text: &OsStr, terminal: &mut Terminal) -> Result<Box<dyn Read
 }
 
 /// Text of any length, in UTF-8 without a byte order mark. Only UTF-16 is read to its end first.
-pub(super) fn as_utf8(mut input: impl Read) -> io::Result<impl Read> {
+pub(crate) fn as_utf8(mut input: impl Read) -> io::Result<impl Read> {
     let mut start = Vec::new();
     input.by_ref().take(2).read_to_end(&mut start)?;
     let more = match start[..] {

@@ -17,22 +17,23 @@ use balsa_protocol::code_name;
 use balsa_protocol::ids::ClusterId;
 use balsa_protocol::limits::KEY_BYTES_MAX;
 use balsa_server::config;
+use balsa_tables::import;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{DescriptorPool, DynamicMessage};
 use prost_types::Any;
 use serde_json::{Value, json};
 
-use super::output::POOL;
+use super::json::POOL;
 
 /// Said of a reply that was not made for this call.
-pub(super) const REPLAYED: &str =
+pub(crate) const REPLAYED: &str =
     "replayed: this is the stored reply to an earlier call with the same idempotency key";
 
 /// The exit codes of `balsa`, as its help lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Exit {
+pub(crate) enum Exit {
     Ok = 0,
     No = 1,
     Usage = config::EXIT_CODE,
@@ -48,7 +49,7 @@ impl From<Exit> for ExitCode {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error("cannot {action} {}: {error}", .path.display())]
     File { action: &'static str, path: PathBuf, error: io::Error },
     #[error("cannot write the output: {0}")]
@@ -62,7 +63,7 @@ pub(super) enum Error {
     #[error(transparent)]
     Follow(balsa_tables::follow::Error),
     #[error(transparent)]
-    Import(Box<balsa_tables::import::Error>),
+    Import(Box<import::Error>),
 
     // --- Calls ---
     #[error(transparent)]
@@ -105,8 +106,9 @@ pub(super) enum Error {
     Json { message: String, error: serde_json::Error, fields: String },
     #[error("the reply cannot be shown as JSON: {0}")]
     Unprintable(serde_json::Error),
-    #[error(transparent)]
-    Bench(#[from] super::bench::Error),
+    /// The error of a single command.
+    #[error("{error}")]
+    Own { error: Box<dyn std::error::Error + Send + Sync>, exit: Exit },
     #[error("effect {key} {why}; nothing was changed")]
     Effect { key: String, why: &'static str },
     #[error("lost the lock {name}, and stopped the command: {why}")]
@@ -205,8 +207,17 @@ pub(super) enum Error {
     Port { node: String, key: &'static str, addr: SocketAddr, error: io::Error },
 }
 
+impl From<import::Error> for Error {
+    fn from(error: import::Error) -> Self {
+        match error {
+            import::Error::Client(error) => Self::Client(error),
+            other => Self::Import(Box::new(other)),
+        }
+    }
+}
+
 /// For `map_err`.
-pub(super) fn file_error(
+pub(crate) fn file_error(
     action: &'static str,
     path: impl Into<PathBuf>,
 ) -> impl FnOnce(io::Error) -> Error {
@@ -216,7 +227,7 @@ pub(super) fn file_error(
 
 impl Error {
     /// With the origin of the addresses, if none of them could be reached.
-    pub(super) fn at(self, endpoints: Option<Endpoints>) -> Self {
+    pub(crate) fn at(self, endpoints: Option<Endpoints>) -> Self {
         match (self, endpoints) {
             (
                 Self::Client(balsa_client::Error::Unavailable { tried, connected: false, last }),
@@ -226,7 +237,7 @@ impl Error {
         }
     }
 
-    pub(super) fn exit(&self) -> Exit {
+    pub(crate) fn exit(&self) -> Exit {
         use balsa_client::Error as Client;
         use balsa_project::Error as Project;
         match self {
@@ -248,8 +259,12 @@ impl Error {
                 | Client::TokenWithoutTls(_) => Exit::Usage,
             },
             Self::InStream { error, .. } => error.exit(),
-            Self::Import(error) => super::import::exit(error),
-            Self::Bench(error) => error.exit(),
+            Self::Import(error) => match **error {
+                import::Error::Unmet(_) => Exit::No,
+                import::Error::Refused(_) => Exit::Rejected,
+                _ => Exit::Usage,
+            },
+            Self::Own { exit, .. } => *exit,
             Self::Unreachable { .. }
             | Self::Endpoints(FileError::NotThere(_))
             | Self::Http { .. }
@@ -277,7 +292,7 @@ impl Error {
             }
             balsa_client::Error::Refused(refusal) => {
                 let import = wasm::Rejection::missing_import(&refusal.message)?;
-                super::module::engine().ok()?.offers(import).then_some(
+                wasm::Engine::with_cache(1, wasm::Cache::of_tests()).ok()?.offers(import).then_some(
                     "the node is older than this program, which has that import: finish the \
                      upgrade of all nodes, and try again",
                 )
@@ -287,7 +302,7 @@ impl Error {
     }
 
     /// The error as text: the message, and the module's details, a line each.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         if let Self::InStream { error, line, fate } = self {
             return format!("{}\n  line {line}: {fate}", error.text());
         }
@@ -309,7 +324,7 @@ impl Error {
     }
 
     /// The error as JSON.
-    pub(super) fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         if let Self::InStream { error, line, .. } = self {
             let mut json = error.to_json();
             json["line"] = (*line).into();

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use balsa_archive::{Observer, Work};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{Error, Terminal};
+use super::describe;
+use super::error::Error;
+use super::output::Terminal;
 
 /// Between two lines.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -13,14 +15,14 @@ const TICK: Duration = Duration::from_millis(100);
 const WIDTH: usize = 24;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Unit {
+pub(crate) enum Unit {
     Bytes,
     Entries,
     Rows,
 }
 
 /// The bar disappears when this is dropped.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     bar: ProgressBar,
     unit: Unit,
     next: Instant,
@@ -28,7 +30,7 @@ pub(super) struct Progress {
 
 impl Progress {
     /// `done` is a word such as "written". Without a total, the bar moves back and forth.
-    pub(super) fn new(done: &'static str, unit: Unit, total: Option<u64>) -> Self {
+    pub(crate) fn new(done: &'static str, unit: Unit, total: Option<u64>) -> Self {
         let template = match (unit, total) {
             (Unit::Bytes, Some(_)) => "[{bar:24}] {bytes} of {total_bytes} {msg}, {eta} left",
             (Unit::Bytes, None) => "[{spinner}] {bytes} {msg}, {bytes_per_sec}",
@@ -40,12 +42,12 @@ impl Progress {
     }
 
     /// For work that cannot be counted.
-    pub(super) fn waiting(what: &'static str) -> Self {
+    pub(crate) fn waiting(what: &'static str) -> Self {
         Self::with("[{spinner}] {msg}, {elapsed}", what, Unit::Bytes, None)
     }
 
     /// For work that [says](Self::say) how far it is.
-    pub(super) fn in_words() -> Self {
+    pub(crate) fn in_words() -> Self {
         Self::with("{wide_msg}", "", Unit::Entries, None)
     }
 
@@ -64,12 +66,12 @@ impl Progress {
         Self { bar, unit, next: Instant::now() + INTERVAL }
     }
 
-    pub(super) fn add(&mut self, count: usize, terminal: &mut Terminal) {
+    pub(crate) fn add(&mut self, count: usize, terminal: &mut Terminal) {
         self.bar.inc(count as u64);
         if self.bar.is_hidden() && !self.bar.is_finished() && Instant::now() >= self.next {
             self.next = Instant::now() + INTERVAL;
             let amount = match self.unit {
-                Unit::Bytes => super::status::mib(self.bar.position()),
+                Unit::Bytes => describe::mib(self.bar.position()),
                 Unit::Rows => format!("{} rows", self.bar.position()),
                 Unit::Entries => format!("{} entries", self.bar.position()),
             };
@@ -77,7 +79,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn say(&mut self, line: String, terminal: &mut Terminal) {
+    pub(crate) fn say(&mut self, line: String, terminal: &mut Terminal) {
         if self.bar.is_hidden() && Instant::now() >= self.next {
             // Ever less often, since it may go on for hours.
             self.next = Instant::now() + INTERVAL.max(self.bar.elapsed() / 4).min(INTERVAL * 30);
@@ -87,12 +89,12 @@ impl Progress {
     }
 
     /// Lets `print` write lines above the bar.
-    pub(super) fn above<T>(&self, print: impl FnOnce() -> T) -> T {
+    pub(crate) fn above<T>(&self, print: impl FnOnce() -> T) -> T {
         self.bar.suspend(print)
     }
 
     /// Shows nothing from now on.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         if !self.bar.is_finished() {
             self.bar.finish_and_clear();
         }
@@ -107,7 +109,7 @@ impl Drop for Progress {
 }
 
 /// Writes a line to standard error from any thread. A bar is drawn again below it.
-pub(super) fn interject(text: &str) {
+pub(crate) fn interject(text: &str) {
     let terminal = console::Term::stderr();
     if terminal.is_term() {
         let _ = terminal.clear_line();
@@ -116,18 +118,18 @@ pub(super) fn interject(text: &str) {
 }
 
 /// Shows how far the reading of a backup or an archive has come.
-pub(super) struct Reading<'a> {
+pub(crate) struct Reading<'a> {
     terminal: &'a mut Terminal,
     progress: Option<Progress>,
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn on(terminal: &'a mut Terminal) -> Self {
+    pub(crate) fn on(terminal: &'a mut Terminal) -> Self {
         Self { terminal, progress: None }
     }
 
     /// Lets `print` write lines above the bar.
-    pub(super) fn above<T>(&mut self, print: impl FnOnce(&mut Terminal) -> T) -> T {
+    pub(crate) fn above<T>(&mut self, print: impl FnOnce(&mut Terminal) -> T) -> T {
         match &self.progress {
             Some(progress) => progress.above(|| print(self.terminal)),
             None => print(self.terminal),
@@ -135,7 +137,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Writes a line of the result.
-    pub(super) fn line(&mut self, text: String) -> Result<(), Error> {
+    pub(crate) fn line(&mut self, text: String) -> Result<(), Error> {
         if self.terminal.out_is_terminal {
             return self.above(|terminal| terminal.line(text).and_then(|()| terminal.flush()));
         }

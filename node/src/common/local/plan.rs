@@ -15,10 +15,12 @@ use balsa_tls::{Certificates, Mode};
 use rustix::fs::{FlockOperation, flock};
 use tokio::process::Command;
 
+use super::Args;
 use super::modules::Wanted;
-use super::{Args, TLS_DIRECTORY};
-use crate::cli::config::load_to_run;
-use crate::cli::{Error, cert, file_error};
+use crate::common::certificate;
+use crate::common::error::{Error, file_error};
+use crate::common::node::load_to_run;
+use crate::common::session::TLS_DIRECTORY;
 
 /// Nodes of a new cluster.
 const NODES: u16 = 3;
@@ -40,11 +42,13 @@ const MODULE_EXAMPLE: &str = r#"# Your own module instead of the built-in key/va
 
 /// A cluster that can be started.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     pub(super) nodes: Vec<Node>,
     /// The configuration file.
-    pub(super) config: PathBuf,
-    dir: PathBuf,
+    pub(crate) config: PathBuf,
+    pub(super) dir: PathBuf,
+    /// Whether a node that dies is restarted.
+    pub(super) restarts: bool,
     /// Their names. Without any, nodes serve the built-in key/value store.
     pub(super) modules: Vec<String>,
     /// TLS on the ports for clients.
@@ -65,7 +69,7 @@ impl Drop for Lock {
 }
 
 impl Plan {
-    pub(super) fn new(args: &Args, dir: &Path) -> Result<Self, Error> {
+    pub(crate) fn new(args: &Args, dir: &Path) -> Result<Self, Error> {
         let own = dir.join("balsa.toml");
         let config = args.config.clone().unwrap_or_else(|| own.clone());
         let modules = args.modules.iter().map(|argument| Wanted::find(argument));
@@ -122,6 +126,7 @@ impl Plan {
             nodes: loaded.cluster.nodes,
             config,
             dir: dir.into(),
+            restarts: !args.no_restart,
             _lock: lock,
         };
         plan.remove_endpoints();
@@ -139,7 +144,7 @@ impl Plan {
     }
 
     /// Where a page reaches the first node.
-    pub(super) fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         let scheme = if self.tls == Mode::Required { "https" } else { "http" };
         format!("{scheme}://{}", local(self.nodes[0].client_addr))
     }
@@ -278,7 +283,7 @@ fn certify(config: &Config, dir: &Path) -> Result<(), Error> {
     }
     let expires_ms = Certificates::load(dir, cluster).map_or(0, |found| found.expires_ms);
     if expires_ms < wall_clock_ms() + CERTIFICATE_MS_MIN {
-        cert::issue(dir, cluster, [])?;
+        certificate::issue(dir, cluster, [])?;
     }
     Ok(())
 }

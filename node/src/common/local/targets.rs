@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use toml::{Table, Value};
 
-use crate::cli::Error;
+use crate::common::error::Error;
 
 /// A target for all modules. The check of the configuration covers its name and URL.
 #[derive(Debug, Clone)]

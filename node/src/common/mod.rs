@@ -1,0 +1,40 @@
+//! What several commands need. Nothing here knows a command.
+
+pub(crate) mod certificate;
+pub(crate) mod check;
+pub(crate) mod code;
+pub(crate) mod console;
+pub(crate) mod describe;
+pub(crate) mod error;
+pub(crate) mod import;
+pub(crate) mod json;
+pub(crate) mod local;
+pub(crate) mod log;
+pub(crate) mod new_cluster;
+pub(crate) mod node;
+pub(crate) mod origin;
+pub(crate) mod output;
+pub(crate) mod place;
+pub(crate) mod probe;
+pub(crate) mod progress;
+pub(crate) mod push;
+pub(crate) mod query;
+pub(crate) mod session;
+pub(crate) mod settings;
+pub(crate) mod source;
+pub(crate) mod store;
+pub(crate) mod unused;
+pub(crate) mod value;
+
+pub(crate) use self::error::{Error, Exit, file_error};
+pub(crate) use self::output::Terminal;
+pub(crate) use self::session::{SLOW_TIMEOUT, STREAM_TIMEOUT, Session, TIMEOUT, no_global_dir};
+
+/// Makes files and directories that this process creates accessible to its user only.
+pub(crate) fn keep_private() {
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+}
+
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("it does not panic")
+}

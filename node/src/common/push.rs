@@ -1,0 +1,133 @@
+//! Pushes a module to a cluster, and describes the result.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use balsa_client::Client;
+use balsa_protocol::REHEARSING;
+use balsa_protocol::admin::ModulePushRequest;
+use balsa_protocol::command::activation::Outcome;
+use balsa_protocol::command::{Activated, Activation};
+use balsa_protocol::ids::short;
+use balsa_replica::service::why_refused;
+use balsa_server::config;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::error::{Error, Exit};
+use super::json::to_json;
+use super::output::{BAD, GOOD, Terminal};
+use super::progress::Progress;
+
+/// Voters may have to compile the largest module.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+/// Without `--timeout`, a rehearsal takes as long as it needs, and all else has [`TIMEOUT`].
+pub(crate) const UNLIMITED: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// Pushes a module, and prints the stages and the result.
+pub(crate) async fn report(
+    client: &Client,
+    request: &ModulePushRequest,
+    terminal: &mut Terminal,
+) -> Result<Exit, Error> {
+    let (terminal, progress) = (Mutex::new(terminal), Progress::waiting("changing the module"));
+    let on_stage = |stage: &str| progress.above(|| terminal.lock().note(stage));
+    let pushed = push(client, request, &on_stage).await?;
+    progress.end();
+    let terminal = terminal.into_inner();
+    let refused = is_refused(&pushed);
+    match terminal.is_json() {
+        true => terminal.line(to_json(&pushed).to_string())?,
+        false => terminal.styled(if refused { BAD } else { GOOD }, describe(&pushed))?,
+    }
+    Ok(if refused { Exit::Rejected } else { Exit::Ok })
+}
+
+/// Pushes a module. Calls `on_stage` with each stage of the change.
+pub(crate) async fn push(
+    client: &Client,
+    request: &ModulePushRequest,
+    on_stage: &(dyn Fn(&str) + Sync),
+) -> Result<Activation, Error> {
+    let (last, rehearses) = (Mutex::new(String::new()), Notify::new());
+    let on_stage = |stage: &str| {
+        on_stage(stage);
+        stage.clone_into(&mut last.lock());
+        if stage.starts_with(REHEARSING) {
+            rehearses.notify_one();
+        }
+    };
+
+    let is_unlimited = request.rehearsal_ms == Some(UNLIMITED.as_millis() as u64);
+    let stalls =
+        async { while tokio::time::timeout(TIMEOUT, rehearses.notified()).await.is_ok() {} };
+    let pushed = tokio::select! {
+        pushed = client.module_push(request, &on_stage) => pushed,
+        () = stalls, if is_unlimited => return Err(stalled(&last.lock())),
+    };
+
+    let stage = last.into_inner();
+    pushed.map_err(|error| match error {
+        balsa_client::Error::Unavailable { last, .. } if !stage.is_empty() => {
+            Error::Undecided { stage, last }
+        }
+        error => error.into(),
+    })
+}
+
+fn stalled(stage: &str) -> Error {
+    let stage = if stage.is_empty() { "waiting for a leader" } else { stage };
+    Error::Undecided { stage: stage.into(), last: format!("no answer within {TIMEOUT:?}") }
+}
+
+/// `user@host`, as far as known: for the history, not for trust.
+pub(crate) fn pushed_by() -> String {
+    let user = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
+    let unknown = || "unknown".into();
+    format!("{}@{}", user.unwrap_or_else(unknown), config::host_name().unwrap_or_else(unknown))
+}
+
+/// The result of a push. The reasons of a refusal are in further lines.
+pub(crate) fn describe(pushed: &Activation) -> String {
+    let (title, outcome, index) = (title(pushed), outcome(pushed), pushed.index);
+    let (head, reasons) = outcome.split_once('\n').unwrap_or((&outcome, ""));
+    let reasons = reasons.lines().map(|line| format!("\n  {line}"));
+    format!("{title}: {head}, at index {index}{}", reasons.collect::<String>())
+}
+
+/// `counter 0.2.0 8f1d5a0c2b3e`, as far as known.
+pub(crate) fn title(row: &Activation) -> String {
+    let parts = [row.name.clone(), row.version.clone(), short(&row.hash)];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+pub(crate) fn is_refused(row: &Activation) -> bool {
+    matches!(row.outcome, Some(Outcome::Refused(_)))
+}
+
+/// The result of a change. The reasons of a refusal are in further lines.
+pub(crate) fn outcome(row: &Activation) -> String {
+    let activated = match &row.outcome {
+        Some(Outcome::Activated(activated)) => activated,
+        Some(Outcome::Refused(refused)) => {
+            return format!("refused\n{}", why_refused(refused).trim_end());
+        }
+        Some(Outcome::Stopped(_)) => return "stopped; its state is kept".into(),
+        Some(Outcome::Dropped(_)) => return "deleted with its state".into(),
+        None => return "not known to this version of balsa".into(),
+    };
+    let Activated { from_version, from_hash, fuel, writes, bytes, configured, warning } = activated;
+    let (mut text, mut ran) = ("activated".to_owned(), "init");
+    if !from_version.is_empty() {
+        write!(text, " in place of {from_version} {}", short(from_hash)).expect("a String grows");
+        ran = "migrate";
+    }
+    let first = (*fuel > 0).then_some((ran, *writes, *bytes, *fuel));
+    let second = configured.map(|it| ("configure", it.writes, it.bytes, it.fuel));
+    for (ran, writes, bytes, fuel) in first.into_iter().chain(second) {
+        write!(text, "; {ran} wrote {writes} rows ({bytes} bytes) with {fuel} fuel")
+            .expect("a String grows");
+    }
+    text.extend(warning.iter().map(|warning| format!("\nwarning: {warning}")));
+    text
+}

@@ -1,0 +1,211 @@
+//! The global options, and how a command finds its cluster by them.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use balsa_client::endpoint::{SOCKETS_FILE_NAME, Source};
+use balsa_client::{Client, ClientTls, Endpoint, Endpoints, Options};
+use balsa_tls::Mode;
+
+use super::error::Error;
+use super::node;
+use super::output::{Format, Terminal};
+
+/// For a call with all its retries.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// For the same while nothing has accepted a connection: the cluster may not have been started.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+/// For what reads or writes the whole state.
+pub(crate) const SLOW_TIMEOUT: Duration = Duration::from_secs(600);
+/// For a stream that has begun, because it may be live.
+pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The directory for certificates, in that of a local cluster.
+pub(crate) const TLS_DIRECTORY: &str = "tls";
+
+#[derive(Debug, Default, clap::Args)]
+#[command(next_help_heading = "Global options")]
+pub(crate) struct Global {
+    /// Client ports of one or several nodes
+    #[arg(
+        long,
+        global = true,
+        env = "BALSA_ENDPOINTS",
+        value_delimiter = ',',
+        value_name = "HOST:PORT,..."
+    )]
+    endpoints: Vec<Endpoint>,
+    /// Directory of a local cluster [default: .balsa]
+    #[arg(long = "dir", global = true, env = "BALSA_DIR", value_name = "DIR")]
+    pub(crate) local_dir: Option<PathBuf>,
+    /// A node's Unix socket, for operators' commands and status
+    #[arg(
+        long,
+        global = true,
+        env = "BALSA_SOCKET",
+        value_name = "PATH",
+        conflicts_with = "peers"
+    )]
+    socket: Option<PathBuf>,
+    /// Whether `status` asks at the socket: it is an argument, or there are no endpoints.
+    #[arg(skip)]
+    pub(crate) prefers_socket: bool,
+    /// The flags on the command line that have had no effect so far.
+    #[arg(skip)]
+    pub(crate) unused: Vec<&'static str>,
+    /// Peer ports of one or several nodes, for operators' commands
+    #[arg(
+        long,
+        global = true,
+        env = "BALSA_PEERS",
+        value_delimiter = ',',
+        value_name = "HOST:PORT,..."
+    )]
+    peers: Vec<Endpoint>,
+    #[command(flatten)]
+    credentials: Credentials,
+    /// Timeout of a call with all its retries, such as 500ms or 1m; for a stream, until it begins
+    /// [default: 10s; 2s while nothing listens]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub(crate) timeout: Option<Duration>,
+    /// Text for people, or protobuf JSON, in which bytes are base64
+    #[arg(short, long, global = true, value_enum, default_value_t)]
+    pub(crate) output: Format,
+}
+
+/// Keeps the global `--dir` out of a command that has a `--dir` of its own.
+///
+/// clap copies a global argument into each command that has none with its id, and shares the values
+/// of all that have it. So the command's own flag needs another id, or `BALSA_DIR` would set it, and
+/// this placeholder takes the global one. It cannot be typed, because `=` ends a flag's name.
+pub(crate) fn no_global_dir() -> clap::Arg {
+    clap::Arg::new("local_dir").long("dir=").hide(true)
+}
+
+// clap identifies arguments by their field, and subcommands have a field `key` too.
+#[derive(Debug, Default, clap::Args)]
+struct Credentials {
+    /// The CAs of the nodes' certificates [default: those of the system]
+    #[arg(long = "ca", global = true, env = "BALSA_CA", value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// This client's certificate
+    #[arg(long = "cert", global = true, env = "BALSA_CERT", value_name = "FILE")]
+    cert_file: Option<PathBuf>,
+    /// The key of this client's certificate
+    #[arg(long = "key", global = true, env = "BALSA_KEY", value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// The file with a bearer token: a JWT, or a token from balsa token new
+    #[arg(long, global = true, env = "BALSA_TOKEN_FILE", value_name = "FILE")]
+    token_file: Option<PathBuf>,
+}
+
+/// What a subcommand works with.
+pub(crate) struct Session<'a> {
+    pub(crate) global: Global,
+    pub(crate) terminal: &'a mut Terminal,
+    /// Where the last client connects to.
+    pub(crate) endpoints: Option<Endpoints>,
+}
+
+impl Session<'_> {
+    /// From now on, clients find the local cluster in `dir`, whatever flags and variables say.
+    pub(crate) fn use_local_cluster(&mut self, dir: &Path) {
+        self.global.local_dir = Some(dir.to_owned());
+        self.global.endpoints.clear();
+        self.global.peers.clear();
+        self.global.socket = None;
+        self.global.credentials = Credentials::default();
+    }
+
+    /// A client of the modules and of what may be asked without being an operator.
+    pub(crate) fn client(&mut self) -> Result<Client, Error> {
+        self.client_within(TIMEOUT)
+    }
+
+    /// The same, whose calls have `timeout` unless `--timeout` is given.
+    pub(crate) fn client_within(&mut self, timeout: Duration) -> Result<Client, Error> {
+        let (given, dir) = (&self.global.endpoints, self.global.local_dir.as_deref());
+        let endpoints = Endpoints::find(given, dir, &self.terminal.directory)?;
+        self.uses(&[if given.is_empty() { "dir" } else { "endpoints" }]);
+        Ok(self.connect(endpoints, timeout))
+    }
+
+    /// A client for operators, whose calls have `timeout` unless `--timeout` is given.
+    pub(crate) async fn operator(&mut self, timeout: Duration) -> Result<Client, Error> {
+        let endpoints = self.operators_endpoints().await?;
+        Ok(self.connect(endpoints, timeout))
+    }
+
+    /// A client for the status and the history, which tell an operator more.
+    pub(crate) async fn observer(&mut self) -> Result<Client, Error> {
+        if self.global.prefers_socket { self.operator(TIMEOUT).await } else { self.client() }
+    }
+
+    pub(crate) fn connect(&mut self, mut endpoints: Endpoints, timeout: Duration) -> Client {
+        self.uses(&["ca", "cert", "key", "token-file", "timeout"]);
+        let nodes: Vec<_> = endpoints.list.iter().map(ToString::to_string).collect();
+        self.warn_of_unused_flags(&format!("this command calls {}", nodes.join(", ")));
+        let tls = self.tls(&endpoints);
+        // In the file of a local cluster, the endpoints themselves show whether they use TLS.
+        let is_file = matches!(endpoints.source, Source::File(_));
+        if !is_file && (tls.ca.is_some() || tls.cert.is_some() || tls.key.is_some()) {
+            endpoints.list = endpoints.list.into_iter().map(Endpoint::with_tls).collect();
+        }
+        let token = self.global.credentials.token_file.as_ref();
+        let token = token.map(|file| self.terminal.directory.join(file));
+        let given = self.global.timeout;
+        let options = Options::new(endpoints.list.clone(), given.unwrap_or(timeout));
+        self.endpoints = Some(endpoints);
+        let first_contact = given.unwrap_or(FIRST_CONTACT_TIMEOUT);
+        let stream_timeout = Some(STREAM_TIMEOUT);
+        Client::new(Options { first_contact, stream_timeout, tls, token, ..options })
+    }
+
+    /// The given files. For nodes on this machine, the location of the CA is known.
+    fn tls(&self, endpoints: &Endpoints) -> ClientTls {
+        let Credentials { ca_file, cert_file, key_file, .. } = &self.global.credentials;
+        let path = |file: &Option<PathBuf>| Some(self.terminal.directory.join(file.as_ref()?));
+        let local = || {
+            let dir = match &endpoints.source {
+                Source::File(path) => path.with_file_name(TLS_DIRECTORY),
+                Source::Default => {
+                    let tls = node::Args::of_environment().configuration().ok()?.tls;
+                    if let (Some(ca), Mode::Required) = (tls.clients_ca, tls.clients) {
+                        return Some(self.terminal.directory.join(ca));
+                    }
+                    tls.dir.filter(|_| tls.clients == Mode::Required)?
+                }
+                _ => return None,
+            };
+            Some(self.terminal.directory.join(dir).join("ca.crt")).filter(|ca| ca.exists())
+        };
+        ClientTls { ca: path(ca_file).or_else(local), cert: path(cert_file), key: path(key_file) }
+    }
+
+    pub(crate) async fn operators_endpoints(&mut self) -> Result<Endpoints, Error> {
+        self.uses(&["socket", "peers"]);
+        let directory = self.terminal.directory.clone();
+        if let Some(socket) = &self.global.socket {
+            let list = vec![Endpoint::Socket(directory.join(socket))];
+            return Ok(Endpoints { list, source: Source::Given });
+        }
+        if !self.global.peers.is_empty() {
+            let list = self.global.peers.clone();
+            return Ok(Endpoints { list, source: Source::Given });
+        }
+        if !self.global.endpoints.is_empty() {
+            let list = self.client()?.peers().await?;
+            let found = Endpoints { list, source: Source::Peers };
+            return if found.list.is_empty() { Err(Error::NoPeers) } else { Ok(found) };
+        }
+        self.uses(&["dir"]);
+        if let Some(local) =
+            Endpoints::in_file(SOCKETS_FILE_NAME, self.global.local_dir.as_deref(), &directory)?
+        {
+            return Ok(local);
+        }
+        let here = node::Args::of_environment().configuration()?;
+        let list = vec![Endpoint::Socket(directory.join(here.node.socket))];
+        Ok(Endpoints { list, source: Source::Configuration })
+    }
+}
