@@ -29,8 +29,6 @@ const READ_AHEAD: usize = 64;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Example: balsa call kvstore.v1.KvStore/Put '{\"key\":\"YQ==\",\"value\":\"Yg==\"}'
-
 For a method that takes a stream of requests, write several messages one after another.")]
 pub(super) struct Args {
     /// package.Service/Method, or the end of it if no other method has the same

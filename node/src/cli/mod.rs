@@ -19,6 +19,7 @@ mod dev;
 mod effects;
 mod export;
 mod health;
+mod help;
 mod import;
 mod kv;
 mod lock;
@@ -147,9 +148,9 @@ enum Command {
     Export(export::Args),
     /// Put rows from CSV or JSON lines into a module; the same command resumes
     Import(import::Args),
-    /// Make an empty data directory the first node of a new cluster, from a backup or an archive
+    /// Restore a backup or an archive into an empty data directory, to begin a new cluster
     Restore(restore::Args),
-    /// Make a stopped node the only voter of a new cluster, after the majority is lost for good
+    /// Make a stopped node the only voter of a new cluster, if a majority is lost for good
     Recover(recover::Args),
     /// Skip a log entry that crashes every node
     SkipEntry(skip::Args),
@@ -245,14 +246,14 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::Completions { shell } => {
             // Into memory first: the generator panics if a pipe is closed.
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Args::command(), "balsa", &mut script);
+            clap_complete::generate(shell, &mut definition(), "balsa", &mut script);
             session.terminal.out.write_all(&script)?;
             Ok(Exit::Ok)
         }
         Command::ManPages { dir } => {
             let path = session.terminal.directory.join(&dir);
             std::fs::create_dir_all(&path).map_err(file_error("create", &dir))?;
-            clap_mangen::generate_to(Args::command(), path).map_err(file_error("write", dir))?;
+            clap_mangen::generate_to(definition(), path).map_err(file_error("write", dir))?;
             Ok(Exit::Ok)
         }
     }
@@ -273,9 +274,15 @@ fn expect_flags_of(command: &Command, session: &mut Session<'_>) {
     session.warn_of_unused_flags(why);
 }
 
+/// All commands with their help.
+fn definition() -> clap::Command {
+    help::complete(Args::command())
+}
+
 fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Args, clap::Error> {
-    let mut command = without_empty_variables(Args::command());
-    let mut matches = command.try_get_matches_from_mut(arguments)?;
+    let mut command = without_empty_variables(definition());
+    let matches = command.try_get_matches_from_mut(arguments);
+    let mut matches = matches.map_err(|error| help::suggest_nested(error, &command))?;
     let prefers_socket = matches.value_source("socket") > matches.value_source("endpoints")
         || matches.value_source("socket") == Some(ValueSource::CommandLine);
     let unused = unused::given(&matches);

@@ -30,11 +30,7 @@ const NEEDS_SETTINGS: &str = "its migrations may depend on its settings; add the
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Exit code 1 if rows could not be decoded. A copy of the whole state is kept in TMPDIR meanwhile.
-
-Examples:
-  balsa export tables
-  balsa export ann --archive /mnt/archive --until '1d ago' --table billing --where customer=ann")]
+Exit code 1 if rows could not be decoded. A copy of the whole state is kept in TMPDIR meanwhile.")]
 pub(super) struct Args {
     /// A new or empty directory, for the tables and the SQL that loads them
     #[arg(value_name = "DIR")]

@@ -27,8 +27,6 @@ const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Example: balsa lock leader -- ./scheduler
-
 Needs the module `lock`. The command gets the fencing token in BALSA_LOCK_TOKEN. If the lease cannot
 be renewed, the command's process group gets SIGTERM, and SIGKILL before the lease ends. Against a
 frozen machine or container, only the token protects.

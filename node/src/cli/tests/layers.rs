@@ -14,7 +14,7 @@ impl Source {
         let path: Vec<_> = self.path.iter().map(String::as_str).collect();
         match path[..] {
             ["cli", "module", _] => self.code.contains(" fn run("),
-            ["cli", _] => true,
+            ["cli", name] => name != "help",
             _ => false,
         }
     }

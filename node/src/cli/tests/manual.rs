@@ -3,9 +3,10 @@
 use std::fmt::Write;
 
 use balsa_engine::testing::assert_generated;
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 
-use crate::cli::Args;
+use crate::cli::definition;
+use crate::cli::help::groups;
 
 /// Text for one cell of a table.
 fn cell(text: &impl ToString) -> String {
@@ -45,14 +46,24 @@ fn describe(command: &Command, name: &str, page: &mut String) {
     let children = command.get_subcommands().filter(|child| !child.is_hide_set());
     let children = children.map(|child| (child, format!("{name} {}", child.get_name())));
     let children: Vec<_> = children.collect();
-    let links = children.iter().map(|(child, name)| {
-        let (anchor, about) = (name.replace(' ', "-"), cell(child.get_about().unwrap()));
-        format!("| [`{}`](#{anchor}) | {about} |\n", child.get_name())
-    });
+    let link = |child: &Command| {
+        let anchor = format!("{name} {}", child.get_name()).replace(' ', "-");
+        format!("| [`{}`](#{anchor}) | {} |\n", child.get_name(), cell(child.get_about().unwrap()))
+    };
+    let mut tables = Vec::new();
+    for (title, names) in groups(name.trim_start_matches("balsa").trim_start()) {
+        let members = names.iter().map(|name| command.find_subcommand(name).unwrap());
+        tables.push((title.to_lowercase(), members.map(link).collect::<String>()));
+    }
+    if tables.is_empty() {
+        tables.push(("command".into(), children.iter().map(|it| link(it.0)).collect()));
+    }
+
     let is_own = |arg: &&Arg| name == "balsa" || !(arg.is_global_set() || arg.get_id() == "help");
     let arguments = command.get_arguments().filter(|arg| !arg.is_hide_set()).filter(is_own);
     let arguments: String = arguments.map(row).collect();
-    for (title, rows) in [("command", links.collect()), ("argument", arguments)] {
+    tables.push(("argument".into(), arguments));
+    for (title, rows) in tables {
         if !rows.is_empty() {
             writeln!(page, "| {title} | meaning |\n|---|---|\n{rows}").unwrap();
         }
@@ -67,7 +78,7 @@ fn describe(command: &Command, name: &str, page: &mut String) {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let (mut balsa, mut page) = (Args::command().disable_help_subcommand(true), String::new());
+    let (mut balsa, mut page) = (definition().disable_help_subcommand(true), String::new());
     balsa.build();
     describe(&balsa, "balsa", &mut page);
     assert_generated("reference/commands.md", "node/src/cli/mod.rs", &page);

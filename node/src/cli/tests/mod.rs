@@ -7,6 +7,7 @@ mod call;
 mod dry_run;
 mod export;
 mod fuzz;
+mod help;
 mod invariants;
 mod kv;
 mod layers;
@@ -24,7 +25,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use balsa_client::fake::{closed_port, module_error, refuse, refuse_for_long, reply};
-use clap::CommandFactory;
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 
@@ -141,7 +141,7 @@ impl Shell {
 
 #[test]
 fn the_arguments_of_all_commands_are_consistent() {
-    Args::command().debug_assert();
+    definition().debug_assert();
 }
 
 #[test]
@@ -156,23 +156,6 @@ fn a_commands_own_dir_is_not_that_of_the_local_cluster() {
             assert!(!parsed.contains("local"), "{parsed}");
             assert_eq!(parsed.contains("own"), !own.is_empty(), "{parsed}");
         }
-    }
-}
-
-#[test]
-fn help_is_a_result_and_lists_the_exit_codes() {
-    let ran = Shell::new(&["--help"]).run().exits(Exit::Ok);
-    for code in 0..=5 {
-        assert!(ran.text().contains(&format!("\n  {code}  ")), "{}", ran.text());
-    }
-    assert!(ran.err.is_empty());
-}
-
-#[test]
-fn the_help_of_commands_that_print_lines_describes_them() {
-    for command in ["list", "watch", "audit"] {
-        let ran = Shell::new(&[command, "--help"]).run().exits(Exit::Ok);
-        assert!(ran.text().contains("\nA line "), "{}", ran.text());
     }
 }
 
@@ -479,16 +462,6 @@ fn a_check_writes_values_of_a_size_under_a_prefix_and_deletes_only_its_own() {
         assert!(put.key.starts_with(b"mine/") && put.value.len() == size, "{put:?}");
         assert_eq!(Shell::on(&cluster, &["list"]).run().text(), "mine/k\tv\n");
     }
-}
-
-#[test]
-fn earlier_names_of_commands_are_not_in_the_help() {
-    let ran = Shell::new(&["module", "--help"]).run().exits(Exit::Ok);
-    assert!(ran.text().contains("\n  dry-run "), "{}", ran.text());
-    assert!(!ran.text().contains("\n  try ") && !ran.text().contains("alias"), "{}", ran.text());
-    let cluster = FakeCluster::of(1);
-    let prints = |name| Shell::on(&cluster, &["module", name]).run().exits(Exit::Ok).out;
-    assert!(prints("status").starts_with(b"kvstore ") && prints("status") == prints("list"));
 }
 
 #[test]
