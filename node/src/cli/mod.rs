@@ -183,7 +183,7 @@ fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal) -
         .enable_all()
         .build()
         .expect("a new process may open a few files");
-    let mut session = Session { global, terminal, endpoints: None };
+    let mut session = Session::new(global, terminal);
     expect_flags_of(&command, &mut session);
     let result = runtime.block_on(dispatch(command, &mut session));
     // One that has failed may not have come to its flags.
@@ -192,16 +192,15 @@ fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal) -
     }
     // A thread may still look up a host's name.
     runtime.shutdown_background();
-    let Session { terminal, endpoints, .. } = session;
-    match result.and_then(|exit| terminal.flush().map(|()| exit)) {
+    match result.and_then(|exit| session.terminal.flush().map(|()| exit)) {
         Ok(exit) => exit.into(),
         // `balsa list | head` ends well.
         Err(Error::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            let error = error.at(endpoints);
-            terminal.error(&error);
+            let error = session.advise(error);
+            session.terminal.error(&error);
             error.exit().into()
         }
     }

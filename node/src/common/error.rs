@@ -56,6 +56,9 @@ pub(crate) enum Error {
     Output(#[from] io::Error),
     #[error("{0}")]
     Usage(&'static str),
+    /// With a way on, or with what was probably meant.
+    #[error("{error}")]
+    Hinted { error: Box<Self>, hints: Vec<String> },
     #[error("{name}, {error}")]
     Script { name: String, error: balsa_host::script::LineError },
     #[error(transparent)]
@@ -226,14 +229,20 @@ pub(crate) fn file_error(
 }
 
 impl Error {
+    pub(crate) fn with_hints(self, hints: impl IntoIterator<Item = String>) -> Self {
+        let hints = Vec::from_iter(hints);
+        if hints.is_empty() { self } else { Self::Hinted { error: self.into(), hints } }
+    }
+
     /// With the origin of the addresses, if none of them could be reached.
-    pub(crate) fn at(self, endpoints: Option<Endpoints>) -> Self {
-        match (self, endpoints) {
-            (
-                Self::Client(balsa_client::Error::Unavailable { tried, connected: false, last }),
-                Some(endpoints),
-            ) if tried == endpoints.list => Self::Unreachable { endpoints, last },
-            (other, _) => other,
+    pub(crate) fn at(self, endpoints: &Endpoints) -> Self {
+        match self {
+            Self::Client(balsa_client::Error::Unavailable { tried, connected: false, last })
+                if tried == endpoints.list =>
+            {
+                Self::Unreachable { endpoints: endpoints.clone(), last }
+            }
+            other => other,
         }
     }
 
@@ -258,7 +267,7 @@ impl Error {
                 | Client::Token { .. }
                 | Client::TokenWithoutTls(_) => Exit::Usage,
             },
-            Self::InStream { error, .. } => error.exit(),
+            Self::InStream { error, .. } | Self::Hinted { error, .. } => error.exit(),
             Self::Import(error) => match **error {
                 import::Error::Unmet(_) => Exit::No,
                 import::Error::Refused(_) => Exit::Rejected,
@@ -306,6 +315,9 @@ impl Error {
         if let Self::InStream { error, line, fate } = self {
             return format!("{}\n  line {line}: {fate}", error.text());
         }
+        if let Self::Hinted { error, hints } = self {
+            return hints.iter().fold(error.text(), |text, hint| text + "\n  hint: " + hint);
+        }
         if let Some(hint) = self.hint() {
             return format!("{}\n  hint: {hint}", self.message());
         }
@@ -328,6 +340,11 @@ impl Error {
         if let Self::InStream { error, line, .. } = self {
             let mut json = error.to_json();
             json["line"] = (*line).into();
+            return json;
+        }
+        if let Self::Hinted { error, hints } = self {
+            let mut json = error.to_json();
+            json["hints"] = json!(hints);
             return json;
         }
         let mut json = match self {

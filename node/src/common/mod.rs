@@ -1,5 +1,6 @@
 //! What several commands need. Nothing here knows a command.
 
+mod advice;
 pub(crate) mod certificate;
 pub(crate) mod check;
 pub(crate) mod code;

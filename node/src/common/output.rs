@@ -181,3 +181,12 @@ pub(crate) fn time(time_ms: u64) -> String {
     let time = UNIX_EPOCH.checked_add(Duration::from_millis(time_ms));
     time.map_or_else(|| "-".into(), |time| humantime::format_rfc3339_seconds(time).to_string())
 }
+
+/// A path as one word of a shell.
+pub(crate) fn for_shell(path: &Path) -> String {
+    let path = path.to_string_lossy();
+    match path.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) {
+        true => path.into(),
+        false => format!("'{}'", path.replace('\'', "'\\''")),
+    }
+}

@@ -34,7 +34,7 @@ pub(crate) struct Global {
         value_delimiter = ',',
         value_name = "HOST:PORT,..."
     )]
-    endpoints: Vec<Endpoint>,
+    pub(super) endpoints: Vec<Endpoint>,
     /// Directory of a local cluster [default: .balsa]
     #[arg(long = "dir", global = true, env = "BALSA_DIR", value_name = "DIR")]
     pub(crate) local_dir: Option<PathBuf>,
@@ -61,7 +61,7 @@ pub(crate) struct Global {
         value_delimiter = ',',
         value_name = "HOST:PORT,..."
     )]
-    peers: Vec<Endpoint>,
+    pub(super) peers: Vec<Endpoint>,
     #[command(flatten)]
     credentials: Credentials,
     /// Timeout of a call with all its retries, such as 500ms or 1m; for a stream, until it begins
@@ -104,10 +104,24 @@ pub(crate) struct Session<'a> {
     pub(crate) global: Global,
     pub(crate) terminal: &'a mut Terminal,
     /// Where the last client connects to.
-    pub(crate) endpoints: Option<Endpoints>,
+    pub(super) endpoints: Option<Endpoints>,
+    pub(super) purpose: Purpose,
 }
 
-impl Session<'_> {
+/// What a client is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Call,
+    /// To ask client ports for the peer ports, which an operator's command needs.
+    FindPeers,
+    Operate,
+}
+
+impl<'a> Session<'a> {
+    pub(crate) fn new(global: Global, terminal: &'a mut Terminal) -> Self {
+        Self { global, terminal, endpoints: None, purpose: Purpose::Call }
+    }
+
     /// From now on, clients find the local cluster in `dir`, whatever flags and variables say.
     pub(crate) fn use_local_cluster(&mut self, dir: &Path) {
         self.global.local_dir = Some(dir.to_owned());
@@ -127,6 +141,7 @@ impl Session<'_> {
         let (given, dir) = (&self.global.endpoints, self.global.local_dir.as_deref());
         let endpoints = Endpoints::find(given, dir, &self.terminal.directory)?;
         self.uses(&[if given.is_empty() { "dir" } else { "endpoints" }]);
+        self.purpose = Purpose::Call;
         Ok(self.connect(endpoints, timeout))
     }
 
@@ -184,6 +199,7 @@ impl Session<'_> {
 
     pub(crate) async fn operators_endpoints(&mut self) -> Result<Endpoints, Error> {
         self.uses(&["socket", "peers"]);
+        self.purpose = Purpose::Operate;
         let directory = self.terminal.directory.clone();
         if let Some(socket) = &self.global.socket {
             let list = vec![Endpoint::Socket(directory.join(socket))];
@@ -194,7 +210,10 @@ impl Session<'_> {
             return Ok(Endpoints { list, source: Source::Given });
         }
         if !self.global.endpoints.is_empty() {
-            let list = self.client()?.peers().await?;
+            let client = self.client()?;
+            self.purpose = Purpose::FindPeers;
+            let list = client.peers().await?;
+            self.purpose = Purpose::Operate;
             let found = Endpoints { list, source: Source::Peers };
             return if found.list.is_empty() { Err(Error::NoPeers) } else { Ok(found) };
         }

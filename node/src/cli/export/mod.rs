@@ -20,7 +20,7 @@ use balsa_tables::{Condition, Selection};
 use crate::common::code::{engine, load_code, on_a_deep_stack};
 use crate::common::log::logged;
 use crate::common::origin::Origin;
-use crate::common::output::{PLAIN, time};
+use crate::common::output::{PLAIN, for_shell, time};
 use crate::common::progress::{Progress, Reading, Unit};
 use crate::common::settings::{self, Settings};
 use crate::common::{Error, Exit, Session, TIMEOUT, Terminal, blocking, keep_private, place};
@@ -224,12 +224,4 @@ fn report(name: &Path, manifest: &Manifest, terminal: &mut Terminal) -> Result<(
         terminal.note(&format!("warning: {warning}"));
     }
     Ok(())
-}
-
-fn for_shell(path: &Path) -> String {
-    let path = path.to_string_lossy();
-    match path.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) {
-        true => path.into(),
-        false => format!("'{}'", path.replace('\'', "'\\''")),
-    }
 }

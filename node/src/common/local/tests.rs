@@ -171,8 +171,7 @@ async fn the_cluster_is_ready_with_its_nodes_even_if_their_addresses_cannot_be_w
         ..Terminal::of_process()
     };
     let global = Global::default();
-    let (log, mut session) =
-        (page.log(), Session { global, terminal: &mut terminal, endpoints: None });
+    let (log, mut session) = (page.log(), Session::new(global, &mut terminal));
     let both = async { tokio::join!(node, wait_until_ready(&plan, &log, &mut session)) };
     timeout(DEADLINE, both).await.expect("it is ready");
     assert!(page.text().contains("clients need --endpoints"), "{}", page.text());

@@ -1,6 +1,7 @@
 //! Who may call what: rules, identities, TLS and listeners.
 
 mod accidents;
+mod advice;
 mod issuers;
 pub(crate) mod listeners;
 mod pasted_secrets;
