@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::common::error::REPLAYED;
 use crate::common::query::Freshness;
-use crate::common::{Error, Exit, Session, Terminal, value};
+use crate::common::{Error, Exit, Session, Terminal, hints, value};
 
 /// Messages of the input that are read before the stream takes them.
 const READ_AHEAD: usize = 64;
@@ -62,11 +62,30 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let symbol = wanted.map(symbol).unwrap_or_default();
     // Other services need not be described.
     let service = symbol.rsplit_once('.').map(|(service, _)| format!(".{service}"));
+    let methods = methods(&client, service.as_deref()).await?;
+    let Some(wanted) = wanted else {
+        return list(&methods, session.terminal).map(|()| Exit::Ok);
+    };
+    let method = match find(wanted, &methods) {
+        Err(error @ Error::UnknownMethod(_)) => {
+            return Err(error.with_hints(similar_method(&symbol, &client).await));
+        }
+        found => found?,
+    };
+    let called = match args.watch {
+        true => watch::run(&method, args, session).await,
+        false => call(&method, args, &client, session.terminal).await,
+    };
+    called.map_err(|error| with_pool(error, method.parent_pool().clone())).map(|()| Exit::Ok)
+}
+
+/// Those of the services whose names have this end, or of all.
+async fn methods(client: &Client, end: Option<&str>) -> Result<Vec<MethodDescriptor>, Error> {
     let mut methods = Vec::new();
     for name in client.services().await? {
         // The node's own are not called with JSON.
         let is_own = balsa_engine::wasm::is_reserved(&name);
-        let may_have_it = service.as_ref().is_none_or(|end| format!(".{name}").ends_with(end));
+        let may_have_it = end.is_none_or(|end| format!(".{name}").ends_with(end));
         if !is_own
             && may_have_it
             && let Some(service) = client.describe(&name).await?.get_service_by_name(&name)
@@ -74,15 +93,18 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
             methods.extend(service.methods());
         }
     }
-    let Some(wanted) = wanted else {
-        return list(&methods, session.terminal).map(|()| Exit::Ok);
+    Ok(methods)
+}
+
+/// A hint at the method that was probably meant by the end of a name.
+async fn similar_method(symbol: &str, client: &Client) -> Option<String> {
+    let similarity = |method: &MethodDescriptor| {
+        let parts = symbol.rsplit('.').zip(method.full_name().rsplit('.'));
+        parts.map(|(typed, part)| hints::similarity(typed, part)).fold(1.0, f64::min)
     };
-    let method = find(wanted, &methods)?;
-    let called = match args.watch {
-        true => watch::run(&method, args, session).await,
-        false => call(&method, args, &client, session.terminal).await,
-    };
-    called.map_err(|error| with_pool(error, method.parent_pool().clone())).map(|()| Exit::Ok)
+    let methods = methods(client, None).await.ok()?;
+    let meant = hints::closest(methods.iter().map(|method| (similarity(method), method)))?;
+    Some(format!("did you mean {}?", name(meant)))
 }
 
 /// `package.Service.Method`, or the end of it.

@@ -12,6 +12,7 @@ use clap::builder::NonEmptyStringValueParser;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 
+use crate::common::hints::unknown_module;
 use crate::common::json::to_json;
 use crate::common::output::{BAD, PLAIN, WARNING, printable, time};
 use crate::common::{Error, Exit, Session, TIMEOUT, Terminal};
@@ -84,7 +85,8 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         answers = join_all(nodes.iter().map(ask)).await;
     }
     if !answers.iter().flatten().any(|it| it.knows_module) {
-        return Err(Error::Usage("there is no module of that name; `balsa status` lists them"));
+        let error = Error::Usage("there is no module of that name; `balsa status` lists them");
+        return Err(error.with_hints(unknown_module(&request.module, &client).await));
     }
     let terminal = &mut *session.terminal;
     let mut printer = Printer { terminal, printed: BTreeMap::new(), troubles: BTreeMap::new() };

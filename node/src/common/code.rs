@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 
 use balsa_engine::wasm::{self, Cache, Engine, Inspection, Module, Rejection, binary};
 use balsa_host::Code;
+use balsa_project::Language;
 
 use super::error::{Error, file_error};
-use super::output::Terminal;
+use super::output::{Terminal, for_shell};
 
 /// The most compiled code that is kept, and the least space that it leaves on its disk.
 const CACHE_BYTES: u64 = 256 << 20;
@@ -46,9 +47,20 @@ pub(crate) fn on_a_deep_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 /// A module's file as it is, compressed or not.
 pub(crate) fn read_file(path: &Path, terminal: &Terminal) -> Result<Vec<u8>, Error> {
     let read = File::open(terminal.directory.join(path)).and_then(binary::bounded);
-    let bytes = read.map_err(file_error("read", path))?;
+    let unreadable = |error| file_error("read", path)(error).with_hints(meant_by(path, terminal));
+    let bytes = read.map_err(unreadable)?;
     let too_large = || Error::ModuleFile { path: path.into(), why: binary::Error::TooLarge };
     bytes.ok_or_else(too_large)
+}
+
+/// A hint, if a project or the name of an installed module is given in place of a file.
+fn meant_by(path: &Path, terminal: &Terminal) -> Option<String> {
+    if Language::of(&terminal.resolve(path)).is_ok() {
+        let project = for_shell(path);
+        return Some(format!("`balsa module build --path {project}` prints the module's file"));
+    }
+    let file = installed(path.to_str().filter(|it| !it.contains(['.', '/']))?).ok()?;
+    Some(format!("the installed module of that name is {}", for_shell(&file)))
 }
 
 /// The module in a file, uncompressed.

@@ -7,6 +7,7 @@ pub(crate) mod code;
 pub(crate) mod console;
 pub(crate) mod describe;
 pub(crate) mod error;
+pub(crate) mod hints;
 pub(crate) mod import;
 pub(crate) mod json;
 pub(crate) mod local;

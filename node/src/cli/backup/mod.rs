@@ -91,11 +91,15 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let name = args.file.as_ref().expect("clap requires it");
     match (&args.verified, name.path() == Some(Path::new("verify"))) {
         (Some(place), true) => return verify::run(place, args, session.terminal),
-        (Some(_), false) => return Err(Error::Usage("a backup is written to one file")),
-        (None, true) => session
-            .terminal
-            .note("writing a backup to the file `verify`; `balsa backup verify PATH` checks one"),
-        (None, false) => {}
+        (Some(_), false) => {
+            let hint = meant_by(name).map(String::from);
+            return Err(Error::Usage("a backup is written to one file").with_hints(hint));
+        }
+        (None, _) => {
+            if let Some(hint) = meant_by(name) {
+                session.terminal.note(&format!("writing a backup to the file `{name}`; {hint}"));
+            }
+        }
     }
     let seal = match &args.encrypt_to[..] {
         [] => Seal::Plain,
@@ -129,6 +133,26 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         (false, _) => session.terminal.result(&json, text)?,
     }
     Ok(Exit::Ok)
+}
+
+/// A hint, if the name of a file is a subcommand in other tools.
+fn meant_by(name: &Place) -> Option<&'static str> {
+    Some(match name.path()?.to_str()? {
+        "verify" | "check" | "validate" => "`balsa backup verify PATH` checks one",
+        "list" | "ls" | "show" | "info" | "status" | "inspect" | "describe" => {
+            "`balsa backup verify PATH` shows what a backup or an archive holds"
+        }
+        "create" | "save" | "take" | "new" | "now" | "run" | "start" => {
+            "`balsa backup FILE` needs no subcommand"
+        }
+        "delete" | "remove" | "rm" | "prune" => {
+            "a backup is a plain file, and an archive deletes what is older than --keep"
+        }
+        "restore" => "`balsa restore FILE` restores one",
+        "follow" | "archive" => "`balsa backup --follow DIR` keeps an archive",
+        "help" => "`balsa backup --help` shows the help",
+        _ => return None,
+    })
 }
 
 async fn of_running(

@@ -120,6 +120,9 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let directory = session.terminal.directory.join(name);
     let format = args.file_format()?;
     export::check_directory(&directory)?;
+    if let Some(hint) = meant_by(name) {
+        session.terminal.note(&format!("exporting to the directory `{}`; {hint}", name.display()));
+    }
 
     let engine = engine()?;
     let versions = args.with_module.iter().map(|file| load_code(&engine, file, session.terminal));
@@ -144,6 +147,16 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let manifest = export::write(&view, &options, &directory, &mut Reading::on(session.terminal))?;
     report(name, &manifest, session.terminal)?;
     Ok(if manifest.tables.iter().any(|it| it.undecoded > 0) { Exit::No } else { Exit::Ok })
+}
+
+/// A hint, if the name of a directory is a subcommand in other tools.
+fn meant_by(name: &Path) -> Option<&'static str> {
+    Some(match name.to_str()? {
+        "list" | "ls" | "show" => "`balsa module rows NAME` prints rows",
+        "follow" => "`balsa export --follow DIR` prints changes",
+        "help" => "`balsa export --help` shows the help",
+        _ => return None,
+    })
 }
 
 /// Gives `machine` the state, and returns the id of its cluster. So do the next two.

@@ -11,6 +11,7 @@ use balsa_protocol::command::{Activation, Source};
 use balsa_protocol::ids::short;
 use serde_json::{Value, json};
 
+use crate::common::hints::unknown_module;
 use crate::common::json::to_json;
 use crate::common::output::{BAD, GOOD, PLAIN, WARNING, time};
 use crate::common::push::{is_refused, outcome, title};
@@ -124,12 +125,14 @@ impl<'a> Module<'a> {
 }
 
 pub(super) async fn history(name: &str, session: &mut Session<'_>) -> Result<Exit, Error> {
-    let history = session.observer().await?.module_history(name).await?;
+    let client = session.observer().await?;
+    let history = client.module_history(name).await?;
     let terminal = &mut *session.terminal;
     if terminal.is_json() {
         history.iter().try_for_each(|row| terminal.line(to_json(row).to_string()))?;
     } else if history.is_empty() {
         terminal.note("no module has such a history");
+        terminal.hint(unknown_module(name, &client).await);
     } else {
         let header = ["INDEX", "TIME", "MODULE", "BY", "OUTCOME"];
         terminal.table(&header, history.iter().map(row), |_| PLAIN)?;

@@ -25,6 +25,7 @@ use std::path::PathBuf;
 use balsa_protocol::admin::ModuleRetryRequest;
 use serde_json::json;
 
+use crate::common::hints::unknown_module;
 use crate::common::{Error, Exit, SLOW_TIMEOUT, Session, TIMEOUT};
 
 #[derive(Debug, clap::Subcommand)]
@@ -105,12 +106,17 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::History { name } => list::history(&name, session).await,
         Command::Retry { name, without } => {
             let request = ModuleRetryRequest { name, without };
-            let retried = session.operator(TIMEOUT).await?.module_retry(&request).await?;
+            let client = session.operator(TIMEOUT).await?;
+            let retried = client.module_retry(&request).await?;
             let text = match &retried[..] {
                 [] => "nothing was refused or waits".into(),
                 names => format!("retrying {}; see `balsa module list`", names.join(", ")),
             };
             session.terminal.result(&json!({ "retried": retried }), text)?;
+            if retried.is_empty() {
+                session.terminal.flush()?;
+                session.terminal.hint(unknown_module(&request.name, &client).await);
+            }
             Ok(if retried.is_empty() { Exit::No } else { Exit::Ok })
         }
         Command::Rows(args) => rows::run(&args, session).await,

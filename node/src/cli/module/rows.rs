@@ -6,6 +6,7 @@ use balsa_protocol::admin::{Row, RowsRequest};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use crate::common::hints::unknown_module;
 use crate::common::output::escape;
 use crate::common::{Error, Exit, Session, TIMEOUT, describe};
 
@@ -66,6 +67,9 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         let key = if args.key.is_empty() { "" } else { " with this key" };
         let besides = if hidden == 0 { "" } else { ", besides the SDK's own" };
         terminal.note(&format!("{} has no rows{place}{key}{besides}", args.name));
+        if declared.is_empty() {
+            terminal.hint(unknown_module(&args.name, &client).await);
+        }
         let names = declared.iter().map(|it| &*it.name);
         let names: Vec<_> = names.filter(|it| !it.starts_with(balsa_sdk::abi::RESERVED)).collect();
         if args.collection.as_ref().is_some_and(|it| declared.iter().all(|has| has.name != *it))

@@ -149,8 +149,12 @@ fn an_unknown_method_is_wrong_usage() {
     let cluster = notes();
     let ran = Shell::on(&cluster, &["call", "test.v1.Notes/Wriet", "{}"]).run().exits(Exit::Usage);
     let expected = "error: the cluster serves no method 'test.v1.Notes/Wriet'; `balsa call --list` \
-                    shows all\n";
+                    shows all\n  hint: did you mean test.v1.Notes/Write?\n";
     assert_eq!(ran.err, expected);
+
+    let error = |method| Shell::on(&cluster, &["call", method]).run().exits(Exit::Usage).err;
+    assert!(error("Ntoes/Write").ends_with("mean test.v1.Notes/Write?\n"));
+    assert!(!error("Shop/Write").contains("hint"));
 }
 
 #[test]

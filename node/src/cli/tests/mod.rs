@@ -8,6 +8,7 @@ mod dry_run;
 mod export;
 mod fuzz;
 mod help;
+mod hints;
 mod invariants;
 mod kv;
 mod layers;

@@ -327,7 +327,7 @@ fn the_history_is_a_line_for_each_change_with_the_reasons_below() {
         Shell::on(&cluster, &["module", "history", "old", "-o", "json"]).run().exits(Exit::Ok);
     assert_eq!((&ran.json()["name"], &ran.json()["dropped"]), (&"old".into(), &true.into()));
     let ran = Shell::on(&cluster, &["module", "history", "never"]).run().exits(Exit::No);
-    assert_eq!(ran.err, "no module has such a history\n");
+    assert!(ran.err.starts_with("no module has such a history\n"), "{}", ran.err);
 }
 
 fn desired(modules: &[(&str, &[u8])]) -> DesiredState {
@@ -537,8 +537,8 @@ fn the_rows_of_a_module_are_printed_all_or_those_of_one_map() {
     assert_eq!(rows(&["tape"]).exits(Exit::Ok).text(), expected);
     assert_eq!(rows(&["tape", "a"]).exits(Exit::Ok).text(), format!("{item}{map}"));
     let ran = rows(&["tape", "b"]).exits(Exit::No);
-    assert_eq!((ran.text(), &*ran.err), ("", "tape has no rows in b\n"));
-    assert_eq!(rows(&["other"]).exits(Exit::No).err, "other has no rows\n");
+    assert_eq!((ran.text(), ran.err.lines().next()), ("", Some("tape has no rows in b")));
+    assert!(rows(&["other"]).exits(Exit::No).err.starts_with("other has no rows\n"));
     // This node ignores the key, as older ones do.
     let ran = rows(&["tape", "a", "b"]).exits(Exit::Usage);
     assert!(ran.text().is_empty() && ran.err.contains("too old to look up a key"), "{}", ran.err);

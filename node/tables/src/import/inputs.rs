@@ -30,7 +30,8 @@ pub(super) fn find<'a>(
 ) -> Result<Vec<Input<'a>>, Error> {
     let mut inputs = Vec::new();
     for path in &options.paths {
-        if options.directory.join(path).is_dir() {
+        let found = options.directory.join(path).metadata();
+        if found.map_err(|error| Error::File { path: path.clone(), error })?.is_dir() {
             inputs.extend(of_export(target, path, options, observer)?);
         } else {
             inputs.push(of_file(target, path, options)?);
