@@ -5,6 +5,7 @@
 
 mod page;
 mod settings;
+mod welcome;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,13 +18,13 @@ use balsa_engine::inspect::{self, Change, Kind};
 use balsa_engine::wasm::Inspection;
 use balsa_project::build::Build;
 use balsa_project::sources::Sources;
-use balsa_project::{Language, typescript, upgrade, validation};
+use balsa_project::{Language, shown, typescript, upgrade, validation};
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::command::Activation;
 use balsa_protocol::command::activation::Outcome;
 use tokio::process::Command;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::page::Tokens;
 use self::settings::Settings;
@@ -34,6 +35,8 @@ use crate::common::{Error, Exit, Session, file_error};
 
 /// Where the node keeps compiled code, which spares this process the same work.
 const COMPILED: &str = "balsa-0/compiled";
+/// How long the last lines of the start wait for the address of the page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks at the sources.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -77,8 +80,9 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     }
 
     local::run(&plan, Runner::Dev, session, async |log, session| {
-        local::welcome(&plan, session).await?;
-        follow(&project, &plan.url(), log, session).await
+        session.terminal.line(plan.ready_line())?;
+        session.terminal.flush()?;
+        follow(&project, &plan, log, session).await
     })
     .await
 }
@@ -86,23 +90,28 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
 /// Keeps the module, and the page if there is one, up to date with their sources.
 async fn follow(
     project: &Path,
-    node_url: &str,
+    plan: &Plan,
     log: &Log,
     session: &mut Session<'_>,
 ) -> Result<Exit, Error> {
     let (tokens, of_page) = watch::channel(None);
-    let page = page::serve(project, node_url, of_page, log);
-    tokio::join!(follow_module(project, tokens, log, session), page).0
+    let (address, page_address) = watch::channel(None);
+    let url = plan.url();
+    let page = page::serve(project, &url, of_page, address, log);
+    tokio::join!(follow_module(project, plan, tokens, page_address, log, session), page).0
 }
 
 /// Builds and pushes the module, and does so again after each change of the sources.
 async fn follow_module(
     project: &Path,
+    plan: &Plan,
     tokens: watch::Sender<Option<Tokens>>,
+    mut page_address: watch::Receiver<Option<String>>,
     log: &Log,
     session: &mut Session<'_>,
 ) -> Result<Exit, Error> {
     let (mut active, mut warned) = (Vec::new(), Vec::new());
+    let mut has_welcomed = false;
     loop {
         let built = sources(project);
         let updated = async {
@@ -128,9 +137,22 @@ async fn follow_module(
         warned = warnings;
         // Types take longer than the build, so neither this version nor the next waits for them.
         tokio::select! {
-            () = changed(project, &built) => {}
-            () = check_types(project, log) => changed(project, &built).await,
+            () = changed(project, &built) => continue,
+            () = check_types(project, log) => {}
         }
+
+        // Once a version serves, and all else has been said.
+        if !has_welcomed && let Ok(module) = Inspection::of(&active) {
+            has_welcomed = true;
+            let _ = timeout(PAGE_TIMEOUT, page_address.wait_for(Option::is_some)).await;
+            let page = page_address.borrow().clone();
+            let user = tokens.borrow().iter().flat_map(Tokens::keys).next().cloned();
+            let token = user.map(|user| settings::token_file(project, &user));
+            let token = token.map(|file| shown(&file, &session.terminal.directory));
+            // A script may have closed the output once the cluster was ready.
+            let _ = welcome::of(&module, &plan.url(), page, token).print(plan, session).await;
+        }
+        changed(project, &built).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use balsa_client::endpoint::LOCAL_DIRECTORY;
 
-use crate::common::local::{self, Plan, Runner};
+use crate::common::local::{self, Plan, Runner, Welcome};
 use crate::common::{Error, Exit, Session, check};
 
 #[derive(Debug, clap::Args)]
@@ -32,8 +32,15 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
             }
         }
 
-        local::welcome(&plan, session).await?;
+        welcome(&plan).print(&plan, session).await?;
         std::future::pending().await
     })
     .await
+}
+
+fn welcome(plan: &Plan) -> Welcome {
+    let store = ["put hello world", "get hello", "watch"];
+    let tries = if plan.modules.is_empty() { &store[..] } else { &[] };
+    let tries = tries.iter().chain(&["status", "call --list"]);
+    Welcome { head: plan.ready_line(), tries: tries.map(ToString::to_string).collect() }
 }

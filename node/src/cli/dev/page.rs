@@ -15,10 +15,12 @@ use crate::common::local::Log;
 pub(super) type Tokens = BTreeMap<String, String>;
 
 /// Starts with the first `tokens`, and again when they change. Returns when their sender is gone.
+/// Sends the `address` of the page once Vite has printed it.
 pub(super) async fn serve(
     project: &Path,
     node_url: &str,
     mut tokens: watch::Receiver<Option<Tokens>>,
+    address: watch::Sender<Option<String>>,
     log: &Log,
 ) {
     let _ = tokens.changed().await;
@@ -32,7 +34,13 @@ pub(super) async fn serve(
             Ok(child) => child,
             Err(error) => return log.say(&format!("cannot serve the page: {error}")),
         };
-        let output = log.clone().copy(child.stdout.take().expect("it is piped"));
+        let note_address = |line: &str| {
+            if let Some(url) = address_in(line) {
+                address.send_replace(Some(url));
+            }
+        };
+        let output = child.stdout.take().expect("it is piped");
+        let output = log.clone().copy_and_read(output, note_address);
         let errors = log.clone().copy(child.stderr.take().expect("it is piped"));
         tokio::select! {
             _ = futures::future::join(output, errors) => {
@@ -42,4 +50,10 @@ pub(super) async fn serve(
             _ = tokens.changed() => drop(child.kill().await),
         }
     }
+}
+
+/// Of a line such as `Local: http://localhost:5173/`, which may have colours.
+fn address_in(line: &str) -> Option<String> {
+    let line = anstream::adapter::strip_str(line).to_string();
+    Some(line.split_once("Local:")?.1.trim().to_owned())
 }

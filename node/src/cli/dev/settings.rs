@@ -36,6 +36,10 @@ const STORE: &str = "listed/kvstore.wasm";
 /// The others are about the machine, not the project.
 const SECTIONS: [&str; 7] = ["allow", "issuer", "limits", "rate", "target", "web", "webhook"];
 
+pub(super) fn token_file(project: &Path, user: &str) -> PathBuf {
+    project.join(DEV_DIRECTORY).join(format!("{user}.token"))
+}
+
 #[derive(Debug)]
 pub(super) struct Settings {
     file: PathBuf,
@@ -68,7 +72,7 @@ impl Settings {
         sections.iter_mut().for_each(|(key, value)| rebase(key, value));
         let mut tokens = Tokens::new();
         for user in users {
-            let path = dir.join(format!("{user}.token"));
+            let path = token_file(project, &user);
             tokens.insert(user, token(&path).map_err(file_error("write", &path))?);
         }
         Ok(Some(Self { file, dir, tokens, config, sections }))

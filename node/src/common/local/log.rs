@@ -43,9 +43,20 @@ impl Log {
 
     /// Writes all lines read, until the other side closes.
     pub(crate) async fn copy(self, from: impl AsyncRead + Unpin) {
+        self.copy_and_read(from, |_| {}).await;
+    }
+
+    /// The same, and passes each line to `read` once it is written.
+    pub(crate) async fn copy_and_read(
+        self,
+        from: impl AsyncRead + Unpin,
+        mut read: impl FnMut(&str),
+    ) {
         let (mut from, mut line) = (BufReader::new(from), Vec::new());
         while let Ok(1..) = (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
-            self.say(String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r']));
+            let text = String::from_utf8_lossy(&line);
+            self.say(text.trim_end_matches(['\n', '\r']));
+            read(&text);
             line.clear();
         }
     }

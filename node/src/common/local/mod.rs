@@ -18,12 +18,13 @@ mod log;
 mod modules;
 mod plan;
 mod targets;
+mod welcome;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use balsa_server::config;
-use balsa_telemetry::diagnostics::{self, EXIT_TIMEOUT, Queued};
+use balsa_telemetry::diagnostics::{self, Queued};
 pub(crate) use child::die_with_parent;
 use futures::future::select_all;
 pub(crate) use log::Log;
@@ -32,10 +33,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+pub(crate) use welcome::Welcome;
 
 use super::error::{Error, Exit};
+use super::probe;
 use super::session::Session;
-use super::{console, probe};
 #[cfg(test)]
 pub(crate) use plan::FIRST_LINE;
 use plan::local;
@@ -154,15 +156,6 @@ async fn wait_until_ready(plan: &Plan, log: &Log, session: &mut Session<'_>) {
             log.say("some modules are not active yet; `balsa module list` says why");
         }
     }
-}
-
-/// Prints what to try first, with a link to the console.
-pub(crate) async fn welcome(plan: &Plan, session: &mut Session<'_>) -> Result<(), Error> {
-    let link = console::link(None, session).await.ok();
-    // Earlier lines must not come after it.
-    let _ = tokio::task::spawn_blocking(|| diagnostics::flush(EXIT_TIMEOUT)).await;
-    session.terminal.line(plan.welcome(link.as_deref()))?;
-    session.terminal.flush()
 }
 
 async fn ready(plan: &Plan, log: &Log) {

@@ -6,9 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use balsa_client::Endpoint;
-use balsa_client::endpoint::{
-    DEV_DIRECTORY, FILE_NAME, LOCAL_DIRECTORY, SOCKETS_FILE_NAME, started_by,
-};
+use balsa_client::endpoint::{FILE_NAME, SOCKETS_FILE_NAME, started_by};
 use balsa_engine::clock::wall_clock_ms;
 use balsa_server::config::{self, Config, Node, REPLICAS_MAX, Source};
 use balsa_tls::{Certificates, Mode};
@@ -50,7 +48,7 @@ pub(crate) struct Plan {
     /// Whether a node that dies is restarted.
     pub(super) restarts: bool,
     /// Their names. Without any, nodes serve the built-in key/value store.
-    pub(super) modules: Vec<String>,
+    pub(crate) modules: Vec<String>,
     /// TLS on the ports for clients.
     tls: Mode,
     /// Held until the plan is dropped.
@@ -143,6 +141,11 @@ impl Plan {
         command
     }
 
+    /// Says where the cluster's data is.
+    pub(crate) fn ready_line(&self) -> String {
+        format!("The cluster is ready. Its data is in {}.", self.dir.display())
+    }
+
     /// Where a page reaches the first node.
     pub(crate) fn url(&self) -> String {
         let scheme = if self.tls == Mode::Required { "https" } else { "http" };
@@ -171,27 +174,6 @@ impl Plan {
             // Usually there is none.
             let _ = fs::remove_file(self.dir.join(name));
         }
-    }
-
-    /// What to try first. `console` is a link to the web console.
-    pub(super) fn welcome(&self, console: Option<&str>) -> String {
-        let name = std::env::args().next().unwrap_or_else(|| "balsa".to_owned());
-        let dir = self.dir.display();
-        let mut text = format!("\nThe cluster is ready. Its data is in {dir}.\n");
-        if let Some(link) = console {
-            text += &format!("Open its console in a browser: {link}\n");
-        }
-        text += "\nTry, in another terminal:\n";
-        if self.dir != Path::new(LOCAL_DIRECTORY) && !self.dir.ends_with(DEV_DIRECTORY) {
-            let dir = std::path::absolute(&self.dir).unwrap_or_else(|_| self.dir.clone());
-            text += &format!("  export BALSA_DIR={}\n", dir.display());
-        }
-        let store = ["put hello world", "get hello", "watch"];
-        let tries = if self.modules.is_empty() { &store[..] } else { &[] };
-        for arguments in tries.iter().chain(&["status", "call --list"]) {
-            text += &format!("  {name} {arguments}\n");
-        }
-        text + "\nCtrl-C stops it; the same command continues with the same data."
     }
 }
 

@@ -185,7 +185,6 @@ fn a_new_directory_gets_a_configuration_and_the_next_run_keeps_it() {
     assert_eq!(first.nodes.len(), 3);
     assert_eq!(first.nodes[2].http_addr.port(), port + 280);
     let nodes = first.nodes.clone();
-    assert!(first.welcome(None).contains(" put hello world\n"), "{}", first.welcome(None));
     drop(first);
     let toml = dir.path().join("balsa.toml");
     let text = fs::read_to_string(&toml).unwrap();

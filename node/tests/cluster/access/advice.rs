@@ -28,7 +28,7 @@ async fn an_operator_with_the_endpoint_of_balsa_up_is_led_to_its_rows() {
     end_with_this_process(&mut up);
     let _up = up.spawn().unwrap();
     until("the cluster is ready", async || {
-        fs::read_to_string(home.join("out")).unwrap().contains("is ready").then_some(())
+        fs::read_to_string(home.join("out")).unwrap().contains(" put hello world\n").then_some(())
     })
     .await;
     let address = format!("127.0.0.1:{port}");

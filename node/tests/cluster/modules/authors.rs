@@ -37,7 +37,8 @@ impl Dev {
         dev.args(["dev", "--port", &port.to_string()]).current_dir(project).stdin(Stdio::null());
         dev.args(arguments);
         dev.env("CARGO_TARGET_DIR", target_dir()).env("CARGO_NET_OFFLINE", "true");
-        dev.stdout(Stdio::null()).stderr(File::create(&log).unwrap()).kill_on_drop(true);
+        let file = File::create(&log).unwrap();
+        dev.stdout(file.try_clone().unwrap()).stderr(file).kill_on_drop(true);
         end_with_this_process(&mut dev);
         Self { project: project.into(), log, _process: dev.spawn().unwrap() }
     }
@@ -129,6 +130,17 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
 
     let module = target_dir().join("wasm32-wasip1/release/basket.wasm");
     assert!(fs::metadata(module).unwrap().len() < 250_000, "a small module is small");
+
+    dev.says("Ctrl-C stops it", 1).await;
+    let log = dev.log();
+    let (_, last) = log.split_once("\nbasket 0.1.0 serves at http://127.0.0.1:").unwrap();
+    let mut printed = String::new();
+    for line in last.lines().filter(|line| line.starts_with("  ")) {
+        let mut shell = program_at(Path::new("sh"));
+        shell.args(["-c", line]).current_dir(&project);
+        printed += &run(shell).await.ends(0);
+    }
+    assert!(printed.contains("\"hello\" = ") && printed.contains("Basket/Get"), "{printed}");
 
     let second = balsa(&project, &["dev", "--fresh"]).await;
     assert!(second.err.contains("`balsa dev` already runs in "), "{second:?}");

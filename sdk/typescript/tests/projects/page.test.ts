@@ -6,9 +6,10 @@ import { Project } from "./project.ts";
 test.skipIf(lacksBrowser)("a new page works under `balsa dev`, for two users", async () => {
   const project = await Project.create("--react");
   const { said, stop } = await dev(project);
-  const address = /http:\/\/localhost:\d+/;
+  const address = /Open its page in a browser: (http:\/\/localhost:\d+)/;
   await expect.poll(said).toMatch(address);
-  const url = address.exec(said())![0];
+  expect(said()).toContain("call --token-file .balsa-dev/ann.token Shop/Post");
+  const url = address.exec(said())![1]!;
   const browser = await launch();
   onTestFinished(() => browser.close());
   const ann = await open(browser, url);
