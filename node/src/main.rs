@@ -1,20 +1,7 @@
 //! The `balsa` binary: the command line.
 //!
-//! The crates below it, each of which knows only those under it:
-//!
-//! | crate | |
-//! |---|---|
-//! | `balsa-tables` | the rows of modules as tables: export and import |
-//! | `balsa-client` | a client of a cluster: endpoints, retries |
-//! | `balsa-server` | a node's API, configuration and files |
-//! | `balsa-replica` | a running node: commands, queries, health, the work of a leader |
-//! | `balsa-consensus` | Raft, and its log on disk |
-//! | `balsa-telemetry` | metrics and traces |
-//! | `balsa-tls` | certificates, and connections with TLS |
-//! | `balsa-engine` | what an entry does: state machine, wasm, storage |
-//! | `balsa-protocol` | messages, identifiers, limits |
-//!
-//! `docs/internals/architecture.md` is the guided tour.
+//! [`cli`] has the commands, and [`common`] what they share. `docs/internals/architecture.md` is the
+//! tour of the crates below.
 
 mod cli;
 mod common;
