@@ -10,6 +10,22 @@ import pytest
 ROOT = Path(__file__).resolve().parents[3]
 WIDE = 1280
 NARROW = 390
+GUIDE = [
+    *("tour", "install", "concepts/index"),
+    *("writing-modules", "state", "timers", "effects", "migrations", "testing"),
+    *("clients", "consistency", "kubernetes", "hosts", "sizing", "security", "monitoring"),
+    *("backups", "archives", "recovery", "upgrades"),
+]
+GROUPS = [
+    "Web apps",
+    "More for modules",
+    "Data",
+    "etcd",
+    "More for operators",
+    "Reference",
+    "Internals",
+    "More from the repository",
+]
 
 
 def search(browser, word):
@@ -42,6 +58,29 @@ def test_the_first_result_explains_the_word(browser, site, word, page):
     assert browser.errors() == []
 
 
+def visible_in_sidebar(browser, selector, attribute):
+    elements = f"document.querySelectorAll('#mdbook-sidebar .chapter-item > span > {selector}')"
+    visible = f"[...{elements}].filter((it) => it.checkVisibility())"
+    return browser.evaluate(f"{visible}.map((it) => it.{attribute})")
+
+
+def test_the_sidebar_shows_the_guide_and_folds_the_rest(browser, site):
+    browser.open(site)
+    shown = visible_in_sidebar(browser, "a[href]", "pathname")
+    for path, name in zip(shown, ["index", "docs/index", *GUIDE, "api/index"], strict=True):
+        assert path.endswith(f"/{name}.html")
+    assert visible_in_sidebar(browser, "span", "textContent") == GROUPS
+
+    # The middle of the line is neither the group's name nor its arrow.
+    browser.click("//*[@id='mdbook-sidebar']//span[span='etcd']")
+    assert "In place of etcd" in visible_in_sidebar(browser, "a[href]", "textContent")
+
+    # A page opens its own group, and no other.
+    browser.open(f"{site}docs/operating/helm.html")
+    shown = visible_in_sidebar(browser, "a[href]", "textContent")
+    assert "Helm" in shown and "In place of etcd" not in shown
+
+
 @pytest.mark.parametrize("crate", ["balsa_sdk", "balsa_build"])
 def test_the_sidebar_leads_to_the_rustdoc(browser, site, crate):
     browser.open(site)
@@ -70,7 +109,10 @@ class Project:
         self.root = root
         shutil.copytree(ROOT / ".ci/book", root / ".ci/book")
         shutil.copy(ROOT / ".ci/site", root / ".ci")
-        self.write("README.md", "# Front\n")
+        # mdBook insists on the pages that book.toml leaves out of the search.
+        self.write("README.md", "# Front\n\n[a](CHANGELOG.md) [b](docs/internals/page.md)\n")
+        self.write("CHANGELOG.md", "# Changes\n")
+        self.write("docs/internals/page.md", "# Inside\n")
         self.write("docs/README.md", "# All\n\n## Part\n\n| page |\n|---|\n| [Listed](page.md) |\n")
         self.write("tool/README.md", "# Tool\n\n## `Map<K>` -- a_b\n\n## Again\n\n## Again\n")
         self.write("src/lib.rs", "")
