@@ -36,11 +36,16 @@ struct Class {
 impl Class {
     /// The smallest class that holds `bytes`.
     fn of(bytes: usize) -> Self {
-        let units = bytes.div_ceil(UNIT).max(1);
-        // The number of bits below the three significant ones; 0 for up to eight units.
-        let shift = (usize::BITS - (units - 1).leading_zeros()).saturating_sub(3) as usize;
-        let significant = ((units - 1) >> shift) + 1;
-        Self { index: shift * 4 + significant - 1, bytes: (significant << shift) * UNIT }
+        let last = bytes.saturating_sub(1);
+        // Most blocks have up to eight units, and a class for each number of them.
+        if last < 8 * UNIT {
+            return Self { index: last / UNIT, bytes: (last | (UNIT - 1)) + 1 };
+        }
+
+        // The number of bits below the three significant ones.
+        let shift = (last / UNIT).ilog2() as usize - 2;
+        let significant = (last / UNIT) >> shift;
+        Self { index: shift * 4 + significant, bytes: ((significant + 1) << shift) * UNIT }
     }
 }
 
@@ -185,11 +190,14 @@ mod global {
     // address of `FIRST` and of its own pages for one block at a time. No method calls another one
     // while it borrows the arena.
     unsafe impl GlobalAlloc for Global {
+        // Inlined wherever a value is created or dropped, these two would be an eighth of a module.
+        #[inline(never)]
         unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
             // SAFETY: one thread, and nothing below calls back.
             unsafe { (*self.0.get()).alloc(layout) }
         }
 
+        #[inline(never)]
         unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
             // SAFETY: as above, and the caller guarantees what `dealloc` requires.
             unsafe { (*self.0.get()).dealloc(block, layout) }

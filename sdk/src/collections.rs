@@ -58,6 +58,7 @@ mod tests;
 mod timer;
 mod timers;
 mod times;
+mod upkeep;
 
 use std::fmt;
 
@@ -82,6 +83,7 @@ pub(crate) use section::encode_tags;
 pub(crate) use tasks::check_entry;
 pub use timer::Timer;
 pub use timers::Timers;
+pub(crate) use upkeep::{UPKEEP, Upkeep};
 
 #[doc(hidden)]
 pub mod private {

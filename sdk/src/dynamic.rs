@@ -69,6 +69,10 @@ impl Due for Owned<&dyn Due> {
     fn index(&self, ctx: &mut Context, work: Option<Work>) -> Result<(), Status> {
         self.with(|it| it.index(ctx, work))
     }
+
+    fn audit(&self, view: &View) -> Result<(), Status> {
+        self.with(|it| it.audit(view))
+    }
 }
 
 impl Rebuild for Owned<&dyn Rebuild> {
@@ -123,7 +127,7 @@ impl Collection {
     /// Sets its owner, and the type of its keys as a declaration has it.
     pub fn owned(self, owner: usize, key: &'static str) -> Self {
         let code = match self.code {
-            Code::Index(index) => Code::Index(leak(Owned(owner, index))),
+            Code::Index(index, upkeep) => Code::Index(leak(Owned(owner, index)), upkeep),
             Code::Handler(handler) => Code::Handler(leak(Owned(owner, handler))),
             other => other,
         };

@@ -41,7 +41,7 @@ impl Version {
     #[inline(never)]
     pub fn read(text: &str) -> Self {
         let mut numbers = [0; 3];
-        let mut parts = release(text).split('.');
+        let mut parts = parts(release(text));
         for number in &mut numbers {
             match parts.next().and_then(whole_number) {
                 Some(found) => *number = found,
@@ -72,29 +72,44 @@ impl Version {
     }
 
     /// The part after the first `-`, without the build.
-    fn pre_release(&self) -> Option<&str> {
-        without_build(&self.text).split_once('-').map(|(_, pre_release)| pre_release)
+    fn pre_release(&self) -> Option<&[u8]> {
+        without_build(&self.text).get(release(&self.text).len() + 1..)
     }
 }
 
-fn without_build(text: &str) -> &str {
-    text.split('+').next().unwrap_or(text)
+// These work on bytes, because the searchers and parsers of `str` would add kilobytes to a module.
+
+fn without_build(text: &str) -> &[u8] {
+    before(text.as_bytes(), b'+')
 }
 
-fn release(text: &str) -> &str {
-    without_build(text).split('-').next().unwrap_or(text)
+fn release(text: &str) -> &[u8] {
+    before(without_build(text), b'-')
 }
 
-/// Accepts only digits. `parse` alone would accept a sign.
-fn whole_number(text: &str) -> Option<u64> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
+#[inline(never)]
+fn before(text: &[u8], end: u8) -> &[u8] {
+    text.split(|byte| *byte == end).next().unwrap_or(text)
+}
+
+fn parts(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| *byte == b'.')
+}
+
+/// Accepts only digits, and at least one.
+#[inline(never)]
+fn whole_number(text: &[u8]) -> Option<u64> {
+    text.first()?;
+    text.iter().try_fold(0_u64, |number, byte| {
+        number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into())
+    })
 }
 
 impl FromStr for Version {
     type Err = InvalidVersion;
 
     fn from_str(text: &str) -> Result<Self, InvalidVersion> {
-        let numbers: Option<Vec<_>> = release(text).split('.').map(whole_number).collect();
+        let numbers: Option<Vec<_>> = parts(release(text)).map(whole_number).collect();
         match numbers {
             Some(numbers) if numbers.len() == 3 => Ok(Self::read(text)),
             _ => Err(InvalidVersion { text: text.to_owned() }),
@@ -125,9 +140,9 @@ impl PartialOrd for Version {
 
 /// Compares the parts in order: numbers by value, words by their bytes, and numbers before words.
 /// If one pre-release continues the other, it comes later.
-fn compare_pre_releases(a: &str, b: &str) -> Ordering {
-    let rank = |part: &'_ str| (whole_number(part).is_none(), whole_number(part));
-    let ranked = |text| str::split(text, '.').map(move |part| (rank(part), part));
+fn compare_pre_releases(a: &[u8], b: &[u8]) -> Ordering {
+    let rank = |part: &'_ [u8]| (whole_number(part).is_none(), whole_number(part));
+    let ranked = |text| parts(text).map(move |part| (rank(part), part));
     ranked(a).cmp(ranked(b))
 }
 

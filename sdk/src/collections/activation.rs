@@ -228,7 +228,7 @@ impl Exported<'_> {
             }
         }
         let stored = std::mem::take(&mut record.collections);
-        let mut declared = collections.declaration().collections;
+        let mut declared: Vec<_> = collections.listed.iter().map(Collection::declaration).collect();
         let known = if is_current { &stored[..] } else { &[] };
         for (collection, new) in collections.listed.iter().zip(&declared) {
             plan(ctx, collection, is_unchanged(new, &declared, known))?;
@@ -396,22 +396,11 @@ fn plan(ctx: &mut Context, collection: &Collection, is_unchanged: bool) -> Resul
         return Ok(());
     }
     let mut work = building::WORK.take(ctx, name)?;
-    let (mut check, report) = (None, work.take_if(|work| work.is_check));
-    if collection.kind == Kind::Index {
-        check = building::WORK.take(ctx, &building::check_of(name))?;
-    }
+    let report = work.take_if(|work| work.is_check);
     let unfinished = work.map(|work| work.phase());
     let is_done = is_unchanged && unfinished.is_none();
     match collection.code {
-        // If its function has evidently changed, lookups wait for a build.
-        Code::Index(index) if is_done && building::agrees(ctx, collection, index) => {
-            building::begin_check(ctx, collection, [check, report])
-        }
-        Code::Index(_) => {
-            let rows = [collection.range(), crate::name::map_range(collection.map)];
-            let has_rows = rows.into_iter().any(|range| building::has_rows(ctx, range));
-            if has_rows { building::begin(ctx, name, Phase::Sweep) } else { Ok(()) }
-        }
+        Code::Index(index, upkeep) => (upkeep.plan)(ctx, collection, index, is_done, report),
         // Clients have missed changes, or hold values of another version: their cursors end here.
         Code::Feed { .. } if !is_done => Item::new(name).set(ctx, &ctx.index()),
         _ if unfinished == Some(Phase::Delete) => Err(Status::failed_precondition(format!(

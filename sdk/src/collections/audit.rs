@@ -18,12 +18,12 @@ impl Collections {
             let work = WORK.get(view, collection.name)?;
             let is_being_built = work.is_some_and(|work| !work.is_check);
             match collection.code {
-                Code::Index(_) | Code::Handler(_) if is_being_built => {
+                Code::Index(..) | Code::Handler(_) if is_being_built => {
                     is_complete = false;
                 }
-                Code::Index(_) if WORK.contains(view, &check_of(collection.name)) => {}
-                Code::Index(index) => audit_index(view, collection, index)?,
-                Code::Handler(_) if collection.keyed => audit_timers(view, collection.name)?,
+                Code::Index(..) if WORK.contains(view, &check_of(collection.name)) => {}
+                Code::Index(index, upkeep) => (upkeep.audit)(view, collection, index)?,
+                Code::Handler(timers) => timers.audit(view)?,
                 _ => {}
             }
         }
@@ -33,7 +33,7 @@ impl Collections {
     /// Whether no index is being built.
     pub(crate) fn is_built(&self, view: &View) -> Result<bool, Status> {
         for collection in self.listed {
-            if matches!(collection.code, Code::Index(_) | Code::Handler(_))
+            if matches!(collection.code, Code::Index(..) | Code::Handler(_))
                 && WORK.get(view, collection.name)?.is_some_and(|work| !work.is_check)
             {
                 return Ok(false);
@@ -43,7 +43,11 @@ impl Collections {
     }
 }
 
-fn audit_index(view: &View, collection: &Collection, index: &dyn Rebuild) -> Result<(), Status> {
+pub(super) fn audit_index(
+    view: &View,
+    collection: &Collection,
+    index: &dyn Rebuild,
+) -> Result<(), Status> {
     let name = collection.name;
     each_row(view, name::map_range(collection.map), &mut |key, value| {
         let rows = index.rows_of(key, value.to_vec().into())?;
@@ -59,7 +63,7 @@ fn audit_index(view: &View, collection: &Collection, index: &dyn Rebuild) -> Res
     })
 }
 
-fn audit_timers(view: &View, name: &str) -> Result<(), Status> {
+pub(super) fn audit_timers(view: &View, name: &str) -> Result<(), Status> {
     for entries in [name::map_range(name), pending::failed(name)] {
         each_row(view, entries, &mut |row, _| {
             let entry = pending::entry_of(row);

@@ -18,10 +18,10 @@ use crate::abi::{self, Kind, Phase, Work};
 use crate::context::{Context, View};
 use crate::item::check_size;
 use crate::local::Listing;
-use crate::map::{Map, Rebuild};
+use crate::map::{Map, read_key};
 use crate::scan::{Page, Range};
 use crate::status::Status;
-use crate::value::take_version;
+use crate::value::{Value, take_version};
 use crate::{imports, local, name};
 
 pub(super) const WORK: Map<String, Work> = Map::new(abi::WORK);
@@ -29,13 +29,9 @@ pub(super) const WORK: Map<String, Work> = Map::new(abi::WORK);
 /// Rows of a step. With a few indexes on small values, that is a tenth of a command's fuel.
 const STEP_ROWS: u32 = if cfg!(test) { 2 } else { 400 };
 /// The same for a check. It follows each activation, so its steps should not run out of fuel.
-const CHECK_ROWS: u32 = if cfg!(test) { 2 } else { 32 };
+pub(super) const CHECK_ROWS: u32 = if cfg!(test) { 2 } else { 32 };
 /// Bytes of these rows.
 const STEP_BYTES: usize = 256 * 1024;
-/// Rows at either end of an index and of its map that an activation compares.
-const SAMPLE_ROWS: usize = 32;
-/// Bytes of a duplicate's key that are reported.
-const DUPLICATE_BYTES: usize = 1024;
 
 /// Begins work on a collection, in place of any other.
 #[cold]
@@ -45,39 +41,27 @@ pub(super) fn begin(ctx: &mut Context, name: &str, phase: Phase) -> Result<(), S
     WORK.insert(ctx, name, &Work { time_ms: now_ms, progress_ms: now_ms, ..work })
 }
 
+/// All of [`WORK`]. [`Map::range`] would add kilobytes to a module that does not use it.
+pub(super) fn all_work(view: &View) -> Result<Vec<(String, Work)>, Status> {
+    let mut all = Vec::new();
+    for page in view.pages(name::map_range(abi::WORK)) {
+        for (key, stored) in &page {
+            let name = read_key(key, abi::WORK.len() + 1)?;
+            let work = Work::from_stored(page.slice(stored));
+            all.push((name, work.map_err(|error| name::located(error, key))?));
+        }
+    }
+    Ok(all)
+}
+
 /// The key of an index's check in [`WORK`].
 pub(super) fn check_of(index: &str) -> String {
     [index, abi::CHECK].concat()
 }
 
-/// Begins the check of an index, unless [`agrees`] has seen all of its rows. `earlier` is what the
-/// previous version has left: its check, and its report.
-#[cold]
-pub(super) fn begin_check(
-    ctx: &mut Context,
-    index: &Collection,
-    earlier: [Option<Work>; 2],
-) -> Result<(), Status> {
-    let is_large =
-        |name| ctx.scan(&name::map_range(name).keys_only().limit(SAMPLE_ROWS)).has_more();
-    if matches!(earlier, [None, None]) && !is_large(index.map) && !is_large(index.name) {
-        return Ok(());
-    }
-    if matches!(earlier, [Some(check), Some(_)] if check.phase() != Phase::Verify) {
-        report(ctx, index.name, 0)?;
-    }
-
-    let phase = Phase::Fill.into();
-    go_on(
-        ctx,
-        &check_of(index.name),
-        Work { phase, step: CHECK_ROWS, is_check: true, ..Work::default() },
-    )
-}
-
 /// Notes the repairs of a check, for the status. An SDK without checks takes that row for an
 /// unfinished build, so a rollback to it gets its own index again.
-fn report(ctx: &mut Context, name: &str, repaired: u64) -> Result<(), Status> {
+pub(super) fn report(ctx: &mut Context, name: &str, repaired: u64) -> Result<(), Status> {
     WORK.insert(ctx, name, &Work::report(repaired))
 }
 
@@ -151,27 +135,8 @@ pub(super) fn step(
     match (phase, collection.map(|collection| (collection, collection.code))) {
         (Phase::Delete, _) => page.iter().for_each(|(key, _)| _ = imports::delete(key)),
         (Phase::Rewrite, Some((map, _))) => rewrite(map, &page)?,
-        (Phase::Sweep, Some((_, Code::Index(index)))) => {
-            for (row, _) in &page {
-                if !index.has_entry(ctx, row)? {
-                    imports::delete(row);
-                    work.repaired += u64::from(work.is_check);
-                }
-            }
-        }
-        (Phase::Fill, Some((_, Code::Index(index)))) => {
-            for (key, value) in &page {
-                for row in index.rows_of(key, page.slice(value))? {
-                    check_size(&row, &[])?;
-                    if ctx.get_head(&row, 0).is_none() {
-                        imports::put(&row, &[]);
-                        work.repaired += u64::from(work.is_check);
-                    }
-                }
-            }
-        }
-        (Phase::Verify, Some((_, Code::Index(index)))) => {
-            if let Some(duplicates) = duplicates(ctx, index, &work.after, &page) {
+        (Phase::Sweep | Phase::Fill | Phase::Verify, Some((_, Code::Index(index, upkeep)))) => {
+            if let Some(duplicates) = (upkeep.step)(ctx, index, &page, &mut work)? {
                 let error = "two entries have the same key".to_owned();
                 return postpone(ctx, key, Work { duplicates, error, ..work });
             }
@@ -256,23 +221,6 @@ fn postpone(ctx: &mut Context, name: &str, work: Work) -> Result<(), Status> {
     WORK.insert(ctx, name, &Work { time_ms, failures, ..work })
 }
 
-/// The first two neighbours with the same key in a unique index. `before` precedes the page.
-#[cold]
-fn duplicates(view: &View, index: &dyn Rebuild, before: &[u8], page: &Page) -> Option<Vec<Bytes>> {
-    // A command may have removed it since.
-    let before = Some(before).filter(|row| !row.is_empty() && view.get_head(row, 0).is_some());
-    let mut rows = before.into_iter().chain(page.iter().map(|(row, _)| row));
-    let mut last = rows.next()?;
-    for row in rows {
-        if index.key_of(row) == index.key_of(last) {
-            let reported = |row: &[u8]| row[..row.len().min(DUPLICATE_BYTES)].to_vec().into();
-            return Some(vec![reported(last), reported(row)]);
-        }
-        last = row;
-    }
-    None
-}
-
 /// Rewrites the values that have an earlier version. To feeds, that is no change.
 pub(super) fn rewrite(collection: &Collection, page: &Page) -> Result<(), Status> {
     let Code::Rewrite(convert) = collection.code else { return Ok(()) };
@@ -288,24 +236,6 @@ pub(super) fn rewrite(collection: &Collection, page: &Page) -> Result<(), Status
         imports::put(key, &value);
     }
     Ok(())
-}
-
-/// Whether the first and last rows of an index and of its map belong together.
-#[cold]
-pub(super) fn agrees(view: &View, collection: &Collection, index: &dyn Rebuild) -> bool {
-    let ends = |name| {
-        let range = name::map_range(name).limit(SAMPLE_ROWS);
-        [view.scan(&range), view.scan(&range.reverse())]
-    };
-    let has_rows = |page: &Page| {
-        page.iter().all(|(key, value)| {
-            let rows = index.rows_of(key, page.slice(value));
-            rows.is_ok_and(|rows| rows.iter().all(|row| view.get_head(row, 0).is_some()))
-        })
-    };
-    let has_entries =
-        |page: &Page| page.iter().all(|(row, _)| index.has_entry(view, row).unwrap_or(false));
-    ends(collection.map).iter().all(has_rows) && ends(collection.name).iter().all(has_entries)
 }
 
 #[inline(never)]

@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 
 use prost::bytes::Bytes;
 
+use super::Upkeep;
 use crate::abi::Kind;
 use crate::context::Context;
 use crate::key::KeyType;
@@ -50,7 +51,7 @@ pub(crate) enum Code {
     None,
     /// Converts a stored value to the current version.
     Rewrite(fn(Bytes) -> Result<Vec<u8>, Status>),
-    Index(&'static dyn Rebuild),
+    Index(&'static dyn Rebuild, &'static Upkeep),
     Handler(&'static dyn Due),
     Feed {
         keep: u64,

@@ -71,7 +71,7 @@ fn write_row(
         && let (Some(number), Some(new)) = (integer_reader(collection), &new)
     {
         let old = old.map(editor.normal).transpose()?;
-        old.and_then(|old| number(&old)) >= number(&normal_new(new)?)
+        old.and_then(|old| number(old.into())) >= number(normal_new(new)?.into())
     } else {
         let is_equal = match (&old, &new) {
             // A value that does not decode is one to correct.
@@ -98,7 +98,8 @@ fn value_in(collection: &Collection, stored: Option<Bytes>) -> Result<Option<Byt
     }
 }
 
-type ReadInteger = fn(&[u8]) -> Option<i128>;
+/// It takes `Bytes` like all other decoders, and so shares their code.
+type ReadInteger = fn(Bytes) -> Option<i128>;
 
 /// `None` unless the values are integers. Protobuf extends all of those to 64 bits.
 fn integer_reader(collection: &Collection) -> Option<ReadInteger> {

@@ -1,9 +1,7 @@
 //! The declaration as protobuf, encoded at compile time for the module's metadata.
 
-use prost::Message;
-
 use super::{Collection, Collections};
-use crate::abi::Declaration;
+use crate::abi;
 use crate::key::{KeyType, Parts};
 
 /// Fields of `balsa.module.v1.Module`.
@@ -29,10 +27,11 @@ impl Collections {
     }
 
     /// What hosts read from that.
-    pub(crate) fn declaration(&self) -> Declaration {
+    #[cfg(any(not(target_arch = "wasm32"), feature = "dynamic"))]
+    pub(crate) fn declaration(&self) -> abi::Declaration {
         let mut section = vec![0; self.section_len()];
         self.encode(&mut section);
-        let decoded = Declaration::decode(&section[1 + LENGTH_BYTES..]);
+        let decoded = prost::Message::decode(&section[1 + LENGTH_BYTES..]);
         decoded.unwrap_or_else(|_| unreachable!("it is encoded here"))
     }
 
@@ -59,6 +58,38 @@ impl Collections {
         out.end(declaration);
         out.len
     }
+}
+
+impl Collection {
+    /// What hosts read of it. To decode the section instead would add kilobytes to a module.
+    pub(super) fn declaration(&self) -> abi::Collection {
+        let (package, name) = self.value;
+        abi::Collection {
+            name: self.name.into(),
+            kind: self.kind.into(),
+            key: key_text(&self.key),
+            value: if name.is_empty() { String::new() } else { format!("{package}.{name}") },
+            version: self.version,
+            newest: self.newest,
+            map: self.map.into(),
+            unique: self.unique,
+            running: self.running,
+            keyed: self.keyed,
+            job: self.job,
+        }
+    }
+}
+
+fn key_text(key: &KeyType) -> String {
+    let write = |bytes: &mut [u8]| {
+        let mut out = Writer { bytes, len: 0 };
+        out.key(key, 0);
+        out.len
+    };
+
+    let mut text = vec![0; write(&mut [])];
+    write(&mut text);
+    String::from_utf8(text).unwrap_or_default()
 }
 
 /// Encodes the types of each handler's tag and answer, like [`Collections::encode`].

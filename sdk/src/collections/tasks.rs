@@ -44,10 +44,7 @@ fn first(collections: &Collections, view: &View) -> Result<Option<(u64, Task)>, 
             first = Some((turn, task));
         }
     };
-    let mut works = Vec::new();
-    for work in building::WORK.range(view, ..) {
-        works.push(work?);
-    }
+    let works = building::all_work(view)?;
     let schedules = collections.listed.iter().filter(|it| matches!(it.code, Code::Handler(_)));
     for (name, running) in schedules.map(|it| (it.name, it.running)).chain([(abi::ALARM, false)]) {
         // Handlers may need the index that is being built. If it fails, they may make room for it.

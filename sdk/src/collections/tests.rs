@@ -9,7 +9,7 @@ mod timers;
 
 use std::time::Duration;
 
-use super::{Collections, Event, Feed, Timer};
+use super::{Collections, Event, Feed, Job, Timer, Timers};
 use crate::abi::{self, Phase, Work};
 use crate::testing::{Host, Live};
 use crate::{
@@ -105,6 +105,21 @@ fn the_declaration_has_names_types_and_versions() {
     ];
     assert_eq!(declaration.collections.iter().map(line).collect::<Vec<_>>(), expected);
     assert_eq!((&*declaration.deleting[0], &*declaration.understands), ("old", "2.0.0"));
+}
+
+#[test]
+fn an_activation_records_what_the_section_declares() {
+    type Key = (String, (i128, [u8; 16]));
+    const WIDE: Map<Key, Versioned<Cents>> = Map::new("wide");
+    const LEASES: Timers<bool> = Timers::running("leases", |_, _| Ok(()));
+    const DAILY: Job = Job::every("daily", 86_400_000, |_| Ok(()));
+    static ALL: Collections = collections![INDEXED_PRICES, BY_PRICE, WIDE, LEASES, DAILY];
+
+    let mut host = Host::new();
+    host.activate("0.1.0", &ALL, nothing).unwrap();
+
+    let record = host.read(|view| Item::<abi::Record>::new(abi::RECORD).get_or_default(view));
+    assert_eq!(record.unwrap().collections, ALL.declaration().collections);
 }
 
 #[test]

@@ -179,6 +179,10 @@ impl<K: Key> Due for Timers<K> {
             None => times::begin(ctx, self.name),
         }
     }
+
+    fn audit(&self, view: &View) -> Result<(), Status> {
+        super::audit::audit_timers(view, self.name)
+    }
 }
 
 impl<K> fmt::Debug for Timers<K> {

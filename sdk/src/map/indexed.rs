@@ -491,7 +491,7 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
             map: self.map.entries.name,
             unique: self.is_unique,
             version: self.version,
-            code: Code::Index(self),
+            code: Code::Index(self, &crate::collections::UPKEEP),
             ..Collection::new(self.keys.name, Kind::Index, I::KEY_TYPE)
         }
     }

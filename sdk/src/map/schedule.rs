@@ -78,6 +78,11 @@ pub(crate) trait Due: Sync {
         Ok(())
     }
 
+    /// Compares that index with its entries.
+    fn audit(&self, _: &View) -> Result<(), Status> {
+        Ok(())
+    }
+
     /// Called whenever a version with it takes over.
     fn activate(&self, _: &mut Context) -> Result<(), Status> {
         Ok(())

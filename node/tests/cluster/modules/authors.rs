@@ -14,6 +14,9 @@ use crate::harness::{
     run, turn, until, until_within,
 };
 
+/// What a plain `kubectl apply` takes in one ConfigMap, as `docs/operating/kubernetes.md` says.
+const PLAIN_APPLY_BYTES: u64 = 180 * 1024;
+
 /// `balsa dev`, which ends when it is dropped.
 pub(crate) struct Dev {
     project: PathBuf,
@@ -129,7 +132,8 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
     );
 
     let module = target_dir().join("wasm32-wasip1/release/basket.wasm");
-    assert!(fs::metadata(module).unwrap().len() < 250_000, "a small module is small");
+    let bytes = fs::metadata(module).unwrap().len();
+    assert!(bytes <= PLAIN_APPLY_BYTES, "a new module of {bytes} bytes needs a server-side apply");
 
     dev.says("Ctrl-C stops it", 1).await;
     let log = dev.log();

@@ -1,0 +1,158 @@
+//! The parts of [`building`] that only an index needs.
+
+use prost::bytes::Bytes;
+
+use super::Collection;
+use super::audit::audit_index;
+use super::building::{self, CHECK_ROWS, WORK, check_of, go_on, report};
+use crate::abi::{Phase, Work};
+use crate::context::{Context, View};
+use crate::item::check_size;
+use crate::map::Rebuild;
+use crate::scan::Page;
+use crate::status::Status;
+use crate::{imports, name};
+
+/// Rows at either end of an index and of its map that an activation compares.
+const SAMPLE_ROWS: usize = 32;
+/// Bytes of a duplicate's key that are reported.
+const DUPLICATE_BYTES: usize = 1024;
+
+/// Only the declaration of an index refers to this, so other modules do not contain the functions.
+pub(crate) static UPKEEP: Upkeep = Upkeep { plan, step, audit: audit_index };
+
+pub(crate) struct Upkeep {
+    pub(super) plan: Plan,
+    pub(super) step: Step,
+    pub(super) audit: fn(&View, &Collection, &dyn Rebuild) -> Result<(), Status>,
+}
+
+type Plan = fn(&mut Context, &Collection, &dyn Rebuild, bool, Option<Work>) -> Result<(), Status>;
+type Step = fn(&View, &dyn Rebuild, &Page, &mut Work) -> Result<Option<Vec<Bytes>>, Status>;
+
+/// Begins to build an index, or to check one that `is_done`. `report` is the previous version's.
+#[cold]
+fn plan(
+    ctx: &mut Context,
+    collection: &Collection,
+    index: &dyn Rebuild,
+    is_done: bool,
+    report: Option<Work>,
+) -> Result<(), Status> {
+    let check = WORK.take(ctx, &check_of(collection.name))?;
+    // If its function has evidently changed, lookups wait for a build.
+    if is_done && agrees(ctx, collection, index) {
+        return begin_check(ctx, collection, [check, report]);
+    }
+
+    let rows = [collection.range(), name::map_range(collection.map)];
+    let has_rows = rows.into_iter().any(|range| building::has_rows(ctx, range));
+    if has_rows { building::begin(ctx, collection.name, Phase::Sweep) } else { Ok(()) }
+}
+
+/// Whether the first and last rows of an index and of its map belong together.
+#[cold]
+fn agrees(view: &View, collection: &Collection, index: &dyn Rebuild) -> bool {
+    let ends = |name| {
+        let range = name::map_range(name).limit(SAMPLE_ROWS);
+        [view.scan(&range), view.scan(&range.reverse())]
+    };
+    let has_rows = |page: &Page| {
+        page.iter().all(|(key, value)| {
+            let rows = index.rows_of(key, page.slice(value));
+            rows.is_ok_and(|rows| rows.iter().all(|row| view.get_head(row, 0).is_some()))
+        })
+    };
+    let has_entries =
+        |page: &Page| page.iter().all(|(row, _)| index.has_entry(view, row).unwrap_or(false));
+    ends(collection.map).iter().all(has_rows) && ends(collection.name).iter().all(has_entries)
+}
+
+/// Begins the check of an index, unless [`agrees`] has seen all of its rows. `earlier` is what the
+/// previous version has left: its check, and its report.
+#[cold]
+fn begin_check(
+    ctx: &mut Context,
+    index: &Collection,
+    earlier: [Option<Work>; 2],
+) -> Result<(), Status> {
+    let is_large =
+        |name| ctx.scan(&name::map_range(name).keys_only().limit(SAMPLE_ROWS)).has_more();
+    if matches!(earlier, [None, None]) && !is_large(index.map) && !is_large(index.name) {
+        return Ok(());
+    }
+    if matches!(earlier, [Some(check), Some(_)] if check.phase() != Phase::Verify) {
+        report(ctx, index.name, 0)?;
+    }
+
+    let phase = Phase::Fill.into();
+    go_on(
+        ctx,
+        &check_of(index.name),
+        Work { phase, step: CHECK_ROWS, is_check: true, ..Work::default() },
+    )
+}
+
+/// Does the phase of `work` on one page. Returns the duplicates that stop it, if any.
+#[cold]
+fn step(
+    view: &View,
+    index: &dyn Rebuild,
+    page: &Page,
+    work: &mut Work,
+) -> Result<Option<Vec<Bytes>>, Status> {
+    let changed = match work.phase() {
+        Phase::Sweep => sweep(view, index, page)?,
+        Phase::Fill => fill(view, index, page)?,
+        _ => return Ok(duplicates(view, index, &work.after, page)),
+    };
+
+    if work.is_check {
+        work.repaired += changed;
+    }
+    Ok(None)
+}
+
+/// Deletes the rows of an index that no entry has, and returns their number.
+fn sweep(view: &View, index: &dyn Rebuild, rows: &Page) -> Result<u64, Status> {
+    let mut deleted = 0;
+    for (row, _) in rows {
+        if !index.has_entry(view, row)? {
+            imports::delete(row);
+            deleted += 1;
+        }
+    }
+    Ok(deleted)
+}
+
+/// Adds the rows that these entries lack in an index, and returns their number.
+fn fill(view: &View, index: &dyn Rebuild, entries: &Page) -> Result<u64, Status> {
+    let mut added = 0;
+    for (key, value) in entries {
+        for row in index.rows_of(key, entries.slice(value))? {
+            check_size(&row, &[])?;
+            if view.get_head(&row, 0).is_none() {
+                imports::put(&row, &[]);
+                added += 1;
+            }
+        }
+    }
+    Ok(added)
+}
+
+/// The first two neighbours with the same key in a unique index. `before` precedes the page.
+#[cold]
+fn duplicates(view: &View, index: &dyn Rebuild, before: &[u8], page: &Page) -> Option<Vec<Bytes>> {
+    // A command may have removed it since.
+    let before = Some(before).filter(|row| !row.is_empty() && view.get_head(row, 0).is_some());
+    let mut rows = before.into_iter().chain(page.iter().map(|(row, _)| row));
+    let mut last = rows.next()?;
+    for row in rows {
+        if index.key_of(row) == index.key_of(last) {
+            let reported = |row: &[u8]| row[..row.len().min(DUPLICATE_BYTES)].to_vec().into();
+            return Some(vec![reported(last), reported(row)]);
+        }
+        last = row;
+    }
+    None
+}
