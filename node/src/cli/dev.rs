@@ -111,7 +111,8 @@ async fn follow_module(
     session: &mut Session<'_>,
 ) -> Result<Exit, Error> {
     let (mut active, mut warned) = (Vec::new(), Vec::new());
-    let mut has_welcomed = false;
+    // Whether the last welcome was that of a module.
+    let mut welcomed = None;
     loop {
         let built = sources(project);
         let updated = async {
@@ -141,16 +142,18 @@ async fn follow_module(
             () = check_types(project, log) => {}
         }
 
-        // Once a version serves, and all else has been said.
-        if !has_welcomed && let Ok(module) = Inspection::of(&active) {
-            has_welcomed = true;
+        // When all else has been said: at the start, and again for the first version that serves.
+        let module = Inspection::of(&active).ok();
+        if welcomed.is_none_or(|had_module: bool| !had_module && module.is_some()) {
+            welcomed = Some(module.is_some());
             let _ = timeout(PAGE_TIMEOUT, page_address.wait_for(Option::is_some)).await;
             let page = page_address.borrow().clone();
             let user = tokens.borrow().iter().flat_map(Tokens::keys).next().cloned();
             let token = user.map(|user| settings::token_file(project, &user));
             let token = token.map(|file| shown(&file, &session.terminal.directory));
+            let welcome = welcome::of(module.as_ref(), &plan.url(), page, token);
             // A script may have closed the output once the cluster was ready.
-            let _ = welcome::of(&module, &plan.url(), page, token).print(plan, session).await;
+            let _ = welcome.print(plan, session).await;
         }
         changed(project, &built).await;
     }

@@ -1,4 +1,4 @@
-//! What an author needs once the first version serves: its address, and calls to try.
+//! What an author needs after the start: the module's address, and calls to try.
 
 use std::path::Path;
 
@@ -11,13 +11,20 @@ use crate::common::output::for_shell;
 /// Fields of an example, which should fit a line.
 const FIELDS_MAX: usize = 4;
 
-/// `token_file` is that of a made-up user.
+/// There is no `module` if it has failed to build, or was refused. `token_file` is that of a
+/// made-up user.
 pub(super) fn of(
-    module: &Inspection,
+    module: Option<&Inspection>,
     url: &str,
     page: Option<String>,
     token_file: Option<String>,
 ) -> Welcome {
+    let Some(module) = module else {
+        let head =
+            format!("The node serves at {url}, without this version. Each save tries again.");
+        return Welcome { head, tries: vec!["module list".into(), "call --list".into()] };
+    };
+
     let (name, version) = (&module.metadata.name, &module.metadata.version);
     let mut head = format!("{name} {version} serves at {url}. Each save builds and swaps it.");
     head.extend(page.map(|page| format!("\nOpen its page in a browser: {page}")));

@@ -124,7 +124,11 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
     let code = code.replace("= COLLECTIONS", &format!("= COLLECTIONS{handlers}"));
     fs::write(project.join("src/lib.rs"), code).unwrap();
 
+    let proto = project.join("proto/broken.proto");
+    fs::write(&proto, "no protobuf").unwrap();
     let dev = Dev::start(&project);
+    dev.says("without this version. Each save tries again.\nOpen its console", 1).await;
+    fs::remove_file(proto).unwrap();
     dev.says(": activated", 1).await;
     assert_eq!(
         dev.call("Basket/Add", r#"{"name":"apples","amount":2}"#).await.json()["total"],
@@ -135,7 +139,7 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
     let bytes = fs::metadata(module).unwrap().len();
     assert!(bytes <= PLAIN_APPLY_BYTES, "a new module of {bytes} bytes needs a server-side apply");
 
-    dev.says("Ctrl-C stops it", 1).await;
+    dev.says("Ctrl-C stops it", 2).await;
     let log = dev.log();
     let (_, last) = log.split_once("\nbasket 0.1.0 serves at http://127.0.0.1:").unwrap();
     let mut printed = String::new();
