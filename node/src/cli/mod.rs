@@ -280,8 +280,9 @@ fn definition() -> clap::Command {
 
 fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Args, clap::Error> {
     let mut command = without_empty_variables(definition());
-    let matches = command.try_get_matches_from_mut(arguments);
-    let mut matches = matches.map_err(|error| help::suggest_nested(error, &command))?;
+    let arguments = Vec::from_iter(arguments);
+    let matches = command.try_get_matches_from_mut(&arguments);
+    let mut matches = matches.map_err(|error| help::suggest_nested(error, &command, &arguments))?;
     let prefers_socket = matches.value_source("socket") > matches.value_source("endpoints")
         || matches.value_source("socket") == Some(ValueSource::CommandLine);
     let unused = unused::given(&matches);

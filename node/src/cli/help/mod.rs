@@ -1,5 +1,6 @@
 //! What `--help` has beyond the definitions of commands: groups by task, and examples.
 
+use std::ffi::OsString;
 use std::fmt::Write as _;
 
 use clap::Command;
@@ -109,12 +110,18 @@ fn with_examples(command: Command, path: &str) -> Command {
 
 /// Names the whole command if the user has left out its first word, as in `balsa push`. clap would
 /// suggest `put`.
-pub(super) fn suggest_nested(mut error: clap::Error, balsa: &Command) -> clap::Error {
+pub(super) fn suggest_nested(
+    mut error: clap::Error,
+    balsa: &Command,
+    arguments: &[OsString],
+) -> clap::Error {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else {
         return error;
     };
 
+    let mut before = arguments.iter().skip(1).take_while(|it| *it != typed.as_str());
     let meant = match typed.as_str() {
+        _ if before.any(|word| balsa.find_subcommand(word).is_some()) => Vec::new(),
         "init" => vec!["balsa module new".into()],
         "version" => vec!["balsa --version".into()],
         typed => {

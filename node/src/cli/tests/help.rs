@@ -112,4 +112,7 @@ fn a_command_without_its_first_word_is_named_in_full() {
         let ran = Shell::new(&[typed]).run().exits(Exit::Usage);
         assert!(ran.err.contains(meant), "{}", ran.err);
     }
+
+    let ran = Shell::new(&["cert", "new"]).run().exits(Exit::Usage);
+    assert!(!ran.err.contains("module new"), "{}", ran.err);
 }
