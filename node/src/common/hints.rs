@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use balsa_client::Client;
 
+use super::output::Terminal;
+
 /// Allows about one wrong letter in three.
 const SIMILARITY_MIN: f64 = 0.65;
 
@@ -21,16 +23,26 @@ pub(crate) fn closest<T>(rated: impl Iterator<Item = (f64, T)>) -> Option<T> {
     similar.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, name)| name)
 }
 
+/// Says so if a command has found nothing because the cluster has no such module. Programs that read
+/// JSON need no such line.
+pub(crate) async fn note_unknown_module(typed: &str, client: &Client, terminal: &mut Terminal) {
+    if !terminal.is_json()
+        && let Some(hint) = unknown_module(typed, client).await
+    {
+        terminal.note(&format!("hint: {hint}"));
+    }
+}
+
 /// A hint if the cluster knows no module of this name. Nothing if it does not answer.
 pub(crate) async fn unknown_module(typed: &str, client: &Client) -> Option<String> {
-    if typed.is_empty() {
+    // First, since the status waits for nodes that do not answer.
+    if typed.is_empty() || !client.module_history(typed).await.ok()?.is_empty() {
         return None;
     }
 
     let nodes = client.status().await.ok()?.nodes;
     let active: BTreeSet<_> = nodes.iter().flat_map(|it| &it.modules).map(|it| &*it.name).collect();
-    // A module that was stopped or refused is only in the history.
-    if active.contains(typed) || !client.module_history(typed).await.ok()?.is_empty() {
+    if active.contains(typed) {
         return None;
     }
 

@@ -135,13 +135,6 @@ impl Terminal {
         }
     }
 
-    /// Prints what was probably meant. Programs that read JSON need no such lines.
-    pub(crate) fn hint(&mut self, hint: Option<impl AsRef<str>>) {
-        if let Some(hint) = hint.filter(|_| !self.is_json()) {
-            self.note(&format!("hint: {}", hint.as_ref()));
-        }
-    }
-
     /// Prints an error in the form that was asked for.
     pub(crate) fn error(&mut self, error: &Error) {
         if self.is_json() {

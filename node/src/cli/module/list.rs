@@ -11,7 +11,7 @@ use balsa_protocol::command::{Activation, Source};
 use balsa_protocol::ids::short;
 use serde_json::{Value, json};
 
-use crate::common::hints::unknown_module;
+use crate::common::hints::note_unknown_module;
 use crate::common::json::to_json;
 use crate::common::output::{BAD, GOOD, PLAIN, WARNING, time};
 use crate::common::push::{is_refused, outcome, title};
@@ -132,7 +132,7 @@ pub(super) async fn history(name: &str, session: &mut Session<'_>) -> Result<Exi
         history.iter().try_for_each(|row| terminal.line(to_json(row).to_string()))?;
     } else if history.is_empty() {
         terminal.note("no module has such a history");
-        terminal.hint(unknown_module(name, &client).await);
+        note_unknown_module(name, &client, terminal).await;
     } else {
         let header = ["INDEX", "TIME", "MODULE", "BY", "OUTCOME"];
         terminal.table(&header, history.iter().map(row), |_| PLAIN)?;

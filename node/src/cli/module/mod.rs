@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use balsa_protocol::admin::ModuleRetryRequest;
 use serde_json::json;
 
-use crate::common::hints::unknown_module;
+use crate::common::hints::note_unknown_module;
 use crate::common::{Error, Exit, SLOW_TIMEOUT, Session, TIMEOUT};
 
 #[derive(Debug, clap::Subcommand)]
@@ -115,7 +115,7 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
             session.terminal.result(&json!({ "retried": retried }), text)?;
             if retried.is_empty() {
                 session.terminal.flush()?;
-                session.terminal.hint(unknown_module(&request.name, &client).await);
+                note_unknown_module(&request.name, &client, session.terminal).await;
             }
             Ok(if retried.is_empty() { Exit::No } else { Exit::Ok })
         }

@@ -6,7 +6,7 @@ use balsa_protocol::admin::{Row, RowsRequest};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::common::hints::unknown_module;
+use crate::common::hints::note_unknown_module;
 use crate::common::output::escape;
 use crate::common::{Error, Exit, Session, TIMEOUT, describe};
 
@@ -68,7 +68,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         let besides = if hidden == 0 { "" } else { ", besides the SDK's own" };
         terminal.note(&format!("{} has no rows{place}{key}{besides}", args.name));
         if declared.is_empty() {
-            terminal.hint(unknown_module(&args.name, &client).await);
+            note_unknown_module(&args.name, &client, terminal).await;
         }
         let names = declared.iter().map(|it| &*it.name);
         let names: Vec<_> = names.filter(|it| !it.starts_with(balsa_sdk::abi::RESERVED)).collect();
