@@ -11,6 +11,8 @@ use super::output::for_shell;
 use super::session::{Purpose, Session};
 
 const PEERS_NEED_TLS: &str = "operators' commands use the peer ports, which require TLS";
+const NO_PEER_PORT: &str = "that may be a client port; `balsa member list --endpoints HOST:PORT` \
+    shows the peer ports for --peers";
 const TLS_FLAGS: &str = "--ca, --cert, --key and their variables";
 
 impl Session<'_> {
@@ -29,7 +31,7 @@ impl Session<'_> {
                 } else if has(Reason::NotAllowed) && refusal.message.contains("anonymous caller") {
                     self.ways_to_operate(endpoints)
                 } else if has(Reason::UnknownMethod) && !self.global.peers.is_empty() {
-                    vec!["if that is a client port, pass it as --endpoints, without --peers".into()]
+                    vec![NO_PEER_PORT.into()]
                 } else {
                     Vec::new()
                 }
@@ -37,7 +39,9 @@ impl Session<'_> {
             Error::Client(ClientError::Unavailable { last, .. })
                 if last.contains("does not speak TLS") =>
             {
-                vec![self.way_without_tls(endpoints)]
+                let has_peers = is_operator && !self.global.peers.is_empty();
+                let port = has_peers.then(|| NO_PEER_PORT.into());
+                port.into_iter().chain([self.way_without_tls(endpoints)]).collect()
             }
             _ => Vec::new(),
         };

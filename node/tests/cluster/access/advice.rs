@@ -62,9 +62,12 @@ async fn an_operator_with_the_endpoint_of_balsa_up_is_led_to_its_rows() {
         (vec![peers], "--socket PATH instead of --peers"),
         (vec![peers, ca], "--cert NAME.crt"),
         (vec![&endpoints, ca, certificate, &["--timeout=1s"]], "pass them as --peers"),
-        (vec![&["--peers", &address]], "pass it as --endpoints"),
+        (vec![&["--peers", &address]], "`balsa member list --endpoints HOST:PORT`"),
+        (vec![&["--peers", &address, "--timeout=1s"], ca], "that may be a client port"),
     ] {
         let failed = rows(elsewhere, &given).await;
         assert!(failed.code != 0 && failed.err.contains(hint), "{given:?}: {failed:?}");
     }
+    let members = balsa(elsewhere, &["member", "list", "--endpoints", &address]).await.ends(0);
+    assert!(members.contains(peers[1]), "{members}");
 }
