@@ -18,7 +18,7 @@ use balsa_engine::inspect::{self, Change, Kind};
 use balsa_engine::wasm::Inspection;
 use balsa_project::build::Build;
 use balsa_project::sources::Sources;
-use balsa_project::{Language, shown, typescript, upgrade, validation};
+use balsa_project::{Language, typescript, upgrade, validation};
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::command::Activation;
 use balsa_protocol::command::activation::Outcome;
@@ -149,8 +149,9 @@ async fn follow_module(
             let _ = timeout(PAGE_TIMEOUT, page_address.wait_for(Option::is_some)).await;
             let page = page_address.borrow().clone();
             let user = tokens.borrow().iter().flat_map(Tokens::keys).next().cloned();
-            let token = user.map(|user| settings::token_file(project, &user));
-            let token = token.map(|file| shown(&file, &session.terminal.directory));
+            let folder =
+                if project == session.terminal.directory { Path::new("") } else { project };
+            let token = user.map(|user| settings::token_file(folder, &user));
             let welcome = welcome::of(module.as_ref(), &plan.url(), page, token);
             // A script may have closed the output once the cluster was ready.
             let _ = welcome.print(plan, session).await;
