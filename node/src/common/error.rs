@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use balsa_client::endpoint::{FileError, Source, started_by};
+use balsa_client::endpoint::{FileError, Source};
 use balsa_client::{Endpoints, Rejection};
 use balsa_consensus::offline;
 use balsa_engine::wasm::binary;
@@ -77,8 +77,8 @@ pub(crate) enum Error {
     /// `line` is where the first unanswered command begins in the input.
     #[error("{error}")]
     InStream { error: Box<Self>, line: usize, fate: &'static str },
-    #[error("nothing answers at {}: {last}; {}", places(.endpoints), advice(.endpoints))]
-    Unreachable { endpoints: Endpoints, last: String },
+    #[error("nothing answers at {}: {last}; {advice}", places(.endpoints))]
+    Unreachable { endpoints: Endpoints, last: String, advice: String },
     #[error(transparent)]
     Endpoints(#[from] FileError),
     #[error("the nodes do not name their peer ports; pass --peers or --socket")]
@@ -232,18 +232,6 @@ impl Error {
     pub(crate) fn with_hints(self, hints: impl IntoIterator<Item = String>) -> Self {
         let hints = Vec::from_iter(hints);
         if hints.is_empty() { self } else { Self::Hinted { error: self.into(), hints } }
-    }
-
-    /// With the origin of the addresses, if none of them could be reached.
-    pub(crate) fn at(self, endpoints: &Endpoints) -> Self {
-        match self {
-            Self::Client(balsa_client::Error::Unavailable { tried, connected: false, last })
-                if tried == endpoints.list =>
-            {
-                Self::Unreachable { endpoints: endpoints.clone(), last }
-            }
-            other => other,
-        }
     }
 
     pub(crate) fn exit(&self) -> Exit {
@@ -421,20 +409,4 @@ fn places(endpoints: &Endpoints) -> String {
         Source::File(path) => format!("{list} (from {})", path.display()),
         Source::Default => format!("{list} (the default)"),
     }
-}
-
-fn advice(endpoints: &Endpoints) -> String {
-    match &endpoints.source {
-        Source::Given => "check the address, and that the node runs",
-        Source::Peers => "if a firewall closes them, run this on a node",
-        Source::Configuration => {
-            "start a local cluster with `balsa up`, run this on a node (`kubectl exec balsa-0 -- \
-             balsa ...`), or pass --socket or --peers"
-        }
-        Source::File(path) => {
-            return format!("start the cluster again with `{}`", started_by(path));
-        }
-        Source::Default => "start a local cluster with `balsa up`, or pass --endpoints",
-    }
-    .into()
 }

@@ -47,3 +47,18 @@ fn a_project_in_place_of_its_module_leads_to_the_build() {
     let err = shell.run().exits(Exit::Usage).err;
     assert!(err.contains("\n  hint: `balsa module build --path shop`"), "{err}");
 }
+
+#[test]
+fn a_stopped_dev_cluster_is_not_replaced_by_another() {
+    for (folder, command, advice) in [
+        ("", "backup file", "/.balsa-dev is stopped; `balsa dev` starts it"),
+        ("", "status --dir .balsa-dev", "start it with `balsa dev` in its project"),
+        ("", "status --dir .balsa", "did you mean --dir .balsa-dev?"),
+        ("shop/", "status --dir shop", "did you mean --dir shop/.balsa-dev?"),
+    ] {
+        let arguments: Vec<_> = command.split(' ').chain(["--timeout=200ms"]).collect();
+        let shell = Shell::new(&arguments).file(&format!("{folder}.balsa-dev/balsa.toml"), b"");
+        let err = shell.run().exits(Exit::Unavailable).err;
+        assert!(err.contains(advice) && !err.contains("balsa up"), "{command}: {err}");
+    }
+}

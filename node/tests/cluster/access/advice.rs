@@ -58,12 +58,14 @@ async fn an_operator_with_the_endpoint_of_balsa_up_is_led_to_its_rows() {
 
     // Each part of those flags alone is told what it lacks.
     let (peers, ca, certificate) = (&flags[..2], &flags[2..4], &flags[4..]);
+    let http = format!("127.0.0.1:{}", port + 80);
     for (given, hint) in [
         (vec![peers], "--socket PATH instead of --peers"),
         (vec![peers, ca], "--cert NAME.crt"),
         (vec![&endpoints, ca, certificate, &["--timeout=1s"]], "pass them as --peers"),
         (vec![&["--peers", &address]], "`balsa member list --endpoints HOST:PORT`"),
         (vec![&["--peers", &address, "--timeout=1s"], ca], "that may be a client port"),
+        (vec![&["--endpoints", &http, "--timeout=1s"]], "may be a node's HTTP port"),
     ] {
         let failed = rows(elsewhere, &given).await;
         assert!(failed.code != 0 && failed.err.contains(hint), "{given:?}: {failed:?}");
