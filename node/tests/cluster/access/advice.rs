@@ -46,11 +46,14 @@ async fn an_operator_with_the_endpoint_of_balsa_up_is_led_to_its_rows() {
     for file in ["ca.crt", "NAME.crt", "NAME.key"] {
         fs::copy(ca.join(file), elsewhere.join(file)).unwrap();
     }
+    let refused = rows(elsewhere, &[&endpoints]).await;
+    let flags = advised(&refused.err, "--peers", 8);
+    let unlisted = rows(elsewhere, &[&flags]).await;
+    assert!(unlisted.err.contains("the first rule also closes the cluster"), "{unlisted:?}");
+
     let config = home.join(".balsa/balsa.toml");
     let rule = "[[allow]]\nwho = [\"cert:NAME\"]\noperate = [\"*\"]\n";
     fs::write(&config, fs::read_to_string(&config).unwrap() + rule).unwrap();
-    let refused = rows(elsewhere, &[&endpoints]).await;
-    let flags = advised(&refused.err, "--peers", 8);
     until("the rule applies", async || {
         (rows(elsewhere, &[&endpoints, &flags]).await.code == 0).then_some(())
     })

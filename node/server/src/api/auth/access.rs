@@ -186,6 +186,9 @@ impl Access {
         if rights[0] == ROWS {
             needed += ", which \"*\" does not include, or a node's socket (--socket)";
         }
+        if !policy.has_rules() {
+            needed += "; the first rule also closes the cluster to all clients that have none";
+        }
         Err(not_allowed(&operator.name, method, &needed))
     }
 
