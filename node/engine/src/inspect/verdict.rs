@@ -1,5 +1,7 @@
 //! Objections to a change, which of them an operator accepts, and the text of a refusal.
 
+use std::collections::BTreeSet;
+
 use balsa_protocol::{admin, command};
 use bytes::Bytes;
 
@@ -178,12 +180,15 @@ impl Verdict {
                 None => groups.push((words, line)),
             }
         }
-        let (name, version, id) = (change.name, change.new.version(), first.id());
+        let (name, version) = (change.name, change.new.version());
         let groups = groups.iter().map(|((heading, remedy), list)| {
             format!("{name} {version} {heading}:\n{list}{remedy}")
         });
+        let ids: BTreeSet<_> = self.standing(change.allowed).map(|it| it.id()).collect();
+        let flags: Vec<_> = ids.iter().map(|id| format!("--allow {id}")).collect();
+        let flags = flags.join(" ");
         let last =
-            format!("or accept each by its id: --allow {id}, or `allow` if you change [[module]]");
+            format!("or accept each by its id: {flags}, or `allow` if you change [[module]]");
         Some(groups.chain([last]).collect::<Vec<_>>().join("\n"))
     }
 }

@@ -96,7 +96,9 @@ async fn going_back_and_forth_loses_nothing_or_says_what_it_would_lose() {
         let said = run(&format!("module rollback billing --allow {allowed}"), 5).await;
         assert!(said.contains(other) && !said.contains(allowed), "{said}");
     }
-    run(&format!("module rollback billing --allow {field} --allow {schedule}"), 0).await;
+    let said = run("module rollback billing --check", 1).await;
+    let (flags, _) = said.split_once("by its id: ").unwrap().1.split_once(", or ").unwrap();
+    run(&format!("module rollback billing {flags}"), 0).await;
     run(r#"call Billing/Put {"id":3}"#, 0).await;
     run("module rollback billing", 0).await;
     assert_eq!(json(r#"call Billing/Get {"id":2}"#, 0).await["tax"], 19);
