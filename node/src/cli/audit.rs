@@ -18,6 +18,9 @@ use crate::common::json::to_json;
 use crate::common::progress::Reading;
 use crate::common::{Error, Exit, SLOW_TIMEOUT, Session, Terminal, describe, place};
 
+const ROW_NAMES: &str = "hint: a row is named as `balsa module rows` prints it, with quotes around \
+    texts: --row 'accounts \"ann\"'";
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 A line has the log index, the time, the caller (- if it is not known), and the kind of the command;
@@ -112,6 +115,9 @@ fn of_archive(
     }
     if !shown {
         terminal.note("no entry matches");
+        if args.row.is_some() && !is_json {
+            terminal.note(ROW_NAMES);
+        }
     }
     Ok(Exit::Ok)
 }

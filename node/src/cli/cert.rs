@@ -7,6 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use balsa_client::endpoint::LOCAL_DIRECTORY;
 use balsa_server::config;
 use balsa_tls::Certificates;
 use balsa_tls::create::Authority;
@@ -15,7 +16,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use crate::common::certificate::issue;
-use crate::common::output::time;
+use crate::common::output::{for_shell, time};
+use crate::common::session::TLS_DIRECTORY;
 use crate::common::{Error, Exit, Terminal, file_error, no_global_dir};
 
 #[derive(Debug, clap::Subcommand)]
@@ -138,7 +140,10 @@ fn new_ca(dir: &Path) -> String {
 fn client(name: &str, dir: &Path, terminal: &mut Terminal) -> Result<Exit, Error> {
     let path = terminal.directory.join(dir);
     if !path.join("ca.key").exists() {
-        return Err(Error::NoAuthority(dir.into()));
+        let local = [dir, Path::new(LOCAL_DIRECTORY)].map(|it| it.join(TLS_DIRECTORY));
+        let meant = local.iter().find(|it| terminal.resolve(it).join("ca.key").exists());
+        let hint = meant.map(|it| format!("for the CA that exists, pass --dir {}", for_shell(it)));
+        return Err(Error::NoAuthority(dir.into()).with_hints(hint));
     }
     Authority::open_or_create(&path, name)?.issue_client(&path, name)?;
     let (cert, key) = (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));

@@ -7,6 +7,7 @@ use balsa_consensus::offline::recover::Survivor;
 use serde_json::json;
 
 use crate::common::code::{engine, on_a_deep_stack};
+use crate::common::local::hint_at_data_dir;
 use crate::common::new_cluster::{PAUSED, refuse_beside_others, will_wait};
 use crate::common::{Error, Exit, Terminal, keep_private, node};
 
@@ -27,7 +28,8 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     let config = args.node.configuration()?;
     let name = &config.node.name;
     let dir = terminal.directory.join(&config.node.data_dir);
-    let survivor = on_a_deep_stack(|| Survivor::open(&dir, name))?;
+    let survivor =
+        on_a_deep_stack(|| Survivor::open(&dir, name)).map_err(hint_at_data_dir(&config, &dir))?;
     terminal.note(&explain(&survivor, name));
     if !args.force {
         refuse_beside_others(&config).await?;

@@ -83,9 +83,7 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
         terminal.flush()?;
         terminal.note(PAUSED);
     }
-    if let Some(own) = local::data_dir_of(&config)
-        && own.canonicalize().ok() != dir.canonicalize().ok()
-    {
+    if let Some(own) = local::other_data_dir(&config, &dir) {
         let own = own.display();
         terminal
             .note(&format!("warning: `balsa up` finds this state only if you move it to {own}"));

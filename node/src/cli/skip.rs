@@ -11,6 +11,7 @@ use balsa_protocol::ids::EntryHash;
 use serde_json::json;
 
 use crate::common::code::engine;
+use crate::common::local::hint_at_data_dir;
 use crate::common::{Error, Exit, Terminal, keep_private, node};
 
 #[derive(Debug, clap::Args)]
@@ -35,7 +36,8 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     keep_private();
     let config = args.node.configuration()?;
     let name = &config.node.name;
-    let stopped = Stopped::open(&terminal.directory.join(&config.node.data_dir), name)?;
+    let dir = terminal.directory.join(&config.node.data_dir);
+    let stopped = Stopped::open(&dir, name).map_err(hint_at_data_dir(&config, &dir))?;
     let Some((index, hash)) = args.entry else {
         let before = &mut |entry: &Entry| terminal.note(&format!("applying {}", describe(entry)));
         stopped.try_entries(engine()?, before)?;

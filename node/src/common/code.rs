@@ -53,14 +53,19 @@ pub(crate) fn read_file(path: &Path, terminal: &Terminal) -> Result<Vec<u8>, Err
     bytes.ok_or_else(too_large)
 }
 
-/// A hint, if a project or the name of an installed module is given in place of a file.
+/// A hint, if the path is a project, or the name of a module whose file is elsewhere.
 fn meant_by(path: &Path, terminal: &Terminal) -> Option<String> {
     if Language::of(&terminal.resolve(path)).is_ok() {
         let project = for_shell(path);
         return Some(format!("`balsa module build --path {project}` prints the module's file"));
     }
-    let file = installed(path.to_str().filter(|it| !it.contains(['.', '/']))?).ok()?;
-    Some(format!("the installed module of that name is {}", for_shell(&file)))
+
+    let name = path.to_str().filter(|it| !it.contains('/'))?.trim_end_matches(".wasm");
+    if let Ok(file) = installed(name) {
+        return Some(format!("the installed module of that name is {}", for_shell(&file)));
+    }
+    Language::of(&terminal.directory).ok()?;
+    Some("`balsa module build` prints the file of this project's module".into())
 }
 
 /// The module in a file, uncompressed.

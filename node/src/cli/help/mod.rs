@@ -123,6 +123,9 @@ pub(super) fn suggest_nested(
     let meant = match typed.as_str() {
         _ if before.any(|word| balsa.find_subcommand(word).is_some()) => Vec::new(),
         "init" => vec!["balsa module new".into()],
+        "deploy" => vec!["balsa module push".into()],
+        "set" => vec!["balsa put".into()],
+        "snapshot" | "dump" => vec!["balsa backup".into()],
         "version" => vec!["balsa --version".into()],
         typed => {
             let parents = balsa.get_subcommands().filter(|it| it.find_subcommand(typed).is_some());

@@ -12,7 +12,12 @@ use balsa_engine::platform;
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use crate::common::code::installed;
+use crate::common::output::for_shell;
 use crate::common::{Error, Terminal};
+
+const NO_MODULE: &str = "the cluster does not have the module `lock`; activate lock.wasm with \
+    `balsa module push`, see docs/modules/modules.md";
 
 const ACQUIRE: &str = "/lock.v1.Lock/Acquire";
 const RENEW: &str = "/lock.v1.Lock/Renew";
@@ -75,10 +80,7 @@ impl Lock {
                 Err(Refused(refusal) | Rejected(refusal))
                     if refusal.code == Code::Unimplemented =>
                 {
-                    return Err(Error::Usage(
-                        "the cluster does not have the module `lock`; activate lock.wasm with \
-                         `balsa module push`, see docs/modules/modules.md",
-                    ));
+                    return Err(Error::Usage(NO_MODULE).with_hints(push_hint()));
                 }
                 // Whatever became of the lease, the command was not run.
                 Err(OutcomeUnknown { last, .. }) => {
@@ -191,4 +193,9 @@ struct Holder {
     owner: String,
     #[prost(uint64, tag = "3")]
     token: u64,
+}
+
+/// The command that activates the module, if that is installed.
+fn push_hint() -> Option<String> {
+    Some(format!("here, that is `balsa module push {}`", for_shell(&installed("lock").ok()?)))
 }

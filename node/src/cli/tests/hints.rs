@@ -46,6 +46,27 @@ fn a_project_in_place_of_its_module_leads_to_the_build() {
     let shell = Shell::new(&["module", "push", "shop"]).file("shop/Cargo.toml", b"");
     let err = shell.run().exits(Exit::Usage).err;
     assert!(err.contains("\n  hint: `balsa module build --path shop`"), "{err}");
+
+    let shell = Shell::new(&["module", "push", "shop.wasm"]).file("package.json", b"");
+    let err = shell.run().exits(Exit::Usage).err;
+    assert!(err.contains("\n  hint: `balsa module build` prints"), "{err}");
+}
+
+#[test]
+fn the_files_of_a_local_cluster_are_named_where_they_were_probably_meant() {
+    let shell = Shell::new(&["cert", "client", "ann"]).file(".balsa/tls/ca.key", b"");
+    let err = shell.run().exits(Exit::Usage).err;
+    assert!(err.ends_with("pass --dir .balsa/tls\n"), "{err}");
+
+    let local = tempfile::tempdir().unwrap();
+    let (config, data) = (local.path().join("balsa.toml"), local.path().join("balsa-0"));
+    std::fs::write(&config, crate::common::local::FIRST_LINE).unwrap();
+    std::fs::create_dir(&data).unwrap();
+    for command in ["recover", "skip-entry"] {
+        let arguments = [command, "--name=balsa-0", "--config", config.to_str().unwrap()];
+        let err = Shell::new(&arguments).run().exits(Exit::Usage).err;
+        assert!(err.ends_with(&format!("pass --data-dir {}\n", data.display())), "{err}");
+    }
 }
 
 #[test]

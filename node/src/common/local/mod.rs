@@ -41,7 +41,7 @@ use super::session::Session;
 #[cfg(test)]
 pub(crate) use plan::FIRST_LINE;
 use plan::local;
-pub(crate) use plan::{Plan, data_dir_of};
+pub(crate) use plan::{Plan, hint_at_data_dir, other_data_dir};
 
 /// Tells a node to log each effect and its answer.
 pub(crate) const SHOWS_EFFECTS: &str = "BALSA_DEV_EFFECTS";

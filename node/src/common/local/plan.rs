@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use balsa_client::Endpoint;
 use balsa_client::endpoint::{FILE_NAME, SOCKETS_FILE_NAME, started_by};
+use balsa_consensus::offline;
 use balsa_engine::clock::wall_clock_ms;
 use balsa_server::config::{self, Config, Node, REPLICAS_MAX, Source};
 use balsa_tls::{Certificates, Mode};
@@ -18,6 +19,7 @@ use super::modules::Wanted;
 use crate::common::certificate;
 use crate::common::error::{Error, file_error};
 use crate::common::node::load_to_run;
+use crate::common::output::for_shell;
 use crate::common::session::TLS_DIRECTORY;
 
 /// Nodes of a new cluster.
@@ -282,11 +284,24 @@ fn set_aside(data: &Path) -> Result<(), Error> {
     }
 }
 
-/// Where `balsa up` keeps this node's data, if it has written the configuration.
-pub(crate) fn data_dir_of(config: &Config) -> Option<PathBuf> {
+/// Where `balsa up` keeps this node's data, if it has written the configuration, and that is not
+/// `dir`.
+pub(crate) fn other_data_dir(config: &Config, dir: &Path) -> Option<PathBuf> {
     let path = config.settings.source.path.as_ref().filter(|path| path.is_file())?;
     let is_own = fs::read_to_string(path).ok()?.starts_with(FIRST_LINE);
-    is_own.then(|| path.with_file_name(&config.node.name))
+    let own = path.with_file_name(&config.node.name);
+    (is_own && own.canonicalize().ok() != dir.canonicalize().ok()).then_some(own)
+}
+
+/// For `map_err`, after a node's data could not be opened in `dir`.
+pub(crate) fn hint_at_data_dir(
+    config: &Config,
+    dir: &Path,
+) -> impl FnOnce(offline::Error) -> Error {
+    let own = other_data_dir(config, dir);
+    let hint =
+        own.map(|it| format!("for a node of `balsa up`, pass --data-dir {}", for_shell(&it)));
+    move |error| Error::from(error).with_hints(hint)
 }
 
 /// The configuration of a new cluster.
