@@ -46,7 +46,8 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
     }
     modes.into_iter().try_for_each(|line| terminal.line(line))?;
     for Change { name, hash, wanted_by, stage, .. } in &status.changes {
-        terminal.line(format!("module {name} {} (by {wanted_by}): {stage}", short(hash)))?;
+        let by = describe::wanted_by(wanted_by);
+        terminal.line(format!("module {name} {} ({by}): {stage}", short(hash)))?;
     }
     for task in &status.tasks {
         terminal.line(format!("module {}: {}", task.module, describe::task(task)))?;

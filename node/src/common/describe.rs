@@ -65,6 +65,11 @@ pub(crate) fn module(module: &ModuleStatus) -> String {
     }
 }
 
+/// Who wants a change: `by files on balsa-0`, or `pushed by ann`.
+pub(crate) fn wanted_by(who: &str) -> String {
+    if who.starts_with("pushed by ") { who.into() } else { format!("by {who}") }
+}
+
 /// What a module does by itself, in one line.
 pub(crate) fn task(Task { text, detail, .. }: &Task) -> String {
     let colon = if detail.is_empty() { "" } else { ": " };

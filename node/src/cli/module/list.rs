@@ -102,7 +102,8 @@ impl<'a> Module<'a> {
             terminal.line(format!("  desired: {} on {}", short(hash), nodes.join(", ")))?;
         }
         if let Some(Change { hash, wanted_by, stage, .. }) = self.change {
-            let text = format!("  changing to {} (by {wanted_by}): {stage}", short(hash));
+            let by = describe::wanted_by(wanted_by);
+            let text = format!("  changing to {} ({by}): {stage}", short(hash));
             terminal.styled(WARNING, text)?;
         } else if let Some(row) = self.last.filter(|row| is_refused(row))
             && self.desired.contains_key(&row.hash[..])
