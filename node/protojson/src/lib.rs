@@ -5,8 +5,11 @@
 //!
 //! `prost-reflect` converts only some well-known types. Its own conversion fails required cases of
 //! protobuf's conformance tests, encodes maps in hash order, and loses -0.0.
+//!
+//! [`read()`] and [`Shown`] define the form. A [`Plan`] is the fast way for usual messages.
 
 mod parts;
+mod plan;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -16,6 +19,7 @@ mod write;
 use prost_reflect::{Kind, MessageDescriptor};
 
 pub use parts::InParts;
+pub use plan::{Plan, Plans, Room};
 pub use read::read;
 pub use write::Shown;
 

@@ -28,7 +28,7 @@ pub fn read<'de, D: Deserializer<'de>>(
 }
 
 /// What is wrong, and where.
-struct Wrong {
+pub(super) struct Wrong {
     why: String,
     /// `.items[2].count`
     path: String,
@@ -113,15 +113,15 @@ fn joined(parts: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
 }
 
 /// A field or an extension.
-struct Field {
-    number: u32,
-    kind: Kind,
-    shape: Shape,
-    is_group: bool,
+pub(super) struct Field {
+    pub(super) number: u32,
+    pub(super) kind: Kind,
+    pub(super) shape: Shape,
+    pub(super) is_group: bool,
     oneof: Option<OneofDescriptor>,
 }
 
-enum Shape {
+pub(super) enum Shape {
     /// Its default value is left out.
     Implicit,
     Explicit,
@@ -145,7 +145,7 @@ impl Field {
         Self { number, kind, shape: Shape::Implicit, is_group: false, oneof: None }
     }
 
-    fn of(field: &FieldDescriptor) -> Self {
+    pub(super) fn of(field: &FieldDescriptor) -> Self {
         let is_list = field.is_list() || field.is_map();
         Self {
             shape: Shape::new(field.supports_presence(), is_list, field.is_packed()),
@@ -155,7 +155,7 @@ impl Field {
         }
     }
 
-    fn named(message: &MessageDescriptor, name: &str) -> Option<Self> {
+    pub(super) fn named(message: &MessageDescriptor, name: &str) -> Option<Self> {
         let own = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name));
         own.as_ref().map(Self::of).or_else(|| {
             let field = message.get_extension_by_json_name(name)?;
@@ -168,7 +168,7 @@ impl Field {
     }
 
     /// Whether `null` is a value. Otherwise it leaves the field out.
-    fn takes_null(&self) -> bool {
+    pub(super) fn takes_null(&self) -> bool {
         let is_value =
             matches!(self.kind.as_message().and_then(WellKnown::of), Some(WellKnown::Value));
         matches!(self.shape, Shape::Implicit | Shape::Explicit)
@@ -190,14 +190,7 @@ impl Field {
                 unless_empty(self.number, &values, &mut out);
             }
             (Shape::Implicit | Shape::Explicit, kind) => {
-                let value = payload(kind, json)?;
-                let is_default = match kind.wire_type() {
-                    WireType::LengthDelimited => value.is_empty(),
-                    _ => value.iter().all(|byte| *byte == 0),
-                };
-                if !is_default || matches!(self.shape, Shape::Explicit) {
-                    self.put(&value, &mut out);
-                }
+                self.put_unless_default(&payload(kind, json)?, &mut out);
             }
         }
         Ok(out)
@@ -209,6 +202,17 @@ impl Field {
             take(payload(&self.kind, json).map_err(|wrong| wrong.inside(format_args!("[{at}]")))?);
         }
         Ok(())
+    }
+
+    /// The same as [`put`](Self::put), but leaves out the default of a field without presence.
+    pub(super) fn put_unless_default(&self, value: &[u8], out: &mut Vec<u8>) {
+        let is_default = match self.kind.wire_type() {
+            WireType::LengthDelimited => value.is_empty(),
+            _ => value.iter().all(|byte| *byte == 0),
+        };
+        if !is_default || !matches!(self.shape, Shape::Implicit) {
+            self.put(value, out);
+        }
     }
 
     /// Appends one value with its tag.
@@ -258,7 +262,7 @@ fn entries(entry: &MessageDescriptor, members: &[Member]) -> Result<Vec<Vec<u8>>
 }
 
 /// One value, without tag and length.
-fn payload(kind: &Kind, json: &Json) -> Encoded {
+pub(super) fn payload(kind: &Kind, json: &Json) -> Encoded {
     let varint = |number: u64| {
         let mut out = Vec::new();
         encode_varint(number, &mut out);

@@ -9,7 +9,7 @@ use serde::ser::{Error, Serialize, SerializeMap, Serializer};
 
 use super::{WellKnown, is_null_value, packed_type};
 
-const NANOS_MAX: i32 = 999_999_999;
+pub(super) const NANOS_MAX: i32 = 999_999_999;
 
 /// A message that serializes as its JSON.
 #[derive(Debug, Clone, Copy)]
@@ -163,7 +163,7 @@ impl Serialize for Field<'_> {
     }
 }
 
-fn not_finite(number: f64) -> &'static str {
+pub(super) fn not_finite(number: f64) -> &'static str {
     match number.is_sign_negative() {
         _ if number.is_nan() => "NaN",
         true => "-Infinity",
