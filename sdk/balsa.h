@@ -129,6 +129,13 @@ int64_t balsa_scan(const void *start, uint32_t start_len, const void *end, uint3
 #define BALSA_SCAN_KEYS_ONLY 2u /* leaves values empty */
 #define BALSA_SCAN_NO_END 4u    /* ignores `end`, which must still be a valid range */
 
+/* `keys` is a list of keys, each behind its length as a uint32_t. Returns the length of a like list
+ * of their values, which is copied or kept as by balsa_get. An absent one has the length UINT32_MAX.
+ * The list ends early with the value that reaches `budget` bytes. */
+BALSA_IMPORT(get_many)
+int64_t balsa_get_many(const void *keys, uint32_t keys_len, uint32_t budget, void *buf,
+                       uint32_t cap);
+
 /* Returns the number of keys with start <= key < end (end_len 0: no end), at most `limit`. */
 BALSA_IMPORT(count)
 uint32_t balsa_count(const void *start, uint32_t start_len, const void *end, uint32_t end_len,

@@ -102,6 +102,9 @@ pub const REPEATS_APPLY_VERSION: u32 = 12;
 /// differ, and an operator can correct the row at which a migration has stopped.
 pub const REHEARSAL_APPLY_VERSION: u32 = 12;
 
+/// The version from which modules can import `get_many`.
+pub const GET_MANY_APPLY_VERSION: u32 = 12;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.

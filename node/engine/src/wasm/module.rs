@@ -28,14 +28,14 @@ use super::run::Run;
 use super::stack;
 use super::thread::on_a_deep_stack;
 use crate::command::{
-    CONFIG_APPLY_VERSION, EFFECTS_APPLY_VERSION, METADATA_APPLY_VERSION, ONCE_APPLY_VERSION,
-    PACKAGES_APPLY_VERSION, STACK_APPLY_VERSION, TASKS_APPLY_VERSION,
+    CONFIG_APPLY_VERSION, EFFECTS_APPLY_VERSION, GET_MANY_APPLY_VERSION, METADATA_APPLY_VERSION,
+    ONCE_APPLY_VERSION, PACKAGES_APPLY_VERSION, STACK_APPLY_VERSION, TASKS_APPLY_VERSION,
 };
 use crate::measure::RunMeter;
 
 /// Imports that came after version 1 of the host's semantics, with their version. New ones need a
 /// new version.
-const LATER_IMPORTS: [(&str, u32); 25] = [
+const LATER_IMPORTS: [(&str, u32); 26] = [
     ("caller", 2),
     ("alarm", 2),
     ("running", 2),
@@ -61,6 +61,7 @@ const LATER_IMPORTS: [(&str, u32); 25] = [
     ("send", EFFECTS_APPLY_VERSION),
     ("send_keyed", ONCE_APPLY_VERSION),
     ("withdraw", ONCE_APPLY_VERSION),
+    ("get_many", GET_MANY_APPLY_VERSION),
 ];
 
 /// A checked, instrumented and compiled module. Cheap to clone.

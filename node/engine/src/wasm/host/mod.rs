@@ -13,6 +13,7 @@ pub(super) mod headers;
 mod invoke;
 mod live;
 pub(super) mod log;
+mod many;
 mod node;
 mod state;
 mod wasi;
@@ -51,6 +52,8 @@ pub(super) mod cost {
     pub(super) const INPUT_READ: Cost = cost(100, 1, 0);
     pub(super) const OUTPUT: Cost = cost(200, 1, 0);
     pub(super) const GET: Cost = cost(1_000, 1, 0);
+    /// A `get` in two parts: a key may need a descent of its own.
+    pub(super) const GET_MANY: Cost = cost(200, 1, 800);
     pub(super) const RESULT_READ: Cost = cost(100, 1, 0);
     pub(super) const PUT: Cost = cost(2_000, 2, 0);
     pub(super) const DELETE: Cost = cost(2_000, 2, 0);
@@ -98,6 +101,7 @@ pub(super) fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<Run>>
     invoke::link(&mut linker)?;
     live::link(&mut linker)?;
     log::link(&mut linker)?;
+    many::link(&mut linker)?;
     node::link(&mut linker)?;
     wasi::link(&mut linker)?;
     Ok(linker)

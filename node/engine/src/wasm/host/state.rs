@@ -232,7 +232,7 @@ fn get(guest: &mut Guest<'_>, key: Span, buf: Span) -> Result<i64, HostError> {
 }
 
 /// Whether there can be a value at `key` at all.
-fn is_key(key: &[u8]) -> bool {
+pub(super) fn is_key(key: &[u8]) -> bool {
     (1..=STORED_KEY_BYTES_MAX).contains(&key.len())
 }
 

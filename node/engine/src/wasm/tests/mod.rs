@@ -24,6 +24,7 @@ mod large;
 mod limits;
 mod live;
 mod loading;
+mod many;
 mod metering;
 mod reuse;
 mod stack;
