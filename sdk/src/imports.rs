@@ -72,7 +72,7 @@ mod tests {
     fn header_document_and_sdk_have_the_same_imports() {
         assert_eq!(in_c(), documented());
         assert_eq!(in_rust(), documented());
-        assert_eq!(documented().len(), 35);
+        assert_eq!(documented().len(), 36);
     }
 
     #[test]

@@ -79,6 +79,8 @@ thread_local! {
     pub(crate) static UNREAD: Cell<Option<Status>> = const { Cell::new(None) };
     /// Bytes that removals have added to feeds.
     pub(crate) static REMOVAL_BYTES: Cell<u64> = const { Cell::new(0) };
+    /// Changes with each put and delete. While it stays, what was read ahead is current.
+    pub(crate) static WRITES: Cell<u32> = const { Cell::new(0) };
     /// Calls of [`View::random`](crate::View::random).
     pub(crate) static GENERATORS: Cell<u64> = const { Cell::new(0) };
     /// The time that the call has given to [`Context::alarm_at`]; `u64::MAX`: it has cancelled.
@@ -99,6 +101,11 @@ pub(crate) fn checked<T>(result: Result<T, Status>) -> Result<T, Status> {
 /// Whether [`checked`] will fail the call.
 pub(crate) fn has_unread() -> bool {
     UNREAD.take().map(|error| UNREAD.set(Some(error))).is_some()
+}
+
+#[inline]
+pub(crate) fn count_write() {
+    WRITES.set(WRITES.get().wrapping_add(1));
 }
 
 /// Notes what `migrate` has done, if that is running. Without a declaration, this is no code.

@@ -211,7 +211,7 @@ impl Page {
 
     /// Returns keys and values, in the direction of the range.
     pub fn iter(&self) -> Items<'_> {
-        Items { rest: &self.bytes[HEADER_BYTES..], left: self.len() }
+        Items::new(&self.bytes[HEADER_BYTES..], self.len())
     }
 
     /// Returns a key or value of this page as [`Bytes`], without copying it.
@@ -256,6 +256,11 @@ pub struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
+    /// So many encoded items.
+    pub(crate) fn new(rest: &'a [u8], left: usize) -> Self {
+        Self { rest, left }
+    }
+
     fn field(&mut self) -> &'a [u8] {
         let (field, rest) = self.rest[4..].split_at(read_u32(self.rest));
         self.rest = rest;

@@ -129,6 +129,7 @@ impl Call {
             "too_large: a key of {} bytes",
             key.len()
         );
+        crate::local::count_write();
         self.charge(WRITE_FUEL, 2 * (key.len() + value.map_or(0, <[u8]>::len)));
         let old = match value {
             Some(value) => self.state.insert(key.to_vec(), value.to_vec()),
@@ -227,6 +228,20 @@ pub(crate) fn with<T>(use_call: impl FnOnce(&mut Call) -> T) -> T {
 
 pub(crate) fn get(key: &[u8]) -> Option<Vec<u8>> {
     get_head(key, usize::MAX)
+}
+
+pub(crate) fn get_many(mut keys: &[u8], budget: u32) -> Vec<u8> {
+    let mut values = Vec::new();
+    while let Some((len, rest)) = keys.split_first_chunk()
+        && (values.is_empty() || values.len() < budget as usize)
+    {
+        let key;
+        (key, keys) = rest.split_at(u32::from_le_bytes(*len) as usize);
+        let value = get(key);
+        values.extend(value.as_ref().map_or(u32::MAX, |value| value.len() as u32).to_le_bytes());
+        values.extend(value.unwrap_or_default());
+    }
+    values
 }
 
 pub(crate) fn get_head(key: &[u8], len: usize) -> Option<Vec<u8>> {

@@ -30,6 +30,13 @@ mod raw {
         pub(super) fn output(bytes: *const u8, len: u32);
         pub(super) fn append(bytes: *const u8, len: u32);
         pub(super) fn get(key: *const u8, key_len: u32, buffer: *mut u8, capacity: u32) -> i64;
+        pub(super) fn get_many(
+            keys: *const u8,
+            keys_len: u32,
+            budget: u32,
+            buffer: *mut u8,
+            capacity: u32,
+        ) -> i64;
         pub(super) fn result_read(buffer: *mut u8, offset: u32, len: u32);
         pub(super) fn put(key: *const u8, key_len: u32, value: *const u8, value_len: u32);
         pub(super) fn delete(key: *const u8, key_len: u32) -> i32;
@@ -249,6 +256,19 @@ pub(crate) fn get_head(key: &[u8], max: usize) -> Option<Vec<u8>> {
     Some(value)
 }
 
+/// Takes and returns lists as `ABI.md` describes them.
+pub(crate) fn get_many(keys: &[u8], budget: u32) -> Vec<u8> {
+    let mut values = Vec::with_capacity(GUESS_BYTES);
+    let (keys_len, capacity) = (keys.len() as u32, GUESS_BYTES as u32);
+    // SAFETY: `keys` is borrowed for the call, and the host writes no more than the capacity it is
+    // given.
+    let len =
+        unsafe { raw::get_many(keys.as_ptr(), keys_len, budget, values.as_mut_ptr(), capacity) };
+    // SAFETY: the host has just returned this length for this buffer.
+    unsafe { take_result(&mut values, len as usize, usize::MAX) };
+    values
+}
+
 /// Fills `buffer` with the first `max` bytes of the last import's result, or all of a shorter one.
 ///
 /// # Safety
@@ -268,11 +288,13 @@ unsafe fn take_result(buffer: &mut Vec<u8>, len: usize, max: usize) {
 }
 
 pub(crate) fn put(key: &[u8], value: &[u8]) {
+    local::count_write();
     // SAFETY: both slices are borrowed for the call, and the host only reads them.
     unsafe { raw::put(key.as_ptr(), key.len() as u32, value.as_ptr(), value.len() as u32) };
 }
 
 pub(crate) fn delete(key: &[u8]) -> bool {
+    local::count_write();
     // SAFETY: the slice is borrowed for the call, and the host only reads it.
     unsafe { raw::delete(key.as_ptr(), key.len() as u32) != 0 }
 }

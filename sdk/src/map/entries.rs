@@ -8,7 +8,7 @@ use prost::bytes::{Buf, Bytes};
 use crate::context::View;
 use crate::key::Key;
 use crate::limits::STORED_KEY_BYTES_MAX;
-use crate::scan::{Page, Pages, Range};
+use crate::scan::{Items, Page, Pages, Range};
 use crate::status::Status;
 use crate::value::Value;
 use crate::{edition, local, name};
@@ -86,7 +86,7 @@ impl<K, V> Entries<K, V> {
     /// Returns the entries to which the rows of the range refer: see [`Find`].
     pub(super) fn found_by(
         mut self,
-        find: impl Fn(Row, bool) -> Result<Option<Row>, Status> + 'static,
+        find: impl FnMut(Row, Items<'_>, Reading) -> Result<Option<Row>, Status> + 'static,
     ) -> Self {
         self.items.find = Some(Box::new(find));
         self
@@ -152,7 +152,7 @@ impl<K: Key, V: Value> Entries<K, V> {
         entries: usize,
         token: &[u8],
     ) -> Result<EntryPage<K, V>, Status> {
-        let RowsOf { range, rows, find, error, .. } = self.items;
+        let RowsOf { range, rows, mut find, error, .. } = self.items;
         error.map_or(Ok(()), Err)?;
         let prefix_len = rows.prefix_len;
         let entries = entries.min(range.limit as usize);
@@ -162,16 +162,18 @@ impl<K: Key, V: Value> Entries<K, V> {
         }
         let page = view.scan(&range);
         let mut next = next_token(&page, prefix_len);
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        for (number, mut row) in Rows::new(&page, prefix_len).enumerate() {
-            if let Some(find) = &find {
-                let Some(found) = find(row, false)? else { continue };
+        let (mut entries, mut bytes) = (Vec::with_capacity(page.len()), 0);
+        let mut rows = Rows::new(&page, prefix_len);
+        while let Some(mut row) = rows.next() {
+            if let Some(find) = &mut find {
+                let Some(found) = find(row, rows.ahead(), Reading::Page)? else { continue };
                 row = found;
             }
             bytes += row.value.len();
             // The host has limited the rows of the range, but not what `find` has read.
             if bytes > PAGE_BYTES && !entries.is_empty() {
-                let (last, _) = page.iter().nth(number - 1).expect("there is an entry before it");
+                let before = page.iter().nth(page.len() - rows.left - 2);
+                let (last, _) = before.expect("there is an entry before it");
                 next = page.slice(&last[prefix_len..]);
                 break;
             }
@@ -314,6 +316,11 @@ impl Rows {
         Self { rest: page.rows(), left: page.len(), prefix_len }
     }
 
+    /// Those that are left.
+    fn ahead(&self) -> Items<'_> {
+        Items::new(&self.rest, self.left)
+    }
+
     fn field(&mut self) -> Bytes {
         let len = self.rest.get_u32_le();
         self.rest.split_to(len as usize)
@@ -330,9 +337,19 @@ impl Iterator for Rows {
 }
 
 /// Returns the row of the entry to which a row of the range refers, such as one of an index, or
-/// `None` if there is no such entry. If the second argument is true, only the key is needed, and
-/// the given row has no value.
-type Find = Box<dyn Fn(Row, bool) -> Result<Option<Row>, Status>>;
+/// `None` if there is no such entry. It also gets the rows that follow in the same page.
+type Find = Box<dyn FnMut(Row, Items<'_>, Reading) -> Result<Option<Row>, Status>>;
+
+/// What becomes of the rows of a range.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    /// Only keys are needed, and the rows have no values.
+    Keys,
+    /// The reader can stop at any row.
+    Loop,
+    /// All are needed.
+    Page,
+}
 
 /// The rows of a range, page by page.
 struct RowsOf {
@@ -364,8 +381,9 @@ impl RowsOf {
                 self.rows = Rows::new(&pages.next()?, self.rows.prefix_len);
             }
             let row = self.rows.next()?;
-            let Some(find) = &self.find else { return Some(Ok(row)) };
-            match find(row, self.range.keys_only).transpose() {
+            let Some(find) = &mut self.find else { return Some(Ok(row)) };
+            let reading = if self.range.keys_only { Reading::Keys } else { Reading::Loop };
+            match find(row, self.rows.ahead(), reading).transpose() {
                 None => self.pages.as_mut()?.raise_limit(),
                 found => return found,
             }

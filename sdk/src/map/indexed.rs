@@ -1,5 +1,6 @@
 //! A map with indexes.
 
+mod batch;
 #[cfg(test)]
 mod tests;
 
@@ -9,7 +10,8 @@ use std::ops::RangeBounds;
 
 use prost::bytes::Bytes;
 
-use super::entries::{behind_token, next_token, read_key};
+use self::batch::Batch;
+use super::entries::{Reading, Row, behind_token, next_token, read_key};
 use super::{Entries, Map, Upgraded, bounded, clip, get, remove};
 use crate::abi::Kind;
 use crate::collections::each_row::{AnyMap, MapOf};
@@ -21,7 +23,7 @@ use crate::local::Listing;
 use crate::scan::{Listed, Range, prefix_end};
 use crate::status::Status;
 use crate::value::{Value, take_version};
-use crate::{imports, local, name};
+use crate::{local, name};
 
 /// Entries of a map in which to look for one that has a key in an index.
 const FIRST_ENTRIES: usize = 4;
@@ -514,9 +516,16 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
         let listed = Listed { map, key_of: entry_key::<I>, wait: crate::sender::wait_for_entries };
         let unlisted = UNLISTED.get();
         let rows = Range { listed: Some(listed), ..range.clone() };
-        Entries::new(rows, name.len() + 1).unless(error).found_by(move |mut row, keys_only| {
+        let mut batch = Batch::new(listed);
+        Entries::new(rows, name.len() + 1).unless(error).found_by(move |row, ahead, reading| {
             let view = Context::new();
-            let Some(stored_key) = listed.entry(&row.stored_key) else { return Ok(None) };
+            let entry = match reading {
+                Reading::Keys => {
+                    listed.entry(&row.stored_key).map(|key| (key.into(), Bytes::new()))
+                }
+                Reading::Loop | Reading::Page => batch.take(&row.stored_key, ahead, reading),
+            };
+            let Some((stored_key, value)) = entry else { return Ok(None) };
             // A loop can have moved or removed the entry after this page was read.
             let is_gone = UNLISTED.get() != unlisted && view.get_head(&row.stored_key, 0).is_none();
             if is_gone || has_old_keys {
@@ -532,13 +541,7 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
             } else if may_be_stale::<V>() && !index.is_current(&view, &row.stored_key)? {
                 return Ok(None);
             }
-            if !keys_only {
-                let Some(value) = imports::get(&stored_key) else { return Ok(None) };
-                row.value = value.into();
-            }
-            row.prefix_len = map.len() + 1;
-            row.stored_key = stored_key.into();
-            Ok(Some(row))
+            Ok(Some(Row { stored_key, prefix_len: map.len() + 1, value }))
         })
     }
 }

@@ -7,7 +7,7 @@ use std::ops::RangeBounds;
 use prost::Message;
 use prost::bytes::Bytes;
 
-use super::entries::{Row, read_key};
+use super::entries::{Reading, Row, read_key};
 use super::{Entries, Map, behind, bounded};
 use crate::abi::Kind;
 use crate::collections::Collection;
@@ -226,7 +226,7 @@ impl<K: Key, T: Value> Versions<K, T> {
         }
         let prefix_len = self.first.name().len() + 2;
         let entries = Entries::new(range, prefix_len);
-        Ok(entries.found_by(move |row, keys_only| at(row, keys_only, index)))
+        Ok(entries.found_by(move |row, _, reading| at(row, reading == Reading::Keys, index)))
     }
 
     /// The first bytes of the state keys of `newest`, `earlier` or `ends`.

@@ -37,6 +37,9 @@ pub(super) fn path(method: &str) -> String {
     format!("/club.v1.Club/{method}")
 }
 
+/// As a language: Rust without loops over an index, which need apply version 12.
+pub(super) const FOR_HELD: &str = "held";
+
 /// The modules of versions 1 to 3 in `rust` or `ts`. Tests share them, until `balsa` or a source changes.
 pub(super) fn versions(language: &str) -> [Vec<u8>; 3] {
     let dir = target_dir().with_file_name("module-new-projects").join(format!("life-{language}"));
@@ -67,6 +70,8 @@ fn root() -> &'static Path {
 }
 
 fn build(dir: &Path, language: &str) {
+    let (language, reads_index) =
+        if language == FOR_HELD { ("rust", false) } else { (language, true) };
     let project = dir.join("club");
     let _ = fs::remove_dir_all(&project);
     balsa(dir, &["module", "new", "club", "--lang", language]);
@@ -87,6 +92,7 @@ fn build(dir: &Path, language: &str) {
 
     let [code, settings] =
         [source(code), project.join(manifest)].map(|it| fs::read_to_string(it).unwrap());
+    let code = code.replace("INDEX: bool = true", &format!("INDEX: bool = {reads_index}"));
     for version in ["1", "2", "3"] {
         fs::write(project.join(file), code.replace("{{version}}", version)).unwrap();
         fs::write(project.join(manifest), settings.replace("0.1.0", &format!("0.{version}.0")))

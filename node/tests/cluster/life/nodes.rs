@@ -126,7 +126,7 @@ async fn old_rows_come_back_converted(cluster: &Cluster) {
 
 #[tokio::test]
 async fn a_position_without_migrations_is_refused_once_the_active_version_has_migrated() {
-    let [_, euros, in_cents] = club::versions("rust");
+    let [_, euros, in_cents] = club::versions(club::FOR_HELD);
     let files = files(&euros);
     let cluster = &start_held(setup(&files, ""), Some(POSITIONS_APPLY_VERSION - 1)).await;
     let write = |name, text: &[u8]| fs::write(cluster.dir().join(name), text).unwrap();
@@ -181,7 +181,7 @@ async fn so_it_is_with_an_earlier_backup_whose_module_keeps_its_scheme_of_keys()
 
 /// Restores the backup of a cluster that holds this apply version. Returns what a push then prints.
 async fn restore_and_push(held: Option<u32>) -> String {
-    let [wasm, next, _] = club::versions("rust");
+    let [wasm, next, _] = club::versions(club::FOR_HELD);
     let (files, pay) = (files(&wasm), Target::start(|_| Act::answer(200, "")).await);
     let join = async |cluster: &Cluster, mail: &str| {
         let members = vec![Member { mail: mail.into(), ..Member::default() }];

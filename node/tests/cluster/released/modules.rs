@@ -3,13 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use balsa_engine::testing::module_wasm;
 use tokio::process::Command;
 
 use super::traffic::Traffic;
 use super::{Release, balsa_at, root};
 use crate::fixtures::operator::{activated, decided};
 use crate::harness::projects::{BUILD, cargo_test, target_dir};
-use crate::harness::{Cluster, Setup, balsa, turn};
+use crate::harness::{Cluster, Setup, balsa, turn, until};
 use crate::modules::authors::Dev;
 use crate::modules::side_by_side::file;
 
@@ -31,6 +32,32 @@ async fn a_compiled_module_runs() {
     let traffic = Traffic::start(&cluster).await;
     traffic.goes_on().await;
     traffic.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuilt_module_with_an_index_runs_once_the_upgrade_is_finished() {
+    let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
+    let (store, ledger) = (release.file("k8s/base/kvstore.wasm"), module_wasm("ledger"));
+    let modules = [file("kvstore-wasm", &store), file("ledger", &ledger)];
+    let with = |modules| Setup { modules: Some(modules), ..Setup::default() };
+    let mut cluster = release.cluster(with(&modules[..1])).await;
+    cluster.start_all();
+    cluster.ready().await;
+    cluster.give_all(with(&modules));
+    decided(&cluster, "ledger", &ledger, 0).await;
+
+    for at in 0..3 {
+        assert!(cluster.nodes[at].terminate().await.success());
+        cluster.nodes[at].program = None;
+        cluster.nodes[at].start();
+        cluster.ready().await;
+    }
+    until("all nodes serve the ledger", async || {
+        let nodes = cluster.nodes[0].status().await?.nodes;
+        nodes.iter().all(|node| node.modules.iter().any(|it| it.name == "ledger")).then_some(())
+    })
+    .await;
+    cluster.assert_same_state().await;
 }
 
 #[tokio::test]

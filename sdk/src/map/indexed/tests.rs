@@ -327,3 +327,74 @@ fn an_index_follows_a_value_to_its_next_version() {
     assert_eq!(insert(&mut host, 2, 5), Ok(()), "the earlier key is free");
     assert_eq!(find(&mut host, 5), Some(2));
 }
+
+/// 200 orders of ann, each with so many invoices.
+fn many_orders(invoices: u32) -> Host {
+    let own = |number: u8| Vec::from_iter((0..invoices).map(|at| u32::from(number) << 16 | at));
+    host(&Vec::from_iter((2..202).map(|number| (number, order("ann", &own(number))))))
+}
+
+fn of_ann(ctx: &View) -> Entries<u8, Order> {
+    BY_OWNER.of(ctx, &("ann".to_owned(), true))
+}
+
+#[test]
+fn a_loop_sees_its_writes_to_entries_that_were_read_ahead() {
+    let mut host = many_orders(0);
+    let seen = host.change(|ctx| {
+        let mut seen = Vec::new();
+        for entry in of_ann(ctx) {
+            let (number, found) = entry?;
+            match number {
+                20 => ORDERS.insert(ctx, &21, &order("ann", &[7]))?,
+                40 => drop(ORDERS.remove(ctx, &41)?),
+                60 => ORDERS.insert(ctx, &61, &order("bob", &[]))?,
+                80 => ctx.put(&ORDERS.stored_key(&82), &order("ann", &[8]).to_stored()),
+                _ => {}
+            }
+            seen.push((number, found.invoices));
+        }
+        Ok(seen)
+    });
+    let invoices = |number| match number {
+        21 => vec![7],
+        82 => vec![8],
+        _ => Vec::new(),
+    };
+    let expected =
+        (2..202).filter(|number| ![41, 61].contains(number)).map(|it| (it, invoices(it)));
+    assert_eq!(seen.unwrap(), Vec::from_iter(expected));
+}
+
+#[test]
+fn a_loop_that_ends_early_pays_for_at_most_as_many_entries_again() {
+    let mut host = many_orders(0);
+    let mut fuel = |entries| {
+        host.read(|ctx| Ok(of_ann(ctx).take(entries).count())).unwrap();
+        host.fuel()
+    };
+    let (first, second) = (fuel(1), fuel(2));
+    let each = (second - first) / 2;
+    assert!(each > 0);
+    for entries in [3, 10, 70, 200] {
+        assert!(fuel(entries) - first < 2 * entries as u64 * each, "{entries}");
+    }
+}
+
+#[test]
+fn large_entries_come_in_several_batches() {
+    let mut host = many_orders(100);
+    let page = host.read(|ctx| of_ann(ctx).reverse().page(ctx, 1000, &[])).unwrap();
+    let firsts = page.entries.iter().map(|(number, order)| (*number, order.invoices[0] >> 16));
+    assert!(firsts.eq((2..202).rev().map(|number| (number, number.into()))));
+}
+
+#[test]
+fn a_page_of_entries_that_a_loop_has_begun_starts_with_the_first() {
+    let page = many_orders(0).read(|ctx| {
+        let mut entries = of_ann(ctx);
+        entries.nth(1);
+        entries.page(ctx, 4, &[])
+    });
+    assert_eq!(Vec::from_iter(page.unwrap().entries.iter().map(|entry| entry.0)), [2, 3, 4, 5]);
+}

@@ -10,7 +10,7 @@ use balsa_sdk::abi::{self, Declaration};
 use balsa_sdk::{Bytes, dynamic};
 use prost::Message;
 
-use crate::declared::{Declared, Kind};
+use crate::declared::{self, Declared, Kind};
 use crate::definition::{self, Definition};
 use crate::js::{Js, Result, engine, type_error};
 use crate::{call, natives, protos};
@@ -158,6 +158,7 @@ fn edits(module: &Definition) -> String {
         (!module.has_response_metadata, "import set_metadata\n"),
         (module.configure.is_none(), "import config\nexport balsa_configure\n"),
         (!module.listed.iter().any(has_steps), "import backfill\nexport balsa_backfill\n"),
+        (!declared::has_indexes(), "import get_many\n"),
         (module.calls.is_empty(), "import invoke\n"),
         (module.targets.is_empty(), "import send\nimport send_keyed\nimport withdraw\n"),
         (module.handlers().next().is_none(), "export balsa_answer\n"),

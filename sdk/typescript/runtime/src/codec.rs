@@ -9,6 +9,7 @@ mod encode;
 mod fault;
 mod scalar;
 mod table;
+mod usual;
 mod wire;
 
 use self::fault::Cause;
@@ -67,7 +68,12 @@ impl Schema {
     /// Unknown fields are dropped.
     pub(crate) fn decode(&self, of: Type, bytes: &[u8]) -> Result<Js, DecodeError> {
         let message = self.message(of).map_err(|Thrown| DecodeError::Thrown)?;
-        match decode::decode(&self.messages, message, bytes) {
+        if message.is_usual
+            && let Some(value) = usual::decode(&self.messages, message, bytes)
+        {
+            return Ok(value);
+        }
+        match decode::decode(&self.messages, message, bytes, 0) {
             Ok(value) => Ok(value),
             Err(fault) if fault.cause() == Cause::Thrown => Err(DecodeError::Thrown),
             Err(fault) => Err(DecodeError::Invalid(fault.text(&message.name))),

@@ -81,6 +81,10 @@ pub(crate) fn declare(of: &Js) -> Result {
     })
 }
 
+pub(crate) fn has_indexes() -> bool {
+    ALL.with_borrow(|all| all.iter().any(|it| matches!(it.kind, Kind::Index { .. })))
+}
+
 /// Creates the maps that have indexes, and those, once all are known.
 pub(crate) fn link_indexes() {
     let all = ALL.with_borrow(Vec::clone);

@@ -16,9 +16,9 @@ use std::mem::ManuallyDrop;
 
 use rquickjs_sys as q;
 
-pub(crate) use convert::{Integer, SAFE_MAX};
+pub(crate) use convert::{Integer, SAFE_MAX, is_ascii};
 use engine::context;
-pub(crate) use properties::Name;
+pub(crate) use properties::{Model, Name};
 
 /// The first two classes of QuickJS.
 const OBJECT: q::JSClassID = 1;
@@ -50,6 +50,7 @@ impl Js {
         ManuallyDrop::new(self).0
     }
 
+    #[inline(always)]
     fn tag(&self) -> i32 {
         unsafe { q::JS_VALUE_GET_TAG(self.0) }
     }
@@ -143,9 +144,18 @@ impl Js {
         Self::list(elements.collect::<Result<_>>()?)
     }
 
-    pub(crate) fn list(elements: Vec<Self>) -> Result {
-        let raw: Vec<_> = elements.into_iter().map(Self::into_raw).collect();
-        unsafe { Self::own(q::JS_NewArrayFrom(context(), raw.len() as _, raw.as_ptr())) }
+    pub(crate) fn list(mut elements: Vec<Self>) -> Result {
+        Self::list_from(&mut elements, 0)
+    }
+
+    /// An array that takes the values from `start` on.
+    pub(crate) fn list_from(values: &mut Vec<Self>, start: usize) -> Result {
+        let (first, count) = (values[start..].as_ptr(), values.len() - start);
+        // SAFETY: `Js` is transparent, and the array owns the values that the list forgets.
+        unsafe {
+            values.set_len(start);
+            Self::own(q::JS_NewArrayFrom(context(), count as _, first.cast()))
+        }
     }
 
     pub(crate) fn pair(first: Self, second: Self) -> Result {

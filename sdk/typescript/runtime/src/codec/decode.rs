@@ -8,8 +8,8 @@ use super::wire::{self, Raw, Reader};
 use super::{DEPTH_MAX, scalar};
 use crate::js::Js;
 
-pub(super) fn decode(all: &[Message], message: &Message, bytes: &[u8]) -> Result<Js> {
-    Decoder { all, depth: 0, is_unboxed: false }.message(message, &[bytes])
+pub(super) fn decode(all: &[Message], message: &Message, bytes: &[u8], depth: u32) -> Result<Js> {
+    Decoder { all, depth, is_unboxed: false }.message(message, &[bytes])
 }
 
 /// What has been read for a member.

@@ -4,7 +4,7 @@ use super::fault::{Fault, Result};
 use super::scalar;
 use super::table::{Field, Kind, Label, Member, Message, words};
 use super::wire::{Raw, Reader};
-use crate::js::{Js, Name};
+use crate::js::{Js, Model, Name};
 
 // Numbers in `descriptor.proto`.
 const NAME: u32 = 1;
@@ -163,8 +163,9 @@ impl<'a> Types<'a> {
         let prototype = self.prototype(&fields)?;
         // Google's files are mostly imported for options, whose messages are never decoded.
         let is_rare = declared.name.starts_with("google.") || !declared.is_proto3;
-        let shapes = self.shapes(if is_rare || declared.is_entry { &[] } else { &members })?;
-        Ok(Message { name: declared.name.clone(), fields, members, prototype, _shapes: shapes })
+        let models = models(if is_rare || declared.is_entry { &[] } else { &members })?;
+        let is_usual = !models.is_empty() && fields.iter().all(Field::is_usual);
+        Ok(Message { name: declared.name.clone(), fields, members, prototype, models, is_usual })
     }
 
     fn field(&self, parent: &Declared<'_>, record: &Record<'_>) -> Result<Field> {
@@ -253,18 +254,6 @@ impl<'a> Types<'a> {
         }
         Ok(is_used.then_some(prototype))
     }
-
-    fn shapes(&self, members: &[Member]) -> Result<Vec<Js>> {
-        let mut shapes = Vec::new();
-        for count in 1..=members.len().min(SHAPES_MAX) {
-            let object = Js::empty(None)?;
-            for member in &members[..count] {
-                object.define(&member.name, Js::UNDEFINED)?;
-            }
-            shapes.push(object);
-        }
-        Ok(shapes)
-    }
 }
 
 fn missing(name: &str) -> Fault {
@@ -306,4 +295,12 @@ fn unescape(mut text: &[u8]) -> Vec<u8> {
         bytes.push(byte);
         text = &text[length..];
     }
+}
+
+fn models(members: &[Member]) -> Result<Vec<Model>> {
+    let mut models = Vec::new();
+    for count in 1..=members.len().min(SHAPES_MAX) {
+        models.push(Model::new(members[..count].iter().map(|member| &member.name))?);
+    }
+    Ok(models)
 }

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use super::fault::{Fault, Result};
 use super::table::{Field, Kind, Label, Message, words};
 use super::{DEPTH_MAX, scalar, wire};
-use crate::js::{Js, Name};
+use crate::js::{Js, Model, Name};
 
 pub(super) fn encode(
     all: &[Message],
@@ -32,6 +32,12 @@ impl Encoder<'_> {
         if self.is_unboxed {
             return self.member(message, &message.fields[0], object, out);
         }
+        if message.is_usual
+            && let Some(model) = message.models.get(message.members.len() - 1)
+            && object.property_like(model, 0).is_some()
+        {
+            return self.modelled(message, model, object, out);
+        }
         let keys = plain(object)?.keys()?;
         // How many keys are known. They tend to be in the order of the members.
         let mut known = 0;
@@ -52,6 +58,22 @@ impl Encoder<'_> {
         }
         if known < keys.len() {
             refuse_others(object, &Vec::from_iter(message.members.iter().map(|each| &each.name)))?;
+        }
+        Ok(())
+    }
+
+    /// Writes an object that has exactly the members of its message, as one that was decoded.
+    fn modelled(&self, of: &Message, model: &Model, object: &Js, out: &mut Vec<u8>) -> Result<()> {
+        for (at, field) in of.fields.iter().enumerate() {
+            // A getter in an earlier member can have changed the object.
+            let value = match object.property_like(model, at) {
+                Some(value) => value,
+                None => object.property(&of.members[at].name)?,
+            };
+            if !value.is_undefined() {
+                let written = self.member(of, field, &value, out);
+                written.map_err(|fault| fault.in_field(&of.members[at].name.to_value()))?;
+            }
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use super::fault::{Cause, Fault, Result};
 use super::table::{Field, Kind};
 use super::wire::{self, Raw};
-use crate::js::{Js, SAFE_MAX};
+use crate::js::{Js, SAFE_MAX, is_ascii};
 
 #[inline(always)]
 pub(super) fn read(field: &Field, Raw { bits, bytes }: Raw<'_>) -> Result<Js> {
@@ -17,9 +17,7 @@ pub(super) fn read(field: &Field, Raw { bits, bytes }: Raw<'_>) -> Result<Js> {
         Kind::Uint64 => Js::big(bits)?,
         Kind::Sint64 => Js::signed_big(unzigzag(bits))?,
         Kind::Bool => Js::from(bits != 0),
-        Kind::String => {
-            Js::text(str::from_utf8(bytes).map_err(|_| Fault::invalid("invalid UTF-8"))?)?
-        }
+        Kind::String => Js::utf8(bytes).ok_or_else(|| Fault::invalid("invalid UTF-8"))??,
         Kind::Bytes | Kind::Message => Js::bytes(bytes)?,
     };
     Ok(if field.is_digits { Js::text(&value.shown()?)? } else { value })
@@ -34,7 +32,7 @@ pub(super) fn write(field: &Field, value: &Js, out: &mut Vec<u8>) -> Result<bool
                 return Err(expected("a string"));
             }
             let text = value.wtf8()?;
-            if str::from_utf8(&text).is_err() {
+            if !is_ascii(&text) && str::from_utf8(&text).is_err() {
                 let reason = "the string has half of a character (a lone surrogate), as when \
                               slice() cuts an emoji; cut [...text], or call toWellFormed()";
                 return Err(Fault::new(Cause::Range, reason));

@@ -1,7 +1,7 @@
 //! What the codec knows about a type of message.
 
 use super::wire::{self, Raw};
-use crate::js::{Js, Name};
+use crate::js::{Js, Model, Name};
 
 pub(super) struct Message {
     pub(super) name: String,
@@ -11,9 +11,11 @@ pub(super) struct Message {
     pub(super) members: Vec<Member>,
     /// Holds the defaults of proto2.
     pub(super) prototype: Option<Js>,
-    /// Objects with the first one, two, ... properties. They keep QuickJS's shapes alive, which it
+    /// With the first one, two, ... properties. They also keep QuickJS's shapes alive, which it
     /// would otherwise make anew for each object.
-    pub(super) _shapes: Vec<Js>,
+    pub(super) models: Vec<Model>,
+    /// Whether [`usual`](super::usual) knows all its fields. Then each is the member at its position.
+    pub(super) is_usual: bool,
 }
 
 impl Message {
@@ -70,6 +72,12 @@ pub(super) struct Field {
 }
 
 impl Field {
+    pub(super) fn is_usual(&self) -> bool {
+        matches!(self.label, Label::Plain | Label::Optional | Label::Repeated | Label::Packed)
+            && !self.is_unboxed
+            && self.wire != wire::GROUP
+    }
+
     pub(super) fn default(&self) -> Raw<'_> {
         Raw { bits: self.default_bits, bytes: &self.default_bytes }
     }

@@ -31,6 +31,23 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads the next key if it is this one, in one or two bytes.
+    #[inline(always)]
+    pub(super) fn skip_key(&mut self, number: u32, wire: u32) -> bool {
+        let (key, rest) = match self.0 {
+            [key @ ..0x80, rest @ ..] => (u32::from(*key), rest),
+            [low, high @ ..0x80, rest @ ..] => {
+                (u32::from(low & 0x7f) | u32::from(*high) << 7, rest)
+            }
+            _ => return false,
+        };
+        let is_next = key == number << 3 | wire;
+        if is_next {
+            self.0 = rest;
+        }
+        is_next
+    }
+
     /// Reads what follows a key, in a message at `depth`.
     #[inline(always)]
     pub(super) fn content(&mut self, number: u32, wire: u32, depth: u32) -> Result<Raw<'a>> {

@@ -177,6 +177,19 @@ impl Js {
         unsafe { Self::own(q::JS_NewStringLen(context(), text.as_ptr().cast(), text.len() as _)) }
     }
 
+    /// The same for bytes, unless they are not UTF-8.
+    #[inline(always)]
+    pub(crate) fn utf8(bytes: &[u8]) -> Option<Result> {
+        unsafe extern "C" {
+            /// From quickjs.patch.
+            fn JS_NewAscii(context: *mut q::JSContext, text: *const u8, len: usize) -> q::JSValue;
+        }
+        if is_ascii(bytes) {
+            return Some(unsafe { Self::own(JS_NewAscii(context(), bytes.as_ptr(), bytes.len())) });
+        }
+        str::from_utf8(bytes).ok().map(Self::text)
+    }
+
     pub(crate) fn to_text(&self) -> Result<String> {
         if !self.is_text() {
             return Err(self.is_not("a string"));
@@ -253,6 +266,15 @@ impl Js {
         };
         format!("expected {expected}, but got {found}")
     }
+}
+
+/// Takes eight bytes at a time also from a short text, unlike the standard library.
+#[inline(always)]
+pub(crate) fn is_ascii(bytes: &[u8]) -> bool {
+    let Some(last) = bytes.last_chunk() else { return bytes.iter().all(u8::is_ascii) };
+    let words = bytes.as_chunks().0.iter();
+    let all = words.fold(u64::from_ne_bytes(*last), |all, word| all | u64::from_ne_bytes(*word));
+    all & 0x8080_8080_8080_8080 == 0
 }
 
 /// See [`Js::wtf8`].

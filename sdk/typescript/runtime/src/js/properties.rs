@@ -8,6 +8,32 @@ use rquickjs_sys as q;
 use super::engine::context;
 use super::{Js, Result, Thrown, checked};
 
+// From quickjs.patch.
+unsafe extern "C" {
+    fn JS_NewObjectLike(
+        context: *mut q::JSContext,
+        model: q::JSValue,
+        values: *const q::JSValue,
+    ) -> q::JSValue;
+    fn JS_GetPropertyLike(object: q::JSValue, model: q::JSValue, at: u32) -> q::JSValue;
+}
+
+/// An object that JavaScript never gets, and the number of its properties. Objects like it share its
+/// shape, so their properties need no lookup.
+pub(crate) struct Model(Js, usize);
+
+impl Model {
+    /// The names must be distinct.
+    pub(crate) fn new<'a>(names: impl ExactSizeIterator<Item = &'a Name>) -> Result<Self> {
+        let model = Self(Js::empty(None)?, names.len());
+        for name in names {
+            model.0.define(name, Js::UNDEFINED)?;
+        }
+        assert!(model.0.keys()?.len() == model.1, "each name has its own property");
+        Ok(model)
+    }
+}
+
 /// The name of a property, which is found with less fuel than a text. It owns one reference.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Name(q::JSAtom, PhantomData<*const ()>);
@@ -45,6 +71,24 @@ impl Js {
             Some(prototype) => unsafe { Self::own(q::JS_NewObjectProto(context(), prototype.0)) },
             None => unsafe { Self::own(q::JS_NewObject(context())) },
         }
+    }
+
+    /// An object with the properties of `model`. It takes their values from the end of `values`.
+    #[inline(always)]
+    pub(crate) fn like(Model(model, count): &Model, values: &mut Vec<Self>) -> Result {
+        let start = values.len().checked_sub(*count).expect("each property has a value");
+        // SAFETY: `Js` is transparent, and the new object owns the values that the list forgets.
+        unsafe {
+            values.set_len(start);
+            Self::own(JS_NewObjectLike(context(), model.0, values.as_ptr().add(start).cast()))
+        }
+    }
+
+    /// The value of the property at this position, if it has exactly the properties of `model`.
+    #[inline(always)]
+    pub(crate) fn property_like(&self, Model(model, count): &Model, at: usize) -> Option<Self> {
+        let raw = (at < *count).then(|| unsafe { JS_GetPropertyLike(self.0, model.0, at as u32) });
+        Some(Self(raw?, PhantomData)).filter(|value| value.tag() != q::JS_TAG_UNINITIALIZED)
     }
 
     pub(crate) fn to_name(&self) -> Result<Name> {

@@ -32,6 +32,8 @@ struct Loop {
     written: Rc<RefCell<Keys>>,
     /// Given to the body. Only for an index or timers, whose entries move when they are set.
     visited: Keys,
+    /// More of them. Most loops write nothing, and never need them in order.
+    lately: Vec<Vec<u8>>,
 }
 
 impl Loop {
@@ -49,13 +51,17 @@ impl Loop {
                 Kind::Map(..) => return Ok(Some(read)),
                 _ if is_written => self.expect_visited(&key)?,
                 _ => {
-                    self.visited.insert(key.0);
+                    self.lately.push(key.0);
                     return Ok(Some(read));
                 }
             }
         }
         // An entry may have moved into a part that was read before.
-        if !matches!(of.kind, Kind::Map(..)) && !self.written.borrow().is_subset(&self.visited) {
+        if matches!(of.kind, Kind::Map(..)) || self.written.borrow().is_empty() {
+            return Ok(None);
+        }
+        self.sort_visited();
+        if !self.written.borrow().is_subset(&self.visited) {
             for row in rows(of, &self.selection, KEYS)? {
                 let (key, _) = row?;
                 if self.written.borrow().contains(&key.0) {
@@ -66,8 +72,13 @@ impl Loop {
         Ok(None)
     }
 
+    fn sort_visited(&mut self) {
+        self.visited.extend(self.lately.drain(..));
+    }
+
     /// Fails unless the loop can skip this written entry: it has had it, or the entry is gone.
-    fn expect_visited(&self, key: &RawKey) -> Result<()> {
+    fn expect_visited(&mut self, key: &RawKey) -> Result<()> {
+        self.sort_visited();
         if self.visited.contains(&key.0) {
             return Ok(());
         }
@@ -105,7 +116,8 @@ pub(super) fn open([id, selection, shape, _]: &Arguments) -> Result {
         all.retain(|(_, written)| written.strong_count() > 0);
         all.push((of.map().id, Rc::downgrade(&written)));
     });
-    let new = Loop { of, selection: selection.clone(), shape, rows, written, visited: Keys::new() };
+    let (visited, lately) = Default::default();
+    let new = Loop { of, selection: selection.clone(), shape, rows, written, visited, lately };
     OPEN.with_borrow_mut(|open| {
         open.push(Some(Box::new(new)));
         Ok((open.len() - 1).into())
