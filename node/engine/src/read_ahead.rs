@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, Once};
 
 use crate::measure::Stopwatch;
-use crate::platform::allowance::Allowance;
+use crate::platform::{self, allowance::Allowance};
 use crate::wasm::{self, HostFault};
 
 /// Of one [`ReadAhead`], and so its reads at once.
@@ -24,7 +24,7 @@ pub(crate) const THREADS_MAX: u32 = 16;
 const KINDS: u32 = 3;
 /// A thread ends after this time without a job.
 const IDLE_MAX: Duration = Duration::from_secs(1);
-/// A read that takes this long was not from the kernel's cache.
+/// A read that takes this long, and sleeps, was not from the kernel's cache.
 const WAIT_MIN: Duration = Duration::from_micros(50);
 /// Only this much of a wait counts, since the thread may have waited for a core instead.
 const WAIT_MAX: Duration = Duration::from_millis(1);
@@ -49,11 +49,14 @@ thread_local! {
 
 /// Runs a read of the state file, and also returns whether it has waited for the disk.
 pub(crate) fn timed<T>(bytes: usize, read: impl FnOnce() -> T) -> (T, bool) {
+    let sleeps = platform::current().sleeps();
     let watch = Stopwatch::start();
     let result = read();
     let copying = Duration::from_nanos(bytes as u64);
     let took = watch.stop().elapsed().saturating_sub(copying);
-    let has_waited = took >= WAIT_MIN;
+    // A thread that has only lost its core does not count: jobs would take even more of the cores.
+    let has_waited =
+        took >= WAIT_MIN && (sleeps.is_none() || sleeps < platform::current().sleeps());
     if has_waited {
         let jobs = took.min(WAIT_MAX).div_duration_f32(JOB_TIME) as u32;
         EARNED.set(JOBS_MAX.min(EARNED.get() + jobs));
@@ -289,6 +292,19 @@ mod tests {
             assert!(watch.stop().elapsed() < Duration::from_secs(120));
             std::thread::park_timeout(Duration::from_millis(1));
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_slow_read_has_waited_for_the_disk_only_if_its_thread_has_slept() {
+        let compute = || {
+            let watch = Stopwatch::start();
+            while watch.stop().elapsed() < 4 * WAIT_MIN {}
+        };
+        // Only its first sleep shows that the kernel counts them.
+        assert!(timed(0, || std::thread::park_timeout(Duration::from_millis(50))).1);
+        // The first may have to wait for its code.
+        assert!((0..10).any(|_| !timed(0, compute).1));
     }
 
     #[test]

@@ -77,6 +77,12 @@ impl Platform for Linux {
         usage.map_or(0, |usage| (usage.minor_page_faults() + usage.major_page_faults()) as u64)
     }
 
+    fn sleeps(&self) -> Option<u64> {
+        let switches = getrusage(UsageWho::RUSAGE_THREAD).ok()?.voluntary_context_switches();
+        // A sandbox that does not count them always says 0.
+        (switches > 0).then_some(switches as u64)
+    }
+
     fn disable_read_ahead(&self, file: &File) {
         let _ = fadvise(file, 0, None, Advice::Random);
     }

@@ -57,6 +57,11 @@ pub trait Platform {
         0
     }
 
+    /// How often this thread has given up its core to wait for something, if the kernel says.
+    fn sleeps(&self) -> Option<u64> {
+        None
+    }
+
     /// Advises the system to read only what is asked for. Without it, the file is only slower.
     fn disable_read_ahead(&self, _file: &File) {}
 

@@ -145,6 +145,13 @@ calls! {
         0
     }
 
+    fn getrusage(_who: c_int, usage: *mut libc::rusage) -> c_int {
+        let result = real();
+        // The real thread sleeps whenever another has its turn.
+        (*usage).ru_nvcsw = 0;
+        result
+    }
+
     fn nanosleep(span: *const timespec, _left: *mut timespec) -> c_int {
         threads::sleep(micros(&*span));
         0
