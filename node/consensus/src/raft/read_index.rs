@@ -24,25 +24,58 @@ pub struct ReadIndexBatcher(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     /// By client thread. Each wakes its own queries, so a round costs the same for any number.
-    waiting: Mutex<Vec<(Option<Deliver>, Vec<Waiter>)>>,
+    waiting: Mutex<Vec<OfThread>>,
     arrived: Notify,
+}
+
+#[derive(Debug)]
+struct OfThread {
+    thread: Option<Deliver>,
+    waiters: Vec<Waiter>,
+    has_started_round: bool,
+}
+
+/// Whether a query starts a round for itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// It does.
+    Now,
+    /// It joins the next round that another query starts, or [`ReadIndexBatcher::hurry`].
+    Later,
 }
 
 impl ReadIndexBatcher {
     /// Returns the read index of a query that arrives now.
     pub async fn read_index(&self) -> Result<u64, ServiceError> {
+        self.read_index_with(Urgency::Now).await
+    }
+
+    /// The same, for a query that may have other things to wait for.
+    pub async fn read_index_with(&self, urgency: Urgency) -> Result<u64, ServiceError> {
         let (answer, answered) = oneshot::channel();
-        self.join(answer);
+        self.join(answer, urgency);
         answered.await.unwrap_or(Err(ServiceError::ShuttingDown))
     }
 
-    fn join(&self, waiter: Waiter) {
+    /// Starts a round for the queries that are waiting, if there are any.
+    pub fn hurry(&self) {
+        self.0.arrived.notify_one();
+    }
+
+    fn join(&self, waiter: Waiter, urgency: Urgency) {
         let thread = client_thread::current();
         let mut waiting = self.0.waiting.lock();
-        if let Some((_, waiters)) = waiting.iter_mut().find(|(of, _)| *of == thread) {
-            return waiters.push(waiter);
+        let at = waiting.iter().position(|own| own.thread == thread).unwrap_or_else(|| {
+            let thread = thread.clone();
+            waiting.push(OfThread { thread, waiters: Vec::new(), has_started_round: false });
+            waiting.len() - 1
+        });
+        let own = &mut waiting[at];
+        own.waiters.push(waiter);
+        if urgency == Urgency::Later || std::mem::replace(&mut own.has_started_round, true) {
+            return;
         }
-        waiting.push((thread.clone(), vec![waiter]));
+
         drop(waiting);
         // After the thread's other ready tasks, which may add queries.
         let inner = Arc::clone(&self.0);
@@ -61,7 +94,7 @@ impl ReadIndexBatcher {
                 continue;
             }
             let result = round().await;
-            for (thread, waiters) in waiting {
+            for OfThread { thread, waiters, .. } in waiting {
                 let result = result.clone();
                 // The query may have been cancelled.
                 let answer = move |waiter: Waiter| drop(waiter.send(result.clone()));
@@ -108,6 +141,32 @@ mod tests {
             _ = queries.join_all() => {}
             () = batcher.run(round) => unreachable!(),
         }
+    }
+
+    #[test]
+    fn a_query_that_can_wait_starts_no_round_and_joins_the_next() {
+        use futures::FutureExt;
+        let (batcher, rounds) = (ReadIndexBatcher::default(), AtomicU64::new(0));
+        let round = async || Ok(rounds.fetch_add(1, Ordering::SeqCst) + 1);
+        let mut runner = Box::pin(batcher.run(round));
+        let mut run_rounds = || assert!(runner.as_mut().now_or_never().is_none());
+        let waiting = |urgency| {
+            let mut query = Box::pin(batcher.read_index_with(urgency));
+            assert!(query.as_mut().now_or_never().is_none());
+            query
+        };
+
+        let patient = waiting(Urgency::Later);
+        run_rounds();
+        assert_eq!(rounds.load(Ordering::SeqCst), 0);
+        let urgent = waiting(Urgency::Now);
+        run_rounds();
+        assert_eq!([patient.now_or_never(), urgent.now_or_never()], [Some(Ok(1)), Some(Ok(1))]);
+
+        let alone = waiting(Urgency::Later);
+        batcher.hurry();
+        run_rounds();
+        assert_eq!(alone.now_or_never(), Some(Ok(2)));
     }
 
     #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use balsa_consensus::cluster::{CONFIRM_TIMEOUT, Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::peers::Purpose;
-use balsa_consensus::raft::read_index::ReadIndexBatcher;
+use balsa_consensus::raft::read_index::{ReadIndexBatcher, Urgency};
 use balsa_engine::marks::Mark;
 use balsa_protocol::ids::NodeId;
 use balsa_protocol::peer::ReadIndexRequest;
@@ -69,7 +69,17 @@ impl Quorum {
 
     /// Waits until this node's state has all that was acknowledged so far, and returns that index.
     pub(crate) async fn read_index(&self) -> Result<u64> {
-        self.linearizable.read_index().await
+        self.read_index_with(Urgency::Now).await
+    }
+
+    /// The same, for a query that may have other things to wait for.
+    pub(crate) async fn read_index_with(&self, urgency: Urgency) -> Result<u64> {
+        self.linearizable.read_index_with(urgency).await
+    }
+
+    /// Gets the read index of those that have asked with [`Urgency::Later`].
+    pub(crate) fn hurry_read_index(&self) {
+        self.linearizable.hurry();
     }
 
     /// Has a majority confirm that this node leads; returns the index that is committed then.

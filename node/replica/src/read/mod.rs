@@ -13,16 +13,20 @@ pub(crate) use self::live::Live;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
+use balsa_consensus::raft::read_index::Urgency;
 use balsa_engine::command::Executed;
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{QueryError, View};
 use balsa_engine::wasm::{HostFault, Interrupted};
 use balsa_protocol::command;
 use balsa_protocol::limits::{STREAMS_MAX, UNCONFIRMED_REPLY_BYTES_MAX};
+use futures::FutureExt;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Semaphore;
@@ -45,6 +49,10 @@ const APPLY_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// How long a node counts as having readers after a query.
 const READERS_STAY: Duration = Duration::from_secs(1);
+
+/// A query behind so many others asks for its read index only when it has run. By then, that of
+/// another has usually served it, so slow queries do not cost a round of heartbeats each.
+const BACKLOG: usize = 8;
 
 /// Runs queries on this node.
 pub(crate) struct Reads {
@@ -152,20 +160,30 @@ impl Reads {
     pub(crate) async fn run_query(&self, query: Query) -> Result<Executed> {
         self.expect_serving()?;
         let deadline = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
-        let consistent = pin!(self.wait_consistent(query.consistency, deadline));
         // If the whole log is applied, the state is probably new enough already.
         if query.consistency == Consistency::Linearizable
             && self.applied.published() + 1 >= self.volume.log().range().end
         {
+            let urgency =
+                if self.queries.waiting() < BACKLOG { Urgency::Now } else { Urgency::Later };
+            let is_confirmed = AtomicBool::new(false);
             // Both are large, and are not copied once they are pinned.
-            let run = pin!(self.run(query.clone(), deadline));
+            let consistent = pin!(
+                self.wait_read_index(urgency, deadline)
+                    .inspect(|_| is_confirmed.store(true, Relaxed))
+            );
+            let run = pin!(self.run(query.clone(), deadline).inspect(|_| {
+                if urgency == Urgency::Later && !is_confirmed.load(Relaxed) {
+                    self.quorum.hurry_read_index();
+                }
+            }));
             if let Some(executed) = speculate(run, consistent, &self.unconfirmed).await? {
                 return Ok(executed);
             }
             return self.run(query, deadline).await;
         }
 
-        let index = consistent.await?;
+        let index = self.wait_consistent(query.consistency, deadline).await?;
         let executed = self.run(query, deadline).await?;
         debug_assert!(executed.index >= index, "a query sees the index that it has waited for");
         Ok(executed)
@@ -189,19 +207,26 @@ impl Reads {
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<u64> {
-        use ServiceError::{NoLeader, NotLeader, NotReady};
+        let Consistency::Stale { min_index } = consistency else {
+            return self.wait_read_index(Urgency::Now, deadline).await;
+        };
         *self.last_query.lock() = Some(Instant::now());
-        if let Consistency::Stale { min_index } = consistency {
-            // The log may never reach that index, and clients could let many queries wait for it.
-            let deadline = deadline.min(Instant::now() + QUERY_TIMEOUT);
-            self.wait_answered(deadline).await;
-            return self.applied.wait_published(min_index, deadline).await.map(|()| min_index);
-        }
-        let mut error = NoLeader;
+        // The log may never reach that index, and clients could let many queries wait for it.
+        let deadline = deadline.min(Instant::now() + QUERY_TIMEOUT);
+        self.wait_answered(deadline).await;
+        self.applied.wait_published(min_index, deadline).await.map(|()| min_index)
+    }
+
+    /// Only the first attempt has that `urgency`.
+    async fn wait_read_index(&self, mut urgency: Urgency, deadline: Instant) -> Result<u64> {
+        use ServiceError::{Deadline, NoLeader, NotLeader, NotReady};
+        *self.last_query.lock() = Some(Instant::now());
+        // The time of a query that may never have asked says nothing about the leader.
+        let mut error = if urgency == Urgency::Later { Deadline } else { NoLeader };
         loop {
             self.quorum.expect_entries_soon(self.volume.log().range().end.saturating_sub(1))?;
             let leader = self.cluster.leader();
-            let index = self.quorum.read_index();
+            let index = self.quorum.read_index_with(std::mem::replace(&mut urgency, Urgency::Now));
             match tokio::time::timeout_at(deadline.into(), index).await {
                 Err(_) => return Err(error),
                 Ok(Ok(index)) => return Ok(index),
