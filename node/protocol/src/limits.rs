@@ -151,6 +151,8 @@ pub const LIVE_STREAM_BYTES: usize = 4 * 1024;
 pub const LIVE_THREADS_MIN: u32 = 2;
 /// Results of live queries that a node keeps for other callers, bytes.
 pub const SHARED_RUNS_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Parts of responses that a node keeps compressed for other callers, bytes before compression.
+pub const COMPRESSED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Live queries of one stream.
 pub const LIVE_QUERIES_MAX: usize = 256;
 /// Ranges of keys that a stream waits for.

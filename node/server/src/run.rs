@@ -147,8 +147,9 @@ pub async fn serve(
     let port = api::client_port_with(config.node.client_memory_bytes);
     let port = Port { age, spares_streams, tls, threads: threads.clone(), ..port };
     let (traces, stopping) = (node.traces().clone(), port.stopping.clone());
+    let (counters, compression) = (Arc::clone(&metrics), config.node.compression);
     let service =
-        ClientApi::new(node.clone(), traces, Arc::clone(&metrics), stopping, access_of_clients);
+        ClientApi::new(node.clone(), traces, counters, stopping, access_of_clients, compression);
     {
         let _accepts_there = threads.enter();
         let listener = client_port.listen()?;

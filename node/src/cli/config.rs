@@ -216,6 +216,7 @@ mod tests {
         client_addr = "127.0.0.1:6{ordinal}00"            # default; restart
         client_memory_bytes = "128 MiB"                   # default; restart
         client_threads = 0                                # default; restart
+        compression = "auto"                              # default; restart
         data_dir = 'a "b" {name}'                         # ; restart
         drain_wait_ms = 7000                              # default; restart
         http_addr = "127.0.0.1:6{ordinal}80"              # default; restart

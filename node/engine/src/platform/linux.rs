@@ -10,6 +10,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use libc::{SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE};
 use nix::sys::resource::{UsageWho, getrusage};
@@ -52,6 +53,18 @@ impl Platform for Linux {
         let socket = listener.as_raw_fd();
         // SAFETY: the kernel only reads `len` bytes at `value`. If it fails, sockets buffer more.
         unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, value, len) };
+    }
+
+    #[allow(unsafe_code)]
+    fn round_trip(&self, socket: BorrowedFd<'_>) -> Option<Duration> {
+        // SAFETY: it has only numbers.
+        let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+        let (value, mut len) = ((&raw mut info).cast(), size_of_val(&info) as libc::socklen_t);
+        let socket = socket.as_raw_fd();
+        // SAFETY: the kernel writes at most `len` bytes at `value`.
+        let failed =
+            unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, value, &mut len) };
+        (failed == 0).then(|| Duration::from_micros(info.tcpi_rtt.into()))
     }
 
     fn check_memfd(&self) -> io::Result<()> {

@@ -41,6 +41,11 @@ pub trait Platform {
     /// Lets the connections of a TCP listener take only about so many bytes that they cannot send.
     fn limit_unsent(&self, _listener: BorrowedFd<'_>, _bytes: u16) {}
 
+    /// How long a round trip takes on a TCP connection, if the kernel says.
+    fn round_trip(&self, _socket: BorrowedFd<'_>) -> Option<Duration> {
+        None
+    }
+
     /// Fails unless `memfd_create` works.
     fn check_memfd(&self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())

@@ -15,14 +15,17 @@ use tonic::body::Body;
 use super::auth::access::Access;
 use super::grpc::GrpcService;
 use super::web::WebApi;
+use super::wire::compress::{Compressor, Way};
 use super::wire::message;
 use crate::boxed::boxed;
+use crate::config::Compression;
 use crate::transport::{Service, Usage};
 
 /// The API for clients. All their calls end in [`GrpcService::answer`].
 pub(crate) struct ClientApi<B: Backend> {
     grpc: Arc<GrpcService<B>>,
     web: WebApi<B>,
+    compressor: Compressor,
 }
 
 impl<B: Backend + AdminBackend> ClientApi<B> {
@@ -33,10 +36,12 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
         metrics: Arc<Metrics>,
         stopping: CancellationToken,
         access: Access,
+        compression: Compression,
     ) -> Self {
         let grpc = GrpcService::new(backend.clone(), traces, metrics, stopping, access.clone());
-        let grpc = Arc::new(grpc);
-        Self { web: WebApi::new(Arc::clone(&grpc), backend, access), grpc }
+        let (grpc, compressor) = (Arc::new(grpc), Compressor::new(compression));
+        let web = WebApi::new(Arc::clone(&grpc), backend, access, compressor.clone());
+        Self { grpc, web, compressor }
     }
 }
 
@@ -50,10 +55,16 @@ impl<B: Backend + AdminBackend> Service for ClientApi<B> {
         let is_grpc = message::is_grpc(request.headers())
             && request.method() == Method::POST
             && request.version() == Version::HTTP_2;
-        match is_grpc {
-            true => self.grpc.answer(request.map(Either::Left), usage).left_future(),
+        if !is_grpc {
             // Boxed, so that the future of a gRPC call has no room for this one.
-            false => boxed(|| self.web.answer(request, usage)).right_future(),
+            return boxed(|| self.web.answer(request, usage)).right_future();
         }
+        let call = (request.uri().path(), request.headers());
+        let offer = self.compressor.offer(call, &[Way::Grpc], false, usage);
+        let compress = |response| match offer {
+            Some(offer) => offer.stream(response),
+            None => response,
+        };
+        self.grpc.answer(request.map(Either::Left), usage).map(compress).left_future()
     }
 }

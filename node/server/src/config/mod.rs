@@ -128,8 +128,23 @@ pub struct Node {
     pub connection_age: Option<Duration>,
     /// What the budgets of the client port grow with.
     pub client_memory_bytes: usize,
+    /// Which responses are compressed.
+    pub compression: Compression,
     /// How long clients are served after SIGTERM.
     pub drain_wait: Duration,
+}
+
+/// Which larger responses are compressed, if their client accepts that.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Compression {
+    /// Those for clients that may be far away, and live results that several streams share.
+    #[default]
+    Auto,
+    /// All.
+    Always,
+    /// None.
+    Off,
 }
 
 /// `[cluster]`, and the nodes that follow from it.

@@ -22,8 +22,8 @@ use super::settings::DEFAULT;
 use super::template::Variables;
 use super::value::{GIB, MIB, bytes, number};
 use super::{
-    Cluster, Config, Issuer, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft, Settings,
-    Storage, Target, Tls, Web, Webhook, archive, beside, rate, target, webhook,
+    Cluster, Compression, Config, Issuer, Limits, Log, Module, Node, Otlp, REPLICAS_MAX, Raft,
+    Settings, Storage, Target, Tls, Web, Webhook, archive, beside, rate, target, webhook,
 };
 
 /// Ordinals that names are known for: nodes beyond [`REPLICAS_MAX`] may be added by operators.
@@ -84,6 +84,7 @@ struct NodeSection {
     max_connection_age_ms: u64,
     #[serde(deserialize_with = "bytes::<{ 128 * MIB }, { 16 * GIB }, _, _>")]
     client_memory_bytes: usize,
+    compression: Compression,
     #[serde(deserialize_with = "number::<0, 45_000, _, _>")]
     drain_wait_ms: u64,
 }
@@ -235,6 +236,7 @@ impl File {
                 .filter(|age| *age > 0)
                 .map(Duration::from_millis),
             client_memory_bytes: section.client_memory_bytes,
+            compression: section.compression,
             drain_wait: Duration::from_millis(section.drain_wait_ms),
         })
     }

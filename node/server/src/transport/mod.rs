@@ -21,9 +21,11 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use balsa_engine::platform;
 use balsa_protocol::Coalesced;
 use balsa_protocol::limits::{CANCELLED_CALLS_MAX, HEADERS_BYTES_MAX, REFUSED_CALLS_MAX};
 use balsa_tls::Identity;
@@ -172,10 +174,11 @@ impl Listener for TcpListener {
         stream: Self::Accepted,
         tls: &Identity,
     ) -> io::Result<(Self::Stream, Connection)> {
+        let round_trip = platform::current().round_trip(stream.as_fd()).unwrap_or_default();
         let (stream, certificate) = tls.accept(TcpStream::from_std(stream)?).await?;
         let encrypted = matches!(stream, Either::Right(_));
         let certificate = certificate.map(Arc::new);
-        Ok((stream, Connection { encrypted, certificate, ..Connection::default() }))
+        Ok((stream, Connection { encrypted, certificate, round_trip, ..Connection::default() }))
     }
 }
 

@@ -37,6 +37,7 @@ use std::sync::Arc;
 
 use balsa_engine::wasm::{MethodKind, is_reserved};
 use balsa_protocol::LIVE_WATCH;
+use balsa_protojson::Plans;
 use balsa_replica::service::{AdminBackend, Backend};
 use balsa_telemetry::metrics::Metrics;
 use balsa_telemetry::traces::Traces;
@@ -54,7 +55,7 @@ use self::record::CallRecord;
 use self::shared::Core;
 use crate::api::auth::access::{Access, log_refusal};
 use crate::api::auth::logins::Logins;
-use crate::api::schema::reflection::own_method;
+use crate::api::schema::reflection::{OWN_PLANS, own_method};
 use crate::api::schema::rest;
 use crate::api::schema::routes::{Route, Routes, Table};
 use crate::api::wire::message::ClientBody;
@@ -149,12 +150,12 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         path: &str,
         headers: &HeaderMap,
         usage: &Arc<Usage>,
-    ) -> Result<(MethodKind, MethodDescriptor, Option<rest::Call>), Status> {
+    ) -> Result<(MethodKind, MethodDescriptor, Plans, Option<rest::Call>), Status> {
         self.check_tls(path, usage)?;
         let table = self.core.table();
         if is_reserved(path) {
             let (kind, method) = own_method(path).ok_or_else(|| self.core.unknown(&table, path))?;
-            return Ok((kind, method, None));
+            return Ok((kind, method, OWN_PLANS.clone(), None));
         }
         let (route, rest) = match table.find(verb, path) {
             Some(found) => found,
@@ -163,7 +164,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
                 Err(unknown) => self.core.table().find(verb, path).ok_or(unknown)?,
             },
         };
-        Ok((route.method.kind, route.method.descriptor.clone(), rest))
+        Ok((route.method.kind, route.method.descriptor.clone(), route.plans.clone(), rest))
     }
 
     /// Whether a web request is for a probe of a module.

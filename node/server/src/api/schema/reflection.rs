@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 
 use balsa_engine::wasm::MethodKind;
 use balsa_protocol::FileSet;
+use balsa_protojson::Plans;
 use prost::Message;
 use prost_reflect::prost_types::method_options::IdempotencyLevel;
 use prost_reflect::{DescriptorPool, FileDescriptor, MethodDescriptor};
@@ -42,6 +43,9 @@ static OWN_FILES: LazyLock<DescriptorPool> = LazyLock::new(|| {
     }
     pool
 });
+
+/// For the JSON of their messages.
+pub(crate) static OWN_PLANS: LazyLock<Plans> = LazyLock::new(|| Plans::new(&OWN_FILES));
 
 /// A method of the node's own services. Those of gRPC change nothing, although their descriptors do
 /// not say so.

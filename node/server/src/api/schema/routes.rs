@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::Method;
+use balsa_protojson::Plans;
 use balsa_telemetry::measure::CallMeter;
 use balsa_telemetry::metrics::Metrics;
 use bytes::Bytes;
@@ -32,6 +33,8 @@ pub(crate) struct Route {
     /// Whether its module can set metadata.
     pub(crate) sets_metadata: bool,
     pub(crate) options: Options,
+    /// For the JSON of its module's messages.
+    pub(crate) plans: Plans,
     can_hold_map: OnceLock<bool>,
 }
 
@@ -64,6 +67,7 @@ impl Table {
         let mut methods = Vec::new();
         for module in modules() {
             let (options, problems) = Options::of(module);
+            let plans = Plans::new(module.descriptors());
             problems.iter().for_each(|problem| tracing::warn!("{problem}"));
             for (method, options) in module.methods().iter().zip(options) {
                 methods.push((method, options.rest()));
@@ -76,6 +80,7 @@ impl Table {
                     request_metadata: module.request_metadata().into(),
                     sets_metadata: module.sets_metadata(),
                     options,
+                    plans: plans.clone(),
                     can_hold_map: OnceLock::new(),
                 });
                 routes.insert(method.path.clone(), route);

@@ -3,6 +3,7 @@
 mod access;
 mod calls;
 mod commands;
+mod compression;
 mod console;
 mod fake;
 mod garbage;
@@ -51,6 +52,7 @@ use tonic::{Code, Status};
 use self::fake::Fake;
 use super::{Access, AdminApi, ClientApi, client_port, operator_port};
 use crate::api::wire::status::reason_of;
+use crate::config::Compression;
 use crate::transport::{self, Port, Threads};
 
 /// Longer than anything here takes on a busy machine.
@@ -81,11 +83,19 @@ impl Server {
         metrics.serve(fake.catalog().modules());
         let threads = Threads::for_test();
         let port = Port { threads: threads.clone(), ..client_port() };
-        let mut options = Options { traces: Traces::off(), port, access: Access::default() };
+        let (access, compression) = Default::default();
+        let mut options = Options { traces: Traces::off(), port, access, compression };
         change(&mut options);
-        let Options { traces, port, access } = options;
+        let Options { traces, port, access, compression } = options;
         let stopping = port.stopping.clone();
-        let service = ClientApi::new(fake.clone(), traces, Arc::clone(&metrics), stopping, access);
+        let service = ClientApi::new(
+            fake.clone(),
+            traces,
+            Arc::clone(&metrics),
+            stopping,
+            access,
+            compression,
+        );
         let shutdown = CancellationToken::new();
         let signal = shutdown.clone().cancelled_owned();
         let task = tokio::spawn(transport::serve(listener, port, service, signal));
@@ -126,6 +136,7 @@ struct Options {
     traces: Traces,
     port: Port,
     access: Access,
+    compression: Compression,
 }
 
 /// The operators' socket of a fake backend.

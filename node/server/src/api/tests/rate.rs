@@ -93,8 +93,14 @@ fn server(tonic: bool) -> (SocketAddr, Arc<AtomicU64>) {
                 false => {
                     let (metrics, port) = (Arc::new(Metrics::new()), client_port());
                     let (traces, stopping) = (Traces::off(), port.stopping.clone());
-                    let service =
-                        ClientApi::new(backend, traces, metrics, stopping, Access::default());
+                    let service = ClientApi::new(
+                        backend,
+                        traces,
+                        metrics,
+                        stopping,
+                        Access::default(),
+                        <_>::default(),
+                    );
                     transport::serve(listener, port, service, std::future::pending()).await;
                 }
             }

@@ -7,12 +7,14 @@
 //! | gRPC-Web | the same | the last message, with flag 128 |
 //! | JSON lines | `{"result": message}` on each line | the last line |
 //! | server-sent events | an event for each message | the event `end` |
+//! | frames, for live queries | as Connect's stream, with empty messages as filler | both of Connect's |
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use balsa_engine::wasm::MethodKind;
-use balsa_protocol::Reason;
+use balsa_protocol::{LIVE_WATCH, Reason};
+use balsa_protojson::Plan;
 use balsa_replica::service::ServiceError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +24,7 @@ use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
-use prost_reflect::{FieldDescriptor, MessageDescriptor};
+use prost_reflect::FieldDescriptor;
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -30,6 +32,7 @@ use tonic::{Code, Status};
 use super::query::Query;
 use super::{SMALL_BYTES, gateway, part};
 use crate::api::schema::raw;
+use crate::api::wire::compress::Way;
 use crate::api::wire::status::of_error;
 use crate::api::wire::{json, large, message};
 use crate::transport::{Charge, Share, Usage};
@@ -62,6 +65,8 @@ pub(super) enum Protocol {
     /// Streams of responses to requests in plain JSON.
     Lines,
     Events,
+    /// Its results are not in base64, which would hide their text from compression.
+    Frames,
 }
 
 const fn format(content_type: &'static str, protocol: Protocol, is_json: bool) -> Format {
@@ -76,6 +81,7 @@ static LINES: Format = format("application/x-ndjson", Protocol::Lines, true);
 /// With [`MARK`], whenever a live stream has caught up.
 static MARKED_LINES: Format = format("application/x-ndjson;mark=caught-up", Protocol::Lines, true);
 static EVENTS: Format = format("text/event-stream", Protocol::Events, true);
+static FRAMES: Format = format("application/connect+proto;filler=empty", Protocol::Frames, false);
 static OTHERS: [Format; 7] = [
     format("application/connect+json", Protocol::ConnectStream, true),
     format("application/connect+proto", Protocol::ConnectStream, false),
@@ -88,7 +94,7 @@ static OTHERS: [Format; 7] = [
 
 /// What the conversion of a response needs.
 pub(super) struct Output {
-    pub(super) message: MessageDescriptor,
+    pub(super) message: Plan,
     /// The only field of it that is sent.
     pub(super) field: Option<FieldDescriptor>,
     /// Whether that, or else the message, is sent as a [`raw`] body.
@@ -132,18 +138,33 @@ impl Format {
         self.protocol == Protocol::Connect && self.is_json
     }
 
-    /// The format of a stream of responses to a request with this format and these headers.
-    pub(super) fn of_stream(&'static self, headers: &HeaderMap) -> &'static Self {
+    /// The format of a stream of responses to a request with this format, path and headers.
+    pub(super) fn of_stream(&'static self, path: &str, headers: &HeaderMap) -> &'static Self {
         let accepts = |format: &Self| {
             let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
             accepted.any(|it| it.replace([' ', '"'], "").contains(format.content_type))
         };
         match self.is_plain_json() {
             true if self.is_gateway => &GATEWAY_LINES,
+            true if path == LIVE_WATCH && accepts(&FRAMES) => &FRAMES,
             true if accepts(&EVENTS) => &EVENTS,
             true if accepts(&MARKED_LINES) => &MARKED_LINES,
             true => &LINES,
             false => self,
+        }
+    }
+
+    /// The ways in which its responses can be compressed, the best one first.
+    pub(super) fn ways(&self) -> &'static [Way] {
+        match self.protocol {
+            Protocol::Connect => &[Way::Whole],
+            Protocol::ConnectStream => &[Way::Connect, Way::Stream],
+            Protocol::GrpcWeb => &[Way::Grpc, Way::Stream],
+            // Its results cannot be told apart.
+            Protocol::GrpcWebText => &[],
+            // Some of its clients parse chunks.
+            Protocol::Lines if self.is_gateway => &[],
+            Protocol::Lines | Protocol::Events | Protocol::Frames => &[Way::Stream],
         }
     }
 
@@ -189,7 +210,7 @@ impl Format {
         let mut response = Response::new(Body::empty());
         let mut content_type = self.content_type;
         match self.protocol {
-            Protocol::Connect | Protocol::Lines | Protocol::Events => {
+            Protocol::Connect | Protocol::Lines | Protocol::Events | Protocol::Frames => {
                 content_type = JSON.content_type;
                 *response.status_mut() = http_status(&status);
                 *response.body_mut() = Body::new(Full::from(self.error(&status)));
@@ -298,6 +319,7 @@ impl Format {
             // Not an empty line, which is not JSON.
             Protocol::Lines => Some(" ".into()),
             Protocol::Events => Some(":\n\n".into()),
+            Protocol::Frames => Some(Bytes::from_static(&[0; message::PREFIX_BYTES])),
             _ => None,
         }
     }
@@ -311,7 +333,7 @@ impl Format {
     ) -> Result<Bytes, Status> {
         let converted = if self.is_json {
             let max = json::bytes_max(&output.usage);
-            let texts = json::write(data, output.message.clone(), self.is_gateway, max).await?;
+            let texts = json::write(data, &output.message, self.is_gateway, max).await?;
             let field = output.field.clone();
             if field.is_none() && !matches!(self.protocol, Protocol::Lines | Protocol::Events) {
                 texts
@@ -361,7 +383,9 @@ impl Format {
             Protocol::Events => {
                 return [b"event: end\ndata: ", &json::end(&trailers)[..], b"\n\n"].concat().into();
             }
-            Protocol::Connect | Protocol::ConnectStream => (2, json::end(&trailers)),
+            Protocol::Connect | Protocol::ConnectStream | Protocol::Frames => {
+                (2, json::end(&trailers))
+            }
             Protocol::GrpcWeb | Protocol::GrpcWebText => {
                 let line = |(name, value): (&HeaderName, &HeaderValue)| {
                     [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat()
@@ -408,12 +432,13 @@ mod tests {
     fn output() -> Output {
         let message = DescriptorPool::global().get_message_by_name("google.protobuf.Empty");
         let (message, usage) = (message.unwrap(), Usage::for_test());
+        let message = balsa_protojson::Plans::new(message.parent_pool()).of(&message);
         Output { message, field: None, is_raw: false, kind: MethodKind::Query, usage }
     }
 
     #[tokio::test]
     async fn a_quiet_stream_sends_what_its_clients_ignore() {
-        for (format, filler) in [(&LINES, " "), (&EVENTS, ":\n\n")] {
+        for (format, filler) in [(&LINES, " "), (&EVENTS, ":\n\n"), (&FRAMES, "\0\0\0\0\0")] {
             let quiet = StreamBody::new(stream::pending::<Result<Frame<Bytes>, Status>>());
             let mut body = format.stream(Body::new(quiet), output(), Duration::from_millis(1));
             for _ in 0..2 {

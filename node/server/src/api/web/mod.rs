@@ -46,6 +46,7 @@ use self::unread::Sent;
 use crate::api::auth::access::Access;
 use crate::api::grpc::GrpcService;
 use crate::api::schema::{OPENAPI, openapi, raw, rest};
+use crate::api::wire::compress::Compressor;
 use crate::api::wire::status::{failure, own_reason};
 use crate::api::wire::{json, message};
 use crate::console;
@@ -68,11 +69,17 @@ pub(super) struct WebApi<B: Backend> {
     grpc: Arc<GrpcService<B>>,
     backend: B,
     access: Access,
+    compressor: Compressor,
 }
 
 impl<B: Backend + AdminBackend> WebApi<B> {
-    pub(super) fn new(grpc: Arc<GrpcService<B>>, backend: B, access: Access) -> Self {
-        Self { grpc, backend, access }
+    pub(super) fn new(
+        grpc: Arc<GrpcService<B>>,
+        backend: B,
+        access: Access,
+        compressor: Compressor,
+    ) -> Self {
+        Self { grpc, backend, access, compressor }
     }
 
     pub(super) async fn answer(
@@ -157,7 +164,8 @@ impl<B: Backend + AdminBackend> WebApi<B> {
     ) -> Result<Response<Body>, Status> {
         request::set_timeout(request.headers_mut())?;
         let (verb, path, headers) = (request.method(), request.uri().path(), request.headers());
-        let (kind, method, rest) = match self.grpc.method(verb, path, headers, usage).await {
+        let found = self.grpc.method(verb, path, headers, usage).await;
+        let (kind, method, plans, rest) = match found {
             Ok(found) => found,
             Err(status) if format.is_some_and(|it| !it.is_plain_json()) => return Err(status),
             Err(status) => return self.wrong_verb(verb, path, status, usage),
@@ -198,7 +206,8 @@ impl<B: Backend + AdminBackend> WebApi<B> {
         {
             return Ok(refusal);
         }
-        let answer = if is_stream { format.of_stream(headers) } else { format };
+        let answer = if is_stream { format.of_stream(path, headers) } else { format };
+        let offer = self.compressor.offer((path, headers), answer.ways(), answer.is_json, usage);
         if answer.has_marks() {
             request.extensions_mut().insert(message::WantsMarks);
         }
@@ -208,11 +217,12 @@ impl<B: Backend + AdminBackend> WebApi<B> {
         if let Some(sender) = sender.clone() {
             request = Box::pin(webhook::verify(request, sender, &self.access.senders, usage)).await;
         }
-        let request = match request::to_grpc(request, (format, source), method.input(), usage) {
+        let input = plans.of(&method.input());
+        let request = match request::to_grpc(request, (format, source), input, usage) {
             Ok(request) => request,
             Err(status) => return Ok(answer.failure(status, HeaderMap::new())),
         };
-        let (message, client) = (method.output(), Arc::clone(usage));
+        let (message, client) = (plans.of(&method.output()), Arc::clone(usage));
         let output = Output { message, field, is_raw, kind, usage: client };
         let mut response = self.grpc.answer(request, usage).await;
         if fails_in_text
@@ -227,7 +237,11 @@ impl<B: Backend + AdminBackend> WebApi<B> {
         if method.is_client_streaming() {
             response = gateway::begun(response).await;
         }
-        Ok(answer.response(response, output).await)
+        let response = answer.response(response, output).await;
+        Ok(match offer {
+            Some(offer) => Box::pin(offer.apply(response)).await,
+            None => response,
+        })
     }
 
     /// The sender of webhooks that may call the method with this path.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use balsa_protocol::Reason;
 use balsa_protocol::limits::{REQUEST_BYTES_MAX, REQUEST_TEXT_BYTES_MAX};
+use balsa_protojson::Plan;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
@@ -12,7 +13,6 @@ use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Request};
 use http_body::Frame;
 use http_body_util::{BodyExt, Either, StreamBody};
-use prost_reflect::MessageDescriptor;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
@@ -42,7 +42,7 @@ pub(super) enum Source {
 /// Reads the message of one request.
 struct Reader {
     format: &'static Format,
-    input: MessageDescriptor,
+    input: Plan,
     /// Whether the whole body is compressed.
     body_is_gzip: bool,
     /// Whether a message with a prefix may be.
@@ -55,7 +55,7 @@ struct Reader {
 pub(super) fn to_grpc(
     mut request: Request<Sent>,
     (format, source): (&'static Format, Source),
-    input: MessageDescriptor,
+    input: Plan,
     usage: &Arc<Usage>,
 ) -> Result<Request<ClientBody>, Status> {
     let headers = request.headers_mut();
@@ -109,7 +109,7 @@ impl Reader {
     }
 
     async fn of_query(&mut self, query: &Query, is_stream: bool) -> Result<Bytes, Status> {
-        let fields = query.fields_of(&self.input, is_stream)?;
+        let fields = query.fields_of(self.input.descriptor(), is_stream)?;
         if !fields.is_empty() {
             return self.join(rest::Call::default(), Bytes::new(), fields).await;
         }
@@ -127,7 +127,7 @@ impl Reader {
         content_type: Option<HeaderValue>,
         body: Sent,
     ) -> Result<Bytes, Status> {
-        if !call.takes_raw(&self.input) {
+        if !call.takes_raw(self.input.descriptor()) {
             let body = self.collect(body, REQUEST_TEXT_BYTES_MAX).await?;
             return self.join(call, body, query.fields()?).await;
         }
@@ -169,19 +169,16 @@ impl Reader {
         body: Bytes,
         query: Vec<(String, String)>,
     ) -> Result<Bytes, Status> {
-        let (kind, input) = (call.body_kind(&self.input), self.input.clone());
+        let input = self.input.descriptor().clone();
+        let kind = call.body_kind(&input);
         let text = json::parse(body, kind, move |body| call.message(body, &query, &input)).await?;
         self.charge.cover(text.len())?;
-        json::read(text, self.input.clone()).await
+        json::read(text, &self.input).await
     }
 
     /// The message in protobuf.
     async fn decode(&self, message: Bytes) -> Result<Bytes, Status> {
-        if self.format.is_json {
-            json::read(message, self.input.clone()).await
-        } else {
-            Ok(message)
-        }
+        if self.format.is_json { json::read(message, &self.input).await } else { Ok(message) }
     }
 
     /// The call has its own limit for the converted message.

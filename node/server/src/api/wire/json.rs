@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use balsa_protocol::limits::{CALLS_BYTES_MAX, JSON_BYTES_MAX, JSON_OBJECTS_MAX};
 use balsa_protocol::{Reason, code_name, text};
-use balsa_protojson::{InParts, Shown};
+use balsa_protojson::{InParts, Plan, Room, Shown};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -26,12 +26,16 @@ use tonic::{Code, Status};
 use tonic_types::{StatusExt, pb};
 
 use super::cost::{self, Refused};
-use super::message;
+use super::message::{self, PREFIX_BYTES};
 use super::status::failure;
 use crate::transport::{Share, Usage};
 
 /// Larger messages are never converted on the network thread.
 const SMALL_BYTES: usize = 64 * 1024;
+/// What a plan may do on that thread: a third of a millisecond.
+const SMALL_ROOM: Room = Room { values: 6000, bytes: 4 * SMALL_BYTES };
+/// Values that a plan takes at all. The limit of [`cost`] would allow as many of any kind.
+const PLANNED_VALUES_MAX: usize = JSON_OBJECTS_MAX / 2;
 
 /// The types of the details that errors usually have.
 static DETAILS: LazyLock<DescriptorPool> = LazyLock::new(|| {
@@ -39,7 +43,13 @@ static DETAILS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 });
 
 /// Converts a request from JSON to protobuf. Without any text, it is an empty message.
-pub(crate) async fn read(text: Bytes, descriptor: MessageDescriptor) -> Result<Bytes, Status> {
+pub(crate) async fn read(text: Bytes, plan: &Plan) -> Result<Bytes, Status> {
+    if text.len() <= SMALL_BYTES
+        && let Some(message) = plan.read(&text, SMALL_ROOM)
+    {
+        return Ok(message.into());
+    }
+    let descriptor = plan.descriptor().clone();
     parse(text, Some(Kind::Message(descriptor.clone())), move |text| {
         let text = if text.is_empty() { &b"{}"[..] } else { text };
         let mut json = serde_json::Deserializer::from_slice(text);
@@ -91,15 +101,24 @@ pub(crate) fn bytes_max(usage: &Usage) -> usize {
 /// Turns messages with prefixes into JSON with prefixes, of at most `bytes_max` each.
 pub(crate) async fn write(
     mut data: Bytes,
-    descriptor: MessageDescriptor,
+    plan: &Plan,
     has_proto_names: bool,
     bytes_max: usize,
 ) -> Result<Bytes, Status> {
     let is_small = data.len() <= SMALL_BYTES;
+    let room = Room { bytes: bytes_max.min(SMALL_ROOM.bytes), ..SMALL_ROOM };
+    if is_small && let Some(json) = by_plan(data.clone(), plan, has_proto_names, room) {
+        return Ok(json);
+    }
+    let (plan, descriptor, whole) = (plan.clone(), plan.descriptor().clone(), data.clone());
     let messages: Vec<_> = std::iter::from_fn(|| message::next(&mut data)).collect();
     let all = messages.iter().map(|message| &message[..]);
     let is_cheap = is_small && cost::check_messages(all, &descriptor, cost::CHEAP).is_ok();
     convert(is_cheap, move || {
+        let room = Room { values: PLANNED_VALUES_MAX, bytes: bytes_max };
+        if !is_cheap && let Some(json) = by_plan(whole, &plan, has_proto_names, room) {
+            return Ok(json);
+        }
         let mut json = BytesMut::new();
         for message in messages {
             let fits =
@@ -113,6 +132,19 @@ pub(crate) async fn write(
         Ok(json.freeze())
     })
     .await
+}
+
+/// The same in one pass, unless the plan declines a message.
+fn by_plan(mut data: Bytes, plan: &Plan, has_proto_names: bool, mut room: Room) -> Option<Bytes> {
+    let mut json = Vec::with_capacity(data.len() * 3 / 2 + 64);
+    while let Some(message) = message::next(&mut data) {
+        json.extend([0; PREFIX_BYTES]);
+        let start = json.len();
+        plan.write(&message, has_proto_names, &mut room, &mut json)?;
+        let length = u32::try_from(json.len() - start).ok()?;
+        json[start - size_of::<u32>()..start].copy_from_slice(&length.to_be_bytes());
+    }
+    Some(json.into())
 }
 
 /// How many more levels of objects are allowed. prost has the same limit for nested messages, but
@@ -321,9 +353,13 @@ mod tests {
         DescriptorPool::global().get_message_by_name(&format!("google.protobuf.{name}")).unwrap()
     }
 
+    fn plan(name: &str) -> Plan {
+        balsa_protojson::Plans::new(&DescriptorPool::global()).of(&google(name))
+    }
+
     #[tokio::test]
     async fn a_request_is_read_as_windows_saves_it() {
-        let read = |json: Vec<u8>| read(json.into(), google("StringValue"));
+        let read = async |json: Vec<u8>| read(json.into(), &plan("StringValue")).await;
         for json in text::saved_forms("\"é\"\n") {
             assert_eq!(read(json).await.unwrap(), "\n\x02é");
         }
@@ -341,9 +377,9 @@ mod tests {
             ("Any", [r#"{"@type":"/google.protobuf.Any","value":"#, EMPTY, "}"]),
             ("Any", [r#"{"value":"#, EMPTY, r#","@type":"/google.protobuf.Any"}"#]),
         ] {
-            let read = |levels| {
+            let read = async |levels| {
                 let json = begin.repeat(levels) + inner + &end.repeat(levels);
-                read(json.into(), google(name))
+                read(json.into(), &plan(name)).await
             };
             read(50).await.unwrap();
             let refused = read(1000).await.unwrap_err();
@@ -356,7 +392,7 @@ mod tests {
     async fn a_list_of_messages_can_be_longer_than_what_is_converted_at_once() {
         let mut list = BytesMut::new();
         message::frame(&b"\x0a\x00".repeat(JSON_OBJECTS_MAX), &mut list);
-        let convert = |name, max| write(list.clone().freeze(), google(name), false, max);
+        let convert = async |name, max| write(list.clone().freeze(), &plan(name), false, max).await;
         let json = convert("SourceCodeInfo", JSON_BYTES_MAX).await.unwrap();
         let expected = format!(r#"{{"location":[{}]}}"#, vec!["{}"; JSON_OBJECTS_MAX].join(","));
         assert!(message::finish(json).unwrap() == expected);
