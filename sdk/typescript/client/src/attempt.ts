@@ -2,6 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type JsonError, errorFromJson, linkError, reasonOf } from "./errors.ts";
+import { FRAMES } from "./frames.ts";
 import { Task } from "./task.ts";
 
 /** The errors of Node.js for which nothing was sent. Browsers do not tell. */
@@ -49,7 +50,8 @@ export class Attempt extends Task {
     this.headers.set("content-type", `application/${sent}`);
     const response = await this.request(path, { method: "POST", headers: this.headers, body });
     const { ok, status, headers } = response;
-    if (ok && headers.get("content-type")?.startsWith(`application/${expected}`)) return response;
+    const type = headers.get("content-type");
+    if (ok && (type?.startsWith(`application/${expected}`) || hasFrames(response))) return response;
 
     const text = await this.receive(response.text());
     const error = parseError(text, headers);
@@ -85,6 +87,11 @@ export class Attempt extends Task {
       throw linkError(`no answer from ${this.node}: ${why}`, isUnsent ? "safe" : "same-key");
     }
   }
+}
+
+/** A proxy may have added a space. */
+export function hasFrames({ headers }: Response): boolean {
+  return headers.get("content-type")?.replace(" ", "") === FRAMES;
 }
 
 function parseError(text: string, headers: Headers): ConnectError | undefined {

@@ -5,9 +5,10 @@ import { base64Encode } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Attempt } from "./attempt.ts";
 import { CLOSED, linkError, reasonOf } from "./errors.ts";
+import { FRAMES, type WatchResponse } from "./frames.ts";
 import { type Nodes, gaveUp } from "./nodes.ts";
 import type { Change } from "./optimistic.ts";
-import { type Pending, type Position, Query, type Update, areSame, includes } from "./query.ts";
+import { type Pending, type Position, Query, areSame, includes } from "./query.ts";
 import { LOADING, type Live, type Snapshot, type Store } from "./store.ts";
 import { Pacer, REPLACED, isInterruption, open } from "./stream.ts";
 import { CROWDED, Rank } from "./tabs.ts";
@@ -189,7 +190,7 @@ export class LiveQueries {
         isBegun = true;
         for await (const message of messages) {
           attempt.signal.throwIfAborted();
-          const { index = "0", updates = [] } = message as { index?: string; updates?: Update[] };
+          const { index = "0", updates = [] } = message as WatchResponse;
           const position = { index: BigInt(index), stream: this.#streams };
           if (!this.#open) this.#reviewSoon();
           this.#open = { attempt, queries, position };
@@ -230,6 +231,7 @@ export class LiveQueries {
     this.#rank.join(attempt.node);
     // A stale first response could take the page back in time.
     attempt.headers.delete("balsa-consistency");
+    attempt.headers.set("accept", `${FRAMES}, application/x-ndjson`);
     try {
       return { ...(await open(this.#nodes, attempt, WATCH, { queries: sent })), queries };
     } catch (error) {

@@ -8,7 +8,8 @@ import { LOADING, type Snapshot, Store } from "./store.ts";
 
 export interface Update {
   query?: number;
-  response?: string;
+  /** In JSON, it is base64. */
+  response?: Uint8Array | string;
   error?: { code: Code; message?: string; details?: string };
   digest?: string;
 }
@@ -109,7 +110,8 @@ export class Query {
 
   #snapshotOf({ response = "", error }: Update): Snapshot<unknown> {
     try {
-      if (!error) return { data: this.#decode(base64Decode(response)), error, isStale: false };
+      const bytes = typeof response === "string" ? base64Decode(response) : response;
+      if (!error) return { data: this.#decode(bytes), error, isStale: false };
       throw errorFromStatus(error.code, error.message ?? "", base64Decode(error.details ?? ""));
     } catch (thrown) {
       const error = ConnectError.from(thrown, Code.Internal);

@@ -1,15 +1,17 @@
-// Streams of responses. They use JSON lines, whose filler tells a quiet node from a frozen one.
+// Streams of responses. They use JSON lines or frames, whose filler tells a quiet node from a frozen
+// one.
 
 import type { JsonValue } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { Attempt } from "./attempt.ts";
+import { type Attempt, hasFrames } from "./attempt.ts";
 import { Stopwatch } from "./clock.ts";
 import { type JsonError, adviceOf, errorFromJson, linkError } from "./errors.ts";
+import { decodeResponse, frames } from "./frames.ts";
 import { type Nodes, isTokenRefused } from "./nodes.ts";
 import type { Rank } from "./tabs.ts";
 import { backoffMs, pause } from "./task.ts";
 
-/** Nodes send a space after this long without a message. */
+/** Nodes send a filler after this long without a message. */
 const FILLER_MS = 15_000;
 const REOPEN_MS_MAX = 5000;
 /** A stream that is this old, and has carried this much, may have a backlog on a slow link. */
@@ -77,10 +79,11 @@ export async function open(
 
   async function* messages(): AsyncGenerator<JsonValue, void> {
     try {
-      for await (const line of lines(attempt, response, silenceMs)) {
+      const read = hasFrames(response) ? inFrames : inLines;
+      for await (const [line, length] of read(attempt.chunks(response, silenceMs))) {
         attempt.signal.throwIfAborted();
-        characters += line.length;
-        const { result, caughtUp, error, metadata = {} } = JSON.parse(line) as Line;
+        characters += length;
+        const { result, caughtUp, error, metadata = {} } = line;
         if (caughtUp) {
           marks?.onCaughtUp(mayLag());
           rank?.caughtUp(attempt);
@@ -106,14 +109,24 @@ export async function open(
   return { attempt, header: response.headers, trailer, messages: messages(), mayLag };
 }
 
-async function* lines(attempt: Attempt, response: Response, silenceMs: number) {
+/** Lines, each with the length that it had. */
+type Lines = AsyncGenerator<[Line, number], void>;
+
+async function* inFrames(chunks: AsyncIterable<Uint8Array>): Lines {
+  for await (const { isEnd, bytes } of frames(chunks)) {
+    if (isEnd) yield [JSON.parse(new TextDecoder().decode(bytes)) as Line, bytes.length];
+    else yield [{ result: decodeResponse(bytes) as JsonValue }, bytes.length];
+  }
+}
+
+async function* inLines(chunks: AsyncIterable<Uint8Array>): Lines {
   const decoder = new TextDecoder();
   let begun = "";
-  for await (const chunk of attempt.chunks(response, silenceMs)) {
+  for await (const chunk of chunks) {
     const [first = "", ...others] = decoder.decode(chunk, { stream: true }).split("\n");
     begun += first;
     for (const next of others) {
-      yield begun;
+      yield [JSON.parse(begun) as Line, begun.length];
       begun = next;
     }
   }
