@@ -21,6 +21,11 @@ const YEAR: Duration = Duration::days(365);
 /// Certificates are already valid this long before their creation, because clocks differ.
 const CLOCK_DIFFERENCE: Duration = Duration::hours(1);
 
+/// The library's default is P-384, with which a node takes milliseconds for each handshake.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// A CA, which issues certificates for nodes and clients.
 #[derive(Debug)]
 pub struct Authority(Issuer<'static, KeyPair>);
@@ -36,7 +41,7 @@ impl Authority {
         let mut params = params(name, &[], YEAR * 10)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let pair = KeyPair::generate()?;
+        let pair = new_key()?;
         let text = params.self_signed(&pair)?.pem();
         write(&key, &pair.serialize_pem(), 0o600)?;
         write(&certificate, &text, 0o644)?;
@@ -95,7 +100,7 @@ impl Authority {
         params: &CertificateParams,
     ) -> Result<(), Error> {
         let [path, key] = ["crt", "key"].map(|kind| dir.join(format!("{name}.{kind}")));
-        let pair = KeyPair::generate()?;
+        let pair = new_key()?;
         let certificate = params.signed_by(&pair, &self.0)?;
         write(&key, &pair.serialize_pem(), 0o600)?;
         write(&path, &certificate.pem(), 0o644)

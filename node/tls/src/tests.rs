@@ -701,3 +701,12 @@ async fn a_port_accepts_tls_1_2_only_with_its_suites() {
     identity.set_tls12(&[]);
     assert!(name_with(aes, &dir).await.is_none() && outdated.is_cancelled());
 }
+
+#[test]
+fn new_keys_have_the_fast_curve() {
+    let dir = tempfile::tempdir().unwrap();
+    crate::create::Authority::open_or_create(dir.path(), "a CA").unwrap();
+    let key = std::fs::read_to_string(dir.path().join("ca.key")).unwrap();
+    let key = rcgen::KeyPair::from_pem(&key).unwrap();
+    assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+}
