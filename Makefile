@@ -23,7 +23,7 @@ audit:      ## Check the dependencies for known vulnerabilities; needs a network
 simulate:   ## Simulate clusters under faults (docs/internals/simulator.md). SEEDS=1-100
 
 ## Measure (docs/internals/benchmarks.md)
-bench:      ## Compare Balsa with etcd and PostgreSQL on this machine (90 minutes)
+bench:      ## Compare Balsa with etcd and PostgreSQL on this machine (two hours)
 bench-%:    ## Run another benchmark: cold, fuzz, history, live, swap, tables or typescript
 soak:       ## Look for leaks and losses in three nodes under load and kills (two hours)
 

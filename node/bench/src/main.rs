@@ -17,6 +17,7 @@ mod keys;
 mod live;
 mod load;
 mod pages;
+mod shop;
 mod stores;
 mod target;
 mod transfers;
@@ -52,6 +53,8 @@ enum Command {
     /// Transfers of modules/ledger, with idempotency keys; in etcd, by compare-and-swap
     #[command(subcommand)]
     Transfers(transfers::Command),
+    /// Call the methods of node/bench/shop, in JSON over HTTP/1.1, and check the answers
+    Shop(shop::Args),
     /// Update keys by compare-and-swap through etcd's API, as Kubernetes does; needs `fill`
     Updates(updates::Args),
     /// Send commands of node/bench/relay that each have an effect, and serve their target
@@ -87,6 +90,7 @@ async fn main() -> Result<()> {
         Command::Issuer => pages::Issuer::new().keys(),
         Command::Keys(args) => keys::run(&args).await?,
         Command::Transfers(command) => command.run().await?,
+        Command::Shop(args) => shop::run(&args).await?,
         Command::Updates(args) => updates::run(&args).await?,
         Command::Effects(args) => effects::run(&args).await?,
         Command::Bookings(args) => bookings::run(&args).await?,

@@ -39,6 +39,7 @@ class Site(Balsa):
         ]
         (self.data / "keys.json").write_text(run("balsa-bench", "issuer"))
         (self.data / "balsa.toml").write_text(pods.to_toml(config))
+        run("balsa", "cert", "create", f"{self.data}/tls", f"--config={self.data}/balsa.toml")
 
     def commands(self) -> Iterator[list[str]]:
         return (pods.serve(self.data, node, self.groups[node]) for node in NODES)
@@ -53,6 +54,13 @@ class Site(Balsa):
         for _ in tries("the module relay"):
             if all(ACTIVE.search(self.ask(node, "/metrics")) for node in NODES):
                 return
+
+    def open(self, pages: int, *options: str) -> Popen[str]:
+        say(f"opening {pages} pages")
+        nodes = [f"--endpoints={self.endpoints()}", f"--ca={self.data}/tls/ca.crt"]
+        command = ["balsa-bench", "pages", f"--pages={pages}", *nodes, *options]
+        self.generators.append(Popen(command, stdin=PIPE, stdout=PIPE, text=True))
+        return self.generators[-1]
 
     def shared_runs(self) -> list[int]:
         return [int(SHARED_RUNS.findall(self.ask(node, "/metrics"))[0]) for node in NODES]
@@ -77,10 +85,7 @@ def with_pages(stack: contextlib.ExitStack, pages: int, args: argparse.Namespace
     started(stack, site)
     site.settle(1)
     empty = max(site.memory())
-    say(f"opening {pages} pages")
-    command = ["balsa-bench", "pages", f"--pages={pages}", f"--endpoints={site.endpoints()}"]
-    load = Popen(command, stdin=PIPE, stdout=PIPE, text=True)
-    site.generators.append(load)
+    load = site.open(pages)
     start = figures_of(load)
 
     before = site.shared_runs()
@@ -101,12 +106,16 @@ def with_pages(stack: contextlib.ExitStack, pages: int, args: argparse.Namespace
     return phases | {"empty_mib": empty, "is_limited": all(site.groups)}
 
 
-def measure(args: argparse.Namespace) -> Iterator[Figures]:
+def allow_files(pages: int) -> None:
     files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     # A node gives half of its files to clients, and gets a little more than half of the pages.
-    if files < (needed := args.pages * 11 // 10):
-        sys.exit(f"error: {args.pages} pages need {needed} open files, and the limit is {files}")
+    if files < (needed := pages * 11 // 10):
+        sys.exit(f"error: {pages} pages need {needed} open files, and the limit is {files}")
     resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+
+
+def measure(args: argparse.Namespace) -> Iterator[Figures]:
+    allow_files(args.pages)
     figures = {}
     for pages in (FEW, args.pages):
         with contextlib.ExitStack() as stack:

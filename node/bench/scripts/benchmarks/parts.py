@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from . import (
     archive,
+    board,
     busy_pages,
     etcd_api,
     failover,
@@ -14,8 +15,10 @@ from . import (
     keys,
     large,
     live,
+    middle,
     rates,
     reach,
+    shop,
     stalls,
     threads,
     transfers,
@@ -43,6 +46,7 @@ PARTS = {
     "threads": Part(
         ["threads"], threads.measure, threads.tables, SHORT + ", transfers {long_seconds} s"
     ),
+    "shop": Part(["shop"], shop.measure, shop.tables, SHORT + ", {customers} customers"),
     "transfers": Part(transfers.LOADS, transfers.measure, transfers.tables, LONG + ACCOUNTS),
     "grown": Part(["grown"], grown.measure, grown.tables, "{minute_seconds} s a row" + ACCOUNTS),
     "fairness": Part(["fairness"], fairness.measure, fairness.tables),
@@ -55,6 +59,7 @@ PARTS = {
     "memory": Part(["memory"], rates.memory, listing, "Range of the three nodes"),
     "live": Part(["live"], live.measure, listing, "{fine_rounds} rounds of {seconds} s"),
     "busy-pages": Part(["busy-pages"], busy_pages.measure, busy_pages.tables, "{pages_seconds} s"),
+    "board": Part(["board"], board.measure, board.tables, "{long_seconds} notes"),
     "wasm": Part(["wasm"], reach.wasm, lambda times: listing(times, 1)),
     "calls": Part(["calls"], reach.calls, lambda times: listing(times, 1)),
     "effects": Part(["effects"], reach.effects, table, LONG + ", without effects {seconds} s"),
@@ -64,6 +69,9 @@ PARTS = {
         [etcd_api.KUBERNETES], etcd_api.memory, listing, "MiB of a node after {keys_seconds} s"
     ),
     "million": Part(rates.MILLION, rates.million, table, LONG),
+    "middle": Part(
+        [middle.LOAD], middle.measure, middle.tables, ROUNDS + " of twice {long_seconds} s"
+    ),
     "large": Part(large.LOADS, large.measure, large.tables, LONG + ", {large_keys} keys"),
     "swap": Part(["swap"], stalls.swap, listing),
 }
@@ -75,7 +83,7 @@ REMOTE = [*rates.MAIN, "threads", *rates.OTHERS, *rates.WATCHED, *rates.MILLION]
 PAGE = [
     *rates.MAIN,
     *transfers.LOADS,
-    *("threads", "grown", "fairness", archive.RATE),
+    *("shop", "board", middle.LOAD, "threads", "grown", "fairness", archive.RATE),
     *("get-1", "put-1", "stream-3", "put-watched", "live", "busy-pages", "failover"),
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
 ]

@@ -84,7 +84,7 @@ class Postgres:
         flags = [f"--{name}={value}" for name, value in settings.items()]
         self.servers.append(self.spawn("postgres", node, *flags))
 
-    def start(self) -> None:
+    def start(self, schema: str = "ledger.sql") -> None:
         if USER:
             shutil.chown(self.directory, USER)
         self.start_node(0, "initdb", "--username=bench", "--auth=trust", "--locale=C")
@@ -92,8 +92,7 @@ class Postgres:
         for node in self.nodes[1:]:
             self.start_node(node, "pg_basebackup", "-d", PRIMARY, "-R", "--checkpoint=fast")
         self.wait_for_standbys()
-        schema = Path(__file__).with_name("ledger.sql")
-        self.psql(f"--set=accounts={self.accounts}", f"--file={schema}")
+        self.psql(f"--set=accounts={self.accounts}", f"--file={Path(__file__).with_name(schema)}")
 
     def stop(self) -> None:
         for server in self.servers:
@@ -164,7 +163,7 @@ def install() -> bool:
 
 
 def start_postgres(
-    stack: contextlib.ExitStack, accounts: int, buffers_mib: int = 1024
+    stack: contextlib.ExitStack, accounts: int, buffers_mib: int = 1024, schema: str = "ledger.sql"
 ) -> Postgres | None:
     """Installs it, and runs it until the stack closes."""
     if not install():
@@ -172,5 +171,5 @@ def start_postgres(
     say("starting PostgreSQL")
     postgres = Postgres(scratch(stack), accounts, buffers_mib)
     stack.callback(postgres.stop)
-    postgres.start()
+    postgres.start(schema)
     return postgres

@@ -3,6 +3,7 @@
 //! It prints figures once the pages are open. Then each line of input, such as `60s`, asks for so
 //! long a time of writes, and its figures. The cluster must be new.
 
+mod board;
 mod changes;
 mod issuer;
 mod page;
@@ -10,11 +11,12 @@ mod stream;
 mod tally;
 
 use std::cell::RefCell;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use balsa_client::{Client, Endpoint, Options};
+use balsa_client::{Client, ClientTls, Endpoint, Options};
 use balsa_protocol::kvstore::PutRequest;
 use futures::future::try_join_all;
 use prost::Message;
@@ -23,8 +25,10 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{sleep, sleep_until};
 
+use self::board::Board;
 pub(crate) use self::issuer::Issuer;
 use self::page::Page;
+use self::stream::Format;
 use self::tally::Tally;
 
 /// Pages that open their first stream at the same time.
@@ -45,6 +49,18 @@ pub(crate) struct Args {
     /// Number of pages, each with its own user and connection
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     pages: u32,
+    /// The CAs of the nodes' certificates
+    #[arg(long, value_name = "FILE")]
+    ca: PathBuf,
+    /// What pages accept
+    #[arg(long, value_enum, default_value_t = Format::Json)]
+    format: Format,
+    /// Accept no compression
+    #[arg(long)]
+    no_gzip: bool,
+    /// Share a board of notes from this text, and change no private value
+    #[arg(long, value_name = "FILE")]
+    board: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +82,10 @@ impl Key {
 struct Site {
     nodes: Vec<Endpoint>,
     pages: usize,
+    tls: ClientTls,
+    format: Format,
+    takes_gzip: bool,
+    board: Option<Board>,
     writer: Client,
     opening: Semaphore,
     tally: RefCell<Tally>,
@@ -76,6 +96,10 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     let site = Rc::new(Site {
         nodes: args.endpoints.clone(),
         pages: args.pages as usize,
+        tls: ClientTls { ca: Some(args.ca.clone()), ..ClientTls::default() },
+        format: args.format,
+        takes_gzip: !args.no_gzip,
+        board: args.board.as_deref().map(Board::read).transpose()?,
         writer: Client::new(Options::new(args.endpoints.clone(), PATIENCE)),
         opening: Semaphore::new(OPENING),
         tally: RefCell::new(Tally::new(args.pages as usize, args.endpoints.len())),
@@ -101,7 +125,7 @@ impl Site {
             let begun = Instant::now();
             let end = begun + humantime::parse_duration(&line)?;
             let mut writers = vec![self.write(vec![Key::Shared], self.pages, begun, end)];
-            for first in 0..PRIVATE_WRITERS {
+            for first in (0..PRIVATE_WRITERS).filter(|_| self.board.is_none()) {
                 let keys = (first..self.pages).step_by(PRIVATE_WRITERS).map(Key::Of).collect();
                 let offset = PERIOD.mul_f64(first as f64 / PRIVATE_WRITERS as f64);
                 writers.push(self.write(keys, 1, begun + offset, end));
@@ -128,7 +152,10 @@ impl Site {
             // Its delay counts from when it was due, so a slow write hides none.
             let number = self.tally.borrow_mut().of(key).send(pages, due);
             let mut value = u32::try_from(number)?.to_be_bytes().to_vec();
-            value.resize(VALUE_BYTES, b'.');
+            match &self.board {
+                Some(board) => value.extend(board.after(number)),
+                None => value.resize(VALUE_BYTES, b'.'),
+            }
             let put = PutRequest { key: key.name().into(), value: value.into(), ..<_>::default() };
             self.writer.command("/relay.v1.Relay/Store", put.encode_to_vec()).await?;
             due += PERIOD;

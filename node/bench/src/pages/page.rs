@@ -53,6 +53,7 @@ impl Page {
                     site.tally.borrow_mut().opened();
                     let error = loop {
                         self.show(response)?;
+                        site.tally.borrow_mut().bytes += std::mem::take(&mut stream.bytes);
                         match stream.next().await {
                             Ok(next) => response = next,
                             Err(error) => break error,
@@ -72,7 +73,7 @@ impl Page {
 
     async fn open(&self) -> Result<(Stream, WatchResponse)> {
         let node = &self.site.nodes[self.node];
-        let mut stream = Stream::open(node, &self.token, &self.request).await?;
+        let mut stream = Stream::open(&self.site, node, &self.token, &self.request).await?;
         let first = stream.next().await?;
         Ok((stream, first))
     }

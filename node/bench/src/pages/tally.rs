@@ -23,6 +23,8 @@ pub(super) struct Tally {
     last_opened: Instant,
     ended: Errors,
     refused: Errors,
+    /// Of the bodies of all streams.
+    pub(super) bytes: usize,
 }
 
 impl Tally {
@@ -34,6 +36,7 @@ impl Tally {
             last_opened: Instant::now(),
             ended: vec![BTreeMap::new(); nodes],
             refused: vec![BTreeMap::new(); nodes],
+            bytes: 0,
         }
     }
 
@@ -75,6 +78,7 @@ impl Tally {
             "refused": Vec::from_iter(self.refused.iter_mut().map(take)),
             "opened_seconds": self.last_opened.saturating_duration_since(begun).as_secs_f64(),
             "closed": self.closed,
+            "bytes": take(&mut self.bytes),
             "old": self.old_results(),
         })
     }
