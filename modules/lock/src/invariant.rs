@@ -4,10 +4,15 @@ use std::collections::BTreeSet;
 
 use balsa_sdk::{Status, View};
 
-use crate::{EXPIRIES, LAST_TOKEN, LEASES, TTL_MAX};
+use crate::{EXPIRIES, LAST_TOKEN, LEASES, PLACES, TTL_MAX, line};
+
+pub(crate) fn check(ctx: &View) -> Result<(), Status> {
+    check_leases(ctx)?;
+    check_lines(ctx)
+}
 
 /// Each lease ends in time, by a timer of its own, and has a higher token than those before it.
-pub(crate) fn check(ctx: &View) -> Result<(), Status> {
+fn check_leases(ctx: &View) -> Result<(), Status> {
     let mut timers: BTreeSet<_> = EXPIRIES.entries(ctx).collect::<Result<_, _>>()?;
     let mut leases: Vec<_> = LEASES.range(ctx, ..).collect::<Result<_, _>>()?;
     leases.sort_unstable_by_key(|(_, lease)| lease.token);
@@ -37,4 +42,23 @@ pub(crate) fn check(ctx: &View) -> Result<(), Status> {
         Some((name, _)) => Err(Status::internal(format!("a timer of {name:?} has no lease"))),
         None => Ok(()),
     }
+}
+
+/// Each line has one order, lapses in time, and waits for the end of another owner's lease.
+fn check_lines(ctx: &View) -> Result<(), Status> {
+    let mut numbers = BTreeSet::new();
+    for entry in PLACES.range(ctx, ..) {
+        let ((name, owner), place) = entry?;
+        let broken = |what: &str| Err(Status::internal(format!("{owner:?} {what} {name:?}")));
+        if LEASES.get(ctx, &name)?.is_none_or(|lease| lease.owner == owner) {
+            return broken("waits in vain for");
+        }
+        if place.until_ms > ctx.running_ms() + line::PLACE_MAX_MS {
+            return broken("keeps its place too long in the line of");
+        }
+        if !numbers.insert((name.clone(), place.number)) {
+            return broken("shares its place in the line of");
+        }
+    }
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use balsa_sdk::{Context, Status, View};
 
-use crate::{EXPIRIES, LAST_TOKEN, LEASES, Lease};
+use crate::{EXPIRIES, LAST_TOKEN, LEASES, Lease, line};
 
 pub(crate) fn is_held(lease: &Lease, now_ms: u64) -> bool {
     now_ms < lease.expires_ms
@@ -13,6 +13,17 @@ pub(crate) fn is_held(lease: &Lease, now_ms: u64) -> bool {
 pub(crate) fn held(ctx: &View, name: &str) -> Result<Option<Lease>, Status> {
     let now_ms = ctx.running_ms();
     Ok(LEASES.get(ctx, name)?.filter(|lease| is_held(lease, now_ms)))
+}
+
+/// Like [`held`], but does not wait for the alarm to pass the lock on, so nobody jumps the line.
+pub(crate) fn held_or_passed_on(ctx: &mut Context, name: &str) -> Result<Option<Lease>, Status> {
+    held(ctx, name)?.map_or_else(|| pass_on(ctx, name), |lease| Ok(Some(lease)))
+}
+
+/// Gives a lock that is not held to the first in its line, if anyone waits.
+fn pass_on(ctx: &mut Context, name: &str) -> Result<Option<Lease>, Status> {
+    let first = line::take_first(ctx, name)?;
+    first.map(|(owner, expires_ms)| begin(ctx, name.into(), owner, expires_ms)).transpose()
 }
 
 /// Creates a lease, in place of an expired one.
@@ -54,12 +65,12 @@ fn write(ctx: &mut Context, lease: Lease) -> Result<Lease, Status> {
 }
 
 pub(crate) fn end(ctx: &mut Context, lease: &Lease) -> Result<(), Status> {
-    LEASES.remove(ctx, &lease.name);
-    EXPIRIES.cancel(ctx, &lease.name).map(drop)
+    EXPIRIES.cancel(ctx, &lease.name)?;
+    expire(ctx, lease.name.clone())
 }
 
-/// Deletes a lease that has expired.
+/// Deletes a lease that has ended, and passes the lock on.
 pub(crate) fn expire(ctx: &mut Context, name: String) -> Result<(), Status> {
     LEASES.remove(ctx, &name);
-    Ok(())
+    pass_on(ctx, &name).map(drop)
 }

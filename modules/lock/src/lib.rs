@@ -1,10 +1,11 @@
 //! Distributed locks: an example of the use of time. `proto/lock.proto` documents the service.
 //!
 //! Leases are measured by `running_ms`, so they do not expire while the cluster is down. When one
-//! has expired, the alarm deletes it.
+//! has expired, the alarm deletes it, or passes the lock to the first in its [`line`](mod@line).
 
 mod invariant;
 mod lease;
+mod line;
 
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,9 @@ const LEASES: Map<String, Lease> = Map::new("leases");
 const EXPIRIES: Timers<String> = Timers::running("expiries", lease::expire);
 /// The token of the newest lease. Versions before 0.4 did not store it.
 const LAST_TOKEN: Item<u64> = Item::new("last-token");
-static COLLECTIONS: Collections = balsa_sdk::collections![LEASES, EXPIRIES, LAST_TOKEN];
+/// Those who wait, by name of the lock and owner.
+const PLACES: Map<(String, String), line::Place> = Map::new("places");
+static COLLECTIONS: Collections = balsa_sdk::collections![LEASES, EXPIRIES, LAST_TOKEN, PLACES];
 
 /// Maximum bytes of a name or owner.
 const TEXT_MAX: usize = 256;
@@ -34,13 +37,16 @@ struct Locks;
 
 impl Lock for Locks {
     fn acquire(ctx: &mut Context, request: AcquireRequest) -> Result<AcquireResponse, Status> {
-        let AcquireRequest { name, owner, ttl_ms } = request;
+        let AcquireRequest { name, owner, ttl_ms, wait } = request;
         check_text("name", &name)?;
         check_text("owner", &owner)?;
         check_ttl(ttl_ms)?;
         let now_ms = ctx.running_ms();
-        let lease = match lease::held(ctx, &name)? {
+        let lease = match lease::held_or_passed_on(ctx, &name)? {
             Some(lease) if lease.owner != owner => {
+                if wait {
+                    line::stay(ctx, &name, &owner, ttl_ms)?;
+                }
                 return Ok(AcquireResponse { acquired: false, lease: Some(lease), now_ms });
             }
             Some(lease) => lease::extend(ctx, lease, now_ms + ttl_ms)?,
@@ -62,8 +68,15 @@ impl Lock for Locks {
     }
 
     fn release(ctx: &mut Context, request: ReleaseRequest) -> Result<ReleaseResponse, Status> {
-        check_text("name", &request.name)?;
-        let lease = lease::held(ctx, &request.name)?.filter(|lease| lease.token == request.token);
+        let ReleaseRequest { name, token, owner } = request;
+        check_text("name", &name)?;
+        if !owner.is_empty() {
+            check_text("owner", &owner)?;
+            PLACES.remove(ctx, &(&name, &owner));
+        }
+        let is_meant =
+            |lease: &Lease| if token == 0 { lease.owner == owner } else { lease.token == token };
+        let lease = lease::held(ctx, &name)?.filter(is_meant);
         if let Some(lease) = &lease {
             lease::end(ctx, lease)?;
         }

@@ -1,5 +1,7 @@
 //! Tests of what `lock.proto` documents, on the SDK's in-memory host, whose clock the tests set.
 
+mod line;
+
 use balsa_sdk::prost::Message;
 use balsa_sdk::testing::{Host, Live};
 use balsa_sdk::{Bytes, Code, Schedule};
@@ -20,7 +22,8 @@ impl Cluster {
     }
 
     fn acquire(&mut self, name: &str, owner: &str) -> AcquireResponse {
-        let request = AcquireRequest { name: name.into(), owner: owner.into(), ttl_ms: 10_000 };
+        let request =
+            AcquireRequest { name: name.into(), owner: owner.into(), ttl_ms: 10_000, wait: false };
         self.0.command(Locks::acquire, request).unwrap()
     }
 
@@ -37,7 +40,10 @@ impl Cluster {
 
     fn release(&mut self, name: &str, token: u64) -> bool {
         self.0
-            .command(Locks::release, ReleaseRequest { name: name.into(), token })
+            .command(
+                Locks::release,
+                ReleaseRequest { name: name.into(), token, owner: String::new() },
+            )
             .unwrap()
             .released
     }
@@ -117,9 +123,13 @@ fn tokens_increase_across_all_locks() {
 /// Acquires and releases a lock five times at one log index, and returns the tokens.
 fn tokens_of_one_command(cluster: &mut Cluster) -> Vec<u64> {
     let turn = |ctx: &mut Context| {
-        let request = AcquireRequest { name: "db".into(), owner: "jobs".into(), ttl_ms: 1000 };
+        let request =
+            AcquireRequest { name: "db".into(), owner: "jobs".into(), ttl_ms: 1000, wait: false };
         let token = Locks::acquire(ctx, request)?.lease.unwrap().token;
-        assert!(Locks::release(ctx, ReleaseRequest { name: "db".into(), token })?.released);
+        assert!(
+            Locks::release(ctx, ReleaseRequest { name: "db".into(), token, owner: String::new() })?
+                .released
+        );
         Ok(token)
     };
     cluster.0.set_caller("module:jobs", &[]);
@@ -183,7 +193,7 @@ fn acquire_extends_the_owners_lease_but_never_shortens_it() {
     cluster.0.advance(4 * SECOND);
     let second = cluster.acquire("db", "ann").lease.unwrap();
     assert_eq!(second, Lease { expires_ms: first.expires_ms + 4000, ..first });
-    let short = AcquireRequest { name: "db".into(), owner: "ann".into(), ttl_ms: 1 };
+    let short = AcquireRequest { name: "db".into(), owner: "ann".into(), ttl_ms: 1, wait: false };
     assert_eq!(cluster.0.command(Locks::acquire, short).unwrap().lease.unwrap(), second);
 }
 
@@ -336,7 +346,8 @@ fn invalid_leases_are_refused() {
     for (name, owner, ttl_ms) in
         [("", "a", 1), ("n", "", 1), (&long, "a", 1), ("n", "a", 0), ("n", "a", day + 1)]
     {
-        let request = AcquireRequest { name: name.into(), owner: owner.into(), ttl_ms };
+        let request =
+            AcquireRequest { name: name.into(), owner: owner.into(), ttl_ms, wait: false };
         assert_eq!(
             cluster.0.command(Locks::acquire, request).unwrap_err().code(),
             Code::InvalidArgument
