@@ -81,6 +81,14 @@ impl Connections {
         Self { options, state: Mutex::default() }
     }
 
+    /// New connections, whose preferred node is the one after this one's.
+    pub(super) fn after_preferred(&self) -> Self {
+        let State { at, ever_connected, ever_answered, .. } = *self.state.lock();
+        let at = (at + 1) % self.options.endpoints.len();
+        let state = State { at, ever_connected, ever_answered, ..State::default() };
+        Self { options: Arc::clone(&self.options), state: Mutex::new(state) }
+    }
+
     /// The node for the next attempt. After a successful call, this is the one that answered.
     pub(super) fn next(&self) -> Endpoint {
         let state = self.state.lock();

@@ -4,7 +4,8 @@
 //! Any node will do: followers forward commands to the leader, and serve queries themselves.
 //!
 //! - **Commands carry an idempotency key**, the same for all attempts, so a retry never runs a
-//!   command twice.
+//!   command twice. Once an attempt may have run, the next ones say when that was, so nodes also
+//!   refuse an opaque key that they have forgotten.
 //! - **Errors say whether a command may have run**: [`Error::Unavailable`] means that it did not,
 //!   and [`Error::OutcomeUnknown`] that it may have.
 //!
@@ -22,6 +23,7 @@ pub mod endpoint;
 pub mod load;
 pub mod reflection;
 
+mod attempts;
 mod connection;
 mod failure;
 mod operators;
@@ -50,8 +52,9 @@ pub use raw::RawCodec;
 pub use state_hash::hash_states;
 pub use stream::Stream;
 
+use attempts::Attempts;
 use connection::{CONNECT_TIMEOUT, Connection, Connections};
-use failure::{Failure, Retry};
+use failure::Failure;
 
 /// The endpoints, timeouts and credentials of a client.
 #[derive(Debug, Clone)]
@@ -128,8 +131,7 @@ pub enum Kind {
 impl Call {
     /// A command with a new idempotency key.
     pub fn command(path: &str, request: impl Into<Bytes>) -> Self {
-        let key = uuid::Uuid::now_v7().to_string();
-        Self { path: path.into(), request: request.into(), kind: Kind::Command { key } }
+        Self { path: path.into(), request: request.into(), kind: Kind::Command { key: new_key() } }
     }
 
     /// A query.
@@ -143,6 +145,11 @@ impl Call {
             Kind::Query(_) => None,
         }
     }
+}
+
+/// An idempotency key with the present time: a UUIDv7.
+pub fn new_key() -> String {
+    uuid::Uuid::now_v7().to_string()
 }
 
 /// The response to a call.
@@ -188,6 +195,12 @@ impl Client {
         Self { deadline: self.deadline, ..Self::new(options) }
     }
 
+    /// A client with connections of its own, which begins at the node after this one's. With a
+    /// single address, a load balancer may pick another node.
+    pub fn elsewhere(&self) -> Self {
+        Self { connections: Arc::new(self.connections.after_preferred()), ..self.clone() }
+    }
+
     /// The addresses this client was given.
     pub fn endpoints(&self) -> &[Endpoint] {
         &self.options.endpoints
@@ -195,7 +208,9 @@ impl Client {
 
     /// Runs a command exactly once. Its key is new, so its outcome never counts as replayed.
     pub async fn command(&self, path: &str, request: impl Into<Bytes>) -> Result<Reply, Error> {
-        not_replayed(self.call(&Call::command(path, request)).await)
+        let call = Call::command(path, request);
+        let mut attempts = Attempts::new(self, call.key()).owning_the_key();
+        not_replayed(self.send(&mut attempts, attempt_timeout, &call).await)
     }
 
     /// Runs a query.
@@ -236,8 +251,7 @@ impl Client {
     /// stored it.
     pub async fn call_as_one(&self, call: &Call) -> Result<Reply, Error> {
         let mut attempts = Attempts::new(self, call.key());
-        let operation = |node, timeout| raw::unary(node, call, timeout);
-        let outcome = self.go_on(&mut attempts, attempt_timeout, operation).await;
+        let outcome = self.send(&mut attempts, attempt_timeout, call).await;
         if attempts.may_have_run { not_replayed(outcome) } else { outcome }
     }
 
@@ -258,7 +272,25 @@ impl Client {
 
     /// A call with one request and one response message.
     async fn unary(&self, share: fn(Duration) -> Duration, call: &Call) -> Result<Reply, Error> {
-        self.retry(call.key(), share, |node, timeout| raw::unary(node, call, timeout)).await
+        self.send(&mut Attempts::new(self, call.key()), share, call).await
+    }
+
+    /// The same, which records its attempts in `attempts`.
+    async fn send(
+        &self,
+        attempts: &mut Attempts<'_>,
+        share: fn(Duration) -> Duration,
+        call: &Call,
+    ) -> Result<Reply, Error> {
+        let mut call = call.clone();
+        loop {
+            let first_sent = attempts.prepare(&mut call);
+            let operation = |node, timeout| raw::unary(node, &call, first_sent, timeout);
+            match self.attempt(attempts.timeout(share), &operation).await {
+                Ok(reply) => return Ok(reply),
+                Err(failure) => attempts.pause_after(failure).await?,
+            }
+        }
     }
 
     /// Tries `operation` at one node after the other until it succeeds, fails for good, or the
@@ -276,31 +308,12 @@ impl Client {
     where
         Attempt: Future<Output = Result<T, Status>> + Send,
     {
-        self.go_on(&mut Attempts::new(self, key), share, operation).await
-    }
-
-    /// The same, which records its attempts in `attempts`.
-    async fn go_on<T, Attempt>(
-        &self,
-        attempts: &mut Attempts<'_>,
-        share: fn(Duration) -> Duration,
-        operation: impl Fn(Connection, Duration) -> Attempt,
-    ) -> Result<T, Error>
-    where
-        Attempt: Future<Output = Result<T, Status>> + Send,
-    {
+        let mut attempts = Attempts::new(self, key);
         loop {
-            let timeout = attempts.left().min(share(self.options.timeout));
-            let failure = match self.attempt(timeout, &operation).await {
+            match self.attempt(attempts.timeout(share), &operation).await {
                 Ok(done) => return Ok(done),
-                Err(failure) => failure,
-            };
-            tracing::debug!(node = %failure.at, error = %failure.text, "an attempt failed");
-            let pause = attempts.judge(failure)?;
-            if pause + attempt_min(attempts.deadline - attempts.begun) >= attempts.left() {
-                return Err(attempts.give_up());
+                Err(failure) => attempts.pause_after(failure).await?,
             }
-            tokio::time::sleep(pause).await;
         }
     }
 
@@ -335,12 +348,6 @@ fn not_replayed(mut outcome: Result<Reply, Error>) -> Result<Reply, Error> {
     outcome
 }
 
-/// No attempt starts with less time than this: its timeout would replace the known error, and turn
-/// a command that was not run into one with an unknown outcome.
-fn attempt_min(whole: Duration) -> Duration {
-    (whole / 4).min(Duration::from_millis(200))
-}
-
 /// A quarter of the timeout, in case a node hangs, but not less than a second: fuel limits the
 /// calls of modules to less.
 fn attempt_timeout(whole: Duration) -> Duration {
@@ -350,79 +357,6 @@ fn attempt_timeout(whole: Duration) -> Duration {
 /// The whole timeout, for long operations. Keepalive detects broken connections.
 fn all(whole: Duration) -> Duration {
     whole
-}
-
-/// The state of a call over its attempts.
-struct Attempts<'a> {
-    client: &'a Client,
-    key: Option<&'a str>,
-    begun: Instant,
-    deadline: Instant,
-    may_have_run: bool,
-    failures: usize,
-    last: String,
-}
-
-impl<'a> Attempts<'a> {
-    fn new(client: &'a Client, key: Option<&'a str>) -> Self {
-        let (begun, deadline) = (Instant::now(), client.deadline());
-        let last = "there was no time to try".to_owned();
-        Self { client, key, begun, deadline, may_have_run: false, failures: 0, last }
-    }
-
-    /// The rest of the timeout, which is `first_contact` until a node has accepted a connection.
-    fn left(&self) -> Duration {
-        let mut deadline = self.deadline;
-        if !self.client.connections.ever_connected() {
-            deadline = deadline.min(self.begun + self.client.options.first_contact);
-        }
-        deadline.saturating_duration_since(Instant::now())
-    }
-
-    /// Records a failure; returns the pause before the next attempt, or the error that ends the
-    /// call.
-    fn judge(&mut self, failure: Failure) -> Result<Duration, Error> {
-        let connections = &self.client.connections;
-        if failure.broken {
-            connections.forget(&failure.at);
-        }
-        self.failures += 1;
-        self.last = failure.text;
-        let Retry { may_have_run, pushback, leader } = match (failure.verdict, self.key) {
-            (Ok(retry), _) => retry,
-            (Err(error), Some(key)) if self.may_have_run && error.is_of_this_attempt() => {
-                let last = std::mem::take(&mut self.last);
-                return Err(Error::OutcomeUnknown { key: key.into(), last });
-            }
-            (Err(error), _) => return Err(error),
-        };
-        self.may_have_run |= may_have_run;
-        connections.advance(&failure.at, leader);
-        Ok(pushback.unwrap_or_else(|| self.pause()))
-    }
-
-    /// No pause until every address was tried, then exponential backoff with jitter.
-    fn pause(&self) -> Duration {
-        let endpoints = self.client.options.endpoints.len();
-        if !self.failures.is_multiple_of(endpoints) {
-            return Duration::ZERO;
-        }
-        let rounds = (self.failures / endpoints).min(10);
-        let pause = Duration::from_millis(10 << rounds).min(self.client.options.pause_max);
-        pause.mul_f64(rand::random_range(0.5..=1.0))
-    }
-
-    fn give_up(&self) -> Error {
-        let last = self.last.clone();
-        match self.key {
-            Some(key) if self.may_have_run => Error::OutcomeUnknown { key: key.into(), last },
-            _ => Error::Unavailable {
-                tried: self.client.options.endpoints.clone(),
-                connected: self.client.connections.ever_answered(),
-                last,
-            },
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Calls with encoded messages.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use balsa_protocol::FIRST_SENT_HEADER;
 use bytes::{Buf, BufMut, Bytes};
 use futures::Stream;
 use http::uri::PathAndQuery;
@@ -52,14 +53,21 @@ impl Decoder for RawCodec {
     }
 }
 
-/// Sends `call` once.
+/// Sends `call` once. `first_sent` is the time of an earlier attempt that may have run.
 pub(super) async fn unary(
     node: Connection,
     call: &Call,
+    first_sent: Option<SystemTime>,
     timeout: Duration,
 ) -> Result<Reply, Status> {
     let (mut grpc, path) = ready(node, call).await?;
-    grpc.unary(request(call, timeout)?, path, RawCodec).await.map(reply)
+    let mut request = request(call, timeout)?;
+    if let Some(since) = first_sent.and_then(|time| time.duration_since(UNIX_EPOCH).ok())
+        && call.key().is_some()
+    {
+        request.metadata_mut().insert(FIRST_SENT_HEADER, (since.as_millis() as u64).into());
+    }
+    grpc.unary(request, path, RawCodec).await.map(reply)
 }
 
 /// Sends `call` once, and waits until its stream has begun, which may take `whole`. A node answers

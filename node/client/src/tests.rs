@@ -71,6 +71,39 @@ async fn a_retry_uses_the_same_idempotency_key() {
 }
 
 #[tokio::test]
+async fn a_retry_says_when_the_command_may_have_run_first() {
+    let node = FakeNode::start(|asked| match asked.attempt {
+        0 => Err(refuse(Code::Unavailable, "NOT_READY", &[])),
+        1 | 2 => Err(refuse(Code::Unknown, "OUTCOME_UNKNOWN", &[])),
+        _ => Err(refuse(Code::FailedPrecondition, "KEY_FORGOTTEN", &[])),
+    })
+    .await;
+    let kind = Kind::Command { key: "order-17".into() };
+    let call = Call { path: PATH.into(), request: "".into(), kind };
+    let error = node.client().call_as_one(&call).await.unwrap_err();
+    assert!(matches!(error, Error::OutcomeUnknown { .. }), "{error}");
+
+    let asked = node.asked();
+    let times: Vec<_> = asked.iter().map(|asked| asked.text("balsa-first-sent-ms")).collect();
+    assert!(times[2].is_some() && times == [None, None, times[2], times[2]], "{times:?}");
+}
+
+#[tokio::test]
+async fn an_old_key_is_replaced_only_if_the_command_has_not_run() {
+    for (reason, is_replaced) in [("NOT_READY", true), ("OUTCOME_UNKNOWN", false)] {
+        let node = FakeNode::start(move |asked| {
+            let mut status = refuse(Code::Unavailable, reason, &[]);
+            status.metadata_mut().insert("grpc-retry-pushback-ms", MetadataValue::from(1100));
+            if asked.attempt == 0 { Err(status) } else { reply("", 1) }
+        })
+        .await;
+        node.client().command(PATH, "").await.unwrap();
+        let asked = node.asked();
+        assert_eq!(asked[0].key() != asked[1].key(), is_replaced, "{reason}");
+    }
+}
+
+#[tokio::test]
 async fn two_commands_have_two_keys_and_a_query_has_none() {
     let node = FakeNode::start(|_| reply("", 1)).await;
     let client = node.client();
@@ -162,7 +195,7 @@ async fn no_attempt_starts_without_time_for_a_response() {
 
 #[test]
 fn a_call_with_little_time_may_try_several_nodes() {
-    let milliseconds = |whole| attempt_min(Duration::from_millis(whole)).as_millis();
+    let milliseconds = |whole| attempts::attempt_min(Duration::from_millis(whole)).as_millis();
     assert_eq!([30_000, 1_000, 100, 0].map(milliseconds), [200, 200, 25, 0]);
 }
 
