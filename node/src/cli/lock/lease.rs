@@ -4,13 +4,15 @@
 //! It is renewed after one fifth of its time and given up after three. After four, the command is
 //! killed. The last fifth allows for clocks that differ.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use balsa_client::Error::{OutcomeUnknown, Refused, Rejected, Unavailable, Undecodable};
 use balsa_client::{Client, Code, Read};
 use balsa_engine::platform;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use prost::Message;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::common::code::installed;
 use crate::common::output::for_shell;
@@ -25,6 +27,12 @@ const RELEASE: &str = "/lock.v1.Lock/Release";
 const FOLLOW: &str = "/lock.v1.Lock/Follow";
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The longest that a renewal waits for its node, before it also asks another.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// The longest that the module keeps a place in line without a call.
+const PLACE_MAX: Duration = Duration::from_secs(15);
+/// How long an interrupted waiter tries to leave the line.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
 pub(super) struct Lease {
@@ -41,7 +49,8 @@ impl Lease {
 }
 
 pub(super) struct Lock {
-    client: Client,
+    /// The one that has renewed the lease last.
+    client: RefCell<Client>,
     name: String,
     owner: String,
     ttl: Duration,
@@ -52,10 +61,11 @@ impl Lock {
         // Containers can have the same host name and process id.
         let host = platform::current().host_name().unwrap_or_default();
         let owner = format!("{host}-{}-{:016x}", std::process::id(), rand::random::<u64>());
-        Self { client, name: name.into(), owner, ttl }
+        Self { client: client.into(), name: name.into(), owner, ttl }
     }
 
     /// Returns `None` if the lock is held, unless it `waits`. Once it waits, it outlasts outages.
+    /// A module without lines ignores `wait`, and gives the lock to whoever asks first.
     pub(super) async fn acquire(
         &self,
         waits: bool,
@@ -64,7 +74,7 @@ impl Lock {
         let (step, mut said) = (self.ttl / 5, None);
         loop {
             let asked = Instant::now();
-            let (news, is_held) = match self.try_acquire().await {
+            let (news, is_held) = match self.try_acquire(waits).await {
                 Ok(AcquireResponse { acquired: true, lease }) if asked.elapsed() < 2 * step => {
                     return Ok(Some(Lease { token: lease.token, step, asked }));
                 }
@@ -84,7 +94,7 @@ impl Lock {
                 }
                 // Whatever became of the lease, the command was not run.
                 Err(OutcomeUnknown { last, .. }) => {
-                    let tried = self.client.endpoints().to_vec();
+                    let tried = self.client().endpoints().to_vec();
                     return Err(Unavailable { tried, connected: true, last }.into());
                 }
                 Err(error) => return Err(error.into()),
@@ -95,53 +105,92 @@ impl Lock {
             if is_held && !waits {
                 return Ok(None);
             }
-            if !is_held || self.until_free().await.is_none() {
+            // In time to keep the place in line, also if the stream's node hangs.
+            let patience = self.ttl.min(PLACE_MAX) / 5;
+            if !is_held || timeout(patience, self.until_turn()).await == Ok(None) {
                 sleep(RETRY_DELAY).await;
             }
         }
     }
 
-    async fn try_acquire(&self) -> Result<AcquireResponse, balsa_client::Error> {
+    async fn try_acquire(&self, wait: bool) -> Result<AcquireResponse, balsa_client::Error> {
         let (name, owner) = (self.name.clone(), self.owner.clone());
-        let request = AcquireRequest { name, owner, ttl_ms: self.ttl.as_millis() as u64 };
-        let reply = self.client.command(ACQUIRE, request.encode_to_vec()).await?;
+        let request = AcquireRequest { name, owner, ttl_ms: self.ttl_ms(), wait };
+        let reply = self.client().command(ACQUIRE, request.encode_to_vec()).await?;
         Message::decode(reply.message)
             .map_err(|source| Undecodable { path: ACQUIRE.into(), source })
     }
 
-    /// Returns `None` if the stream ends first. It has a deadline, in case its node hangs.
-    async fn until_free(&self) -> Option<()> {
-        let client = self.client.until(Instant::now() + self.ttl);
-        let stream = client.query_stream(FOLLOW, self.request(0, 0), Read::Linearizable).await;
+    /// Waits until the lock is free or is passed to this owner. Returns `None` if the stream ends.
+    async fn until_turn(&self) -> Option<()> {
+        let stream =
+            self.client().query_stream(FOLLOW, self.request(0, 0), Read::Linearizable).await;
         let mut stream = stream.ok()?;
-        while FollowResponse::decode(stream.next().await.ok()??).ok()?.lease.is_some() {}
-        Some(())
+        loop {
+            let lease = FollowResponse::decode(stream.next().await.ok()??).ok()?.lease;
+            if lease.is_none_or(|lease| lease.owner == self.owner) {
+                return Some(());
+            }
+        }
+    }
+
+    /// Gives up the place in line, or a lease that has just come. If that fails, both lapse.
+    pub(super) async fn leave(&self) {
+        let request = LeaveRequest { name: self.name.clone(), owner: self.owner.clone() };
+        let client = self.client().until(Instant::now() + LEAVE_TIMEOUT);
+        let _ = client.command(RELEASE, request.encode_to_vec()).await;
     }
 
     /// Renews a lease when that is due, or says why it is given up.
+    ///
+    /// A node that is frozen or cut off looks like a slow cluster. So while no answer comes, more
+    /// nodes are asked, and the earlier calls go on.
     pub(super) async fn renew(&self, lease: Lease) -> Result<Lease, String> {
         sleep_until(lease.asked + lease.step).await;
         let (deadline, mut why) = (lease.asked + 3 * lease.step, "no node has answered".to_owned());
-        while Instant::now() < deadline {
-            let asked = Instant::now();
-            let request = self.request(lease.token, self.ttl.as_millis() as u64);
-            match timeout_at(deadline, self.client.command(RENEW, request)).await {
-                Ok(Ok(_)) => return Ok(Lease { asked, ..lease }),
-                Ok(Err(Rejected(it))) if it.code == Code::FailedPrecondition => {
-                    return Err(it.message);
+        let ask = async |client: Client| {
+            let (asked, request) = (Instant::now(), self.request(lease.token, self.ttl_ms()));
+            client.command(RENEW, request).await.map(|_| (client, asked))
+        };
+        let (mut next, mut due, mut calls) =
+            (self.client(), Instant::now(), FuturesUnordered::new());
+        loop {
+            tokio::select! {
+                biased;
+                Some(answer) = calls.next() => match answer {
+                    Ok((client, asked)) => {
+                        self.client.replace(client);
+                        return Ok(Lease { asked, ..lease });
+                    }
+                    Err(Rejected(it)) if it.code == Code::FailedPrecondition => {
+                        return Err(it.message);
+                    }
+                    Err(error) => why = error.to_string(),
+                },
+                () = sleep_until(deadline) => {
+                    return Err(format!("the lease was not renewed in time: {why}"));
                 }
-                Ok(Err(error)) => why = error.to_string(),
-                Err(_) => break,
+                () = sleep_until(due) => {
+                    let after = next.elsewhere();
+                    calls.push(ask(std::mem::replace(&mut next, after)));
+                    due = Instant::now() + (lease.step / 2).min(SILENCE_MAX);
+                }
             }
-            sleep_until(deadline.min(Instant::now() + RETRY_DELAY)).await;
         }
-        Err(format!("the lease was not renewed in time: {why}"))
     }
 
     /// Tries no longer than the lease lasts.
     pub(super) async fn release(&self, lease: Lease) -> Result<(), balsa_client::Error> {
-        let client = self.client.until(lease.asked + self.ttl);
+        let client = self.client().until(lease.asked + self.ttl);
         client.command(RELEASE, self.request(lease.token, 0)).await.map(drop)
+    }
+
+    fn client(&self) -> Client {
+        self.client.borrow().clone()
+    }
+
+    fn ttl_ms(&self) -> u64 {
+        self.ttl.as_millis() as u64
     }
 
     fn request(&self, token: u64, ttl_ms: u64) -> Vec<u8> {
@@ -159,6 +208,8 @@ struct AcquireRequest {
     owner: String,
     #[prost(uint64, tag = "3")]
     ttl_ms: u64,
+    #[prost(bool, tag = "4")]
+    wait: bool,
 }
 
 #[derive(Message)]
@@ -178,6 +229,15 @@ struct LeaseRequest {
     token: u64,
     #[prost(uint64, tag = "3")]
     ttl_ms: u64,
+}
+
+/// The request of Release, without a token.
+#[derive(Message)]
+struct LeaveRequest {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "3")]
+    owner: String,
 }
 
 #[derive(Message)]

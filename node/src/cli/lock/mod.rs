@@ -58,7 +58,10 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let guard = Guard::start().map_err(file_error("run", "balsa lock-guard"))?;
     let lease = tokio::select! {
         lease = lock.acquire(!args.no_wait, session.terminal) => lease?,
-        signal = signals.next() => std::process::exit(128 + signal.as_raw()),
+        signal = signals.next() => {
+            lock.leave().await;
+            std::process::exit(128 + signal.as_raw())
+        }
     };
     let Some(mut lease) = lease else { return Ok(Exit::No) };
 

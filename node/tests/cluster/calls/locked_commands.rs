@@ -114,6 +114,34 @@ async fn exit_codes_and_signals_are_passed_on_and_the_lock_is_released() {
 }
 
 #[tokio::test]
+async fn waiters_run_in_their_order_and_an_interrupted_one_leaves_the_line() {
+    let cluster = cluster(1).await;
+    let start = |script| Contender::start(&cluster, &cluster.endpoints(), script);
+    let mut holder = start("echo $BALSA_LOCK_TOKEN; sleep 1000");
+    let mut tokens = vec![holder.token().await];
+    let mut waiters = Vec::new();
+    for _ in 0..7 {
+        let waiter = start("echo $BALSA_LOCK_TOKEN");
+        waiter.says("leader is held by").await;
+        waiters.push(waiter);
+    }
+    let (mut interrupted, mut killed) = (waiters.remove(0), waiters.remove(2));
+    interrupted.signal(Signal::INT);
+    assert_eq!(interrupted.end().await.0, Some(130));
+    let places = cluster.balsa(&["module", "rows", "lock", "places"]).await.ends(0);
+    assert_eq!(places.matches("leader").count(), 6, "{places}");
+    killed.signal(Signal::KILL);
+    killed.end().await;
+
+    holder.signal(Signal::TERM);
+    for mut waiter in waiters {
+        tokens.push(waiter.token().await);
+        assert_eq!(waiter.end().await.0, Some(0));
+    }
+    assert!(tokens.is_sorted(), "{tokens:?}");
+}
+
+#[tokio::test]
 async fn the_command_of_a_stopped_or_killed_wrapper_ends() {
     let cluster = cluster(1).await;
     let start = || Contender::start(&cluster, &cluster.endpoints(), STUBBORN);
