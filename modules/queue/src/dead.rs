@@ -56,7 +56,7 @@ pub(crate) fn list(ctx: &View, request: ListDeadRequest) -> Result<ListDeadRespo
     let queue = Open::existing(ctx, request.queue)?;
     let limit = page_limit(request.limit, limits::DEAD_MAX);
     let page = DEAD.prefix(ctx, &(&queue.name,)).page(ctx, limit, &request.page_token)?;
-    let messages =
-        page.entries.into_iter().map(|((_, id), row)| stats::shown(id, row, State::Dead)).collect();
+    let shown = |((_, id), row)| stats::shown(ctx, id, row, State::Dead);
+    let messages = page.entries.into_iter().map(shown).collect();
     Ok(ListDeadResponse { messages, next_page_token: page.next })
 }

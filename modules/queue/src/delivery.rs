@@ -14,8 +14,7 @@ pub(crate) fn dequeue(
     request: DequeueRequest,
 ) -> Result<DequeueResponse, Status> {
     let mut queue = Open::existing(ctx, request.queue)?;
-    let until_ms =
-        ctx.now_ms() + limits::visibility(request.visibility_ms, queue.row.visibility_ms)?;
+    let visibility_ms = limits::visibility(request.visibility_ms, queue.row.visibility_ms)?;
     // 0 means 1 here, not the maximum.
     let limit = page_limit(request.limit.max(1), limits::BATCH_MAX);
     let due = (queue.name.clone(), 0, 0)..(queue.name.clone(), ctx.now_ms() + 1, 0);
@@ -33,15 +32,16 @@ pub(crate) fn dequeue(
             break;
         }
         room -= body.len();
-        let message = deliver(ctx, &mut queue, id, message, String::new(), until_ms)?;
-        deliveries.push(delivery(id, &message, body));
+        let message = deliver(ctx, &mut queue, id, message, String::new(), visibility_ms)?;
+        deliveries.push(delivery(ctx, id, &message, body));
     }
     queue.save(ctx)?;
     let more = SCHEDULE.range(ctx, due).limit(1).keys().next().is_some();
     Ok(DequeueResponse { deliveries, more })
 }
 
-/// The message, if it has attempts left. Otherwise it becomes a dead letter.
+/// A message that is due in the schedule, if it can be delivered. Without attempts left it becomes a
+/// dead letter, and after an outage it may still be in flight.
 pub(crate) fn deliverable(
     ctx: &mut Context,
     queue: &mut Open,
@@ -50,6 +50,9 @@ pub(crate) fn deliverable(
     let Some(message) = queue.message(ctx, id)? else {
         return Err(Status::data_loss(format!("message {id} is scheduled but does not exist")));
     };
+    if message.in_flight && !message.is_overdue(ctx) {
+        return queue.postpone(ctx, id, message).map(|()| None);
+    }
     if message.attempts < queue.row.max_attempts {
         return Ok(Some(message));
     }
@@ -65,7 +68,7 @@ pub(crate) fn deliver(
     id: u64,
     message: MessageRow,
     worker: String,
-    until_ms: u64,
+    visibility_ms: u64,
 ) -> Result<MessageRow, Status> {
     queue.take(ctx, id, &message)?;
     let is_caller = worker.is_empty() || queue.is_asking(&worker);
@@ -77,18 +80,18 @@ pub(crate) fn deliver(
         worker,
         ..message
     };
-    queue.make_in_flight(ctx, id, message, until_ms)
+    queue.make_in_flight(ctx, id, message, visibility_ms)
 }
 
 /// What a worker is sent for a message in flight.
-pub(crate) fn delivery(id: u64, message: &MessageRow, body: Bytes) -> Delivery {
+pub(crate) fn delivery(ctx: &View, id: u64, message: &MessageRow, body: Bytes) -> Delivery {
     Delivery {
         id,
         receipt: Receipt { id, delivery: message.deliveries }.to_string(),
         body,
         attempt: message.attempt(),
         enqueued_ms: message.enqueued_ms,
-        visible_ms: message.since_ms,
+        visible_ms: message.available_ms(ctx),
     }
 }
 
@@ -118,7 +121,7 @@ pub(crate) fn nack(ctx: &mut Context, request: NackRequest) -> Result<NackRespon
     limits::check_error(&request.error)?;
     let mut queue = Open::existing(ctx, request.queue)?;
     let (id, message) = Receipt::parse(&request.receipt)?.take(ctx, &mut queue)?;
-    let message = MessageRow { last_error: request.error, ..message };
+    let message = MessageRow { last_error: request.error, ..message.at_rest() };
     let dead = message.attempts >= queue.row.max_attempts;
     let available_ms = if dead { 0 } else { ctx.now_ms() + request.delay_ms };
     if dead {
@@ -132,10 +135,9 @@ pub(crate) fn nack(ctx: &mut Context, request: NackRequest) -> Result<NackRespon
 
 pub(crate) fn extend(ctx: &mut Context, request: ExtendRequest) -> Result<ExtendResponse, Status> {
     let mut queue = Open::existing(ctx, request.queue)?;
-    let visible_ms =
-        ctx.now_ms() + limits::visibility(request.visibility_ms, queue.row.visibility_ms)?;
+    let visibility_ms = limits::visibility(request.visibility_ms, queue.row.visibility_ms)?;
     let (id, message) = Receipt::parse(&request.receipt)?.take(ctx, &mut queue)?;
-    queue.make_in_flight(ctx, id, message, visible_ms)?;
+    let visible_ms = queue.make_in_flight(ctx, id, message, visibility_ms)?.since_ms;
     queue.save(ctx)?;
     Ok(ExtendResponse { visible_ms })
 }
@@ -145,9 +147,11 @@ pub(crate) fn extend(ctx: &mut Context, request: ExtendRequest) -> Result<Extend
 ///
 /// If the alarm is late, a message may have been delivered or even acknowledged before.
 pub(crate) fn time_out(ctx: &mut Context, (name, id): (String, u64)) -> Result<(), Status> {
-    let (now_ms, mut queue) = (ctx.now_ms(), Open::existing(ctx, name)?);
-    if let Some(message) = queue.message(ctx, id)?.filter(|message| message.is_overdue(now_ms)) {
-        queue.time_out(ctx, id, message)?;
+    let mut queue = Open::existing(ctx, name)?;
+    match queue.message(ctx, id)? {
+        Some(message) if message.is_overdue(ctx) => queue.time_out(ctx, id, message)?,
+        Some(message) if message.in_flight => queue.postpone(ctx, id, message)?,
+        _ => {}
     }
     queue.save(ctx).map(drop)
 }

@@ -23,7 +23,7 @@ pub(crate) fn check(ctx: &View) -> Result<(), Status> {
     Ok(())
 }
 
-/// Each message is in one place, has a body, and is counted.
+/// Each message is in one place, has a body, is counted, and has had its whole timeout.
 fn check_messages(ctx: &View, name: &str, row: &QueueRow) -> Result<(), Status> {
     let mut bodies: BTreeSet<_> = BODIES.prefix(ctx, &(name,)).keys().collect::<Result<_, _>>()?;
     if bodies.last().is_some_and(|(_, id)| *id > row.last_id) {
@@ -40,6 +40,9 @@ fn check_messages(ctx: &View, name: &str, row: &QueueRow) -> Result<(), Status> 
         }
         if u64::from(message.attempt()) > message.deliveries {
             return broken(name, &format!("counts more attempts than deliveries of message {id}"));
+        }
+        if message.timed_out && message.running_until_ms > ctx.running_ms() {
+            return broken(name, &format!("has ended the timeout of message {id} too early"));
         }
         let worker = &message.worker;
         if !worker.is_empty() && WORKERS.get_or_default(ctx, &(name, worker))?.id != id {

@@ -13,6 +13,9 @@
 //! become available. A message in flight becomes available at the end of its visibility timeout.
 //! The alarm returns it to the queue then, so that counts and dead letters are right without a
 //! worker. The cost of each step does not depend on the length of the queue.
+//!
+//! The schedule is in log time, but a timeout is measured by `running_ms`, which leaves out outages.
+//! So a message can come due too early, never too late. It is then postponed by what is left.
 
 mod dead;
 mod delivery;

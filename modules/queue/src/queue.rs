@@ -48,7 +48,7 @@ pub(crate) fn withdraw(
 ) -> Result<WithdrawResponse, Status> {
     let (id, mut queue) = (request.id, Open::existing(ctx, request.queue)?);
     let message = match queue.message(ctx, id)? {
-        Some(message) if message.in_flight && !message.is_overdue(ctx.now_ms()) => {
+        Some(message) if message.in_flight && !message.is_overdue(ctx) => {
             return Err(Status::failed_precondition(format!("message {id} is in flight")));
         }
         Some(message) => {
@@ -119,23 +119,39 @@ impl Open {
         self.schedule(ctx, id, &MessageRow { since_ms: at_ms, ..message.at_rest() })
     }
 
-    /// Puts a message in flight until `until_ms`, and returns it. It must be taken out before.
+    /// Puts a message in flight for `visibility_ms`, and returns it. It must be taken out before.
     pub(crate) fn make_in_flight(
         &mut self,
         ctx: &mut Context,
         id: u64,
         message: MessageRow,
-        until_ms: u64,
+        visibility_ms: u64,
     ) -> Result<MessageRow, Status> {
+        let since_ms = ctx.now_ms() + visibility_ms;
+        let running_until_ms = ctx.running_ms() + visibility_ms;
         self.row.in_flight += 1;
-        TIMEOUTS.set(ctx, &(&self.name, id), until_ms)?;
+        TIMEOUTS.set(ctx, &(&self.name, id), since_ms)?;
         if !message.worker.is_empty() {
             let row = WorkerRow { until_ms: 0, id };
             WORKERS.insert(ctx, &(&self.name, &message.worker), &row)?;
         }
-        let row = MessageRow { in_flight: true, timed_out: false, since_ms: until_ms, ..message };
+        let row =
+            MessageRow { in_flight: true, timed_out: false, since_ms, running_until_ms, ..message };
         self.schedule(ctx, id, &row)?;
         Ok(row)
+    }
+
+    /// Moves a message in flight to the end of its timeout, if an outage has made that later.
+    pub(crate) fn postpone(
+        &self,
+        ctx: &mut Context,
+        id: u64,
+        message: MessageRow,
+    ) -> Result<(), Status> {
+        let since_ms = message.available_ms(ctx);
+        SCHEDULE.remove(ctx, &(&self.name, message.since_ms, id));
+        TIMEOUTS.set(ctx, &(&self.name, id), since_ms)?;
+        self.schedule(ctx, id, &MessageRow { since_ms, ..message })
     }
 
     /// Counts the delivery of a message in flight as an attempt.
@@ -164,7 +180,7 @@ impl Open {
         self.schedule(ctx, id, &MessageRow { timed_out: true, ..message.at_rest() })
     }
 
-    /// Makes a message a dead letter. It must be taken out before.
+    /// Makes a message a dead letter. It must be taken out before, and be at rest if it was answered.
     pub(crate) fn make_dead(
         &mut self,
         ctx: &mut Context,
@@ -172,8 +188,9 @@ impl Open {
         message: MessageRow,
     ) -> Result<(), Status> {
         self.row.dead += 1;
-        let since_ms = ctx.now_ms();
-        DEAD.insert(ctx, &(&self.name, id), &MessageRow { since_ms, ..message.at_rest() })
+        let timed_out = message.in_flight || message.timed_out;
+        let row = MessageRow { since_ms: ctx.now_ms(), timed_out, ..message.at_rest() };
+        DEAD.insert(ctx, &(&self.name, id), &row)
     }
 
     /// Takes out a dead letter, if it exists.

@@ -1,7 +1,7 @@
 //! The stored rows.
 
 use balsa_sdk::collections::Collections;
-use balsa_sdk::{Bytes, Map, Timers};
+use balsa_sdk::{Bytes, Map, Timers, View};
 use prost::Message;
 
 /// Queues by name.
@@ -59,7 +59,8 @@ pub(crate) struct MessageRow {
     pub(crate) deliveries: u64,
     #[prost(string, tag = "6")]
     pub(crate) last_error: String,
-    /// The message is waiting because its timeout has ended. Its receipt is still valid.
+    /// The message is waiting or dead because its timeout has ended. While it is waiting, its
+    /// receipt is still valid.
     #[prost(bool, tag = "7")]
     pub(crate) timed_out: bool,
     /// The worker that has the message in flight, if it uses Receive.
@@ -71,6 +72,10 @@ pub(crate) struct MessageRow {
     /// An earlier delivery was never confirmed.
     #[prost(bool, tag = "10")]
     pub(crate) missed: bool,
+    /// The end of the last timeout by `running_ms`. Versions before 0.6 did not store it, so their
+    /// timeouts end at `since_ms`.
+    #[prost(uint64, tag = "11")]
+    pub(crate) running_until_ms: u64,
 }
 
 impl MessageRow {
@@ -84,9 +89,17 @@ impl MessageRow {
         Self { attempts: self.attempt(), unconfirmed: false, ..self }
     }
 
+    /// Like `since_ms`, but with the outages that have moved the end of its timeout since.
+    pub(crate) fn available_ms(&self, ctx: &View) -> u64 {
+        match self.running_until_ms.saturating_sub(ctx.running_ms()) {
+            rest_ms @ 1.. if self.in_flight => ctx.now_ms() + rest_ms,
+            _ => self.since_ms,
+        }
+    }
+
     /// Whether its timeout has ended, and the alarm has not returned it to the queue yet.
-    pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
-        self.in_flight && self.since_ms <= now_ms
+    pub(crate) fn is_overdue(&self, ctx: &View) -> bool {
+        self.in_flight && self.available_ms(ctx) <= ctx.now_ms()
     }
 
     /// Clears the fields that apply only in flight or after a timeout.

@@ -45,13 +45,13 @@ pub(crate) fn message(
     let queue = Open::existing(ctx, request.queue)?;
     let key = (&queue.name, request.id);
     let message = match (queue.message(ctx, request.id)?, DEAD.get(ctx, &key)?) {
-        (Some(row), _) if row.is_overdue(ctx.now_ms()) => {
+        (Some(row), _) if row.is_overdue(ctx) => {
             let is_last = row.attempts >= queue.row.max_attempts;
-            shown(request.id, row, if is_last { State::Dead } else { State::Waiting })
+            shown(ctx, request.id, row, if is_last { State::Dead } else { State::Waiting })
         }
-        (Some(row), _) if row.in_flight => shown(request.id, row, State::InFlight),
-        (Some(row), _) => shown(request.id, row, State::Waiting),
-        (None, Some(row)) => shown(request.id, row, State::Dead),
+        (Some(row), _) if row.in_flight => shown(ctx, request.id, row, State::InFlight),
+        (Some(row), _) => shown(ctx, request.id, row, State::Waiting),
+        (None, Some(row)) => shown(ctx, request.id, row, State::Dead),
         (None, None) => {
             return Err(Status::not_found(format!("{} has no message {}", queue.name, request.id)));
         }
@@ -61,9 +61,10 @@ pub(crate) fn message(
 }
 
 /// The message as clients see it, without its body.
-pub(crate) fn shown(id: u64, row: MessageRow, state: State) -> Message {
+pub(crate) fn shown(ctx: &View, id: u64, row: MessageRow, state: State) -> Message {
     let attempts = if state == State::InFlight { row.attempt() } else { row.attempts };
-    let MessageRow { enqueued_ms, since_ms, last_error, .. } = row;
+    let (since_ms, timed_out) = (row.available_ms(ctx), row.timed_out || row.is_overdue(ctx));
+    let MessageRow { enqueued_ms, last_error, .. } = row;
     Message {
         id,
         state: state.into(),
@@ -72,5 +73,6 @@ pub(crate) fn shown(id: u64, row: MessageRow, state: State) -> Message {
         since_ms,
         attempts,
         last_error,
+        timed_out,
     }
 }

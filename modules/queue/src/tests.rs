@@ -1,5 +1,7 @@
 //! Tests of what `queue.proto` documents, on the SDK's in-memory host, whose clock the tests set.
 
+mod timeouts;
+
 use std::time::Duration;
 
 use balsa_sdk::testing::{Host, Live};
@@ -766,6 +768,7 @@ enum Step {
     /// A worker asks for a message.
     Ask(usize),
     Wait(u64),
+    Outage(u64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -780,6 +783,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..20_u64).prop_map(Step::Withdraw),
         3 => any::<usize>().prop_map(Step::Ask),
         3 => (0..20_u64).prop_map(Step::Wait),
+        1 => (0..60_u64).prop_map(Step::Outage),
     ]
 }
 
@@ -805,6 +809,10 @@ impl Mail {
                 receipts.extend(deliveries.into_iter().map(|delivery| delivery.receipt))
             }
             Step::Wait(seconds) => self.0.advance(seconds as u32 * SECOND),
+            Step::Outage(seconds) => {
+                self.0.pass_outage(seconds as u32 * SECOND);
+                self.0.advance(Duration::ZERO);
+            }
         }
         0
     }

@@ -26,7 +26,7 @@ pub(crate) fn ask(
     let until_ms = now_ms + limits::wait(wait_ms)?;
     let row = WORKERS.get_or_default(ctx, &(&queue.name, worker))?;
     match in_flight(ctx, queue, worker, &row)? {
-        Some(message) if message.is_overdue(now_ms) => queue.time_out(ctx, row.id, message)?,
+        Some(message) if message.is_overdue(ctx) => queue.time_out(ctx, row.id, message)?,
         Some(message) if message.unconfirmed => return queue.confirm(ctx, row.id, message),
         Some(_) => return Ok(()),
         None => {}
@@ -65,8 +65,8 @@ pub(crate) fn push(ctx: &mut Context, queue: &mut Open) -> Result<(), Status> {
         if let Some(message) = delivery::deliverable(ctx, queue, id)? {
             IDLE.remove(ctx, &idle);
             if queue.is_asking(&idle.2) || may_go_unconfirmed(queue, &message) {
-                let until_ms = now_ms + queue.row.visibility_ms;
-                delivery::deliver(ctx, queue, id, message, idle.2, until_ms)?;
+                let visibility_ms = queue.row.visibility_ms;
+                delivery::deliver(ctx, queue, id, message, idle.2, visibility_ms)?;
                 queue.asking = None;
             } else {
                 WORKERS.remove(ctx, &(&queue.name, &idle.2));
@@ -114,10 +114,10 @@ pub(crate) fn receive(
     let key = (&queue.name, &worker);
     let row = WORKERS.get_or_default(ctx, &key)?;
     let message = in_flight(ctx, &queue, &worker, &row)?;
-    if let Some(message) = message.filter(|message| !message.is_overdue(ctx.now_ms())) {
-        out.wait_until(message.since_ms);
+    if let Some(message) = message.filter(|message| !message.is_overdue(ctx)) {
+        out.wait_until(message.available_ms(ctx));
         let body = BODIES.get_or_default(ctx, &(&queue.name, row.id))?;
-        let delivery = delivery::delivery(row.id, &message, body);
+        let delivery = delivery::delivery(ctx, row.id, &message, body);
         if out.kept()?.as_ref() != Some(&delivery.receipt) {
             out.keep(&delivery.receipt);
             out.send(ReceiveResponse { delivery: Some(delivery) });

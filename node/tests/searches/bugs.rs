@@ -14,7 +14,7 @@ pub(crate) struct Bug {
     pub(crate) from: Option<&'static str>,
 }
 
-pub(crate) const BUGS: [Bug; 12] = [
+pub(crate) const BUGS: [Bug; 14] = [
     // Euros can be exchanged for as many dollars.
     Bug {
         module: "ledger",
@@ -49,6 +49,24 @@ pub(crate) const BUGS: [Bug; 12] = [
         file: "lease.rs",
         right: "(next_token(ctx)?, ctx.running_ms())",
         wrong: "(next_token(ctx)?, ctx.now_ms())",
+        from: None,
+    },
+    // A lock becomes free although others wait in its line.
+    Bug {
+        module: "lock",
+        name: "line",
+        file: "lease.rs",
+        right: "pass_on(ctx, &name).map(drop)",
+        wrong: "Ok(())",
+        from: None,
+    },
+    // An outage ends the timeout of a message.
+    Bug {
+        module: "queue",
+        name: "outage",
+        file: "delivery.rs",
+        right: "=> queue.postpone(ctx, id, message)?",
+        wrong: "=> queue.time_out(ctx, id, message)?",
         from: None,
     },
     // A message is lost if the timer ends its last attempt.

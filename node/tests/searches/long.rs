@@ -1,5 +1,7 @@
 //! The searches of `make test-long`. With `--nocapture`, they print their figures.
 
+mod swaps;
+
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
