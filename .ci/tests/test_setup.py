@@ -7,7 +7,7 @@ import pytest
 from checkout import ROOT
 
 BASICS = "sh cat cmp cut dirname grep id mkdir rm sed sort uname"
-OPTIONAL = "clang", "openssl", "Python", "Node.js", "nginx", "Chromium", "etcd", "Helm", "nextest"
+OPTIONAL = "clang openssl Python Node.js nginx Traefik Chromium etcd Helm nextest"
 
 
 @pytest.fixture
@@ -35,7 +35,7 @@ def test_all_gaps_are_named_at_once(setup):
     assert status == 1
     for name in "a C compiler", "Rust 1.", "Rust's target":
         assert gaps.count(f"needed:   {name}") == 1
-    for name in OPTIONAL:
+    for name in OPTIONAL.split():
         assert gaps.count(f"optional: {name}") == 1
 
 

@@ -13,13 +13,12 @@ use balsa_telemetry::metrics::Metrics;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
-use hyper::body::Incoming;
 use tokio::sync::watch;
 use tonic::body::Body;
 
 use crate::api::client_port;
 use crate::transport::descriptors::connections;
-use crate::transport::{Port, Service, Threads, Usage};
+use crate::transport::{Incoming, Port, Service, Threads, Usage};
 
 /// A connection of this age ends after its current response. Scrapers reconnect.
 const AGE: Duration = Duration::from_secs(60);
@@ -74,6 +73,7 @@ pub(crate) fn port() -> Port {
         name: "probes",
         connections_max: connections(8, PROBE_CONNECTIONS_MAX),
         age: Some(AGE),
+        expects_proxies: false,
         grace: GRACE,
         drain: Duration::ZERO,
         ..client_port()

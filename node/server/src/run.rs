@@ -145,7 +145,8 @@ pub async fn serve(
     let (tls, access_of_clients) = (security.clients.clone(), access(&security.clients));
     let (age, spares_streams) = (config.node.connection_age, !config.sets_connection_age());
     let port = api::client_port_with(config.node.client_memory_bytes);
-    let port = Port { age, spares_streams, tls, threads: threads.clone(), ..port };
+    let trusted = security.proxies.clone();
+    let port = Port { age, spares_streams, tls, trusted, threads: threads.clone(), ..port };
     let (traces, stopping) = (node.traces().clone(), port.stopping.clone());
     let (counters, compression) = (Arc::clone(&metrics), config.node.compression);
     let service =

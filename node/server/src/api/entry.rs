@@ -8,7 +8,6 @@ use balsa_telemetry::traces::Traces;
 use futures::FutureExt;
 use http::{Method, Request, Response, Version};
 use http_body_util::Either;
-use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
@@ -19,7 +18,7 @@ use super::wire::compress::{Compressor, Way};
 use super::wire::message;
 use crate::boxed::boxed;
 use crate::config::Compression;
-use crate::transport::{Service, Usage};
+use crate::transport::{Incoming, Service, Usage};
 
 /// The API for clients. All their calls end in [`GrpcService::answer`].
 pub(crate) struct ClientApi<B: Backend> {

@@ -49,7 +49,7 @@ pub use self::schema::rest::RestPaths;
 use self::wire::STREAM_WINDOW_BYTES;
 pub use self::wire::status::status_of;
 use crate::transport::descriptors::connections;
-use crate::transport::{Budgets, Port, Threads};
+use crate::transport::{Budgets, Port, Proxies, Threads};
 
 /// Time for running calls at a shutdown.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,6 +78,8 @@ pub(crate) fn client_port_with(memory_bytes: usize) -> Port {
         keepalive: Duration::from_secs(20),
         age: None,
         spares_streams: false,
+        expects_proxies: true,
+        trusted: Proxies::default(),
         // The longest stream that does not wait for changes.
         grace: Duration::from_secs(300),
         drain: DRAIN_TIMEOUT,
@@ -93,6 +95,7 @@ pub(crate) fn operator_port() -> Port {
         name: "operators",
         connections_max: connections(16, OPERATOR_CONNECTIONS_MAX),
         budgets: peer_port().budgets,
+        expects_proxies: false,
         ..client_port()
     }
 }
@@ -111,6 +114,8 @@ pub(crate) fn peer_port() -> Port {
         keepalive: Duration::from_secs(5),
         age: None,
         spares_streams: false,
+        expects_proxies: false,
+        trusted: Proxies::default(),
         grace: Duration::ZERO,
         drain: Duration::ZERO,
         stopping: CancellationToken::new(),

@@ -11,6 +11,7 @@
 mod archive;
 mod issuer;
 mod mistakes;
+mod network;
 mod nodes;
 mod oauth2;
 mod policy;
@@ -35,6 +36,7 @@ use serde::Deserialize;
 
 pub use self::issuer::Issuer;
 pub(crate) use self::issuer::{Transport, is_loopback, one_or_more};
+pub(crate) use self::network::Network;
 pub(crate) use self::policy::RIGHTS;
 pub use self::secrets::without_secrets;
 pub(crate) use self::settings::DEFAULTS;
@@ -338,6 +340,8 @@ pub struct Web {
     /// Further host names of the nodes.
     #[serde(deserialize_with = "policy::hosts")]
     pub hosts: Vec<String>,
+    /// Proxies that tell the addresses of their clients.
+    pub(crate) trusted_proxies: Vec<Network>,
 }
 
 impl Module {

@@ -1,5 +1,6 @@
-//! What guards a node by itself: [TLS](super::tls), issuers of JWTs, senders of webhooks, and web
-//! pages that may call. Each is reloaded while the node runs, whatever is wrong with the others.
+//! What guards a node by itself: [TLS](super::tls), issuers of JWTs, senders of webhooks, web pages
+//! that may call, and trusted proxies. Each is reloaded while the node runs, whatever is wrong with
+//! the others.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,6 +16,7 @@ use super::tls::{self, Ports};
 use super::webhooks;
 use crate::api::{Issuers, KeySet, Origins, Senders};
 use crate::config::Config;
+use crate::transport::Proxies;
 
 /// The key sets from URLs, in the data directory.
 const KEYS_FILE: &str = "issuer-keys";
@@ -30,6 +32,7 @@ pub(crate) struct Security {
     pub(crate) senders: Senders,
     /// Web pages that may call the port for clients.
     pub(crate) origins: Origins,
+    pub(crate) proxies: Proxies,
     ports: Arc<Mutex<Ports>>,
     /// Set once this process has locked the data directory.
     memory: Arc<Mutex<Option<Memory>>>,
@@ -52,6 +55,7 @@ impl Security {
         let saved = fs::read(config.node.data_dir.join(KEYS_FILE)).unwrap_or_default();
         security.issuers.set(&config.issuers, &serde_json::from_slice(&saved).unwrap_or_default());
         security.origins.set(config);
+        security.proxies.set(&config.web.trusted_proxies);
         webhooks::load(config, &security.senders);
         Ok(security)
     }
@@ -64,6 +68,7 @@ impl Security {
     /// Uses what is valid, and returns the problems with the rest.
     pub(super) fn apply(&self, config: &Config, contents: tls::Contents) -> Vec<String> {
         self.origins.set(config);
+        self.proxies.set(&config.web.trusted_proxies);
         let mut problems = self.ports.lock().apply(contents);
         problems.extend(self.issuers.set(&config.issuers, &self.issuers.saved()));
         problems.extend(webhooks::load(config, &self.senders));

@@ -8,6 +8,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::head::HeadTimer;
+
 /// Time for the client to read the last reply and close its end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -22,14 +24,16 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct Closing<S> {
     stream: S,
+    /// Learns of each read, to end a connection whose request is late.
+    head: HeadTimer,
     last_write: Instant,
     /// Set once everything is sent.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Closing<S> {
-    pub(super) fn new(stream: S) -> Self {
-        Self { stream, last_write: Instant::now(), deadline: None }
+    pub(super) fn new(stream: S, head: HeadTimer) -> Self {
+        Self { stream, head, last_write: Instant::now(), deadline: None }
     }
 }
 
@@ -39,7 +43,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Closing<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        self.head.received();
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -71,7 +77,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Closing<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, last_write, deadline } = &mut *self;
+        let Self { stream, last_write, deadline, .. } = &mut *self;
         let deadline = match deadline {
             Some(deadline) => deadline,
             None => {

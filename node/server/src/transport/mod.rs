@@ -1,15 +1,20 @@
 //! Connections: one accept loop for all ports, with limits for each client address.
 //!
 //! [`serve`] accepts connections on a [`Port`]; each may have HTTP/1.1 or HTTP/2, in plaintext or
-//! TLS. [`usage`] counts what each address uses of the shared budgets. A full port closes the
-//! connection that has been idle the longest, first of an address with many, but none that has one
-//! of its [`seats`].
+//! TLS. [`usage`] counts what each address uses of the shared budgets; trusted [`proxies`] tell the
+//! addresses of their clients. A full port closes the [`link`] that has been idle the longest, first
+//! of an address with many, but none that has one of its [`seats`]. Otherwise, a connection may wait
+//! long for the [`head`] of its next request. A [`call`] ends if its client does not read.
 //!
 //! [`descriptors`] reserves open files for the log and the state. A port can have [`threads`] of its
 //! own, which share its limits.
 
+mod call;
 mod closing;
 pub mod descriptors;
+mod head;
+mod link;
+mod proxies;
 mod refusals;
 mod seats;
 #[cfg(test)]
@@ -23,16 +28,17 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use balsa_engine::platform;
 use balsa_protocol::Coalesced;
 use balsa_protocol::limits::{CANCELLED_CALLS_MAX, HEADERS_BYTES_MAX, REFUSED_CALLS_MAX};
 use balsa_tls::Identity;
-use http::{Request, Response};
-use hyper::body::Incoming;
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response, Version};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
@@ -42,16 +48,21 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
+pub(crate) use self::call::Incoming;
+use self::call::{Call, Calls, Outgoing};
 use self::closing::Closing;
+use self::head::{HEAD_TIMEOUT, HeadTimer, IDLE_TIMEOUT};
+use self::link::{Connection, Link, Links};
+use self::proxies::FORWARDED_FOR;
+pub(crate) use self::proxies::Proxies;
 pub(crate) use self::refusals::{AUDIT, Refusals};
 pub(crate) use self::threads::Threads;
-use self::usage::OpenConnections;
-pub(crate) use self::usage::{Budgets, Charge, Connection, Full, OpenStream, Share, Usage};
+pub(crate) use self::usage::{Budgets, Charge, Full, OpenStream, Share, Usage};
 use crate::socket::Socket;
 
 /// Pause after an `accept` that failed, usually for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// A connection that holds bytes and has made no progress for this long is closed.
+/// A call or a connection that holds bytes and has made no progress for this long is ended.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval of warnings about a full port.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
@@ -63,7 +74,6 @@ const ENDING_TIMEOUT: Duration = Duration::from_secs(5);
 static HANDSHAKES: Refusals = Refusals::per_second(5);
 
 /// The head of each HTTP/1.1 request.
-const HTTP1_HEAD_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 10 });
 const HTTP1_HEAD_BYTES_MAX: usize = 16 * 1024;
 
 /// How a port is served.
@@ -87,6 +97,11 @@ pub(crate) struct Port {
     pub(crate) age: Option<Duration>,
     /// Whether a connection with streams stays open beyond its age, until it has none.
     pub(crate) spares_streams: bool,
+    /// Whether any client may be a proxy. Then stalled calls end alone, and connections of HTTP/1.1
+    /// may be idle for long, also beyond their age.
+    pub(crate) expects_proxies: bool,
+    /// Those whose word on the addresses of their clients counts.
+    pub(crate) trusted: Proxies,
     /// Time for running calls on a connection that ends.
     pub(crate) grace: Duration,
     /// Time for running calls after the shutdown signal.
@@ -102,12 +117,12 @@ pub(crate) struct Port {
 
 impl Port {
     /// These limits, and those that all ports share.
-    pub(crate) fn settings(&self) -> auto::Builder<TokioExecutor> {
-        let mut settings = auto::Builder::new(TokioExecutor::new());
+    pub(crate) fn settings<E>(&self, executor: E) -> auto::Builder<E> {
+        let mut settings = auto::Builder::new(executor);
         settings
             .http1()
             .timer(TokioTimer::new())
-            .header_read_timeout(HTTP1_HEAD_TIMEOUT)
+            .header_read_timeout(HEAD_TIMEOUT)
             // Otherwise responses are copied into a buffer that never shrinks, outside all budgets.
             .writev(true)
             .max_buf_size(HTTP1_HEAD_BYTES_MAX);
@@ -128,11 +143,26 @@ impl Port {
             .auto_date_header(false);
         settings
     }
+
+    /// The same for one connection.
+    fn settings_of(&self, link: &Link, from: IpAddr, head: HeadTimer) -> auto::Builder<Calls> {
+        let mut settings = self.settings(link.calls.clone());
+        if self.expects_proxies {
+            settings.http1().timer(head).header_read_timeout(IDLE_TIMEOUT);
+        }
+        if self.trusted.trusts(from) {
+            // Streams of requests that wait must not use up the window of the proxy's other
+            // clients. Their own windows count in this budget.
+            let waiting = self.budgets.max(Share::Live).min(1 << 30) as u32;
+            settings.http2().initial_connection_window_size(self.connection_window_bytes + waiting);
+        }
+        settings
+    }
 }
 
 /// Answers the requests of a port.
 pub(crate) trait Service: Send + Sync + 'static {
-    /// Answers one request of a connection with this `usage`.
+    /// Answers one request of a client with this `usage`.
     fn answer(
         &self,
         request: Request<Incoming>,
@@ -206,7 +236,7 @@ pub(crate) async fn serve<L: Listener>(
 ) {
     let service = Arc::new(service);
     let mut tasks = JoinSet::new();
-    let mut open = OpenConnections::default();
+    let mut open = Links::default();
     let mut checks = interval(usage::STARVED_AFTER);
     let mut checked_all = Instant::now();
     let mut warn_after = Instant::now();
@@ -218,22 +248,24 @@ pub(crate) async fn serve<L: Listener>(
             _ = checks.tick() => {
                 if checked_all.elapsed() >= STALL_TIMEOUT {
                     checked_all = Instant::now();
-                    open.close_stalled(|_| true);
-                } else if port.budgets.is_starved.swap(false, std::sync::atomic::Ordering::Relaxed) {
-                    open.close_stalled(Usage::holds_room);
+                    open.end_stalled(|_| true);
+                } else if port.budgets.is_starved.swap(false, Ordering::Relaxed) {
+                    open.end_stalled(Link::holds_room);
+                } else {
+                    open.end_stalled(|_| false);
                 }
                 checks.reset();
             }
             // One that has made room keeps its descriptor until its thread has closed it.
             accepted = listener.accept(), if tasks.len() <= port.connections_max => match accepted {
-                Ok((stream, from)) if let Some(usage) = open.add(from, &port) => {
+                Ok((stream, from)) if let Some(link) = open.add(from, &port) => {
                     let serving = serve_connection::<L, _>(
                         (stream, from.to_canonical()),
                         port.clone(),
                         Arc::clone(&service),
-                        Arc::clone(&usage),
+                        Arc::clone(&link),
                     );
-                    usage.runs_on(port.threads.spawn(&mut tasks, serving));
+                    link.runs_on(port.threads.spawn(&mut tasks, serving));
                 }
                 Ok(_) if Instant::now() < warn_after => {}
                 Ok(_) => {
@@ -263,7 +295,7 @@ async fn serve_connection<L: Listener, S: Service>(
     (accepted, from): (L::Accepted, IpAddr),
     port: Port,
     service: Arc<S>,
-    usage: Arc<Usage>,
+    link: Arc<Link>,
 ) {
     let outdated = port.tls.outdated();
     let begun = tokio::select! {
@@ -286,24 +318,21 @@ async fn serve_connection<L: Listener, S: Service>(
         let left = certificate.expires.duration_since(SystemTime::now()).unwrap_or_default();
         left.checked_sub(TLS_GRACE).unwrap_or(left)
     });
-    let from = Some(from).filter(|_| !connection.is_local);
-    usage.set_connection(Connection { from, ..connection });
-    let closing = &usage.closing;
-    let service = service_fn(|request| {
-        let (service, usage) = (Arc::clone(&service), Arc::clone(&usage));
-        usage.use_now();
-        // Boxed, because hyper moves this future several times, and it is large.
-        crate::boxed::boxed(
-            || async move { Ok::<_, Infallible>(service.answer(request, &usage).await) },
-        )
-    });
-    let (settings, stream) = (port.settings(), TokioIo::new(Coalesced::new(Closing::new(stream))));
+    let usage = Usage::new(Arc::clone(&link), Some(from).filter(|_| !connection.is_local));
+    link.connection.get_or_init(|| connection);
+    let (closing, head) = (&link.closing, HeadTimer::default());
+    let service = service_fn(|request| answer(request, &port, &service, &usage));
+    let settings = port.settings_of(&link, from, head.clone());
+    let stream = TokioIo::new(Coalesced::new(Closing::new(stream, head)));
     let mut connection = std::pin::pin!(settings.serve_connection(stream, service));
     // Clients that reconnect spread over all nodes, including restarted ones. The jitter keeps them
     // from reconnecting at the same time.
     let old = async {
         after(port.age.map(|age| age.mul_f64(rand::random_range(0.9..=1.1)))).await;
-        while port.spares_streams && usage.has_streams() {
+        link.is_old.store(true, Ordering::Relaxed);
+        // HTTP/1.1 has no GOAWAY. Only a response can announce the end.
+        let ends_by_itself = || port.expects_proxies && link.is_http1.load(Ordering::Relaxed);
+        while if link.has_streams() { port.spares_streams } else { ends_by_itself() } {
             after(port.age.map(|age| age / 10)).await;
         }
     };
@@ -325,11 +354,44 @@ async fn serve_connection<L: Listener, S: Service>(
     closing.cancel();
     if timeout(grace, connection.as_mut()).await.is_err() {
         tracing::debug!(port = port.name, "a connection is closed with calls on it");
-        if usage.has_streams() {
-            usage.ending.cancel();
+        if link.has_streams() {
+            link.ending.cancel();
             let _ = timeout(ENDING_TIMEOUT, connection).await;
         }
     }
+}
+
+/// Begins a call on the connection with this `usage`.
+fn answer<S: Service>(
+    request: Request<hyper::body::Incoming>,
+    port: &Port,
+    service: &Arc<S>,
+    usage: &Arc<Usage>,
+) -> impl Future<Output = Result<Response<Outgoing>, Infallible>> + use<S> {
+    let (service, link) = (Arc::clone(service), &usage.link);
+    let (head, body) = request.into_parts();
+    let (call, is_http1) = (Call::new(body), head.version < Version::HTTP_2);
+    let request = Request::from_parts(head, Incoming(Arc::clone(&call)));
+    let call = Some(call).filter(|_| port.expects_proxies && !is_http1);
+    call.as_ref().inspect(|call| link.calls.add(call));
+    link.use_now();
+    link.is_http1.store(is_http1, Ordering::Relaxed);
+    let mut usage = Arc::clone(usage);
+    if let Some(from) = usage.from.filter(|_| request.headers().contains_key(FORWARDED_FOR)) {
+        link.is_shared.store(true, Ordering::Relaxed);
+        let client = port.trusted.client(from, request.headers());
+        if client != from {
+            usage = usage.on_behalf_of(client);
+        }
+    }
+    // Boxed, because hyper moves this future several times, and it is large.
+    crate::boxed::boxed(move || async move {
+        let mut response = service.answer(request, &usage).await;
+        if is_http1 && usage.link.is_old.load(Ordering::Relaxed) {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response.map(|body| Outgoing::new(body, call)))
+    })
 }
 
 /// Completes after this time, or never.

@@ -1,32 +1,27 @@
-//! Budgets that callers share, and the connections of a port.
+//! Budgets that callers share, and what each call uses of them.
 //!
 //! **A caller may hold as much as it leaves free**, over all its connections. One gets half of a
 //! budget, the next one half of the rest, and so on.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
-use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout_at};
-use tokio_util::sync::CancellationToken;
 
-use super::Port;
+use super::link::{Connection, Link};
 use super::seats::{Seat, Seats};
 
-/// Callers with this many connections are the first to lose some, even with running calls.
-const MANY_CONNECTIONS: usize = 16;
 /// A call with so few bytes, such as a health check, needs no budget.
-const CHECK_BYTES: usize = 256;
+pub(super) const CHECK_BYTES: usize = 256;
 /// How often the first stream of an address that waits for memory looks for it.
 const ROOM_INTERVAL: Duration = Duration::from_millis(5);
-/// If none has got any for so long, streams that hold memory and do not move are closed sooner.
+/// If none has got any for so long, streams that hold memory and do not move are ended sooner.
 pub(super) const STARVED_AFTER: Duration = Duration::from_secs(5);
-/// Waiting streams end if none of them has got any for so long. Stalled connections close earlier.
+/// Waiting streams end if none of them has got any for so long. Stalled ones end earlier.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// A budget that all callers of a port share.
@@ -45,7 +40,7 @@ pub(crate) enum Share {
     Results,
 }
 
-const SHARES: usize = Share::Results as usize + 1;
+pub(super) const SHARES: usize = Share::Results as usize + 1;
 
 /// A caller has used its part of a budget, or nothing is left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,9 +52,11 @@ pub(crate) struct Budgets {
     max: [usize; SHARES],
     held: [AtomicUsize; SHARES],
     /// Counts uses of connections, to order them by their last use.
-    uses: AtomicUsize,
+    pub(super) uses: AtomicUsize,
+    /// Those with a connection or a call.
+    callers: parking_lot::Mutex<BTreeMap<IpAddr, Weak<Caller>>>,
     turn_ended: Notify,
-    seats: Seats,
+    pub(super) seats: Seats,
     /// Set while a stream has waited in vain for [`STARVED_AFTER`].
     pub(super) is_starved: AtomicBool,
 }
@@ -70,126 +67,111 @@ impl Budgets {
             max: [bytes, services, streams, live, live / 2],
             held: Default::default(),
             uses: AtomicUsize::new(0),
+            callers: Default::default(),
             turn_ended: Notify::new(),
             seats: Seats::default(),
             is_starved: AtomicBool::new(false),
         }
     }
+
+    pub(super) fn max(&self, share: Share) -> usize {
+        self.max[share as usize]
+    }
 }
 
-/// All connections from one address. Each has a clone.
+/// All connections and calls from one address.
 #[derive(Debug)]
 pub(super) struct Caller {
-    pub(super) address: IpAddr,
+    address: IpAddr,
     /// No later caller of the port has the same one.
     number: usize,
-    budgets: Arc<Budgets>,
+    pub(super) budgets: Arc<Budgets>,
     held: [AtomicUsize; SHARES],
     /// When it last got what a stream had to wait for. Locked by its next stream, and the others
     /// wait in order.
     last_grant: [Mutex<Instant>; SHARES],
     /// Has a clone for each of its seats.
     seats: Arc<()>,
+    /// Has a clone for each of its connections.
+    pub(super) connections: Arc<()>,
 }
 
 impl Caller {
-    pub(super) fn new(address: IpAddr, budgets: Arc<Budgets>) -> Arc<Self> {
-        let last_grant = std::array::from_fn(|_| Mutex::new(Instant::now()));
-        Arc::new(Self {
-            address,
-            number: budgets.uses.fetch_add(1, Ordering::Relaxed) + 1,
-            budgets,
-            held: Default::default(),
-            last_grant,
-            seats: Arc::default(),
+    /// The caller at `address`.
+    pub(super) fn at(address: IpAddr, budgets: &Arc<Budgets>) -> Arc<Self> {
+        let (address, mut callers) = (Self::address(address), budgets.callers.lock());
+        let known = callers.entry(address).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let caller = Arc::new(Self {
+                address,
+                number: budgets.uses.fetch_add(1, Ordering::Relaxed) + 1,
+                budgets: Arc::clone(budgets),
+                held: Default::default(),
+                last_grant: std::array::from_fn(|_| Mutex::new(Instant::now())),
+                seats: Arc::default(),
+                connections: Arc::default(),
+            });
+            *known = Arc::downgrade(&caller);
+            caller
         })
     }
 
     /// The part of an address that identifies a host, which may use all of an IPv6 /64.
-    pub(super) fn address(address: IpAddr) -> IpAddr {
+    fn address(address: IpAddr) -> IpAddr {
         match address.to_canonical() {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
             address => address,
         }
     }
 
-    pub(super) fn connections(self: &Arc<Self>) -> usize {
-        Arc::strong_count(self)
+    pub(super) fn connections(&self) -> usize {
+        Arc::strong_count(&self.connections) - 1
     }
 }
 
-/// How a client is connected.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Connection {
-    /// Its address, unless it is local.
-    pub(crate) from: Option<IpAddr>,
-    /// Whether it uses TLS.
-    pub(crate) encrypted: bool,
-    /// Its certificate, if it has one.
-    pub(crate) certificate: Option<Arc<balsa_tls::Presented>>,
-    /// Whether it came through the node's Unix socket.
-    pub(crate) is_local: bool,
-    /// That of its handshake; zero if it is not known.
-    pub(crate) round_trip: Duration,
+impl Drop for Caller {
+    fn drop(&mut self) {
+        let mut callers = self.budgets.callers.lock();
+        // Another thread may just have put a new one in its place.
+        if callers.get(&self.address).is_some_and(|known| known.strong_count() == 0) {
+            callers.remove(&self.address);
+        }
+    }
 }
 
 /// See [`Usage::streaming`].
 pub(crate) type OpenStream = (Arc<()>, Option<Arc<Seat>>);
 
-/// The use of one connection.
+/// The use that one client makes of one connection.
 #[derive(Debug)]
 pub(crate) struct Usage {
-    pub(super) caller: Arc<Caller>,
-    held: [AtomicUsize; SHARES],
-    /// Has a clone for each running call.
-    running: Arc<()>,
-    /// Has a clone for each open stream.
-    streams: Arc<()>,
-    seat: parking_lot::Mutex<Weak<Seat>>,
-    /// Number of its last use.
-    used: AtomicUsize,
-    /// Counts received parts of requests, and charges that ended.
-    progress: AtomicUsize,
-    /// Its value at the last check.
-    progress_before: AtomicUsize,
-    task: OnceLock<AbortHandle>,
-    connection: OnceLock<Connection>,
-    /// Cancelled when the connection takes no new calls. Streams of requests end then.
-    pub(crate) closing: CancellationToken,
-    /// Cancelled just before it is closed with calls on it. Streams of responses end then.
-    pub(crate) ending: CancellationToken,
+    /// The client's address, unless it is local. A trusted proxy tells it with each request.
+    pub(crate) from: Option<IpAddr>,
+    caller: Arc<Caller>,
+    pub(crate) link: Arc<Link>,
 }
 
 impl Usage {
-    pub(super) fn new(caller: Arc<Caller>) -> Self {
-        let usage = Self {
-            caller,
-            held: Default::default(),
-            running: Arc::default(),
-            used: AtomicUsize::new(0),
-            progress: AtomicUsize::new(0),
-            progress_before: AtomicUsize::new(usize::MAX),
-            task: OnceLock::new(),
-            connection: OnceLock::new(),
-            closing: CancellationToken::new(),
-            ending: CancellationToken::new(),
-            streams: Arc::default(),
-            seat: Default::default(),
-        };
-        usage.use_now();
-        usage
+    /// That of the client at the other end of `link`.
+    pub(super) fn new(link: Arc<Link>, from: Option<IpAddr>) -> Arc<Self> {
+        Arc::new(Self { from, caller: Arc::clone(&link.caller), link })
+    }
+
+    /// That of a client behind this one, which is a trusted proxy.
+    pub(super) fn on_behalf_of(&self, from: IpAddr) -> Arc<Self> {
+        let caller = Caller::at(from, &self.caller.budgets);
+        Arc::new(Self { from: Some(from), caller, link: Arc::clone(&self.link) })
     }
 
     /// A connection with budgets of its own.
     #[cfg(test)]
     pub(crate) fn for_test() -> Arc<Self> {
-        let budgets = crate::api::client_port().budgets;
-        Arc::new(Self::new(Caller::new(Ipv6Addr::LOCALHOST.into(), budgets)))
+        Self::new(Link::new(Ipv6Addr::LOCALHOST.into(), &crate::api::client_port().budgets), None)
     }
 
     /// The size of a budget of its port.
     pub(crate) fn budget(&self, share: Share) -> usize {
-        self.caller.budgets.max[share as usize]
+        self.caller.budgets.max(share)
     }
 
     /// A charge of nothing yet.
@@ -229,7 +211,7 @@ impl Usage {
     pub(crate) async fn room(self: &Arc<Self>, share: Share, bytes: usize) -> Result<Charge, Full> {
         let max = self.budget(share) / if share == Share::Bytes { 2 } else { 1 };
         // One that waits for others has not stalled.
-        let _running = (share == Share::Bytes && !self.holds_bytes()).then(|| self.running());
+        let _running = (share == Share::Bytes && !self.link.holds_bytes()).then(|| self.running());
         let asked = Instant::now();
         let mut last = self.caller.last_grant[share as usize].lock().await;
         let mut charge = self.charge(share);
@@ -249,32 +231,14 @@ impl Usage {
 
     /// Keeps the connection from being closed for another one, if the port has a seat for it.
     pub(crate) fn seat(&self, has_requests: bool) -> Option<Arc<Seat>> {
-        let mut own = self.seat.lock();
+        let mut own = self.link.seat.lock();
         let new = || self.caller.budgets.seats.take(&self.caller.seats, has_requests).map(Arc::new);
         own.upgrade().or_else(new).inspect(|seat| *own = Arc::downgrade(seat))
     }
 
-    /// Whether it has streams, and holds memory for which others can wait.
-    pub(super) fn holds_room(&self) -> bool {
-        let holds_results = self.held[Share::Results as usize].load(Ordering::Relaxed) > 0;
-        self.has_streams() && (holds_results || self.holds_bytes())
-    }
-
-    fn holds_bytes(&self) -> bool {
-        self.held[Share::Bytes as usize].load(Ordering::Relaxed) > CHECK_BYTES
-    }
-
-    fn has_seat(&self) -> bool {
-        self.seat.lock().strong_count() > 0
-    }
-
     /// The connection has a stream until the token is dropped.
     pub(crate) fn streaming(&self) -> OpenStream {
-        (Arc::clone(&self.streams), self.seat(true))
-    }
-
-    pub(super) fn has_streams(&self) -> bool {
-        Arc::strong_count(&self.streams) > 1
+        (Arc::clone(&self.link.streams), self.seat(true))
     }
 
     /// Identifies its caller.
@@ -292,63 +256,18 @@ impl Usage {
 
     /// How the client is connected.
     pub(crate) fn connection(&self) -> &Connection {
-        self.connection.get_or_init(Connection::default)
-    }
-
-    /// Sets how the client is connected, before its first request.
-    pub(super) fn set_connection(&self, connection: Connection) {
-        let _ = self.connection.set(connection);
+        self.link.connection.get_or_init(Connection::default)
     }
 
     /// Records that the connection is in use.
     pub(crate) fn use_now(&self) {
-        self.used
-            .store(self.caller.budgets.uses.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
+        self.link.use_now();
     }
 
     /// The same until the token is dropped, in favour of connections with running calls.
     pub(crate) fn running(&self) -> Arc<()> {
         self.use_now();
-        Arc::clone(&self.running)
-    }
-
-    /// Whether a call runs on it.
-    pub(super) fn runs(&self) -> bool {
-        Arc::strong_count(&self.running) > 1
-    }
-
-    /// A full port closes the connection with the lowest rank.
-    pub(super) fn rank(&self) -> impl Ord + use<> {
-        let connections = self.caller.connections();
-        let running = self.runs().then_some(Reverse(connections));
-        (
-            self.has_seat(),
-            Reverse(connections / MANY_CONNECTIONS),
-            running,
-            self.used.load(Ordering::Relaxed),
-        )
-    }
-
-    /// Whether it held bytes and ran no call, at the last check and now, without progress between.
-    /// One check alone can meet any call just before or after it runs.
-    pub(super) fn has_stalled(&self) -> bool {
-        let progress = self.progress.load(Ordering::Relaxed);
-        let waits = !self.runs() && self.held[Share::Bytes as usize].load(Ordering::Relaxed) > 0;
-        let noted = if waits { progress } else { usize::MAX };
-        self.progress_before.swap(noted, Ordering::Relaxed) == progress && waits
-    }
-
-    /// The task that serves the connection.
-    pub(super) fn runs_on(&self, task: AbortHandle) {
-        // There is one task for each connection.
-        let _ = self.task.set(task);
-    }
-
-    /// Ends the connection at once.
-    pub(super) fn close(&self) {
-        if let Some(task) = self.task.get() {
-            task.abort();
-        }
+        Arc::clone(&self.link.running)
     }
 }
 
@@ -381,14 +300,14 @@ impl Charge {
         let taken = budgets.held[share].try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         taken.map_err(|_| Full)?;
         held[share].fetch_add(more, Ordering::Relaxed);
-        self.usage.held[share].fetch_add(more, Ordering::Relaxed);
+        self.usage.link.held[share].fetch_add(more, Ordering::Relaxed);
         self.amount += more;
         Ok(())
     }
 
     /// The same for a received part of a request, which is progress.
     pub(crate) fn receive(&mut self, more: usize) -> Result<(), Full> {
-        self.usage.progress.fetch_add(1, Ordering::Relaxed);
+        self.usage.link.progress.fetch_add(1, Ordering::Relaxed);
         self.add(more)
     }
 
@@ -414,12 +333,12 @@ impl Drop for Charge {
         let share = self.share as usize;
         let caller = &self.usage.caller;
         if self.amount > 0 {
-            for held in [&self.usage.held, &caller.held, &caller.budgets.held] {
+            for held in [&self.usage.link.held, &caller.held, &caller.budgets.held] {
                 let before = held[share].fetch_sub(self.amount, Ordering::Relaxed);
                 debug_assert!(before >= self.amount, "a charge returns only what it has taken");
             }
         }
-        self.usage.progress.fetch_add(1, Ordering::Relaxed);
+        self.usage.link.progress.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -436,67 +355,6 @@ impl Drop for Turn {
     }
 }
 
-/// The connections of a port and their callers, with some that have ended.
-#[derive(Default)]
-pub(super) struct OpenConnections(Vec<Weak<Usage>>, BTreeMap<IpAddr, Weak<Caller>>);
-
-impl OpenConnections {
-    /// Adds a connection, if there is room.
-    pub(super) fn add(&mut self, from: IpAddr, port: &Port) -> Option<Arc<Usage>> {
-        let from = Caller::address(from);
-        port.budgets.seats.connections_max.store(port.connections_max, Ordering::Relaxed);
-        if self.0.len().max(self.1.len()) >= port.connections_max {
-            self.forget_ended();
-        }
-        let known = self.1.entry(from).or_default();
-        let caller =
-            known.upgrade().unwrap_or_else(|| Caller::new(from, Arc::clone(&port.budgets)));
-        *known = Arc::downgrade(&caller);
-        self.make_room(port.connections_max, caller.connections()).then(|| {
-            let usage = Arc::new(Usage::new(caller));
-            self.0.push(Arc::downgrade(&usage));
-            usage
-        })
-    }
-
-    /// Whether there is room for one more, possibly in place of another. One with a running call is
-    /// closed only if its caller has more than `connections`.
-    fn make_room(&mut self, max: usize, connections: usize) -> bool {
-        if self.0.len() < max {
-            return true;
-        }
-        // Those that have ended are first.
-        let rank = |at: &usize| self.0[*at].upgrade().map(|usage| usage.rank());
-        let Some(first) = (0..self.0.len()).min_by_key(rank) else { return false };
-        if let Some(usage) = self.0[first].upgrade() {
-            if usage.has_seat() || usage.runs() && usage.caller.connections() <= connections {
-                return false;
-            }
-            usage.close();
-        }
-        self.0.swap_remove(first);
-        true
-    }
-
-    fn forget_ended(&mut self) {
-        self.0.retain(|usage| usage.strong_count() > 0);
-        self.1.retain(|_, caller| caller.strong_count() > 0);
-    }
-
-    pub(super) fn close_stalled(&mut self, among: fn(&Usage) -> bool) {
-        self.forget_ended();
-        let stalled = self
-            .0
-            .iter()
-            .filter_map(Weak::upgrade)
-            .filter(|usage| among(usage) && usage.has_stalled());
-        let closed = stalled.inspect(|usage| usage.close()).count();
-        if closed > 0 {
-            tracing::info!("{closed} connections closed: their clients neither read nor send");
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -504,9 +362,8 @@ mod tests {
     /// Connections, each from an address of its own.
     fn connections<const N: usize>(budget: usize) -> [Arc<Usage>; N] {
         let budgets = Arc::new(Budgets::new(budget, budget, 0, 0));
-        let caller =
-            |number| Caller::new(IpAddr::from([127, 0, 0, number as u8]), Arc::clone(&budgets));
-        std::array::from_fn(|number| Arc::new(Usage::new(caller(number))))
+        let link = |number| Link::new(IpAddr::from([127, 0, 0, number as u8]), &budgets);
+        std::array::from_fn(|number| Usage::new(link(number), None))
     }
 
     /// Takes all that it gets.
@@ -519,7 +376,7 @@ mod tests {
         let usages = connections::<4>(1200);
         let held: Vec<_> = usages.iter().map(greedy).collect();
         assert_eq!(held.iter().map(Vec::len).collect::<Vec<_>>(), [600, 300, 150, 75]);
-        let another = Arc::new(Usage::new(Arc::clone(&usages[0].caller)));
+        let another = Usage::new(Link::new([127, 0, 0, 0].into(), &usages[0].caller.budgets), None);
         assert_eq!(greedy(&another).len(), 0);
         drop(held);
         assert_eq!(greedy(&usages[3]).len(), 600, "all was given back");
@@ -566,74 +423,13 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_has_stalled_if_its_client_neither_reads_nor_sends() {
-        let [idle, stuck, busy, moving, sending] = connections(100);
-        let _stuck = stuck.take(Share::Bytes, 1);
-        let (_busy, running) = (busy.take(Share::Bytes, 1), busy.running());
-        let _moving = moving.take(Share::Bytes, 1);
-        let mut upload = sending.take(Share::Bytes, 1).unwrap();
-        let look = || [&idle, &stuck, &busy, &moving, &sending].map(|usage| usage.has_stalled());
-        assert_eq!(look(), [false; 5], "nothing is known yet");
-        drop(moving.take(Share::Bytes, 1));
-        upload.receive(1).unwrap();
-        assert_eq!(look(), [false, true, false, false, false]);
-        drop(running);
-        let _begun = idle.take(Share::Bytes, 1);
-        assert_eq!(look(), [false, true, false, true, true], "a call has just begun, or ended");
-        assert_eq!(look(), [true; 5]);
-    }
-
-    fn open(count: usize) -> (OpenConnections, Vec<Arc<Usage>>) {
-        let caller =
-            Caller::new(Ipv6Addr::LOCALHOST.into(), Arc::new(Budgets::new(1000, 10, 10, 0)));
-        let usages: Vec<_> =
-            (0..count).map(|_| Arc::new(Usage::new(Arc::clone(&caller)))).collect();
-        (OpenConnections(usages.iter().map(Arc::downgrade).collect(), BTreeMap::new()), usages)
-    }
-
-    #[tokio::test]
-    async fn a_full_port_closes_the_least_recently_used_connection() {
-        let (mut open, usages) = open(4);
-        let tasks: Vec<_> = usages
-            .iter()
-            .map(|usage| {
-                let task = tokio::spawn(std::future::pending::<()>());
-                usage.runs_on(task.abort_handle());
-                task
-            })
-            .collect();
-        usages[0].use_now();
-        let running = usages[1].running();
-        assert!(open.make_room(5, 0) && open.0.len() == 4, "there is room");
-        assert!(open.make_room(4, 0) && open.make_room(3, 0) && open.make_room(2, 0));
-        let mut closed = Vec::new();
-        for task in tasks {
-            tokio::task::yield_now().await;
-            closed.push(task.is_finished());
-        }
-        assert_eq!(closed, [true, false, true, true], "the one with a running call stays");
-        assert!(!open.make_room(1, 4), "the newcomer's address has as many");
-        drop(running);
-        assert!(open.make_room(1, 4));
-    }
-
-    #[test]
-    fn a_new_address_gets_a_connection_although_all_others_have_running_calls() {
-        let port = Port { connections_max: 4, ..crate::api::client_port() };
-        let mut open = OpenConnections::default();
-        let mut connect = |host: u8| open.add([127, 0, 0, host].into(), &port);
-        let usages = [1, 1, 2, 2].map(|host| connect(host).unwrap());
-        let _running = usages.each_ref().map(|usage| usage.running());
-        assert!(connect(1).is_none(), "it has as many as the other");
-        assert!(connect(3).is_some());
-    }
-
-    #[test]
-    fn connections_that_have_ended_make_room_first() {
-        let (mut open, mut usages) = open(3);
-        usages.iter().for_each(|usage| usage.use_now());
-        usages.pop();
-        assert!(open.make_room(3, 0));
-        assert_eq!(open.0.iter().filter(|usage| usage.strong_count() > 0).count(), 2);
+    fn a_client_has_one_share_through_all_proxies_and_is_forgotten_after_its_calls() {
+        let [one, other] = connections(1200);
+        let behind = |proxy: &Usage, host: u8| proxy.on_behalf_of([192, 0, 2, host].into());
+        let held = [behind(&one, 1), behind(&other, 1), behind(&one, 2)].map(|it| greedy(&it));
+        assert_eq!(held.each_ref().map(Vec::len), [600, 0, 300]);
+        assert_eq!(one.caller.connections(), 1);
+        drop(held);
+        assert_eq!(one.caller.budgets.callers.lock().len(), 2, "only the proxies");
     }
 }

@@ -29,7 +29,6 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::{HeaderValue, Method, StatusCode, Version};
 use http_body_util::{Either, Full};
-use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -43,7 +42,7 @@ use crate::api::wire::message::{self, RequestBody};
 use crate::api::wire::services::{Check, Services, answer};
 use crate::api::wire::status::{failure, of_error};
 use crate::config::RIGHTS;
-use crate::transport::{Service, Share, Usage};
+use crate::transport::{Incoming, Service, Share, Usage};
 
 /// Streams between members: those of entries and commands may be idle, and a snapshot is as large
 /// as the state.
@@ -106,7 +105,7 @@ pub(super) async fn admit(
     if !is_trusted && (path == DEEP_CHECK || path.starts_with("/balsa.admin.v1.Operator/")) {
         holds.map_err(of_error)?;
     }
-    checked.inspect_err(|status| log_refusal(path, usage.connection().from, status))
+    checked.inspect_err(|status| log_refusal(path, usage.from, status))
 }
 
 /// Adds the caller to a request. The returned check ends a response that may take long: a stream

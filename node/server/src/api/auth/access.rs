@@ -117,7 +117,7 @@ impl Access {
             Some((operator_server::SERVICE_NAME, method)) => {
                 let credential = identify().await?;
                 self.check_operator(&credential, method, policy)?;
-                let (operator, from) = (&credential.name, address(usage.connection().from));
+                let (operator, from) = (&credential.name, address(usage.from));
                 tracing::info!(target: AUDIT, operator, method, from, "operator's call");
                 Ok(Some(credential))
             }
@@ -140,6 +140,7 @@ impl Access {
         &self,
         path: &str,
         headers: &HeaderMap,
+        usage: &Usage,
         policy: &Arc<Policy>,
     ) -> Result<Option<Credential>, Status> {
         let Some((operator_server::SERVICE_NAME, method)) = split(path) else { return Ok(None) };
@@ -156,8 +157,8 @@ impl Access {
             failure(Reason::Unauthenticated, &why)
         })?;
         self.check_operator(&operator, method, policy)?;
-        let name = format!("console:{}", operator.name);
-        tracing::info!(target: AUDIT, operator = name, method, "operator's call");
+        let (name, from) = (format!("console:{}", operator.name), address(usage.from));
+        tracing::info!(target: AUDIT, operator = name, method, from, "operator's call");
         Ok(Some(operator))
     }
 
@@ -316,7 +317,7 @@ impl Access {
         let Some(certificate) = &usage.connection().certificate else {
             return Ok(Credential::default());
         };
-        self.check_certificate(certificate).inspect_err(|_| usage.closing.cancel())?;
+        self.check_certificate(certificate).inspect_err(|_| usage.link.closing.cancel())?;
         if self.senders.has_caller(&certificate.name) {
             let why = "the certificate's URI is the name of a [[webhook]]";
             return Err(failure(Reason::Unauthenticated, why));

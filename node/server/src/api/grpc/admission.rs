@@ -243,7 +243,7 @@ impl<B: Backend> Admitted<'_, B> {
 
     /// All messages of a stream of requests, as one. Its client may pause between them.
     async fn messages(&mut self) -> Result<Bytes, Status> {
-        let requests = self.requests(self.usage.closing.clone())?;
+        let requests = self.requests(self.usage.link.closing.clone())?;
         let all = within(self.deadline, requests.collect()).await??;
         self.charge.add(CALL_BYTES + all.len())?;
         Ok(all)

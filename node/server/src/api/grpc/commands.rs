@@ -79,7 +79,7 @@ struct Writer<B> {
 /// request. Those of a module that can set any wait for the first outcome.
 pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
     let (key, template) = (message::key(&call.headers)?, call.template()?);
-    let requests = call.requests(call.usage.closing.clone())?;
+    let requests = call.requests(call.usage.link.closing.clone())?;
     call.record.counts = false;
     let (Client { lease, shows_traps, usage }, backend) = (call.client(), &call.core.backend);
     let room = Arc::new(Semaphore::new(STREAM_BYTES_MAX));

@@ -79,7 +79,7 @@ async fn admit<B: Backend>(
     }
     let (caller, table) = (caller?, core.table());
     let queries = queries.into_iter().map(|query| prepare(query, &table, &headers));
-    let updates = Arc::new(Wording { core: Arc::downgrade(core), from: usage.connection().from });
+    let updates = Arc::new(Wording { core: Arc::downgrade(core), from: usage.from });
     let query = Query {
         method: LIVE_WATCH.into(),
         request: Bytes::new(),

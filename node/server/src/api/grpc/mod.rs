@@ -100,7 +100,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
             Ok(Some(route)) => {
                 let span =
                     core.traces.call(&route.method.path, request.headers(), started.into_std());
-                let mut record = CallRecord::new(route, started, usage.connection().from, span);
+                let mut record = CallRecord::new(route, started, usage.from, span);
                 let mut admitted = admit(core, request, &mut record, usage).await;
                 let answer = match admitted {
                     Ok(ref mut call) => run(call).await,
@@ -112,7 +112,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
                 let begun = Box::pin(live::watch(core, request, usage)).await;
                 begun
                     .map(|(index, parts)| answer::unrecorded(index, parts))
-                    .inspect_err(|status| log_refusal(LIVE_WATCH, usage.connection().from, status))
+                    .inspect_err(|status| log_refusal(LIVE_WATCH, usage.from, status))
             }
             Ok(None) => Box::pin(self.own.call(core, request, usage)).await,
             Err(status) => Err(status),
@@ -175,7 +175,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
 
     fn check_tls(&self, path: &str, usage: &Usage) -> Result<(), Status> {
         let checked = self.core.access.check_tls(usage);
-        checked.inspect_err(|status| log_refusal(path, usage.connection().from, status))
+        checked.inspect_err(|status| log_refusal(path, usage.from, status))
     }
 }
 

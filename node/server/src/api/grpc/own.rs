@@ -49,8 +49,8 @@ impl OwnServices {
         usage: &Arc<Usage>,
     ) -> Result<Response<Body>, Status> {
         let (path, table, backend) = (request.uri().path(), core.table(), &core.backend);
-        let session = core.access.check_session(path, request.headers(), &backend.policy());
-        let operator = session.inspect_err(|it| log_refusal(path, usage.connection().from, it))?;
+        let session = core.access.check_session(path, request.headers(), usage, &backend.policy());
+        let operator = session.inspect_err(|it| log_refusal(path, usage.from, it))?;
         if path == DEEP_CHECK {
             admin::admit(path, request.headers(), &core.access, usage, backend).await?;
         }

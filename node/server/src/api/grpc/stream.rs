@@ -115,7 +115,7 @@ impl Stream {
         let next = tokio::select! {
             next = self.messages.next() => next,
             () = self.stopping.cancelled() => None,
-            () = self.client.usage.ending.cancelled() => return Err(closing()),
+            () = self.client.usage.link.ending.cancelled() => return Err(closing()),
             status = &mut self.failure => return Err(status),
         };
         Ok(next.unwrap_or(Event::End(Err(ServiceError::ShuttingDown))))

@@ -97,7 +97,7 @@ async fn first_message<B: Backend>(
         let stream = Stream::begin(messages, stopping, never, client.clone()).await;
         let first = async { stream?.first().await }.await;
         let reason = first.as_ref().err().and_then(own_reason);
-        if reason != Some(Reason::NotReady) || client.usage.ending.is_cancelled() {
+        if reason != Some(Reason::NotReady) || client.usage.link.ending.is_cancelled() {
             return first;
         }
         sleep(Duration::from_millis(PUSHBACK_MS)).await;

@@ -55,7 +55,7 @@ async fn tonics(listener: TcpListener) {
             Ok::<_, Infallible>(tonic::server::Grpc::new(RawCodec).unary(Unary, request).await)
         });
         tokio::spawn(async move {
-            let http2 = client_port().settings();
+            let http2 = client_port().settings(TokioExecutor::new());
             http2.serve_connection(TokioIo::new(stream), service).await
         });
     }

@@ -34,7 +34,6 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
-use hyper::body::Incoming;
 use prost_reflect::MethodDescriptor;
 use tonic::Status;
 use tonic::body::Body;
@@ -50,7 +49,7 @@ use crate::api::wire::compress::Compressor;
 use crate::api::wire::status::{failure, own_reason};
 use crate::api::wire::{json, message};
 use crate::console;
-use crate::transport::{Share, Usage};
+use crate::transport::{Incoming, Share, Usage};
 
 /// More is not copied or encoded on the network thread.
 const SMALL_BYTES: usize = 64 * 1024;

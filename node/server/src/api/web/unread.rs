@@ -12,10 +12,11 @@ use http::header::EXPECT;
 use http::{Request, Version};
 use http_body::{Body, Frame};
 use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::Status;
+
+use crate::transport::Incoming;
 
 /// So much is read and discarded to keep a connection, within this time.
 const DISCARD_BYTES_MAX: usize = 64 * 1024;

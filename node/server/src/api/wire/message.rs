@@ -26,7 +26,6 @@ use http::{HeaderMap, HeaderValue};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either, StreamBody};
-use hyper::body::Incoming;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -35,7 +34,7 @@ use tonic::metadata::MetadataValue;
 
 use super::status::failure;
 use super::{gzip, metadata};
-use crate::transport::{Charge, Share, Usage};
+use crate::transport::{Charge, Incoming, Share, Usage};
 
 /// How long a request message may take to arrive, whatever the client's deadline: the largest one
 /// over a 1 Mbit/s line takes eleven seconds, and until then it holds memory.

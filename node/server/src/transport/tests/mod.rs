@@ -1,5 +1,7 @@
 //! Connections over TCP, with TLS and without.
 
+mod proxied;
+
 use std::net::SocketAddr;
 
 use balsa_tls::create::Authority;
@@ -7,6 +9,7 @@ use balsa_tls::{Certificates, ClientTls, Mode};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http2;
+use hyper_util::rt::TokioExecutor;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::codegen::Service as _;
