@@ -12,6 +12,8 @@ pub(crate) mod languages;
 mod live_queries;
 mod live_streams;
 mod locked_commands;
+#[cfg(target_os = "linux")]
+mod proxied;
 mod query_streams;
 mod reads;
 mod refusals;
