@@ -248,6 +248,7 @@ mod tests {
         [web]
         hosts = []                                        # default; reload
         origins = []                                      # default; reload
+        trusted_proxies = []                              # default; reload
 
         # Nodes: clients, peers, HTTP; as others reach them
         # balsa-0: 127.0.0.1:6000 127.0.0.1:6001 127.0.0.1:6080; 127.0.0.1:6000 127.0.0.1:6001

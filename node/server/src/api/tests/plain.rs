@@ -276,3 +276,14 @@ async fn after_an_early_error_a_connection_is_usable_or_says_that_it_closes() {
         assert_eq!(read.header("connection"), "", "its body was read");
     }
 }
+
+#[tokio::test]
+async fn a_refusal_ends_the_connection_only_if_the_node_is_not_ready() {
+    let server = server().await;
+    for (is_ready, connection) in [(true, ""), (false, "close")] {
+        server.fake.set_ready(is_ready);
+        server.fake.answer(Err(ServiceError::NoLeader));
+        let refused = curl(&server, "POST", PUT, JSON, "{}").await;
+        assert_eq!((refused.code, refused.header("connection")), (503, connection));
+    }
+}

@@ -87,6 +87,7 @@ impl<B: Backend + AdminBackend> WebApi<B> {
         usage: &Arc<Usage>,
     ) -> Response<Body> {
         let is_head = request.method() == Method::HEAD;
+        let is_http_1 = request.version() < http::Version::HTTP_2;
         let (request, unread) = unread::watch(request);
         let mut response = self.respond(request, usage).await;
         if response.status() == StatusCode::UNAUTHORIZED {
@@ -96,7 +97,10 @@ impl<B: Backend + AdminBackend> WebApi<B> {
         if is_head {
             *response.body_mut() = Body::empty();
         }
-        if !unread.discard().await {
+        // Behind one address, such as a Service, the client's next connection avoids this node.
+        let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
+        let sends_away = is_http_1 && is_unavailable && !self.backend.ready();
+        if !unread.discard().await || sends_away {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
