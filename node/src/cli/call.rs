@@ -51,6 +51,12 @@ pub(super) struct Args {
     freshness: Freshness,
 }
 
+pub(super) fn new_key(terminal: &mut Terminal) -> Result<Exit, Error> {
+    let key = balsa_client::new_key();
+    terminal.result(&serde_json::json!({ "idempotency_key": key }), &key)?;
+    Ok(Exit::Ok)
+}
+
 fn idempotency_key(text: &str) -> Result<String, &'static str> {
     let valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     if valid { Ok(text.into()) } else { Err("use visible ASCII characters, such as a UUIDv7") }

@@ -133,6 +133,8 @@ enum Command {
     Watch(kv::Watch),
     /// Call any method of any module, with JSON
     Call(call::Args),
+    /// Print a new idempotency key, a UUIDv7, for `call --idempotency-key` or curl
+    NewKey,
     /// Run a command while holding a lock, on one machine at a time
     Lock(lock::Args),
     /// Started by `balsa lock`, to end its command if it is killed
@@ -229,6 +231,7 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::List(args) => kv::list(&args, session).await,
         Command::Watch(args) => kv::watch(&args, session).await,
         Command::Call(args) => call::run(&args, session).await,
+        Command::NewKey => call::new_key(session.terminal),
         Command::Lock(args) => lock::run(&args, session).await,
         Command::LockGuard => lock::guard::run(session.terminal).await,
         Command::Check(args) => check::run(args, session).await,

@@ -11,7 +11,7 @@ use clap::error::{ContextKind, ContextValue};
 pub(super) type Group = (&'static str, &'static [&'static str]);
 
 const GROUPS: &[Group] = &[
-    ("Development commands", &["module", "dev", "up", "call", "logs", "console"]),
+    ("Development commands", &["module", "dev", "up", "call", "new-key", "logs", "console"]),
     ("Key/value and lock commands", &["put", "get", "delete", "list", "watch", "lock"]),
     (
         "Cluster commands",
