@@ -100,6 +100,7 @@ balsa_sdk::export!(
 balsa_sdk::export!(
     KvStoreServer<Kv>,
     migrate = rewrite::migrate,
+    backfill = rewrite::step,
     alarm = expiry::expire,
     write_edit = edit::run,
     shares_index = true

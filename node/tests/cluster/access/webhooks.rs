@@ -10,10 +10,9 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use crate::access::rules::allow;
-use crate::calls::languages::node_js;
 use crate::fixtures::booking::{in_rust, in_typescript};
 use crate::fixtures::operator::audit;
-use crate::fixtures::python::python;
+use crate::fixtures::python::{node_js, python};
 use crate::harness::{Act, Cluster, File, Node, Setup, Target, balsa, run, until};
 use crate::modules::side_by_side::serve;
 

@@ -3,6 +3,9 @@
 
 mod amplified;
 mod bounded;
+// Only Linux has several addresses on loopback.
+#[cfg(target_os = "linux")]
+mod callers;
 mod confined;
 mod converted;
 mod crowded;

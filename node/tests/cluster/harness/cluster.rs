@@ -132,7 +132,7 @@ impl Cluster {
     ///
     /// The nodes run `BALSA_TEST_BINARY`, if that is set.
     pub(crate) async fn with_faults(setup: Setup<'_>) -> Option<Self> {
-        assert!(!setup.clocks && setup.modules.is_none(), "these cannot be combined with faults");
+        assert!(!setup.clocks, "these cannot be combined with faults");
         let program = std::env::var_os("BALSA_TEST_BINARY");
         let program = PathBuf::from(program.unwrap_or(env!("CARGO_BIN_EXE_balsa").into()));
         if !Shim::fits(&program).await {
@@ -147,6 +147,9 @@ impl Cluster {
         let addresses: Vec<_> = cluster.nodes.iter().map(Node::peer_address).collect();
         cluster.network = Some(Network::new(&addresses));
         cluster.configure(setup);
+        if setup.modules.is_some() {
+            cluster.give_all(setup);
+        }
         Some(cluster)
     }
 

@@ -2,11 +2,14 @@
 
 mod access;
 mod cluster;
+#[cfg(target_os = "linux")]
+mod doors;
 mod network;
 mod node;
 mod ports;
 mod programs;
 pub(crate) mod projects;
+mod running;
 mod shim;
 mod target;
 mod turns;
@@ -17,9 +20,12 @@ use std::io::Write;
 
 pub(crate) use access::{Access, Ca};
 pub(crate) use cluster::{Cluster, DEFAULT_TIMINGS, ELSEWHERE, File, SLOW_ELECTIONS, Setup};
+#[cfg(target_os = "linux")]
+pub(crate) use doors::{Doors, Loss};
 pub(crate) use node::{Node, agreed_leader, get, show_end};
 pub(crate) use ports::{free_ports, reserve};
 pub(crate) use programs::{Ran, balsa, end_with_this_process, program, program_at, run};
+pub(crate) use running::Running;
 pub(crate) use shim::Disk;
 pub(crate) use target::{Act, Received, Target};
 pub(crate) use turns::{turn, turn_alone};

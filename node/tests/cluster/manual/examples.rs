@@ -22,7 +22,7 @@ const OTHER_CODE: [(&str, &[&str]); 9] = [
     ("fuzzing.md", &["diff"]),
     ("history.md", &["diff"]),
     ("typescript.md", &["diff"]),
-    // Clients. Tests run the first program in Python and in Node.js, and check one in React.
+    // Clients. `alone::callers` runs those of clients.md, and a test checks one in React.
     ("clients.md", &["go", "java", "js", "python"]),
     ("http.md", &["js"]),
     ("typescript-client.md", &["js", "ts", "tsx"]),
