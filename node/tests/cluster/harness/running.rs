@@ -46,9 +46,8 @@ impl Running {
         until(&what, async || self.said().contains(text).then_some(())).await;
     }
 
-    /// As with Ctrl-C.
-    pub(crate) fn interrupt(&self) {
-        kill_process(self.id, Signal::INT).unwrap();
+    pub(crate) fn terminate(&self) {
+        kill_process(self.id, Signal::TERM).unwrap();
     }
 }
 

@@ -195,7 +195,7 @@ impl Crowd {
         for lock in &self.locks {
             if lock.end_ms(cluster).await.is_some() && !lock.holder.said().contains("lost the lock")
             {
-                lock.holder.interrupt();
+                lock.holder.terminate();
                 kept.push(lock);
             }
         }
