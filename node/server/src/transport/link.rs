@@ -2,15 +2,17 @@
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Port;
 use super::call::{Call, Calls};
+use super::head::HEAD_TIMEOUT;
 use super::seats::Seat;
 use super::usage::{Budgets, CHECK_BYTES, Caller, SHARES, Share};
 
@@ -45,6 +47,9 @@ pub(crate) struct Link {
     pub(super) seat: parking_lot::Mutex<Weak<Seat>>,
     /// Number of its last use.
     used: AtomicUsize,
+    /// The time of that, in milliseconds since `opened`.
+    used_ms: AtomicU64,
+    opened: Instant,
     /// Counts received parts of requests, and charges that ended.
     pub(super) progress: AtomicUsize,
     /// Its value at the last check.
@@ -75,6 +80,8 @@ impl Link {
             calls: Calls::default(),
             seat: Default::default(),
             used: AtomicUsize::new(0),
+            used_ms: AtomicU64::new(0),
+            opened: Instant::now(),
             progress: AtomicUsize::new(0),
             progress_before: AtomicUsize::new(usize::MAX),
             task: OnceLock::new(),
@@ -92,6 +99,7 @@ impl Link {
     pub(super) fn use_now(&self) {
         let number = self.caller.budgets.uses.fetch_add(1, Ordering::Relaxed);
         self.used.store(number, Ordering::Relaxed);
+        self.used_ms.store(self.opened.elapsed().as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Whether it has streams, and holds memory for which others can wait.
@@ -117,12 +125,23 @@ impl Link {
         Arc::strong_count(&self.running) > 1
     }
 
+    /// Whether it is only kept in case its client of HTTP/1.1 comes back.
+    fn is_spare(&self) -> bool {
+        let used = self.opened + Duration::from_millis(self.used_ms.load(Ordering::Relaxed));
+        self.is_http1.load(Ordering::Relaxed)
+            && !self.runs()
+            && !self.has_streams()
+            && !self.holds_bytes()
+            && used.elapsed() > HEAD_TIMEOUT
+    }
+
     /// A full port closes the connection with the lowest rank.
     fn rank(&self) -> impl Ord + use<> {
         let connections = self.caller.connections();
         let running = self.runs().then_some(Reverse(connections));
         (
             self.has_seat(),
+            !self.is_spare(),
             Reverse(connections / MANY_CONNECTIONS),
             running,
             self.used.load(Ordering::Relaxed),
@@ -150,6 +169,17 @@ impl Link {
             task.abort();
         }
     }
+}
+
+/// Why a port looks for clients that have stalled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    /// It does so now and then.
+    Routine,
+    /// Streams wait for memory.
+    Starved,
+    /// Only to see whether the last resets have worked.
+    FollowUp,
 }
 
 /// The connections of a port.
@@ -198,11 +228,19 @@ impl Links {
         self.open.retain(|link| link.strong_count() > 0);
     }
 
-    /// Ends what has stalled since the last check, on the connections `among` which it looks.
+    /// Ends what has stalled since the last check.
     ///
     /// A connection on which all has stalled is closed, unless a proxy may use it again at any
     /// moment: clients take that for a reason to reconnect. Otherwise only its stalled calls end.
-    pub(super) fn end_stalled(&mut self, among: fn(&Link) -> bool) {
+    ///
+    /// Libraries report what they have read in large steps, so a slow reader can look stalled. While
+    /// no memory is needed, it stays if its client does something else. A proxy always does.
+    pub(super) fn end_stalled(&mut self, check: Check) {
+        let among = |link: &Link| match check {
+            Check::Routine => true,
+            Check::Starved => link.holds_room(),
+            Check::FollowUp => false,
+        };
         let (mut connections, mut calls) = (0, 0);
         // No reset reaches a client that does not read its socket.
         for (link, reset) in self.reset.drain(..) {
@@ -216,11 +254,13 @@ impl Links {
         for link in self.open.iter().filter_map(Weak::upgrade).filter(|link| among(link)) {
             let (stalled, others): (Vec<_>, Vec<_>) =
                 link.calls.open().into_iter().partition(|call| call.has_stalled());
-            let is_spared = !stalled.is_empty() && link.is_shared.load(Ordering::Relaxed);
-            if link.has_stalled() && others.is_empty() && !is_spared {
+            let (is_still, is_shared) =
+                (link.has_stalled(), link.is_shared.load(Ordering::Relaxed));
+            let is_spared = !stalled.is_empty() && is_shared;
+            if is_still && others.is_empty() && !is_spared {
                 link.close();
                 connections += 1;
-            } else if !stalled.is_empty() {
+            } else if !stalled.is_empty() && (is_still || is_shared || check == Check::Starved) {
                 stalled.iter().for_each(|call| call.reset());
                 calls += stalled.len();
                 let reset = stalled.iter().map(Arc::downgrade).collect();
@@ -303,6 +343,23 @@ mod tests {
         let _running = usages.each_ref().map(|usage| usage.running());
         assert!(connect(1).is_none(), "it has as many as the other");
         assert!(connect(3).is_some());
+    }
+
+    #[tokio::test]
+    async fn connections_that_have_been_idle_for_long_make_room_for_a_proxy() {
+        let port = Port { connections_max: 64, ..crate::api::client_port() };
+        let mut open = Links::default();
+        let idle: Vec<_> =
+            (2..66).map(|host| open.add([127, 0, 0, host].into(), &port).unwrap()).collect();
+        idle.iter().for_each(|link| link.is_http1.store(true, Ordering::Relaxed));
+        tokio::time::sleep(HEAD_TIMEOUT + Duration::from_millis(2)).await;
+
+        let mut busy = Vec::new();
+        for _ in 0..40 {
+            let usage =
+                Usage::new(open.add([127, 0, 0, 1].into(), &port).expect("there is room"), None);
+            busy.push((usage.running(), usage));
+        }
     }
 
     #[test]

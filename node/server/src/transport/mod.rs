@@ -52,7 +52,7 @@ pub(crate) use self::call::Incoming;
 use self::call::{Call, Calls, Outgoing};
 use self::closing::Closing;
 use self::head::{HEAD_TIMEOUT, HeadTimer, IDLE_TIMEOUT};
-use self::link::{Connection, Link, Links};
+use self::link::{Check, Connection, Link, Links};
 use self::proxies::FORWARDED_FOR;
 pub(crate) use self::proxies::Proxies;
 pub(crate) use self::refusals::{AUDIT, Refusals};
@@ -248,11 +248,11 @@ pub(crate) async fn serve<L: Listener>(
             _ = checks.tick() => {
                 if checked_all.elapsed() >= STALL_TIMEOUT {
                     checked_all = Instant::now();
-                    open.end_stalled(|_| true);
+                    open.end_stalled(Check::Routine);
                 } else if port.budgets.is_starved.swap(false, Ordering::Relaxed) {
-                    open.end_stalled(Link::holds_room);
+                    open.end_stalled(Check::Starved);
                 } else {
-                    open.end_stalled(|_| false);
+                    open.end_stalled(Check::FollowUp);
                 }
                 checks.reset();
             }

@@ -118,7 +118,7 @@ impl Shared {
     }
 
     fn check(&mut self) {
-        self.links.end_stalled(|_| true);
+        self.links.end_stalled(Check::Routine);
     }
 
     async fn until_nothing_is_held(&self) {
@@ -152,7 +152,8 @@ async fn is_reset((_, mut response): Open) {
 #[tokio::test]
 async fn only_the_stalled_calls_of_a_connection_end_and_their_memory_is_free() {
     for is_busy in [false, true] {
-        let mut shared = Shared::open(client_port(), WINDOW_BYTES).await;
+        let mut shared =
+            Shared { is_forwarded: is_busy, ..Shared::open(client_port(), WINDOW_BYTES).await };
         let mut healthy = shared.call("/echo", false).await;
         let mut stalled = Vec::new();
         for path in ["/large", "/trailers", "/endless"] {
@@ -171,6 +172,22 @@ async fn only_the_stalled_calls_of_a_connection_end_and_their_memory_is_free() {
         shared.check();
         goes_on(&mut healthy).await;
     }
+}
+
+#[tokio::test]
+async fn a_busy_client_may_pause_a_stream_unless_others_need_its_memory() {
+    let mut shared = Shared::open(client_port(), WINDOW_BYTES).await;
+    let paused = shared.stalled("/large", true).await;
+    for _ in 0..3 {
+        receive(&mut shared.call("/small", true).await, 1000).await;
+        shared.check();
+    }
+    assert!(shared.link.upgrade().unwrap().holds_bytes());
+
+    let _stream = Arc::clone(&shared.link.upgrade().unwrap().streams);
+    receive(&mut shared.call("/small", true).await, 1000).await;
+    shared.links.end_stalled(Check::Starved);
+    is_reset(paused).await;
 }
 
 #[tokio::test]
