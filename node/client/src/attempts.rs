@@ -10,6 +10,9 @@ use super::{Call, Client, Error, Kind, new_key};
 /// An unused key of this age is replaced. Nodes would refuse it after their window.
 const KEY_AGE_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
 
+/// No cluster forgets a key sooner.
+const WINDOW_MIN: Duration = Duration::from_secs(1);
+
 /// The state of a call over its attempts.
 pub(super) struct Attempts<'a> {
     client: &'a Client,
@@ -18,6 +21,8 @@ pub(super) struct Attempts<'a> {
     key_made: Option<Instant>,
     /// When the first attempt began that may have run, or the last one.
     first_sent: SystemTime,
+    /// Whether attempts tell that time. Only an opaque key needs it.
+    tells_time: bool,
     begun: Instant,
     deadline: Instant,
     pub(super) may_have_run: bool,
@@ -34,6 +39,7 @@ impl<'a> Attempts<'a> {
             key: key.map(str::to_owned),
             key_made: None,
             first_sent: SystemTime::now(),
+            tells_time: key.is_some_and(|key| !is_uuid_v7(key)),
             begun,
             deadline,
             may_have_run: false,
@@ -47,17 +53,25 @@ impl<'a> Attempts<'a> {
         Self { key_made: Some(self.begun), ..self }
     }
 
-    /// Gives `call` the key for its next attempt. Returns when it may have run first, if it may.
+    /// Gives `call` the key for its next attempt. Returns the time that it is to tell.
     pub(super) fn prepare(&mut self, call: &mut Call) -> Option<SystemTime> {
-        if self.may_have_run {
-            return Some(self.first_sent);
+        if !self.may_have_run {
+            self.first_sent = SystemTime::now();
+            if self.key_made.is_some_and(|made| made.elapsed() > KEY_AGE_MAX) {
+                call.kind = Kind::Command { key: self.key.insert(new_key()).clone() };
+                self.key_made = Some(Instant::now());
+            }
         }
-        self.first_sent = SystemTime::now();
-        if self.key_made.is_some_and(|made| made.elapsed() > KEY_AGE_MAX) {
-            call.kind = Kind::Command { key: self.key.insert(new_key()).clone() };
-            self.key_made = Some(Instant::now());
-        }
-        None
+        self.tells_time.then_some(self.first_sent)
+    }
+
+    /// Whether a node has refused the time of an attempt at once, so this machine's clock is wrong.
+    fn has_wrong_clock(&self, error: &Error) -> bool {
+        let Error::Refused(refusal) = error else { return false };
+        matches!(refusal.reason.as_deref(), Some("KEY_FORGOTTEN" | "KEY_INVALID"))
+            && self.tells_time
+            && !self.may_have_run
+            && self.first_sent.elapsed().is_ok_and(|age| age < WINDOW_MIN)
     }
 
     /// The time for the next attempt. `share` computes it from that of the call.
@@ -96,6 +110,11 @@ impl<'a> Attempts<'a> {
         self.last = failure.text;
         let Retry { may_have_run, pushback, leader } = match (failure.verdict, &self.key) {
             (Ok(retry), _) => retry,
+            // An opaque key must work with any clock.
+            (Err(error), _) if self.has_wrong_clock(&error) => {
+                self.tells_time = false;
+                return Ok(Duration::ZERO);
+            }
             (Err(error), Some(key)) if self.may_have_run && error.is_of_this_attempt() => {
                 let last = std::mem::take(&mut self.last);
                 return Err(Error::OutcomeUnknown { key: key.into(), last });
@@ -139,4 +158,9 @@ impl<'a> Attempts<'a> {
 /// a command that was not run into one with an unknown outcome.
 pub(super) fn attempt_min(whole: Duration) -> Duration {
     (whole / 4).min(Duration::from_millis(200))
+}
+
+fn is_uuid_v7(key: &str) -> bool {
+    key.len() == uuid::fmt::Hyphenated::LENGTH
+        && uuid::Uuid::try_parse(key).is_ok_and(|key| key.get_version_num() == 7)
 }

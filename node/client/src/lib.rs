@@ -4,8 +4,8 @@
 //! Any node will do: followers forward commands to the leader, and serve queries themselves.
 //!
 //! - **Commands carry an idempotency key**, the same for all attempts, so a retry never runs a
-//!   command twice. Once an attempt may have run, the next ones say when that was, so nodes also
-//!   refuse an opaque key that they have forgotten.
+//!   command twice. With an opaque key, attempts say when the first one was that may have run, so
+//!   nodes refuse it once they have forgotten it.
 //! - **Errors say whether a command may have run**: [`Error::Unavailable`] means that it did not,
 //!   and [`Error::OutcomeUnknown`] that it may have.
 //!

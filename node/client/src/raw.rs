@@ -53,7 +53,7 @@ impl Decoder for RawCodec {
     }
 }
 
-/// Sends `call` once. `first_sent` is the time of an earlier attempt that may have run.
+/// Sends `call` once. Nodes refuse it once they have forgotten the keys from the time `first_sent`.
 pub(super) async fn unary(
     node: Connection,
     call: &Call,
@@ -62,9 +62,7 @@ pub(super) async fn unary(
 ) -> Result<Reply, Status> {
     let (mut grpc, path) = ready(node, call).await?;
     let mut request = request(call, timeout)?;
-    if let Some(since) = first_sent.and_then(|time| time.duration_since(UNIX_EPOCH).ok())
-        && call.key().is_some()
-    {
+    if let Some(since) = first_sent.and_then(|time| time.duration_since(UNIX_EPOCH).ok()) {
         request.metadata_mut().insert(FIRST_SENT_HEADER, (since.as_millis() as u64).into());
     }
     grpc.unary(request, path, RawCodec).await.map(reply)

@@ -85,7 +85,18 @@ async fn a_retry_says_when_the_command_may_have_run_first() {
 
     let asked = node.asked();
     let times: Vec<_> = asked.iter().map(|asked| asked.text("balsa-first-sent-ms")).collect();
-    assert!(times[2].is_some() && times == [None, None, times[2], times[2]], "{times:?}");
+    assert!(times[1].is_some() && times[2..] == [times[1]; 2], "{times:?}");
+}
+
+#[tokio::test]
+async fn an_opaque_key_works_with_a_wrong_clock() {
+    let node = FakeNode::start(|asked| match asked.text("balsa-first-sent-ms") {
+        Some(_) => Err(refuse(Code::FailedPrecondition, "KEY_FORGOTTEN", &[])),
+        None => reply("", 1),
+    })
+    .await;
+    let kind = Kind::Command { key: "order-17".into() };
+    node.client().call(&Call { path: PATH.into(), request: "".into(), kind }).await.unwrap();
 }
 
 #[tokio::test]

@@ -8,11 +8,11 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use balsa_client::Error::{OutcomeUnknown, Refused, Rejected, Unavailable, Undecodable};
-use balsa_client::{Client, Code, Read};
+use balsa_client::{Call, Client, Code, Read, Reply};
 use balsa_engine::platform;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use prost::Message;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::common::code::installed;
 use crate::common::output::for_shell;
@@ -27,8 +27,9 @@ const RELEASE: &str = "/lock.v1.Lock/Release";
 const FOLLOW: &str = "/lock.v1.Lock/Follow";
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// The longest that a renewal waits for its node, before it also asks another.
+/// The longest that a command waits for its node, before it also goes to another.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
+const CALLS_MAX: usize = 5;
 /// The longest that the module keeps a place in line without a call.
 const PLACE_MAX: Duration = Duration::from_secs(15);
 /// How long an interrupted waiter tries to leave the line.
@@ -49,7 +50,7 @@ impl Lease {
 }
 
 pub(super) struct Lock {
-    /// The one that has renewed the lease last.
+    /// The one that has answered last.
     client: RefCell<Client>,
     name: String,
     owner: String,
@@ -82,10 +83,18 @@ impl Lock {
                     ("the reply came too late for this --ttl; asking again".to_owned(), false)
                 }
                 Ok(AcquireResponse { lease, .. }) => {
-                    (format!("{} is held by {}", self.name, lease.owner), true)
+                    let then = if waits { "; waiting" } else { "" };
+                    (format!("{} is held by {}{then}", self.name, lease.owner), true)
                 }
                 Err(Unavailable { .. } | OutcomeUnknown { .. }) if waits && said.is_some() => {
                     ("the cluster does not answer; still waiting".to_owned(), false)
+                }
+                // A long --timeout has outlasted the key.
+                Err(Refused(it))
+                    if asked.elapsed() > PLACE_MAX
+                        && it.reason.as_deref() == Some("KEY_FORGOTTEN") =>
+                {
+                    continue;
                 }
                 Err(Refused(refusal) | Rejected(refusal))
                     if refusal.code == Code::Unimplemented =>
@@ -116,7 +125,7 @@ impl Lock {
     async fn try_acquire(&self, wait: bool) -> Result<AcquireResponse, balsa_client::Error> {
         let (name, owner) = (self.name.clone(), self.owner.clone());
         let request = AcquireRequest { name, owner, ttl_ms: self.ttl_ms(), wait };
-        let reply = self.client().command(ACQUIRE, request.encode_to_vec()).await?;
+        let reply = self.ask(ACQUIRE, request.encode_to_vec()).await?;
         Message::decode(reply.message)
             .map_err(|source| Undecodable { path: ACQUIRE.into(), source })
     }
@@ -142,39 +151,41 @@ impl Lock {
     }
 
     /// Renews a lease when that is due, or says why it is given up.
-    ///
-    /// A node that is frozen or cut off looks like a slow cluster. So while no answer comes, more
-    /// nodes are asked, and the earlier calls go on.
     pub(super) async fn renew(&self, lease: Lease) -> Result<Lease, String> {
         sleep_until(lease.asked + lease.step).await;
         let (deadline, mut why) = (lease.asked + 3 * lease.step, "no node has answered".to_owned());
-        let ask = async |client: Client| {
+        while Instant::now() < deadline {
             let (asked, request) = (Instant::now(), self.request(lease.token, self.ttl_ms()));
-            client.command(RENEW, request).await.map(|_| (client, asked))
-        };
-        let (mut next, mut due, mut calls) =
-            (self.client(), Instant::now(), FuturesUnordered::new());
+            match timeout_at(deadline, self.ask(RENEW, request)).await {
+                Ok(Ok(_)) => return Ok(Lease { asked, ..lease }),
+                Ok(Err(Rejected(it))) if it.code == Code::FailedPrecondition => {
+                    return Err(it.message);
+                }
+                Ok(Err(error)) => why = error.to_string(),
+                Err(_) => break,
+            }
+            sleep_until(deadline.min(Instant::now() + RETRY_DELAY)).await;
+        }
+        Err(format!("the lease was not renewed in time: {why}"))
+    }
+
+    /// Runs a command. A node that is frozen or cut off looks like a slow cluster. So while no
+    /// answer comes, more nodes get the command, with the same key, and the earlier calls go on.
+    async fn ask(&self, path: &str, request: Vec<u8>) -> Result<Reply, balsa_client::Error> {
+        let call = Call::command(path, request);
+        let send = async |client: Client| (client.call_as_one(&call).await, client);
+        let mut last = self.client();
+        let mut calls = FuturesUnordered::from_iter([send(last.clone())]);
         loop {
-            tokio::select! {
-                biased;
-                Some(answer) = calls.next() => match answer {
-                    Ok((client, asked)) => {
-                        self.client.replace(client);
-                        return Ok(Lease { asked, ..lease });
-                    }
-                    Err(Rejected(it)) if it.code == Code::FailedPrecondition => {
-                        return Err(it.message);
-                    }
-                    Err(error) => why = error.to_string(),
-                },
-                () = sleep_until(deadline) => {
-                    return Err(format!("the lease was not renewed in time: {why}"));
-                }
-                () = sleep_until(due) => {
-                    let after = next.elsewhere();
-                    calls.push(ask(std::mem::replace(&mut next, after)));
-                    due = Instant::now() + (lease.step / 2).min(SILENCE_MAX);
-                }
+            if let Ok(Some((outcome, client))) =
+                timeout((self.ttl / 10).min(SILENCE_MAX), calls.next()).await
+            {
+                self.client.replace(client);
+                return outcome;
+            }
+            if calls.len() < CALLS_MAX {
+                last = last.elsewhere();
+                calls.push(send(last.clone()));
             }
         }
     }
