@@ -97,6 +97,18 @@ async fn the_workers_of_the_readme_notice_that_a_message_is_no_longer_theirs() {
         })
         .await;
         assert!(error.contains("utf-8"), "{error}");
+
+        // A worker that is stopped finishes its job.
+        call("Queue/Enqueue", json!({ "queue": queue, "body": "bGFzdA==" })).await;
+        worker.says("sending last").await;
+        worker.terminate();
+        fs::write(recipes.dir.join("last"), "").unwrap();
+        until("the job is acknowledged", async || {
+            let stats = call("Queue/GetStats", json!({ "queue": queue })).await;
+            (stats["stats"]["inFlight"] == "0").then(|| assert_eq!(stats["stats"]["dead"], "2"))
+        })
+        .await;
+        fs::remove_file(recipes.dir.join("last")).unwrap();
     }
     recipes.check_types().await;
 }
