@@ -12,7 +12,7 @@ use prost::Message;
 
 use crate::measure::Span;
 use crate::policy::has_scopes;
-use crate::state_machine::EffectEvent;
+use crate::state_machine::{EffectEvent, SequenceKey};
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Raised with any
 /// change of that meaning. A cluster uses it once all of its members know it.
@@ -105,6 +105,9 @@ pub const REHEARSAL_APPLY_VERSION: u32 = 12;
 /// The version from which modules can import `get_many`.
 pub const GET_MANY_APPLY_VERSION: u32 = 12;
 
+/// The version from which a key can belong to a [sequence](SequenceKey).
+pub const SEQUENCES_APPLY_VERSION: u32 = 12;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
@@ -118,6 +121,9 @@ pub fn apply_version(kind: &Kind) -> u32 {
         Kind::Answers(all) if all.answers.iter().any(|it| it.is_in_doubt) => REPEATS_APPLY_VERSION,
         Kind::Activate(activate) if !activate.changed_indexes.is_empty() => {
             activate.apply_version.max(REHEARSAL_APPLY_VERSION)
+        }
+        Kind::Call(call) | Kind::BoundedCall(call) if SequenceKey::parse(&call.key).is_some() => {
+            SEQUENCES_APPLY_VERSION
         }
         Kind::EditRows(_) => EDITS_APPLY_VERSION,
         Kind::Call(call) | Kind::BoundedCall(call)
@@ -364,6 +370,12 @@ pub enum Refusal {
          applied; read the state, since a retry would run again"
     )]
     Overdue = 27,
+    /// The caller has no such sequence: it has expired, or is from before a restore.
+    #[error(
+        "the sequence is forgotten, after a day without commands or a restore, so an earlier \
+         attempt of this command may have been applied"
+    )]
+    SequenceForgotten = 28,
 }
 
 impl Refusal {

@@ -80,6 +80,8 @@ reasons! {
     Deadline = ("DEADLINE", DeadlineExceeded, SameKey),
     /// The key is older than what is remembered.
     KeyForgotten = ("KEY_FORGOTTEN", FailedPrecondition, Never),
+    /// The key belongs to a sequence that the cluster does not have.
+    SequenceForgotten = ("SEQUENCE_FORGOTTEN", FailedPrecondition, Never),
     /// The key belongs to another request.
     KeyReused = ("KEY_REUSED", InvalidArgument, Never),
     /// A stream was sent again, and its commands have taken effect in another order.

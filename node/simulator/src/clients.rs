@@ -18,7 +18,7 @@ use crate::kernel::{self, NODES_MAX};
 use crate::module::{APPEND, APPEND_MANY, BOOKS, FOLLOW, LAST, Line, SINGLE, STREAMED, request};
 use crate::report::{count, fail};
 use crate::world::{World, true_time_ms};
-use crate::{faults, observer, scraps};
+use crate::{faults, observer, scraps, sequences};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Far longer than a node without faults takes to send a change that it has applied.
@@ -39,6 +39,7 @@ pub(crate) fn start(world: &Rc<World>) -> JoinSet<()> {
     for book in [STREAMED, STREAMED, [random_range(0..BOOKS), random_range(0..BOOKS)]].concat() {
         clients.spawn_local(watch(world.clone(), book));
     }
+    clients.spawn_local(sequences::write(world.clone()));
     scraps::start(world, &mut clients);
     clients
 }

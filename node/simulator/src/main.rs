@@ -28,6 +28,7 @@ mod report;
 mod scenario;
 mod scraps;
 mod seeds;
+mod sequences;
 mod squeeze;
 mod versions;
 mod world;

@@ -25,9 +25,12 @@ use prost::Message;
 
 use super::digest::Fold;
 use super::execute::Job;
+use super::sequences::{self, SequenceKey};
 use super::sessions::{self, Attempt, Slot, Verdict};
 use super::{StateMachine, View, alarms, effects, settings};
-use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, TASKS_APPLY_VERSION, TrapClass};
+use crate::command::{
+    APPLY_VERSION, Outcome, Refusal, Reply, SEQUENCES_APPLY_VERSION, TASKS_APPLY_VERSION, TrapClass,
+};
 use crate::fail_point::FailPoint;
 use crate::guest_log;
 use crate::marks::Mark;
@@ -38,6 +41,13 @@ use crate::wasm::{Call, CallResult, Context, HostFault, MethodKind, Module};
 /// So many failed streams are remembered. Each matters only until the commands that were logged
 /// behind its failure are applied.
 const FAILED_STREAMS_MAX: usize = 256;
+
+/// Where the outcome of a command is kept for its retries.
+#[expect(clippy::large_enum_variant, reason = "most commands have a key, and need no allocation")]
+enum Memory {
+    Key(Slot),
+    Sequence(Box<sequences::Turn>),
+}
 
 impl StateMachine {
     /// Applies entries as one batch, until all are applied or the memory for changes is full;
@@ -210,6 +220,10 @@ impl StateMachine {
             _ => sessions::EVICTED_PER_ENTRY,
         };
         self.sessions.evict(&mut self.txn, progress, limits, rows_max)?;
+        let is_tick = matches!(kind, pb::command::Kind::Tick(_));
+        if is_tick || self.view.progress.index().is_multiple_of(sequences::EXPIRY_EVERY) {
+            self.expire_sequences()?;
+        }
         self.expire_uploads();
         self.merge(fold)
     }
@@ -264,7 +278,16 @@ impl StateMachine {
         if !self.view.admits(caller, method) {
             return Ok(Reply::refused(Refusal::NotAllowed, None));
         }
-        let (slot, ran_at) = match self.check_key(name, call)? {
+        let has_sequences = self.view.progress.apply_version() >= SEQUENCES_APPLY_VERSION;
+        let verdict = match SequenceKey::parse(&call.key).filter(|_| has_sequences) {
+            Some(SequenceKey { id, place: None }) => return self.open_sequence(index, caller, id),
+            Some(SequenceKey { id, place: Some(place) }) => {
+                Some(self.check_turn(name, call, id, place)?)
+            }
+            None if call.key.is_empty() => None,
+            None => Some(self.check_plain_key(name, call, &call.key)?),
+        };
+        let (slot, ran_at) = match verdict {
             None => (None, None),
             Some(Verdict::New(_))
                 if (1..self.view.progress.forgotten_before_ms).contains(&call.received_ms) =>
@@ -272,7 +295,10 @@ impl StateMachine {
                 Mark::CallOverdue.note();
                 return Ok(Reply::refused(Refusal::Overdue, None));
             }
-            Some(Verdict::New(slot)) => (Some(slot.received_at(call.received_ms)), None),
+            Some(Verdict::New(slot)) => {
+                (Some(Memory::Key(slot.received_at(call.received_ms))), None)
+            }
+            Some(Verdict::InTurn(turn)) => (Some(Memory::Sequence(turn)), None),
             Some(Verdict::Again(first)) => (None, Some(first)),
             Some(Verdict::Replay(row)) => return Ok(replay(row)),
             Some(Verdict::Refused(refusal)) => return Ok(Reply::refused(refusal, None)),
@@ -316,16 +342,19 @@ impl StateMachine {
         Ok(Reply { timing, ..reply })
     }
 
-    fn check_key(&mut self, module: &str, call: &pb::Call) -> Result<Option<Verdict>, HostFault> {
-        if call.key.is_empty() {
-            return Ok(None);
-        }
-        let pb::Call { method, request, key, caller, turn, claims, canonical_hash, .. } = call;
+    /// Looks for `call` under a UUIDv7 or an opaque key.
+    pub(super) fn check_plain_key(
+        &mut self,
+        module: &str,
+        call: &pb::Call,
+        key: &str,
+    ) -> Result<Verdict, HostFault> {
+        let pb::Call { method, request, caller, turn, claims, canonical_hash, .. } = call;
         let caller = Caller { name: caller, claims, metadata: "" };
         let after = turn.as_ref().map(|turn| turn.after.as_str());
         let attempt = Attempt { module, method, key, request, canonical_hash, caller, after };
         let View { progress, limits, .. } = &mut self.view;
-        self.sessions.check(&mut self.txn, progress, limits, &attempt).map(Some)
+        self.sessions.check(&mut self.txn, progress, limits, &attempt)
     }
 
     /// Runs a module on its state. Its writes, and its alarm, are left in the overlay if it
@@ -362,22 +391,30 @@ impl StateMachine {
     /// no room for it.
     fn remember(
         &mut self,
-        slot: Option<Slot>,
+        memory: Option<Memory>,
         index: u64,
         outcome: pb::Outcome,
         trap_detail: Option<String>,
     ) -> Result<Reply, HostFault> {
         let reply =
             Reply { outcome: outcome.encode_to_vec().into(), trap_detail, ..Reply::default() };
-        let Some(slot) = slot else { return Ok(reply) };
-        let slot =
-            if FailPoint::UncountedReplies.is_on() { slot } else { slot.within(self.room()?) };
-        let View { progress, limits, .. } = &mut self.view;
-        let (sessions, txn) = (&mut self.sessions, &mut self.txn);
-        if sessions.remember(txn, progress, limits, slot, index, outcome)? {
+        let is_kept = match memory {
+            None => true,
+            Some(Memory::Sequence(turn)) => self.take_turn(*turn, index, outcome)?,
+            Some(Memory::Key(slot)) => {
+                let slot = if FailPoint::UncountedReplies.is_on() {
+                    slot
+                } else {
+                    slot.within(self.room()?)
+                };
+                let View { progress, limits, .. } = &mut self.view;
+                self.sessions.remember(&mut self.txn, progress, limits, slot, index, outcome)?
+            }
+        };
+        if is_kept {
             return Ok(reply);
         }
-        txn.roll_back();
+        self.txn.roll_back();
         let is_small = reply.outcome.len() <= SMALL_REPLY_BYTES;
         let refusal = if is_small { Refusal::KeysFull } else { Refusal::ReplyTooLarge };
         Ok(Reply::refused(refusal, self.budget.map(|_| "a member's disk is full".into())))

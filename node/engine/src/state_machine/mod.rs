@@ -30,6 +30,7 @@
 //! | `history` | activations and refusals of modules, and the desired states that were decided |
 //! | `quota` | how much a module's state holds, and may hold |
 //! | `sessions` | exactly once |
+//! | `sequences` | exactly once and in order, for a day |
 //! | `alarms` | calls that modules have scheduled, and migrations in steps |
 //! | `edits` | rows that operators put and remove |
 //! | `effects` | requests to targets outside, and their answers |
@@ -75,6 +76,7 @@ mod replay;
 mod rows;
 mod scouts;
 pub(crate) mod sdk_rows;
+mod sequences;
 mod sessions;
 mod settings;
 mod snapshot;
@@ -96,6 +98,7 @@ pub use machine::{Options, StateMachine, load_membership};
 pub use modules::{ActiveModule, Registry};
 pub use progress::Progress;
 pub use query::{QueryError, ReadSet, Reader, View};
+pub use sequences::{Place, SequenceKey};
 pub use sessions::{key_in_stream, quoted_key_ms};
 pub use settings::clamp;
 pub use snapshot::{

@@ -64,6 +64,9 @@ pub struct Progress {
     /// The ids of the last streams without a key in which a command has failed, oldest first.
     #[prost(fixed64, repeated, tag = "14")]
     pub(super) failed_streams: Vec<u64>,
+    /// The number of [sequences](super::sequences).
+    #[prost(uint64, tag = "15")]
+    pub sequences: u64,
 }
 
 /// The last leader that has logged an entry with a time.

@@ -118,6 +118,8 @@ pub(super) struct Attempt<'a> {
 pub(super) enum Verdict {
     /// It was not seen before: run it, then remember it here.
     New(Slot),
+    /// It is the next command of its [sequence](super::sequences): run it.
+    InTurn(Box<super::sequences::Turn>),
     /// It ran, with this outcome.
     Replay(pb::Session),
     /// It ran at this index and wrote nothing, and its reply was not kept: run it again, but it

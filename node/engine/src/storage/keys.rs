@@ -87,6 +87,24 @@ pub enum Key<'a> {
         /// From 0.
         number: u32,
     },
+    /// The next number of a sequence of commands, and its last replies.
+    Sequence {
+        /// A hash of its caller.
+        owner: [u8; 16],
+        /// As its client has chosen it.
+        id: [u8; 16],
+    },
+    /// How many sequences a caller has.
+    SequenceCount([u8; 16]),
+    /// The order in which sequences are forgotten.
+    SequenceEnd {
+        /// Log time.
+        until_ms: u64,
+        /// As in [`Key::Sequence`].
+        owner: [u8; 16],
+        /// The same.
+        id: [u8; 16],
+    },
     /// The counts of the effects of a target.
     Outbox(&'a str),
     /// One of them.
@@ -136,6 +154,9 @@ mod space {
     pub(super) const OPAQUE_SESSION: u8 = 0x21;
     pub(super) const OPAQUE_TIME: u8 = 0x22;
     pub(super) const SESSION_PACK: u8 = 0x23;
+    pub(super) const SEQUENCE: u8 = 0x24;
+    pub(super) const SEQUENCE_COUNT: u8 = 0x25;
+    pub(super) const SEQUENCE_END: u8 = 0x26;
     pub(super) const OUTBOX: u8 = 0x30;
     pub(super) const EFFECT: u8 = 0x31;
     pub(super) const WITHDRAWABLE: u8 = 0x32;
@@ -181,6 +202,11 @@ impl<'a> Key<'a> {
             }
             Self::SessionPack { period_ms, number } => {
                 join(space::SESSION_PACK, &[&period_ms.to_be_bytes(), &number.to_be_bytes()])
+            }
+            Self::Sequence { owner, id } => join(space::SEQUENCE, &[&owner, &id]),
+            Self::SequenceCount(owner) => join(space::SEQUENCE_COUNT, &[&owner]),
+            Self::SequenceEnd { until_ms, owner, id } => {
+                join(space::SEQUENCE_END, &[&until_ms.to_be_bytes(), &owner, &id])
             }
             Self::Outbox(target) => join(space::OUTBOX, &[target.as_bytes()]),
             Self::Effect { target, state, number } => join(
@@ -249,6 +275,17 @@ impl<'a> Key<'a> {
                 let (period, number) = rest.split_first_chunk()?;
                 let number = u32::from_be_bytes(number.try_into().ok()?);
                 Some(Self::SessionPack { period_ms: u64::from_be_bytes(*period), number })
+            }
+            space::SEQUENCE => {
+                let (&owner, id) = rest.split_first_chunk()?;
+                Some(Self::Sequence { owner, id: id.try_into().ok()? })
+            }
+            space::SEQUENCE_COUNT => rest.try_into().ok().map(Self::SequenceCount),
+            space::SEQUENCE_END => {
+                let (until, rest) = rest.split_first_chunk()?;
+                let (&owner, id) = rest.split_first_chunk()?;
+                let until_ms = u64::from_be_bytes(*until);
+                Some(Self::SequenceEnd { until_ms, owner, id: id.try_into().ok()? })
             }
             space::OUTBOX => text(rest).map(Self::Outbox),
             space::EFFECT => {
@@ -361,6 +398,11 @@ pub fn session_packs_before(time_ms: u64) -> (Vec<u8>, Vec<u8>) {
     (vec![space::SESSION_PACK], join(space::SESSION_PACK, &[&time_ms.to_be_bytes()]))
 }
 
+/// Where the ends of sequences before `time_ms` lie: start and end (not included).
+pub fn sequence_ends_before(time_ms: u64) -> (Vec<u8>, Vec<u8>) {
+    (vec![space::SEQUENCE_END], join(space::SEQUENCE_END, &[&time_ms.to_be_bytes()]))
+}
+
 /// The smallest key above every key that starts with `prefix`; `None` if there is no such key.
 pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
@@ -436,6 +478,9 @@ mod tests {
                 Key::TimedSession { id, module: &module, method: &method },
                 Key::OpaqueSession { module: &module, method: &method, key: &key },
                 Key::OpaqueTime { time_ms, index },
+                Key::Sequence { owner: id, id },
+                Key::SequenceCount(id),
+                Key::SequenceEnd { until_ms: time_ms, owner: id, id },
                 Key::State { module: &module, key: &key },
             ] {
                 let bytes = original.encode();

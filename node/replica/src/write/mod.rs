@@ -6,6 +6,7 @@ mod limits;
 mod messages;
 mod pipeline;
 mod rates;
+mod sequences;
 mod time;
 mod turns;
 
@@ -24,7 +25,7 @@ use balsa_engine::command::{
 };
 use balsa_engine::marks::Mark;
 use balsa_engine::measure::Stopwatch;
-use balsa_engine::state_machine::quoted_key_ms;
+use balsa_engine::state_machine::{SequenceKey, quoted_key_ms};
 use balsa_protocol::FIRST_SENT_HEADER;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::NodeId;
@@ -218,6 +219,9 @@ impl Writes {
     pub(crate) async fn run_command(&self, command: Execute) -> Result<Executed> {
         self.accepts(command.key.as_deref())?;
         self.check_first_sent(command.received_ms)?;
+        if let Some(key) = command.key.as_deref().and_then(SequenceKey::parse) {
+            Box::pin(self.wait_for_turn(key, &command)).await?;
+        }
         let (mut command, begun) = (self.receive(command), Instant::now());
         let deadline = command.deadline.unwrap_or(begun + COMMAND_TIMEOUT);
         let mut last = ServiceError::NoLeader;

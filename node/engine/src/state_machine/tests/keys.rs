@@ -149,6 +149,7 @@ impl Cluster {
             .check(&mut self.txn, &mut self.progress, &self.limits, &attempt)
             .unwrap()
         {
+            Verdict::InTurn(_) => unreachable!("no key here has a sequence"),
             Verdict::New(slot) => {
                 let (txn, outcome) =
                     (&mut self.txn, pb::Outcome::from(&Outcome::Refused(Refusal::NotACommand)));

@@ -27,6 +27,7 @@ mod rollback;
 mod rows;
 mod scouts;
 mod scripts;
+mod sequences;
 mod situation;
 mod skipped;
 mod snapshot;

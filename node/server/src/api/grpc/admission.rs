@@ -142,7 +142,12 @@ impl<B: Backend> Admitted<'_, B> {
 
     /// The command, with its request.
     pub(super) async fn command(&mut self) -> Result<Execute, Status> {
-        let (key, request) = (message::key(&self.headers)?, self.request().await?);
+        // A command that waits would hold up its sequence.
+        let key = match self.record.route.options.wait()? {
+            Some(_) => message::key(&self.headers)?,
+            None => message::key_of_one(&self.headers)?,
+        };
+        let request = self.request().await?;
         Ok(Execute {
             canonical_hash: match key {
                 Some(_) => canonical::hash(&self.record.route, &request).await,

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use balsa_engine::state_machine::SequenceKey;
 use balsa_protocol::Reason;
 use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::{IDEMPOTENCY_KEY_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -93,6 +94,14 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<String>, Status> {
     let message =
         format!("idempotency-key is not 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes of visible ASCII");
     Err(failure(Reason::KeyInvalid, &message))
+}
+
+/// The same for a single command, whose key can also belong to a sequence.
+pub(crate) fn key_of_one(headers: &HeaderMap) -> Result<Option<String>, Status> {
+    match once(headers, "idempotency-key", Reason::KeyInvalid)? {
+        Some(text) if SequenceKey::parse(text).is_some() => Ok(Some(text.to_owned())),
+        _ => key(headers),
+    }
 }
 
 /// When the client first sent the call's idempotency key; 0 if it does not tell.

@@ -194,6 +194,7 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         // expired since.
         Refusal::OutOfTurn | Refusal::LacksMetadata => Reason::NotReady,
         Refusal::KeyForgotten => Reason::KeyForgotten,
+        Refusal::SequenceForgotten => Reason::SequenceForgotten,
         Refusal::KeyReused => Reason::KeyReused,
         Refusal::KeysFull => Reason::KeysFull,
         Refusal::ReplyTooLarge => Reason::ReplyTooLarge,
@@ -307,6 +308,7 @@ mod tests {
             (Refusal::CalleeNotAllowed, Code::FailedPrecondition, Reason::CalleeNotAllowed),
             (Refusal::TargetNotAllowed, Code::FailedPrecondition, Reason::TargetNotAllowed),
             (Refusal::OutboxFull, Code::ResourceExhausted, Reason::OutboxFull),
+            (Refusal::SequenceForgotten, Code::FailedPrecondition, Reason::SequenceForgotten),
             (Refusal::Overdue, Code::FailedPrecondition, Reason::KeyForgotten),
         ];
         for refusal in Refusal::all() {

@@ -1,0 +1,277 @@
+//! Exactly once and in order, for clients that may be away for longer than the window of keys. This
+//! follows section 6.3 of the dissertation on Raft.
+//!
+//! A client opens a sequence, and numbers its commands. The sequence's row has the next number, and
+//! the replies that the client has not confirmed. A command runs only if it has the next number.
+//! Every outcome of the module uses the number up, and no refusal does.
+//!
+//! **Confirming.** Each command names the first one for which its client still waits. Replies below
+//! that are dropped. Numbers below it that have not run are skipped, and can never run.
+//!
+//! **Forgetting.** A row is deleted a day after its last use, and never earlier. Commands name the
+//! index at which it was opened, so a sequence that is opened again is another one. A restore may
+//! have lost commands, so it ends all sequences.
+//!
+//! **Room.** Each sequence has its own room for replies. A reply that does not fit is kept like
+//! that of an opaque key, for the window. The number of sequences is limited, in all and for each
+//! caller.
+
+mod key;
+
+use std::ops::ControlFlow;
+
+use balsa_protocol::command as pb;
+use prost::Message;
+
+pub use self::key::{Place, SequenceKey};
+use super::rows::{corrupt, decode, load};
+use super::sessions::{Slot, Verdict};
+use super::{StateMachine, View};
+use crate::command::{Refusal, Reply};
+use crate::policy::Caller;
+use crate::storage::keys::{self, Key};
+use crate::wasm::HostFault;
+
+const HOUR_MS: u64 = 3_600_000;
+/// The end of a sequence is rounded up to an hour, so that its place in the order seldom changes.
+const KEPT_HOURS: u64 = 24;
+const SEQUENCES_MAX: u64 = 65_536;
+const OF_A_CALLER_MAX: u64 = 256;
+/// The log does not tell anonymous callers apart.
+const ANONYMOUS_MAX: u64 = SEQUENCES_MAX / 2;
+/// For the replies of one sequence.
+const REPLY_BYTES_MAX: usize = 16 << 10;
+/// Sequences are deleted at ticks, and at every so many entries.
+pub(super) const EXPIRY_EVERY: u64 = 64;
+
+/// A hash of a caller's name and issuer.
+type Owner = [u8; 16];
+const ANONYMOUS: Owner = [0; 16];
+
+#[derive(Clone, Message)]
+struct Row {
+    #[prost(uint64, tag = "1")]
+    opened: u64,
+    /// The number of the next command.
+    #[prost(uint64, tag = "2")]
+    next: u64,
+    /// The row is kept at least until then.
+    #[prost(uint64, tag = "3")]
+    until_ms: u64,
+    /// Those of the last commands before `next`.
+    #[prost(message, repeated, tag = "4")]
+    replies: Vec<pb::Session>,
+}
+
+/// A command that is to run, and its sequence as the command finds it.
+#[derive(Debug)]
+pub(super) struct Turn {
+    owner: Owner,
+    id: [u8; 16],
+    row: Row,
+    request_hash: [u8; 32],
+    /// For a reply that does not fit the row.
+    overflow: Option<Slot>,
+}
+
+impl View {
+    /// Whether the command with this key would be refused now, because an earlier one is missing.
+    pub fn awaits_turn(&self, caller: Caller<'_>, key: SequenceKey) -> Result<bool, HostFault> {
+        let Some(Place { number, first_open, .. }) = key.place else { return Ok(false) };
+        let row: Option<Row> =
+            load(&self.state, Key::Sequence { owner: owner(caller), id: key.id })?;
+        Ok(row.is_some_and(|row| number > row.next.max(first_open)))
+    }
+}
+
+impl StateMachine {
+    /// Opens a sequence, or keeps an open one for another day. The reply has its index.
+    pub(super) fn open_sequence(
+        &mut self,
+        index: u64,
+        caller: Caller<'_>,
+        id: [u8; 16],
+    ) -> Result<Reply, HostFault> {
+        let owner = owner(caller);
+        let row = match self.sequence(owner, id)? {
+            Some(row) if self.is_restored(&row) => {
+                Row { opened: index, until_ms: row.until_ms, ..Row::default() }
+            }
+            Some(row) => row,
+            None => {
+                let most = if owner == ANONYMOUS { ANONYMOUS_MAX } else { OF_A_CALLER_MAX };
+                let is_full = self.view.progress.sequences >= SEQUENCES_MAX
+                    || self.sequences_of(owner)? >= most
+                    || self.budget.is_some();
+                if is_full {
+                    let why = "there is no room for another sequence".to_owned();
+                    return Ok(Reply::refused(Refusal::KeysFull, Some(why)));
+                }
+                self.count_sequence(owner, 1)?;
+                Row { opened: index, ..Row::default() }
+            }
+        };
+        let reply = Reply { index: row.opened, replayed: row.opened != index, ..Reply::ok() };
+        self.store_sequence(owner, id, row);
+        Ok(reply)
+    }
+
+    /// Whether a command of a sequence is to run.
+    pub(super) fn check_turn(
+        &mut self,
+        module: &str,
+        call: &pb::Call,
+        id: [u8; 16],
+        place: Place,
+    ) -> Result<Verdict, HostFault> {
+        let Place { opened, number, first_open } = place;
+        let owner = owner(Caller { name: &call.caller, claims: &call.claims, metadata: "" });
+        let row = self.sequence(owner, id)?;
+        let Some(mut row) = row.filter(|row| row.opened == opened && !self.is_restored(row)) else {
+            return Ok(Verdict::Refused(Refusal::SequenceForgotten));
+        };
+        if number > row.next.max(first_open) {
+            return Ok(Verdict::Refused(Refusal::OutOfTurn));
+        }
+
+        let request_hash = request_hash(call);
+        let first_kept = row.next - row.replies.len() as u64;
+        // All attempts of the command have this key.
+        let key =
+            SequenceKey { id, place: Some(Place { first_open: number, ..place }) }.to_string();
+        if number < row.next {
+            let reply = number.checked_sub(first_kept).map(|at| &row.replies[at as usize]);
+            return Ok(match reply {
+                None => Verdict::Refused(Refusal::KeyForgotten),
+                Some(reply) if reply.request_hash != request_hash[..] => {
+                    Verdict::Refused(Refusal::KeyReused)
+                }
+                Some(reply) if reply.outcome.is_some() => Verdict::Replay(reply.clone()),
+                Some(_) => match self.check_plain_key(module, call, &key)? {
+                    replay @ Verdict::Replay(_) => replay,
+                    _ => Verdict::Refused(Refusal::KeyForgotten),
+                },
+            });
+        }
+
+        let confirmed = first_open.saturating_sub(first_kept).min(row.replies.len() as u64);
+        row.replies.drain(..confirmed as usize);
+        row.next = number;
+        let overflow = match self.check_plain_key(module, call, &key)? {
+            Verdict::New(slot) => Some(slot),
+            _ => None,
+        };
+        Ok(Verdict::InTurn(Box::new(Turn { owner, id, row, request_hash, overflow })))
+    }
+
+    /// Remembers that the command of `turn`, whose writes are still in the overlay, ran at `index`.
+    /// `false`, and nothing written, if a full disk has no room for that.
+    pub(super) fn take_turn(
+        &mut self,
+        turn: Turn,
+        index: u64,
+        outcome: pb::Outcome,
+    ) -> Result<bool, HostFault> {
+        let Turn { owner, id, mut row, request_hash, overflow } = turn;
+        let (room, request_hash) = (self.room()?, request_hash.to_vec().into());
+        let mut reply = pb::Session { request_hash, index, ..pb::Session::default() };
+        if !room.fits(reply.encoded_len() as u64) {
+            return Ok(false);
+        }
+
+        let bytes = reply.encoded_len() + outcome.encoded_len();
+        if row.encoded_len() + bytes <= REPLY_BYTES_MAX && room.fits(bytes as u64) {
+            reply.outcome = Some(outcome);
+        } else if let Some(slot) = overflow {
+            // If there is no room either, a retry learns only that the key is forgotten.
+            let View { progress, limits, .. } = &mut self.view;
+            self.sessions.remember(
+                &mut self.txn,
+                progress,
+                limits,
+                slot.within(room),
+                index,
+                outcome,
+            )?;
+        }
+        row.replies.push(reply);
+        row.next += 1;
+        self.store_sequence(owner, id, row);
+        Ok(true)
+    }
+
+    /// Deletes a bounded number of sequences that were not used for a day.
+    pub(super) fn expire_sequences(&mut self) -> Result<(), HostFault> {
+        if self.view.progress.sequences == 0 {
+            return Ok(());
+        }
+        // This time does not follow clocks that jump ahead.
+        let (start, end) = keys::sequence_ends_before(self.view.progress.forgotten_before_ms);
+        let mut expired = Vec::new();
+        self.txn.scan(&start, Some(&end), false, &mut |key, _| {
+            expired.push(key.to_vec());
+            if expired.len() < 256 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+
+        for key in expired {
+            let Some(Key::SequenceEnd { owner, id, .. }) = Key::decode(&key) else {
+                return Err(corrupt("the end of a sequence has a malformed key"));
+            };
+            self.txn.delete(Key::Sequence { owner, id }.encode());
+            self.count_sequence(owner, -1)?;
+            self.txn.delete(key);
+        }
+        Ok(())
+    }
+
+    fn is_restored(&self, row: &Row) -> bool {
+        self.view.gaps.last().is_some_and(|gap| row.opened < gap.end)
+    }
+
+    fn sequence(&self, owner: Owner, id: [u8; 16]) -> Result<Option<Row>, HostFault> {
+        self.txn.get(&Key::Sequence { owner, id }.encode())?.map(|row| decode(&row)).transpose()
+    }
+
+    fn store_sequence(&mut self, owner: Owner, id: [u8; 16], mut row: Row) {
+        let until_ms = (self.view.progress.time_ms / HOUR_MS + 1 + KEPT_HOURS) * HOUR_MS;
+        if until_ms != row.until_ms {
+            let end = |until_ms| Key::SequenceEnd { until_ms, owner, id }.encode();
+            if row.until_ms != 0 {
+                self.txn.delete(end(row.until_ms));
+            }
+            self.txn.put(end(until_ms), []);
+            row.until_ms = until_ms;
+        }
+        self.txn.put(Key::Sequence { owner, id }.encode(), row.encode_to_vec());
+    }
+
+    fn sequences_of(&self, owner: Owner) -> Result<u64, HostFault> {
+        decode(&self.txn.get(&Key::SequenceCount(owner).encode())?.unwrap_or_default())
+    }
+
+    fn count_sequence(&mut self, owner: Owner, change: i64) -> Result<(), HostFault> {
+        let changed = |count: u64| {
+            count.checked_add_signed(change).ok_or_else(|| corrupt("a sequence is not counted"))
+        };
+        self.view.progress.sequences = changed(self.view.progress.sequences)?;
+        match changed(self.sequences_of(owner)?)? {
+            0 => self.txn.delete(Key::SequenceCount(owner).encode()),
+            count => self.txn.put(Key::SequenceCount(owner).encode(), count.encode_to_vec()),
+        }
+        Ok(())
+    }
+}
+
+/// Two issuers can have the same subject.
+fn owner(caller: Caller<'_>) -> Owner {
+    if caller.name.is_empty() {
+        return ANONYMOUS;
+    }
+    let name = blake3::hash(caller.name.as_bytes());
+    let hash = blake3::keyed_hash(name.as_bytes(), caller.issuer().unwrap_or_default().as_bytes());
+    *hash.as_bytes().first_chunk().expect("a hash has 32 bytes")
+}
+
+fn request_hash(call: &pb::Call) -> [u8; 32] {
+    blake3::keyed_hash(blake3::hash(call.method.as_bytes()).as_bytes(), &call.request).into()
+}
