@@ -14,6 +14,7 @@ import { LiveQueries } from "./live.ts";
 import { type Reducer, mirror } from "./mirror.ts";
 import { Nodes, pathOf } from "./nodes.ts";
 import type { ClusterOptions } from "./options.ts";
+import { Outbox } from "./outbox.ts";
 import { type LivePages, pages } from "./pages.ts";
 import type { Live } from "./store.ts";
 import { Task } from "./task.ts";
@@ -24,6 +25,9 @@ import { newKey } from "./unary.ts";
 export interface Cluster extends Transport {
   /** An `idempotency-key` with the cluster's time, to store before its command is sent. */
   newKey(options?: Pick<CallOptions, "signal" | "timeoutMs">): Promise<string>;
+
+  /** With `reliable`, how many commands are not confirmed. `error` is why they have to wait. */
+  readonly pending: Live<number>;
 
   /** The result of a query, kept up to date. All results are from one state of the cluster. */
   live<I extends DescMessage, O extends DescMessage>(
@@ -62,12 +66,14 @@ export interface Cluster extends Transport {
 export function cluster(urls: string | readonly string[], options: ClusterOptions = {}): Cluster {
   const nodes = new Nodes(typeof urls === "string" ? [urls] : urls, options);
   const queries = new LiveQueries(nodes);
+  const outbox = new Outbox(nodes);
   const live: Cluster["live"] = (method, request) => {
     const body = toBinary(inputOf(method), create(method.input, request));
     return queries.live(pathOf(method), body, (bytes) => fromBinary(method.output, bytes));
   };
   return {
-    ...transport(nodes, queries),
+    ...transport(nodes, queries, outbox),
+    pending: outbox.pending,
     newKey({ signal, timeoutMs } = {}) {
       return newKey(nodes, { signal, timeoutMs: limitOf(timeoutMs) });
     },

@@ -67,6 +67,13 @@ export class LiveQueries {
     return command;
   }
 
+  /** The command may apply from now on. */
+  sent(command: Pending): void {
+    if (command.isSent) return;
+    command.isSent = true;
+    if (this.#pending.has(command)) for (const query of this.#wanted()) query.noteSent(command);
+  }
+
   succeeded(command: Pending, headers: Headers): void {
     this.#answered(headers);
     if (!this.#pending.has(command)) return;
@@ -185,7 +192,7 @@ export class LiveQueries {
     while (!signal.aborted) {
       let isBegun = false;
       try {
-        const call = { signal, onFailure: setStale };
+        const call = { signal, onFailure: () => setStale() };
         const { attempt, messages, mayLag, queries } = await this.#nodes.retry(call, this.#watch);
         isBegun = true;
         for await (const message of messages) {

@@ -14,11 +14,13 @@ const GATEWAY_ERRORS = [502, 503, 504];
 
 export interface Call extends Pick<CallOptions, "signal" | "timeoutMs" | "headers"> {
   /** Hears of each failed attempt. */
-  onFailure?: () => void;
+  onFailure?: (error?: ConnectError) => void;
   /** Replaces that of the cluster. */
   token?: ClusterOptions["token"];
   /** Nothing is sent before this. */
   after?: Promise<void>;
+  /** Each attempt waits for this. The call's time begins with the first one. */
+  gate?: () => Promise<void>;
 }
 
 export class Nodes {
@@ -68,7 +70,8 @@ export class Nodes {
     const headers = new Headers(this.options.headers);
     new Headers(call.headers).forEach((value, name) => headers.set(name, value));
     const token = headers.has("authorization") ? undefined : (call.token ?? this.options.token);
-    const task = this.own(new Task(call.signal)).limit(call.timeoutMs ?? this.timeoutMs);
+    const timeoutMs = call.timeoutMs ?? this.timeoutMs;
+    const task = this.own(new Task(call.signal)).limit(call.gate ? Infinity : timeoutMs);
     let attemptMs = this.#attemptMs;
     let isRefused = false;
     let last: ConnectError | undefined;
@@ -77,7 +80,14 @@ export class Nodes {
         // The first token tells who the user is, so it cannot wait.
         await task.wait(Promise.all([token && tokenOf(token, false), call.after]));
       }
+      // Here too. If this fails, so do the attempts.
+      if (call.gate && token && !task.signal.aborted) tokenOf(token, false).catch(() => {});
       for (let failures = 0; !task.signal.aborted; failures++) {
+        if (call.gate) {
+          await task.wait(call.gate()).catch(() => {});
+          if (task.signal.aborted) break;
+          if (failures === 0) task.limit(timeoutMs);
+        }
         const attempt = this.own(new Attempt(call.signal, this.current, headers, this.#fetch));
         try {
           const bearer = await task.wait(token && tokenOf(token, isRefused));
@@ -93,11 +103,12 @@ export class Nodes {
           }
           last = ConnectError.from(error);
         }
-        call.onFailure?.();
+        call.onFailure?.(last);
         isRefused = Boolean(token) && !isRefused && isTokenRefused(last);
         if (isRefused) continue;
         if (adviceOf(last) === "never") throw last;
-        if (attempt.wasSilent) attemptMs *= 2;
+        // Without a time limit, one attempt on a dead connection could otherwise take hours.
+        if (attempt.wasSilent && !(call.gate && attemptMs >= 8 * this.#attemptMs)) attemptMs *= 2;
         // A caller that exceeds its rate is not to try its luck elsewhere.
         if (!last.metadata.has("retry-after")) this.leave(attempt.node);
         const pushbackMs = Number(last.metadata.get("grpc-retry-pushback-ms")) || 0;

@@ -9,7 +9,7 @@ import {
 import { base64Encode } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { areSame } from "./query.ts";
-import { type Live, type Snapshot, Store } from "./store.ts";
+import { type Live, type Snapshot, Store, eager } from "./store.ts";
 
 /** A list that grows by itself drops pages beyond these, and so leaves room for other queries. */
 const GROWN_MAX = 64;
@@ -81,7 +81,8 @@ class Pages<T extends object> implements LivePages<T> {
     for (const page of this.#pages) page.stop?.();
     this.#pages = pages;
     for (const page of pages) {
-      page.stop = this.#store.isUsed ? page.live.subscribe(() => this.#review()) : undefined;
+      const review = eager(() => this.#review());
+      page.stop = this.#store.isUsed ? page.live.subscribe(review) : undefined;
     }
     this.#store.setStale();
   }

@@ -30,8 +30,8 @@ export interface Pending {
 interface Result {
   snapshot: Snapshot<unknown>;
   position?: Position;
-  /** Whether its stream has not failed since. */
-  isCurrent: boolean;
+  /** Counts the results of its query. */
+  number: number;
 }
 
 /** Whether a response shows a command. The first one of a stream is linearizable. */
@@ -47,7 +47,11 @@ export class Query {
   /** That of the newest result. */
   digest = "";
   readonly #decode: (response: Uint8Array) => unknown;
-  #newest: Result = { snapshot: LOADING, isCurrent: false };
+  #newest: Result = { snapshot: LOADING, number: 0 };
+  /** The results up to this number are from a stream that has failed since. */
+  #staleUpTo = 0;
+  /** For each command, the newest result when it was sent, which cannot show it. */
+  readonly #before = new WeakMap<Pending, Result>();
   /** The result that is shown, the changes on it, and what they make of it. */
   #base = this.#newest;
   #changes: Change[] = [];
@@ -61,14 +65,17 @@ export class Query {
 
   receive(position: Position, update: Update | undefined): void {
     const snapshot = update ? this.#snapshotOf(update) : this.#newest.snapshot;
-    this.#newest = { snapshot, position, isCurrent: true };
+    this.#newest = { snapshot, position, number: this.#newest.number + 1 };
     if (update) this.digest = update.digest ?? "";
   }
 
   setStale(error?: ConnectError): void {
-    this.#newest.isCurrent = false;
-    this.#base.isCurrent = false;
+    this.#staleUpTo = this.#newest.number;
     this.store.setStale(error);
+  }
+
+  noteSent(command: Pending): void {
+    this.#before.set(command, this.#newest);
   }
 
   shows(answer: Position | undefined): boolean {
@@ -79,8 +86,13 @@ export class Query {
     const own = ({ changes }: Pending) => changes.filter(({ method }) => method === this.method);
     const before = this.#base.snapshot;
     // A result can overtake its command's answer. With the change, it would show that twice.
-    const isInDoubt = commands.some((it) => it.isSent && !it.answer && own(it).length > 0);
-    if (!isInDoubt || !this.#newest.snapshot.data) this.#base = this.#newest;
+    let safe = this.#newest;
+    for (const it of commands.filter((it) => it.isSent && !it.answer && own(it).length > 0)) {
+      const result = this.#before.get(it) ?? this.#base;
+      if (result.number < safe.number) safe = result;
+    }
+    if (!this.#newest.snapshot.data) this.#base = this.#newest;
+    else if (safe.number > this.#base.number) this.#base = safe;
     const changes = commands.filter(({ answer }) => !this.shows(answer)).flatMap(own);
     if (this.#base.snapshot !== before || !areSame(changes, this.#changes)) {
       this.#changes = changes;
@@ -88,7 +100,7 @@ export class Query {
     }
 
     const { snapshot } = this.store;
-    if (!this.#base.isCurrent) {
+    if (this.#base.number <= this.#staleUpTo) {
       const { data } = this.#shown;
       if (snapshot.data && snapshot.data !== data) this.store.set({ ...snapshot, data });
     } else if (snapshot !== this.#shown) {

@@ -9,12 +9,13 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { base64Encode } from "@bufbuild/protobuf/wire";
-import { createContext, useContext, useMemo, useSyncExternalStore } from "react";
+import type { ConnectError } from "@connectrpc/connect";
+import { createContext, useCallback, useContext, useMemo, useSyncExternalStore } from "react";
 import type { Cluster } from "./cluster.ts";
 import type { LivePages } from "./pages.ts";
-import { LOADING, type Live, type Snapshot } from "./store.ts";
+import { LOADING, type Live, type Snapshot, eager } from "./store.ts";
 
-/** Provides the cluster for `useLive` and `usePages`. */
+/** Provides the cluster for the hooks. */
 export const ClusterContext = createContext<Cluster | undefined>(undefined);
 
 const SKIPPED: Live<never> & LivePages<never> = {
@@ -34,7 +35,7 @@ export function useLive<I extends DescMessage, O extends DescMessage>(
     () => (request ? cluster.live(method, request) : SKIPPED),
     [cluster, method, bytesOf(method.input, request)],
   );
-  return useSyncExternalStore(live.subscribe, live.get, SKIPPED.get);
+  return useSnapshot(live);
 }
 
 /** Like `useLive`, with a response for each page of a list. Another request begins a new list. */
@@ -47,8 +48,20 @@ export function usePages<I extends DescMessage, O extends DescMessage>(
     () => (request ? cluster.pages(method, request) : SKIPPED),
     [cluster, method, bytesOf(method.input, request)],
   );
-  const snapshot = useSyncExternalStore(pages.subscribe, pages.get, SKIPPED.get);
+  const snapshot = useSnapshot(pages);
   return { ...snapshot, hasMore: pages.hasMore(), loadMore: pages.loadMore };
+}
+
+/** With `reliable`, how many commands are not confirmed, and why they have to wait. */
+export function usePending(): { count: number; error: ConnectError | undefined } {
+  const { pending } = useCluster("usePending");
+  const { data = 0, error } = useSnapshot(pending);
+  return { count: data, error };
+}
+
+function useSnapshot<T>(live: Live<T>): Snapshot<T> {
+  const subscribe = useCallback((listener: () => void) => live.subscribe(eager(listener)), [live]);
+  return useSyncExternalStore(subscribe, live.get, SKIPPED.get);
 }
 
 function useCluster(hook: string): Cluster {

@@ -27,6 +27,33 @@ function isDenial(error: ConnectError | undefined): boolean {
   return ["NOT_ALLOWED", "LOGIN_REQUIRED", "UNAUTHENTICATED"].includes(reason);
 }
 
+const eagerListeners = new WeakSet<object>();
+/** The eager listeners of all stores that have a change to hear of. */
+const due = new Set<() => void>();
+let isNotifying = false;
+
+/** Lets a listener hear of an optimistic update before its command's call returns. */
+export function eager<T extends object>(listener: T): T {
+  eagerListeners.add(listener);
+  return listener;
+}
+
+/** Calls the eager listeners now instead of later, also those that they make due. */
+export function notifyNow(): void {
+  if (isNotifying) return;
+  isNotifying = true;
+  for (const notify of due) {
+    try {
+      notify();
+    } catch (error) {
+      queueMicrotask(() => {
+        throw error;
+      });
+    }
+  }
+  isNotifying = false;
+}
+
 export class Store<T> {
   snapshot: Snapshot<T> = LOADING;
   readonly #listeners = new Set<() => void>();
@@ -39,8 +66,10 @@ export class Store<T> {
   listen(listener: (snapshot: Snapshot<T>) => void, onEnd: () => void): () => void {
     let seen: Snapshot<T> = LOADING;
     const notify = () => {
+      due.delete(notify);
       if (this.#listeners.has(notify) && seen !== this.snapshot) listener((seen = this.snapshot));
     };
+    if (eagerListeners.has(listener)) eager(notify);
     this.#listeners.add(notify);
     queueMicrotask(notify);
     return () => {
@@ -51,7 +80,10 @@ export class Store<T> {
   /** Listeners run later: they see all stores in one state, and their errors break no stream. */
   set(snapshot: Snapshot<T>): void {
     this.snapshot = snapshot;
-    for (const notify of this.#listeners) queueMicrotask(notify);
+    for (const notify of this.#listeners) {
+      if (eagerListeners.has(notify)) due.add(notify);
+      queueMicrotask(notify);
+    }
   }
 
   setStale(error = this.snapshot.error): void {

@@ -2,17 +2,34 @@
 
 import { base64Decode } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError } from "@connectrpc/connect";
+import { linkError } from "./errors.ts";
 import type { ClusterOptions } from "./options.ts";
 
 type Provider = NonNullable<ClusterOptions["token"]>;
+
+const retriedErrors = new WeakSet<ConnectError>();
 
 export async function tokenOf(token: Provider, isRefused: boolean): Promise<string | undefined> {
   try {
     return await token(isRefused);
   } catch (cause) {
+    if (cause instanceof ConnectError && retriedErrors.has(cause)) throw cause;
     const message = `cannot get a token: ${ConnectError.from(cause).rawMessage}`;
     throw new ConnectError(message, Code.Unauthenticated, undefined, undefined, cause);
   }
+}
+
+/** A provider whose errors end no call. It may need the network, or a user who signs in again. */
+export function retried(token: Provider): Provider {
+  return async (isRefused) => {
+    try {
+      return await token(isRefused);
+    } catch (cause) {
+      const error = linkError(`cannot get a token: ${ConnectError.from(cause).rawMessage}`, "safe");
+      retriedErrors.add(error);
+      throw error;
+    }
+  };
 }
 
 /** Keeps to the user of the first token, even if the provider goes on to the next one. */

@@ -15,13 +15,15 @@ import type { LiveQueries } from "./live.ts";
 import { type Nodes, pathOf } from "./nodes.ts";
 import { type Change, changesOf } from "./optimistic.ts";
 import { Order, waits } from "./order.ts";
+import type { Outbox } from "./outbox.ts";
+import { notifyNow } from "./store.ts";
 import { open } from "./stream.ts";
 import { Task } from "./task.ts";
 import { type Unary, command, query } from "./unary.ts";
 
 const TRAILER = "trailer-";
 
-export function transport(nodes: Nodes, queries: LiveQueries): Transport {
+export function transport(nodes: Nodes, queries: LiveQueries, outbox: Outbox): Transport {
   const json = { registry: nodes.options.registry, ignoreUnknownFields: true };
   const order = new Order();
 
@@ -31,11 +33,15 @@ export function transport(nodes: Nodes, queries: LiveQueries): Transport {
       const message = `${method.name} waits, so it cannot have an optimistic update`;
       throw new ConnectError(message, Code.InvalidArgument);
     }
-    const turn = nodes.options.ordered && !waits(method) ? order.join() : undefined;
+    const isReliable = nodes.options.reliable && !waits(method);
+    const turn = nodes.options.ordered && !isReliable && !waits(method) ? order.join() : undefined;
     const pending = queries.expect(changes);
-    const onSend = () => (pending.isSent = true);
+    const sent = { ...call, after: turn?.begun, onSend: () => queries.sent(pending) };
     try {
-      const reply = await command(nodes, { ...call, after: turn?.begun, onSend });
+      const answer = isReliable ? outbox.send(sent) : command(nodes, sent);
+      // React puts a field's old text back after its event, and with that moves the caret.
+      if (changes.length > 0) notifyNow();
+      const reply = await answer;
       queries.succeeded(pending, reply.headers);
       turn?.end(false);
       return reply;

@@ -6,7 +6,7 @@ import type { Attempt } from "./attempt.ts";
 import { Stopwatch, hasTime } from "./clock.ts";
 import { OutcomeUnknownError, adviceOf, linkError, reasonOf } from "./errors.ts";
 import type { Call, Nodes } from "./nodes.ts";
-import { ofOneUser } from "./tokens.ts";
+import { ofOneUser, retried } from "./tokens.ts";
 
 /** Nodes remember a key for two minutes, and refuse it later. */
 const RETRY_MS_MAX = 90_000;
@@ -30,28 +30,35 @@ export async function query<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>> 
   return { headers, message: call.decode(body) };
 }
 
-export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>> {
-  const age = new Stopwatch();
+/** Chooses the keys of a command. `isInDoubt`: an earlier attempt may have been applied. */
+export interface Keys {
+  next: (attempt: Attempt, isInDoubt: boolean) => Promise<string>;
+  /** Returns the error that counts for a failed attempt. */
+  refused?: (error: ConnectError, isInDoubt: boolean) => ConnectError;
+}
+
+export async function command<T>(nodes: Nodes, call: Unary<T>, own?: Keys): Promise<Reply<T>> {
   const givenKey = new Headers(call.headers).get("idempotency-key");
-  if (givenKey !== null && !hasTime(givenKey)) {
+  if (givenKey !== null && !hasTime(givenKey) && !givenKey.startsWith("sequence ")) {
     const why = `the idempotency-key ${JSON.stringify(givenKey)} is not a UUIDv7`;
     const advice = "so a late retry would run again; take one from newKey() of the cluster";
     throw new ConnectError(`${why}, ${advice}`, Code.InvalidArgument);
   }
-  let first: { key: string; age: Stopwatch } | undefined;
+  const keys = own ?? oneKey(nodes, call.path, givenKey);
+  let key = givenKey;
+  // The time before a gate does not count.
+  let age = call.gate ? undefined : new Stopwatch();
   // Whether an attempt may have been applied. A later refusal says nothing about that.
   let isInDoubt = false;
   // The same for an earlier call with the caller's key, also one of another process.
   let mayBeRepeated = givenKey !== null;
 
   async function send(attempt: Attempt) {
-    if (!first) await readClock(nodes, attempt, call.path);
-    first ??= { key: givenKey ?? nodes.clock.newKey(), age: new Stopwatch() };
-    const leftMs = RETRY_MS_MAX - first.age.ms;
-    if (leftMs <= 0) throw new ConnectError("it is too late for a retry", Code.DeadlineExceeded);
-    // The last attempt can take all the time that the call has.
-    attempt.allow(attempt.allowedMs < leftMs ? attempt.allowedMs : Infinity);
-    attempt.headers.set("idempotency-key", first.key);
+    age ??= new Stopwatch();
+    key = await keys.next(attempt, isInDoubt);
+    // Finding the key may have taken a request.
+    attempt.allow(attempt.allowedMs);
+    attempt.headers.set("idempotency-key", key);
     const wasInDoubt = isInDoubt;
     isInDoubt = true;
     call.onSend?.();
@@ -72,19 +79,36 @@ export async function command<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>
         nodes.clock.forget();
         nodes.leave(attempt.node);
       }
-      throw error;
+      throw keys.refused?.(error, isInDoubt) ?? error;
     }
   }
 
   try {
-    const token = nodes.options.token && ofOneUser(nodes.options.token, nodes.options.ordered);
+    const { token: provider, ordered, reliable } = nodes.options;
+    const token =
+      provider && ofOneUser(call.gate ? retried(provider) : provider, ordered || reliable);
     const { headers, body } = await nodes.retry({ ...call, token }, send);
     return { headers, message: call.decode(body) };
   } catch (error) {
-    const key = first?.key ?? givenKey;
     if (!key || !(isInDoubt || mayBeRepeated)) throw error;
     throw new OutcomeUnknownError(key, ConnectError.from(error));
   }
+}
+
+/** One UUIDv7 for all attempts, which end before nodes forget it. */
+function oneKey(nodes: Nodes, path: string, givenKey: string | null): Keys {
+  let first: { key: string; age: Stopwatch } | undefined;
+  return {
+    async next(attempt) {
+      if (!first) await readClock(nodes, attempt, path);
+      first ??= { key: givenKey ?? nodes.clock.newKey(), age: new Stopwatch() };
+      const leftMs = RETRY_MS_MAX - first.age.ms;
+      if (leftMs <= 0) throw new ConnectError("it is too late for a retry", Code.DeadlineExceeded);
+      // The last attempt can take all the time that the call has.
+      if (attempt.allowedMs >= leftMs) attempt.allow(Infinity);
+      return first.key;
+    },
+  };
 }
 
 export function newKey(nodes: Nodes, call: Call): Promise<string> {
@@ -95,7 +119,7 @@ export function newKey(nodes: Nodes, call: Call): Promise<string> {
   });
 }
 
-async function readClock(nodes: Nodes, attempt: Attempt, path: string): Promise<void> {
+export async function readClock(nodes: Nodes, attempt: Attempt, path: string): Promise<void> {
   if (nodes.clock.isRead) return;
   // This runs nothing and needs no right. Any answer has the time.
   const response = await attempt.request(path, { method: "OPTIONS" });

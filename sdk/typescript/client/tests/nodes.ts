@@ -56,11 +56,11 @@ export class Nodes {
   }
 
   /** Starts or thaws each node that does not run, and waits until all are ready. */
-  async start(): Promise<void> {
+  async start(variables: Record<string, string> = {}): Promise<void> {
     for (const at of this.urls.keys()) {
       if (this.#processes.get(at)?.kill("SIGCONT")) continue;
       const args = ["serve", "--config", "balsa.toml", "--name", `balsa-${at}`];
-      const env = { BALSA_TEST_COMPILED: process.env.BALSA_TEST_COMPILED };
+      const env = { BALSA_TEST_COMPILED: process.env.BALSA_TEST_COMPILED, ...variables };
       const node = spawn(process.env.BALSA_BINARY!, args, { cwd: this.dir, env });
       for (const out of [node.stdout, node.stderr]) out.on("data", (text) => (this.#log += text));
       await once(node, "spawn");

@@ -69,6 +69,26 @@ describe.skipIf(lacksBrowser)("in a browser", () => {
     await shows(page, "[#6#5#4#3#2#1]");
   });
 
+  test("a field that saves itself keeps its caret, and its text while offline", async () => {
+    const { totals } = user(nodes.urls);
+    await totals.add({ name: "field", amount: 99n });
+    const page = await open(browser, `http://127.0.0.1:${port}/?node=${nodes.urls[0]}&field`);
+    await page.press("textarea", "Home");
+    await page.keyboard.type("12");
+    await shows(page, "0 wait.");
+    await page.context().setOffline(true);
+    await page.keyboard.type("345");
+    expect(await page.inputValue("textarea")).toBe("1234599");
+    await shows(page, "3 wait, offline");
+
+    const asked = page.waitForEvent("dialog");
+    await page.evaluate("void setTimeout(() => location.reload())");
+    await (await asked).dismiss();
+    await page.context().setOffline(false);
+    await shows(page, "0 wait.");
+    expect(await totals.get({ name: "field" })).toMatchObject({ amount: 1234599n });
+  });
+
   test("six tabs with two streams each do not stop each other", async () => {
     const context = await browser.newContext();
     onTestFinished(() => context.close());
