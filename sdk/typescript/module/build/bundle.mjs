@@ -9,10 +9,13 @@ import { unescape } from "node:querystring";
 import { fileURLToPath } from "node:url";
 import { build, formatMessages } from "esbuild";
 import { asyncFunctions } from "./promises.mjs";
+import { sortsWithoutTies } from "./sorts.mjs";
 
 const ENTRY = "src/index.ts";
 const SDK = fileURLToPath(new URL("../src/", import.meta.url));
 const ZONES = `${SDK}time-zones.ts`;
+const HASH = `${SDK}globals/hash.ts`;
+const USE_HASH = 'For SHA-256, import { createHash } from "node:crypto"; @noble/hashes has others.';
 const NEWEST_EDITION = 3;
 
 /**
@@ -37,7 +40,8 @@ export async function bundle({ isStrict = false } = {}) {
   if (isStrict && promises.length > 0) {
     throw new Error((await formatMessages(promises, { kind: "error" })).join(""));
   }
-  const warnings = [...built.warnings, ...promises];
+  const sorts = (edition() ?? 1) < 3 ? files.filter(isOwnCode).flatMap(sortsWithoutTies) : [];
+  const warnings = [...built.warnings, ...promises, ...sorts];
   process.stderr.write((await formatMessages(warnings, { kind: "warning" })).join(""));
   const [code = "", map = ""] = [".js", ".map"].map(
     (end) => built.outputFiles.find(({ path }) => path.endsWith(end))?.text,
@@ -62,6 +66,19 @@ function edition() {
 }
 
 /**
+ * Gives the author's code `createHash`. A library that probes for Node.js must not find it.
+ * @type {import("esbuild").Plugin}
+ */
+const hashes = {
+  name: "hashes",
+  setup(build) {
+    build.onResolve({ filter: /^node:crypto$/ }, ({ kind, importer }) =>
+      kind === "import-statement" && isOwnCode(importer.replaceAll("\\", "/")) ? { path: HASH } : null,
+    );
+  },
+};
+
+/**
  * @param {string[]} imports
  * @returns {Promise<import("esbuild").BuildResult<{ metafile: true, write: false }>>}
  */
@@ -75,6 +92,7 @@ function link(imports) {
       "balsa-sdk/intl": `${SDK}globals/intl.ts`,
       "balsa-sdk/time-zones": ZONES,
     },
+    plugins: [hashes],
     bundle: true,
     format: "iife",
     // Libraries then choose their code that does without Node.js.
@@ -124,6 +142,9 @@ function expectUtf8(file) {
 function explain(message) {
   if (message.text.startsWith("Top-level await")) {
     return { ...message, text: "a module is synchronous, and cannot use `await`" };
+  }
+  if (/globals\/hash\.ts"|^Could not resolve "(node:)?crypto"/.test(message.text)) {
+    return { ...message, notes: [{ text: `A module cannot use the APIs of Node.js. ${USE_HASH}` }] };
   }
   const name = /^Could not resolve "([^.].*)"/.exec(message.text)?.[1];
   if (name === undefined) return message;

@@ -7,11 +7,28 @@ declare const __balsaEdition: number | null;
 
 /** The rules of which this call has warned. Each call begins with the memory of the build. */
 const warned = new Set<string>();
+const warnedInBuild = new Set<string>();
 
 export const declaredEdition = (): number | null => __balsaEdition;
 
 /** Whether the top-level code has ended, as the build notes. */
 export const isInCall = (): boolean => "__balsaLoaded" in globalThis;
+
+/** Whether built-in functions have the results of Node.js also where those of QuickJS differ. */
+export const isLikeNode = (): boolean => (__balsaEdition ?? 1) >= 3;
+
+function note(since: number, rule: string): string {
+  const setting = `balsa.edition in package.json is ${__balsaEdition ?? "not set"}`;
+  return `From edition ${since} on, ${rule}; ${setting}`;
+}
+
+/** Says what `isLikeNode` would change: once in the build, and once in each call. */
+export function warnOfChange(rule: string, advice = ""): void {
+  const said = isInCall() ? warned : warnedInBuild;
+  if (said.has(rule)) return;
+  said.add(rule);
+  console.warn(`${isInCall() ? "" : "warning: "}${note(3, rule + advice)}`);
+}
 
 /**
  * Reports that a call breaks a rule. From the edition `since` on, that ends the call. Before, it
@@ -22,11 +39,9 @@ export function enforce(since: number, rule: string, cause: () => Error): void {
   warned.add(rule);
 
   const error = cause();
-  const setting = `balsa.edition in package.json is ${__balsaEdition ?? "not set"}`;
-  const note = `. From edition ${since} on, ${rule}; ${setting}`;
   if ((__balsaEdition ?? 1) >= since) {
-    error.message += note;
+    error.message += `. ${note(since, rule)}`;
     __balsa.failCall(error);
   }
-  console.warn(`${String(error)}${note}`);
+  console.warn(`${String(error)}. ${note(since, rule)}`);
 }

@@ -5,8 +5,9 @@ import { absent } from "./globals/absent.ts";
 import { LogDate } from "./globals/clock.ts";
 import { structuredClone } from "./globals/clone.ts";
 import { console } from "./globals/console.ts";
+import { mendLegacy } from "./globals/legacy.ts";
 import { random } from "./globals/loading.ts";
-import { refuseLocales } from "./globals/locales.ts";
+import { mendLocales } from "./globals/locales.ts";
 import { crypto } from "./globals/random.ts";
 import { TextDecoder, TextEncoder } from "./globals/text.ts";
 
@@ -24,4 +25,5 @@ Object.assign(globalThis, absent, {
 Math.random = random;
 // Time stands still during a call.
 Reflect.deleteProperty(globalThis, "performance");
-refuseLocales();
+mendLocales();
+mendLegacy();

@@ -221,6 +221,9 @@ export interface Native {
   /** Half of a surrogate pair becomes U+FFFD. */
   utf8Encode: (text: string) => Uint8Array;
   utf8Decode: (bytes: Uint8Array, fatal: boolean) => string;
+  /** -1, 0 or 1, or a character whose place is unknown. `decompose` gets the texts beyond ASCII. */
+  collate: (a: string, b: string, decompose: (text: string) => string) => number | string;
+  sha256: (bytes: Uint8Array) => Uint8Array;
   /** All but the unreserved characters of a URL. */
   percentEncode: (text: string) => string;
   formEncode: (fields: Readonly<Record<string, string>>) => string;

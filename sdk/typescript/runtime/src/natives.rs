@@ -1,5 +1,6 @@
 //! The functions of the global `__balsa`. `native.d.ts` documents them.
 
+mod collation;
 mod context;
 pub(crate) mod effects;
 mod entries;
@@ -9,6 +10,7 @@ mod rows;
 mod settings;
 
 use balsa_sdk::{Code, Level, dynamic};
+use sha2::{Digest, Sha256};
 
 use crate::call::{self, reading};
 use crate::codec::Type;
@@ -27,6 +29,8 @@ const ALL: &[(&str, Native)] = &[
     ("disguise", |[object, ..]| Ok(object.disguised())),
     ("utf8Encode", |[text, ..]| Js::bytes(text.shown()?.as_bytes())),
     ("utf8Decode", utf8_decode),
+    ("collate", collation::collate),
+    ("sha256", |[bytes, ..]| Js::bytes(&Sha256::digest(bytes.to_bytes()?))),
     ("percentEncode", effects::percent_encode),
     ("formEncode", effects::form_encode),
     ("get", rows::get),

@@ -24,7 +24,8 @@ test("a change to a global ends with its call", async () => {
 test("the time is that of the log, in UTC", async () => {
   await host.advance(86_400_123);
   const found = await inside(() => [Date.now(), +new Date(), Date(), new Date().getHours()]);
-  expect(found).toEqual([host.nowMs, host.nowMs, "Fri Jan 02 2026 00:00:00 GMT+0000", 0]);
+  const text = "Fri Jan 02 2026 00:00:00 GMT+0000 (Coordinated Universal Time)";
+  expect(found).toEqual([host.nowMs, host.nowMs, text, 0]);
 });
 
 test("dates work as usual", () =>
@@ -62,9 +63,12 @@ test.each([
   ["1n.toLocaleString('de')", "no locales"],
   ["[1].toLocaleString('de')", "no locales"],
   ["Uint8Array.of(1).toLocaleString('de')", "no locales"],
-  ["new Date().toLocaleString('de')", "no locales"],
-  ["new Date().toLocaleDateString(undefined, { timeZone: 'Asia/Tokyo' })", "no locales"],
-  ["new Date().toLocaleTimeString('de')", "no locales"],
+  ["new Date().toLocaleString('de')", "no locale de"],
+  ["new Date().toLocaleDateString(undefined, { timeZone: 'Asia/Tokyo' })", "balsa-sdk/time-zones"],
+  ["new Date().toLocaleTimeString('de')", "no locale de"],
+  ["new Date().toLocaleDateString('sv', { weekday: 'long' })", "in the client"],
+  ["/(a)/.test('a'); RegExp.$1", "exec()"],
+  ["crypto.subtle.digest('SHA-256', new Uint8Array(1))", "node:crypto"],
   ["'I'.toLocaleLowerCase('tr')", "no locales"],
   ["'i'.toLocaleUpperCase('tr')", "no locales"],
   ["'ä'.localeCompare('z', 'sv')", "no locales"],
@@ -97,14 +101,6 @@ test.each([
   ["structuredClone(new WeakMap())", "DataCloneError: a WeakMap cannot be cloned"],
 ])("%s throws", async (code, text) => {
   expect(await errorOf(code)).toContain(text);
-});
-
-test("without a locale, numbers are plain and text is in the order of code points", async () => {
-  const found = await inside(() => [
-    [1234.5, 1234n].toLocaleString(),
-    ["ä", "a", "B"].sort((a, b) => a.localeCompare(b)).join(""),
-  ]);
-  expect(found).toEqual(["1234.5,1234", "Baä"]);
 });
 
 test.each([
@@ -172,6 +168,31 @@ test("console shows any value", async () => {
     expect.stringContaining(`[${"0, ".repeat(100)}...]`),
     expect.stringMatching(/TypeError: kinds.All.*src\/index.ts:\d+/s),
   ]);
+});
+
+describe("createHash", () => {
+  test("has the results of Node.js", () =>
+    expectAsNode(({ createHash }) => {
+      const hash = (length: number) => createHash("sha256").update("é\ud83d".repeat(length));
+      const bytes = Uint16Array.of(1, 2, 3);
+      const parts = createHash("SHA-256").update(bytes.subarray(1)).update("a", "utf8");
+      bytes.fill(0);
+      return [
+        [0, 11, 12, 13, 500].map((length) => hash(length).digest("hex")),
+        [hash(1).digest("base64"), hash(1).digest("base64url"), [...parts.digest()]],
+        [hash(1).digest().subarray(0, 4).toString("hex"), JSON.stringify(hash(1).digest())],
+      ];
+    }));
+
+  test("takes a fifth of a command's fuel for 32 KiB", async () => {
+    await inside(({ createHash }) => createHash("sha256").update("a".repeat(32768)).digest("hex"));
+    expect(host.fuel).toBeLessThan(10_000_000);
+  });
+
+  test.each(['createHash("md5")', 'createHash("sha256").update("ff", "hex")'])(
+    "refuses %s",
+    (code) => expect(inside(`({ createHash }) => ${code}`)).rejects.toThrow("a module"),
+  );
 });
 
 describe("libraries", () => {

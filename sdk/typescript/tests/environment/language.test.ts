@@ -1,22 +1,8 @@
 // Seeded dates, texts, numbers and JSON have the results of Node.js.
 
 import { expect, test } from "vitest";
-import { inside } from "./host.ts";
-import { Random } from "./random.ts";
-
-// A module's local time.
-process.env.TZ = "UTC";
-
-/** Compares a function's results for so many inputs. */
-async function compare<T>(count: number, input: (random: Random) => T, run: (input: T) => unknown) {
-  const random = new Random(count);
-  const inputs = Array.from({ length: count }, () => input(random));
-  while (inputs.length > 0) {
-    const some = JSON.stringify(inputs.splice(0, Math.ceil(count / 20)));
-    const code = `${some}.map((it) => [it, (${String(run)})(it)])`;
-    expect(await inside(`() => ${code}`)).toEqual((0, eval)(code));
-  }
-}
+import { compare, inside } from "./host.ts";
+import type { Random } from "./random.ts";
 
 function printedDate(random: Random): string {
   const date = new Date((random.below(2 ** 32) - 1e9) * 1000);
@@ -83,3 +69,40 @@ function json(random: Random, depth = 0): string {
 
 test("JSON, read and written", () =>
   compare(200, json, (text) => JSON.stringify(JSON.parse(text), null, 1)));
+
+test("dates as texts", () =>
+  compare(
+    20,
+    (random) => random.pick([null, random.below(2 ** 32) * 1000]),
+    (ms) => [`${new Date(ms ?? NaN)}`, new Date(ms ?? NaN).toTimeString()],
+  ));
+
+test.each(["1/32/2026", "Item 12", "0001-01-01 00:00:00", "Jan 5 2026 10:00 CET", "2026-005"])(
+  "the date %s, which engines read differently, fails the call",
+  async (text) => {
+    for (const use of ["new Date", "Date.parse"]) {
+      const code = `({ errorOf }) => errorOf(() => ${use}("${text}"))`;
+      await expect(inside(code)).rejects.toThrow("ISO 8601");
+    }
+  },
+);
+
+test("a text that is no date is invalid", () =>
+  compare(20, (random) => random.pick(["", "soon", "2026-13-45", "31/12/2026"]), (text) =>
+    Date.parse(text),
+  ));
+
+test("sorting with a function that never returns 0", () =>
+  compare(
+    40,
+    (random) => Array.from({ length: random.pick([3, 20, 70]) }, () => random.below(5)),
+    (keys) => {
+      const orders = [
+        (a: number, b: number) => (keys[a]! > keys[b]! ? 1 : -1),
+        (a: number, b: number) => (keys[a]! < keys[b]! ? -1 : 1),
+        (a: number, b: number) => Number(keys[a]! > keys[b]!),
+      ];
+      const places = [...keys.keys()];
+      return orders.map((it) => [places.toSorted(it).join(), Uint8Array.from(places).sort(it)]);
+    },
+  ));

@@ -25,6 +25,7 @@ test("another checkout, with byte order marks and CRLF, gives the same bytes", a
 test.each([
   ["\nconst x = ;", /Unexpected ";".*src\/index.ts:2/s],
   ['import "node:fs";', /node:fs.*cannot use the APIs of Node.js/s],
+  ['import { createHmac } from "node:crypto";\ncreateHmac();', /createHmac.*createHash.*noble/s],
   ['import "absent";', /absent.*npm install/s],
   ["await 1;", /synchronous.*src\/index.ts:1/s],
   ['type T = 1;\n\nthrow new Error("née");', /top-level.*née.*src\/index.ts:3/s],

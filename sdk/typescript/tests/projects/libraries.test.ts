@@ -120,6 +120,14 @@ async function expectZones(inside: Inside) {
   const nine = 'new TZDate(2026, 6, 1, 9, "Europe/Berlin")';
   expect(await inside(`+${nine}`)).toBe(Date.parse("2026-07-01T07:00Z"));
   expect(await inside(`${nine}.toLocaleString("en-US")`)).toBe("7/1/2026, 9:00:00 AM");
+  for (const locale of ["sv-SE", "sv", "en-CA", "fr-CA", "lt"]) {
+    const code = `["Asia/Tokyo", "America/St_Johns"].flatMap((timeZone) => [
+      new Date(${change}).toLocaleDateString("${locale}", { timeZone }),
+      new Date(${change}).toLocaleString("${locale}", { timeZone }),
+      new Intl.DateTimeFormat("${locale}", { timeZone }).formatToParts(${change}),
+    ])`;
+    expect(await inside(code)).toEqual((0, eval)(code));
+  }
   const unknown = 'try { Intl.DateTimeFormat("en", { timeZone: "Mars" }) } catch (it) { it.name }';
   expect(await inside(unknown)).toBe("RangeError");
 }
@@ -130,6 +138,7 @@ async function expectRestOfIntlAbsent(inside: Inside) {
   for (const use of [
     "new Intl.NumberFormat()",
     'new Intl.DateTimeFormat("de")',
+    'new Intl.Locale("sv")',
     'new Date().toLocaleString("en", { dateStyle: "full" })',
   ]) {
     await expect(inside(`try { ${use} } catch { 0 }`)).rejects.toThrow("in the client");

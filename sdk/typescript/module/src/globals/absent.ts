@@ -31,7 +31,10 @@ export function missing(name: string, advice: string): () => never {
   };
 }
 
-const fromNpm = (name: string): string => `set globalThis.${name} to one from npm`;
+const USE_URL =
+  "run `npm install whatwg-url@14 @types/whatwg-url`, and add " +
+  '`import { URL, URLSearchParams } from "whatwg-url"; ' +
+  "Object.assign(globalThis, { URL, URLSearchParams });`";
 
 /** These stay undefined, so that libraries can test for them. */
 const ADVICE = new Map([
@@ -39,7 +42,7 @@ const ADVICE = new Map([
   ["Buffer", "use a Uint8Array, with TextEncoder, atob() and btoa()"],
   ["Intl", USE_ZONES],
   ["Temporal", 'import it from temporal-polyfill, and import "balsa-sdk/time-zones"'],
-  ["URLSearchParams", fromNpm("URLSearchParams")],
+  ["URLSearchParams", USE_URL],
 ]);
 
 /** Top-level code has none, nor has the function of an index or of a value's upgrade. */
@@ -54,7 +57,7 @@ function hasClock(): boolean {
 
 /** No edition lets a method catch this. */
 function URL(): never {
-  const error = new Error(`a module has no URL: ${fromNpm("URL")}`);
+  const error = new Error(`a module has no URL: ${USE_URL}`);
   if (hasClock()) __balsa.failCall(error);
   refuse(error);
 }

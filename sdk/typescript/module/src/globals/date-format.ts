@@ -1,10 +1,27 @@
-// `Intl.DateTimeFormat`, as far as libraries need it for time zones: numbers, in American English.
+// `Intl.DateTimeFormat`, as far as libraries need it for time zones: numbers, in American English
+// and in the locales of ISO dates.
 
-import { USE_CLIENT, refuse } from "./absent.ts";
-import { CYCLE_MS, type Period, type Zone, findZone } from "./zones.ts";
+import { isLikeNode } from "../edition.ts";
+import { USE_CLIENT, USE_ZONES, refuse } from "./absent.ts";
+import { findIsoLocale, hasIsoPattern, hasShortHour, styleFields } from "./iso-locales.ts";
+import type { IsoLocale } from "./iso-locales.ts";
+import type { Period, Zone } from "./zones.ts";
 
 export type Options = Partial<Record<string, string | boolean>>;
 type Part = { type: string; value: string };
+
+/** After 400 years, the calendar repeats, and so does each rule of a zone. */
+export const CYCLE_MS = 146_097 * 86_400_000;
+
+/** The import of time zones replaces this function. */
+export const zones = {
+  find(name: string): Zone {
+    if (/^utc$/i.test(name)) {
+      return { name: "UTC", rules: { at: () => ({ offsetMs: 0, abbreviation: "UTC" }) } };
+    }
+    refuse(new RangeError(`this module has no time zone ${name}: ${USE_ZONES}`));
+  },
+};
 
 const NUMERIC = ["numeric", "2-digit"];
 /** The options that change a result, each with the values that work here. */
@@ -26,19 +43,21 @@ const SUPPORTED = Object.entries({
   dateStyle: [],
   timeStyle: [],
 } as Record<string, unknown[]>);
+const ISO_STYLES: Record<string, unknown[]> = { dateStyle: ["short"], timeStyle: ["short", "medium"] };
 
-export const DATE = { year: "numeric", month: "numeric", day: "numeric" };
-export const TIME = { hour: "numeric", minute: "numeric", second: "numeric" };
-export const hasDate = (it: Options): boolean => !!(it.weekday ?? it.year ?? it.month ?? it.day);
-export const hasTime = (it: Options): boolean => !!(it.hour ?? it.minute ?? it.second);
+const DATE = { year: "numeric", month: "numeric", day: "numeric" };
+const TIME = { hour: "numeric", minute: "numeric", second: "numeric" };
+const hasDate = (it: Options): boolean => !!(it.weekday ?? it.year ?? it.month ?? it.day);
+const hasTime = (it: Options): boolean => !!(it.hour ?? it.minute ?? it.second);
 
+const AMERICAN_TAG = /^en(-us)?(?:-u-hc-(h12|h23))?$/i;
 const WEEKDAYS = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 /** American English abbreviates only these, with their offsets in hours. */
 const AMERICAN = new Set(
   "GMT0 ADT-3 AST-4 EDT-4 EST-5 CDT-5 CST-6 MDT-6 MST-7 PDT-7 PST-8 AKDT-8 AKST-9 HST-10".split(" "),
 );
 
-function unsupported(what: string): never {
+export function unsupported(what: string): never {
   refuse(new RangeError(`Intl.DateTimeFormat in a module has no ${what}: ${USE_CLIENT}`));
 }
 
@@ -84,32 +103,42 @@ function hasUnstableText({ calendar, weekday, day, hour, minute, timeZoneName }:
 
 export class DateTimeFormat {
   readonly #locale: string;
+  readonly #iso: IsoLocale | undefined;
   readonly #zone: Zone;
   readonly #fields: Options = {};
 
   constructor(locales: string | string[] = [], options: Options = {}) {
     const locale = (Array.isArray(locales) ? locales[0] : locales) ?? "en-US";
-    const tag = /^en(-us)?(?:-u-hc-(h12|h23))?$/i.exec(locale) ?? unsupported(`locale ${locale}`);
-    this.#locale = tag[1] ? "en-US" : "en";
+    const iso = (this.#iso = isLikeNode() ? findIsoLocale(String(locale)) : undefined);
+    const tag = iso ? [] : (AMERICAN_TAG.exec(locale) ?? unsupported(`locale ${locale}`));
+    this.#locale = iso?.name ?? (tag[1] ? "en-US" : "en");
     const { timeZone = "UTC", hour12 } = options;
-    this.#zone = findZone(String(timeZone));
+    this.#zone = zones.find(String(timeZone));
 
     const fields = this.#fields;
     for (const [name, values] of SUPPORTED) {
       const value = options[name];
       if (value === undefined) continue;
-      if (!values.includes(value)) unsupported(`${name} "${value}"`);
+      if (!((iso && ISO_STYLES[name]) ?? values).includes(value)) unsupported(`${name} "${value}"`);
       fields[name] = value;
     }
+    if (fields.dateStyle ?? fields.timeStyle) {
+      if (hasDate(fields) || hasTime(fields)) throw new TypeError("a style cannot have other fields");
+      Object.assign(fields, styleFields(fields));
+    }
     if (!hasDate(fields) && !hasTime(fields)) Object.assign(fields, DATE);
-    expectPattern(fields);
-    if (!fields.hour) return;
-    if (hour12 !== undefined) fields.hourCycle = hour12 ? "h12" : "h23";
-    fields.hourCycle ??= tag[2] ?? "h12";
-    fields.hour12 = fields.hourCycle === "h12";
-    if (!fields.hour12) fields.hour = "2-digit";
-    if (fields.minute) fields.minute = "2-digit";
-    if (fields.second) fields.second = "2-digit";
+    if (!iso) expectPattern(fields);
+    if (fields.hour) {
+      if (hour12 !== undefined) fields.hourCycle = hour12 ? "h12" : "h23";
+      fields.hourCycle ??= tag[2] ?? iso?.hourCycle ?? "h12";
+      fields.hour12 = fields.hourCycle === "h12";
+      if (!fields.hour12 && !(iso && hasShortHour(fields, iso))) fields.hour = "2-digit";
+      if (fields.minute) fields.minute = "2-digit";
+      if (fields.second) fields.second = "2-digit";
+    }
+    if (!iso) return;
+    if (!hasIsoPattern(fields, iso)) unsupported(`such fields in ${iso.name}`);
+    if (fields.day) fields.month = fields.day = "2-digit";
   }
 
   static supportedLocalesOf(): never {
@@ -155,15 +184,20 @@ export class DateTimeFormat {
       const name = WEEKDAYS[clock.getUTCDay()] as string;
       add("", "weekday", fields.weekday === "long" ? name : name.slice(0, 3));
     }
-    addNumber(", ", "month", clock.getUTCMonth() + 1);
-    addNumber("/", "day", clock.getUTCDate());
-    addNumber("/", "year", year > 0 ? year : 1 - year);
+    const iso = this.#iso;
+    if (iso) addNumber("", "year", year > 0 ? year : 1 - year);
+    addNumber(iso ? "-" : ", ", "month", clock.getUTCMonth() + 1);
+    addNumber(iso ? "-" : "/", "day", clock.getUTCDate());
+    if (!iso) addNumber("/", "year", year > 0 ? year : 1 - year);
     if (fields.era) add(" ", "era", year > 0 ? "AD" : "BC");
-    const followsWeekday = fields.weekday && !fields.day;
-    addNumber(followsWeekday ? " " : ", ", "hour", fields.hour12 ? hour % 12 || 12 : hour);
-    addNumber(":", "minute", clock.getUTCMinutes());
-    addNumber(":", "second", clock.getUTCSeconds());
-    if (fields.hour12) add(" ", "dayPeriod", hour < 12 ? "AM" : "PM");
+    const literals = iso?.literals ?? [fields.weekday && !fields.day ? " " : ", ", ":", ":", ""];
+    addNumber(literals[0], "hour", fields.hour12 ? hour % 12 || 12 : hour);
+    addNumber(literals[1], "minute", clock.getUTCMinutes());
+    addNumber(literals[2], "second", clock.getUTCSeconds());
+    if (fields.second && literals[3]) parts.push({ type: "literal", value: literals[3] });
+    if (fields.hour12) {
+      add(" ", "dayPeriod", hour < 12 ? (iso ? "a.m." : "AM") : iso ? "p.m." : "PM");
+    }
     const style = fields.timeZoneName;
     if (style) add(fields.hour ? " " : ", ", "timeZoneName", zoneName(this.#zone, period, style));
     return parts;
@@ -176,4 +210,22 @@ export class DateTimeFormat {
   formatRangeToParts(): never {
     unsupported("ranges");
   }
+}
+
+type Arguments = ConstructorParameters<typeof DateTimeFormat>;
+
+function define(name: string, hasFields: (options: Options) => unknown, defaults: Options): void {
+  Reflect.set(Date.prototype, name, function (this: Date, ...[locales, options = {}]: Arguments) {
+    if (Number.isNaN(this.getTime())) return "Invalid Date";
+    const fields = hasFields(options) ? options : { ...options, ...defaults };
+    return new DateTimeFormat(locales, fields).format(this.getTime());
+  });
+}
+
+/** Replaces the methods of dates. With a style that it cannot print, a method throws. */
+export function localizeDates(): void {
+  const hasAny = (it: Options): unknown => hasDate(it) || hasTime(it) || it.dateStyle || it.timeStyle;
+  define("toLocaleString", hasAny, { ...DATE, ...TIME });
+  define("toLocaleDateString", (it) => hasDate(it) || (it.dateStyle && !it.timeStyle), DATE);
+  define("toLocaleTimeString", (it) => hasTime(it) || (it.timeStyle && !it.dateStyle), TIME);
 }

@@ -1,8 +1,8 @@
 // The `Intl` of a module that imports "balsa-sdk/time-zones".
 
 import { USE_CLIENT, missing } from "./absent.ts";
-import { DATE, DateTimeFormat, type Options, TIME, hasDate, hasTime } from "./date-format.ts";
-import { zoneNames } from "./zones.ts";
+import { DateTimeFormat, localizeDates, unsupported, zones } from "./date-format.ts";
+import { findZone, zoneNames } from "./zones.ts";
 
 type Arguments = ConstructorParameters<typeof DateTimeFormat>;
 
@@ -34,6 +34,7 @@ class Locale {
 
   constructor(tag: string) {
     this.baseName = String(new DateTimeFormat(tag).resolvedOptions().locale);
+    if (!["en", "en-US"].includes(this.baseName)) unsupported(`weeks in ${tag}`);
     this.region = this.baseName.split("-")[1];
   }
 
@@ -58,14 +59,5 @@ Reflect.set(globalThis, "Intl", {
   },
 });
 
-function define(name: string, hasFields: (options: Options) => boolean, defaults: Options): void {
-  Reflect.set(Date.prototype, name, function (this: Date, ...[locales, options = {}]: Arguments) {
-    if (Number.isNaN(this.getTime())) return "Invalid Date";
-    const fields = hasFields(options) ? options : { ...options, ...defaults };
-    return new DateTimeFormat(locales, fields).format(this.getTime());
-  });
-}
-
-define("toLocaleString", (it) => hasDate(it) || hasTime(it), { ...DATE, ...TIME });
-define("toLocaleDateString", hasDate, DATE);
-define("toLocaleTimeString", hasTime, TIME);
+zones.find = findZone;
+localizeDates();

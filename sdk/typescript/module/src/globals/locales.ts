@@ -1,31 +1,55 @@
-// QuickJS has no `Intl`, and silently ignores locales and their options.
+// QuickJS has no `Intl`: it ignores locales and their options, and its results are those of no locale.
 
+import { isInCall, isLikeNode, warnOfChange } from "../edition.ts";
 import { USE_CLIENT, USE_ZONES, refuse } from "./absent.ts";
+import { localeCompare } from "./collation.ts";
+import { localizeDates } from "./date-format.ts";
+import { formatNumber } from "./number-format.ts";
 
-type Method = (this: unknown, ...parameters: unknown[]) => unknown;
+type Method = (this: unknown, operand?: unknown) => unknown;
 
-/** `operands` is the number of parameters before the locale. */
-function guard(prototype: object, name: string, operands: 0 | 1 = 0): void {
+const ENGLISH = /^en(-us)?$/i;
+
+/** `mended` has the results of Node.js, if the original lacks them. */
+function guard(prototype: object, name: string, mended?: Method | "elsewhere"): void {
   const original = Reflect.get(prototype, name) as Method;
-  const value: Method = function (first, second, third) {
-    if (second !== undefined || (operands ? third : first) !== undefined) {
-      const cause = `a module has no locales, so ${name}() takes neither one nor options`;
+  const isNew = isLikeNode();
+  const method = isNew && typeof mended === "function" ? mended : original;
+  let change = mended && !isNew && `${name}() has the result of Node.js in en-US`;
+  const hasOperand = name === "localeCompare";
+
+  function value(this: unknown, first: unknown, second: unknown, third: unknown): unknown {
+    const locale = hasOperand ? second : first;
+    const hasOptions = (hasOperand ? third : second) !== undefined;
+    if (hasOptions || (locale !== undefined && !(isNew && ENGLISH.test(locale as string)))) {
+      const takes = isNew ? "no options, and only en-US" : "neither one nor options";
       const advice = prototype === Date.prototype ? USE_ZONES : USE_CLIENT;
-      refuse(new RangeError(`${cause}: ${advice}`));
+      refuse(new RangeError(`a module has no locales, so ${name}() takes ${takes}: ${advice}`));
     }
-    return original.call(this, first);
-  };
+    if (change) {
+      warnOfChange(change);
+      // A sort must not need more fuel than in its release.
+      if (isInCall()) change = false;
+    }
+    return method.call(this, first);
+  }
   Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
 }
 
-export function refuseLocales(): void {
+export function mendLocales(): void {
   const TypedArray = Object.getPrototypeOf(Uint8Array) as { prototype: object };
-  for (const { prototype } of [Array, BigInt, Date, Number, TypedArray]) {
-    guard(prototype, "toLocaleString");
+  // These call the method of each element.
+  for (const { prototype } of [Array, TypedArray]) guard(prototype, "toLocaleString");
+  for (const { prototype } of [BigInt, Number]) {
+    guard(prototype, "toLocaleString", function () {
+      return formatNumber((this as number | bigint).valueOf());
+    });
   }
-  guard(Date.prototype, "toLocaleDateString");
-  guard(Date.prototype, "toLocaleTimeString");
   guard(String.prototype, "toLocaleLowerCase");
   guard(String.prototype, "toLocaleUpperCase");
-  guard(String.prototype, "localeCompare", 1);
+  guard(String.prototype, "localeCompare", localeCompare);
+  if (isLikeNode()) return localizeDates();
+  for (const name of ["toLocaleString", "toLocaleDateString", "toLocaleTimeString"]) {
+    guard(Date.prototype, name, "elsewhere");
+  }
 }

@@ -1,7 +1,8 @@
 // `crypto`, with the random numbers of the call.
 
+import { isLikeNode } from "../edition.ts";
 import { declared } from "../runtime.ts";
-import { refuse } from "./absent.ts";
+import { missing, refuse } from "./absent.ts";
 
 const { random } = __balsa;
 
@@ -33,3 +34,9 @@ export const crypto = {
     return array;
   },
 };
+
+if (isLikeNode()) {
+  // `typeof` and conditions find that it is absent.
+  const digest = missing("crypto.subtle", 'for SHA-256, import { createHash } from "node:crypto"');
+  Object.defineProperty(crypto, "subtle", { value: __balsa.disguise({ digest }), writable: true });
+}

@@ -32,3 +32,13 @@ declare function structuredClone<T>(value: T): T;
 declare function atob(base64: string): string;
 /** To base64, from a string with one character for each byte. */
 declare function btoa(bytes: string): string;
+
+/** A module has only this part of it. */
+declare module "node:crypto" {
+  interface Sha256 {
+    update(data: string | ArrayBufferView, encoding?: "utf8" | "utf-8"): Sha256;
+    digest(): Uint8Array<ArrayBuffer>;
+    digest(encoding: "hex" | "base64" | "base64url"): string;
+  }
+  export function createHash(algorithm: "sha256"): Sha256;
+}

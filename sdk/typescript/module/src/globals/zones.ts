@@ -4,10 +4,9 @@
 // repeat. This one reads only as far as it is asked.
 
 import { links, zones } from "moment-timezone/data/packed/latest.json";
+import { CYCLE_MS } from "./date-format.ts";
 
 const DIGITS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX";
-/** After 400 years, the calendar repeats, and so does each rule. */
-export const CYCLE_MS = 146_097 * 86_400_000;
 const LAST_CYCLE_MS = Date.UTC(2099, 0);
 
 /** What a zone's clocks show between two changes. */

@@ -1,5 +1,6 @@
 // Popular libraries, for the same code in a module and in Node.js.
 
+import { createHash } from "node:crypto";
 import { addBusinessDays, addMonths, differenceInDays, format, parseISO } from "date-fns";
 import { Decimal } from "decimal.js";
 import * as z from "zod";
@@ -23,4 +24,4 @@ const sample = {
 order.parse(sample);
 
 const dates = { addBusinessDays, addMonths, differenceInDays, format, parseISO };
-export const libraries = { Decimal, dates, order, sample, url: z.url() };
+export const libraries = { Decimal, createHash, dates, order, sample, url: z.url() };

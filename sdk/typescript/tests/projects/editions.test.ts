@@ -1,0 +1,26 @@
+// Results can be keys, so an earlier edition keeps those of its release.
+
+import { expect, test } from "vitest";
+import { Project } from "./project.ts";
+
+const KEYS = "Array.from({ length: 9 }, (_, at) => at)";
+/** Code, its released result, and the warning. */
+const CASES = [
+  ['"anna".localeCompare("Zoe")', "1", "localeCompare()"],
+  ["[1234.5, 1234n].toLocaleString()", "1234.5,1234", "toLocaleString()"],
+  ["new Date(0).toLocaleDateString()", "01/01/1970", "toLocaleDateString()"],
+  ["new Date(0)", "Thu Jan 01 1970 00:00:00 GMT+0000", "a date's toString()"],
+  ['+new Date("1/32/2026")', "1767225600000", "a date in an unusual format"],
+  ['/(a)/.test("a") && RegExp.$1', "undefined", "RegExp.$1"],
+  [`${KEYS}.sort((a, b) => (a % 2 < b % 2 ? -1 : 1))`, "6,2,8,0,4,1,7,3,5", "a sort"],
+];
+
+test("edition 2 has the released results of built-in functions, with warnings", async () => {
+  const project = await Project.create();
+  project.edit("package.json", '"edition": 3', '"edition": 2');
+  const lines = CASES.map(([code]) => `console.log("=" + (${code}));`).join("\n");
+  project.write("src/index.ts", `${lines}\n${project.read("src/index.ts")}`);
+  const output = await project.build();
+  expect(output.match(/(?<=^=).*/gm)).toEqual(CASES.map((it) => it[1]));
+  for (const [, , warning] of CASES) expect(output).toContain(`From edition 3 on, ${warning}`);
+});
