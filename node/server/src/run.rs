@@ -141,6 +141,7 @@ pub async fn serve(
         senders: security.senders.clone(),
         sessions: sessions.clone(),
         origins: security.origins.clone(),
+        made_up: api::MadeUpUsers::of(&config.settings.source),
     };
     let (tls, access_of_clients) = (security.clients.clone(), access(&security.clients));
     let (age, spares_streams) = (config.node.connection_age, !config.sets_connection_age());

@@ -39,6 +39,7 @@ pub(crate) use self::admin::AdminApi;
 pub use self::admin::rows::RowDecoder;
 pub(crate) use self::auth::access::Access;
 pub(crate) use self::auth::issuers::{Issuers, KeySet};
+pub(crate) use self::auth::made_up::MadeUpUsers;
 pub(crate) use self::auth::origins::Origins;
 pub(crate) use self::auth::senders::{Sender, Senders};
 pub(crate) use self::auth::sessions::Sessions;

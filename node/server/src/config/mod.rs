@@ -327,8 +327,11 @@ impl Tls {
     }
 }
 
-/// With this variable, which `balsa dev` sets, pages from loopback need not be in `[web]`.
+/// With this variable, which `balsa dev` sets, pages from loopback need not be in `[web]`, and the
+/// node reads [`MADE_UP_USERS`].
 pub const LOCAL_PAGES: &str = "BALSA_DEV_PAGES";
+/// A file beside the configuration of `balsa dev`: the claims of each user, by its name.
+pub const MADE_UP_USERS: &str = "users.json";
 
 /// `[web]`
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

@@ -1,6 +1,6 @@
 // The page "Call", for any method.
 
-import { post, stream } from "./console-connect.js";
+import { post, session, stream } from "./console-connect.js";
 import { $, button, draw, h } from "./console-dom.js";
 import { latest, methodKind } from "./console-status.js";
 import {
@@ -14,12 +14,16 @@ import {
 const MESSAGES_SHOWN = 200;
 
 /**
- * `open` is the method on the page, and `method` the one that was called last.
+ * `open` is the method on the page, and `method` the one that was called last. `user` is a made-up
+ * one of `balsa dev`.
  * @type {{ open: string, requests: Map<string, string>, token: string, asText: boolean,
  *   messages: string[], method?: string, running?: AbortController, outcome?: string,
- *   isWell?: boolean, key?: string, unsure?: string }}
+ *   isWell?: boolean, key?: string, unsure?: string, user?: string }}
  */
 const state = { open: "", requests: new Map(), token: "", asText: true, messages: [] };
+
+const madeUpUsers = () => new Map(Object.entries(session?.madeUpUsers ?? {}));
+const usersToken = () => madeUpUsers().get(state.user ?? "");
 
 /** @param {string} name */
 export function calls(name) {
@@ -56,6 +60,7 @@ const onlyElsewhere = (method) => [
 /** @param {Method} method */
 function request(method) {
   const { running, token, asText, requests } = state;
+  const users = [...madeUpUsers().keys()].sort();
   const text = requests.get(method.name)
     ?? JSON.stringify(JSON.parse(method.example || "{}"), null, 2);
   return [
@@ -67,7 +72,11 @@ function request(method) {
     method.bytes && h("label", { class: "option" },
       h("input", { type: "checkbox", "data-on": "asText", checked: asText && "" }),
       ` Bytes as text, not base64 (${method.bytes.join(", ")})`),
-    h("details", {},
+    users.length > 0 && h("label", { class: "option" }, "Call as ",
+      h("select", { "data-on": "user" },
+        h("option", { value: "" }, token ? "the token below" : "nobody"),
+        users.map((user) => h("option", { selected: user === state.user && "" }, user)))),
+    !usersToken() && h("details", {},
       h("summary", {}, "Token"),
       h("label", {}, "Bearer token, if the cluster requires one ",
         h("input", { type: "password", "data-on": "token", value: token, autocomplete: "off" }))),
@@ -129,10 +138,12 @@ export async function send() {
     return draw();
   }
   // If the outcome of the last attempt is unknown, the same key makes a retry safe.
-  const isAgain = state.unsure === method.name + message;
+  const token = usersToken() ?? state.token;
+  const attempt = [method.name, state.user, message].join();
+  const isAgain = state.unsure === attempt;
   if (!isAgain) state.key = hex(crypto.getRandomValues(new Uint8Array(16)));
   const [begun, stop] = [performance.now(), new AbortController()];
-  const options = { token: state.token, signal: stop.signal, key: method.query ? "" : state.key };
+  const options = { token, signal: stop.signal, key: method.query ? "" : state.key };
   Object.assign(state, { running: stop, messages: [], outcome: "", unsure: undefined });
   draw();
   try {
@@ -156,7 +167,7 @@ export async function send() {
     const isStopped = stop.signal.aborted;
     const isUnsure = !method.query
       && (isStopped || retry === "same-key" || (code === "unavailable" && !reason));
-    if (isUnsure) state.unsure = method.name + message;
+    if (isUnsure) state.unsure = attempt;
     const hint = isUnsure
       ? ". It may have been applied. If you send it again, it is not applied twice" : "";
     const why = isStopped ? "Stopped" : `${reason ?? code.toUpperCase()}: ${cause}`;
@@ -177,4 +188,8 @@ export const CALL_INPUTS = {
   request: (input) => state.requests.set(state.open, input.value),
   asText: (input) => { state.asText = input.checked; },
   token: (input) => { state.token = input.value; },
+  user(input) {
+    state.user = input.value;
+    draw();
+  },
 };

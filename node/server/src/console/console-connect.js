@@ -12,7 +12,10 @@ import { decode, joined } from "./console-text.js";
 export const ADMIN = "balsa.admin.v1.Admin/";
 export const OPERATOR = "balsa.admin.v1.Operator/";
 
-/** @type {{ session: string, operator?: string, operate?: string[] } | undefined} */
+/**
+ * @type {{ session: string, operator?: string, operate?: string[],
+ *   madeUpUsers?: Record<string, string> } | undefined}
+ */
 export let session = JSON.parse(sessionStorage.getItem("session") ?? "null");
 
 /**

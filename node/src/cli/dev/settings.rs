@@ -7,9 +7,11 @@
 //!   balsa.toml     the node's own, as with `balsa up`
 //!   merged.toml    what the node reads
 //!   ann.token      random, so that no other cluster accepts it, and no foreign page knows it
+//!   users.json     the users' claims, for the node
 //!   listed/        a module with settings, and its `[[module]]`; `--fresh` removes it
 //! ```
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -21,6 +23,7 @@ use balsa_project::replace;
 use balsa_protocol::ids::hex;
 use balsa_protocol::text;
 use balsa_server::config::{self, Source};
+use serde_json::json;
 use toml::{Table, Value, toml};
 
 use super::page::Tokens;
@@ -46,6 +49,8 @@ pub(super) struct Settings {
     /// That of the node.
     dir: PathBuf,
     pub(super) tokens: Tokens,
+    /// The claims of each user.
+    users: BTreeMap<String, Table>,
     config: Table,
     sections: Table,
 }
@@ -62,25 +67,27 @@ impl Settings {
         let mut sections = read(&file)?;
         let config = sections.remove("config").map_or(Ok(Table::new()), Value::try_into);
         let config = config.map_err(|_| wrong("`config` must be a table: [config]"))?;
-        let users = sections.remove("users").map_or(Ok(Vec::<String>::new()), Value::try_into);
-        let users = users.ok().filter(|users| users.iter().all(|user| is_name(user)));
-        let users = users.ok_or_else(|| wrong("`users` must list names of a-z, 0-9, - and _"))?;
+        let users = sections.remove("users").map_or(Some(BTreeMap::new()), users);
+        let users = users.ok_or_else(|| {
+            wrong("`users` must list names of a-z, 0-9, - and _, or be tables such as [users.ann]")
+        })?;
         if let Some(key) = sections.keys().find(|key| !SECTIONS.contains(&key.as_str())) {
             let known = SECTIONS.join(", ");
             return Err(wrong(&format!("`{key}` is unknown; there are users, config, {known}")));
         }
         sections.iter_mut().for_each(|(key, value)| rebase(key, value));
         let mut tokens = Tokens::new();
-        for user in users {
-            let path = token_file(project, &user);
-            tokens.insert(user, token(&path).map_err(file_error("write", &path))?);
+        for user in users.keys() {
+            let path = token_file(project, user);
+            tokens.insert(user.clone(), token(&path).map_err(file_error("write", &path))?);
         }
-        Ok(Some(Self { file, dir, tokens, config, sections }))
+        Ok(Some(Self { file, dir, tokens, users, config, sections }))
     }
 
     /// Writes the node's configuration, if it is valid, and returns its path.
     pub(super) fn apply(&self) -> Result<PathBuf, Error> {
         let text = self.merged(read(&self.dir.join(LISTED))?)?;
+        self.update(config::MADE_UP_USERS, json!(self.users).to_string().as_bytes())?;
         self.update(MERGED, text.as_bytes())?;
         Ok(self.dir.join(MERGED))
     }
@@ -177,6 +184,15 @@ fn read(path: &Path) -> Result<Table, Error> {
     table.map_err(|why| Error::Unusable { path: path.into(), why: why.to_string() })
 }
 
+/// A list of names, or a table of claims for each name.
+fn users(value: Value) -> Option<BTreeMap<String, Table>> {
+    let users: BTreeMap<String, Table> = match value.clone().try_into::<Vec<String>>() {
+        Ok(names) => names.into_iter().map(|name| (name, Table::new())).collect(),
+        Err(_) => value.try_into().ok()?,
+    };
+    users.keys().all(|user| is_name(user)).then_some(users)
+}
+
 fn is_name(user: &str) -> bool {
     !user.is_empty() && user.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '-' | '_'))
 }
@@ -258,6 +274,8 @@ mod tests {
     fn a_mistake_names_the_file_of_the_project() {
         for (text, why) in [
             ("users = ['../ann']", "`users` must"),
+            ("[users.'../ann']", "`users` must"),
+            ("users.ann = 'Ann'", "`users` must"),
             ("config = 1", "`config` must"),
             ("[node]", "`node` is unknown"),
             ("web.origins = ['a']", "origins = "),

@@ -287,7 +287,13 @@ impl<B: Backend + AdminBackend> Admin for AdminService<B> {
         let policy = self.backend.policy();
         let rights = RIGHTS.iter().filter(|it| self.access.may_operate(&operator, it, &policy));
         let operate = rights.map(|right| (*right).to_owned()).collect();
-        Ok(Response::new(pb::ConsoleSessionResponse { session, operator: operator.name, operate }))
+        // Their tokens have this right.
+        let made_up_users = match self.access.may_operate(&operator, "modules", &policy) {
+            true => self.access.made_up.tokens(),
+            false => Default::default(),
+        };
+        let operator = operator.name;
+        Ok(Response::new(pb::ConsoleSessionResponse { session, operator, operate, made_up_users }))
     }
 }
 

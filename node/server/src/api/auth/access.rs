@@ -21,6 +21,7 @@ use tonic_types::StatusExt;
 
 use super::credential::{Credential, Proof};
 use super::issuers::{Invalid, Issuers};
+use super::made_up::MadeUpUsers;
 use super::origins::Origins;
 use super::senders::Senders;
 use super::sessions::Sessions;
@@ -50,6 +51,8 @@ pub(crate) struct Access {
     pub(crate) sessions: Sessions,
     /// Web pages that may call the port.
     pub(crate) origins: Origins,
+    /// The users of `balsa dev`.
+    pub(crate) made_up: MadeUpUsers,
 }
 
 /// What a caller sees beyond what anyone does.
@@ -302,7 +305,11 @@ impl Access {
     fn by_token(&self, token: &str, policy: &Policy) -> Result<Credential, Invalid> {
         let hash = blake3::hash(token.as_bytes());
         let (name, claims, proof) = match owner(policy, &hash) {
-            Some(caller) => (caller.concat(), String::new(), Proof::Token(hash)),
+            Some(caller) => {
+                let name = caller.concat();
+                let claims = self.made_up.claims(&name)?;
+                (name, claims, Proof::Token(hash))
+            }
             None => {
                 let token = self.issuers.verify(token)?;
                 let claims = self.issuers.claims(&token, policy)?;

@@ -75,8 +75,11 @@ impl Lease {
 
     /// Fails if a new call would have other claims, so that the client opens its stream again.
     pub(crate) fn check_claims(&self) -> Result<(), Status> {
-        let Some(Proof::Jwt(token)) = &self.credential.proof else { return Ok(()) };
-        let claims = self.access.issuers.claims(token, &(self.policy)());
+        let claims = match &self.credential.proof {
+            Some(Proof::Jwt(token)) => self.access.issuers.claims(token, &(self.policy)()),
+            Some(Proof::Token(_)) => self.access.made_up.claims(&self.credential.name),
+            _ => return Ok(()),
+        };
         if claims.is_ok_and(|claims| claims == self.credential.claims) {
             return Ok(());
         }

@@ -8,11 +8,11 @@ use serde_json::Value;
 
 /// Unless an issuer allows more: they are in the log with each command, and a module may have a
 /// buffer of this size. Entra's 200 groups fit.
-pub(super) const BYTES_MAX: usize = 8 * 1024;
+pub(crate) const BYTES_MAX: usize = 8 * 1024;
 
 /// The issuer and these claims, or their size if that is above the limit. A value with a control
 /// character is left out, since it could pose as another claim.
-pub(super) fn lines(claims: &Value, names: &BTreeSet<&str>, limit: usize) -> Result<String, usize> {
+pub(crate) fn lines(claims: &Value, names: &BTreeSet<&str>, limit: usize) -> Result<String, usize> {
     let mut lines = Vec::new();
     for name in ["iss"].into_iter().chain(names.iter().copied().filter(|name| *name != "iss")) {
         let Some(claim) = find(claims, name) else { continue };

@@ -7,7 +7,7 @@
 //! Verifying a signature takes longer than a small call, so verified tokens are remembered. Whether
 //! one is still accepted is decided anew each time.
 
-mod claims;
+pub(super) mod claims;
 mod fetch;
 mod keys;
 
