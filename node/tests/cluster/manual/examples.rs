@@ -16,7 +16,7 @@ const COMPILED: [&str; 3] = ["protobuf", "rust", "ts"];
 /// Commands, their output, and configuration.
 const NOT_CODE: [&str; 7] = ["", "console", "json", "nginx", "sh", "text", "toml"];
 /// Pages with other code, which is in neither project.
-const OTHER_CODE: [(&str, &[&str]); 9] = [
+const OTHER_CODE: [(&str, &[&str]); 8] = [
     // Tests follow these pages, or compare them with the module that they quote.
     ("calls-and-effects.md", &["protobuf", "rust", "toml", "ts"]),
     ("fuzzing.md", &["diff"]),
@@ -26,7 +26,6 @@ const OTHER_CODE: [(&str, &[&str]); 9] = [
     ("clients.md", &["go", "java", "js", "python"]),
     ("http.md", &["js"]),
     ("typescript-client.md", &["js", "ts", "tsx"]),
-    ("web-app.md", &["diff", "ts"]),
     // Fragments of `.proto` files.
     ("service-options.md", &["proto"]),
 ];

@@ -25,7 +25,8 @@ export class Project {
     // In place of `npm install`, which needs a registry.
     fs.mkdirSync(project.path("node_modules"));
     const ofModule = [".bin", "@bufbuild", "@types", "esbuild", "typescript", "vitest"];
-    for (const name of [...ofModule, "@connectrpc", "moment-timezone", "react", "react-dom", "vite"]) {
+    const ofPage = ["@connectrpc", "oidc-client-ts", "react", "react-dom", "vite"];
+    for (const name of [...ofModule, ...ofPage, "moment-timezone"]) {
       fs.symlinkSync(join(packages, name), project.path(`node_modules/${name}`));
     }
     fs.symlinkSync("../balsa-sdk/module", project.path("node_modules/balsa-sdk"));
