@@ -2,7 +2,7 @@
 //!
 //! Nodes read meaning into imports and exports, so those that the module does not need are removed.
 //! Such an import becomes a function that traps, ahead of the runtime's own, which so keep their
-//! numbers.
+//! numbers. A function that nothing calls any more becomes a trap too, to save bytes.
 
 use std::convert::Infallible;
 
@@ -15,6 +15,8 @@ use wasm_encoder::{
 use wasmparser::{
     BinaryReader, CodeSectionReader, ImportSectionReader, Operator, Parser, Payload, TypeRef,
 };
+
+use super::reachable;
 
 const PAGE_BYTES: usize = 64 * 1024;
 /// Blocks of zeros are left out of the data.
@@ -40,6 +42,10 @@ pub(super) struct Snapshot<'a> {
 impl Snapshot<'_> {
     fn listed(&self, kind: &'static str) -> impl Iterator<Item = &str> {
         self.edits.lines().filter_map(move |line| line.strip_prefix(kind)?.strip_prefix(' '))
+    }
+
+    fn keeps_export(&self, name: &str) -> bool {
+        !name.starts_with("build_") && !self.listed("export").any(|it| it == name)
     }
 }
 
@@ -85,13 +91,20 @@ impl Imports {
         Ok(kept)
     }
 
-    fn code(&mut self, section: &[u8]) -> Result<CodeSection, Error> {
+    fn code(&mut self, section: &[u8], are_used: &[bool]) -> Result<CodeSection, Error> {
         let (mut code, mut trap) = (CodeSection::new(), Function::new([]));
         trap.instructions().unreachable().end();
         for _ in &self.removed {
             code.function(&trap);
         }
-        self.parse_code_section(&mut code, CodeSectionReader::new(BinaryReader::new(section, 0))?)?;
+        let bodies = CodeSectionReader::new(BinaryReader::new(section, 0))?;
+        for (body, &is_used) in bodies.into_iter().zip(are_used) {
+            if is_used {
+                self.parse_function_body(&mut code, body?)?;
+            } else {
+                code.function(&trap);
+            }
+        }
         Ok(code)
     }
 }
@@ -99,6 +112,7 @@ impl Imports {
 pub(super) fn module(runtime: &[u8], snapshot: &Snapshot<'_>) -> Result<Vec<u8>, Error> {
     let (mut module, mut imports) = (Module::new(), Imports::default());
     let (mut stack_bytes, mut functions) = (0, 0);
+    let are_used = reachable::functions(runtime, |name| snapshot.keeps_export(name))?;
     for payload in Parser::new(0).parse_all(runtime) {
         let payload = payload?;
         let Some((id, range)) = payload.as_section() else { continue };
@@ -135,8 +149,7 @@ pub(super) fn module(runtime: &[u8], snapshot: &Snapshot<'_>) -> Result<Vec<u8>,
                 let mut kept = ExportSection::new();
                 for export in all {
                     let export = export?;
-                    let is_listed = snapshot.listed("export").any(|it| it == export.name);
-                    if !is_listed && !export.name.starts_with("build_") {
+                    if snapshot.keeps_export(export.name) {
                         imports.parse_export(&mut kept, export)?;
                     }
                 }
@@ -147,7 +160,7 @@ pub(super) fn module(runtime: &[u8], snapshot: &Snapshot<'_>) -> Result<Vec<u8>,
                 imports.parse_element_section(&mut section, elements)?;
                 module.section(&section)
             }
-            Payload::CodeSectionStart { .. } => module.section(&imports.code(raw.data)?),
+            Payload::CodeSectionStart { .. } => module.section(&imports.code(raw.data, &are_used)?),
             Payload::DataCountSection { .. } | Payload::DataSection(_) => continue,
             Payload::CustomSection(_) => continue,
             _ => module.section(&raw),

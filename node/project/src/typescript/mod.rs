@@ -5,6 +5,7 @@
 //! keep their SDK, so those files keep their meaning.
 
 mod link;
+mod reachable;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

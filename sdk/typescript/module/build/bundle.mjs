@@ -31,8 +31,11 @@ export async function bundle({ isStrict = false } = {}) {
   if (!existsSync(ENTRY)) throw new Error(`${ENTRY} is missing; it calls defineModule()`);
   // The globals come first, since libraries keep what they find when they are loaded.
   let built = await link(["balsa-sdk/globals", `./${ENTRY}`]);
-  if (Object.keys(built.metafile.inputs).some((file) => resolve(file) === ZONES)) {
+  const inputs = Object.keys(built.metafile.inputs);
+  if (inputs.some((file) => resolve(file) === ZONES)) {
     built = await link(["balsa-sdk/globals", "balsa-sdk/intl", `./${ENTRY}`]);
+  } else if (inputs.some(namesLocaleMethod)) {
+    built = await link(["balsa-sdk/globals", "balsa-sdk/dates", `./${ENTRY}`]);
   }
   const files = Object.keys(built.metafile.inputs);
   files.forEach(expectUtf8);
@@ -87,6 +90,7 @@ function link(imports) {
     stdin: { contents: imports.map((path) => `import "${path}";`).join(" "), resolveDir: "." },
     alias: {
       "balsa-sdk": `${SDK}index.ts`,
+      "balsa-sdk/dates": `${SDK}globals/dates.ts`,
       "balsa-sdk/generated": `${SDK}generated.ts`,
       "balsa-sdk/globals": `${SDK}globals.ts`,
       "balsa-sdk/intl": `${SDK}globals/intl.ts`,
@@ -121,6 +125,14 @@ function link(imports) {
 function isOwnCode(file) {
   const isCode = /\.[cm]?[jt]sx?$/.test(file) && existsSync(file);
   return isCode && !file.includes("node_modules/") && !isSdk(file);
+}
+
+/**
+ * @param {string} file
+ * @returns {boolean}
+ */
+function namesLocaleMethod(file) {
+  return !isSdk(file) && existsSync(file) && readFileSync(file).includes("toLocale");
 }
 
 /**

@@ -24,3 +24,12 @@ test("edition 2 has the released results of built-in functions, with warnings", 
   expect(output.match(/(?<=^=).*/gm)).toEqual(CASES.map((it) => it[1]));
   for (const [, , warning] of CASES) expect(output).toContain(`From edition 3 on, ${warning}`);
 });
+
+test("edition 3 prints dates without an import, unless code computes the method's name", async () => {
+  const project = await Project.create();
+  const template = project.read("src/index.ts");
+  project.write("src/index.ts", `console.log(new Date(0).toLocaleDateString("sv"));\n${template}`);
+  expect(await project.build()).toContain("1970-01-01");
+  project.write("src/index.ts", `new Date(0)["to" + "LocaleString".trim()]();\n${template}`);
+  expect(await project.build(2)).toContain('import "balsa-sdk/time-zones"');
+});

@@ -1,9 +1,8 @@
 // QuickJS has no `Intl`: it ignores locales and their options, and its results are those of no locale.
 
 import { isInCall, isLikeNode, warnOfChange } from "../edition.ts";
-import { USE_CLIENT, USE_ZONES, refuse } from "./absent.ts";
+import { USE_CLIENT, USE_ZONES, missing, refuse } from "./absent.ts";
 import { localeCompare } from "./collation.ts";
-import { localizeDates } from "./date-format.ts";
 import { formatNumber } from "./number-format.ts";
 
 type Method = (this: unknown, operand?: unknown) => unknown;
@@ -11,10 +10,10 @@ type Method = (this: unknown, operand?: unknown) => unknown;
 const ENGLISH = /^en(-us)?$/i;
 
 /** `mended` has the results of Node.js, if the original lacks them. */
-function guard(prototype: object, name: string, mended?: Method | "elsewhere"): void {
+function guard(prototype: object, name: string, mended?: Method): void {
   const original = Reflect.get(prototype, name) as Method;
   const isNew = isLikeNode();
-  const method = isNew && typeof mended === "function" ? mended : original;
+  const method = isNew && mended ? mended : original;
   let change = mended && !isNew && `${name}() has the result of Node.js in en-US`;
   const hasOperand = name === "localeCompare";
 
@@ -48,8 +47,8 @@ export function mendLocales(): void {
   guard(String.prototype, "toLocaleLowerCase");
   guard(String.prototype, "toLocaleUpperCase");
   guard(String.prototype, "localeCompare", localeCompare);
-  if (isLikeNode()) return localizeDates();
   for (const name of ["toLocaleString", "toLocaleDateString", "toLocaleTimeString"]) {
-    guard(Date.prototype, name, "elsewhere");
+    // dates.ts replaces this, unless code computes the name.
+    guard(Date.prototype, name, missing(`${name}() for dates`, USE_ZONES));
   }
 }
