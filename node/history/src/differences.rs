@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use balsa_archive::{Error, Observer, Point, Replay};
-use balsa_engine::state_machine::{EffectEvent, Fate, StateMachine, View};
+use balsa_engine::state_machine::{EffectEvent, Fate, SequenceKey, StateMachine, View};
 use balsa_engine::storage::keys::{self, Key};
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::admin::AuditEntry;
@@ -94,7 +94,10 @@ impl Differences {
     fn compare(&mut self, module: &str, old: &Step, new: &Step) -> Result<(), HostFault> {
         let modules = &old.modules() | &new.modules();
         let head = old.head().or_else(|| new.head()).filter(|_| modules.contains(module));
-        let Some(head) = head else { return Ok(()) };
+        // The opening of a sequence runs no module.
+        let runs =
+            |head: &AuditEntry| SequenceKey::parse(&head.key).is_none_or(|it| it.place.is_some());
+        let Some(head) = head.filter(runs) else { return Ok(()) };
         let keys = old.written.union(&new.written).filter(|key| !is_about_versions(key));
         let mut rows = effect_changes(old, new)?;
         rows.extend(row_changes(keys, [&old.after, &new.after], &modules, module)?);

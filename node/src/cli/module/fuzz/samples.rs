@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use balsa_archive::{Archive, Point, Replay, Scratch};
 use balsa_engine::policy;
+use balsa_engine::state_machine::SequenceKey;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_fuzz::{Plan, Sample};
 use balsa_history::Step as Entry;
@@ -94,6 +95,7 @@ impl Samples {
         if self.modules.iter().all(|it| it.method(method).is_none())
             || call.encoded_len() > SAMPLE_BYTES_MAX
             || entry.reply.replayed
+            || SequenceKey::parse(&call.key).is_some_and(|key| key.place.is_none())
             || !matches!(entries::outcome(&entry.reply).0, Outcome::Ok(_))
         {
             return;
