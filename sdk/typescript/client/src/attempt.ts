@@ -23,6 +23,8 @@ export class Attempt extends Task {
   readonly #fetch: typeof fetch;
   allowedMs = Infinity;
   wasSilent = false;
+  /** Whether a proxy has answered that it will not pass this request on. */
+  wasBlocked = false;
 
   constructor(parent: AbortSignal | undefined, node: string, headers: Headers, send: typeof fetch) {
     super(parent);
@@ -56,6 +58,7 @@ export class Attempt extends Task {
     const text = await this.receive(response.text());
     const error = parseError(text, headers);
     if (error && (reasonOf(error) || headers.has("balsa-index"))) throw error;
+    this.wasBlocked = status >= 400 && status < 500 && ![408, 421, 425, 429, 499].includes(status);
     const message = `${this.node} answered with HTTP ${status}: ${text.slice(0, 300).trim()}`;
     throw REFUSALS[status] ? new ConnectError(message, REFUSALS[status]) : linkError(message);
   }

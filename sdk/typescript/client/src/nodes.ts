@@ -29,6 +29,8 @@ export class Nodes {
   readonly clock = new Clock();
   /** All calls go to this node, until it fails. */
   current: string;
+  /** The token of the last attempt. */
+  lastBearer: string | undefined;
   readonly #urls: string[];
   readonly #attemptMs: number;
   readonly #tasks = new Set<Task>();
@@ -91,6 +93,7 @@ export class Nodes {
         const attempt = this.own(new Attempt(call.signal, this.current, headers, this.#fetch));
         try {
           const bearer = await task.wait(token && tokenOf(token, isRefused));
+          if (token) this.lastBearer = bearer;
           if (bearer) attempt.headers.set("authorization", `Bearer ${bearer}`);
           attempt.allow(attemptMs);
           return await task.wait(run(attempt));

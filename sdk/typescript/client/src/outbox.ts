@@ -9,7 +9,7 @@ import { Stopwatch } from "./clock.ts";
 import { adviceOf, linkError, reasonOf } from "./errors.ts";
 import { type Nodes, isTokenRefused } from "./nodes.ts";
 import { type Live, Store } from "./store.ts";
-import { type Keys, type Reply, type Unary, command, readClock } from "./unary.ts";
+import { type Keys, RETRY_MS_MAX, type Reply, type Unary, command, readClock } from "./unary.ts";
 
 /** So many commands are under way at once. */
 const WINDOW = 8;
@@ -78,7 +78,8 @@ export class Outbox {
       this.#isStalled = true;
       if (entry === this.#queue[0]) this.#show(error);
     };
-    const timeoutMs = call.timeoutMs ?? this.#nodes.options.timeoutMs ?? Infinity;
+    const usualMs = entry.hasKey ? RETRY_MS_MAX : Infinity;
+    const timeoutMs = call.timeoutMs ?? this.#nodes.options.timeoutMs ?? usualMs;
     const keys = entry.hasKey ? undefined : this.#keys(entry, call.path);
 
     this.#queue.push(entry);
@@ -123,7 +124,9 @@ export class Outbox {
         sequence.idle = new Stopwatch();
         return `sequence ${sequence.id} ${sequence.opened} ${number} ${firstOpen ?? number}`;
       },
-      refused: (error, isInDoubt) => {
+      refused: (attempt, error, isInDoubt) => {
+        // A new error, which is not retried.
+        if (attempt.wasBlocked) return new ConnectError(error.rawMessage, error.code);
         // The latter if the cluster was restored with an earlier release or apply version.
         const isOver = ["SEQUENCE_FORGOTTEN", "KEY_INVALID"].includes(reasonOf(error) ?? "");
         if (!isOver || !entry.place) return error;
@@ -162,10 +165,11 @@ export class Outbox {
       const error = thrown as ConnectError;
       if (["KEYS_FULL", "KEY_INVALID"].includes(reasonOf(error) ?? "")) {
         this.#declined = new Stopwatch();
-      } else if (adviceOf(error) !== "never" || isTokenRefused(error)) {
+      } else if ((adviceOf(error) !== "never" && !attempt.wasBlocked) || isTokenRefused(error)) {
         throw error;
       }
       // After any other refusal, the command finds out for itself whether that holds for it.
+      attempt.wasBlocked = false;
     }
 
     this.#newId = undefined;

@@ -32,11 +32,20 @@ export function retried(token: Provider): Provider {
   };
 }
 
-/** Keeps to the user of the first token, even if the provider goes on to the next one. */
-export function ofOneUser(token: Provider, isStrict = false): Provider {
+/**
+ * Keeps to the user of the first token, even if the provider goes on to the next one. If there is
+ * none at first, that is the user of the `earlier` token.
+ */
+export function ofOneUser(token: Provider, isStrict = false, earlier?: string): Provider {
   let kept: { bearer: string | undefined } | undefined;
   return async (isRefused) => {
-    const bearer = await token(isRefused);
+    let bearer;
+    try {
+      bearer = await token(isRefused);
+    } catch (error) {
+      if (earlier) kept ??= { bearer: earlier };
+      throw error;
+    }
     kept ??= { bearer };
     const user = userOf(kept.bearer);
     // Nothing tells whose an opaque token is, so it is replaced only if it must be.

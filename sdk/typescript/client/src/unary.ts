@@ -9,7 +9,7 @@ import type { Call, Nodes } from "./nodes.ts";
 import { ofOneUser, retried } from "./tokens.ts";
 
 /** Nodes remember a key for two minutes, and refuse it later. */
-const RETRY_MS_MAX = 90_000;
+export const RETRY_MS_MAX = 90_000;
 
 export interface Unary<T> extends Call {
   path: string;
@@ -34,7 +34,7 @@ export async function query<T>(nodes: Nodes, call: Unary<T>): Promise<Reply<T>> 
 export interface Keys {
   next: (attempt: Attempt, isInDoubt: boolean) => Promise<string>;
   /** Returns the error that counts for a failed attempt. */
-  refused?: (error: ConnectError, isInDoubt: boolean) => ConnectError;
+  refused?: (attempt: Attempt, error: ConnectError, isInDoubt: boolean) => ConnectError;
 }
 
 export async function command<T>(nodes: Nodes, call: Unary<T>, own?: Keys): Promise<Reply<T>> {
@@ -79,14 +79,14 @@ export async function command<T>(nodes: Nodes, call: Unary<T>, own?: Keys): Prom
         nodes.clock.forget();
         nodes.leave(attempt.node);
       }
-      throw keys.refused?.(error, isInDoubt) ?? error;
+      throw keys.refused?.(attempt, error, isInDoubt) ?? error;
     }
   }
 
   try {
     const { token: provider, ordered, reliable } = nodes.options;
-    const token =
-      provider && ofOneUser(call.gate ? retried(provider) : provider, ordered || reliable);
+    const asked = provider && call.gate ? retried(provider) : provider;
+    const token = asked && ofOneUser(asked, ordered || reliable, nodes.lastBearer);
     const { headers, body } = await nodes.retry({ ...call, token }, send);
     return { headers, message: call.decode(body) };
   } catch (error) {

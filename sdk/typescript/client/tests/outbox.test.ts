@@ -104,6 +104,15 @@ test("a command that is given up or refused for good stops no later one, and nev
   expect(await add("d")).toBe(3n);
 });
 
+test("a command that a proxy blocks stops no later one", async () => {
+  const { add, faults } = page();
+  await add("j");
+  faults.push(async () => new Response("blocked", { status: 406 }));
+  const [blocked, later] = [failure(add("j")), add("j")];
+  expect((await blocked).message).toContain("HTTP 406");
+  expect(await later).toBe(2n);
+});
+
 test("commands wait while there is no token", async () => {
   let isSignedOut = true;
   const token = () => (isSignedOut ? Promise.reject(new Error("signed out")) : undefined);

@@ -67,6 +67,22 @@ test("a command's refused token is not replaced by the next user's", async () =>
   expect(posts).toHaveLength(1);
 });
 
+test("a command that waits for a token does not become the next user's", async () => {
+  let token: string | undefined = jwt("ann", 3600);
+  const ann = `Bearer ${token}`;
+  const { balsa, totals, posts } = user(nodes.urls, {
+    reliable: true,
+    token: () => token ?? Promise.reject(new Error("signed out")),
+  });
+  await totals.add({ name: "waited" });
+  token = undefined;
+  const call = totals.add({ name: "waited" });
+  await expect.poll(() => balsa.pending.get().error).toBeDefined();
+  token = jwt("bob", 3600);
+  await call;
+  for (const { headers } of posts) expect(headers.get("authorization")).toBe(ann);
+});
+
 test("an ordered command fails if nothing tells whose its refused token was", async () => {
   const { totals, posts } = user(nodes.urls, { ordered: true, token: cached("revoked") });
   await expect(totals.add({})).rejects.toThrow("the token has changed");
