@@ -1,4 +1,5 @@
 // A module that runs the functions which tests send to it.
+// The build does not see those, so this comment names a date's toLocaleString() for them.
 
 import { type Context, Status, decode, defineModule, encode, key, map, value } from "balsa-sdk";
 import { libraries } from "./libraries.ts";
