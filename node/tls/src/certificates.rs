@@ -7,20 +7,22 @@ use std::sync::{Arc, LazyLock};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::{TLS12, TLS13};
+use rustls::version::TLS13;
 use rustls::{
     ClientConfig, ConfigBuilder, DigitallySignedStruct, InconsistentKeys, RootCertStore,
-    ServerConfig, SignatureScheme, WantsVerifier,
+    SignatureScheme, WantsVerifier,
 };
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
 use crate::error::{KEYS, reason};
+use crate::server::Server;
 use crate::subject::{name_of, node_uri};
 use crate::{Error, Tls12Suite};
 
@@ -37,7 +39,7 @@ const RENEWAL_MS_MAX: u64 = 90 * 24 * 3600 * 1000;
 #[derive(Debug)]
 pub struct Certificates {
     /// For connections that this node accepts.
-    pub(crate) server: Arc<ServerConfig>,
+    pub(crate) server: Server,
     /// For connections to other nodes.
     pub(crate) client: Arc<ClientConfig>,
     roots: Arc<RootCertStore>,
@@ -127,7 +129,7 @@ impl Certificates {
         let verifier = verifier.allow_unauthenticated().build().ok()?;
         let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own)));
         let nodes = Arc::new(NodeVerifier(verifier.clone()));
-        let server = server_config(&own, &verifier, &[]);
+        let server = Server::new(&own, &verifier, &[]);
         let client = client_config().dangerous().with_custom_certificate_verifier(nodes);
         let mut client = client.with_client_cert_resolver(resolver);
         client.alpn_protocols = vec![b"h2".into()];
@@ -140,10 +142,10 @@ impl Certificates {
     }
 
     /// For a port that also accepts TLS 1.2 with these suites.
-    pub(crate) fn server_with(&self, tls12: &[Tls12Suite]) -> Arc<ServerConfig> {
+    pub(crate) fn server_with(&self, tls12: &[Tls12Suite]) -> Server {
         match tls12 {
-            [] => Arc::clone(&self.server),
-            _ => server_config(&self.own, &self.verifier, tls12),
+            [] => self.server.clone(),
+            _ => Server::new(&self.own, &self.verifier, tls12),
         }
     }
 
@@ -197,26 +199,12 @@ impl ServerCertVerifier for NodeVerifier {
 /// `ring`, because `aws-lc-rs` would add half a minute to the first build.
 #[expect(deprecated, reason = "it has no post-quantum key exchange")]
 pub fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-        LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        // A client sends a key for the first. If the server takes another, that costs a round trip.
+        let kx_groups = vec![X25519, SECP256R1, SECP384R1];
+        Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() })
+    });
     PROVIDER.clone()
-}
-
-fn server_config(
-    own: &Arc<CertifiedKey>,
-    verifier: &Arc<dyn ClientCertVerifier>,
-    tls12: &[Tls12Suite],
-) -> Arc<ServerConfig> {
-    let mut provider = Arc::unwrap_or_clone(provider());
-    provider.cipher_suites.retain(|it| Tls12Suite::of(it).is_none_or(|it| tls12.contains(&it)));
-    let versions: &[_] = if tls12.is_empty() { &[&TLS13] } else { &[&TLS13, &TLS12] };
-    let mut server = ServerConfig::builder_with_provider(provider.into())
-        .with_protocol_versions(versions)
-        .expect("the provider has TLS 1.3")
-        .with_client_cert_verifier(Arc::clone(verifier))
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
-    server.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
-    server.into()
 }
 
 /// What all connectors have in common.

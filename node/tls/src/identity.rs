@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -14,6 +13,7 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::of_handshake;
+use crate::server::Server;
 use crate::{Certificates, Mode, Presented, Tls12Suite, handshakes};
 
 /// Time for a handshake, and for the first byte before it.
@@ -44,7 +44,7 @@ struct Newest {
     mode: Mode,
     tls12: Vec<Tls12Suite>,
     /// With these certificates and suites.
-    server: Option<Arc<ServerConfig>>,
+    server: Option<Server>,
     outdated: CancellationToken,
 }
 
@@ -99,7 +99,7 @@ impl Identity {
     }
 
     /// What a new connection is accepted with, if there is TLS.
-    fn server(&self) -> Option<(Arc<Certificates>, Arc<ServerConfig>)> {
+    fn server(&self) -> Option<(Arc<Certificates>, Server)> {
         let newest = self.newest.read();
         newest.certificates.clone().zip(newest.server.clone()).filter(|_| newest.mode != Mode::Off)
     }
@@ -137,13 +137,14 @@ impl Identity {
 
 async fn handshake(
     turns: Arc<Semaphore>,
-    server: Arc<ServerConfig>,
+    server: Server,
     stream: TcpStream,
 ) -> io::Result<TlsStream<TcpStream>> {
     // This needs no cryptography, so slow clients do no harm.
     let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
     let turn = turns.acquire().await.expect("the semaphore is never closed");
-    let mut handshake = hello.into_stream(server);
+    let config = server.config_for(&hello.client_hello());
+    let mut handshake = hello.into_stream(config);
     let done = match timeout(TURN, &mut handshake).await {
         Ok(done) => done,
         Err(_) => {

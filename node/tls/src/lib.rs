@@ -22,6 +22,7 @@ mod handshakes;
 mod identity;
 mod pinned;
 mod presented;
+mod server;
 mod subject;
 mod suite;
 mod target;

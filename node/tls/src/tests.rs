@@ -1,3 +1,5 @@
+mod algorithms;
+
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -11,7 +13,6 @@ use std::time::Duration;
 use http::Uri;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, SanType};
 use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConnection, KeyLog};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -20,11 +21,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tower::Service;
 
-use crate::certificates::{provider, read_certificates, read_pair, roots};
 use crate::create::{Authority, params};
 use crate::identity::is_tls;
 use crate::subject::name_of;
-use crate::{Certificates, ClientTls, Identity, Mode, Tls12Suite, handshakes};
+use crate::{Certificates, ClientTls, Identity, Mode, handshakes};
 
 const DAY: time::Duration = time::Duration::DAY;
 
@@ -336,7 +336,7 @@ impl KeyLog for OnHandshakeThread {
 async fn both_ends_use_the_handshake_thread_for_handshakes_only() {
     let (dir, _) = files();
     let mut certificates = Certificates::load(dir.path(), "shop").unwrap();
-    Arc::make_mut(&mut certificates.server).key_log = Arc::new(OnHandshakeThread);
+    Arc::make_mut(&mut certificates.server.fast).key_log = Arc::new(OnHandshakeThread);
     Arc::make_mut(&mut certificates.client).key_log = Arc::new(OnHandshakeThread);
     let mut identity = Identity::default();
     identity.set(certificates.into(), Mode::Required);
@@ -675,47 +675,4 @@ async fn a_client_port_needs_no_name_of_a_node_and_its_ca_makes_no_nodes() {
     (server.not_before, server.not_after) = (server.not_before - DAY, server.not_before - DAY / 2);
     authority.issue(dir.path(), "server", &server).unwrap();
     assert!(Certificates::load_for_clients(&files).unwrap_err().to_string().contains("expired"));
-}
-
-#[tokio::test]
-async fn a_port_accepts_tls_1_2_only_with_its_suites() {
-    let (dir, _) = files();
-    let identity = required(&dir);
-    let address = serve(&identity).await;
-    let [aes, chacha] = ["AES_128_GCM", "CHACHA20_POLY1305"]
-        .map(|it| Tls12Suite::try_from(format!("TLS_ECDHE_ECDSA_WITH_{it}_SHA256")).unwrap());
-    let name_with = async |suite, issuer: &TempDir| {
-        let mut provider = Arc::unwrap_or_clone(provider());
-        provider.cipher_suites.retain(|it| Tls12Suite::of(it) == Some(suite));
-        let own = read_pair(&issuer.path().join("alice.crt"), &issuer.path().join("alice.key"));
-        let config = rustls::ClientConfig::builder_with_provider(provider.into())
-            .with_protocol_versions(&[&rustls::version::TLS12])
-            .unwrap()
-            .with_root_certificates(roots(read_certificates(&dir.path().join("ca.crt")).unwrap()))
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.unwrap())));
-        let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-        let stream = TcpStream::connect(address).await.unwrap();
-        let stream = connector.connect("localhost".try_into().unwrap(), stream).await;
-        ask(&mut stream.ok()?).await.ok()
-    };
-    assert_eq!(name_with(aes, &dir).await, None);
-    let outdated = identity.outdated();
-    identity.set_tls12(&[aes]);
-    assert_eq!(name_with(aes, &dir).await.unwrap(), "cert:alice");
-    assert_eq!(name_with(aes, &files().0).await, None, "another CA");
-    assert_eq!(name_with(chacha, &dir).await, None);
-    assert_eq!(as_client(&dir, None, address, "localhost").await, "anonymous", "TLS 1.3");
-    identity.set(Certificates::load(dir.path(), "shop").unwrap().into(), Mode::Required);
-    assert!(name_with(aes, &dir).await.is_some() && !outdated.is_cancelled());
-    identity.set_tls12(&[]);
-    assert!(name_with(aes, &dir).await.is_none() && outdated.is_cancelled());
-}
-
-#[test]
-fn new_keys_have_the_fast_curve() {
-    let dir = tempfile::tempdir().unwrap();
-    crate::create::Authority::open_or_create(dir.path(), "a CA").unwrap();
-    let key = std::fs::read_to_string(dir.path().join("ca.key")).unwrap();
-    let key = rcgen::KeyPair::from_pem(&key).unwrap();
-    assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
 }
