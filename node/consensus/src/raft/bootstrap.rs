@@ -24,8 +24,10 @@ use std::time::Duration;
 use balsa_protocol::ids::{ClusterId, NodeId};
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
+use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use tonic::Code;
 
 use super::Raft;
 use super::peers::Peers;
@@ -34,6 +36,9 @@ use crate::meta::{self, MemberState, Meta};
 
 /// For a peer to identify itself. Bootstrap is retried until it succeeds.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+
+const NEEDS_CERTIFICATES: &str = "it requires TLS between nodes: this node needs the cluster's \
+                                  certificates in tls.dir, and tls.peers = \"required\"";
 
 /// This node and the configured members of its cluster.
 #[derive(Debug)]
@@ -82,7 +87,7 @@ pub struct Found {
 #[derive(Debug, thiserror::Error)]
 pub enum NotYet {
     /// No node that answers belongs to a cluster.
-    #[error("waiting for the cluster to bootstrap: none of {0} is a member of it yet")]
+    #[error("waiting for the cluster to bootstrap, or to answer: no member is found among {0}")]
     NoCluster(String),
     /// A condition that a later attempt, or an operator, may change.
     #[error("{0}")]
@@ -216,10 +221,16 @@ impl Identity {
     /// Looks for an existing cluster of this name, at all configured addresses.
     pub async fn find_cluster(&self, peers: &Peers) -> Result<Found, NotYet> {
         let beyond = self.beyond.iter().filter(|member| member.name != self.own.name);
-        let met = meet(peers, &self.cluster_name, self.others().chain(beyond)).await;
+        let places = self.others().chain(beyond);
+        let answers = join_all(places.map(|it| meet_at(peers, &self.cluster_name, it))).await;
+        let met: Vec<_> = answers.iter().flatten().flatten().cloned().collect();
         let Some(first) = met.first() else {
-            let at = |member: &Member| format!("{} at {}", member.name, member.peer_addr);
-            return Err(NotYet::NoCluster(self.others().map(at).collect::<Vec<_>>().join(", ")));
+            let at = |(Member { name, peer_addr, .. }, answer): (&Member, _)| match answer {
+                Ok(_) => format!("{name} at {peer_addr}"),
+                Err(why) => format!("{name} at {peer_addr} ({why})"),
+            };
+            let asked: Vec<_> = self.others().zip(answers).map(at).collect();
+            return Err(NotYet::NoCluster(asked.join(", ")));
         };
         let (cluster, name) = (first.cluster, &first.place.name);
         if let Some(other) = met.iter().find(|other| other.cluster != cluster) {
@@ -307,19 +318,30 @@ pub async fn meet<'a>(
     cluster: &str,
     places: impl Iterator<Item = &'a Member>,
 ) -> Vec<Met<'a>> {
-    let calls = places.map(async |place| {
-        let found = identify_at(peers, &place.peer_addr).await.ok()?;
-        let matches = found.member && found.cluster_name == cluster && found.name == place.name;
-        let cluster = ClusterId::try_from(&found.cluster_id[..]).ok().filter(|_| matches)?;
-        let leader = found.leader.map(|leader| (NodeId(leader.id), leader.addr));
-        Some(Met { place, cluster, voters: found.voters, leader })
-    });
-    futures::future::join_all(calls).await.into_iter().flatten().collect()
+    let answers = join_all(places.map(|place| meet_at(peers, cluster, place))).await;
+    answers.into_iter().flatten().flatten().collect()
+}
+
+/// `None` if the node there is no such member. The error says why none answers.
+async fn meet_at<'a>(
+    peers: &Peers,
+    cluster: &str,
+    place: &'a Member,
+) -> Result<Option<Met<'a>>, String> {
+    let found = identify_at(peers, &place.peer_addr).await?;
+    let matches = found.member && found.cluster_name == cluster && found.name == place.name;
+    let cluster = ClusterId::try_from(&found.cluster_id[..]).ok().filter(|_| matches);
+    let leader = found.leader.map(|leader| (NodeId(leader.id), leader.addr));
+    Ok(cluster.map(|cluster| Met { place, cluster, voters: found.voters, leader }))
 }
 
 /// Identifies the node at an address.
 pub async fn identify_at(peers: &Peers, addr: &str) -> Result<pb::IdentifyResponse, String> {
     let (any, request) = (NodeId(0), pb::IdentifyRequest {});
     let found = peers.call(any, addr, IDENTIFY_TIMEOUT, request, PeerClient::identify).await;
-    found.map_err(|status| status.message().to_owned())
+    found.map_err(|status| match status.code() {
+        // The port's own advice is for clients.
+        Code::Unauthenticated => NEEDS_CERTIFICATES.to_owned(),
+        _ => status.message().to_owned(),
+    })
 }

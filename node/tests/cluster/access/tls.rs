@@ -196,6 +196,16 @@ async fn a_node_that_requires_tls_refuses_other_connections() {
     assert!(metrics.contains("\nbalsa_certificate_expires_seconds{} "), "{metrics}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_tls_says_why_its_peers_refuse_it() {
+    let mut cluster = Cluster::stopped(setup(&tls("required"))).await;
+    let ca = Ca::create(cluster.dir(), "ca");
+    ca.renew(&Volume::new(cluster.dir().join("tls")), &[&ca]);
+    cluster.nodes[2].environment.push(("BALSA_TLS__PEERS", "off".into()));
+    cluster.start_all();
+    cluster.nodes[2].says(0, "this node needs the cluster's certificates in tls.dir").await;
+}
+
 /// Every request is complete, so only the certificate decides.
 async fn only_nodes_of_the_cluster_are_peers(cluster: &Cluster, ca: &Ca, other: &Ca) {
     let node = &cluster.nodes[0];
