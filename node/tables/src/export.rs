@@ -133,6 +133,9 @@ impl<'a> Export<'a> {
         writer.flush(observer)?;
         self.manifest.warnings.extend(problems.warnings(table));
         self.manifest.warnings.extend(warnings::of_wide_decimals(table, &writer.seen));
+        if !self.manifest.spreadsheet {
+            self.manifest.warnings.append(&mut writer.warnings);
+        }
         self.manifest.tables.push(Exported {
             module: table.module.clone(),
             collection: table.collection.name.clone(),
@@ -202,6 +205,9 @@ struct Writer {
     buffer: String,
     rows: u64,
     seen: sql::File,
+    exact_times: sql::ExactTimes,
+    /// About what the databases will not keep.
+    warnings: Vec<String>,
 }
 
 impl Writer {
@@ -216,7 +222,8 @@ impl Writer {
         let digits = decimals.map(|(at, _)| (at, sql::Digits::default())).collect();
         let seen = sql::File { name, format: manifest.format, digits, ..sql::File::default() };
         let key_columns = table.key_columns().len();
-        Ok(Self { file, path, lines, key_columns, buffer, rows: 0, seen })
+        let (exact_times, warnings) = (sql::ExactTimes::of(table), Vec::new());
+        Ok(Self { file, path, lines, key_columns, buffer, rows: 0, seen, exact_times, warnings })
     }
 
     fn push(&mut self, row: &Row, observer: &mut dyn Observer) -> Result<(), Error> {
@@ -229,6 +236,7 @@ impl Writer {
         for (at, digits) in &mut self.seen.digits {
             digits.admit(row.get(*at).unwrap_or_default());
         }
+        self.warnings.extend(self.exact_times.admit(row));
         if self.buffer.len() < BUFFER_BYTES { Ok(()) } else { self.flush(observer) }
     }
 

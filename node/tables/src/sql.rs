@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::format::Format;
-use crate::{Column, Table, Type};
+use crate::{Column, Row, Table, Type};
 
 /// PostgreSQL cannot index keys that are much longer.
 pub(crate) const KEY_BYTES_MAX: usize = 2000;
@@ -67,6 +67,29 @@ impl Digits {
 
     pub(crate) fn fit_duckdb(self) -> bool {
         self.whole + self.fraction <= DECIMAL_DIGITS_MAX
+    }
+}
+
+/// The columns of a table's times that have had no nanoseconds so far.
+pub(crate) struct ExactTimes(Vec<(usize, String)>);
+
+impl ExactTimes {
+    pub(crate) fn of(table: &Table) -> Self {
+        let is_time =
+            |it: &Column| matches!(it.kind, Type::Time | Type::Duration | Type::TimeOfDay);
+        let times = table.columns.iter().enumerate().filter(|(_, it)| is_time(it));
+        Self(times.map(|(at, it)| (at, format!("{}.{}", table.full_name(), it.name))).collect())
+    }
+
+    /// A warning for each column whose first time with nanoseconds is in this row.
+    pub(crate) fn admit(&mut self, row: &Row) -> impl Iterator<Item = String> {
+        let has_nanoseconds = |cell: &str| {
+            let fraction = cell.split_once('.').unwrap_or_default().1;
+            fraction.trim_end_matches(['Z', 's', '0']).len() > 6
+        };
+        let inexact =
+            self.0.extract_if(.., move |(at, _)| row.get(*at).is_some_and(has_nanoseconds));
+        inexact.map(|(_, name)| format!("{name} has nanoseconds, and SQL keeps only microseconds"))
     }
 }
 

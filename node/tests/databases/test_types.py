@@ -3,6 +3,7 @@
 import base64
 import json
 import random
+import re
 from pathlib import Path
 
 from conftest import FOLLOW, background, query, sh
@@ -109,13 +110,28 @@ def check_exports():
     for kind in "csv", "jsonl":
         printed = sh(f"balsa export {kind} --format {kind} 2>&1")
         loads = [line for line in printed.splitlines() if "&&" in line]
-        assert len(loads) == 2, printed
+        assert len(loads) == 2 and "nanoseconds" not in printed, printed
         sh(f"createdb {kind}")
         for load in loads:
             sh(f"export PGDATABASE={kind}; {load}")
         check_postgresql(kind)
         file = f"{kind}/export.duckdb"
         check(lambda sql, file=file: json.loads(run("duckdb", "-json", file, sql)), "hex(data)")
+
+
+def check_nanoseconds():
+    values = {"Duration": "1.0000005s", "Timestamp": "2027-01-04T00:00:00.000000001Z"}
+    values["TimeOfDay"] = "08:30:00.1234567"
+    kinds = [field[0].rpartition(".")[2] for field in FIELDS]
+    row = {f"f{kinds.index(kind)}": value for kind, value in values.items()}
+    with background(FOLLOW, "follow.log"):
+        for key in "once", "twice":
+            run("balsa", "call", "Bank/Put", json.dumps(row | {"select": key}))
+        until(lambda: query("live", f"SELECT 1 FROM {TABLE} WHERE key = 'twice'"))
+
+    for printed in Path("follow.log").read_text(), sh("balsa export nanoseconds 2>&1"):
+        assert set(row) == set(re.findall(r"bank\.order\.(\w+) has nanoseconds", printed))
+        assert printed.count("has nanoseconds") == len(row), printed
 
 
 def test_exports_and_a_live_copy_have_the_same_values_through_changes_of_the_schema():
@@ -143,3 +159,5 @@ def test_exports_and_a_live_copy_have_the_same_values_through_changes_of_the_sch
         until(lambda: not query("live", "SELECT 1 FROM pg_attribute WHERE attname = 'added'"))
     check_postgresql("live")
     check_exports()
+    assert "nanoseconds" not in Path("follow.log").read_text()
+    check_nanoseconds()

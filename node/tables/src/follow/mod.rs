@@ -129,7 +129,7 @@ pub fn run(
     let cluster = Cluster::new(source, runtime, note);
     let mut sink: Box<dyn Sink> = match options.format {
         Format::Jsonl => Box::new(json::Json::new(out)),
-        Format::Sql => Box::new(postgresql::Script::new(out, has_unread)?),
+        Format::Sql => Box::new(postgresql::Script::new(out, has_unread, note)?),
     };
     // While a database is down, its position cannot be read either. That must not cost the state.
     sink.wait_for_reader()?;

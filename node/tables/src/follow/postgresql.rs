@@ -35,6 +35,7 @@ const READER_PAUSE: Duration = Duration::from_millis(10);
 pub(super) struct Script<'a> {
     out: &'a mut dyn Write,
     has_unread: &'a dyn Fn() -> bool,
+    note: &'a dyn Fn(String),
     tables: Vec<Statements>,
     /// The table and the kind of the statement that takes more rows.
     open: Option<(usize, Change)>,
@@ -56,6 +57,7 @@ struct Statements {
     on_conflict: String,
     /// It is needed before the first long key, and taken then.
     allow_long_keys: Option<String>,
+    exact_times: sql::ExactTimes,
 }
 
 impl Statements {
@@ -87,6 +89,7 @@ impl Statements {
             allow_long_keys: Some(format!(
                 "CALL balsa_follow.index_key({relation}, {key_index}, true);"
             )),
+            exact_times: sql::ExactTimes::of(table),
             name,
         }
     }
@@ -110,11 +113,13 @@ impl<'a> Script<'a> {
     pub(super) fn new(
         out: &'a mut dyn Write,
         has_unread: &'a dyn Fn() -> bool,
+        note: &'a dyn Fn(String),
     ) -> io::Result<Self> {
         out.write_all(PREAMBLE.as_bytes())?;
         Ok(Self {
             out,
             has_unread,
+            note,
             tables: Vec::new(),
             open: None,
             open_bytes: 0,
@@ -171,6 +176,9 @@ impl Sink for Script<'_> {
     fn row(&mut self, at: usize, change: Change, row: &Row) -> io::Result<()> {
         if change != Change::Delete && self.tables[at].has_long_key(row) {
             self.allow_long_keys(at)?;
+        }
+        for warning in self.tables[at].exact_times.admit(row) {
+            (self.note)(format!("warning: {warning}"));
         }
         if self.open != Some((at, change)) || self.open_bytes > STATEMENT_BYTES {
             self.end_statement()?;
