@@ -26,7 +26,8 @@ mod long {
 
         let guide = read("docs/modules/history.md").replace("/mnt/archive", &archive);
         let guide = guide.replace(" target/", &format!(" {}/", target_dir().display()));
-        for block in guide.split("```").skip(1).step_by(2) {
+        // Blocks of plain text show what the audit prints for other archives.
+        for block in guide.split("```").skip(1).step_by(2).filter(|it| !it.starts_with("text\n")) {
             if let Some(diff) = block.strip_prefix("diff\n") {
                 edit(&project, diff);
                 until("the archive has the last call", async || {
