@@ -19,6 +19,7 @@ use crate::harness::{
     Cluster, DEFAULT_TIMINGS, Doors, Loss, Setup, TIMEOUT, calm, say, until, until_at_once,
     until_within,
 };
+use crate::members::clocks::{key_at, now};
 use crate::modules::side_by_side::file;
 use crowd::Crowd;
 use puts::Outcome;
@@ -139,7 +140,8 @@ async fn past_the_window(languages: &[Language], window: Option<Duration>) {
     let lost = crowd.puts_are_applied(&stage.cluster).await;
     stage.doors.close(0).await;
     stage.doors.lose(None);
-    let later = balsa_client::new_key();
+    // The TypeScript client rounds the nodes' time up, so its keys are up to a second ahead.
+    let later = key_at(now() + Duration::from_secs(1));
     until_within(stage.window + TIMEOUT, "the keys are forgotten", async || {
         let put = ["call", "KvStore/Put", r#"{"key":"YQ=="}"#, "--idempotency-key", &later];
         stage.cluster.balsa(&put).await.err.contains("KEY_FORGOTTEN").then_some(())
