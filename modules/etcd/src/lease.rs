@@ -73,7 +73,7 @@ impl Lease for Etcd {
         error::LEASE_EXISTS.when(LEASES.contains(ctx, &request.id))?;
         let mut id = request.id;
         while id == 0 || LEASES.contains(ctx, &id) {
-            id = (ctx.random().u64() >> 1) as i64;
+            id = new_id(ctx);
         }
         let ttl = request.ttl.max(Settings::read(ctx).min_lease_ttl_s()?);
         let grant = Grant { ttl, ..Grant::default() }.renewed(ctx);
@@ -142,6 +142,12 @@ impl Lease for Etcd {
         let leases = ends.into_iter().map(|(_, id)| LeaseStatus { id }).collect();
         Ok(answer::of_any_size(ctx, LeaseLeasesResponse { header, leases }))
     }
+}
+
+/// Ids rise with the log index, because they order the leases that end in one millisecond. The
+/// random half keeps a new cluster from repeating those of an old one.
+fn new_id(ctx: &View) -> i64 {
+    (ctx.index() << 32 | ctx.random().u64() >> 32) as i64 & i64::MAX
 }
 
 fn outages_ms(ctx: &View) -> u64 {

@@ -56,3 +56,14 @@ fn a_revocation_is_one_revision_and_leaves_nothing() {
     fails(revoke(), error::LEASE_NOT_FOUND);
     assert_eq!(["keys", "leases", "attached", "expiries"].map(|map| store.rows(map)), [0; 4]);
 }
+
+#[test]
+fn leases_of_one_millisecond_are_listed_in_the_order_of_their_grants() {
+    let mut store = Store::new();
+    let granted = [200, 7, 255, 90, 31, 1].map(|random| {
+        store.0.set_random([random; 32]);
+        LeaseStatus { id: store.grant(0, 10).unwrap().id }
+    });
+    let listed = store.0.query(Etcd::lease_leases, LeaseLeasesRequest {}).unwrap();
+    assert_eq!(listed.leases, granted);
+}
