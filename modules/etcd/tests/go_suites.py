@@ -70,6 +70,7 @@ def build(suite):
     write(SOURCES / "balsa/outside/outside.go", ours["outside"])
     replace_functions(SOURCES / INTEGRATION / "cluster.go", ours["etcd"])
     replace_functions(SOURCES / STORAGE / "etcd3/testserver/test_server.go", ours["kubernetes"])
+    replace_functions(SOURCES / "go.etcd.io/etcd/client/pkg/testutil/leak.go", ours["leaks"])
     env = environment(GOROOT=go.parents[1], GOPATH=SOURCES.parent, GOCACHE=TOOLS / "go/cache")
     env |= {"GO111MODULE": "off", "GOTOOLCHAIN": "local", "CGO_ENABLED": "0", "GOGC": "400"}
     program = TOOLS / f"go/{suite}.test"
