@@ -9,6 +9,9 @@ WASM=$TARGET_DIR/wasm
 # Tests find the modules through these variables.
 export BALSA_MODULES_DIR="$WASM/wasm32-wasip1/wasm"
 export BALSA_KVSTORE_WASM="$BALSA_MODULES_DIR/kvstore_wasm.wasm"
+# If the system's Node.js is too old for the tests, .ci/setup links a supported one in this
+# directory. SYSTEM_NODE=1 tests with the system's anyway.
+[ -n "${SYSTEM_NODE:-}" ] || export PATH="$PWD/target/nodejs:$PATH"
 HOST=$(uname -m)-unknown-linux-gnu
 RELEASE=$TARGET_DIR/$HOST/release
 # Profile-guided optimization takes another build, and saves a fifth of the nodes' processor time.

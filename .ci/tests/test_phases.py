@@ -97,6 +97,16 @@ def test_skipped_tests_are_in_one_list_and_fail_only_ci(tmp_path, command, statu
     assert ran.returncode == status
 
 
+@pytest.mark.parametrize(("setting", "is_used"), [("SYSTEM_NODE=", True), ("SYSTEM_NODE=1", False)])
+def test_the_installed_nodejs_comes_before_that_of_the_system(tmp_path, setting, is_used):
+    npm = tmp_path / "target/nodejs/npm"
+    npm.parent.mkdir(parents=True)
+    npm.write_text("#!/bin/sh\necho the installed npm\n")
+    npm.chmod(0o755)
+    ran = run(tmp_path, SKIPPING, "make", "test-typescript-built", setting)
+    assert (ran.returncode, "the installed npm" in ran.stdout) == (0, is_used)
+
+
 def test_failures_hide_no_phase_and_the_last_lines_have_times_and_reasons(tmp_path):
     ran = run(tmp_path, FAKE, ".ci/run")
     assert ran.returncode != 0

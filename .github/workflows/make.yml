@@ -17,6 +17,10 @@ on:
       runner:
         type: string
         default: ubuntu-24.04
+      node:
+        description: The version of Node.js
+        type: string
+        default: "24"
       artifact:
         description: The name under which target/packages is kept
         type: string
@@ -39,7 +43,7 @@ jobs:
         # Tests build earlier releases.
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-node@v6
-        with: {node-version: 20}
+        with: {node-version: "${{ inputs.node }}"}
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
       - run: git config --system safe.directory '*' && apt-get update

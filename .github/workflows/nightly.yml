@@ -1,4 +1,5 @@
-# `make audit`, the parts of `make test-long`, and `make test` with stable Rust, as parallel jobs.
+# `make audit`, the parts of `make test-long`, `make test` with stable Rust, and the TypeScript
+# tests with the oldest Node.js that users may have, as parallel jobs.
 name: nightly
 on:
   schedule:
@@ -32,3 +33,7 @@ jobs:
   stable:
     uses: ./.github/workflows/make.yml
     with: {make: make, targets: test, image: "docker.io/library/rust:1-bookworm"}
+
+  oldest-node:
+    uses: ./.github/workflows/make.yml
+    with: {node: "20", targets: SYSTEM_NODE=1 test-typescript}
