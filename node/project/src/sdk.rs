@@ -19,7 +19,7 @@ use super::typescript::Package;
 use crate::{Error, file_error};
 
 /// Orders copies, since the SDK's version number does not: the number of this release of Balsa.
-const RELEASE: i64 = 6;
+const RELEASE: i64 = 7;
 /// The number of 0.3.0. Its SDK always behaves as in edition 2, and earlier ones as in edition 1.
 const LAST_WITHOUT_EDITIONS: i64 = 5;
 const STAMP: &str = "copy.toml";
