@@ -54,6 +54,7 @@ tests:
       - {series: 'balsa_module_quota_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 1000x120}
       - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 1000x120}
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000000x120}
+      - {series: 'balsa_sequence_refusals_total{namespace="a",pod="balsa-0",cause="full"}', values: 7x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000x120}
       - {series: 'balsa_certificate_expires_seconds{namespace="a",pod="balsa-0"}', values: 2000000x120}
       - {series: 'balsa_cluster_shrunk{namespace="a",pod="balsa-0"}', values: 0+0x120}
@@ -156,6 +157,7 @@ tests:
       - {series: 'balsa_module_warning{namespace="a",pod="balsa-0",module="kv"}', values: 1x120}
       - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 900x120}
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000x120}
+      - {series: 'balsa_sequence_refusals_total{namespace="a",pod="balsa-0",cause="full"}', values: 0+1x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000+60x120}
       - {series: 'balsa_certificate_expires_seconds{namespace="a",pod="balsa-0"}', values: 1000000x120}
       - {series: 'balsa_cluster_shrunk{namespace="a",pod="balsa-0"}', values: 1x120}
@@ -206,6 +208,7 @@ tests:
       BalsaQuotaFilling: [{namespace: a, module: kv}]
       BalsaModuleWarns: [{namespace: a, module: kv}]
       BalsaKeysFull: [{namespace: a}]
+      BalsaSequencesRefused: [{namespace: a, cause: full}]
       BalsaCertificateExpires: [{namespace: a, pod: balsa-0}, {namespace: a, pod: balsa-1}]
       BalsaBackupOld: [{namespace: a}, {namespace: b}]
       BalsaPanics: [{namespace: a, pod: balsa-0}]

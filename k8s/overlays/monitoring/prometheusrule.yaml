@@ -431,6 +431,17 @@ spec:
             description: "{{ $value | humanizePercentage }} of the limit is in use. Commands with keys are slower, or are refused."
             runbook: docs/operating/alerts.md#balsakeysfull
 
+        # The number of sequences is no cause for an alert: idle ones stay until room is needed.
+        - alert: BalsaSequencesRefused
+          expr: sum by (namespace, cause) (increase(balsa_sequence_refusals_total[15m])) > 0
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: Clients of Balsa in {{ $labels.namespace }} get no sequences
+            description: "Cause: {{ $labels.cause }}. After two minutes offline, such a client cannot learn the outcome of its command."
+            runbook: docs/operating/alerts.md#balsasequencesrefused
+
         # In the last fifth of its validity, from 14 to 90 days. cert-manager renews certificates
         # earlier. For certificates that are valid for less than two months, use a shorter time.
         - alert: BalsaCertificateExpires

@@ -16,7 +16,7 @@ use crate::state_machine::{EffectEvent, SequenceKey};
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Raised with any
 /// change of that meaning. A cluster uses it once all of its members know it.
-pub const APPLY_VERSION: u32 = 12;
+pub const APPLY_VERSION: u32 = 13;
 
 /// The version that every member knows without saying so, and that needs no agreement.
 pub const BASE_APPLY_VERSION: u32 = 3;
@@ -107,6 +107,10 @@ pub const GET_MANY_APPLY_VERSION: u32 = 12;
 
 /// The version from which a key can belong to a [sequence](SequenceKey).
 pub const SEQUENCES_APPLY_VERSION: u32 = 12;
+
+/// The version from which a sequence can be evicted for a new one, and remembers that a command has
+/// succeeded even if the response is too large to keep.
+pub const EVICTION_APPLY_VERSION: u32 = 13;
 
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
@@ -370,12 +374,18 @@ pub enum Refusal {
          applied; read the state, since a retry would run again"
     )]
     Overdue = 27,
-    /// The caller has no such sequence: it has expired, or is from before a restore.
+    /// The caller has no such sequence: it has expired, was evicted, or is from before a restore.
     #[error(
-        "the sequence is forgotten, after a day without commands or a restore, so an earlier \
+        "the sequence is forgotten, after a time without commands or a restore, so an earlier \
          attempt of this command may have been applied"
     )]
     SequenceForgotten = 28,
+    /// The command of a sequence has succeeded, and its response is no longer kept.
+    #[error(
+        "an earlier attempt of this command has succeeded, but its response was too large to \
+         keep; do not send the command again"
+    )]
+    ResponseForgotten = 29,
 }
 
 impl Refusal {
@@ -547,7 +557,7 @@ mod tests {
 
     #[test]
     fn trap_classes_and_refusals_are_read_back_from_their_numbers() {
-        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 28));
+        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 29));
         assert!(TrapClass::all().all(|class| TrapClass::from_number(class as u32) == Some(class)));
         assert_eq!((TrapClass::from_number(0), Refusal::from_number(0)), (None, None));
     }

@@ -158,7 +158,7 @@ impl StateMachine {
                 "entry {index} is of a kind that this balsa does not know; upgrade this node"
             ))
         })?;
-        self.view.progress.use_version(command.apply_version);
+        self.use_version(command.apply_version, fold)?;
         self.begin_budget(command.budget_bytes);
         self.advance_time(command.time_ms, command.clock_ms, &kind, fold)?;
         let context = <[u8; 32]>::try_from(&command.random[..])
@@ -198,6 +198,17 @@ impl StateMachine {
             Kind::SetLimits(set) => Ok(self.apply_limits(set)),
             Kind::SetPolicy(set) => Ok(self.apply_policy(set.policy.unwrap_or_default())),
         }
+    }
+
+    /// Notes the apply version of an entry, and prepares the state if that version is new.
+    fn use_version(&mut self, version: u32, fold: &mut Fold) -> Result<(), HostFault> {
+        let has_evicted_before = self.evicts_sequences();
+        self.view.progress.use_version(version);
+        if self.evicts_sequences() && !has_evicted_before {
+            self.review_sequences()?;
+            self.merge(fold)?;
+        }
+        Ok(())
     }
 
     /// Moves log time, and deletes what is past the window then.

@@ -239,6 +239,9 @@ impl StateMachine {
     pub fn begin_anew(&mut self, last: LogId, membership: Membership) -> Result<(), HostFault> {
         self.begin_change()?;
         self.add_gap(last.index)?;
+        if self.evicts_sequences() {
+            self.review_sequences()?;
+        }
         // Also before the apply version of effects: earlier releases keep the row without reading it.
         self.pause_effects(true);
         self.view.progress.last_applied = Some(last);

@@ -105,6 +105,19 @@ pub enum Key<'a> {
         /// The same.
         id: [u8; 16],
     },
+    /// The order in which sequences are evicted.
+    SequenceRank {
+        /// The sequence's owner, or all ones in the order of all owners.
+        scope: [u8; 16],
+        /// Whether a command of the sequence has run.
+        has_run: bool,
+        /// The log time of the sequence's last use.
+        used_ms: u64,
+        /// As in [`Key::Sequence`].
+        owner: [u8; 16],
+        /// As in [`Key::Sequence`].
+        id: [u8; 16],
+    },
     /// The counts of the effects of a target.
     Outbox(&'a str),
     /// One of them.
@@ -157,6 +170,7 @@ mod space {
     pub(super) const SEQUENCE: u8 = 0x24;
     pub(super) const SEQUENCE_COUNT: u8 = 0x25;
     pub(super) const SEQUENCE_END: u8 = 0x26;
+    pub(super) const SEQUENCE_RANK: u8 = 0x27;
     pub(super) const OUTBOX: u8 = 0x30;
     pub(super) const EFFECT: u8 = 0x31;
     pub(super) const WITHDRAWABLE: u8 = 0x32;
@@ -208,6 +222,10 @@ impl<'a> Key<'a> {
             Self::SequenceEnd { until_ms, owner, id } => {
                 join(space::SEQUENCE_END, &[&until_ms.to_be_bytes(), &owner, &id])
             }
+            Self::SequenceRank { scope, has_run, used_ms, owner, id } => join(
+                space::SEQUENCE_RANK,
+                &[&scope, &[has_run.into()], &used_ms.to_be_bytes(), &owner, &id],
+            ),
             Self::Outbox(target) => join(space::OUTBOX, &[target.as_bytes()]),
             Self::Effect { target, state, number } => join(
                 space::EFFECT,
@@ -286,6 +304,19 @@ impl<'a> Key<'a> {
                 let (&owner, id) = rest.split_first_chunk()?;
                 let until_ms = u64::from_be_bytes(*until);
                 Some(Self::SequenceEnd { until_ms, owner, id: id.try_into().ok()? })
+            }
+            space::SEQUENCE_RANK => {
+                let (&scope, rest) = rest.split_first_chunk()?;
+                let (&has_run, rest) = rest.split_first().filter(|(flag, _)| **flag <= 1)?;
+                let (used, rest) = rest.split_first_chunk()?;
+                let (&owner, id) = rest.split_first_chunk()?;
+                Some(Self::SequenceRank {
+                    scope,
+                    has_run: has_run == 1,
+                    used_ms: u64::from_be_bytes(*used),
+                    owner,
+                    id: id.try_into().ok()?,
+                })
             }
             space::OUTBOX => text(rest).map(Self::Outbox),
             space::EFFECT => {
@@ -403,6 +434,19 @@ pub fn sequence_ends_before(time_ms: u64) -> (Vec<u8>, Vec<u8>) {
     (vec![space::SEQUENCE_END], join(space::SEQUENCE_END, &[&time_ms.to_be_bytes()]))
 }
 
+/// Where the rows of all sequences lie: start and end (not included).
+pub fn sequences() -> (Vec<u8>, Vec<u8>) {
+    (vec![space::SEQUENCE], vec![space::SEQUENCE + 1])
+}
+
+/// Where the ranks of sequences lie that were last used before `time_ms`: start and end (not
+/// included).
+pub fn sequence_ranks_before(scope: [u8; 16], has_run: bool, time_ms: u64) -> (Vec<u8>, Vec<u8>) {
+    let start = join(space::SEQUENCE_RANK, &[&scope, &[has_run.into()]]);
+    let end = [&start[..], &time_ms.to_be_bytes()].concat();
+    (start, end)
+}
+
 /// The smallest key above every key that starts with `prefix`; `None` if there is no such key.
 pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
@@ -481,6 +525,7 @@ mod tests {
                 Key::Sequence { owner: id, id },
                 Key::SequenceCount(id),
                 Key::SequenceEnd { until_ms: time_ms, owner: id, id },
+                Key::SequenceRank { scope: id, has_run: true, used_ms: time_ms, owner: id, id },
                 Key::State { module: &module, key: &key },
             ] {
                 let bytes = original.encode();

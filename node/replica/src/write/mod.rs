@@ -4,6 +4,7 @@ mod admission;
 mod forwarding;
 mod limits;
 mod messages;
+mod openings;
 mod pipeline;
 mod rates;
 mod sequences;
@@ -41,6 +42,7 @@ use tokio::time::timeout_at;
 use self::admission::{Admission, Permits};
 use self::forwarding::Forwarding;
 use self::messages::{answered, executed};
+use self::openings::Openings;
 use self::rates::Rates;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume, start};
 use crate::health::{Clock, Health, PeerStatus, Rules};
@@ -67,6 +69,7 @@ pub(crate) struct Writes {
     rules: Arc<Rules>,
     files: Files,
     rates: Rates,
+    openings: Openings,
     admission: Admission,
     forwarding: Forwarding,
     /// The smallest budget of the members whose disks are full; 0: none is.
@@ -90,6 +93,7 @@ impl Writes {
             rules: health.rules.clone(),
             files: base.files.clone(),
             rates: Rates::default(),
+            openings: Openings::new(&base.meters),
             admission: Admission::new(base.volume.log().backlog().clone()),
             forwarding: Forwarding::default(),
             learning_time: Mutex::default(),
@@ -265,7 +269,8 @@ impl Writes {
                 // A refusal is about this attempt. An earlier one may have been applied, for
                 // example before the module changed, or may still be.
                 Ok(Executed { outcome: Outcome::Refused(why), .. })
-                    if last == ServiceError::OutcomeUnknown && why != Refusal::Overdue =>
+                    if last == ServiceError::OutcomeUnknown
+                        && !matches!(why, Refusal::Overdue | Refusal::ResponseForgotten) =>
                 {
                     return Err(last);
                 }
@@ -339,6 +344,10 @@ impl Writes {
         deadline: Instant,
     ) -> Result<Reply> {
         self.check_rates(command)?;
+        if let Some(rejection) = self.limit_opening(command) {
+            return Ok(rejection);
+        }
+
         let begun = Instant::now();
         // A forwarded command keeps its place in the queue for as long as its client waits.
         let latest = command.deadline.map_or(deadline, |client| client.max(deadline));
@@ -353,7 +362,9 @@ impl Writes {
         }
         let deadline = (Instant::now() + COMMAND_TIMEOUT).clamp(deadline, latest);
         let kind = Kind::Call(self.call_of(command.clone()));
-        self.propose_with(Some(permits), trace, kind, deadline).await
+        let reply = self.propose_with(Some(permits), trace, kind, deadline).await?;
+        self.note_opening(command, &reply);
+        Ok(reply)
     }
 
     /// Stamps an entry, has it replicated and applied. Past the deadline it may still be applied.

@@ -64,6 +64,8 @@ pub struct Meters {
     pub handovers: Counters,
     /// Commands that this leader has refused, by `rate`.
     pub rate_refusals: Counters<OwnedLabels>,
+    /// Openings of sequences that this leader has rejected, by `cause`.
+    pub sequence_refusals: Counters,
     /// Effects that this leader has sent.
     pub effects: EffectMeter,
     /// Clients' calls.
@@ -82,6 +84,7 @@ impl Default for Meters {
             alarms: Counters::default(),
             handovers: Counters::default(),
             rate_refusals: Counters::default(),
+            sequence_refusals: Counters::default(),
             effects: EffectMeter::default(),
             calls: Arc::default(),
         }
@@ -201,6 +204,9 @@ metrics! {
     sessions_size_bytes: Gauge, "Size of the stored idempotency keys and their outcomes";
     sessions_limit: Gauge, "Limit of stored idempotency keys; further ones are rejected";
     sessions_oldest_seconds: Seconds, "Age of the oldest stored idempotency key, in log time";
+    sequences: Gauge, "Open sequences of all callers";
+    sequences_anonymous: Gauge, "Open sequences of anonymous callers";
+    sequence_refusals: Counters, "Openings of sequences that this leader rejected, by cause";
 
     module_active: Gauges<OwnedLabels<2>>, "Log index of the module's activation";
     module_state_bytes: Gauges<OwnedLabels<2>>, "Size of the module's state, if it has a quota";
@@ -267,6 +273,7 @@ impl Metrics {
             alarms: alarms.clone(),
             raft_handovers: meters.handovers.clone(),
             rate_refusals: meters.rate_refusals.clone(),
+            sequence_refusals: meters.sequence_refusals.clone(),
             effect_attempts: effects.attempts.clone(),
             effects_given_up: effects.given_up.clone(),
             panics: crate::panics::PANICS.clone(),

@@ -19,6 +19,7 @@ fn full() -> Metrics {
     metrics.set_role("follower");
     metrics.raft_handovers.get_or_create(&[("reason", "stopping")]).inc();
     metrics.rate_refusals.get_or_create(&[("rate", "jobs".into())]).inc();
+    metrics.sequence_refusals.get_or_create(&[("cause", "full")]).inc();
     metrics.alarms.get_or_create(&[("module", "lock".into()), ("outcome", "ok".into())]).inc();
     metrics.pending.get_or_create(&[("queue", "commands")]).set(1);
     metrics.pending_limit.get_or_create(&[("queue", "commands")]).set(1);

@@ -7,11 +7,17 @@ import { Code, ConnectError } from "@connectrpc/connect";
 export class OutcomeUnknownError extends ConnectError {
   /** Send the same request with this `idempotency-key` to learn the outcome. */
   readonly key: string;
+  /** Whether the cluster knows that the command has succeeded, so that only its response is lost. */
+  readonly hasSucceeded: boolean;
 
   constructor(key: string, cause: ConnectError) {
-    const message = `outcome unknown: the command with the key ${key} may have been applied`;
+    const hasSucceeded = reportsSuccess(cause);
+    const message = hasSucceeded
+      ? `response lost: the command with the key ${key} has succeeded`
+      : `outcome unknown: the command with the key ${key} may have been applied`;
     super(`${message}: ${cause.rawMessage}`, Code.Unknown, cause.metadata, undefined, cause);
     this.key = key;
+    this.hasSucceeded = hasSucceeded;
   }
 
   // The inherited test accepts every ConnectError.
@@ -39,9 +45,19 @@ export function linkError(message: string, advice: Advice = "same-key"): Connect
 }
 
 export function adviceOf(error: ConnectError): Advice {
-  const entry = fields(errorInfo(error), 3).find((entry) => text(entry, 1) === "retry");
-  const advice = failedLinks.get(error) ?? text(entry, 2);
+  const advice = failedLinks.get(error) ?? fact(error, "retry");
   return advice === "safe" || advice === "same-key" ? advice : "never";
+}
+
+/** Whether a node reports that an earlier attempt has succeeded, and that its response is gone. */
+function reportsSuccess(error: ConnectError): boolean {
+  return fact(error, "outcome") === "succeeded";
+}
+
+/** A value in the metadata of a node's `ErrorInfo`; empty if there is none. */
+function fact(error: ConnectError, name: string): string {
+  const entry = fields(errorInfo(error), 3).find((entry) => text(entry, 1) === name);
+  return text(entry, 2);
 }
 
 export interface JsonError {

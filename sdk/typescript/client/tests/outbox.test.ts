@@ -32,6 +32,14 @@ function page(options: ClusterOptions = {}, urls = nodes.urls) {
   return { ...client, link, add };
 }
 
+/** Waits until the cluster has forgotten the idempotency keys that it has now. */
+async function outlastKeys() {
+  const other = user(nodes.urls);
+  const headers = { "idempotency-key": await other.balsa.newKey() };
+  const refusal = () => other.totals.add(one("other"), { headers }).catch((it) => reasonOf(it.cause));
+  await expect.poll(refusal).toBe("KEY_FORGOTTEN");
+}
+
 test("commands that are lost, late, repeated and rejected apply once and in order", async () => {
   let posts = 0;
   const { add } = page({
@@ -58,13 +66,27 @@ test("a command whose reply was lost outlasts the window of keys, and so do thos
   const later = [add("b"), add("b")];
   expect(balsa.pending.get().data).toBe(3);
 
-  const other = user(nodes.urls);
-  const headers = { "idempotency-key": await other.balsa.newKey() };
-  const refusal = () => other.totals.add(one("other"), { headers }).catch((it) => reasonOf(it.cause));
-  await expect.poll(refusal).toBe("KEY_FORGOTTEN");
+  await outlastKeys();
   link.isDown = false;
   expect(await Promise.all([first, ...later])).toEqual([2n, 3n, 4n]);
   expect(balsa.pending.get()).toMatchObject({ data: 0, error: undefined });
+});
+
+test("a command whose response was too large to keep is still known to have succeeded", async () => {
+  const { balsa, add, faults, link } = page();
+  const name = "k".repeat(20_000);
+  await add(name);
+  faults.push((send) => loseReply(send).finally(() => (link.isDown = true)));
+  const lost = failure(add(name));
+  await expect.poll(() => balsa.pending.get().error?.message).toMatch(/offline/);
+
+  // The response is stored like that of an opaque key, which can outlast a UUIDv7 of its age.
+  await outlastKeys();
+  await outlastKeys();
+  link.isDown = false;
+  expect(await lost).toBeInstanceOf(OutcomeUnknownError);
+  expect(await lost).toMatchObject({ hasSucceeded: true });
+  expect(await add(name)).toBe(3n);
 });
 
 test("eight commands are under way at once, and time in the queue does not count", async () => {

@@ -8,14 +8,15 @@
 //! **Confirming.** Each command names the first one for which its client still waits. Replies below
 //! that are dropped. Numbers below it that have not run are skipped, and can never run.
 //!
-//! **Forgetting.** A row is deleted a day after its last use, and never earlier. Commands name the
-//! index at which it was opened, so a sequence that is opened again is another one. A restore may
-//! have lost commands, so it ends all sequences.
+//! **Forgetting.** A row is deleted a day after its last use, or earlier by an [`eviction`].
+//! Commands name the index at which it was opened, so a sequence that is opened again is another
+//! one. A restore may have lost commands, so it ends all sequences.
 //!
 //! **Room.** Each sequence has its own room for replies. A reply that does not fit is kept like
-//! that of an opaque key, for the window. The number of sequences is limited, in all and for each
-//! caller.
+//! that of an opaque key, for the window, and the row only notes that the command has succeeded.
+//! The number of sequences is limited, in all and for each caller.
 
+mod eviction;
 mod key;
 
 use std::ops::ControlFlow;
@@ -23,11 +24,12 @@ use std::ops::ControlFlow;
 use balsa_protocol::command as pb;
 use prost::Message;
 
+use self::eviction::{EVERYONE, Rank, Summary};
 pub use self::key::{Place, SequenceKey};
 use super::rows::{corrupt, decode, load};
 use super::sessions::{Slot, Verdict};
 use super::{StateMachine, View};
-use crate::command::{Refusal, Reply};
+use crate::command::{Outcome, Refusal, Reply};
 use crate::policy::Caller;
 use crate::storage::keys::{self, Key};
 use crate::wasm::HostFault;
@@ -58,9 +60,19 @@ struct Row {
     /// The row is kept at least until then.
     #[prost(uint64, tag = "3")]
     until_ms: u64,
-    /// Those of the last commands before `next`.
+    /// The replies to the last commands before `next`.
     #[prost(message, repeated, tag = "4")]
     replies: Vec<pb::Session>,
+    /// The time in the sequence's [`Rank`]. 0: the row was written before eviction began.
+    #[prost(uint64, tag = "5")]
+    used_ms: u64,
+}
+
+impl Row {
+    fn summary(&self) -> Summary {
+        let Self { opened, next, until_ms, used_ms, .. } = *self;
+        Summary { opened, next, until_ms, used_ms }
+    }
 }
 
 /// A command that is to run, and its sequence as the command finds it.
@@ -69,6 +81,8 @@ pub(super) struct Turn {
     owner: Owner,
     id: [u8; 16],
     row: Row,
+    /// The row as it is stored.
+    stored: Summary,
     request_hash: [u8; 32],
     /// For a reply that does not fit the row.
     overflow: Option<Slot>,
@@ -82,6 +96,16 @@ impl View {
             load(&self.state, Key::Sequence { owner: owner(caller), id: key.id })?;
         Ok(row.is_some_and(|row| number > row.next.max(first_open)))
     }
+
+    /// Whether the caller has a sequence with this id.
+    pub fn has_sequence(&self, caller: Caller<'_>, id: [u8; 16]) -> Result<bool, HostFault> {
+        Ok(load::<Summary>(&self.state, Key::Sequence { owner: owner(caller), id })?.is_some())
+    }
+
+    /// The number of sequences that anonymous callers have.
+    pub fn anonymous_sequences(&self) -> Result<u64, HostFault> {
+        Ok(load(&self.state, Key::SequenceCount(ANONYMOUS))?.unwrap_or(0))
+    }
 }
 
 impl StateMachine {
@@ -93,27 +117,42 @@ impl StateMachine {
         id: [u8; 16],
     ) -> Result<Reply, HostFault> {
         let owner = owner(caller);
-        let row = match self.sequence(owner, id)? {
-            Some(row) if self.is_restored(&row) => {
-                Row { opened: index, until_ms: row.until_ms, ..Row::default() }
-            }
-            Some(row) => row,
-            None => {
-                let most = if owner == ANONYMOUS { ANONYMOUS_MAX } else { OF_A_CALLER_MAX };
-                let is_full = self.view.progress.sequences >= SEQUENCES_MAX
-                    || self.sequences_of(owner)? >= most
-                    || self.budget.is_some();
-                if is_full {
-                    let why = "there is no room for another sequence".to_owned();
-                    return Ok(Reply::refused(Refusal::KeysFull, Some(why)));
-                }
+        let found = self.sequence(owner, id)?;
+        let stored = found.as_ref().map(Row::summary);
+        let row = match found {
+            Some(row) if !self.is_restored(row.opened) => row,
+            Some(_) => Row { opened: index, ..Row::default() },
+            None if self.make_room_for_sequence(owner)? => {
                 self.count_sequence(owner, 1)?;
                 Row { opened: index, ..Row::default() }
             }
+            None => {
+                let why = "there is no room for another sequence".to_owned();
+                return Ok(Reply::refused(Refusal::KeysFull, Some(why)));
+            }
         };
+
         let reply = Reply { index: row.opened, replayed: row.opened != index, ..Reply::ok() };
-        self.store_sequence(owner, id, row);
+        self.store_sequence(owner, id, stored, row);
         Ok(reply)
+    }
+
+    /// Returns whether `owner` may open another sequence, after an eviction if that is needed.
+    fn make_room_for_sequence(&mut self, owner: Owner) -> Result<bool, HostFault> {
+        let is_disk_full = self.budget.is_some();
+        if is_disk_full {
+            return Ok(false);
+        }
+
+        let most = if owner == ANONYMOUS { ANONYMOUS_MAX } else { OF_A_CALLER_MAX };
+        let full_scope = if self.sequences_of(owner)? >= most {
+            owner
+        } else if self.view.progress.sequences >= SEQUENCES_MAX {
+            EVERYONE
+        } else {
+            return Ok(true);
+        };
+        Ok(self.evicts_sequences() && self.evict_sequence(full_scope)?)
     }
 
     /// Whether a command of a sequence is to run.
@@ -127,7 +166,8 @@ impl StateMachine {
         let Place { opened, number, first_open } = place;
         let owner = owner(Caller { name: &call.caller, claims: &call.claims, metadata: "" });
         let row = self.sequence(owner, id)?;
-        let Some(mut row) = row.filter(|row| row.opened == opened && !self.is_restored(row)) else {
+        let Some(mut row) = row.filter(|row| row.opened == opened && !self.is_restored(opened))
+        else {
             return Ok(Verdict::Refused(Refusal::SequenceForgotten));
         };
         if number > row.next.max(first_open) {
@@ -146,14 +186,16 @@ impl StateMachine {
                 Some(reply) if reply.request_hash != request_hash[..] => {
                     Verdict::Refused(Refusal::KeyReused)
                 }
-                Some(reply) if reply.outcome.is_some() => Verdict::Replay(reply.clone()),
-                Some(_) => match self.check_plain_key(module, call, &key)? {
+                Some(reply) if has_whole_outcome(reply) => Verdict::Replay(reply.clone()),
+                Some(reply) => match self.check_plain_key(module, call, &key)? {
                     replay @ Verdict::Replay(_) => replay,
+                    _ if reply.outcome.is_some() => Verdict::Replay(reply.clone()),
                     _ => Verdict::Refused(Refusal::KeyForgotten),
                 },
             });
         }
 
+        let stored = row.summary();
         let confirmed = first_open.saturating_sub(first_kept).min(row.replies.len() as u64);
         row.replies.drain(..confirmed as usize);
         row.next = number;
@@ -161,7 +203,7 @@ impl StateMachine {
             Verdict::New(slot) => Some(slot),
             _ => None,
         };
-        Ok(Verdict::InTurn(Box::new(Turn { owner, id, row, request_hash, overflow })))
+        Ok(Verdict::InTurn(Box::new(Turn { owner, id, row, stored, request_hash, overflow })))
     }
 
     /// Remembers that the command of `turn`, whose writes are still in the overlay, ran at `index`.
@@ -172,18 +214,22 @@ impl StateMachine {
         index: u64,
         outcome: pb::Outcome,
     ) -> Result<bool, HostFault> {
-        let Turn { owner, id, mut row, request_hash, overflow } = turn;
+        let Turn { owner, id, mut row, stored, request_hash, overflow } = turn;
         let (room, request_hash) = (self.room()?, request_hash.to_vec().into());
         let mut reply = pb::Session { request_hash, index, ..pb::Session::default() };
+        let bytes = reply.encoded_len() + outcome.encoded_len();
+        let has_succeeded = matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_)));
+        if has_succeeded && self.evicts_sequences() {
+            reply.outcome = Some(only_success());
+        }
         if !room.fits(reply.encoded_len() as u64) {
             return Ok(false);
         }
 
-        let bytes = reply.encoded_len() + outcome.encoded_len();
         if row.encoded_len() + bytes <= REPLY_BYTES_MAX && room.fits(bytes as u64) {
             reply.outcome = Some(outcome);
         } else if let Some(slot) = overflow {
-            // If there is no room either, a retry learns only that the key is forgotten.
+            // If there is no room either, a retry learns at most that the command has succeeded.
             let View { progress, limits, .. } = &mut self.view;
             self.sessions.remember(
                 &mut self.txn,
@@ -196,7 +242,7 @@ impl StateMachine {
         }
         row.replies.push(reply);
         row.next += 1;
-        self.store_sequence(owner, id, row);
+        self.store_sequence(owner, id, Some(stored), row);
         Ok(true)
     }
 
@@ -217,32 +263,55 @@ impl StateMachine {
             let Some(Key::SequenceEnd { owner, id, .. }) = Key::decode(&key) else {
                 return Err(corrupt("the end of a sequence has a malformed key"));
             };
-            self.txn.delete(Key::Sequence { owner, id }.encode());
-            self.count_sequence(owner, -1)?;
-            self.txn.delete(key);
+            self.delete_sequence(owner, id)?;
         }
         Ok(())
     }
 
-    fn is_restored(&self, row: &Row) -> bool {
-        self.view.gaps.last().is_some_and(|gap| row.opened < gap.end)
+    /// Whether a sequence that was opened at this log index is from before the last restore.
+    fn is_restored(&self, opened: u64) -> bool {
+        self.view.gaps.last().is_some_and(|gap| opened < gap.end)
     }
 
     fn sequence(&self, owner: Owner, id: [u8; 16]) -> Result<Option<Row>, HostFault> {
         self.txn.get(&Key::Sequence { owner, id }.encode())?.map(|row| decode(&row)).transpose()
     }
 
-    fn store_sequence(&mut self, owner: Owner, id: [u8; 16], mut row: Row) {
-        let until_ms = (self.view.progress.time_ms / HOUR_MS + 1 + KEPT_HOURS) * HOUR_MS;
-        if until_ms != row.until_ms {
-            let end = |until_ms| Key::SequenceEnd { until_ms, owner, id }.encode();
-            if row.until_ms != 0 {
-                self.txn.delete(end(row.until_ms));
+    /// Writes the row of a sequence that is used now. `stored` is the row that it replaces.
+    fn store_sequence(
+        &mut self,
+        owner: Owner,
+        id: [u8; 16],
+        stored: Option<Summary>,
+        mut row: Row,
+    ) {
+        let time_ms = self.view.progress.time_ms;
+        row.until_ms = (time_ms / HOUR_MS + 1 + KEPT_HOURS) * HOUR_MS;
+        let stored_until_ms = stored.map(|stored| stored.until_ms);
+        if stored_until_ms != Some(row.until_ms) {
+            if let Some(until_ms) = stored_until_ms {
+                self.txn.delete(Key::SequenceEnd { until_ms, owner, id }.encode());
             }
-            self.txn.put(end(until_ms), []);
-            row.until_ms = until_ms;
+            self.txn.put(Key::SequenceEnd { until_ms: row.until_ms, owner, id }.encode(), []);
+        }
+
+        if self.evicts_sequences() {
+            let rank = Rank::after_use(row.next, time_ms);
+            row.used_ms = rank.used_ms;
+            self.move_rank(owner, id, stored, Some(rank));
         }
         self.txn.put(Key::Sequence { owner, id }.encode(), row.encode_to_vec());
+    }
+
+    fn delete_sequence(&mut self, owner: Owner, id: [u8; 16]) -> Result<(), HostFault> {
+        let row = self.sequence(owner, id)?.ok_or_else(|| corrupt("a sequence has no row"))?;
+        self.txn.delete(Key::Sequence { owner, id }.encode());
+        self.count_sequence(owner, -1)?;
+        self.txn.delete(Key::SequenceEnd { until_ms: row.until_ms, owner, id }.encode());
+        if self.evicts_sequences() {
+            self.move_rank(owner, id, Some(row.summary()), None);
+        }
+        Ok(())
     }
 
     fn sequences_of(&self, owner: Owner) -> Result<u64, HostFault> {
@@ -260,6 +329,15 @@ impl StateMachine {
         }
         Ok(())
     }
+}
+
+/// What a row keeps of a command that has succeeded, if the response does not fit.
+fn only_success() -> pb::Outcome {
+    (&Outcome::Refused(Refusal::ResponseForgotten)).into()
+}
+
+fn has_whole_outcome(reply: &pb::Session) -> bool {
+    reply.outcome.as_ref().is_some_and(|outcome| *outcome != only_success())
 }
 
 /// Two issuers can have the same subject.

@@ -7,7 +7,8 @@ use prost::Message;
 
 use super::super::{Place, SequenceKey, StateMachine};
 use super::harness::{self, TERM, called_by, outcome};
-use crate::command::{Outcome, Refusal, Reply, SEQUENCES_APPLY_VERSION};
+use crate::command::{EVICTION_APPLY_VERSION, Outcome, Refusal, Reply, SEQUENCES_APPLY_VERSION};
+use crate::policy::Caller;
 use crate::storage::keys::Key;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread};
@@ -15,10 +16,12 @@ use crate::wasm::embedded;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
+const NO_ROOM: Option<Outcome> = Some(Outcome::Refused(Refusal::KeysFull));
 
 struct Store {
     machine: StateMachine,
     now_ms: u64,
+    apply_version: u32,
 }
 
 /// An open sequence.
@@ -29,9 +32,16 @@ struct Page {
     opened: u64,
 }
 
-fn with_store(test: impl FnOnce(&mut Store) + Send + 'static) {
-    on_a_wasm_thread(|| {
-        let mut store = Store { machine: harness::open(&SimDisk::default()), now_ms: HOUR_MS - 1 };
+/// Runs a test before and after the cluster has begun to evict.
+fn with_store(test: fn(&mut Store)) {
+    with_store_of(SEQUENCES_APPLY_VERSION, test);
+    with_store_of(EVICTION_APPLY_VERSION, test);
+}
+
+fn with_store_of(apply_version: u32, test: fn(&mut Store)) {
+    on_a_wasm_thread(move || {
+        let machine = harness::open(&SimDisk::default());
+        let mut store = Store { machine, now_ms: HOUR_MS - 1, apply_version };
         install("kvstore", embedded::KVSTORE, 0).for_each(|kind| drop(store.enter(kind)));
         test(&mut store);
     });
@@ -40,7 +50,7 @@ fn with_store(test: impl FnOnce(&mut Store) + Send + 'static) {
 impl Store {
     fn enter(&mut self, kind: Kind) -> Reply {
         let index = self.machine.progress().index() + 1;
-        let entry = harness::command_of_version(SEQUENCES_APPLY_VERSION, index, self.now_ms, kind);
+        let entry = harness::command_of_version(self.apply_version, index, self.now_ms, kind);
         harness::apply(&mut self.machine, &[entry]).unwrap().remove(0)
     }
 
@@ -73,6 +83,46 @@ impl Store {
             Outcome::Refused(refusal) => Err(refusal),
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Opens a sequence, and runs its first command.
+    fn open_and_use(&mut self, caller: &'static str, id: u128) -> Page {
+        let page = self.open(caller, id).unwrap();
+        self.count(page, 0, 0).unwrap();
+        page
+    }
+
+    /// Opens many sequences in one batch. Returns how many of the openings succeeded.
+    fn flood(&mut self, caller: &str, ids: std::ops::Range<u128>) -> usize {
+        let first = self.machine.progress().index() + 1;
+        let opening = |(id, index): (u128, u64)| {
+            let key = SequenceKey { id: id.to_be_bytes(), place: None }.to_string();
+            let call = harness::call("/kvstore.v1.KvStore/Put", Default::default(), &key);
+            let call = called_by(caller, call);
+            harness::command_of_version(self.apply_version, index, self.now_ms, call)
+        };
+        let entries: Vec<_> = ids.zip(first..).map(opening).collect();
+        let replies = harness::apply(&mut self.machine, &entries).unwrap();
+        replies.iter().filter(|reply| matches!(outcome(reply), Outcome::Ok(_))).count()
+    }
+
+    fn has(&self, page: Page) -> bool {
+        let caller = Caller { name: page.caller, claims: "", metadata: "" };
+        self.machine.reader().view().has_sequence(caller, page.id).unwrap()
+    }
+
+    fn restore(&mut self) {
+        let last = LogId { term: TERM, index: self.machine.progress().index() + 1_000 };
+        self.machine.begin_anew(last, Membership::default()).unwrap();
+    }
+
+    /// The number of stored rows that belong to sequences.
+    fn rows(&self) -> usize {
+        let start = Key::Sequence { owner: [0; 16], id: [0; 16] }.encode();
+        let range = (start, Key::Outbox("").encode());
+        super::super::rows::load_all::<()>(&self.machine.reader().view().state, range)
+            .unwrap()
+            .len()
     }
 
     /// The cluster runs for this long.
@@ -147,12 +197,7 @@ fn a_reply_is_kept_for_a_day_and_then_nothing_is_left() {
         store.pass(HOUR_MS + 3 * MINUTE_MS);
         assert_eq!(store.count(page, 0, 0), Err(Refusal::SequenceForgotten));
         assert_eq!(store.machine.progress().sequences, 0);
-        let (start, end) = (Key::Sequence { owner: [0; 16], id: [0; 16] }, Key::Outbox(""));
-        let left = super::super::rows::load_all::<()>(
-            &store.machine.reader().view().state,
-            (start.encode(), end.encode()),
-        );
-        assert_eq!(left.unwrap().len(), 0);
+        assert_eq!(store.rows(), 0);
 
         // A late attempt to open it does not let the command run again.
         let again = store.open("token:ann", 1).unwrap();
@@ -167,10 +212,7 @@ fn a_restore_ends_all_sequences() {
         let page = store.open("", 1).unwrap();
         assert_eq!(store.count(page, 0, 0), Ok(1));
         assert_eq!(store.open("", 1).unwrap().opened, page.opened);
-        store
-            .machine
-            .begin_anew(LogId { term: TERM, index: 1_000 }, Membership::default())
-            .unwrap();
+        store.restore();
         for number in [0, 1, 5] {
             assert_eq!(store.count(page, number, number), Err(Refusal::SequenceForgotten));
         }
@@ -184,16 +226,17 @@ fn a_restore_ends_all_sequences() {
 #[test]
 fn a_caller_neither_uses_up_nor_enters_the_sequences_of_another() {
     with_store(|store| {
-        let first = store.open("token:ann", 0).unwrap();
-        let opened = (1..1000).map_while(|id| store.open("token:ann", id).ok()).count();
-        assert_eq!(opened + 1, 256);
-        assert_eq!(store.open("token:ann", 1000).err(), Some(Outcome::Refused(Refusal::KeysFull)));
+        let first = store.open_and_use("token:ann", 0);
+        for id in 1..256 {
+            store.open_and_use("token:ann", id);
+        }
+        assert_eq!(store.open("token:ann", 1000).err(), NO_ROOM);
         assert_eq!(store.count(first, 0, 0), Ok(1));
 
         let stolen = Page { caller: "token:bob", ..first };
         assert_eq!(store.count(stolen, 0, 0), Err(Refusal::SequenceForgotten));
         let own = store.open("token:bob", 0).unwrap();
-        assert_eq!(store.count(own, 0, 0), Ok(2));
+        assert_eq!(store.count(own, 0, 0), Ok(257));
     });
 }
 
@@ -208,7 +251,123 @@ fn a_large_reply_is_kept_for_the_window_and_never_runs_again() {
         assert_eq!(store.send(page, 1, 1, large.clone()), first);
 
         store.pass(3 * MINUTE_MS);
-        assert_eq!(store.send(page, 1, 1, large), Outcome::Refused(Refusal::KeyForgotten));
+        let expected = match store.apply_version {
+            SEQUENCES_APPLY_VERSION => Refusal::KeyForgotten,
+            _ => Refusal::ResponseForgotten,
+        };
+        assert_eq!(store.send(page, 1, 1, large), Outcome::Refused(expected));
         assert_eq!(store.count(page, 2, 2), Ok(3));
+    });
+}
+
+#[test]
+fn a_caller_without_room_loses_its_unused_sequences_and_then_those_idle_for_an_hour() {
+    with_store_of(EVICTION_APPLY_VERSION, |store| {
+        let of_bob = store.open("token:bob", 0).unwrap();
+        let pages: Vec<_> = (0..255).map(|id| store.open_and_use("token:ann", id)).collect();
+        let unused = store.open("token:ann", 255).unwrap();
+        store.open_and_use("token:ann", 256);
+        assert_eq!(store.count(unused, 0, 0), Err(Refusal::SequenceForgotten));
+
+        store.pass(59 * MINUTE_MS);
+        assert_eq!(store.open("token:ann", 257).err(), NO_ROOM);
+        assert_eq!(store.count(pages[0], 1, 1), Ok(257));
+
+        store.pass(3 * MINUTE_MS);
+        let unused = store.open("token:ann", 257).unwrap();
+        assert!(store.has(pages[0]) && !store.has(pages[1]));
+        store.pass(MINUTE_MS);
+        store.open_and_use("token:ann", 258);
+        assert!(!store.has(unused) && store.has(pages[2]) && store.has(of_bob));
+        assert_eq!(store.machine.progress().sequences, 257);
+    });
+}
+
+#[test]
+fn a_command_of_an_evicted_sequence_never_runs_again() {
+    with_store_of(EVICTION_APPLY_VERSION, |store| {
+        let pages: Vec<_> = (0..256).map(|id| store.open_and_use("token:ann", id)).collect();
+        store.pass(62 * MINUTE_MS);
+        store.open("token:ann", 256).unwrap();
+        assert_eq!(store.count(pages[0], 0, 0), Err(Refusal::SequenceForgotten));
+
+        let again = store.open("token:ann", 0).unwrap();
+        assert_eq!(store.count(pages[0], 0, 0), Err(Refusal::SequenceForgotten));
+        assert_eq!(store.count(again, 0, 0), Ok(257));
+
+        store.pass(26 * HOUR_MS);
+        assert_eq!(store.rows(), 0);
+    });
+}
+
+#[test]
+fn a_flood_of_anonymous_openings_pushes_out_neither_active_nor_new_visitors() {
+    with_store_of(EVICTION_APPLY_VERSION, |store| {
+        let named = store.open("token:ann", 0).unwrap();
+        let active = store.open_and_use("", 0);
+        assert_eq!(store.flood("", 1..32_770), 32_767);
+
+        store.pass(MINUTE_MS);
+        let new = store.open("", 40_000).unwrap();
+        assert_eq!(store.flood("", 50_000..83_000), 32_766);
+        assert_eq!(store.count(new, 0, 0), Ok(2));
+        assert_eq!(store.count(active, 1, 1), Ok(3));
+        assert_eq!(store.count(named, 0, 0), Ok(4));
+        assert_eq!(store.machine.reader().view().anonymous_sequences().unwrap(), 32_768);
+    });
+}
+
+#[test]
+fn a_cluster_without_room_evicts_the_oldest_unused_sequence_of_any_caller() {
+    with_store_of(EVICTION_APPLY_VERSION, |store| {
+        let active = store.open_and_use("token:ann", 0);
+        let oldest = store.open("token:ann", 1).unwrap();
+        store.now_ms += 1;
+        let opened = (0..256).map(|user| store.flood(&format!("token:{user}"), 0..256));
+        assert_eq!(opened.sum::<usize>(), 65_534);
+
+        store.pass(MINUTE_MS);
+        store.open("token:bob", 0).unwrap();
+        assert!(store.has(active) && !store.has(oldest));
+        assert_eq!(store.machine.progress().sequences, 65_536);
+    });
+}
+
+#[test]
+fn sequences_from_before_an_upgrade_are_evicted_only_after_it() {
+    with_store_of(SEQUENCES_APPLY_VERSION, |store| {
+        let restored = store.open_and_use("token:bob", 0);
+        store.restore();
+        let pages: Vec<_> = (0..255).map(|id| store.open_and_use("token:ann", id)).collect();
+        let unused = store.open("token:ann", 255).unwrap();
+        store.pass(MINUTE_MS);
+        assert_eq!(store.open("token:ann", 256).err(), NO_ROOM);
+        assert!(store.has(restored));
+
+        store.apply_version = EVICTION_APPLY_VERSION;
+        store.open_and_use("token:ann", 256);
+        assert!(!store.has(unused) && !store.has(restored));
+        assert_eq!(store.open("token:ann", 257).err(), NO_ROOM);
+        assert_eq!(store.count(pages[0], 0, 0), Ok(2));
+
+        store.pass(30 * MINUTE_MS);
+        store.count(pages[0], 1, 1).unwrap();
+        store.pass(30 * MINUTE_MS);
+        store.open_and_use("token:ann", 257);
+        assert!(store.has(pages[0]) && !store.has(pages[1]));
+        store.pass(26 * HOUR_MS);
+        assert_eq!(store.rows(), 0);
+    });
+}
+
+#[test]
+fn a_restore_frees_the_room_of_all_sequences() {
+    with_store_of(EVICTION_APPLY_VERSION, |store| {
+        for id in 0..256 {
+            store.open_and_use("token:ann", id);
+        }
+        store.restore();
+        assert_eq!((store.rows(), store.machine.progress().sequences), (0, 0));
+        store.open_and_use("token:ann", 256);
     });
 }

@@ -114,8 +114,10 @@ impl Report {
         set(&metrics.sessions, progress.session_rows);
         set(&metrics.sessions_size_bytes, progress.session_bytes);
         set(&metrics.sessions_limit, progress.keys_max(view.limits()));
+        set(&metrics.sequences, progress.sequences);
         // A state that cannot be read ends the node wherever it is used; here it only leaves a
         // number out.
+        set(&metrics.sequences_anonymous, view.anonymous_sequences().unwrap_or(0));
         let oldest = view.oldest_session_ms().ok().flatten().unwrap_or(progress.time_ms);
         metrics
             .sessions_oldest_seconds

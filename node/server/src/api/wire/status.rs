@@ -179,6 +179,10 @@ fn of_refusal(refusal: Refusal, detail: Option<String>) -> Status {
         _ => refusal.to_string(),
     };
     match reason_of_refusal(refusal) {
+        // Released clients take this reason to mean that they must not send the command again.
+        Some(reason) if refusal == Refusal::ResponseForgotten => {
+            with_facts(reason, reason.code(), &message, &[("outcome", "succeeded")])
+        }
         Some(reason) => failure(reason, &message),
         None => Status::internal(message),
     }
@@ -193,7 +197,7 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         // A stream ends at its first failure, so the command before has succeeded, and its key has
         // expired since.
         Refusal::OutOfTurn | Refusal::LacksMetadata => Reason::NotReady,
-        Refusal::KeyForgotten => Reason::KeyForgotten,
+        Refusal::KeyForgotten | Refusal::ResponseForgotten => Reason::KeyForgotten,
         Refusal::SequenceForgotten => Reason::SequenceForgotten,
         Refusal::KeyReused => Reason::KeyReused,
         Refusal::KeysFull => Reason::KeysFull,
@@ -309,6 +313,7 @@ mod tests {
             (Refusal::TargetNotAllowed, Code::FailedPrecondition, Reason::TargetNotAllowed),
             (Refusal::OutboxFull, Code::ResourceExhausted, Reason::OutboxFull),
             (Refusal::SequenceForgotten, Code::FailedPrecondition, Reason::SequenceForgotten),
+            (Refusal::ResponseForgotten, Code::FailedPrecondition, Reason::KeyForgotten),
             (Refusal::Overdue, Code::FailedPrecondition, Reason::KeyForgotten),
         ];
         for refusal in Refusal::all() {
