@@ -99,6 +99,11 @@ impl Plain {
         })
     }
 
+    /// Encodes money whose currency is given apart from the amount, and so can be any text.
+    pub fn read_money(amount: &str, currency: &str) -> Option<Vec<u8>> {
+        Some(Money::of(amount, currency)?.encode_to_vec())
+    }
+
     /// The one text for what this one means.
     pub fn respell(self, text: &str) -> Option<String> {
         self.write(&self.read(text)?)
@@ -176,6 +181,10 @@ impl<'a> Digits<'a> {
 impl Money {
     fn read(text: &str) -> Option<Self> {
         let (amount, currency) = text.split_once(' ')?;
+        Self::of(amount, currency).filter(|_| currency.is_empty() || is_currency(currency))
+    }
+
+    fn of(amount: &str, currency: &str) -> Option<Self> {
         let Digits { is_negative, whole, fraction, exponent: 0 } = Digits::of(amount)? else {
             return None;
         };
@@ -193,6 +202,24 @@ impl Money {
         let sign = if *units < 0 || *nanos < 0 { "-" } else { "" };
         Some(format!("{sign}{}{} {currency_code}", units.unsigned_abs(), fraction(nanos.abs(), 2)))
     }
+}
+
+/// Whether the text after an amount is only a currency, and has no part of the amount, as in
+/// `25 000 SEK`, `5 million EUR`, `12 €50` or `5 EUR-`.
+///
+/// Modules also use currencies that ISO 4217 lacks, such as `USDT`, `1INCH`, `kr.` and `€`.
+fn is_currency(text: &str) -> bool {
+    let name = text.trim_start_matches(char::is_numeric);
+    let is_one_word = !text.contains(|it: char| it.is_whitespace() || it.is_control());
+    let starts_with_name = name.starts_with(|it: char| !"+-−.,'’/*(".contains(it));
+    let ends_with_name = !name.ends_with(['+', '-', '−', ',', ')']);
+
+    // Two digits can be cents, and three can be a group of thousands.
+    let leading_digits = text.chars().take_while(|it| it.is_numeric()).count();
+    let has_own_digits = name.contains(char::is_alphabetic) && !matches!(leading_digits, 2 | 3);
+    let digits_fit = has_own_digits || !text.contains(char::is_numeric);
+
+    is_one_word && starts_with_name && ends_with_name && digits_fit
 }
 
 impl Date {

@@ -66,7 +66,11 @@ fn message(descriptor: &MessageDescriptor, json: &Json) -> Encoded {
     if let Json::Text(_) | Json::Number(_) = json
         && let Some(plain) = Plain::of(descriptor)
     {
-        let expected = || Wrong::expected(format_args!("a string with {}", plain.expected()));
+        let rule = match plain {
+            Plain::Money => ", no separator of thousands, and one word for the currency",
+            _ => "",
+        };
+        let expected = || Wrong::expected(format_args!("a string with {}{rule}", plain.expected()));
         return text(json).ok().and_then(|text| plain.read(text)).ok_or_else(expected);
     }
     match WellKnown::of(descriptor) {
@@ -80,12 +84,33 @@ fn message(descriptor: &MessageDescriptor, json: &Json) -> Encoded {
         Some(WellKnown::FieldMask) if matches!(json, Json::Object(_)) => {
             fields(descriptor, object(json)?.iter())
         }
-        Some(WellKnown::Timestamp | WellKnown::Duration | WellKnown::FieldMask) => {
-            let from = StrDeserializer::<value::Error>::new(text(json)?);
-            let message = DynamicMessage::deserialize(descriptor.clone(), from);
-            Ok(message.map_err(|error| error.to_string())?.encode_to_vec())
+        Some(WellKnown::FieldMask) => {
+            let paths: Vec<_> = text(json)?.split(',').map(str::trim).collect();
+            Ok(parsed(descriptor, &paths.join(","))?.encode_to_vec())
         }
+        Some(WellKnown::Duration) => Ok(parsed(descriptor, text(json)?)?.encode_to_vec()),
+        Some(WellKnown::Timestamp) => timestamp(descriptor, text(json)?),
     }
+}
+
+/// A well-known message from its text.
+fn parsed(descriptor: &MessageDescriptor, text: &str) -> Result<DynamicMessage, Wrong> {
+    let from = StrDeserializer::<value::Error>::new(text);
+    DynamicMessage::deserialize(descriptor.clone(), from).map_err(|error| error.to_string().into())
+}
+
+/// `prost` reads second 60 of any minute as second 59. That is right only for a leap second, which
+/// ends a day in UTC.
+fn timestamp(descriptor: &MessageDescriptor, text: &str) -> Encoded {
+    const DAY_SECONDS: i64 = 86_400;
+
+    let message = parsed(descriptor, text)?;
+    let seconds = message.get_field_by_number(1).and_then(|it| it.as_i64()).unwrap_or_default();
+    let has_second_60 = text.split(':').nth(2).is_some_and(|rest| rest.starts_with("60"));
+    if has_second_60 && (seconds + 1) % DAY_SECONDS != 0 {
+        return Err(Wrong::expected("a time whose seconds are below 60"));
+    }
+    Ok(message.encode_to_vec())
 }
 
 fn fields<'a>(
@@ -208,13 +233,7 @@ impl Field {
     /// One value, without tag and length.
     pub(super) fn payload(&self, json: &Json) -> Encoded {
         match json {
-            Json::Text(text)
-                if self.is_uuid && text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) =>
-            {
-                let id = u128::from_str_radix(&text.replace('-', ""), 16).ok();
-                let id = id.filter(|_| !text.starts_with('+'));
-                Ok(id.ok_or_else(|| Wrong::expected("a UUID"))?.to_be_bytes().into())
-            }
+            Json::Text(text) if self.is_uuid => uuid(text),
             _ => payload(&self.kind, json),
         }
     }
@@ -345,6 +364,29 @@ fn bytes(text: &str) -> Encoded {
         [GeneralPurpose::new(&STANDARD, LENIENT), GeneralPurpose::new(&URL_SAFE, LENIENT)];
     let engine = &ENGINES[usize::from(text.contains('-') || text.contains('_'))];
     engine.decode(text).map_err(|error| format!("invalid base64: {error}").into())
+}
+
+/// A UUID with or without its hyphens, or base64.
+///
+/// Hex digits and hyphens are valid base64 too. So a UUID that has lost a digit must be rejected
+/// here, or the module would get unrelated bytes.
+fn uuid(text: &str) -> Encoded {
+    /// A shorter text of hex digits may well be meant as base64.
+    const MISTYPED_BYTES_MIN: usize = 20;
+
+    let wrong = || Wrong::expected("a UUID such as 0192f0c1-7a8b-7cde-af00-112233445566");
+    let is_hex = text.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-');
+    let groups = || text.split('-').map(str::len);
+    if groups().eq([8, 4, 4, 4, 12]) || is_hex && groups().eq([32]) {
+        let id = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| is_hex);
+        return Ok(id.ok_or_else(wrong)?.to_be_bytes().into());
+    }
+
+    let decoded = bytes(text);
+    if is_hex && text.len() >= MISTYPED_BYTES_MIN {
+        return decoded.ok().filter(|id| id.len() == 16).ok_or_else(wrong);
+    }
+    decoded
 }
 
 fn integer<T: TryFrom<i128> + fmt::Display>(json: &Json, [min, max]: [T; 2]) -> Result<T, Wrong> {

@@ -1,5 +1,7 @@
 //! Cases that protobuf's conformance tests lack. Those run in `tests/cluster/calls/conformance`.
 
+mod texts;
+
 use std::sync::LazyLock;
 
 use prost::Message;

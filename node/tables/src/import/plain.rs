@@ -44,8 +44,10 @@ pub(super) fn money(
             Err(is_not(amount, format_args!("in {}", spelling::shown(other))))
         }
         (Some(_), _) => message(of, Plain::Money, amount, style),
-        (None, Some(currency)) => (Plain::Money.read(&with_currency(amount, currency, style)?))
-            .ok_or_else(|| is_not(amount, Plain::Money.expected())),
+        (None, Some(currency)) => {
+            Plain::read_money(&decimal(amount, style)?, &cell::text(currency))
+                .ok_or_else(|| is_not(amount, Plain::Money.expected()))
+        }
         (None, None) => Err(Flaw::new(format!(
             "{} has no currency; fill the column that ends in _currency, or write it like 12.50 \
              EUR. The type for an amount alone is Decimal",

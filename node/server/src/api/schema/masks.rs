@@ -14,7 +14,7 @@ pub(super) fn is_mask(message: &MessageDescriptor) -> bool {
 
 /// The JSON of a mask whose paths are in snake case or in camel case.
 pub(super) fn of_text(text: &str) -> Value {
-    let paths = text.split(',').filter(|path| !path.is_empty());
+    let paths = text.split(',').map(str::trim).filter(|path| !path.is_empty());
     json!({ "paths": paths.map(snake_case).collect::<Vec<_>>() })
 }
 
