@@ -112,6 +112,9 @@ pub const SEQUENCES_APPLY_VERSION: u32 = 12;
 /// succeeded even if the response is too large to keep.
 pub const EVICTION_APPLY_VERSION: u32 = 13;
 
+/// The version from which the state records what each migration has [left alone](pb::Footprint).
+pub const FOOTPRINTS_APPLY_VERSION: u32 = 13;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.

@@ -149,7 +149,9 @@ impl<'a> Export<'a> {
 
         let Conversions { finished, half_done, unnamed_by, .. } =
             self.view.conversions(&table.module)?;
-        let migrations = Migrations { finished, half_done, unnamed_by };
+        let footprints = self.view.footprints(&table.module)?;
+        let spared = footprints.into_iter().map(|it| (it.migration, it.spared)).collect();
+        let migrations = Migrations { finished, half_done, unnamed_by, spared };
         self.manifest.migrations.insert(table.module.clone(), migrations);
         Ok(())
     }

@@ -38,6 +38,9 @@ pub struct Migrations {
     pub half_done: Vec<String>,
     /// The last version whose `migrate` may have converted rows.
     pub unnamed_by: String,
+    /// By migration, the collections that it is known to have left alone.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub spared: BTreeMap<String, Vec<String>>,
 }
 
 /// A table of an export.

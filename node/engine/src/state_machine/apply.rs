@@ -27,7 +27,7 @@ use super::digest::Fold;
 use super::execute::Job;
 use super::sequences::{self, SequenceKey};
 use super::sessions::{self, Attempt, Slot, Verdict};
-use super::{StateMachine, View, alarms, effects, settings};
+use super::{StateMachine, View, alarms, effects, footprints, settings};
 use crate::command::{
     APPLY_VERSION, Outcome, Refusal, Reply, SEQUENCES_APPLY_VERSION, TASKS_APPLY_VERSION, TrapClass,
 };
@@ -381,7 +381,10 @@ impl StateMachine {
         if module.takes_alarms() && self.view.progress.apply_version() >= TASKS_APPLY_VERSION {
             call.situation.alarm_ms = Some(self.view.alarm_ms(&self.txn, name)?);
         }
-        let mut result = module.call(call, self.txn.lend(name))?;
+        let mut state = self.txn.lend(name);
+        state.trail = footprints::trail_for(module, &call);
+        let export = call.export;
+        let mut result = module.call(call, state)?;
         let call = guest_log::Call { module: name, method, index, time_ms, is_replicated: true };
         self.view.guest_log.finished(call, &result);
         self.txn.take_back(&mut *result.state);
@@ -395,6 +398,7 @@ impl StateMachine {
         if let Some(token) = &result.written.backfill {
             self.set_backfill(name, token.clone())?;
         }
+        self.record_footprints(name, module, export, &mut result)?;
         Ok(result)
     }
 

@@ -33,6 +33,7 @@
 //! | `sequences` | exactly once and in order, for a day |
 //! | `alarms` | calls that modules have scheduled, and migrations in steps |
 //! | `edits` | rows that operators put and remove |
+//! | `footprints` | the collections that migrations have left alone, for imports |
 //! | `effects` | requests to targets outside, and their answers |
 //! | `changes` | which keys each batch changes, for streams that wait for them |
 //! | `settings` | the replicated limits and the policy |
@@ -62,6 +63,7 @@ pub mod digest;
 mod edits;
 mod effects;
 mod execute;
+mod footprints;
 mod gaps;
 mod history;
 mod large_replies;

@@ -433,6 +433,7 @@ impl StateMachine {
         } else {
             self.forget_usage(&row.name)?;
             self.forget_edits(&row.name)?;
+            self.forget_footprints(&row.name)?;
             self.view.set_alarm(&mut self.txn, &row.name, 0)?;
             self.delete_code(&row, None);
             self.txn.delete(Key::Module(&row.name).encode());

@@ -50,6 +50,12 @@ pub(crate) fn row_after(
     Ok(row)
 }
 
+/// Whether an item is set, or another collection has any row.
+pub(super) fn has_rows(txn: &Txn, module: &str, collection: &str) -> Result<bool, HostFault> {
+    let item = Key::State { module, key: &[collection.as_bytes(), &[0]].concat() }.encode();
+    Ok(txn.value_len(&item)?.is_some() || row_after(txn, module, collection, &[])?.is_some())
+}
+
 pub(crate) fn record(txn: &Txn, module: &str) -> Result<Record, HostFault> {
     Ok(read(txn, module, &Item::<Record>::new(abi::RECORD).stored_key())?.unwrap_or_default())
 }

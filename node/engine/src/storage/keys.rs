@@ -54,6 +54,8 @@ pub enum Key<'a> {
     Alarm(&'a str),
     /// The last edits of a module's rows.
     Edits(&'a str),
+    /// The collections that a module's migrations have left alone.
+    Footprints(&'a str),
     /// A command remembered under a UUIDv7: its time comes first, so that what is too old is one
     /// range.
     TimedSession {
@@ -163,6 +165,7 @@ mod space {
     pub(super) const USAGE: u8 = 0x15;
     pub(super) const ALARM: u8 = 0x16;
     pub(super) const EDITS: u8 = 0x17;
+    pub(super) const FOOTPRINTS: u8 = 0x18;
     pub(super) const TIMED_SESSION: u8 = 0x20;
     pub(super) const OPAQUE_SESSION: u8 = 0x21;
     pub(super) const OPAQUE_TIME: u8 = 0x22;
@@ -197,6 +200,7 @@ impl<'a> Key<'a> {
             Self::Usage(name) => join(space::USAGE, &[name.as_bytes()]),
             Self::Alarm(name) => join(space::ALARM, &[name.as_bytes()]),
             Self::Edits(name) => join(space::EDITS, &[name.as_bytes()]),
+            Self::Footprints(name) => join(space::FOOTPRINTS, &[name.as_bytes()]),
             Self::TimedSession { id, module, method } => join(
                 space::TIMED_SESSION,
                 &[&id, &[len_u8(module)], module.as_bytes(), method.as_bytes()],
@@ -270,6 +274,7 @@ impl<'a> Key<'a> {
             space::USAGE => text(rest).map(Self::Usage),
             space::ALARM => text(rest).map(Self::Alarm),
             space::EDITS => text(rest).map(Self::Edits),
+            space::FOOTPRINTS => text(rest).map(Self::Footprints),
             space::TIMED_SESSION => {
                 let (id, rest) = rest.split_first_chunk()?;
                 let (module, method) = split_u8(rest)?;
@@ -519,6 +524,7 @@ mod tests {
                 Key::Usage(&module),
                 Key::Alarm(&module),
                 Key::Edits(&module),
+                Key::Footprints(&module),
                 Key::TimedSession { id, module: &module, method: &method },
                 Key::OpaqueSession { module: &module, method: &method, key: &key },
                 Key::OpaqueTime { time_ms, index },

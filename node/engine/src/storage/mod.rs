@@ -35,6 +35,7 @@ mod saved;
 mod scrub;
 mod stamp;
 mod sums;
+mod trail;
 mod txn;
 mod unsynced;
 mod usage;
@@ -53,6 +54,7 @@ pub use overlay::{Overlay, Row};
 pub(crate) use reads::Reads;
 pub(crate) use saved::SavedRows;
 pub use scrub::{SCRUB_BYTES_PER_SECOND, Scrubbed};
+pub(crate) use trail::{Stretch, Trail};
 pub use txn::{ModuleState, Txn};
 pub use view::{ReadView, Visit};
 

@@ -7,7 +7,7 @@ use std::mem::{replace, take};
 use std::ops::ControlFlow;
 
 use super::gaps::Gaps;
-use super::{Error, Overlay, ReadView, Reads, Row, Visit, keys};
+use super::{Error, Overlay, ReadView, Reads, Row, Trail, Visit, keys};
 use crate::wasm::{HostFault, ScanRange, State};
 
 /// The state after the last command, and the writes of the running one.
@@ -186,7 +186,8 @@ impl Txn {
 
     /// The same for good.
     pub(crate) fn give(self, name: &str) -> Box<ModuleState> {
-        Box::new(ModuleState { txn: self, prefix: keys::state_prefix(name), reads: None })
+        let prefix = keys::state_prefix(name);
+        Box::new(ModuleState { txn: self, prefix, reads: None, trail: None })
     }
 
     /// Takes what was written to `state`, which [`Txn::lend`] made.
@@ -206,6 +207,8 @@ pub struct ModuleState {
     prefix: Vec<u8>,
     /// What the module reads, if that is recorded.
     pub(crate) reads: Option<Reads>,
+    /// What the module's migrations touch, if that is recorded.
+    pub(crate) trail: Option<Box<Trail>>,
 }
 
 impl ModuleState {
@@ -234,6 +237,9 @@ impl State for ModuleState {
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, HostFault> {
+        if let Some(trail) = &mut self.trail {
+            trail.note_get(key);
+        }
         let (key, txn) = (self.full(key), &mut self.txn);
         if let Some(reads) = &mut self.reads {
             reads.add(key.clone(), Some([&key, &[0][..]].concat()));
@@ -253,11 +259,17 @@ impl State for ModuleState {
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), HostFault> {
+        if let Some(trail) = &mut self.trail {
+            trail.note_write(key, Some(value));
+        }
         self.txn.write(Row::new(&[&self.prefix, key], Some(value)));
         Ok(())
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<Option<usize>, HostFault> {
+        if let Some(trail) = &mut self.trail {
+            trail.note_write(key, None);
+        }
         let key = self.full(key);
         let deleted = self.txn.value_len(&key)?;
         self.txn.delete(key);
@@ -269,6 +281,9 @@ impl State for ModuleState {
         range: &ScanRange,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), HostFault> {
+        if let Some(trail) = &mut self.trail {
+            trail.note_scan(range);
+        }
         let mut start = self.full(&range.start);
         let end = match &range.end {
             Some(end) => Some(self.full(end)),

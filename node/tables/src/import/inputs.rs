@@ -21,6 +21,8 @@ pub(super) struct Input<'a> {
     pub(super) filter: Option<Filter>,
     /// If its export records them.
     pub(super) migrations: Option<Migrations>,
+    /// Whether it was exported from the module and the collection that it is imported into.
+    pub(super) is_from_same_table: bool,
 }
 
 pub(super) fn find<'a>(
@@ -97,6 +99,7 @@ fn of_export<'a>(
             rows,
             filter: None,
             migrations: manifest.migrations.get(module).cloned(),
+            is_from_same_table: exported.collection == table.collection.name,
         });
     }
     Ok(inputs)
@@ -119,6 +122,8 @@ fn of_file<'a>(target: &'a Target<'_>, path: &Path, options: &Options) -> Result
     let table = exported.map_or(table, |it| target.as_exported(table, it));
     let is_for_spreadsheets = exported.map(|_| manifest.spreadsheet);
     let migrations = exported.and_then(|it| manifest.migrations.get(&it.module)).cloned();
+    let is_from_same_table = exported
+        .is_some_and(|it| it.module == table.module && it.collection == table.collection.name);
     Ok(Input {
         path: path.into(),
         table,
@@ -126,6 +131,7 @@ fn of_file<'a>(target: &'a Target<'_>, path: &Path, options: &Options) -> Result
         rows: None,
         filter: None,
         migrations,
+        is_from_same_table,
     })
 }
 

@@ -1,7 +1,8 @@
 //! Whether rows still mean what they meant when they were exported, or first sent.
 //!
-//! A migration can change the meaning of a field and keep its type, as from euros to cents. Nothing
-//! says which tables it concerns, so any difference counts until the operator says otherwise.
+//! A migration can change the meaning of a field and keep its type, as from euros to cents. So
+//! any difference counts, unless the cluster that ran the migration has seen it leave the table
+//! alone, or the operator says that the migration does not concern the rows.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ pub(super) fn check_export(
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
     let (file, now) = (input.path.display(), target.migrations());
-    let Some(Migrations { finished, half_done, unnamed_by }) = &input.migrations else {
+    let Some(Migrations { finished, half_done, unnamed_by, spared }) = &input.migrations else {
         if input.is_for_spreadsheets.is_some() {
             let remedy = "if it is that old, export again with --with-module FILE";
             warn_of_unknown(
@@ -36,12 +37,27 @@ pub(super) fn check_export(
 
     warn_of_unnamed(target, &file.to_string(), unnamed_by, observer);
 
+    // A `migrate` of the same release may have converted what its migration has left alone.
+    let can_tell = input.is_from_same_table && now.unnamed_by == *unnamed_by;
+    let collection = &input.table.collection.name;
+    let concerning = |mut names: BTreeSet<String>| {
+        let has_spared = |name: &String| {
+            spared.get(name).map_or_else(
+                || target.has_spared(name, collection),
+                |collections| collections.contains(collection),
+            )
+        };
+        names.retain(|name| !(can_tell && has_spared(name)));
+        names
+    };
+
     let convert = "export them again with --with-module FILE, which first runs today's version";
     for (names, relation, remedy) in [
         (unexcused(half_done, &[], options), "in the middle of", convert),
         (unexcused(&now.names, finished, options), "before", convert),
         (unexcused(finished, &now.names, options), "after", "activate a version with it first"),
     ] {
+        let names = concerning(names);
         if !names.is_empty() && !FailPoint::UnmigratedImport.is_on() {
             return Err(refusal(&format!("{file} was exported {relation}"), &names, remedy));
         }
@@ -57,11 +73,12 @@ pub(super) async fn check_positions(
     options: &Options,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
-    let (mut refused, mut sends_any) = (None, options.starts_again);
+    let mut sent_tables = Vec::new();
+    let mut differences = Vec::new();
     for file in files.iter_mut().filter(|file| file.spool.count > 0) {
         let earlier = send::earlier_run(target, file, observer).await?;
         let is_sent = options.starts_again || !earlier.as_ref().is_some_and(|run| run.is_finished);
-        sends_any |= is_sent;
+        sent_tables.extend(is_sent.then_some(file.table));
 
         let (Some(earlier), now) = (earlier, &target.declared_migrations) else { continue };
         let Some(then) = earlier.migrations else {
@@ -77,13 +94,21 @@ pub(super) async fn check_positions(
 
         let differing =
             &unexcused(now, &then.names, options) | &unexcused(&then.names, now, options);
-        if !differing.is_empty() {
-            let cause = format!("an earlier run has sent rows of {} before", file.name);
+        let can_tell = target.migrations().unnamed_by == then.unnamed_by;
+        differences.push((file.name.clone(), differing, can_tell));
+    }
+
+    for (file, mut names, can_tell) in differences {
+        names.retain(|name| {
+            sent_tables.iter().any(|it| !(can_tell && target.has_spared(name, &it.collection.name)))
+        });
+        if !names.is_empty() {
+            let cause = format!("an earlier run has sent rows of {file} before");
             let remedy = "convert them and add --again, leave out a file that was finished";
-            refused.get_or_insert(refusal(&cause, &differing, remedy));
+            return Err(refusal(&cause, &names, remedy));
         }
     }
-    refused.filter(|_| sends_any).map_or(Ok(()), Err)
+    Ok(())
 }
 
 /// A `migrate` without a name counts as a conversion even if it has only looked at the rows.

@@ -85,6 +85,12 @@ impl<'a> Target<'a> {
         self.schema.migrations.clone().unwrap_or_else(declared)
     }
 
+    /// Whether a finished migration is known to have left a collection alone.
+    pub(super) fn has_spared(&self, migration: &str, collection: &str) -> bool {
+        let footprint = self.schema.footprints.iter().find(|it| it.migration == migration);
+        footprint.is_some_and(|it| it.spared.iter().any(|name| name == collection))
+    }
+
     /// The log time of the next entry. On a quiet cluster, that of the last one can be old.
     pub(super) fn now_ms(&self) -> u64 {
         self.schema.time_ms.max(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)

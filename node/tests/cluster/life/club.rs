@@ -80,12 +80,7 @@ fn build(dir: &Path, language: &str) {
     let (code, file, manifest) = match language {
         "rust" => ("club.rs.in", "src/lib.rs", "Cargo.toml"),
         _ => {
-            // In place of `npm install`, which needs a registry.
-            let installed = project.join("node_modules");
-            fs::create_dir(&installed).unwrap();
-            symlink("../balsa-sdk/module", installed.join("balsa-sdk")).unwrap();
-            symlink(root().join("sdk/typescript/node_modules/esbuild"), installed.join("esbuild"))
-                .unwrap();
+            link_packages(&project);
             ("club.ts.in", "src/index.ts", "package.json")
         }
     };
@@ -103,7 +98,15 @@ fn build(dir: &Path, language: &str) {
     }
 }
 
-fn balsa(dir: &Path, arguments: &[&str]) -> String {
+/// In place of `npm install`, which needs a registry.
+pub(super) fn link_packages(project: &Path) {
+    let installed = project.join("node_modules");
+    fs::create_dir(&installed).unwrap();
+    symlink("../balsa-sdk/module", installed.join("balsa-sdk")).unwrap();
+    symlink(root().join("sdk/typescript/node_modules/esbuild"), installed.join("esbuild")).unwrap();
+}
+
+pub(super) fn balsa(dir: &Path, arguments: &[&str]) -> String {
     // Where no Node.js was installed, it is beside Python.
     let path = format!("{}:{}/target/venv/bin", env::var("PATH").unwrap(), root().display());
     let mut balsa = Command::new(BALSA);

@@ -8,6 +8,7 @@ mod club;
 mod model;
 mod nodes;
 mod repeats;
+mod spared;
 mod steps;
 mod tables;
 mod world;

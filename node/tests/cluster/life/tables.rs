@@ -44,9 +44,14 @@ pub(super) fn export(host: &Host, id: u64) -> TempDir {
     dir
 }
 
-pub(super) fn import(host: &mut Host, dir: &Path) -> Result<(), String> {
+pub(super) fn import(host: &mut Host, path: &Path) -> Result<(), String> {
+    import_as(host, path, None)
+}
+
+pub(super) fn import_as(host: &mut Host, path: &Path, table: Option<&str>) -> Result<(), String> {
     let options = import::Options {
-        paths: vec![dir.into()],
+        paths: vec![path.into()],
+        table: table.map(Into::into),
         needs_no_counter: true,
         overwrites: true,
         starts_again: true,

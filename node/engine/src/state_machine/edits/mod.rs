@@ -163,6 +163,7 @@ impl View {
         };
 
         schema.migrations = Some(now);
+        schema.footprints = self.footprints(&request.module)?;
         Ok(Some(EditRowsResponse {
             index: self.index(),
             position: last.position,
@@ -204,6 +205,7 @@ impl View {
             time_ms: self.progress.time_ms,
             running_ms: self.progress.running_ms(),
             migrations: None,
+            footprints: Vec::new(),
             edition: module.edition(),
         })
     }
