@@ -6,6 +6,7 @@
 //! Writers need no lock. They add only what is committed, under names that say what it is, so a
 //! second one only repeats entries.
 
+mod added_heads;
 mod backups;
 mod prune;
 mod resume;
@@ -31,6 +32,7 @@ use futures::stream::BoxStream;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::added_heads::AddedHeads;
 use self::state::{Job, Report};
 pub use self::state::{Restorable, State};
 use self::tail::Tail;
@@ -138,12 +140,14 @@ pub struct Archiver {
     source: Arc<dyn Source>,
     options: Options,
     report: Report,
+    added_heads: AddedHeads,
 }
 
 impl Archiver {
     /// Does nothing until it is [run](Self::run).
     pub fn new(store: Store, source: Arc<dyn Source>, options: Options) -> Self {
-        Self { store, source, report: Report::new(&options), options }
+        let added_heads = AddedHeads::default();
+        Self { store, source, report: Report::new(&options), options, added_heads }
     }
 
     /// What can be restored, and what fails.

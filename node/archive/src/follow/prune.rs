@@ -70,10 +70,21 @@ impl Archiver {
     }
 
     /// Keeps only the newest heads of the history that is being written.
+    ///
+    /// A listing can be [slow](super::added_heads). So the heads are listed only at first, after a
+    /// head could not be written, and while the store retains old heads.
     pub(super) async fn prune_heads(&self, folder: &Folder) -> Result<Infallible, Stopped> {
+        let mut kept: Option<Vec<String>> = None;
         loop {
             let list = || async { Ok(Head::list(&self.store, folder).await?) };
-            let heads = self.retry(Job::OldHeads, list).await?;
+            let mut heads = match kept.zip(self.added_heads.take()) {
+                Some((kept, added)) => [kept, added].concat(),
+                None => self.retry(Job::OldHeads, list).await?,
+            };
+            // Oldest first. A head that was added during a listing is there twice.
+            heads.sort_by(|one, other| other.cmp(one));
+            heads.dedup();
+
             let mut left = heads.len();
             for old in heads[..left.saturating_sub(HEADS_KEPT)].chunks(DELETES) {
                 if self.retry(Job::OldHeads, || self.delete(old.iter().cloned())).await? == 0 {
@@ -81,7 +92,9 @@ impl Archiver {
                 }
                 left -= old.len();
             }
+            kept = (left <= HEADS_KEPT).then(|| heads.split_off(heads.len() - left));
             drop(heads);
+
             // The more a store retains, the less often they are listed.
             sleep(self.options.interval * (left / 8).max(HEADS_KEPT) as u32).await;
         }

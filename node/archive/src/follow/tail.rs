@@ -158,7 +158,7 @@ impl<'a> Tail<'a> {
     }
 
     async fn store_head(&mut self) -> Result<(), Error> {
-        let Archiver { store, report, .. } = self.archiver;
+        let Archiver { store, report, added_heads, .. } = self.archiver;
         let (first, file) = (Head::key(&self.folder), self.head.to_file());
         if store.size(&first).await.is_err_and(|error| error.kind == Missing) {
             if std::mem::take(&mut self.is_noted) {
@@ -167,7 +167,11 @@ impl<'a> Tail<'a> {
             added(store.put(&first, file.clone()).await)?;
         }
         self.is_noted = true;
-        added(store.put(&self.head.key_to_add(&self.folder), file).await)
+
+        let key = self.head.key_to_add(&self.folder);
+        added(store.put(&key, file).await).inspect_err(|_| added_heads.note_failure())?;
+        added_heads.note_stored(key);
+        Ok(())
     }
 }
 

@@ -61,7 +61,7 @@ trait Backend: Send + Sync {
     fn patience(&self) -> Option<Duration>;
     async fn prepare(self: Arc<Self>) -> Result<()>;
     async fn list(self: Arc<Self>, folder: String, on_page: OnPage) -> Result<()>;
-    /// May end once it has listed the file whose name sorts first.
+    /// May end once it has listed the visible file whose name sorts first.
     async fn list_first(self: Arc<Self>, folder: String, on_page: OnPage) -> Result<()> {
         self.list(folder, on_page).await
     }
@@ -173,7 +173,7 @@ impl Store {
         let shared = Arc::clone(&firsts);
         let on_page = Box::new(move |page: Listing| {
             let names = page.files.into_iter().map(|file| file.name);
-            shared.lock().extend(names.filter(|name| !name.starts_with('.')).min());
+            shared.lock().extend(names.filter(|name| is_visible(name)).min());
         });
         self.step("list", folder, self.backend().list_first(folder.into(), on_page)).await?;
         Ok(firsts.lock().drain(..).min())
@@ -239,6 +239,10 @@ impl Store {
         };
         result.map_err(|error| error.during(action, &self.place.join(name)))
     }
+}
+
+fn is_visible(name: &str) -> bool {
+    !name.starts_with('.')
 }
 
 fn unless_missing(result: Result<()>) -> Result<()> {

@@ -23,6 +23,38 @@ async fn no_head_is_replaced_and_only_the_newest_stay() {
 }
 
 #[tokio::test]
+async fn old_heads_are_deleted_without_further_listings() {
+    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let lists_heads = |step, name: &str| step == Operation::List && name.ends_with(".heads");
+    let (store, rejects_listings) = failing(&memory, lists_heads);
+    let running = start(store, &cluster, options());
+    for _ in 0..2 {
+        for _ in 0..=prune::HEADS_KEPT {
+            running.reaches(cluster.tick(1)).await;
+        }
+        until(|| named(&memory, ".heads/").len() == prune::HEADS_KEPT).await;
+        rejects_listings.store(true, Relaxed);
+    }
+    running.kill().await;
+}
+
+#[tokio::test]
+async fn a_head_is_deleted_although_its_write_seemed_to_fail() {
+    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let writes = AtomicU64::new(0);
+    let store = memory.store_with(move |step, name: &str| {
+        let adds_head = step == Operation::Finish && name.contains(".heads/");
+        (adds_head && writes.fetch_add(1, Relaxed) == 10).then_some(Fault::LoseAnswer)
+    });
+    let running = start(store, &cluster, options());
+    for _ in 0..2 * prune::HEADS_KEPT {
+        running.reaches(cluster.tick(1)).await;
+    }
+    until(|| named(&memory, ".heads/").len() == prune::HEADS_KEPT).await;
+    running.kill().await;
+}
+
+#[tokio::test]
 async fn a_copy_without_hidden_files_restores_although_its_heads_are_newer_than_its_log() {
     let (memory, cluster) = (Memory::default(), Cluster::new("a"));
     let running = start(memory.store(), &cluster, options());

@@ -23,7 +23,10 @@ use parking_lot::Mutex;
 use self::outages::Outages;
 use self::renewal::Session;
 use super::place::Service;
-use super::{Backend, Bucket, Chunks, Draft, Entry, Error, Kind, Listing, OnPage, PARTIAL, Result};
+use super::{
+    Backend, Bucket, Chunks, Draft, Entry, Error, Kind, Listing, OnPage, PARTIAL, Result,
+    is_visible,
+};
 pub use outages::OnOutage;
 pub(super) use settings::Variables;
 
@@ -38,6 +41,15 @@ const PROBE: &str = ".balsa-probe";
 trait Client: ObjectStore + PaginatedListStore {}
 
 impl<T: ObjectStore + PaginatedListStore> Client for T {}
+
+/// How much of a folder is listed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    All,
+    /// Up to the first visible file, in pages of one name. A server reads on until a page is full,
+    /// and in a bucket with versioning, a week of delete markers can follow the last file.
+    FirstFile,
+}
 
 pub(super) struct Objects {
     bucket: Bucket,
@@ -97,14 +109,15 @@ impl Objects {
         }
     }
 
-    /// Lists a folder in the order of its names, until `wanted` files are found.
-    async fn list_up_to(&self, folder: &str, wanted: usize, mut on_page: OnPage) -> Result<()> {
+    /// Lists a folder in the order of its names.
+    async fn list_pages(&self, folder: &str, extent: Extent, mut on_page: OnPage) -> Result<()> {
         let folder = self.key(folder)?;
         let prefix = (!folder.as_ref().is_empty()).then(|| format!("{folder}/"));
         // Consoles and mounts mark a folder with an object of its name.
         let name = |key: &Path| key.filename().filter(|_| *key != folder).map(str::to_owned);
         let mut next = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
-        let mut found = 0;
+        next.max_keys = (extent == Extent::FirstFile).then_some(1);
+
         loop {
             let list =
                 || async { self.client().list_paginated(prefix.as_deref(), next.clone()).await };
@@ -114,10 +127,10 @@ impl Objects {
                 files.filter_map(|it| Some(Entry { name: name(&it.location)?, size: it.size }));
             let folders = page.result.common_prefixes.iter().filter_map(name);
             let listing = Listing { files: files.collect(), folders: folders.collect() };
-            found += listing.files.len();
+            let has_file = listing.files.iter().any(|file| is_visible(&file.name));
             on_page(listing);
             next.page_token = page.page_token.filter(|token| !token.is_empty());
-            if next.page_token.is_none() || found >= wanted {
+            if next.page_token.is_none() || extent == Extent::FirstFile && has_file {
                 return Ok(());
             }
         }
@@ -158,11 +171,11 @@ impl Backend for Objects {
     }
 
     async fn list(self: Arc<Self>, folder: String, on_page: OnPage) -> Result<()> {
-        self.list_up_to(&folder, usize::MAX, on_page).await
+        self.list_pages(&folder, Extent::All, on_page).await
     }
 
     async fn list_first(self: Arc<Self>, folder: String, on_page: OnPage) -> Result<()> {
-        self.list_up_to(&folder, 1, on_page).await
+        self.list_pages(&folder, Extent::FirstFile, on_page).await
     }
 
     async fn size(self: Arc<Self>, name: String) -> Result<u64> {

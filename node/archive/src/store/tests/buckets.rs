@@ -80,6 +80,23 @@ async fn a_listing_has_all_its_pages_or_fails() {
 }
 
 #[tokio::test]
+async fn the_first_file_is_found_without_listing_those_behind_it() {
+    let Some((s3, store)) = start() else { return };
+    for name in [".hidden", "1", "2", "3"] {
+        store.put(&format!("heads/{name}"), Bytes::new()).await.unwrap();
+    }
+    assert_eq!(store.first("heads").await.unwrap().unwrap(), "1");
+
+    let mut listings = s3.proxy.requests();
+    listings.retain(|it| it.contains("list-type"));
+    assert_eq!(listings.len(), 2, "{listings:?}");
+    for listing in listings {
+        assert!(listing.split(['?', '&', ' ']).any(|it| it == "max-keys=1"), "{listing}");
+    }
+    assert_eq!(store.first("none").await.unwrap(), None);
+}
+
+#[tokio::test]
 async fn uploads_outlast_errors_throttling_cuts_and_lost_answers() {
     let faults = [Fault::Status(500), Fault::Throttle, Fault::CutRequest, Fault::LoseAnswer];
     let uploads = faults.into_iter().flat_map(|fault| [(fault, 1000), (fault, LARGE)]);
