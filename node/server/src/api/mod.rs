@@ -74,7 +74,6 @@ pub(crate) fn client_port_with(memory_bytes: usize) -> Port {
             grown(LIVE_BYTES_MAX),
         )),
         stream_window_bytes: STREAM_WINDOW_BYTES,
-        // HTTP/2 also derives from it how many tiny frames may come at once.
         connection_window_bytes: 4 * 1024 * 1024,
         keepalive: Duration::from_secs(20),
         age: None,

@@ -1,9 +1,9 @@
 //! The calls of a connection, and whether their clients read.
 //!
 //! A proxy has the calls of many clients on one HTTP/2 connection, so one that has stalled must end
-//! alone. hyper has no handle for that. But `h2` resets a stream, and drops what it has queued for
-//! it, when the last user of the stream is gone before the end of the response was queued. So a
-//! [`Call`] can abort its task and take away its request, and a large response holds back its end.
+//! alone. `h2` resets a stream, and drops what it has queued for it, when the last user of the
+//! stream is gone before the end of the response was queued. So a [`Call`] can abort its task and
+//! take away its request, and a large response holds back its end.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,23 +13,28 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use futures::task::AtomicWaker;
 use http_body::{Body, Frame, SizeHint};
-use hyper::rt::Executor;
+use http_body_util::Either;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tonic::Status;
+
+use super::http2::Received;
 
 /// A smaller response is written at once with its end. It fits into any usual window.
 const SMALL_BYTES: usize = 32 * 1024;
 /// A client makes progress when it takes so much, or the rest of a frame.
 const STEP_BYTES: usize = 64 * 1024;
 
+/// The body of a request over HTTP/1.1, or over HTTP/2.
+type RequestBody = Either<hyper::body::Incoming, Received>;
+
 /// A request and its response.
 #[derive(Debug, Default)]
 pub(super) struct Call {
-    request: Mutex<Option<hyper::body::Incoming>>,
-    /// Only calls that can end alone have one.
+    request: Mutex<Option<RequestBody>>,
+    /// Only calls over HTTP/2 have one.
     task: OnceLock<AbortHandle>,
-    /// Frames that hyper has got, and not written yet.
+    /// Frames that the connection has got, and not written yet.
     unwritten: AtomicUsize,
     all_written: AtomicWaker,
     /// Written bytes, and a step for each written frame.
@@ -39,8 +44,13 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) fn new(request: hyper::body::Incoming) -> Arc<Self> {
+    pub(super) fn new(request: RequestBody) -> Arc<Self> {
         Arc::new(Self { request: Mutex::new(Some(request)), ..Self::default() })
+    }
+
+    /// The task that sends its response.
+    pub(super) fn runs_on(&self, task: AbortHandle) {
+        self.task.get_or_init(|| task);
     }
 
     pub(super) fn has_unwritten(&self) -> bool {
@@ -66,12 +76,11 @@ impl Call {
     }
 }
 
-/// The calls of a connection that can end alone, with some that have ended. It runs their tasks.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Calls(Arc<Mutex<Vec<Weak<Call>>>>);
+/// The calls of a connection that can end alone, with some that have ended.
+#[derive(Debug, Default)]
+pub(super) struct Calls(Mutex<Vec<Weak<Call>>>);
 
 impl Calls {
-    /// Adds the call for which hyper is just making a task.
     pub(super) fn add(&self, call: &Arc<Call>) {
         let mut calls = self.0.lock();
         if calls.len() == calls.capacity() {
@@ -84,16 +93,6 @@ impl Calls {
 
     pub(super) fn open(&self) -> Vec<Arc<Call>> {
         self.0.lock().iter().filter_map(Weak::upgrade).collect()
-    }
-}
-
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Calls {
-    fn execute(&self, future: F) {
-        let call = self.0.lock().last().and_then(Weak::upgrade);
-        let task = tokio::spawn(future);
-        if let Some(call) = call {
-            call.task.get_or_init(|| task.abort_handle());
-        }
     }
 }
 
@@ -110,7 +109,7 @@ impl Body for Incoming {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         match &mut *self.0.request.lock() {
-            Some(request) => Pin::new(request).poll_frame(context).map_err(Into::into),
+            Some(request) => Pin::new(request).poll_frame(context),
             None => Poll::Ready(Some(Err(Status::cancelled("the client does not read").into()))),
         }
     }
@@ -189,6 +188,7 @@ impl Body for Outgoing {
 }
 
 /// A frame of a response, until it is written.
+#[derive(Default)]
 pub(super) struct Unwritten(Bytes, Option<Arc<Call>>);
 
 impl Unwritten {

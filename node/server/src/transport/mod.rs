@@ -1,10 +1,12 @@
 //! Connections: one accept loop for all ports, with limits for each client address.
 //!
-//! [`serve`] accepts connections on a [`Port`]; each may have HTTP/1.1 or HTTP/2, in plaintext or
-//! TLS. [`usage`] counts what each address uses of the shared budgets; trusted [`proxies`] tell the
-//! addresses of their clients. A full port closes the [`link`] that has been idle the longest, first
-//! of an address with many, but none that has one of its [`seats`]. Otherwise, a connection may wait
-//! long for the [`head`] of its next request. A [`call`] ends if its client does not read.
+//! [`serve`] accepts connections on a [`Port`], in plaintext or TLS, and in both [`versions`] of
+//! HTTP: hyper speaks HTTP/1.1, and [`http2`] the other.
+//!
+//! [`usage`] counts what each address uses of the shared budgets; trusted [`proxies`] tell the
+//! addresses of their clients. A full port closes the [`link`] that has been idle the longest,
+//! first of an address with many, but none that has one of its [`seats`]. Otherwise, a connection
+//! may wait long for the [`head`] of its next request. A [`call`] ends if its client does not read.
 //!
 //! [`descriptors`] reserves open files for the log and the state. A port can have [`threads`] of its
 //! own, which share its limits.
@@ -13,6 +15,7 @@ mod call;
 mod closing;
 pub mod descriptors;
 mod head;
+mod http2;
 mod link;
 mod proxies;
 mod refusals;
@@ -21,8 +24,8 @@ mod seats;
 mod tests;
 mod threads;
 mod usage;
+mod versions;
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
@@ -32,14 +35,11 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use balsa_engine::platform;
-use balsa_protocol::Coalesced;
-use balsa_protocol::limits::{CANCELLED_CALLS_MAX, HEADERS_BYTES_MAX, REFUSED_CALLS_MAX};
 use balsa_tls::Identity;
 use http::header::CONNECTION;
+use http::request::Parts;
 use http::{HeaderValue, Request, Response, Version};
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::task::JoinSet;
@@ -49,9 +49,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 pub(crate) use self::call::Incoming;
-use self::call::{Call, Calls, Outgoing};
-use self::closing::Closing;
-use self::head::{HEAD_TIMEOUT, HeadTimer, IDLE_TIMEOUT};
+use self::call::{Call, Outgoing};
 use self::link::{Check, Connection, Link, Links};
 use self::proxies::FORWARDED_FOR;
 pub(crate) use self::proxies::Proxies;
@@ -70,6 +68,13 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 const TLS_GRACE: Duration = Duration::from_secs(10);
 /// Time for the status of streams whose connection is closed.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// HTTP/1.1 has no pings. Without these probes, the connection of a client that has vanished would
+/// stay for hours, and a NAT would forget an idle connection without telling either end.
+const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(60))
+    .with_interval(Duration::from_secs(15))
+    .with_retries(4);
 
 static HANDSHAKES: Refusals = Refusals::per_second(5);
 
@@ -115,51 +120,6 @@ pub(crate) struct Port {
     pub(crate) threads: Threads,
 }
 
-impl Port {
-    /// These limits, and those that all ports share.
-    pub(crate) fn settings<E>(&self, executor: E) -> auto::Builder<E> {
-        let mut settings = auto::Builder::new(executor);
-        settings
-            .http1()
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_TIMEOUT)
-            // Otherwise responses are copied into a buffer that never shrinks, outside all budgets.
-            .writev(true)
-            .max_buf_size(HTTP1_HEAD_BYTES_MAX);
-        settings
-            .http2()
-            .timer(TokioTimer::new())
-            .max_concurrent_streams(self.calls_max)
-            .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX.max(self.calls_max as usize))
-            .max_local_error_reset_streams(REFUSED_CALLS_MAX)
-            .max_header_list_size(HEADERS_BYTES_MAX)
-            .initial_stream_window_size(self.stream_window_bytes)
-            .initial_connection_window_size(self.connection_window_bytes)
-            // A message of a slow reader grows old in this buffer.
-            .max_send_buf_size((self.stream_window_bytes as usize / 4).min(400 * 1024))
-            .keep_alive_interval(self.keepalive)
-            .keep_alive_timeout(self.keepalive)
-            // Our clients do not read it, and it would be formatted and sent with every reply.
-            .auto_date_header(false);
-        settings
-    }
-
-    /// The same for one connection.
-    fn settings_of(&self, link: &Link, from: IpAddr, head: HeadTimer) -> auto::Builder<Calls> {
-        let mut settings = self.settings(link.calls.clone());
-        if self.expects_proxies {
-            settings.http1().timer(head).header_read_timeout(IDLE_TIMEOUT);
-        }
-        if self.trusted.trusts(from) {
-            // Streams of requests that wait must not use up the window of the proxy's other
-            // clients. Their own windows count in this budget.
-            let waiting = self.budgets.max(Share::Live).min(1 << 30) as u32;
-            settings.http2().initial_connection_window_size(self.connection_window_bytes + waiting);
-        }
-        settings
-    }
-}
-
 /// Answers the requests of a port.
 pub(crate) trait Service: Send + Sync + 'static {
     /// Answers one request of a client with this `usage`.
@@ -194,9 +154,10 @@ impl Listener for TcpListener {
 
     async fn accept(&self) -> io::Result<(Self::Accepted, IpAddr)> {
         let (stream, from) = TcpListener::accept(self).await?;
-        // Nagle's algorithm would hold back a reply for the acknowledgement of the one before. This
-        // fails only if the connection is gone, which the first read finds out.
+        // Nagle's algorithm would hold back a reply for the acknowledgement of the one before.
+        // These calls fail only if the connection is gone, which the first read finds out.
         let _ = stream.set_nodelay(true);
+        let _ = SockRef::from(&stream).set_tcp_keepalive(&TCP_KEEPALIVE);
         Ok((stream.into_std()?, from.ip()))
     }
 
@@ -320,11 +281,8 @@ async fn serve_connection<L: Listener, S: Service>(
     });
     let usage = Usage::new(Arc::clone(&link), Some(from).filter(|_| !connection.is_local));
     link.connection.get_or_init(|| connection);
-    let (closing, head) = (&link.closing, HeadTimer::default());
-    let service = service_fn(|request| answer(request, &port, &service, &usage));
-    let settings = port.settings_of(&link, from, head.clone());
-    let stream = TokioIo::new(Coalesced::new(Closing::new(stream, head)));
-    let mut connection = std::pin::pin!(settings.serve_connection(stream, service));
+    let closing = &link.closing;
+    let mut connection = std::pin::pin!(versions::serve(stream, from, &port, &service, &usage));
     // Clients that reconnect spread over all nodes, including restarted ones. The jitter keeps them
     // from reconnecting at the same time.
     let old = async {
@@ -338,19 +296,13 @@ async fn serve_connection<L: Listener, S: Service>(
     };
     let mut grace = port.grace;
     tokio::select! {
-        ended = connection.as_mut() => {
-            if let Err(error) = ended {
-                tracing::debug!(%error, port = port.name, "a connection ended with an error");
-            }
-            return;
-        }
+        () = connection.as_mut() => return,
         () = port.stopping.cancelled() => {}
         () = old => {}
         () = closing.cancelled() => {}
         () = outdated.cancelled() => grace = grace.max(TLS_GRACE),
         () = after(valid) => grace = grace.max(TLS_GRACE),
     }
-    connection.as_mut().graceful_shutdown();
     closing.cancel();
     if timeout(grace, connection.as_mut()).await.is_err() {
         tracing::debug!(port = port.name, "a connection is closed with calls on it");
@@ -363,14 +315,14 @@ async fn serve_connection<L: Listener, S: Service>(
 
 /// Begins a call on the connection with this `usage`.
 fn answer<S: Service>(
-    request: Request<hyper::body::Incoming>,
+    head: Parts,
+    call: Arc<Call>,
     port: &Port,
     service: &Arc<S>,
     usage: &Arc<Usage>,
-) -> impl Future<Output = Result<Response<Outgoing>, Infallible>> + use<S> {
+) -> impl Future<Output = Response<Outgoing>> + Unpin + use<S> {
     let (service, link) = (Arc::clone(service), &usage.link);
-    let (head, body) = request.into_parts();
-    let (call, is_http1) = (Call::new(body), head.version < Version::HTTP_2);
+    let is_http1 = head.version < Version::HTTP_2;
     let request = Request::from_parts(head, Incoming(Arc::clone(&call)));
     let call = Some(call).filter(|_| port.expects_proxies && !is_http1);
     call.as_ref().inspect(|call| link.calls.add(call));
@@ -384,13 +336,13 @@ fn answer<S: Service>(
             usage = usage.on_behalf_of(client);
         }
     }
-    // Boxed, because hyper moves this future several times, and it is large.
+    // Boxed, because this future is moved several times, and it is large.
     crate::boxed::boxed(move || async move {
         let mut response = service.answer(request, &usage).await;
         if is_http1 && usage.link.is_old.load(Ordering::Relaxed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(response.map(|body| Outgoing::new(body, call)))
+        response.map(|body| Outgoing::new(body, call))
     })
 }
 

@@ -1,5 +1,4 @@
-//! The cost of a call at the client API: our own framing beside tonic's unary server, over the same
-//! HTTP/2.
+//! The cost of a call at the client API: our own framing beside tonic's unary server on hyper.
 //!
 //! A measurement, not a test. Compare the server thread's CPU time per call: the calls per second
 //! depend on what else the machine does.
@@ -55,7 +54,8 @@ async fn tonics(listener: TcpListener) {
             Ok::<_, Infallible>(tonic::server::Grpc::new(RawCodec).unary(Unary, request).await)
         });
         tokio::spawn(async move {
-            let http2 = client_port().settings(TokioExecutor::new());
+            let mut http2 = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            http2.max_concurrent_streams(client_port().calls_max).auto_date_header(false);
             http2.serve_connection(TokioIo::new(stream), service).await
         });
     }

@@ -1,5 +1,6 @@
 //! Connections over TCP, with TLS and without.
 
+mod frames;
 mod proxied;
 
 use std::net::SocketAddr;
@@ -9,11 +10,12 @@ use balsa_tls::{Certificates, ClientTls, Mode};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http2;
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::codegen::Service as _;
 
+use super::head::HEAD_TIMEOUT;
 use super::*;
 use crate::api::client_port;
 
@@ -106,6 +108,19 @@ async fn open_connections_end_when_a_port_becomes_stricter() {
         let ended = timeout(Duration::from_secs(20), connection).await;
         assert!(ended.is_ok(), "the server closes the connection");
     }
+}
+
+#[tokio::test]
+async fn the_kernel_probes_an_idle_connection() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (accepted, _) = Listener::accept(&listener).await.unwrap();
+
+    let socket = SockRef::from(&accepted);
+    assert!(socket.keepalive().unwrap());
+    assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(60));
+    assert_eq!(socket.tcp_keepalive_interval().unwrap(), Duration::from_secs(15));
+    assert_eq!(socket.tcp_keepalive_retries().unwrap(), 4);
 }
 
 /// A reply that does not fit into the buffers of a socket.
