@@ -31,6 +31,14 @@ export function warnOfChange(rule: string, advice = ""): void {
 }
 
 /**
+ * Removes a wrapper that only warns, for the rest of this call: a loop must not need more fuel than
+ * in the project's release. A function that the author has put in the wrapper's place stays.
+ */
+export function unwrap(owner: object, name: string, wrapper: unknown, original: unknown): void {
+  if (isInCall() && Reflect.get(owner, name) === wrapper) Reflect.set(owner, name, original);
+}
+
+/**
  * Reports that a call breaks a rule. From the edition `since` on, that ends the call. Before, it
  * gets one warning for each rule, so that a loop needs little more fuel than without the rule.
  */

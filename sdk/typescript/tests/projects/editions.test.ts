@@ -1,7 +1,7 @@
 // Results can be keys, so an earlier edition keeps those of its release.
 
 import { expect, test } from "vitest";
-import { Project } from "./project.ts";
+import { Project, balsa } from "./project.ts";
 
 const KEYS = "Array.from({ length: 9 }, (_, at) => at)";
 /** Code, its released result, and the warning. */
@@ -23,6 +23,32 @@ test("edition 2 has the released results of built-in functions, with warnings", 
   const output = await project.build();
   expect(output.match(/(?<=^=).*/gm)).toEqual(CASES.map((it) => it[1]));
   for (const [, , warning] of CASES) expect(output).toContain(`From edition 3 on, ${warning}`);
+});
+
+test("in edition 2, each call warns once, and keeps functions that the author has replaced", async () => {
+  const project = await Project.create();
+  project.edit("package.json", '"edition": 3', '"edition": 2');
+  const cases = CASES.filter(([, , warning]) => warning !== "a sort");
+  const lines = cases.map(([code]) => `console.log("=" + (${code}));`).join("\n");
+  const replaced = "const { parse } = Date; Date.parse = (text) => parse(text) + 1;";
+  const parsed = 'for (let at = 0; at < 20; at++) console.log("+" + Date.parse("1970"));';
+  const body = `${lines}\n${lines}\n${parsed}`;
+  project.edit("src/index.ts", "const service", `${lines}\n${replaced}\nconst service`);
+  project.edit("src/index.ts", "return { total };", `${body} return { total };`);
+  await project.build();
+
+  const call = JSON.stringify({ call: "Add", request: { name: "a" } });
+  project.write("calls.jsonl", `{"activate":"./dist/shop.wasm"}\n${call}\n${call}\n`);
+  const output = await project.run(0, balsa, "module", "host", "calls.jsonl");
+  const replies = output.split("\n").filter((line) => line.startsWith("{"));
+  expect(replies).toHaveLength(3);
+  for (const reply of replies.slice(1)) {
+    for (const [, result, warning] of cases) {
+      expect(reply.split(`=${result}"`), result).toHaveLength(3);
+      expect(reply.split(`From edition 3 on, ${warning}`), warning).toHaveLength(2);
+    }
+    expect(reply.split('+1"')).toHaveLength(21);
+  }
 });
 
 test("edition 3 prints dates without an import, unless code computes the method's name", async () => {

@@ -14,13 +14,21 @@ const USE_TIMERS = "declare a timer with timer() or timers()";
  */
 const RULE = "this fails a call even if it is caught";
 
-export function refuse(error: Error): never {
+/** Whether this call has broken the rule. A loop of fallbacks then skips the work of a report. */
+let isReported = false;
+
+function report(error: Error): void {
   if (isInCall()) {
+    isReported = true;
     enforce(2, RULE, () => error);
   } else {
     const isProbe = isLoadingLibrary() && !error.message.endsWith(USE_ZONES);
     if (!isProbe) console.warn("warning: top-level code uses what a module lacks:", error);
   }
+}
+
+export function refuse(error: Error): never {
+  if (!isReported) report(error);
   throw error;
 }
 
@@ -71,11 +79,12 @@ export const absent = {
 
   /** QuickJS calls this before it throws for an undefined variable. */
   __balsaUndefined(name: string): void {
+    if (isReported) return;
     const advice = ADVICE.get(name);
     if (!advice) return;
 
-    const cause = (): Error => new ReferenceError(`${name} is not defined: ${advice}`);
-    if (isInCall()) enforce(2, RULE, cause);
-    else refuse(cause());
+    const error = new ReferenceError(`${name} is not defined: ${advice}`);
+    report(error);
+    if (!isInCall()) throw error;
   },
 };

@@ -1,20 +1,29 @@
 // `Date` with the time of the log, which the author's top-level code cannot read.
 
-import { checkParsed } from "./date-parse.ts";
+import { unwrap } from "../edition.ts";
+import { checkParsed, isChecking } from "./date-parse.ts";
 import { now } from "./loading.ts";
 
 const Original = Date;
+const { construct } = Reflect;
+const parseUnchecked = Reflect.get(Original, "parse");
 
+/** Sorts call this in loops. Its shortcuts save about the fuel that the check of a text adds. */
 export function LogDate(...parts: unknown[]): unknown {
   if (!new.target) return new Original(now()).toString();
-  if (parts.length === 1 && typeof parts[0] === "string") parts[0] = parse(parts[0]);
-  return Reflect.construct(Original, parts.length ? parts : [now()], new.target);
+  if (parts.length !== 1) return construct(Original, parts.length ? parts : [now()], new.target);
+  if (isChecking && typeof parts[0] === "string") parts[0] = parse(parts[0]);
+  if (new.target === LogDate) return new Original(parts[0] as number);
+  return construct(Original, parts, new.target);
 }
 
 function parse(value: unknown): number {
+  if (!isChecking) return parseUnchecked(value as string);
+
   const text = String(value);
-  const ms = Original.parse(text);
+  const ms = parseUnchecked(text);
   checkParsed(text, ms);
+  if (!isChecking) unwrap(LogDate, "parse", parse, parseUnchecked);
   return ms;
 }
 

@@ -1,17 +1,23 @@
 // Old corners of JavaScript, where QuickJS silently differs from Node.js.
 
-import { isLikeNode, warnOfChange } from "../edition.ts";
+import { isInCall, isLikeNode, unwrap, warnOfChange } from "../edition.ts";
 import { refuse } from "./absent.ts";
 
 const LAST_MATCH = "$1 $2 $3 $4 $5 $6 $7 $8 $9 $& input lastMatch lastParen leftContext rightContext";
 
 function nameZone(name: "toString" | "toTimeString"): void {
   const original = Reflect.get(Date.prototype, name);
-  Date.prototype[name] = function (this: Date) {
+  // Code may keep a reference to the wrapper, which `unwrap` cannot replace.
+  let hasWarned = false;
+
+  Date.prototype[name] = function wrapper(this: Date) {
     const text = original.call(this);
-    if (text === "Invalid Date") return text;
+    if (hasWarned || text === "Invalid Date") return text;
     if (isLikeNode()) return `${text} (Coordinated Universal Time)`;
+
     warnOfChange(`a date's ${name}() ends with the name of the zone, as in Node.js`);
+    hasWarned = isInCall();
+    unwrap(Date.prototype, name, wrapper, original);
     return text;
   };
 }
@@ -24,6 +30,8 @@ function refuseLastMatch(name: string): void {
       const advice = "use the result of exec() or match()";
       if (isLikeNode()) refuse(new TypeError(`a module has no RegExp.${name}: ${advice}`));
       warnOfChange("RegExp.$1 and its like fail the call", `: ${advice}`);
+      // Further reads in this call need no more fuel than without the warning.
+      if (isInCall()) Reflect.defineProperty(RegExp, name, { value: undefined, writable: true });
     },
     set: (value: unknown) => Object.defineProperty(RegExp, name, { value, writable: true }),
   });

@@ -13,11 +13,17 @@ const ENGLISH = /^en(-us)?$/i;
 function guard(prototype: object, name: string, mended?: Method): void {
   const original = Reflect.get(prototype, name) as Method;
   const isNew = isLikeNode();
-  const method = isNew && mended ? mended : original;
-  let change = mended && !isNew && `${name}() has the result of Node.js in en-US`;
   const hasOperand = name === "localeCompare";
+  let method = mended ? (isNew ? mended : warnOnce) : original;
 
-  function value(this: unknown, first: unknown, second: unknown, third: unknown): unknown {
+  function warnOnce(this: unknown, operand: unknown): unknown {
+    warnOfChange(`${name}() has the result of Node.js in en-US`);
+    // A sort must not need more fuel than in its release.
+    if (isInCall()) method = original;
+    return original.call(this, operand);
+  }
+
+  function checkLocale(first: unknown, second: unknown, third: unknown): void {
     const locale = hasOperand ? second : first;
     const hasOptions = (hasOperand ? third : second) !== undefined;
     if (hasOptions || (locale !== undefined && !(isNew && ENGLISH.test(locale as string)))) {
@@ -25,10 +31,11 @@ function guard(prototype: object, name: string, mended?: Method): void {
       const advice = prototype === Date.prototype ? USE_ZONES : USE_CLIENT;
       refuse(new RangeError(`a module has no locales, so ${name}() takes ${takes}: ${advice}`));
     }
-    if (change) {
-      warnOfChange(change);
-      // A sort must not need more fuel than in its release.
-      if (isInCall()) change = false;
+  }
+
+  function value(this: unknown, first: unknown, second: unknown, third: unknown): unknown {
+    if (second !== undefined || (hasOperand ? third : first) !== undefined) {
+      checkLocale(first, second, third);
     }
     return method.call(this, first);
   }
