@@ -1,8 +1,9 @@
-//! A project of each release gives the same answers after `balsa module upgrade` and a rebuild.
+//! A project of each release gives the same answers after `balsa module upgrade` and a rebuild, and
+//! needs hardly more fuel for them.
 //!
 //! A project is the release's template and SDK from git, with the cases in the files beside this
 //! one. The name of a case that no release answers begins with "fails". That of a case that only
-//! edition 1 answers begins with "fallback".
+//! edition 1 answers begins with "fallback", and that of one which edition 3 rejects with "misuse".
 
 use std::fmt::Write as _;
 use std::os::unix::fs::symlink;
@@ -22,6 +23,11 @@ const TEMPLATES: [&str; 3] =
 const FIRST_TEMPLATES: &str = "node/templates/module";
 /// The releases before 0.2.0.
 const WITHOUT_TYPESCRIPT: usize = 3;
+/// How much more fuel a case may need after the upgrade. Fuel is exact, so this covers no noise.
+const MORE_FUEL_PERCENT: u64 = 5;
+/// What a call may need on top of that, once, to warn of a later edition. A case whose name has
+/// "loop" needs far more, so that this amount cannot hide a cost of each repetition.
+const FUEL_FOR_WARNINGS: u64 = 500_000;
 
 struct Project {
     commit: &'static str,
@@ -138,17 +144,17 @@ impl Project {
 
     /// Runs the cases in `source` with both builds, on the state that the old one has left. Returns
     /// the replies of the new one to the fallbacks.
-    async fn assert_same_answers(&self, source: &str, has_fallbacks: bool) -> Vec<Value> {
+    async fn assert_same_answers(&self, source: &str, edition: i64) -> Vec<Value> {
         let quoted = source.lines().filter_map(|line| line.trim_start().strip_prefix('"'));
         let names: Vec<_> = quoted.map(|line| line.split('"').next().unwrap()).collect();
-        let calls = names.iter().map(|name| call(name, has_fallbacks)).collect::<String>();
+        let calls = names.iter().map(|name| call(name, edition)).collect::<String>();
         let script = [
-            r#"{"activate":"./old.wasm"}"#,
+            r#"{"activate":"./old.wasm","command_fuel":1000000000}"#,
             &calls,
             r#"{"mark":true}"#,
             &calls,
             r#"{"reset":true}"#,
-            r#"{"activate":"./new.wasm"}"#,
+            r#"{"activate":"./new.wasm","command_fuel":1000000000}"#,
             &calls,
         ];
         self.write("script.jsonl", script.join("\n"));
@@ -159,18 +165,25 @@ impl Project {
         assert_eq!(new.len(), names.len());
 
         let mut fallbacks = Vec::new();
+        let mut costlier = Vec::new();
         for ((name, old), new) in names.iter().zip(old).zip(new) {
             assert_eq!(answer(new), answer(old), "{}: {name}", self.name);
             assert_ne!(new["response"]["text"], "", "the template does not call the cases");
             fallbacks.extend(name.starts_with("fallback").then(|| new.clone()));
+            if needs_more_fuel(old, new) {
+                costlier.push(format!("{name}: from {} to {}", old["fuel"], new["fuel"]));
+            }
         }
+        assert!(costlier.is_empty(), "{}: these need more fuel: {costlier:#?}", self.name);
         fallbacks
     }
 }
 
 /// A line of a script.
-fn call(name: &str, has_fallbacks: bool) -> String {
-    let traps = name.starts_with("fails") || name.starts_with("fallback") && !has_fallbacks;
+fn call(name: &str, edition: i64) -> String {
+    let traps = name.starts_with("fails")
+        || name.starts_with("fallback") && edition >= 2
+        || name.starts_with("misuse") && edition >= 3;
     let expect = match name {
         "fails with a status" => json!({ "code": "NOT_FOUND" }),
         _ if traps => json!({ "finding": { "kind": "trap" } }),
@@ -184,6 +197,12 @@ fn call(name: &str, has_fallbacks: bool) -> String {
 fn answer(reply: &Value) -> Value {
     let message = reply["finding"].is_null().then_some(&reply["message"]);
     json!([reply["code"], reply["response"], message])
+}
+
+/// If so, a call that was within its limit in the release could now run out of fuel.
+fn needs_more_fuel(old: &Value, new: &Value) -> bool {
+    let [old, new] = [old, new].map(|reply| reply["fuel"].as_u64().unwrap());
+    new > old + old * MORE_FUEL_PERCENT / 100 + FUEL_FOR_WARNINGS
 }
 
 fn outside_workspace(manifest: &str) -> String {
@@ -229,7 +248,10 @@ async fn compare_in_rust(commit: &'static str) {
     }
     project.run(current(), &["upgrade"]).await;
     project.build(current(), "new.wasm").await;
-    project.assert_same_answers(CASES, false).await;
+
+    let manifest: toml::Table = project.read("Cargo.toml").parse().unwrap();
+    let edition = manifest["package"]["metadata"]["balsa"]["edition"].as_integer().unwrap();
+    project.assert_same_answers(CASES, edition).await;
 }
 
 /// What `balsa module upgrade` asks of a project of the first release.
@@ -270,8 +292,10 @@ async fn compare_in_typescript(commit: &'static str) {
     let upgraded = project.run(current(), &["upgrade"]).await;
     project.build(current(), "new.wasm").await;
 
+    let manifest: Value = project.read("package.json").parse().unwrap();
+    let edition = manifest["balsa"]["edition"].as_i64().unwrap();
     let has_fallbacks = commit == commits()[WITHOUT_TYPESCRIPT];
-    for reply in project.assert_same_answers(CASES, has_fallbacks).await {
+    for reply in project.assert_same_answers(CASES, edition).await {
         let said = if has_fallbacks { &reply["logs"] } else { &reply["finding"] };
         assert_eq!(said.to_string().matches("edition 2").count(), 1, "{reply}");
     }
