@@ -58,6 +58,12 @@ pub(crate) fn document(table: &Table) -> Value {
     })
 }
 
+/// Without `required`, a generated client lets its caller forget the request. Nodes still accept a
+/// call without a body.
+fn request_body(content: &Value) -> Value {
+    json!({ "required": true, "content": content })
+}
+
 impl Document {
     fn add_method(&mut self, method: &Method) {
         let service = method.descriptor.parent_service();
@@ -68,7 +74,7 @@ impl Document {
         let output = self.schemas.message(&method.descriptor.output());
         let mut operation =
             self.operation(method, "", Vec::new(), in_json(output, method.streaming));
-        operation["requestBody"] = json!({ "content": in_json(input, false) });
+        operation["requestBody"] = request_body(&in_json(input, false));
         self.paths.entry(method.path.clone()).or_default().insert("post".into(), operation);
     }
 
@@ -89,7 +95,7 @@ impl Document {
         if !binding.body.is_empty() {
             let body =
                 self.content(&input, fields::find(&input, &binding.body).ok().as_ref(), false);
-            operation["requestBody"] = json!({ "content": body });
+            operation["requestBody"] = request_body(&body);
         }
         self.paths.entry(path).or_default().insert(verb, operation);
     }

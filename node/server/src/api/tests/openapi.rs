@@ -94,6 +94,15 @@ async fn the_document_has_comments_headers_and_the_bearer_scheme() {
     assert_eq!(document["security"], json!([{"bearer": []}, {}]));
 }
 
+#[tokio::test]
+async fn each_request_body_is_required() {
+    let document = document(&Server::start(Fake::serving(&[&SHOP])).await).await;
+    for (path, verb) in [("/google.api.Shop/Put", "post"), ("/v1/files/{name}", "patch")] {
+        assert_eq!(document["paths"][path][verb]["requestBody"]["required"], true, "{path}");
+    }
+    assert_eq!(document["paths"]["/v1/files/{name}"]["get"].get("requestBody"), None);
+}
+
 mod long {
     use balsa_protocol::command::{Policy, Token};
     use tokio::process::Command;
