@@ -87,7 +87,8 @@ fn a_uuid_is_not_taken_for_base64() {
     assert_eq!(encode("id", "abcd").unwrap()[2..], [0x69, 0xb7, 0x1d]);
 
     for texts in [
-        "0192f0c1-7a8b-7cde-af00-11223344556|0192f0c1-7a8b-7cde-af00|0192f0c17a8b7cdeaf0011223344556",
+        "0192f0c1-7a8b-7cde-af00-11223344556|0192f0c1-7a8b-7cde-af00",
+        "0192f0c17a8b7cdeaf0011223344556",
         "0192f0c17-a8b-7cde-af00-112233445566|+192f0c1-7a8b-7cde-af00-112233445566",
     ] {
         assert_rejects("id", texts, "expected a UUID");

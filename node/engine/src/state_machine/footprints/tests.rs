@@ -1,4 +1,4 @@
-//! Orders of events that are hard to get from a module. `tests/cluster/life/spared.rs` has a real SDK.
+//! Orders of events that are hard to get from a module. The test `life::spared` has the SDK.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
