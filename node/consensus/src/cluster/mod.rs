@@ -155,6 +155,7 @@ impl Cluster {
         let (raft_config, log) = (Arc::new(raft_config(config)?), log_store.handle());
         let raft = Raft::new(meta.node_id, raft_config, network.clone(), log_store, applier).await;
         let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
+        network.pause.follow(raft.metrics());
         if is_fenced {
             raft.runtime_config().tick(false);
         }

@@ -1,6 +1,5 @@
 //! A node's configuration as Raft needs it.
 
-use balsa_engine::fail_point::FailPoint;
 use openraft::SnapshotPolicy;
 use parking_lot::Mutex;
 
@@ -8,7 +7,6 @@ use crate::config::Config;
 use crate::error::Result;
 use crate::meta::Meta;
 use crate::raft::bootstrap::Identity;
-use crate::raft::patience::QUIET_LEASES;
 use crate::start::Error;
 
 pub(super) fn identity(config: &Config, meta: Meta) -> Identity {
@@ -25,7 +23,6 @@ pub(super) fn identity(config: &Config, meta: Meta) -> Identity {
 }
 
 pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
-    let quiet_ms = u64::from(QUIET_LEASES) * config.raft.election_timeout_max_ms;
     let raft = openraft::Config {
         cluster_name: config.cluster.name.clone(),
         heartbeat_interval: config.raft.heartbeat_interval_ms,
@@ -46,9 +43,8 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // Until the node knows that it may stand.
         enable_elect: false,
         enable_pre_vote: Some(true),
-        // A leader without a majority pauses all it sends, long enough for an election on slow
-        // links. Otherwise the followers that it still reaches would vote for nobody else.
-        quorum_loss_probe_interval: Some(quiet_ms).filter(|_| !FailPoint::NoStepDown.is_on()),
+        // A leader without a majority must pause, but `network::pause` decides when.
+        quorum_loss_probe_interval: None,
         // A follower whose disk has lost the end of its log gets those entries again.
         allow_log_reversion: Some(true),
         // A restarted leader would stand at once, even if it is fenced or has lost entries.

@@ -7,6 +7,7 @@
 
 mod heartbeats;
 mod laggards;
+pub(crate) mod pause;
 mod snapshots;
 
 use std::collections::VecDeque;
@@ -37,7 +38,7 @@ use tonic::{Code, Request, Response, Status};
 
 use self::heartbeats::Heartbeats;
 use self::laggards::Laggards;
-use self::snapshots::Transfer;
+use self::pause::Pause;
 use super::acks::{Acks, Sent};
 use super::codec::{Malformed, ToPb, ToRaft};
 use super::invariants::ballot;
@@ -80,6 +81,7 @@ pub struct Network {
     pub patience: Patience,
     pub(crate) rivals: Rivals,
     pub(crate) laggards: Laggards,
+    pub(crate) pause: Pause,
     pub(crate) holds: Holds,
     /// Requests for pre-votes fail after this time, so a longer round trip allows no election.
     late: Duration,
@@ -100,6 +102,7 @@ impl Network {
             patience,
             rivals: Rivals::default(),
             laggards: Laggards::default(),
+            pause: Pause::new(lease),
             holds: Holds::default(),
             late,
             lease,
@@ -133,7 +136,6 @@ impl Network {
             heartbeats: None,
             heartbeat_failed_at: None,
             commit_delay: Arc::default(),
-            transfer: None,
             kept_log: None,
             rejections: Arc::default(),
             _guard: self.fatal.guard("replication"),
@@ -171,10 +173,8 @@ pub struct Link {
     heartbeat_failed_at: Option<Instant>,
     /// How long a new commit index may wait for entries, according to the peer's last answer.
     commit_delay: Arc<Mutex<Option<Duration>>>,
-    /// The snapshot that is being sent.
-    transfer: Option<Transfer>,
-    /// Keeps the log after that snapshot. openraft drops the link when it knows the peer's
-    /// position, which keeps the log from then on.
+    /// Keeps the log after the snapshot that was sent. openraft drops the link when it knows the
+    /// peer's position, which keeps the log from then on.
     kept_log: Option<Pin>,
     /// Snapshots that the peer has rejected in a row.
     rejections: Arc<AtomicU32>,
@@ -237,7 +237,15 @@ impl Link {
         // openraft starts the next one on a new connection.
         let input = stream::unfold(input.fuse(), move |input| next_append(input, delay.clone()))
             .take_until(self.network.peers.tls().outdated().cancelled_owned());
-        let outbound = stream::iter([first]).chain(input).map(move |request| {
+        let pause = self.network.pause.clone();
+        let requests = stream::iter([first]).chain(input).then(move |request| {
+            let pause = pause.clone();
+            async move {
+                pause.over().await;
+                request
+            }
+        });
+        let outbound = requests.map(move |request| {
             sending.lock().push_back(Instant::now());
             request.pb()
         });
@@ -298,7 +306,8 @@ impl NetStreamAppend<TypeConfig> for Link {
             if self.purpose == Purpose::Replication {
                 return self.replicate(input).await;
             }
-            let Some(request) = input.next().await else { return Ok(stream::empty().boxed()) };
+            let request = input.next().await.filter(|_| !self.network.pause.is_on());
+            let Some(request) = request else { return Ok(stream::empty().boxed()) };
             let result =
                 if self.heartbeat_failed_at.is_some_and(|at| at.elapsed() < HEARTBEAT_BACKOFF) {
                     Err(Unreachable::from_string("the last heartbeat failed").into())

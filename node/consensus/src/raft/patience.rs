@@ -4,8 +4,8 @@
 //! store the vote, and then its result. Answers to heartbeats wait for a sync that is slow. So:
 //!
 //! - After a sync of its log, a node starts no election for [a few times as long](Patience::slack).
-//! - Slow syncs can let a leader's lease lapse, most of all after its election. openraft then
-//!   [pauses](QUIET_LEASES) all it sends, and the followers wait for the end of that.
+//! - Slow syncs can let a leader's lease lapse, most of all after its election. The leader then
+//!   [pauses](pause) all it sends, and the followers wait for the end of that.
 //! - A leader accepts answers that are so much later than its lease.
 //! - A candidate accepts late votes, which count only while the same candidacy lasts.
 //!
@@ -17,11 +17,11 @@ use std::time::Duration;
 use balsa_engine::fail_point::FailPoint;
 use balsa_telemetry::log::LogMeter;
 
+use super::network::pause;
+
 /// The most that a timeout grows. A majority whose disks have just hung serves within ten seconds.
 pub(super) const SLACK_MAX: Duration = Duration::from_secs(3);
 const SYNCS_OF_ELECTION: u32 = 4;
-/// For so many leases, a leader sends nothing once its lease has lapsed.
-pub(crate) const QUIET_LEASES: u32 = 3;
 
 /// Follows the syncs of this node's log.
 #[derive(Debug, Clone, Default)]
@@ -57,7 +57,7 @@ impl Patience {
     /// Whether the leader may be pausing, because slow syncs have let its lease lapse.
     fn awaits_leader(&self, lease: Duration) -> bool {
         // One lease for the other voters, and one until the leader's lapses.
-        let silence = (2 + QUIET_LEASES) * lease;
+        let silence = 2 * lease + pause::first_pause_ends(lease);
         let has_just_voted = self.0.voted_at().is_some_and(|at| at.elapsed() < silence);
         // An answer can wait for two syncs. A disk that has hung says nothing about the next ones.
         let answers_late = (lease / 2..SLACK_MAX).contains(&self.sync_within(silence));

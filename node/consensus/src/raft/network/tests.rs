@@ -4,24 +4,19 @@ use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 
-use balsa_engine::state_machine::{Options, StateMachine};
-use balsa_engine::testing;
 use balsa_tls::create::Authority;
 use balsa_tls::{Certificates, Identity, Mode};
 use futures::future::ready;
 use hyper::body::{Frame, Incoming};
 use openraft::entry::RaftEntry;
-use openraft::network::NetSnapshot;
-use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use prost::Message;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::codegen::Body;
 
 use super::*;
 use crate::raft::codec::log_id;
-use crate::raft::snapshot::SnapshotData;
-use crate::raft::types::{Command, Membership};
+use crate::raft::types::Command;
 
 fn request() -> AppendEntriesRequest<TypeConfig> {
     let vote = Vote::new_committed(1, NodeId(1));
@@ -353,53 +348,6 @@ fn rejected_snapshots_are_retried_with_increasing_delays() {
     let last = (0..20).map(|_| after(Status::data_loss("cannot write"))).last();
     assert_eq!(last, Some(SNAPSHOT_DELAY_MAX));
     assert_eq!(after(Status::unavailable("it is gone")), RETRY_DELAY);
-}
-
-/// An empty state whose last entry has this index.
-fn snapshot(index: u64) -> SnapshotOf<TypeConfig, SnapshotData> {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = StateMachine::open(testing::engine(), Options::new(dir.path())).unwrap();
-    machine.begin_anew(log_id(1, index).pb(), Membership::default().pb()).unwrap();
-    let bytes = machine.reader().snapshot().unwrap().reader().next_chunk().unwrap().unwrap();
-    let mut writer = machine.receiver().begin().unwrap();
-    writer.write(&bytes).unwrap();
-    let last_log_id = Some(log_id(1, index));
-    SnapshotOf::<TypeConfig, SnapshotData> {
-        meta: SnapshotMetaOf::<TypeConfig> { last_log_id, last_membership: Default::default() },
-        snapshot: SnapshotData::Incoming(Box::new(writer.finish().unwrap())),
-    }
-}
-
-#[tokio::test]
-async fn a_snapshot_outlasts_a_lapse_of_the_lease_but_confirms_no_newer_one() {
-    let vote = request().vote;
-    let (arrived, mut transfers) = mpsc::unbounded_channel();
-    let addr = peer(move |_| {
-        let (install, installed) = oneshot::channel();
-        arrived.send(install).unwrap();
-        let answer = pb::SnapshotResponse { vote: Some(vote.pb()) };
-        installed.map(move |_| response(stream::iter([answer])))
-    });
-    let mut link = link(addr.await, Purpose::Snapshot);
-    // Drops the call, as openraft does, if it begins a transfer. Then the peer installs that.
-    let mut begins_transfer = async |index| {
-        let snapshot = snapshot(index);
-        link.network.acks.note(NodeId(2), Sent { term: 1, at: Instant::now() }, &Ok(None));
-        let install = tokio::select! {
-            sent = link.full_snapshot(vote, snapshot, pending(), OPTION()) => {
-                assert_eq!(sent.unwrap().vote, vote);
-                return false;
-            }
-            install = transfers.recv() => install.unwrap(),
-        };
-        let _ = install.send(());
-        true
-    };
-    assert!(begins_transfer(5).await);
-    assert!(!begins_transfer(5).await);
-    assert!(begins_transfer(5).await, "a response counts once");
-    assert!(begins_transfer(6).await);
-    assert!(!begins_transfer(6).await);
 }
 
 #[tokio::test]
