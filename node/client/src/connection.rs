@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use balsa_protocol::limits::RESPONSES_WINDOW_BYTES;
 use balsa_protocol::socket::Address;
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
@@ -199,6 +200,7 @@ async fn dial(endpoint: &Endpoint, options: &Options) -> Result<Channel, transpo
     let server = transport::Endpoint::from_shared(uri)?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
+        .initial_connection_window_size(RESPONSES_WINDOW_BYTES)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(keepalive_timeout(options.timeout))
         .user_agent(concat!("balsa/", env!("CARGO_PKG_VERSION")))?;

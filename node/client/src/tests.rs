@@ -57,6 +57,37 @@ async fn simultaneous_first_calls_make_one_connection() {
 }
 
 #[tokio::test]
+async fn many_small_messages_wait_for_a_slow_reader() {
+    const MESSAGES: usize = 20_000;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint: Endpoint = listener.local_addr().unwrap().to_string().parse().unwrap();
+    // Sends each empty message in a frame of its own, and ends when the client has received all.
+    let node = tokio::spawn(async move {
+        let socket = listener.accept().await.unwrap().0;
+        let mut connection = h2::server::handshake(socket).await.unwrap();
+        let mut pings = connection.ping_pong().unwrap();
+        let (request, mut reply) = connection.accept().await.unwrap().unwrap();
+        tokio::spawn(async move { connection.accept().await });
+
+        let mut stream = reply.send_response(http::Response::new(()), false).unwrap();
+        let message = Bytes::from(vec![0; 5]);
+        (0..MESSAGES).for_each(|_| stream.send_data(message.clone(), false).unwrap());
+        while !message.is_unique() {
+            tokio::task::yield_now().await;
+        }
+        pings.ping(h2::Ping::opaque()).await.expect("the connection stays open");
+        (request, stream)
+    });
+
+    let client = client_with(&[endpoint], Duration::from_secs(60));
+    let mut messages = client.query_stream(PATH, "", Read::Linearizable).await.unwrap();
+    let _open = node.await.unwrap();
+    for _ in 0..MESSAGES {
+        assert_eq!(messages.next().await.unwrap(), Some(Bytes::new()));
+    }
+}
+
+#[tokio::test]
 async fn a_retry_uses_the_same_idempotency_key() {
     let node = FakeNode::start(|asked| match asked.attempt {
         0 => Err(Status::unavailable("try again")),

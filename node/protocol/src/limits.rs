@@ -199,6 +199,11 @@ pub const CANCELLED_CALLS_MAX: usize = 4 * CONNECTION_CALLS_MAX as usize;
 /// Calls that HTTP/2 itself refuses in the life of a connection, such as those with a malformed
 /// `:authority`; above it the same.
 pub const REFUSED_CALLS_MAX: usize = 8 * CONNECTION_CALLS_MAX as usize;
+
+/// The HTTP/2 window of a connection that Balsa opens to a node. `h2` closes a connection that has
+/// more than one small unread frame for each 512 bytes of this window, and tonic has no other way
+/// to raise that limit. The window of each call still bounds the responses that wait in memory.
+pub const RESPONSES_WINDOW_BYTES: u32 = 1 << 30;
 /// All headers of one request. Proxies pass on up to 60 KiB; HTTP/2 refuses the call above this
 /// limit, and ends the connection above four times as much.
 pub const HEADERS_BYTES_MAX: u32 = 64 * 1024;

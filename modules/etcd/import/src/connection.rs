@@ -22,6 +22,9 @@ use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
 /// Bounds this program's memory. A larger answer fails with OUT_OF_RANGE before it is read.
 pub(crate) const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// `h2` closes a connection that has more than one small unread frame for each 512 bytes of this
+/// window. With the default window, a watch could fall behind by only 10 000 events.
+const WINDOW_BYTES: u32 = 1 << 30;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const NO_USER: &str = "user name is empty";
 
@@ -111,6 +114,7 @@ impl Connection {
             .ok()
             .filter(|parsed| parsed.uri().port().is_some() && ["http", "https"].contains(&scheme))
             .with_context(|| format!("'{url}' is not one HOST:PORT or https://HOST:PORT"))?
+            .initial_connection_window_size(WINDOW_BYTES)
             .connect_timeout(timeout);
         let channel = if scheme == "https" {
             tls.check()?;

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use balsa_protocol::limits::RESPONSES_WINDOW_BYTES;
 use balsa_protocol::socket::Address;
 use balsa_protocol::{Coalesced, code_name};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -291,7 +292,9 @@ async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> io::Result<SendRequest<Bytes>> {
     let mut builder = Builder::new();
-    builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+    builder
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(RESPONSES_WINDOW_BYTES);
     let (sender, connection) =
         builder.handshake(Coalesced::new(stream)).await.map_err(io::Error::other)?;
     // Its error reaches every request in flight.

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use balsa_protocol::Opaque;
 use balsa_protocol::ids::{ClusterId, NodeId};
+use balsa_protocol::limits::RESPONSES_WINDOW_BYTES;
 use balsa_protocol::peer::peer_client::PeerClient;
 use balsa_tls::Identity;
 use parking_lot::{Mutex, RwLock};
@@ -331,7 +332,7 @@ fn connect_lazily(addr: &str, tls: Identity) -> Result<Channel, tonic::transport
         .keep_alive_timeout(Duration::from_secs(3))
         .keep_alive_while_idle(true)
         .initial_stream_window_size(8 * 1024 * 1024)
-        .initial_connection_window_size(16 * 1024 * 1024);
+        .initial_connection_window_size(RESPONSES_WINDOW_BYTES);
     Ok(endpoint.connect_with_connector_lazy(tls))
 }
 
