@@ -207,8 +207,26 @@ impl Money {
 /// Whether the text after an amount is only a currency, and has no part of the amount, as in
 /// `25 000 SEK`, `5 million EUR`, `12 €50` or `5 EUR-`.
 ///
-/// Modules also use currencies that ISO 4217 lacks, such as `USDT`, `1INCH`, `kr.` and `€`.
+/// Modules also use currencies that ISO 4217 lacks, such as `USDT`, `1INCH`, `€` and `gold coins`.
 fn is_currency(text: &str) -> bool {
+    if text.contains(' ') { is_currency_name(text) } else { is_currency_word(text) }
+}
+
+/// Whether several words together name a currency. A word beside a code such as `EUR` changes the
+/// amount, as `CR` does, and so does a word for a large number.
+fn is_currency_name(text: &str) -> bool {
+    const MULTIPLIERS: &str =
+        "k m mn mio bn mrd hundred thousand lakh crore million billion trillion";
+    let is_part_of_name = |word: &str| {
+        let is_code = word.len() == 3 && word.bytes().all(|it| it.is_ascii_uppercase());
+        let singular = word.trim_end_matches(['s', '.']);
+        let multiplies = MULTIPLIERS.split(' ').any(|it| it.eq_ignore_ascii_case(singular));
+        word.starts_with(char::is_alphabetic) && is_currency_word(word) && !is_code && !multiplies
+    };
+    text.split(' ').all(is_part_of_name)
+}
+
+fn is_currency_word(text: &str) -> bool {
     let name = text.trim_start_matches(char::is_numeric);
     let is_one_word = !text.contains(|it: char| it.is_whitespace() || it.is_control());
     let starts_with_name = name.starts_with(|it: char| !"+-−.,'’/*(".contains(it));

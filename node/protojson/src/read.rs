@@ -67,7 +67,7 @@ fn message(descriptor: &MessageDescriptor, json: &Json) -> Encoded {
         && let Some(plain) = Plain::of(descriptor)
     {
         let rule = match plain {
-            Plain::Money => ", no separator of thousands, and one word for the currency",
+            Plain::Money => ", no separator of thousands, and only a currency after the amount",
             _ => "",
         };
         let expected = || Wrong::expected(format_args!("a string with {}{rule}", plain.expected()));
