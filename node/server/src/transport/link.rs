@@ -15,6 +15,7 @@ use super::call::{Call, Calls};
 use super::head::HEAD_TIMEOUT;
 use super::seats::Seat;
 use super::usage::{Budgets, CHECK_BYTES, Caller, SHARES, Share};
+use super::windows::Windows;
 
 /// Callers with this many connections are the first to lose some, even with running calls.
 const MANY_CONNECTIONS: usize = 16;
@@ -44,6 +45,7 @@ pub(crate) struct Link {
     /// Has a clone for each open stream.
     pub(super) streams: Arc<()>,
     pub(super) calls: Calls,
+    pub(super) windows: Windows,
     pub(super) seat: parking_lot::Mutex<Weak<Seat>>,
     /// Number of its last use.
     used: AtomicUsize,
@@ -78,6 +80,7 @@ impl Link {
             running: Arc::default(),
             streams: Arc::default(),
             calls: Calls::default(),
+            windows: Windows::default(),
             seat: Default::default(),
             used: AtomicUsize::new(0),
             used_ms: AtomicU64::new(0),

@@ -25,6 +25,7 @@ mod tests;
 mod threads;
 mod usage;
 mod versions;
+mod windows;
 
 use std::future::pending;
 use std::io;
@@ -56,6 +57,7 @@ pub(crate) use self::proxies::Proxies;
 pub(crate) use self::refusals::{AUDIT, Refusals};
 pub(crate) use self::threads::Threads;
 pub(crate) use self::usage::{Budgets, Charge, Full, OpenStream, Share, Usage};
+pub(crate) use self::windows::Window;
 use crate::socket::Socket;
 
 /// Pause after an `accept` that failed, usually for want of file descriptors.

@@ -19,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::call::Call;
 use super::closing::Closing;
 use super::head::{HEAD_TIMEOUT, HeadTimer, IDLE_TIMEOUT};
+use super::link::Link;
 use super::{HTTP1_HEAD_BYTES_MAX, Port, Refusals, Service, Share, Usage, answer, http2};
 
 /// Each version has its own limit, so that stray bytes from port scanners cannot hide the other.
@@ -68,7 +69,7 @@ pub(super) async fn serve<S: Service>(
         call.runs_on(tokio::spawn(http2::respond(answer, reply)).abort_handle());
     };
     let settings = http2::Settings {
-        limits: http2_limits(port, from),
+        limits: http2_limits(port, connection_window(port, from, link)),
         keepalive: port.keepalive,
         closing: link.closing.clone(),
     };
@@ -90,14 +91,18 @@ fn http1_settings(port: &Port, head: HeadTimer) -> http1::Builder {
     settings
 }
 
-fn http2_limits(port: &Port, from: IpAddr) -> h2::server::Builder {
-    let mut window = port.connection_window_bytes;
+/// Chooses the HTTP/2 window of the connection `link`.
+fn connection_window(port: &Port, from: IpAddr, link: &Link) -> u32 {
     if port.trusted.trusts(from) {
         // Streams of requests that wait must not use up the window of the proxy's other clients.
         // Their own windows count in this budget.
-        window += port.budgets.max(Share::Live).min(1 << 30) as u32;
+        return port.connection_window_bytes + port.budgets.max(Share::Live).min(1 << 30) as u32;
     }
+    link.windows.limit(port.connection_window_bytes as usize);
+    port.connection_window_bytes
+}
 
+fn http2_limits(port: &Port, window: u32) -> h2::server::Builder {
     let mut limits = h2::server::Builder::new();
     limits
         .max_concurrent_streams(port.calls_max)

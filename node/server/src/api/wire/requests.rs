@@ -24,7 +24,7 @@ use tonic::Status;
 use super::STREAM_WINDOW_BYTES;
 use super::message::{self, ClientBody, PREFIX_BYTES, RECEIVE_TIMEOUT, late};
 use super::status::{failure, of_error};
-use crate::transport::{Charge, OpenStream, Share, Usage};
+use crate::transport::{Charge, OpenStream, Share, Usage, Window};
 
 /// How far a stream is read ahead.
 const AHEAD_BYTES: usize = 32 * 1024;
@@ -217,7 +217,7 @@ async fn read_ahead(
         let room = match Arc::clone(&ahead).try_acquire_many_owned(room) {
             Ok(room) => room,
             Err(_) => {
-                let _window = usage.take(Share::Live, STREAM_WINDOW_BYTES as usize)?;
+                let _window = Window::charge(usage, STREAM_WINDOW_BYTES as usize)?;
                 Arc::clone(&ahead).acquire_many_owned(room).await.expect("it is never closed")
             }
         };
