@@ -44,6 +44,8 @@ pub struct Execute {
     pub canonical_hash: Bytes,
     /// As in a `Call` too. The replica sets it, unless the client tells when it first sent it.
     pub received_ms: u64,
+    /// When it was received, if it may have waited for a leader since then.
+    pub waiting_since: Option<Instant>,
     /// When the client stops waiting. A command that was proposed is not cancelled by it.
     pub deadline: Option<Instant>,
     /// The parent span, if the call is traced.

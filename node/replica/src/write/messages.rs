@@ -109,6 +109,7 @@ impl From<peer::ExecuteRequest> for Execute {
             metadata,
             canonical_hash,
             received_ms,
+            waiting_since: None,
             deadline,
             trace,
             host: command.host,

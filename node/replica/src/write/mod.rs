@@ -160,7 +160,11 @@ impl Writes {
             // Keys expire by this time, which is ahead of clocks that were set back.
             let keys_ms =
                 progress.time_ms.min(progress.forgotten_before_ms.saturating_add(window_ms));
-            command.received_ms = self.clock.clients_latest_ms().max(keys_ms);
+            let now_ms = self.clock.clients_latest_ms().max(keys_ms);
+
+            // The key of an earlier attempt may have expired while this one waited for a leader.
+            let waited = command.waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
+            command.received_ms = now_ms.saturating_sub(waited.as_millis() as u64).max(1);
         }
         command
     }

@@ -104,13 +104,13 @@ impl Writes {
         self.pass_to_leader(commands).await
     }
 
-    /// Waits while no leader is known, but one is to be expected.
+    /// Waits while no leader is known, since no library repeats a stream of commands. A node that
+    /// is cut off still knows its last leader, and rejects the stream without this wait.
     async fn await_election(&self) -> Result<()> {
         let deadline = Instant::now() + COMMAND_TIMEOUT;
         loop {
-            self.quorum.expect_leader_soon()?;
             if self.cluster.leader() != Leader::Unknown || Instant::now() >= deadline {
-                return Ok(());
+                return self.quorum.expect_leader_soon();
             }
             self.cluster.leader_change(&Leader::Unknown, RETRY_DELAY).await;
         }

@@ -68,6 +68,16 @@ async fn a_command_with_a_key_is_applied_once() {
 }
 
 #[tokio::test]
+async fn a_command_that_has_waited_for_a_leader_counts_as_received_before_its_wait() {
+    let Rig { writes, .. } = &Rig::leading().await;
+    let fresh = Execute { key: Some("key".into()), ..put("a=1") };
+    let waiting_since = Instant::now().checked_sub(Duration::from_secs(10));
+
+    let waited = writes.receive(Execute { waiting_since, ..fresh.clone() });
+    assert!(waited.received_ms + 9_000 < writes.receive(fresh).received_ms);
+}
+
+#[tokio::test]
 async fn a_node_that_drains_logs_no_command() {
     let Rig { base, writes, .. } = &Rig::leading().await;
     let last = base.cluster.last_index();

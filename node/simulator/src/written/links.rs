@@ -28,6 +28,9 @@ super::scenarios! {
     a_follower_that_accepts_no_connections_is_not_ready_and_ends_its_watches,
     calls_that_wait_for_a_silent_leader_go_to_the_new_one_at_once,
     a_node_that_is_cut_off_soon_refuses_all_but_stale_reads,
+    a_command_without_a_key_waits_until_the_majority_is_back,
+    a_leader_that_stalls_for_just_over_its_lease_serves_again_at_once,
+    a_leader_that_stalls_during_an_election_answers_no_old_query,
     a_leader_that_accepts_no_connections_hands_over,
     a_leader_whose_large_packets_are_lost_hands_over,
     a_leader_whose_round_trips_exceed_its_lease_is_replaced,
@@ -224,13 +227,71 @@ async fn a_node_that_is_cut_off_soon_refuses_all_but_stale_reads() -> Rc<World> 
         }
         // The history fails the run if one of them is applied.
         for path in [APPEND, APPEND_MANY] {
-            refuses(path, Kind::Command { key: String::new() }, SECOND / 10).await;
+            refuses(path, Kind::Command { key: "refused".into() }, SECOND / 10).await;
         }
+        // A command without a key waits for a leader first, but not until its deadline of 60 s.
+        refuses(APPEND, Kind::Command { key: String::new() }, 11 * SECOND).await;
         let stale = Read::Stale { min_index: 0 };
         assert!(clients::last(&world, &client, SINGLE[1], stale).await.is_some());
 
         world.heal();
         world.serves(node).await;
+    }
+    world
+}
+
+async fn a_command_without_a_key_waits_until_the_majority_is_back() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [left, lost @ ..] = world.roles::<3>();
+    lost.into_iter().for_each(|node| world.crash(node));
+    refusal(left, LAST, Kind::Query(Read::Linearizable), RECOVERY).await;
+
+    let majority_returns = async {
+        sleep(SECOND / 2).await;
+        world.revive(&lost);
+    };
+    assert!(tokio::join!(put_once(&world, left, 0, RECOVERY), majority_returns).0);
+    world
+}
+
+/// The lease lasts for a second. Followers stand after 1.5 s of silence at the earliest.
+async fn a_leader_that_stalls_for_just_over_its_lease_serves_again_at_once() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    let [leader, followers @ ..] = world.roles::<3>();
+    let term = observer::term();
+
+    let paused = vec![Fault::Node(leader, OnNode::Paused)];
+    let unanswered = between(&[leader], &followers, OnLink::Cut);
+    for (faults, ms) in [(&paused, 1050), (&paused, 1300), (&unanswered, 1050)] {
+        world.suffer(faults);
+        sleep(Duration::from_millis(ms)).await;
+        world.revive(&[0, 1, 2]);
+
+        let served = tokio::join!(world.put(leader, SECOND / 3), world.get(leader, SECOND / 3));
+        assert_eq!(served, (true, true), "after {faults:?} for {ms} ms");
+        assert_steady(&world).await;
+        assert_eq!(observer::term(), term);
+    }
+    world
+}
+
+/// The old leader wakes up before, during and after the election of the next one.
+async fn a_leader_that_stalls_during_an_election_answers_no_old_query() -> Rc<World> {
+    let world = World::serving(Scenario::plain(3)).await;
+    for ms in (1400..=2400).step_by(200) {
+        let [old, follower, _] = world.roles();
+        world.trouble(old, OnNode::Paused);
+        // The history fails the run if the query misses the command.
+        let query_after_command = async {
+            assert!(world.put(follower, RECOVERY).await);
+            assert!(world.get(old, RECOVERY).await);
+        };
+        let wakes_up = async {
+            sleep(Duration::from_millis(ms)).await;
+            world.revive(&[old]);
+        };
+        tokio::join!(query_after_command, wakes_up);
+        join_all((0..3).map(|node| world.serves(node))).await;
     }
     world
 }

@@ -26,6 +26,7 @@ mod health;
 mod leaderless;
 mod live;
 mod login;
+mod outage;
 mod own;
 mod record;
 mod shared;

@@ -8,9 +8,10 @@
 //! up, the body is dropped, and with it the query.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use balsa_protocol::limits::RESULT_BYTES_MAX;
-use balsa_replica::service::{Backend, ServiceError, Streaming};
+use balsa_protocol::limits::{CALL_BYTES, RESULT_BYTES_MAX};
+use balsa_replica::service::{Backend, Query, ServiceError, Streaming};
 use balsa_replica::stream::{Event, Messages};
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, FutureExt, pending, select};
@@ -20,11 +21,13 @@ use tonic::Status;
 
 use super::admission::{Admitted, Client};
 use super::answer::{Answer, Part, Parts};
+use super::outage::OutageWait;
+use super::shared::Core;
 use crate::api::wire::large;
 use crate::api::wire::message::{self, PREFIX_BYTES};
 use crate::api::wire::requests::closing;
 use crate::api::wire::status::{of_error, outcome_for};
-use crate::transport::{OpenStream, Share};
+use crate::transport::{OpenStream, Share, Usage};
 
 /// The size of a batch: two HTTP/2 frames of the usual size.
 const BATCH_BYTES: usize = 32 * 1024;
@@ -35,11 +38,16 @@ const SMALL_BYTES: usize = 4 * 1024;
 pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
     let (core, query) = (call.core, call.query().await?);
     let _running = call.usage.running();
+    let outage_wait = OutageWait::of(call);
     // Thousands of streams may wait for their turn, so they are charged as live ones.
     call.release();
-    let begun = Box::pin(core.query_stream(query, None, call.usage));
-    let Streaming { index, generation, messages } =
-        call.leaderless.ends(begun, &core.backend).await?;
+    let Streaming { index, generation, messages } = match outage_wait {
+        None => {
+            let begun = Box::pin(core.query_stream(query, None, call.usage));
+            call.leaderless.ends(begun, &core.backend).await?
+        }
+        Some(wait) => Box::pin(begin_with_leader(core, wait, query, call.usage)).await?,
+    };
     call.record.at(index, false);
     let (failure, client) = (call.leaderless.or(pending().boxed(), &core.backend), call.client());
     let stream = Stream::begin(messages, core.stopping.clone(), failure, client).await?;
@@ -48,6 +56,27 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer
         answer.headers.insert("balsa-activation", generation.into());
     }
     Ok(answer)
+}
+
+/// Begins the query, and again after each wait for a leader.
+async fn begin_with_leader<B: Backend>(
+    core: &Core<B>,
+    wait: OutageWait,
+    query: Query,
+    usage: &Arc<Usage>,
+) -> Result<Streaming, Status> {
+    loop {
+        let rejection = match core.query_stream(query.clone(), None, usage).await {
+            Err(status) if status.message() == ServiceError::cut_off().to_string() => status,
+            begun => return begun,
+        };
+
+        let bytes = CALL_BYTES + query.request.len() + query.claims.len() + query.metadata.len();
+        let _waiting = usage.take(Share::Live, bytes)?;
+        if !wait.wait(core).await {
+            return Err(rejection);
+        }
+    }
 }
 
 /// A stream that has begun.

@@ -5,7 +5,7 @@
 //! none, it passes the response to a command that undoes the first one.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use balsa_engine::command::{Executed, Outcome};
 use balsa_protocol::Reason;
@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::admission::{Admitted, Client};
+use super::outage::{self, OutageWait};
 use super::shared::Core;
 use super::stream::Stream;
 use crate::api::wire::services::within;
@@ -32,7 +33,9 @@ const UNDO_ATTEMPTS: u32 = 20;
 /// Runs the command, and returns its outcome with the answer in place of its response. While it
 /// waits, the call is charged as a live stream.
 pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Executed, Status> {
+    let outage_wait = OutageWait::of(call);
     let mut command = call.command().await?;
+    command.waiting_since = outage_wait.map(|_| Instant::now());
     let (client, charge) = (call.client(), call.release());
     let _task = call.usage.take(Share::Live, CALL_BYTES)?;
     let wait = call.record.route.options.wait()?.expect("`unary` has found it");
@@ -50,8 +53,18 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Execut
     // In a task of its own, which goes on when the client is gone.
     let steps = async move {
         let running = charge.running();
-        let executed = core.backend.execute(command).await;
-        drop((running, charge));
+        let executed = loop {
+            let executed = core.backend.execute(command.clone()).await;
+            let Some(wait) = outage_wait.filter(|_| outage::is_rejected(&executed)) else {
+                break executed;
+            };
+            tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                tries_again = wait.wait(&core) => if !tries_again { break executed },
+            }
+        };
+        drop((command, running, charge));
         let Ok(executed @ Executed { outcome: Outcome::Ok(response), .. }) = &executed else {
             return drop(sender.send(executed.map_err(of_error)));
         };

@@ -137,6 +137,10 @@ impl Fake {
         self.0.is_leaderless.store(true, Ordering::Relaxed);
     }
 
+    pub(super) fn find_leader(&self) {
+        self.0.is_leaderless.store(false, Ordering::Relaxed);
+    }
+
     pub(super) fn set_ready(&self, ready: bool) {
         self.0.ready.store(ready, Ordering::Relaxed);
     }

@@ -18,6 +18,7 @@ mod logins;
 mod masks;
 mod openapi;
 mod options;
+mod outages;
 mod plain;
 mod probes;
 mod proxied;

@@ -106,7 +106,8 @@ async fn each_kind_of_call_fails_in_the_words_of_its_service() {
         answers.push(client.call(&path(method), &[], b"").await);
     }
     server.fake.answer(Err(ServiceError::cut_off()));
-    answers.push(client.call(&path("Put"), &[], b"").await);
+    let first_attempt = [("grpc-timeout", "1M"), ("idempotency-key", "k")];
+    answers.push(client.call(&path("Put"), &first_attempt, b"").await);
     let call = begin(&server, "Await", &[], b"").await;
     let stream = server.fake.next_stream().await;
     stream.send("first".into(), Instant::now() + TIMEOUT).unwrap();
