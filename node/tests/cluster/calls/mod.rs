@@ -3,6 +3,7 @@
 mod command_line;
 mod command_streams;
 mod conformance;
+mod connections;
 // Only Linux has several addresses on loopback.
 #[cfg(target_os = "linux")]
 mod fairness;
