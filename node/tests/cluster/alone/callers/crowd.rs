@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::call;
-use super::puts::{Outcome, Puts};
+use super::puts::{Failure, Outcome, Puts, Retries};
 use crate::fixtures::recipes::{Language, Recipes};
 use crate::harness::{Cluster, Running, until, until_within};
 
@@ -17,6 +17,25 @@ use crate::harness::{Cluster, Running, until, until_within};
 const PACE: Duration = Duration::from_millis(250);
 /// The slowest client notices a frozen node after 22 s. Without the page's options, it takes 48 s.
 const NOTICED_WITHIN: Duration = Duration::from_secs(35);
+
+/// A client from the manual of an earlier release.
+pub(super) struct ReleasedClient {
+    pub(super) commit: String,
+    pub(super) language: Language,
+    pub(super) recipes: Recipes,
+}
+
+/// Which clients may report a failed call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MayFail {
+    /// Only clients without a loop, when their deadline is used up. That happens to a call that a
+    /// node has forwarded just before the node was cut off.
+    WithoutLoopAtTheDeadline,
+    WithoutLoop,
+    /// Any client, when its deadline is used up.
+    AtTheDeadline,
+    All,
+}
 
 pub(super) struct Crowd {
     clients: Vec<Puts>,
@@ -43,8 +62,10 @@ struct Queue {
 impl Crowd {
     /// Without workers and holders.
     pub(super) fn of_clients(recipes: &Recipes, languages: &[Language], row: u32) -> Self {
-        let client =
-            |&language| Puts::new(recipes.caller(language, &format!("{row}-{language:?}")));
+        let client = |&language| {
+            let caller = recipes.caller(language, &format!("{row}-{language:?}"));
+            Puts::new(caller, retries_of(recipes, language))
+        };
         let clients = languages.iter().map(client).collect();
         Self { clients, locks: Vec::new(), queues: Vec::new(), dir: recipes.dir.clone() }
     }
@@ -53,11 +74,16 @@ impl Crowd {
     pub(super) async fn gather(
         recipes: &Recipes,
         languages: &[Language],
+        released: &[&ReleasedClient],
         row: u32,
         cluster: &Cluster,
     ) -> Self {
         use Language::{CommandLine, Python, TypeScript};
         let mut crowd = Self::of_clients(recipes, languages, row);
+        for ReleasedClient { commit, language, recipes } in released {
+            let caller = recipes.caller(*language, &format!("{row}-{language:?}-of-{commit}"));
+            crowd.clients.push(Puts::new(caller, retries_of(recipes, *language)));
+        }
         for language in [Python, TypeScript].into_iter().filter(|it| languages.contains(it)) {
             let name = format!("{row}-{language:?}");
             let worker = |at| recipes.worker(language, &name, &format!("{name}-worker-{at}"));
@@ -98,9 +124,14 @@ impl Crowd {
         }
     }
 
+    /// Each client puts now, however many of its puts are open. Returns the names.
+    pub(super) fn begin_puts(&self) -> Vec<String> {
+        self.clients.iter().map(Puts::begin).collect()
+    }
+
     /// Each client puts now, and the store has that. Returns the names.
     pub(super) async fn puts_are_applied(&self, cluster: &Cluster) -> Vec<String> {
-        let names: Vec<_> = self.clients.iter().map(Puts::begin).collect();
+        let names = self.begin_puts();
         for name in &names {
             let get = || call(cluster, "kvstore.v1.KvStore/Get", json!({ "key": base64(name) }));
             until(&format!("{name} is stored"), async || get().await.get("kv").map(drop)).await;
@@ -110,7 +141,7 @@ impl Crowd {
 
     /// Each client puts now, and learns that it has succeeded.
     pub(super) async fn puts_succeed(&self) {
-        let names: Vec<_> = self.clients.iter().map(Puts::begin).collect();
+        let names = self.begin_puts();
         self.puts_end(&names, Outcome::Applied).await;
     }
 
@@ -159,14 +190,25 @@ impl Crowd {
     }
 
     /// All puts end, and the store has each at most once, and those that succeeded.
-    pub(super) async fn check_puts(&self, cluster: &Cluster, may_fail: bool) {
+    pub(super) async fn check_puts(&self, cluster: &Cluster, may_fail: MayFail) {
         for client in &self.clients {
             let name = &client.caller.name;
             let outcomes = until(&format!("the puts of {name} end"), async || {
                 Some(client.outcomes()).filter(|all| all.values().all(Option::is_some))
             })
             .await;
-            assert!(may_fail || client.failures().is_empty(), "{:#?}", client.failures());
+            let failures = client.failures();
+            let has_no_loop = client.retries == Retries::Library;
+            let is_late = |failure: &Failure| failure.after >= client.retries.last_for();
+            let is_allowed = |failure| match may_fail {
+                MayFail::WithoutLoopAtTheDeadline => has_no_loop && is_late(failure),
+                MayFail::WithoutLoop => has_no_loop,
+                MayFail::AtTheDeadline => is_late(failure),
+                MayFail::All => true,
+            };
+            for failure in &failures {
+                assert!(is_allowed(failure), "after {:?}: {}", failure.after, failure.result);
+            }
 
             let request = json!({ "prefix": base64(&format!("{name}/")), "limit": 1000 });
             let list = call(cluster, "kvstore.v1.KvStore/List", request).await;
@@ -251,6 +293,14 @@ impl Queue {
             self.said().contains(text).then_some(())
         })
         .await;
+    }
+}
+
+fn retries_of(recipes: &Recipes, language: Language) -> Retries {
+    match language {
+        Language::CommandLine => Retries::CommandLine,
+        _ if recipes.has_loops() => Retries::Loop,
+        _ => Retries::Library,
     }
 }
 

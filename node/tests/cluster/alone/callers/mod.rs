@@ -4,6 +4,8 @@
 //! No command applies twice. While a majority and the module serve, calls succeed, streams go on,
 //! leases stay, and each job is done once.
 //!
+//! The recipes of earlier releases meet the same faults, as further clients in the same runs.
+//!
 //! Each fault gets new programs. At first they reach only node 0, which the fault then hits.
 
 mod crowd;
@@ -13,15 +15,16 @@ use std::time::Duration;
 
 use balsa_engine::testing::{append_section, module_wasm};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
-use crate::fixtures::recipes::{Language, Recipes, Target};
+use crate::fixtures::recipes::{Language, Recipes, ReleasedPage, Target};
 use crate::harness::{
     Cluster, DEFAULT_TIMINGS, Doors, Loss, Setup, TIMEOUT, calm, say, until, until_at_once,
     until_within,
 };
 use crate::members::clocks::{key_at, now};
 use crate::modules::side_by_side::file;
-use crowd::Crowd;
+use crowd::{Crowd, MayFail, ReleasedClient};
 use puts::Outcome;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,12 +36,36 @@ enum Fault {
     CutOff(Role),
     /// Clients have one address, whose new connections avoid the node.
     CutOffBehindAService,
+    /// Nodes 1 and 2 are down for [`WITHOUT_MAJORITY`]. The role is that of node 0.
+    LostMajority(Role),
     LostReplies,
     /// Replies are lost, and then all nodes are down for so many seconds.
     Outage(u64),
     RestartWithNewAddresses,
     Migration,
 }
+
+impl Fault {
+    fn may_fail(self) -> MayFail {
+        match self {
+            Self::Outage(_) | Self::Migration => MayFail::All,
+            // Libraries repeat no call whose reply has begun.
+            Self::LostReplies => MayFail::WithoutLoop,
+            Self::LostMajority(_) => MayFail::AtTheDeadline,
+            _ => MayFail::WithoutLoopAtTheDeadline,
+        }
+    }
+
+    /// Whether the clients without a loop can outlast this fault. They also lack the options with
+    /// which a library pings on a quiet stream, and soon looks up names and connects again.
+    fn suits_clients_without_loop(self) -> bool {
+        !matches!(self, Self::FrozenWhileQuiet | Self::Outage(_) | Self::RestartWithNewAddresses)
+    }
+}
+
+/// Longer than the five attempts of a library take if a node rejects each at once, and shorter
+/// than the deadlines of all recipes.
+const WITHOUT_MAJORITY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
@@ -56,6 +83,7 @@ async fn all_clients_outlast_each_fault() {
         Fault::Killed(Role::Leader),
         Fault::Frozen(Role::Follower),
         Fault::CutOff(Role::Follower),
+        Fault::LostMajority(Role::Follower),
         Fault::LostReplies,
         Fault::Migration,
         // Longer than the leases.
@@ -99,6 +127,12 @@ mod long {
     #[ignore = "make test-long"]
     async fn a_node_that_is_cut_off() {
         with_all(&[CutOff(Follower), CutOff(Leader)]).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "make test-long"]
+    async fn a_lost_majority() {
+        with_all(&[LostMajority(Follower), LostMajority(Leader)]).await;
     }
 
     /// gRPC's libraries keep their connection, so the page tells them to use all addresses.
@@ -150,29 +184,54 @@ async fn past_the_window(languages: &[Language], window: Option<Duration>) {
 
     stage.doors.open(0).await;
     crowd.puts_end(&lost, Outcome::Unknown).await;
-    crowd.check_puts(&stage.cluster, true).await;
+    crowd.check_puts(&stage.cluster, MayFail::All).await;
 }
 
 async fn table(languages: &[Language], faults: &[Fault]) {
     let Some(mut stage) = Stage::new(None).await else { return };
-    let mut built: Option<(Way, Recipes)> = None;
+    let mut built: Option<Programs> = None;
     for &fault in faults {
         let way = Way::of(fault);
         if way == Way::Names && balsa_skip::lacks("unshare --map-root-user --mount true") {
             continue;
         }
-        if built.as_ref().is_none_or(|(last, _)| *last != way) {
+        if built.as_ref().is_none_or(|built| built.way != way) {
             let Some(recipes) = stage.recipes(way, languages).await else { return };
-            built = Some((way, recipes));
+            let released = released_clients(&recipes, way, languages).await;
+            built = Some(Programs { way, recipes, released });
         }
 
         say(&format!("the clients meet the fault {fault:?}"));
         // A machine that pauses for two seconds also ends a lease of five.
         calm(&format!("`balsa lock --ttl 5s` loses its lease to {fault:?}"), async || {
-            (0, stage.meet(fault, &built.as_ref().unwrap().1, languages).await)
+            (0, stage.meet(fault, built.as_ref().unwrap(), languages).await)
         })
         .await;
     }
+}
+
+/// The programs that find the nodes in one way.
+struct Programs {
+    way: Way,
+    recipes: Recipes,
+    released: Vec<ReleasedClient>,
+}
+
+/// Builds the clients of earlier manuals that differ from today's. They get a list of addresses.
+async fn released_clients(
+    today: &Recipes,
+    way: Way,
+    languages: &[Language],
+) -> Vec<ReleasedClient> {
+    let mut clients = Vec::new();
+    for &language in languages.iter().filter(|_| way == Way::List) {
+        for page in ReleasedPage::all(language) {
+            let commit = page.commit.clone();
+            let recipes = today.released(page, language).await;
+            clients.push(ReleasedClient { commit, language, recipes });
+        }
+    }
+    clients
 }
 
 /// How clients find the nodes.
@@ -246,15 +305,22 @@ impl Stage {
     }
 
     /// One row of the table. Returns how many short leases were lost without an election.
-    async fn meet(&mut self, fault: Fault, recipes: &Recipes, languages: &[Language]) -> u64 {
-        use Fault::{CutOff, Frozen, Killed};
+    async fn meet(&mut self, fault: Fault, programs: &Programs, languages: &[Language]) -> u64 {
+        use Fault::{CutOff, Frozen, Killed, LostMajority};
+        let Programs { recipes, released, .. } = programs;
+        let takes_part =
+            |it: &&ReleasedClient| it.recipes.has_loops() || fault.suits_clients_without_loop();
+        let released: Vec<_> = released.iter().filter(takes_part).collect();
+
         self.rows += 1;
-        let hits_leader =
-            matches!(fault, Killed(it) | Frozen(it) | CutOff(it) if it == Role::Leader);
+        let hits_leader = matches!(
+            fault,
+            Killed(it) | Frozen(it) | CutOff(it) | LostMajority(it) if it == Role::Leader
+        );
         self.cluster.lead(if hits_leader { 0 } else { 1 }).await;
         self.publish(recipes, None);
         self.doors.open(0).await;
-        let crowd = Crowd::gather(recipes, languages, self.rows, &self.cluster).await;
+        let crowd = Crowd::gather(recipes, languages, &released, self.rows, &self.cluster).await;
         for at in 1..3 {
             self.doors.open(at).await;
         }
@@ -279,12 +345,13 @@ impl Stage {
         } else {
             crowd.calls_during(async { tokio::join!(streams, work) }).await;
         }
-        crowd.check_puts(&self.cluster, matches!(fault, Fault::Outage(_) | Fault::Migration)).await;
+        crowd.check_puts(&self.cluster, fault.may_fail()).await;
         let lost = crowd.finish(&self.cluster).await;
 
         drop(crowd);
         self.heal().await;
-        if has_elected { 0 } else { lost }
+        // The leader may outlast the loss of its majority, but no short lease does.
+        if has_elected || matches!(fault, LostMajority(_)) { 0 } else { lost }
     }
 
     /// A node stays killed, frozen or cut off when this returns. The other faults are over.
@@ -297,6 +364,7 @@ impl Stage {
                 self.cluster.network().hold(|way| way.touches(0));
                 self.doors.lead_to(0, self.cluster.nodes[2].address());
             }
+            Fault::LostMajority(_) => self.lose_majority(crowd).await,
             Fault::LostReplies => {
                 for loss in [Loss::Whole, Loss::Body] {
                     self.doors.lose(Some(loss));
@@ -313,6 +381,25 @@ impl Stage {
                 }
             }
             Fault::Migration => self.migrate(crowd).await,
+        }
+    }
+
+    async fn lose_majority(&mut self, crowd: &Crowd) {
+        for at in 1..3 {
+            self.kill(at).await;
+        }
+        let end = Instant::now() + WITHOUT_MAJORITY;
+
+        // Earlier puts may have been forwarded, and a node never rejects those.
+        let is_unready = async || self.cluster.nodes[0].tells("/readyz").await.contains(" 503 ");
+        until("node 0 is not ready", async || is_unready().await.then_some(())).await;
+        crowd.begin_puts();
+        tokio::time::sleep_until(end).await;
+
+        self.cluster.start_all();
+        self.cluster.ready().await;
+        for at in 1..3 {
+            self.doors.open(at).await;
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -13,7 +14,30 @@ const OPEN_MAX: usize = 6;
 
 pub(super) struct Puts {
     pub(super) caller: Running,
+    pub(super) retries: Retries,
     state: RefCell<State>,
+}
+
+/// How a client repeats a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Retries {
+    /// For 10 s.
+    CommandLine,
+    /// The client has no loop. Its gRPC library makes five attempts within 20 s.
+    Library,
+    /// For 30 s.
+    Loop,
+}
+
+impl Retries {
+    /// The client's deadline, less its longest pause: it begins no pause that would end too late.
+    pub(super) fn last_for(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::CommandLine => 8,
+            Self::Library => 17,
+            Self::Loop => 27,
+        })
+    }
 }
 
 #[derive(Default)]
@@ -21,11 +45,20 @@ struct State {
     puts: BTreeMap<String, Put>,
     /// The lines that were read.
     lines: usize,
-    failures: Vec<String>,
+    failures: Vec<Failure>,
 }
 
-#[derive(Default)]
+/// A call that has failed.
+#[derive(Debug, Clone)]
+pub(super) struct Failure {
+    /// The time that the call took, or more on a busy machine.
+    pub(super) after: Duration,
+    pub(super) result: String,
+}
+
 struct Put {
+    /// When the client was last told to send it.
+    told: Instant,
     /// Known after a failure that may have applied it.
     key: Option<String>,
     outcome: Option<Outcome>,
@@ -39,15 +72,15 @@ pub(super) enum Outcome {
 }
 
 impl Puts {
-    pub(super) fn new(caller: Running) -> Self {
-        Self { caller, state: RefCell::default() }
+    pub(super) fn new(caller: Running, retries: Retries) -> Self {
+        Self { caller, retries, state: RefCell::default() }
     }
 
     /// Begins a put, and returns its name.
     pub(super) fn begin(&self) -> String {
         let puts = &mut self.state.borrow_mut().puts;
         let name = format!("{}/{}", self.caller.name, puts.len());
-        puts.insert(name.clone(), Put::default());
+        puts.insert(name.clone(), Put { told: Instant::now(), key: None, outcome: None });
         self.caller.tell(&format!("{name} -"));
         name
     }
@@ -73,19 +106,19 @@ impl Puts {
                 continue;
             }
 
-            failures.push(line.to_owned());
+            failures.push(Failure { after: put.told.elapsed(), result: line.to_owned() });
             put.key = error["idempotency_key"].as_str().map(str::to_owned).or(put.key.take());
             if error["reason"] == "KEY_FORGOTTEN" {
                 put.outcome = Some(Outcome::Unknown);
             } else {
+                put.told = Instant::now();
                 self.caller.tell(&format!("{name} {}", put.key.as_deref().unwrap_or("-")));
             }
         }
         puts.iter().map(|(name, put)| (name.clone(), put.outcome)).collect()
     }
 
-    /// The results of the calls that have failed.
-    pub(super) fn failures(&self) -> Vec<String> {
+    pub(super) fn failures(&self) -> Vec<Failure> {
         self.state.borrow().failures.clone()
     }
 }
