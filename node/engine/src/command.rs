@@ -379,8 +379,8 @@ pub enum Refusal {
     Overdue = 27,
     /// The caller has no such sequence: it has expired, was evicted, or is from before a restore.
     #[error(
-        "the sequence is forgotten, after a time without commands or a restore, so an earlier \
-         attempt of this command may have been applied"
+        "the sequence has expired, was evicted, or is from before a restore, so an earlier attempt \
+         of this command may have been applied"
     )]
     SequenceForgotten = 28,
     /// The command of a sequence has succeeded, and its response is no longer kept.

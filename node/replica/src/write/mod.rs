@@ -367,7 +367,7 @@ impl Writes {
         let deadline = (Instant::now() + COMMAND_TIMEOUT).clamp(deadline, latest);
         let kind = Kind::Call(self.call_of(command.clone()));
         let reply = self.propose_with(Some(permits), trace, kind, deadline).await?;
-        self.note_opening(command, &reply);
+        self.note_sequence(command, &reply);
         Ok(reply)
     }
 

@@ -1,4 +1,4 @@
-//! Limits how fast one address opens anonymous sequences.
+//! Limits how many anonymous sequences one address opens, and how many it keeps in use.
 //!
 //! The log has no addresses, so the state machine counts all anonymous visitors as one caller.
 //! Without this limit, one client could take their whole room, and keep it with one command for
@@ -21,11 +21,16 @@ use prost::Message;
 use super::Writes;
 use crate::service::Execute;
 
-/// A sequence is safe from eviction for an hour. With these two numbers, one address opens at most
-/// 9248 sequences in an hour, which leaves over two thirds of the room to other visitors.
+/// An address may open this many sequences at once, and then one in each interval.
 const BURST: u32 = 2048;
 const INTERVAL: Duration = Duration::from_millis(500);
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// An address with this many sequences in use opens no more. That is a quarter of the room.
+const IN_USE_MAX: usize = 8192;
+/// The state machine does not evict a sequence for this long after a command.
+const IN_USE_FOR: Duration = Duration::from_secs(3600);
+/// Bounds the leader's memory. All anonymous callers together have half as many sequences.
+const REMEMBERED_MAX: usize = 65_536;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a client got no sequence.
@@ -46,7 +51,7 @@ impl Cause {
     fn text(self) -> &'static str {
         match self {
             Self::Address => {
-                "one address opens too many sequences; behind a proxy, set web.trusted_proxies"
+                "one address opens too many sequences (if that is a proxy, check web.trusted_proxies)"
             }
             Self::Full => "there is no room for another sequence",
         }
@@ -73,15 +78,19 @@ impl Openings {
 struct Addresses {
     /// For each address, the time at which it has its whole burst again.
     rested_at: HashMap<u64, Instant>,
+    /// For each sequence in use, the first address that used it, and the time of its last use.
+    uses: HashMap<[u8; 16], (u64, Instant)>,
+    /// How many of those sequences each address has.
+    in_use: HashMap<u64, usize>,
     last_sweep: Option<Instant>,
 }
 
 impl Addresses {
     /// Counts an opening, unless its address is above the limit.
     fn admit(&mut self, address: u64, now: Instant) -> bool {
-        if self.last_sweep.is_none_or(|last| last + SWEEP_INTERVAL <= now) {
-            self.rested_at.retain(|_, rested_at| *rested_at > now);
-            self.last_sweep = Some(now);
+        self.sweep(now);
+        if self.in_use.get(&address).is_some_and(|count| *count >= IN_USE_MAX) {
+            return false;
         }
 
         let rested_at = self.rested_at.entry(address).or_insert(now);
@@ -92,18 +101,49 @@ impl Addresses {
         }
         is_within_limit
     }
+
+    /// Notes that a client has used a sequence, which keeps the sequence from being evicted.
+    fn note_use(&mut self, address: u64, id: [u8; 16], now: Instant) {
+        self.sweep(now);
+        if let Some((_, last_use)) = self.uses.get_mut(&id) {
+            *last_use = now;
+        } else if self.uses.len() < REMEMBERED_MAX {
+            self.uses.insert(id, (address, now));
+            *self.in_use.entry(address).or_default() += 1;
+        }
+    }
+
+    /// Forgets what no longer limits any address.
+    fn sweep(&mut self, now: Instant) {
+        if self.last_sweep.is_some_and(|last| now < last + SWEEP_INTERVAL) {
+            return;
+        }
+        self.last_sweep = Some(now);
+
+        self.uses.retain(|_, (address, last_use)| {
+            let is_in_use = now < *last_use + IN_USE_FOR;
+            if !is_in_use {
+                self.in_use.entry(*address).and_modify(|count| *count -= 1);
+            }
+            is_in_use
+        });
+        self.in_use.retain(|_, count| *count > 0);
+        self.rested_at.retain(|_, rested_at| *rested_at > now);
+    }
 }
 
-/// The id of the sequence that `command` opens, if the command is an opening.
-fn opened_id(command: &Execute) -> Option<[u8; 16]> {
-    let key = SequenceKey::parse(command.key.as_deref()?)?;
-    key.place.is_none().then_some(key.id)
+fn sequence_key(command: &Execute) -> Option<SequenceKey> {
+    SequenceKey::parse(command.key.as_deref()?)
 }
 
 impl Writes {
     /// The rejection of an opening whose address is above the limit.
     pub(super) fn limit_opening(&self, command: &Execute) -> Option<Reply> {
-        let id = opened_id(command).filter(|_| command.caller.is_empty())?;
+        let SequenceKey { id, place } = sequence_key(command)?;
+        if place.is_some() || !command.caller.is_empty() {
+            return None;
+        }
+
         let view = self.applied.view();
         let anonymous = Caller { name: "", claims: "", metadata: "" };
         let is_exempt = view.progress().apply_version() < EVICTION_APPLY_VERSION
@@ -116,16 +156,27 @@ impl Writes {
         self.report_rejected_opening(Cause::Address);
         Some(Reply {
             index: view.index(),
-            outcome: no_room().into(),
+            outcome: pb::Outcome::from(&Outcome::Refused(Refusal::KeysFull)).encode_to_vec().into(),
             trap_detail: Some(Cause::Address.text().into()),
             ..Reply::default()
         })
     }
 
-    /// Tells the operator if `command` was an opening for which the state machine had no room.
-    pub(super) fn note_opening(&self, command: &Execute, reply: &Reply) {
-        if opened_id(command).is_some() && reply.outcome == no_room() {
-            self.report_rejected_opening(Cause::Full);
+    /// Learns from the reply to a command whether a sequence was used, or there was no room for it.
+    pub(super) fn note_sequence(&self, command: &Execute, reply: &Reply) {
+        let Some(SequenceKey { id, place }) = sequence_key(command) else { return };
+        let is_opening = place.is_none();
+        match super::decode(reply.outcome.clone()) {
+            Ok(Outcome::Refused(Refusal::KeysFull)) if is_opening => {
+                self.report_rejected_opening(Cause::Full);
+            }
+            Ok(Outcome::Refused(_)) | Err(_) => {}
+            // A new sequence is not in use before its first command.
+            Ok(_) if is_opening && !reply.replayed => {}
+            Ok(_) if command.caller.is_empty() => {
+                self.openings.addresses.lock().note_use(command.host, id, Instant::now());
+            }
+            Ok(_) => {}
         }
     }
 
@@ -142,11 +193,6 @@ impl Writes {
             );
         }
     }
-}
-
-/// The encoded outcome of an opening that is rejected.
-fn no_room() -> Vec<u8> {
-    pb::Outcome::from(&Outcome::Refused(Refusal::KeysFull)).encode_to_vec()
 }
 
 #[cfg(test)]
@@ -179,6 +225,7 @@ mod tests {
         assert_eq!((writes.applied.view().progress().sequences, rejected(Cause::Address)), (1, 1));
 
         assert!(opens("", 1, 0).await, "an open sequence can be kept");
+        assert_eq!(writes.openings.addresses.lock().in_use, HashMap::from([(1, 1)]));
         assert!(opens("", 2, 2).await, "another address is not limited");
         assert!(opens("token:ann", 1, 3).await, "a named caller has its own limit");
 
@@ -203,11 +250,27 @@ mod tests {
     }
 
     #[test]
+    fn an_address_that_keeps_a_quarter_of_the_room_in_use_opens_no_more_sequences() {
+        let mut addresses = Addresses::default();
+        let start = Instant::now();
+        let after = |minutes: u64| start + Duration::from_secs(60 * minutes);
+        for minutes in [0, 55, 110] {
+            for id in 0..8192_u128 {
+                addresses.note_use(1, id.to_be_bytes(), after(minutes));
+            }
+        }
+        assert!(!addresses.admit(1, after(165)));
+        assert!(addresses.admit(2, after(165)));
+        assert!(addresses.admit(1, after(171)));
+        assert!(addresses.uses.is_empty() && addresses.in_use.is_empty());
+    }
+
+    #[test]
     fn an_address_that_has_stopped_opening_sequences_takes_no_memory() {
         let mut addresses = Addresses::default();
         let start = Instant::now();
         assert!((0..1000).all(|address| addresses.admit(address, start)));
-        assert!(addresses.admit(0, start + Duration::from_secs(2)));
+        assert!(addresses.admit(0, start + SWEEP_INTERVAL));
         assert_eq!(addresses.rested_at.len(), 1);
     }
 }
