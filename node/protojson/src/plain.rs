@@ -209,21 +209,36 @@ impl Money {
 ///
 /// Modules also use currencies that ISO 4217 lacks, such as `USDT`, `1INCH`, `€` and `gold coins`.
 fn is_currency(text: &str) -> bool {
-    if text.contains(' ') { is_currency_name(text) } else { is_currency_word(text) }
+    let mut words = text.split(' ');
+    let first = words.next().unwrap_or_default();
+    let mut others = words.peekable();
+    let is_name = others.peek().is_some() && first.starts_with(char::is_alphabetic);
+
+    // After a code, further words change the amount, as in `USD CR`. One in brackets does not.
+    let is_code = |word: &str| word.len() == 3 && word.bytes().all(|it| it.is_ascii_uppercase());
+    let continues_name = |word: &str| {
+        let is_remark = word.starts_with('(') && word.contains(char::is_alphabetic);
+        let is_word = !word.is_empty() && !word.contains(char::is_whitespace);
+        is_name
+            && is_word
+            && !is_multiplier(word)
+            && (is_remark || !is_code(first) && !is_code(word))
+    };
+    is_currency_word(first) && !is_multiplier(first) && others.all(continues_name)
 }
 
-/// Whether several words together name a currency. A word beside a code such as `EUR` changes the
-/// amount, as `CR` does, and so does a word for a large number.
-fn is_currency_name(text: &str) -> bool {
-    const MULTIPLIERS: &str =
-        "k m mn mio bn mrd hundred thousand lakh crore million billion trillion";
-    let is_part_of_name = |word: &str| {
-        let is_code = word.len() == 3 && word.bytes().all(|it| it.is_ascii_uppercase());
-        let singular = word.trim_end_matches(['s', '.']);
-        let multiplies = MULTIPLIERS.split(' ').any(|it| it.eq_ignore_ascii_case(singular));
-        word.starts_with(char::is_alphabetic) && is_currency_word(word) && !is_code && !multiplies
-    };
-    text.split(' ').all(is_part_of_name)
+/// Whether a word multiplies the amount before it, as `million`, `Mio.` and `k€` do.
+fn is_multiplier(word: &str) -> bool {
+    const SHORT: &str =
+        "k m mn mln mio bn mrd tsd tkr тыс млн hundred thousand tausend tusen lakh crore";
+    const STEMS: &str =
+        "million milion millón millon milhõ miljo milliard miliard miljard billion trillion";
+
+    let letters = word.trim_end_matches(|it: char| !it.is_alphanumeric()).to_lowercase();
+    // `K` and `M` alone are the signs of currencies.
+    let is_sign = ["K", "M"].contains(&word);
+    let is_short = SHORT.split(' ').any(|it| it == letters);
+    is_short && !is_sign || STEMS.split(' ').any(|stem| letters.starts_with(stem))
 }
 
 fn is_currency_word(text: &str) -> bool {

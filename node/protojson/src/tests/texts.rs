@@ -61,6 +61,7 @@ fn no_part_of_an_amount_is_taken_for_its_currency() {
         "25 000 SEK|25 000|25 000SEK|25 000\u{a0}SEK|1 234,56 EUR|1 234.56€|25 ٠٠٠|12 50EUR",
         "12 .50EUR|12 €50|1 1/2USD|5 million EUR|5 -10EUR|5 EUR-|5 USD CR|5 EUR 50",
         "5  EUR|5 EUR |5 EUR\n|25,000 SEK|25\u{a0}000 SEK|5 million euros|5 Mio. Euro",
+        "5 million|5 k|5 M€|5 M EUR|5 Millionen Euro|5 miljoner kronor|5 EUR million|5 € 50",
     ] {
         assert_rejects("money", texts, "no separator of thousands");
     }
@@ -69,7 +70,8 @@ fn no_part_of_an_amount_is_taken_for_its_currency() {
 #[test]
 fn a_currency_need_not_be_in_iso_4217() {
     let currencies = "EUR|USDT|eur|X|1INCH|1000SATS|API3|USDC.e|BTC-PERP|gold_coin|€|$|R$|kr.|円|";
-    for currency in currencies.split('|').chain(["loyalty points", "US dollars"]) {
+    let names = "loyalty points|US dollars|USDC (Polygon)|Season 2 tokens|Miles & More|millisats|K";
+    for currency in currencies.split('|').chain(names.split('|')) {
         let meaning = json!({ "currencyCode": currency, "units": 5 });
         assert_reads("money", &format!("5 {currency}"), meaning);
     }

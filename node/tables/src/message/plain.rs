@@ -41,7 +41,7 @@ pub(super) fn push_message(row: &mut Row, plain: Plain, bytes: Option<&[u8]>) {
     let text = bytes.and_then(|bytes| plain.write(bytes));
     match (bytes, &text) {
         (Some(_), None) => row.note(Problem::NoForm),
-        (_, Some(text)) if plain.read(text).as_deref() != bytes => row.note(Problem::Inexact),
+        (_, Some(text)) if imported(plain, text).as_deref() != bytes => row.note(Problem::Inexact),
         _ => {}
     }
     let mut cells = text.iter().flat_map(|text| text.splitn(2, ' '));
@@ -50,6 +50,14 @@ pub(super) fn push_message(row: &mut Row, plain: Plain, bytes: Option<&[u8]>) {
             Some(text) => row.push_with(|out| cell::push_text(out, text)),
             None => row.push_unset(),
         }
+    }
+}
+
+/// What an import makes of the cells with this text. The currency of money has a cell of its own.
+fn imported(plain: Plain, text: &str) -> Option<Vec<u8>> {
+    match text.split_once(' ').filter(|_| plain == Plain::Money) {
+        Some((amount, currency)) => Plain::read_money(amount, currency),
+        None => plain.read(text),
     }
 }
 
