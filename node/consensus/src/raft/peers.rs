@@ -193,7 +193,7 @@ impl Peers {
             None => {
                 let (tls, at) = (self.0.tls.clone(), Instant::now());
                 let outdated = tls.outdated();
-                let channel = connect_lazily(addr, tls)
+                let channel = connect_lazily(addr, purpose, tls)
                     .map_err(|error| Status::invalid_argument(format!("{addr:?}: {error}")))?;
                 channels.insert(key, Made { channel: channel.clone(), at, outdated });
                 channel
@@ -325,13 +325,20 @@ fn ascii(value: impl std::fmt::Display) -> MetadataValue<Ascii> {
 
 /// Connects on first use. Packets to the address of a deleted pod may be dropped without a reset,
 /// so the connect timeout is short, and keepalive is also used while idle.
-fn connect_lazily(addr: &str, tls: Identity) -> Result<Channel, tonic::transport::Error> {
+fn connect_lazily(
+    addr: &str,
+    purpose: Purpose,
+    tls: Identity,
+) -> Result<Channel, tonic::transport::Error> {
+    // The responses of a forwarded stream wait here for as long as its client does not read them.
+    let stream_window = if purpose == Purpose::Streams { 256 << 10 } else { 8 << 20 };
+
     let endpoint = Endpoint::from_shared(format!("http://{addr}"))?
         .connect_timeout(Duration::from_millis(1500))
         .http2_keep_alive_interval(Duration::from_secs(3))
         .keep_alive_timeout(Duration::from_secs(3))
         .keep_alive_while_idle(true)
-        .initial_stream_window_size(8 * 1024 * 1024)
+        .initial_stream_window_size(stream_window)
         .initial_connection_window_size(RESPONSES_WINDOW_BYTES);
     Ok(endpoint.connect_with_connector_lazy(tls))
 }
