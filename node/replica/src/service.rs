@@ -48,6 +48,8 @@ pub struct Execute {
     pub waiting_since: Option<Instant>,
     /// When the client stops waiting. A command that was proposed is not cancelled by it.
     pub deadline: Option<Instant>,
+    /// When the client stops waiting for the whole call, which may be a stream of commands.
+    pub call_deadline: Option<Instant>,
     /// The parent span, if the call is traced.
     pub trace: Option<Parent>,
     /// A number for the client's address, which is the same on all nodes; 0: not known.

@@ -111,6 +111,7 @@ impl From<peer::ExecuteRequest> for Execute {
             received_ms,
             waiting_since: None,
             deadline,
+            call_deadline: None,
             trace,
             host: command.host,
             is_undo: command.is_undo,

@@ -93,24 +93,32 @@ impl Writes {
         let Some(first) = commands.next().await else { return Ok(stream::empty().boxed()) };
         self.accepts(first.key.as_deref())?;
         self.check_first_sent(first.received_ms)?;
-        let (writes, is_lasting) = (self.clone(), first.is_lasting);
+        let Execute { is_lasting, call_deadline, .. } = first;
+        let writes = self.clone();
         let rest = commands.map(move |command| writes.receive(command));
         let commands = stream::iter([self.receive(first)]).chain(rest).boxed();
         if is_lasting {
             return Ok(lasting::run(self.clone(), commands));
         }
 
-        self.await_election().await?;
+        self.await_election(call_deadline).await?;
         self.pass_to_leader(commands).await
     }
 
-    /// Waits while no leader is known, since no library repeats a stream of commands. A node that
-    /// is cut off still knows its last leader, and rejects the stream without this wait.
-    async fn await_election(&self) -> Result<()> {
-        let deadline = Instant::now() + COMMAND_TIMEOUT;
+    /// Waits while no leader is known, since no library repeats a stream of commands.
+    ///
+    /// A node that has had no leader for seconds may be cut off. Such a node leaves the client half
+    /// of its time for another node, and rejects the stream at once if it still knows a leader.
+    async fn await_election(&self, call_deadline: Option<Instant>) -> Result<()> {
+        let begun = Instant::now();
+        let half_of_the_time = call_deadline.map(|it| it.saturating_duration_since(begun) / 2);
         loop {
-            if self.cluster.leader() != Leader::Unknown || Instant::now() >= deadline {
+            let waited = begun.elapsed();
+            if self.cluster.leader() != Leader::Unknown || waited >= COMMAND_TIMEOUT {
                 return self.quorum.expect_leader_soon();
+            }
+            if half_of_the_time.is_some_and(|half| waited >= half) {
+                self.quorum.expect_leader_soon()?;
             }
             self.cluster.leader_change(&Leader::Unknown, RETRY_DELAY).await;
         }

@@ -169,6 +169,7 @@ impl<B: Backend> Admitted<'_, B> {
             claims: self.caller.claims.clone(),
             metadata: self.metadata.clone(),
             received_ms: message::first_sent_ms(&self.headers)?,
+            call_deadline: self.deadline.map(Instant::into_std),
             host: self.usage.host(),
             is_lasting: self.record.route.options.has_lasting_streams(),
             ..Execute::default()

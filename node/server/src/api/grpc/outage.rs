@@ -12,6 +12,7 @@
 //! | attempt 5, which is the last that libraries allow | until its deadline |
 //! | a command without a key, which libraries must not repeat | like attempt 4, at least |
 //! | a call with one response and no deadline, as from curl | 10 s |
+//! | a command of a sequence | not at all |
 //!
 //! The command line and the TypeScript client repeat a call until its deadline, and each of their
 //! attempts counts as a first one.
@@ -21,6 +22,7 @@
 
 use std::time::Duration;
 
+use balsa_engine::state_machine::SequenceKey;
 use balsa_engine::wasm::MethodKind;
 use balsa_replica::service::{Backend, ServiceError};
 use tokio::time::{Instant, sleep_until};
@@ -50,6 +52,12 @@ impl OutageWait {
     /// `None` if the call does not wait. The call must still have its headers.
     pub(super) fn of<B>(call: &Admitted<'_, B>) -> Option<Self> {
         let route = &call.record.route;
+        // The client of a sequence repeats its commands for as long as it takes, and sends no
+        // deadline. A wait would outlast its attempt, and leave the outcome in doubt.
+        let key = call.headers.get("idempotency-key").and_then(|key| key.to_str().ok());
+        if key.and_then(SequenceKey::parse).is_some() {
+            return None;
+        }
         // These callers ask in order to learn whether the node has a leader.
         if route.options.is_probe || call.leaderless.0.is_some() {
             return None;
@@ -61,8 +69,7 @@ impl OutageWait {
             retries: retries.and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or(0),
             timeout: call.deadline.map(|deadline| deadline - started),
             is_stream: route.method.streaming,
-            lacks_key: route.method.kind == MethodKind::Command
-                && !call.headers.contains_key("idempotency-key"),
+            lacks_key: route.method.kind == MethodKind::Command && key.is_none(),
         };
         let wait = attempt.wait();
         (!wait.is_zero()).then(|| Self { until: started + wait })

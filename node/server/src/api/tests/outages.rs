@@ -55,6 +55,14 @@ async fn a_first_attempt_is_rejected_without_a_wait() {
 }
 
 #[tokio::test]
+async fn a_command_of_a_sequence_is_rejected_without_a_wait_although_it_has_no_deadline() {
+    let key = &[("idempotency-key", "sequence 0123456789abcdef0123456789abcdef 7 0 0")];
+    let (server, call) = rejected_call("Put", key).await;
+    assert_eq!(reason_of(&call.await.unwrap().status()).unwrap().0, "NOT_READY");
+    assert_eq!(attempts(&server), 1);
+}
+
+#[tokio::test]
 async fn a_call_that_its_client_cannot_repeat_goes_on_when_a_leader_is_back() {
     let calls: [(&str, Headers<'static>); 7] = [
         ("Put", &[KEY, AN_HOUR, LAST_ATTEMPT]),
