@@ -38,9 +38,9 @@ dist:       ## Build all files of a release, in target/packages
 run build simulate release static static-etcd previous: ; @node/recipes $@
 modules rust-modules etcd-module shipped-module typescript-runtime booking-page:
 	@modules/recipes $@
-docs package dist images-from-binary npm-packages: ; @node/package/recipes $@
-bench soak: ; @node/bench/recipes $@
-bench-%: ; @node/bench/recipes $@
+docs package dist images-from-binary npm-packages: ; @node/dev/package/recipes $@
+bench soak: ; @node/dev/bench/recipes $@
+bench-%: ; @node/dev/bench/recipes $@
 test test-quick test-long: ; @.ci/phases $@
 test-%: ; @.ci/phases $@
 phase-%: ; @.ci/together $*

@@ -25,7 +25,7 @@ TESTING=balsa-client/testing,balsa-consensus/testing
 BALSA="-p balsa --features $TESTING"
 ETCD_IMPORT="-p balsa-etcd-import --features balsa-features/testing"
 # Packages with `test = false`, which `--lib` and `--bins` would ignore.
-UNTESTED=$(grep -lsx 'test = false' ./*/*/Cargo.toml ./*/*/*/Cargo.toml |
+UNTESTED=$(grep -lsx 'test = false' ./*/*/Cargo.toml ./*/*/*/Cargo.toml ./*/*/*/*/Cargo.toml |
     grep -E '^./(modules|node|sdk)/' | xargs grep -h -m 1 '^name = ' /dev/null |
     sed 's/.*"\(.*\)"/--exclude \1/' | tr '\n' ' ')
 UNITS="--lib --bins $UNTESTED"

@@ -37,7 +37,7 @@ PROGRAMS = """bin/cargo bin/cargo-deny bin/install .ci/setup .ci/features .ci/pr
     sdk/typescript/runtime/cargo modules/build kvstore-wasm/sources
     sdk/typescript/runtime/sources"""
 SCRIPTS = """Makefile .ci/run .ci/report .ci/test-rust .ci/recipes.sh .ci/phases .ci/check
-    .ci/together modules/recipes node/recipes node/bench/recipes node/package/recipes"""
+    .ci/together modules/recipes node/recipes node/dev/bench/recipes node/dev/package/recipes"""
 # Notes the niceness of the main program of each phase. Some wait for another one of the same
 # step, and so fail unless they run at the same time.
 WATCHING = r"""#!/bin/sh

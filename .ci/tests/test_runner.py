@@ -33,7 +33,7 @@ def run(request, tmp_path):
     for name in ".ci", ".config":
         shutil.copytree(ROOT / name, tmp_path / name)
     (tmp_path / "src").mkdir()
-    shutil.copy(ROOT / "node/skip/src/lib.rs", tmp_path / "src/skip.rs")
+    shutil.copy(ROOT / "node/dev/skip/src/lib.rs", tmp_path / "src/skip.rs")
     (tmp_path / "src/lib.rs").write_text(TESTS)
     (tmp_path / "Cargo.toml").write_text('package = { name = "a", edition = "2024" }\n[workspace]')
     kept = "HOME", "CARGO_HOME", "RUSTUP_HOME"

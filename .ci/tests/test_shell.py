@@ -7,10 +7,10 @@ import pytest
 from checkout import ROOT
 
 SHELLS = (b"#!/bin/sh\n", b"#!/bin/bash\n", b"#!/bin/busybox sh\n")
-SINGLE = "kvstore-wasm/sources modules/build modules/recipes node/recipes node/bench/recipes"
+SINGLE = "kvstore-wasm/sources modules/build modules/recipes node/recipes node/dev/bench/recipes"
 SCRIPTS = [ROOT / name for name in SINGLE.split()] + sorted(
     path
-    for directory in [".ci", "docker", "k8s", "node/package", "node/tests/installed"]
+    for directory in [".ci", "docker", "k8s", "node/dev/package", "node/tests/installed"]
     for path in (ROOT / directory).rglob("*")
     if path.is_file() and (path.suffix == ".sh" or path.read_bytes().startswith(SHELLS))
 )

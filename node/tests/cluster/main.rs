@@ -18,7 +18,7 @@
 
 mod fixtures;
 mod harness;
-#[path = "../../archive/tests/s3/mod.rs"]
+#[path = "../../core/archive/tests/s3/mod.rs"]
 mod s3;
 
 mod access;

@@ -137,9 +137,12 @@ fn an_upgrade_makes_an_old_project_a_new_one_also_after_an_interruption() {
 #[test]
 fn templates_have_the_newest_edition() {
     for (template, key) in [
-        (include_str!("../../../project/templates/Cargo.toml.in"), "edition ="),
-        (include_str!("../../../project/templates/typescript/package.json.in"), "\"edition\":"),
-        (include_str!("../../../project/templates/react/package.json.in"), "\"edition\":"),
+        (include_str!("../../../tools/project/templates/Cargo.toml.in"), "edition ="),
+        (
+            include_str!("../../../tools/project/templates/typescript/package.json.in"),
+            "\"edition\":",
+        ),
+        (include_str!("../../../tools/project/templates/react/package.json.in"), "\"edition\":"),
     ] {
         assert!(template.contains(&format!("{key} {NEWEST_EDITION}")), "{template}");
     }

@@ -71,7 +71,7 @@ async fn each_listener_serves_its_own_methods(node: &Node) {
 async fn peers_must_name_the_cluster_and_the_node(cluster: &Cluster) {
     let ours = cluster.status().await.cluster_id;
     let own = cluster.nodes[0].tells_own_status().await.id;
-    let methods = include_str!("../../../protocol/proto/peer.proto")
+    let methods = include_str!("../../../core/protocol/proto/peer.proto")
         .lines()
         .filter_map(|line| line.trim().strip_prefix("rpc "));
     let methods: Vec<_> = methods.filter_map(|line| line.split('(').next()).collect();

@@ -16,7 +16,7 @@ fn body(file: &str, item: &str) -> String {
 
 #[test]
 fn every_key_space_is_listed() {
-    let code = body("node/engine/src/storage/keys.rs", "mod space {");
+    let code = body("node/core/engine/src/storage/keys.rs", "mod space {");
     let spaces = code.lines().filter_map(|line| line.split_once(" = ")?.1.strip_suffix(';'));
     let rows = table("| kind | rest of the key |");
     assert_eq!(rows.iter().map(|row| &*row[0]).collect::<Vec<_>>(), spaces.collect::<Vec<_>>());
@@ -24,7 +24,7 @@ fn every_key_space_is_listed() {
 
 #[test]
 fn every_field_of_progress_is_listed() {
-    let code = body("node/engine/src/state_machine/progress.rs", "struct Progress {");
+    let code = body("node/core/engine/src/state_machine/progress.rs", "struct Progress {");
     let fields = code.split("tag = \"").skip(1).map(|field| {
         let (number, rest) = field.split_once('"').unwrap();
         (number, rest.split_once(':').unwrap().0.rsplit_once(' ').unwrap().1)

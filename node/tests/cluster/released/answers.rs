@@ -17,8 +17,12 @@ use crate::harness::projects::{BUILD, target_dir};
 use crate::harness::{program_at, turn};
 
 /// Where releases have the templates of projects, the newest first.
-const TEMPLATES: [&str; 3] =
-    ["node/project/templates", "node/src/cli/module/project", FIRST_TEMPLATES];
+const TEMPLATES: [&str; 4] = [
+    "node/tools/project/templates",
+    "node/project/templates",
+    "node/src/cli/module/project",
+    FIRST_TEMPLATES,
+];
 /// Those of the first release, whose projects generate their code in a build script.
 const FIRST_TEMPLATES: &str = "node/templates/module";
 /// The releases before 0.2.0.

@@ -93,6 +93,13 @@ impl Release {
         String::from_utf8(self.file(path)).unwrap()
     }
 
+    /// The folder that has the source of `balsa-server` in the release's commit.
+    fn server_source(&self) -> &'static str {
+        let grouped = "node/core/server/src";
+        let is_grouped = !Self::git(&["ls-tree", self.commit, grouped]).is_empty();
+        if is_grouped { grouped } else { "node/server/src" }
+    }
+
     /// Its command line, against all nodes of `cluster`.
     async fn balsa(&self, cluster: &Cluster, arguments: &[&str]) -> Ran {
         let endpoints = cluster.endpoints();

@@ -30,7 +30,7 @@ fn every_key(release: &Release) -> toml::Table {
         let key = line.split_once(" = ").map(|(key, _)| key);
         line.starts_with('[') && line.ends_with(']') || key.is_some_and(|key| !key.contains(' '))
     };
-    let reference = release.text("node/server/src/config/defaults.toml");
+    let reference = release.text(&format!("{}/config/defaults.toml", release.server_source()));
     // A long list continues on an indented line.
     let reference = reference.replace(",\n#  ", ",");
     let lines = reference.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));

@@ -1,1 +1,0 @@
-"""The parts of `node/bench/scripts/soak`."""

@@ -1,0 +1,1 @@
+"""The parts of node/dev/bench/scripts/bench."""

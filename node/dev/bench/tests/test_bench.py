@@ -1,0 +1,126 @@
+"""What `node/dev/bench/scripts/bench` computes from its measurements."""
+
+import sys
+from argparse import Namespace
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[4]
+sys.path.append(str(ROOT / "node/dev/bench/scripts"))
+
+from benchmarks import (  # noqa: E402
+    grown,
+    keys,
+    page,
+    parts,
+    postgres,
+    record,
+    report,
+    threads,
+    transfers,
+)
+
+RUN = {"binary": "a1", "machine": "2 cores at 2.0 GHz", "build": "<a> & \\1", "date": "today"}
+
+
+def test_a_window_has_the_rates_of_its_own_turns():
+    def turn(at, puts, seconds):
+        keyed = {"puts": puts, "seconds": seconds, "errors": 1}
+        return {"at": at, "with": keyed, "without": {"puts": 50, "seconds": 0.5, "errors": 0}}
+
+    assert keys.windows([turn(0, 100, 1), turn(19.9, 100, 3), turn(23, 180, 2)]) == [
+        {"from": 0, "with": 50, "without": 100, "errors": 2, "ratio": 0.5},
+        {"from": 20, "with": 90, "without": 100, "errors": 1, "ratio": 0.9},
+    ]
+
+
+def test_ratios_are_within_rounds_and_bars_are_medians():
+    rates = {"Balsa": [100, 10, 60], "etcd": [20, 90, 5]}
+    rounds = {name: [{"per_second": rate} for rate in each] for name, each in rates.items()}
+    loads = report.with_ratios({"load": rounds})
+    assert loads["load"]["etcd"]["ratio"] == {"min": 1 / 9, "median": 5, "max": 12}
+    bars = ElementTree.fromstring(report.picture("title", loads)).findall("{*}rect")
+    assert [float(bar.get("width")) for bar in bars[::2]] == [300, 100]
+
+
+def test_only_transactions_of_pgbench_that_end_in_the_period_count():
+    ends = [(1000, "7 1000"), (2000, "8 0"), (4000, "9 5"), (3000, "9 999999"), (9000, "10 7")]
+    figures = postgres.figures_of("".join(f"0 1 {took} 0 {end}\n" for took, end in ends), 2)
+    names = ["per_second", "p50_ms", "p99_ms", "acknowledged"]
+    assert [figures[name] for name in names] == [1.5, 3, 4, 5]
+
+
+def test_lost_money_and_lost_or_repeated_transfers_are_noticed():
+    def adds_up(**changes):
+        totals = {"accounts": 9, "balance": 0, "postings": 10} | changes
+        rounds = [{"acknowledged": 2, "failed": 0}, {"acknowledged": 3, "failed": 1}]
+        return transfers.adds_up(totals, 9, rounds)
+
+    assert [count for count in range(20) if adds_up(postings=count)] == [10, 12]
+    assert not adds_up(balance=1)
+    assert not adds_up(accounts=8)
+
+
+def test_the_limit_is_that_of_the_busiest_thread_that_cores_cannot_share():
+    def turn(raft):
+        used = {"Raft": raft, "apply": 20, "clients-0": 90, "clients-1": 10, "log-files": 70}
+        after = {name: (threads.kind_of(name), us * 2000) for name, us in used.items()}
+        return threads.per_call({"Raft": ("Raft", 10_000)}, after, 2) | {"per_second": 7}
+
+    table = threads.tables({"put": {"old": [turn(55)], "new": [turn(15)]}})["threads"]
+    assert table.splitlines()[2:] == [
+        "| put | old | 50.0 | 20.0 | – | – | 100.0 | – | 70.0 |  | 7 | 20 000 |",
+        "|  | new | 10.0 | 20.0 | – | – | 100.0 | – | 70.0 | 0.40 (0.40–0.40) | 7 | 50 000 |",
+    ]
+
+
+def test_a_grown_ledger_is_compared_with_its_first_minute_and_with_postgres():
+    def rows(*rates):
+        return [{"per_second": rate, "p99_ms": 1, "kb": 2, "failed": 0} for rate in rates]
+
+    systems = {"Balsa": rows(100, 80), "PostgreSQL": rows(40, 20)}
+    table = grown.tables({"systems": systems, "memory_mib": 1, "disk_mib": 1})["grown"]
+    assert table.splitlines()[3:5] == [
+        "| 2 | 80 | 1.0 | 2.0 | 20 | 1.0 | 2.0 | 4.00 |",
+        "| last / first | 80 % |  |  | 50 % |  |  |  |",
+    ]
+
+
+@pytest.mark.parametrize("error", [SystemExit("error: no leader"), OSError("full")])
+def test_a_part_that_fails_keeps_earlier_figures(tmp_path, error):
+    def fails(_):
+        yield {"half": 1}
+        raise error
+
+    args = Namespace(json=tmp_path / "bench.json", rounds=3)
+    run = record.begin(args.json, RUN, False)
+    assert record.add(run, "first", parts.Part([], lambda _: {"all": 2}, str), args)
+    assert not record.add(run, "second", parts.Part([], fails, str), args)
+    saved = record.begin(args.json, RUN | {"machine": "2 cores at 3.1 GHz"}, True)["parts"]
+    assert [part["figures"] for part in saved.values()] == [{"all": 2}, {"half": 1}]
+    for key in ("binary", "machine"):
+        with pytest.raises(SystemExit, match=f"another {key}"):
+            record.begin(args.json, RUN | {key: "other"}, True)
+
+
+def test_the_page_keeps_its_prose_and_no_table_of_another_run(tmp_path):
+    path = tmp_path / "page.md"
+    place = "prose\n<!-- bench: {} -->\nstale\n<!-- end -->\n"
+    path.write_text("".join(map(place.format, [page.ORIGIN, "rates", "grown"])))
+    row = {"per_second": 1234, "p50_ms": 1, "p99_ms": 2, "cpu_us": 3, "errors": 0}
+    rates = {"method": "once", "figures": report.with_ratios({"put": {"Balsa": [row]}})}
+    page.write(path, page.render(RUN | {"parts": {"rates": rates}}))
+    _, method, first, second = path.read_text().split("prose")
+    origin = f"{RUN['machine']}; {RUN['build']}"
+    assert origin in method and origin not in first
+    assert "1 234" in first and "*once.*" in first
+    assert page.MISSING in second and "stale" not in first + second
+    assert ElementTree.parse(tmp_path / "performance.svg").getroot()[-1].text == origin
+
+
+def test_the_loads_of_the_page_fill_its_tables():
+    places = {place[2] for place in page.PLACE.finditer((ROOT / page.PAGE).read_text())}
+    measured = {name for name, part in parts.PARTS.items() if set(part.loads) & set(parts.PAGE)}
+    assert places == measured | {page.ORIGIN}
