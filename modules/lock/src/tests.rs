@@ -307,7 +307,7 @@ fn expired_leases_are_deleted() {
         cluster.acquire(&format!("job/{number}"), "ann");
         cluster.0.advance(SECOND);
     }
-    // Those of the last nine seconds are held, with two rows each. The last token stays.
+    // The leases of the last nine seconds are held, with two rows each. The last token stays.
     assert_eq!(cluster.0.dump().lines().count(), 3 * 9 + 1, "{}", cluster.0.dump());
     cluster.0.advance(9 * SECOND);
     assert_eq!((cluster.0.dump().lines().count(), cluster.0.alarm()), (1, None));

@@ -49,7 +49,7 @@ func newCluster(t testutil.TB, wanted *ClusterConfig) *cluster {
 		"request_bytes": wanted.MaxRequestBytes,
 		"txn_ops":       wanted.MaxTxnOps,
 	}
-	// It gives one member this quota at a restart. That of Balsa is the same on all nodes.
+	// This test gives one member this quota at a restart. Balsa's quota is the same on all nodes.
 	if t.Name() == "TestV3StorageQuotaAPI" {
 		request["quota_bytes"] = 16 * os.Getpagesize()
 	}

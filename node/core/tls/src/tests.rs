@@ -37,14 +37,14 @@ fn files() -> (TempDir, Authority) {
     (dir, authority)
 }
 
-/// That of a node of `cluster` with the certificates in `dir`.
+/// The identity of a node of `cluster` with the certificates in `dir`.
 fn identity(dir: &TempDir, cluster: &str, mode: Mode) -> Identity {
     let identity = Identity::default();
     identity.set(Certificates::load(dir.path(), cluster).unwrap().into(), mode);
     identity
 }
 
-/// That of a node of `shop` that requires TLS.
+/// The identity of a node of `shop` that requires TLS.
 fn required(dir: &TempDir) -> Identity {
     identity(dir, "shop", Mode::Required)
 }

@@ -41,7 +41,7 @@ pub(crate) async fn page(node: usize, path: &str) -> Option<String> {
     Some(page)
 }
 
-/// A node's metrics, each summed over its labels. Those of the stores also have a series each.
+/// A node's metrics, each summed over its labels. Each store's size also has its own series.
 pub(crate) struct Gauges(BTreeMap<String, f64>);
 
 impl Gauges {
@@ -69,7 +69,7 @@ impl Gauges {
             ("balsa_pending_bytes", PENDING_BYTES_MAX as f64),
             ("balsa_live_streams", LIVE_STREAMS_MAX),
             ("balsa_log_unsynced_bytes", UNSYNCED_BYTES_MAX as f64),
-            // Those of the checkpoint that is being written, and as many since.
+            // The changes of the checkpoint that is being written, and as many since.
             ("balsa_storage_dirty_bytes", 2.0 * changes as f64),
         ];
         for (name, limit) in limits {

@@ -87,7 +87,7 @@ impl Club {
         }
     }
 
-    /// The provider has confirmed a charge. That of a trial gets a receipt.
+    /// The provider has confirmed a charge. The charge of a trial gets a receipt.
     pub(super) fn answer(&mut self, charge: &str) {
         let receipts = if self.is_migrating() { &mut self.held } else { &mut self.owed };
         receipts.extend(charge.strip_prefix("trial").map(|id| format!("receipt{id}")));

@@ -99,7 +99,7 @@ async fn a_new_project_passes_rustfmt_and_clippy_whatever_its_name() {
 async fn a_built_module_has_a_compressed_copy() {
     let _turn = turn().await;
     let project = new_project("packed").await;
-    // That of its web page.
+    // This manifest belongs to the project's web page.
     fs::write(project.join("package.json"), "{}").unwrap();
     let mut build = program();
     build.args(["module", "build"]).current_dir(&project).kill_on_drop(true);

@@ -73,13 +73,13 @@ impl Collector {
         (collector, format!("http://{address}"))
     }
 
-    /// Those of one trace, each with the node that sent it.
+    /// The spans of one trace, each with the node that sent it.
     fn of(&self, trace: &str) -> Vec<(String, Span)> {
         self.0.lock().iter().filter(|(_, span)| hex(&span.trace_id) == trace).cloned().collect()
     }
 
-    /// The same by node and name, once all `expected` ones are there. Checks that none is there
-    /// twice.
+    /// The spans of one trace by node and name, once all `expected` ones are there. Checks that
+    /// no span is there twice.
     async fn spans(
         &self,
         trace: &str,

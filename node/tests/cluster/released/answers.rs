@@ -2,8 +2,8 @@
 //! needs hardly more fuel for them.
 //!
 //! A project is the release's template and SDK from git, with the cases in the files beside this
-//! one. The name of a case that no release answers begins with "fails". That of a case that only
-//! edition 1 answers begins with "fallback", and that of one which edition 3 rejects with "misuse".
+//! one. The name of a case that no release answers begins with "fails". The name begins with
+//! "fallback" if only edition 1 answers the case, and with "misuse" if edition 3 rejects the case.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::symlink;
@@ -23,7 +23,7 @@ const TEMPLATES: [&str; 4] = [
     "node/src/cli/module/project",
     FIRST_TEMPLATES,
 ];
-/// Those of the first release, whose projects generate their code in a build script.
+/// The templates of the first release, whose projects generate their code in a build script.
 const FIRST_TEMPLATES: &str = "node/templates/module";
 /// The releases before 0.2.0.
 const WITHOUT_TYPESCRIPT: usize = 3;

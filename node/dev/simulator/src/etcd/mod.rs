@@ -25,7 +25,7 @@ use crate::world::World;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 const WATCHERS: usize = 3;
-/// That of an empty store.
+/// The revision of an empty store.
 const FIRST_REVISION: i64 = 1;
 
 type State = BTreeMap<String, KeyValue>;

@@ -22,7 +22,7 @@ fn log(first: usize, kinds: impl Iterator<Item = Kind>) -> Vec<Entry> {
     (first as u64..).zip(kinds).map(entry).collect()
 }
 
-/// Those of similar numbers are far apart.
+/// The keys of similar numbers are far apart.
 fn key(number: usize) -> String {
     format!("key {:04}", number * 311 % KEYS)
 }

@@ -289,7 +289,7 @@ async fn until(mut condition: impl FnMut() -> bool) {
 /// The fields of a call's span: name, gRPC code, log index.
 type SpanFields = (String, Option<String>, Option<String>);
 
-/// Those of all spans that have ended.
+/// The fields of all spans that have ended.
 fn span_fields(spans: &Spans) -> Vec<SpanFields> {
     let fields = |span: &SpanData| {
         (
