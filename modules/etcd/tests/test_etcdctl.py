@@ -92,7 +92,7 @@ def test_routine_maintenance_succeeds(store):
 
 
 @pytest.mark.skipif("config.getoption('baseline')", reason="etcd does these itself")
-def test_other_maintenance_names_the_way_of_balsa(store, tmp_path):
+def test_unsupported_maintenance_names_the_way_of_balsa(store, tmp_path):
     peer = f"--peer-urls=http://127.0.0.1:{store.port(1)}"
     assert "balsa backup" in store.ctl("snapshot", "save", tmp_path / "file", check=False)
     assert "replicas" in store.ctl("member", "add", "second", "--learner", peer, check=False)

@@ -100,7 +100,7 @@ def outcomes(root, app):
         yield outcome("lease/revoke", ID=lease)
 
 
-def test_the_same_calls_are_refused_as_by_etcd(closed, etcd):
+def test_balsa_refuses_the_calls_that_etcd_refuses(closed, etcd):
     expected = list(outcomes(*close(etcd)))
     assert {None, DENIED} <= {message for *_, message, _ in expected}
     assert list(outcomes(*closed[1:])) == expected

@@ -155,7 +155,7 @@ impl Bug {
 }
 
 #[test]
-fn each_has_one_place_in_the_sources() {
+fn each_planted_bug_has_one_place_in_the_sources() {
     for bug in BUGS {
         let source = fs::read_to_string(root().join(bug.path())).unwrap();
         assert_ne!(bug.planted_in(&source), source);

@@ -31,7 +31,7 @@ fn the_modules_keep_their_invariants() {
 
 #[test]
 #[ignore = "long"]
-fn upgrades_from_the_newest_release_keep_them() {
+fn upgrades_from_the_newest_release_keep_the_invariants_of_the_modules() {
     let releases = fs::read_to_string(root().join(".ci/releases")).unwrap();
     let (commit, _) = releases.lines().last().unwrap().split_once(' ').unwrap();
     let Some(sources) = Sources::of_release(commit) else { return };

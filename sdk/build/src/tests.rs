@@ -176,7 +176,7 @@ fn a_query_with_a_stream_of_requests_gets_only_new_ones() {
 }
 
 #[test]
-fn other_streams_are_refused_with_a_remedy() {
+fn unsupported_streams_are_refused_with_a_remedy() {
     let refused = |method: &str| {
         let text = format!("package s.v1; message M {{}} service S {{ rpc Watch{method} }}");
         format!("{:?}", Crate::new(&[("s.proto", &text)]).build(&["s.proto"]).unwrap_err())

@@ -179,7 +179,10 @@ proptest! {
     }
 
     #[test]
-    fn so_they_are_if_deletions_take_steps(steps in vec(step(), 0..80), keys in 0..3_usize) {
+    fn ranges_and_events_are_those_of_the_model_if_deletions_take_steps(
+        steps in vec(step(), 0..80),
+        keys in 0..3_usize,
+    ) {
         run(steps, keys);
     }
 }

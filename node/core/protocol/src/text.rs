@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_refused_with_the_cause() {
+    fn bytes_that_are_neither_utf8_nor_utf16_are_refused_with_the_cause() {
         assert_eq!(decode(b"a\r\n# caf\xe9\r\n"), Err(Error::NotUtf8(2)));
         assert_eq!(decode(b"\xff\xfea\0b"), Err(Error::NotUtf16));
         assert_eq!(decode(b"\xff\xfe\0\xd8"), Err(Error::NotUtf16));

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_paths_return_the_list_of_endpoints() {
+    async fn unknown_paths_return_the_list_of_endpoints() {
         let server = server().await;
         assert_eq!(server.ask("GET", "/").await, (404, ENDPOINTS.into()));
         assert_eq!(server.ask("HEAD", "/livez").await, (200, String::new()));

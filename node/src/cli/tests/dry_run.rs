@@ -300,7 +300,7 @@ fn a_check_compares_with_an_older_file() {
 }
 
 #[test]
-fn a_compressed_module_is_as_good() {
+fn a_check_reads_a_compressed_module() {
     // `zstd` of eight bytes: a frame with one raw block.
     let wasm = b"\0asm\x01\0\0\0";
     let frame = [&[0x28, 0xb5, 0x2f, 0xfd, 0x20, 8, 0x41, 0, 0][..], wasm].concat();

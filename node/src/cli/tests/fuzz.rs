@@ -113,7 +113,7 @@ fn successes_of_the_old_version_or_without_a_change_do_not_count() {
 }
 
 #[test]
-fn it_tells_of_a_missing_invariant_and_of_a_refused_example() {
+fn a_search_tells_of_a_missing_invariant_and_of_a_refused_example() {
     let folder = Folder::new();
     folder.write("example", "{\"call\":\"Gate/Pass\"}");
     assert!(folder.fuzz("@/open.wasm").exits(Exit::Ok).text().contains("no invariant or index"));

@@ -109,7 +109,7 @@ fn the_new_cluster_goes_on_from_the_last_term_that_was_not_forged() {
 }
 
 #[test]
-fn another_answer_or_none_changes_nothing() {
+fn an_answer_that_is_not_the_name_of_the_node_changes_nothing() {
     let directory = survivor();
     let (dir, before) = (directory.path(), identity(directory.path()));
     for answer in ["balsa-1\n", "yes\n", "BALSA-0\n", "\n", ""] {

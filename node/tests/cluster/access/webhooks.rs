@@ -220,7 +220,7 @@ mod long {
 
     #[tokio::test]
     #[ignore = "long"]
-    async fn webhooks_work_alike_in_typescript() {
+    async fn webhooks_in_typescript_confirm_payments_and_refuse_events() {
         let Some(booking) = in_typescript() else { return };
         confirms_payments(booking.clone()).await;
         refuses_events(booking).await;

@@ -39,7 +39,7 @@ struct Example {
     servers: Vec<Child>,
     dir: TempDir,
     chapter: String,
-    /// Of the payment service. Those of the node follow.
+    /// The port of the payment service. The node's ports follow it.
     port: u16,
 }
 
@@ -161,7 +161,7 @@ mod long {
 
     #[tokio::test]
     #[ignore = "long"]
-    async fn they_print_the_same_with_typescript() {
+    async fn the_commands_in_the_chapter_print_what_it_shows_with_typescript() {
         let Some(booking) = in_typescript() else { return };
         follow_the_chapter(&booking).await;
     }

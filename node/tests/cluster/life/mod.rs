@@ -160,7 +160,7 @@ mod long {
 
     #[test]
     #[ignore = "long"]
-    fn many_seeds_agree_in_rust() {
+    fn a_service_in_rust_agrees_with_its_model_for_many_seeds() {
         assert_holds("rust", SEEDS);
     }
 
@@ -173,7 +173,7 @@ mod long {
     /// A process has one bug for good, so the test runs itself for each.
     #[test]
     #[ignore = "long"]
-    fn the_same_seeds_find_each_planted_bug() {
+    fn many_seeds_in_rust_find_each_planted_bug() {
         const VARIABLE: &str = "BALSA_TEST_BUG";
         if let Ok(number) = env::var(VARIABLE) {
             let (bug, words) = BUGS[number.parse::<usize>().unwrap()];
@@ -185,7 +185,7 @@ mod long {
 
         for number in 0..BUGS.len() {
             let mut test = Command::new(env::current_exe().unwrap());
-            test.args(["--ignored", "--nocapture", "the_same_seeds_find_each_planted_bug"]);
+            test.args(["--ignored", "--nocapture", "many_seeds_in_rust_find_each_planted_bug"]);
             let output = test.env(VARIABLE, number.to_string()).output().unwrap();
             let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
             println!("{said}");

@@ -174,7 +174,7 @@ async fn after_a_restore_an_operator_decides_about_the_effects_of_overdue_timers
 }
 
 #[tokio::test]
-async fn so_it_is_with_an_earlier_backup_whose_module_keeps_its_scheme_of_keys() {
+async fn an_operator_decides_about_overdue_timers_of_a_backup_with_the_old_scheme_of_keys() {
     let pushed = restore_and_push(Some(REPEATS_APPLY_VERSION - 1)).await;
     assert!(pushed.contains("name each key"), "{pushed}");
 }

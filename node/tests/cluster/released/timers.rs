@@ -25,14 +25,14 @@ fn renew(host: &mut Host, name: &str) {
     host.call(&Call { method: "/dues.v1.Dues/Add".into(), request, ..Call::default() }).unwrap();
 }
 
-/// Those of all effects, after the timers have run.
+/// The idempotency keys of all effects, after the timers have run.
 fn keys(host: &mut Host) -> BTreeSet<String> {
     host.advance(1).unwrap();
     host.effects().unwrap().into_iter().map(|effect| effect.key).collect()
 }
 
 #[tokio::test]
-async fn they_keep_their_keys_over_a_restore_and_share_none() {
+async fn effects_of_old_timers_keep_their_keys_over_a_restore_and_share_none() {
     let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
     let _turn = turn().await;
     let projects = target_dir().with_file_name("module-new-projects");

@@ -57,7 +57,7 @@ fn half_done() -> Host {
 }
 
 #[test]
-fn each_runs_once_and_in_order_whatever_the_versions_are() {
+fn each_migration_runs_once_and_in_order_whatever_the_versions_are() {
     for new in [with![AT_ONCE, FEE], with![STEPWISE, FEE], with![EACH, FEE]] {
         let mut host = host(&[20, 3]);
         for version in ["0.1.0", "0.1.0", "0.2.0-rc.1", "0.2.0", "0.2.0-rc.1"] {
@@ -71,7 +71,7 @@ fn each_runs_once_and_in_order_whatever_the_versions_are() {
 }
 
 #[test]
-fn a_new_state_has_them_all_done() {
+fn a_new_state_has_all_migrations_done() {
     let mut host = Host::with(with![STEPWISE]);
     host.change(|ctx| PRICES.insert(ctx, &0, &2000)).unwrap();
     host.activate("0.2.0", with![STEPWISE, FEE], nothing).unwrap();
@@ -79,7 +79,7 @@ fn a_new_state_has_them_all_done() {
 }
 
 #[test]
-fn one_that_fails_is_named_and_undoes_the_others() {
+fn a_migration_that_fails_is_named_and_undoes_the_others() {
     let mut host = host(&[20]);
     let failing = with![AT_ONCE, Migration::new("fee", |_| Err(Status::aborted("no")))];
     assert_refused_by_force(&mut host, failing, "migration `fee`");
@@ -88,7 +88,7 @@ fn one_that_fails_is_named_and_undoes_the_others() {
 }
 
 #[test]
-fn a_version_must_list_those_that_have_run_or_understand_them() {
+fn a_version_must_list_or_understand_the_migrations_that_have_run() {
     static AWARE: Collections = collections![PRICES].understands("0.2.0");
     let (mut host, retired) = (host(&[20]), with![Migration::retired("cents"), FEE]);
     assert_refused_by_force(&mut host, retired, "is retired, but this state needs it");
@@ -152,12 +152,12 @@ fn an_unfinished_backfill_is_not_taken_for_done() {
 }
 
 #[test]
-fn one_of_each_row_cannot_continue_with_the_token_of_other_steps() {
+fn a_migration_of_each_row_cannot_continue_with_the_token_of_other_steps() {
     assert_refused_by_force(&mut half_done(), with![EACH], "the same kind of steps");
 }
 
 #[test]
-fn one_that_was_only_planned_can_be_performed_by_a_migrate() {
+fn a_migration_that_was_only_planned_can_be_performed_by_a_migrate() {
     let mut host = host(&[5]);
     host.activate("0.2.0", with![EACH], nothing).unwrap();
     host.activate("0.1.0", &PLAIN, nothing).unwrap();

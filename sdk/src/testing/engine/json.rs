@@ -147,7 +147,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_agrees_with_serde(chars: Vec<char>, number: u64) {
+        fn quoting_and_parsing_agree_with_serde(chars: Vec<char>, number: u64) {
             let text = String::from_iter(chars);
             assert_eq!(serde_json::from_str::<String>(&quoted(&text)).unwrap(), text);
             let line = serde_json::json!({ "a": [text, {}, [], -1.5], "b": number }).to_string();

@@ -48,7 +48,7 @@ test("a live query skips what waits on a slow link", async () => {
   expect(amounts).toEqual([1, expect.any(Number), CHANGES]);
 });
 
-test("a mirror does not show that as current", async () => {
+test("a mirror does not show what waits on a slow link as current", async () => {
   const amounts = await shown("mirror".padEnd(40_000), (balsa) =>
     balsa.mirror(Totals.method.watch, { containing: "mirror" }, {
       initial: () => ({ amount: 0n }),

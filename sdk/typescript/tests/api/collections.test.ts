@@ -15,7 +15,7 @@ test("an item that is zero differs from one that is not set", async () => {
   expect(await run("item")).toEqual(["100n", true, false, null, "0n"]);
 });
 
-test("ranges", async () => {
+test("ranges have the keys within their bounds", async () => {
   expect(await run("ranges")).toEqual({
     last: "c b",
     all: "a ab b c",

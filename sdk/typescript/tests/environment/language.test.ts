@@ -29,10 +29,10 @@ function printedDate(random: Random): string {
   ]);
 }
 
-test("dates as databases and languages print them", () =>
+test("dates of databases and languages are parsed as in Node.js", () =>
   compare(1000, printedDate, (text) => String(Date.parse(text))));
 
-test("texts that were joined, beside their plain copies", () =>
+test("texts that were joined behave like their plain copies", () =>
   compare(
     20,
     (random) => [random.pick(["x", "é", "😀", " 1"]), random.pick([9, 513, 1100])] as const,
@@ -49,7 +49,7 @@ test("texts that were joined, beside their plain copies", () =>
     },
   ));
 
-test("numbers as texts", () =>
+test("numbers are parsed and printed as in Node.js", () =>
   compare(
     400,
     (random) => `${random.below(2e9) - 1e9}5e${random.below(50) - 30}`,
@@ -67,10 +67,10 @@ function json(random: Random, depth = 0): string {
   return random.pick([`[${a}, ${b}]`, `{${key()}: ${a},\n${key()}: ${b}}`]);
 }
 
-test("JSON, read and written", () =>
+test("JSON is read and written as in Node.js", () =>
   compare(200, json, (text) => JSON.stringify(JSON.parse(text), null, 1)));
 
-test("dates as texts", () =>
+test("dates have the same texts as in Node.js", () =>
   compare(
     20,
     (random) => random.pick([null, random.below(2 ** 32) * 1000]),
@@ -92,7 +92,7 @@ test("a text that is no date is invalid", () =>
     Date.parse(text),
   ));
 
-test("sorting with a function that never returns 0", () =>
+test("a function that never returns 0 sorts as in Node.js", () =>
   compare(
     40,
     (random) => Array.from({ length: random.pick([3, 20, 70]) }, () => random.below(5)),

@@ -7,7 +7,7 @@ import type { Random } from "./random.ts";
 const range = (first: number, last: number) =>
   Array.from({ length: last - first + 1 }, (_, at) => String.fromCodePoint(first + at));
 
-test("without a locale, and with a locale for ISO dates", async () => {
+test("methods work without a locale, and with a locale for ISO dates", async () => {
   const found = await inside(() => {
     const date = new Date("2026-03-05T04:07:09Z");
     return [
@@ -58,10 +58,10 @@ function similarTexts(random: Random): string[] {
   return [0, 1].map(() => parts.map((it) => random.pick(it.slice(0, 2 + random.below(20)))).join(""));
 }
 
-test("accents, case and ligatures", () =>
+test("accents, case and ligatures compare as in Node.js", () =>
   compare(2000, similarTexts, ([a, b]) => a!.localeCompare(b!, "en-US")));
 
-test("other characters fail the call only if they decide", async () => {
+test("characters that cannot be compared fail the call only if they decide", async () => {
   const pairs = [["a李", "B"], ["李a", "李B"], ["A😀", "a😀"], ["李", "李"]];
   const found = await inside(`() => ${JSON.stringify(pairs)}.map(([a, b]) => a.localeCompare(b))`);
   expect(found).toEqual([-1, -1, 1, 0]);
@@ -79,7 +79,7 @@ test("a command with the default fuel can sort 200 names", async () => {
   expect(host.fuel).toBeLessThan(25_000_000);
 });
 
-test("numbers", () =>
+test("numbers are formatted as in Node.js", () =>
   compare(
     500,
     (random) =>
@@ -91,7 +91,7 @@ test("numbers", () =>
     (text) => Number(text).toLocaleString("en-US"),
   ));
 
-test("the locales of ISO dates", () =>
+test("the locales of ISO dates format as in Node.js", () =>
   compare(
     600,
     (random) => {

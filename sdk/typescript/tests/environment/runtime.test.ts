@@ -18,7 +18,7 @@ test.each([
   ["metadata()", "`metadata`"],
   ["config().get('a')", "`configure`"],
   ["addHeader('a', 'b')", "`responseMetadata: true`"],
-])("then ctx.%s says what to declare", async (call, option) => {
+])("without its declaration, ctx.%s says what to declare", async (call, option) => {
   await expect(inside(`({ ctx }) => ctx.${call}`)).rejects.toThrow(`${option} in defineModule`);
 });
 

@@ -87,7 +87,7 @@ test("a new project can parse the largest answer, list 5000 rows and delete 1500
   await project.run(0, balsa, "module", "host", "jobs.jsonl");
 });
 
-test("a project with a page declares the same limits", async () => {
+test("a new project declares the same limits with and without a page", async () => {
   const limits = (project: Project) => /limits: .*/.exec(`${project.read("src/index.ts")}`)![0];
   expect(limits(await Project.create("--react"))).toBe(limits(await Project.create()));
 });

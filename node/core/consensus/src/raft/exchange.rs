@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn one_against_one_is_undecided() {
+    fn one_digest_against_one_is_undecided() {
         let theirs = others(&[(2, &[(10, 2)])]);
         assert_eq!(compare(&digests(&[(10, 1)]), true, &theirs, 3), Verdict::Undecided(10));
         assert_eq!(compare(&digests(&[(10, 1)]), true, &theirs, 2), Verdict::Undecided(10));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn three_different_ones_are_undecided() {
+    fn three_different_digests_are_undecided() {
         let theirs = others(&[(2, &[(10, 2)]), (3, &[(10, 3)])]);
         assert_eq!(compare(&digests(&[(10, 1)]), true, &theirs, 3), Verdict::Undecided(10));
     }

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_reason_stays() {
+    fn the_first_reason_for_a_fence_stays() {
         let dir = tempfile::tempdir().unwrap();
         let fence = Fence::new(Arc::new(Files), dir.path());
         assert_eq!(fence.reason().unwrap(), None);

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn other_contents_are_refused_and_not_quoted() {
+    fn a_file_without_a_valid_token_is_refused_and_not_quoted() {
         for (text, expected) in [
             (" \n", "is empty"),
             ("1234567", "fewer than 8 characters"),

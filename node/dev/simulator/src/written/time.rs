@@ -19,7 +19,7 @@ super::scenarios! {
     a_sole_node_knows_the_time_after_an_outage,
     a_clock_that_is_behind_does_not_count_while_another_node_is_cut_off,
     no_query_sees_the_time_from_before_an_outage,
-    nor_does_one_at_a_sole_node,
+    no_query_at_a_sole_node_sees_the_time_from_before_an_outage,
     log_time_that_is_ahead_of_all_clocks_is_reported,
 }
 
@@ -135,7 +135,7 @@ async fn no_query_sees_the_time_from_before_an_outage() -> Rc<World> {
     world
 }
 
-async fn nor_does_one_at_a_sole_node() -> Rc<World> {
+async fn no_query_at_a_sole_node_sees_the_time_from_before_an_outage() -> Rc<World> {
     after_crashes_and_pauses(1).await
 }
 

@@ -113,50 +113,50 @@ mod long {
 
     #[tokio::test]
     #[ignore = "make test-long"]
-    async fn a_killed_node() {
+    async fn all_clients_outlast_a_killed_node() {
         with_all(&[Killed(Follower), Killed(Leader)]).await;
     }
 
     #[tokio::test]
     #[ignore = "make test-long"]
-    async fn a_frozen_node() {
+    async fn all_clients_outlast_a_frozen_node() {
         with_all(&[Frozen(Follower), Frozen(Leader), FrozenWhileQuiet]).await;
     }
 
     #[tokio::test]
     #[ignore = "make test-long"]
-    async fn a_node_that_is_cut_off() {
+    async fn all_clients_outlast_a_node_that_is_cut_off() {
         with_all(&[CutOff(Follower), CutOff(Leader)]).await;
     }
 
     #[tokio::test]
     #[ignore = "make test-long"]
-    async fn a_lost_majority() {
+    async fn all_clients_outlast_a_lost_majority() {
         with_all(&[LostMajority(Follower), LostMajority(Leader)]).await;
     }
 
     /// gRPC's libraries keep their connection, so the page tells them to use all addresses.
     #[tokio::test]
     #[ignore = "make test-long"]
-    async fn a_node_that_is_cut_off_behind_a_service() {
+    async fn our_clients_outlast_a_node_that_is_cut_off_behind_a_service() {
         table(&[CommandLine, TypeScript], &[CutOffBehindAService]).await;
     }
 
     #[tokio::test]
     #[ignore = "make test-long"]
-    async fn lost_replies_a_migration_and_new_addresses() {
+    async fn all_clients_outlast_lost_replies_a_migration_and_new_addresses() {
         with_all(&[LostReplies, Migration, RestartWithNewAddresses]).await;
     }
 
     #[tokio::test]
     #[ignore = "make test-long"]
-    async fn an_outage_of_minutes() {
+    async fn all_clients_outlast_an_outage_of_minutes() {
         with_all(&[Outage(130)]).await;
     }
 
     #[tokio::test]
     #[ignore = "make test-long"]
-    async fn past_the_default_window() {
+    async fn past_the_default_window_of_a_key_the_outcome_is_unknown() {
         past_the_window(&ALL, None).await;
     }
 }

@@ -125,14 +125,14 @@ fn a_text_is_halved_as_long_as_it_fails() {
 }
 
 #[test]
-fn it_does_not_slip_to_another_bug() {
+fn shrinking_does_not_slip_to_another_bug() {
     // Without the `Issue`, `Redeem` would trap.
     let lines = [call("Issue", ""), call("Redeem", "@"), call("Long", &"a".repeat(128))];
     assert_eq!(shrunk(&lines), steps(&lines[2..]));
 }
 
 #[test]
-fn ended_early_it_returns_what_it_has() {
+fn shrinking_that_is_ended_early_returns_the_steps_that_it_has() {
     let shrunk = shrunk_while(steps(&after_issues(26, call("Redeem", "Z"))), |length| length == 27);
     assert!((3..27).contains(&shrunk.len()), "{}", shrunk.len());
 }

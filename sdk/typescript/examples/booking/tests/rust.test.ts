@@ -103,7 +103,7 @@ test("a command takes at most four times the fuel, and an early refusal seven ti
   }
 });
 
-test("it has at most 500 KB when compressed", () => {
+test("the module has at most 500 KB when compressed", () => {
   expect(statSync(`${typescript}.zst`).size).toBeLessThanOrEqual(500_000);
 });
 

@@ -19,7 +19,7 @@ fn paths_and_urls_are_told_apart() {
 }
 
 #[test]
-fn other_urls_are_refused_without_their_secrets() {
+fn unsupported_urls_are_refused_without_their_secrets() {
     for (text, cause) in [
         ("", "is empty"),
         ("sftp://me:hunter2@host/a", "sftp:// is unknown"),

@@ -31,7 +31,7 @@ async fn append(store: &mut LogStore, term: u64, indexes: std::ops::Range<u64>) 
 }
 
 #[test]
-fn reopening_gives_the_same() {
+fn a_reopened_log_has_the_same_vote_and_entries() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let mut store = open(dir.path());

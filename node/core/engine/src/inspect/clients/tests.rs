@@ -63,7 +63,7 @@ fn fields(old: &str, new: &str, expected: &[&str]) {
 }
 
 #[test]
-fn a_service_or_a_method_that_is_gone() {
+fn a_service_or_a_method_that_is_gone_is_reported() {
     let both = "message M {} service S { rpc A(M) returns (M); rpc B(M) returns (M); } service T { \
         rpc C(M) returns (M); }";
     files(both, both, &[]);
@@ -77,7 +77,7 @@ fn a_service_or_a_method_that_is_gone() {
 }
 
 #[test]
-fn a_command_that_became_a_query_and_back() {
+fn a_command_that_became_a_query_is_reported_and_so_is_the_reverse() {
     let command = "message M {} service S { rpc A(M) returns (M); }";
     let query = "message M {} service S { rpc A(M) returns (M) { option idempotency_level = \
         NO_SIDE_EFFECTS; } }";
@@ -90,7 +90,7 @@ fn a_command_that_became_a_query_and_back() {
 }
 
 #[test]
-fn one_message_that_became_a_stream_and_back() {
+fn one_message_that_became_a_stream_is_reported_and_so_is_the_reverse() {
     let one = "message M {} service S { rpc A(M) returns (M) { option idempotency_level = \
         NO_SIDE_EFFECTS; } }";
     let many = "message M {} service S { rpc A(M) returns (stream M) { option idempotency_level = \
@@ -106,7 +106,7 @@ fn one_message_that_became_a_stream_and_back() {
 }
 
 #[test]
-fn another_request_or_response() {
+fn a_changed_type_of_a_request_or_response_is_reported() {
     let old = "message M {} message N {} service S { rpc A(M) returns (N); }";
     files(
         old,
@@ -139,7 +139,7 @@ fn an_empty_request_or_response_can_give_way_to_one_with_fields() {
 }
 
 #[test]
-fn another_type_of_a_field() {
+fn a_changed_type_of_a_field_is_reported() {
     fields(
         "int64 amount = 3;",
         "string amount = 3;",
@@ -154,7 +154,7 @@ fn another_type_of_a_field() {
 }
 
 #[test]
-fn another_number_or_name_of_a_field() {
+fn a_changed_number_or_name_of_a_field_is_reported() {
     fields("int64 a = 3;", "int64 a = 5;", &["field `a` of t.M had number 3 and has 5"]);
     fields(
         "int64 a = 3;",
@@ -179,7 +179,7 @@ fn another_number_or_name_of_a_field() {
 }
 
 #[test]
-fn a_field_that_is_gone() {
+fn a_field_that_is_gone_is_reported_unless_it_is_reserved() {
     let removed = &["field 3 `a` of t.M is removed and not reserved"];
     fields("int64 a = 3;", "", removed);
     fields("int64 a = 3;", "reserved 3;", removed);
@@ -198,7 +198,7 @@ fn a_field_that_is_gone() {
 }
 
 #[test]
-fn how_often_a_field_is_there() {
+fn a_changed_cardinality_of_a_field_is_reported() {
     fields(
         "string a = 1;",
         "repeated string a = 1;",
@@ -220,7 +220,7 @@ fn packed_or_not_is_the_same_to_every_decoder() {
 }
 
 #[test]
-fn maps() {
+fn changed_keys_and_values_of_maps_are_reported() {
     let of = |ty: &str| {
         format!("message M {{ {ty} a = 1; }} message X {{ int64 b = 1; }} message Y {{}}")
     };
@@ -245,7 +245,7 @@ fn maps() {
 }
 
 #[test]
-fn fields_that_move_between_oneofs() {
+fn fields_that_move_between_oneofs_are_reported() {
     let free = "int64 a = 1; int64 b = 2;";
     let one = "oneof k { int64 a = 1; int64 b = 2; }";
     fields(
@@ -276,7 +276,7 @@ fn fields_that_move_between_oneofs() {
 }
 
 #[test]
-fn values_of_enums() {
+fn removed_and_changed_values_of_enums_are_reported() {
     let of = |values: &str| format!("message M {{ E e = 1; }} enum E {{ {values} }}");
     let check = |old: &str, new: &str, expected: &[&str]| messages(&of(old), &of(new), expected);
     check("A = 0; B = 1;", "A = 0; B = 1; C = 2;", &[]);
@@ -298,7 +298,7 @@ fn values_of_enums() {
 }
 
 #[test]
-fn types_that_are_reached_through_others_once_each() {
+fn types_that_are_reached_through_others_are_compared_once_each() {
     let of = |ty: &str| {
         format!(
             "service S {{ rpc B(M) returns (N); rpc A(N) returns (M); }} \
@@ -331,7 +331,7 @@ fn all_differences_are_reported_in_order() {
 }
 
 #[test]
-fn what_only_proto2_has() {
+fn changes_of_what_only_proto2_has_are_reported() {
     let check = |old: &str, new: &str, expected: &[&str]| {
         let file = |fields: &str| {
             format!(

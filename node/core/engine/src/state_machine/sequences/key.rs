@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_two_forms_are_keys() {
+    fn only_the_two_forms_of_sequence_keys_are_accepted() {
         let id = "0123456789abcdef0123456789abcdef";
         for rest in ["", " 7 0 0", " 7 40 9"] {
             let text = format!("sequence {id}{rest}");

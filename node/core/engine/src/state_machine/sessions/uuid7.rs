@@ -79,7 +79,7 @@ mod tests {
 
         /// All that a client can send is a key of one kind or the other.
         #[test]
-        fn other_text_is_opaque(text in "\\PC{0,40}") {
+        fn text_that_is_no_uuid_v7_is_opaque(text in "\\PC{0,40}") {
             prop_assert_eq!(uuid_v7(&text), None);
         }
     }

@@ -26,7 +26,7 @@ fn after(machine: &mut StateMachine, kinds: impl IntoIterator<Item = Kind>) -> [
 }
 
 #[test]
-fn they_raise_those_of_the_cluster_once_all_members_know_them_and_yield_to_the_operator() {
+fn declared_limits_raise_the_clusters_once_all_members_know_them_and_yield_to_the_operator() {
     on_a_wasm_thread(|| {
         let mut machine = open(&SimDisk::default());
         assert_eq!(after(&mut machine, install(NAME, &module_wasm(NAME), 0)), [50, 200, 16]);

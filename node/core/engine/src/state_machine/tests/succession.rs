@@ -102,7 +102,7 @@ fn having_been_active_before_does_not_excuse_a_module_without_a_declaration() {
 }
 
 #[test]
-fn its_migrate_does_not_let_a_declared_module_go_back_behind_a_migration() {
+fn a_declared_module_cannot_go_back_behind_a_migration_although_it_has_a_migrate() {
     on_a_wasm_thread(|| {
         let mut replica = Replica::new();
         replica.install(&Tape { version: "0.3.0", migrate: "ok", ..Tape::default() });

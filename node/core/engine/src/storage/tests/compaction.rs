@@ -153,7 +153,7 @@ fn no_checkpoint_is_lost_with_a_fault_at_each_step() {
 }
 
 #[test]
-fn a_disk_that_is_full_at_any_step_only_postpones_it() {
+fn a_disk_that_is_full_at_any_step_only_postpones_the_compaction() {
     let (start, left) = thinned(60);
     for at in 0.. {
         let disk = start.after_kill();
@@ -173,7 +173,7 @@ fn a_disk_that_is_full_at_any_step_only_postpones_it() {
 }
 
 #[test]
-fn it_waits_for_room_and_longer_after_each_failure() {
+fn a_compaction_waits_for_room_and_longer_after_each_failure() {
     let (disk, _) = thinned(100);
     let mut store = Store::open(&disk).unwrap();
     let room = |rows: u64| Offer { room_bytes: rows * 1024, ..PLENTY };

@@ -636,7 +636,7 @@ fn standard_output_and_error_become_log_lines() {
 }
 
 #[test]
-fn other_descriptors_are_bad() {
+fn descriptors_are_bad_except_for_writes_to_standard_output_and_error() {
     let calls = [
         ("(call $fd_write (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0))", 8),
         ("(call $fd_write (i32.const 3) (i32.const 0) (i32.const 0) (i32.const 0))", 8),

@@ -228,7 +228,7 @@ fn returns_branches_and_results_of_every_shape_give_back_what_they_took() {
 }
 
 #[test]
-fn other_traps_have_their_classes() {
+fn traps_of_instructions_have_their_classes() {
     let cases = [
         ("(drop (i32.load (i32.const -1))) (i32.const 0)", TrapClass::OutOfBounds),
         ("(drop (i32.div_u (i32.const 1) (i32.const 0))) (i32.const 0)", TrapClass::Arithmetic),

@@ -60,7 +60,7 @@ fn walk() -> impl Strategy<Value = Vec<Vec<u8>>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
     #[test]
-    fn it_has_the_values_of_single_gets_at_a_fixed_price(
+    fn get_many_has_the_values_of_single_gets_at_a_fixed_price(
         sizes in btree_map(key(), prop_oneof![9 => 0_usize..4, 1 => Just(1500)], 0..120),
         keys in vec(prop_oneof![walk(), vec(key(), 1), Just(vec![Vec::new()])], 0..5),
         budget in prop_oneof![0_u32..60, Just(u32::MAX)],
@@ -84,7 +84,7 @@ proptest! {
 }
 
 #[test]
-fn its_result_ends_at_the_limit_of_items() {
+fn the_result_of_get_many_ends_at_the_limit_of_items() {
     let finished = get_many(&Rows::new(), &vec![vec![7]; SCAN_ITEMS_MAX + 1], u32::MAX);
     assert_eq!(finished.output().len(), 4 * SCAN_ITEMS_MAX);
 }
@@ -99,6 +99,6 @@ fn a_key_that_is_cut_off_is_a_bad_host_call() {
 }
 
 #[test]
-fn a_module_that_imports_it_waits_for_its_apply_version() {
+fn a_module_that_imports_get_many_waits_for_its_apply_version() {
     assert_eq!(module().apply_version(), GET_MANY_APPLY_VERSION);
 }

@@ -63,7 +63,7 @@ async fn no_subject_of_another_issuer_has_the_name_of_a_named_issuers_caller() {
 }
 
 #[tokio::test]
-async fn subjects_mean_the_same_with_a_name_and_who_takes_the_whole_name() {
+async fn subjects_ignore_the_name_of_their_issuer_and_who_takes_the_whole_name() {
     let rules = "[[allow]]\nissuer = 'a'\nsubjects = ['ann', 'shop:*']\ncall = ['*']\n\
                  [[allow]]\nwho = ['jwt://staff/bob', 'jwt:eve']\ncall = ['*']\n";
     let (server, _) = server(&[("a", "staff"), ("b", "")], rules).await;

@@ -91,7 +91,7 @@ async fn a_method_has_up_to_16_paths() {
 }
 
 #[tokio::test]
-async fn other_requests_are_refused() {
+async fn requests_that_fit_no_rest_rule_are_refused() {
     let server = server().await;
     let deep = format!("/v1/books/a?{}name=b", "next.".repeat(1600));
     for (verb, path, body, status) in [
