@@ -9,7 +9,8 @@ use super::{files, read, root};
 const DIRECTORIES: [&str; 8] =
     [".ci", "docker", "docs", "k8s", "kvstore-wasm", "modules", "node", "sdk"];
 /// These name pages of earlier releases, or made-up ones.
-const EXEMPT: [&str; 3] = ["released/served.rs", "manual/links.rs", "site/test_site.py"];
+const EXEMPT: [&str; 4] =
+    ["released/served.rs", "recipes/released.rs", "manual/links.rs", "site/test_site.py"];
 
 /// The lines outside blocks of code.
 fn prose(page: &str) -> impl Iterator<Item = &str> {
