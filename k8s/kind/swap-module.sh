@@ -45,14 +45,24 @@ name=$(printf '%s\n' "$about" | awk '$1 == "name" { print $2; exit }')
 hash=$(printf '%s\n' "$about" | awk '$1 == "hash" { print substr($2, 1, 12); exit }')
 say "module $name, hash $hash"
 
+# JSON has hashes in base64, in which two characters stand for three hexadecimal digits.
+hex_to_base64() {
+    alphabet=ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/
+    for digits in $(echo "$1" | sed 's/.../& /g'); do
+        for position in $((0x$digits / 64 + 1)) $((0x$digits % 64 + 1)); do
+            printf %s "$(echo "$alphabet" | cut -c "$position")"
+        done
+    done
+}
+
 # Sets `state` to "active", to the log index at which the cluster refused this module last, or to
 # nothing. A refusal counts until the module of this name changes.
 read_state() {
-    history=$(on_server module history) || return 1
-    state=$(printf '%s\n' "$history" | awk -v name="$name" -v hash="$hash" '
-        $3 != name { next }
-        { refused = $0 ~ " " hash " .* refused$" ? $1 : "" }
-        ! / refused$/ { active = $0 ~ " " hash " .*  activated" }
+    history=$(on_server module history "$name" -o json) || return 1
+    state=$(printf '%s\n' "$history" | awk -v hash="$(hex_to_base64 "$hash")" '
+        { is_this = index($0, "\"hash\":\"" hash); refused = "" }
+        !/"refused":[{]/ { active = is_this && /"activated":[{]/; next }
+        is_this && match($0, /"index":"[0-9]+/) { refused = substr($0, RSTART + 9, RLENGTH - 9) }
         END { print active ? "active" : refused }')
 }
 read_state || fail "the history of the modules cannot be read"

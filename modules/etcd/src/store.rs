@@ -41,6 +41,7 @@ impl State {
     pub(crate) fn open(ctx: &View) -> Result<Self, Status> {
         let state = Self::read(ctx)?;
         if state.is_importing {
+            // The importer takes each UNAVAILABLE from the store for this case.
             return Err(Status::unavailable(
                 "an import is not complete: wait for balsa-etcd-import, or run it again",
             ));

@@ -19,7 +19,8 @@ use balsa_engine::wasm::Inspection;
 use balsa_project::build::Build;
 use balsa_project::sources::Sources;
 use balsa_project::{Language, typescript, upgrade, validation};
-use balsa_protocol::admin::ModulePushRequest;
+use balsa_protocol::Stage;
+use balsa_protocol::admin::{ModulePushRequest, StageKind};
 use balsa_protocol::command::Activation;
 use balsa_protocol::command::activation::Outcome;
 use tokio::process::Command;
@@ -236,10 +237,10 @@ async fn update(
     }
     let request =
         ModulePushRequest { allow_breaking: true, pushed_by: push::pushed_by(), ..request };
-    let on_stage = |stage: &str| {
+    let on_stage = |stage: &Stage| {
         // It has a line for each part of the module.
-        if !stage.starts_with("uploading") {
-            log.say(stage);
+        if stage.kind != StageKind::Uploading {
+            log.say(&stage.text);
         }
     };
     let pushed = match listing {

@@ -45,8 +45,8 @@ pub(super) async fn run(session: &mut Session<'_>) -> Result<Exit, Error> {
         terminal.line("")?;
     }
     modes.into_iter().try_for_each(|line| terminal.line(line))?;
-    for Change { name, hash, wanted_by, stage, .. } in &status.changes {
-        let by = describe::wanted_by(wanted_by);
+    for change @ Change { name, hash, stage, .. } in &status.changes {
+        let by = describe::wanted_by(change);
         terminal.line(format!("module {name} {} ({by}): {stage}", short(hash)))?;
     }
     for task in &status.tasks {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use balsa_client::endpoint::{
     DEV_DIRECTORY, FILE_NAME, FileError, LOCAL_DIRECTORY, SOCKETS_FILE_NAME, Source, started_by,
 };
-use balsa_client::{Endpoint, Endpoints, Error as ClientError};
+use balsa_client::{Cause, Endpoint, Endpoints, Error as ClientError};
 use balsa_protocol::Reason;
 
 use super::error::{Error, Exit};
@@ -25,7 +25,7 @@ impl Session<'_> {
         match (error, &self.endpoints) {
             (Error::Endpoints(FileError::NotThere(dir)), _) => self.no_cluster_in(dir),
             (
-                Error::Client(ClientError::Unavailable { tried, connected: false, last }),
+                Error::Client(ClientError::Unavailable { tried, connected: false, last, .. }),
                 Some(endpoints),
             ) if tried == endpoints.list => {
                 let advice = self.way_to_a_node(endpoints);
@@ -94,7 +94,7 @@ impl Session<'_> {
                     // The node advises https://, which fails if the client port has no TLS.
                     refusal.message = PEERS_NEED_TLS.into();
                     self.ways_to_operate(endpoints)
-                } else if has(Reason::NotAllowed) && refusal.message.contains("anonymous caller") {
+                } else if has(Reason::NotAllowed) && refusal.is_anonymous {
                     self.ways_to_operate(endpoints)
                 } else if has(Reason::UnknownMethod) && !self.global.peers.is_empty() {
                     vec![NO_PEER_PORT.into()]
@@ -102,9 +102,7 @@ impl Session<'_> {
                     Vec::new()
                 }
             }
-            Error::Client(ClientError::Unavailable { last, .. })
-                if last.contains("does not speak TLS") =>
-            {
+            Error::Client(ClientError::Unavailable { cause: Cause::NoTls, .. }) => {
                 let has_peers = is_operator && !self.global.peers.is_empty();
                 let port = has_peers.then(|| NO_PEER_PORT.into());
                 port.into_iter().chain([self.way_without_tls(endpoints)]).collect()

@@ -1,6 +1,7 @@
 //! Entries, rows and modules in words, as several commands show them.
 
-use balsa_protocol::admin::{AuditEntry, ModuleStatus, Row, RowPart, Task};
+use balsa_protocol::admin::{AuditEntry, Change, ModuleStatus, Row, RowPart, Task};
+use balsa_protocol::command::Source;
 use balsa_protocol::ids::short;
 use serde_json::Value;
 
@@ -66,8 +67,18 @@ pub(crate) fn module(module: &ModuleStatus) -> String {
 }
 
 /// Who wants a change: `by files on balsa-0`, or `pushed by ann`.
-pub(crate) fn wanted_by(who: &str) -> String {
-    if who.starts_with("pushed by ") { who.into() } else { format!("by {who}") }
+pub(crate) fn wanted_by(change: &Change) -> String {
+    let who = &change.wanted_by;
+    let is_pushed = match change.source() {
+        Source::Unspecified => is_pushed_at_older_node(who),
+        source => source == Source::Push,
+    };
+    if is_pushed { who.clone() } else { format!("by {who}") }
+}
+
+/// Nodes before 0.5.0 do not send the source of a change.
+fn is_pushed_at_older_node(who: &str) -> bool {
+    who.starts_with("pushed by ")
 }
 
 /// What a module does by itself, in one line.
@@ -78,4 +89,23 @@ pub(crate) fn task(Task { text, detail, .. }: &Task) -> String {
 
 pub(crate) fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_push_is_known_by_its_source_or_by_the_text_of_0_4_0() {
+        for (source, who, shown) in [
+            (Source::Push, "rolled back by ann", "rolled back by ann"),
+            (Source::Files, "files on balsa-0", "by files on balsa-0"),
+            (Source::Unspecified, "pushed by ann", "pushed by ann"),
+            (Source::Unspecified, "files on balsa-0", "by files on balsa-0"),
+        ] {
+            let change =
+                Change { source: source.into(), wanted_by: who.into(), ..Change::default() };
+            assert_eq!(wanted_by(&change), shown);
+        }
+    }
 }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use balsa_client::endpoint::{FileError, Source};
-use balsa_client::{Endpoints, Rejection};
+use balsa_client::{Cause, Endpoints, Rejection};
 use balsa_consensus::offline;
 use balsa_engine::wasm::binary;
 use balsa_engine::wasm::{self, HostFault};
@@ -284,11 +284,11 @@ impl Error {
     fn hint(&self) -> Option<&'static str> {
         let (Self::Client(error) | Self::Call { error, .. }) = self else { return None };
         match error {
-            balsa_client::Error::Unavailable { last, .. } if last.contains("(CALLEE_MISSING)") => {
+            balsa_client::Error::Unavailable { cause: Cause::CalleeMissing, .. } => {
                 Some("activate the callee with `balsa module push` or `balsa dev --module`")
             }
             balsa_client::Error::Refused(refusal) => {
-                let import = wasm::Rejection::missing_import(&refusal.message)?;
+                let import = wasm::Rejection::import_missing_at_older_node(&refusal.message)?;
                 wasm::Engine::with_cache(1, wasm::Cache::of_tests()).ok()?.offers(import).then_some(
                     "the node is older than this program, which has that import: finish the \
                      upgrade of all nodes, and try again",

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use balsa_client::Client;
-use balsa_protocol::REHEARSING;
-use balsa_protocol::admin::ModulePushRequest;
+use balsa_protocol::Stage;
+use balsa_protocol::admin::{ModulePushRequest, StageKind};
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activated, Activation};
 use balsa_protocol::ids::short;
@@ -31,7 +31,7 @@ pub(crate) async fn report(
     terminal: &mut Terminal,
 ) -> Result<Exit, Error> {
     let (terminal, progress) = (Mutex::new(terminal), Progress::waiting("changing the module"));
-    let on_stage = |stage: &str| progress.above(|| terminal.lock().note(stage));
+    let on_stage = |stage: &Stage| progress.above(|| terminal.lock().note(&stage.text));
     let pushed = push(client, request, &on_stage).await?;
     progress.end();
     let terminal = terminal.into_inner();
@@ -47,13 +47,13 @@ pub(crate) async fn report(
 pub(crate) async fn push(
     client: &Client,
     request: &ModulePushRequest,
-    on_stage: &(dyn Fn(&str) + Sync),
+    on_stage: &(dyn Fn(&Stage) + Sync),
 ) -> Result<Activation, Error> {
     let (last, rehearses) = (Mutex::new(String::new()), Notify::new());
-    let on_stage = |stage: &str| {
+    let on_stage = |stage: &Stage| {
         on_stage(stage);
-        stage.clone_into(&mut last.lock());
-        if stage.starts_with(REHEARSING) {
+        stage.text.clone_into(&mut last.lock());
+        if stage.kind == StageKind::Rehearsing {
             rehearses.notify_one();
         }
     };

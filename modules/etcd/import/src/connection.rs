@@ -7,7 +7,8 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use balsa_tls::ClientTls;
+use balsa_protocol::{DOMAIN, anonymous};
+use balsa_tls::{ClientTls, HandshakeError};
 use futures::Stream;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
@@ -17,6 +18,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
+use tonic_types::{ErrorInfo, StatusExt};
 
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
@@ -65,11 +67,54 @@ pub(crate) struct Connection {
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) code: Code,
+    pub(crate) cause: Cause,
     text: String,
 }
 
+/// What the code of a [`Failure`] does not tell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The server has answered the TLS handshake with an alert.
+    TlsRefusal,
+    /// Balsa's store serves no clients, because an import is not complete.
+    Importing,
+    Other,
+}
+
+impl Cause {
+    fn of_connection(error: &(dyn std::error::Error + 'static)) -> Self {
+        match HandshakeError::behind(error) {
+            Some(HandshakeError::Refused(_)) => Self::TlsRefusal,
+            _ => Self::Other,
+        }
+    }
+
+    fn of_status(status: &Status) -> Self {
+        // A module's own error has the index of the state, and no reason of the node. The store
+        // has no other cause to be unavailable.
+        let is_of_module =
+            status.metadata().contains_key("balsa-index") && node_info(status).is_none();
+        if is_of_module && status.code() == Code::Unavailable {
+            return Self::Importing;
+        }
+        Self::of_connection(status)
+    }
+}
+
+/// The reason of an error of a Balsa node itself.
+fn node_info(status: &Status) -> Option<ErrorInfo> {
+    status.get_details_error_info().filter(|info| info.domain == DOMAIN)
+}
+
+fn refuses_anonymous_caller(status: &Status) -> bool {
+    node_info(status).is_some_and(|info| {
+        let has_fact = info.metadata.contains_key(anonymous::FACT);
+        anonymous::is_refused(&info.reason, has_fact, status.message())
+    })
+}
+
 impl Failure {
-    /// Many errors of etcd share a code.
+    /// Only for the words of etcd, which Balsa repeats. Many errors of etcd share a code.
     pub(crate) fn says(&self, words: &str) -> bool {
         self.text.contains(words)
     }
@@ -125,7 +170,9 @@ impl Connection {
         };
         let name = format!("{} at {url}", server.name);
         let channel = channel.map_err(|error| {
-            anyhow!("cannot connect to {name}: {}", anyhow!(error).root_cause())
+            let cause = Cause::of_connection(&error);
+            let text = format!("cannot connect to {name}: {}", anyhow!(error).root_cause());
+            Failure { code: Code::Unavailable, cause, text }
         })?;
         let grpc = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let (url, token) = (format!("{scheme}://{address}"), RefCell::default());
@@ -155,7 +202,11 @@ impl Connection {
             }
         };
         let text = format!("{} has sent a token that no header can carry", self.name);
-        let token = token.parse().map_err(|_| Failure { code: Code::Internal, text })?;
+        let token = token.parse().map_err(|_| Failure {
+            code: Code::Internal,
+            cause: Cause::Other,
+            text,
+        })?;
         self.token.replace(Some(token));
         Ok(())
     }
@@ -169,7 +220,7 @@ impl Connection {
         self.call_until(path, request, |_| false).await
     }
 
-    /// The same, but returns at once if a failure `is_final`.
+    /// Calls a method that can be repeated, but returns at once if a failure `is_final`.
     pub(crate) async fn call_until<A: Message + Default + 'static>(
         &self,
         path: &'static str,
@@ -230,6 +281,7 @@ impl Connection {
         let late = |_| Err(Status::deadline_exceeded("no answer within --timeout"));
         timeout(self.timeout, answer).await.unwrap_or_else(late).map_err(|status| Failure {
             code: status.code(),
+            cause: Cause::of_status(&status),
             text: format!("{}: {}", self.name, self.explain(&status)),
         })
     }
@@ -239,15 +291,15 @@ impl Connection {
         let (side, message) = (self.side, status.message());
         if std::error::Error::source(status).is_some() {
             format!("{message}; does it run, and does it need https://?")
-        } else if message.ends_with(NO_USER) || message.starts_with("an anonymous caller") {
-            // Balsa's own remedy is a rule, which would open the store to all.
-            format!("{NO_USER}: pass --{side}-user or --{side}-cert")
         } else if message.ends_with("permission denied") && self.server.name == BALSA.name {
             let right = if side == "to" { "readwrite" } else { "read" };
             format!(
                 "{message}; the caller (--{side}-user or --{side}-cert) needs an [[allow]]. With \
                  config.rights, that must give it a `role` with `{right} *`"
             )
+        } else if message.ends_with(NO_USER) || refuses_anonymous_caller(status) {
+            // Balsa's own remedy is a rule, which would open the store to all.
+            format!("{NO_USER}: pass --{side}-user or --{side}-cert")
         } else {
             message.to_owned()
         }

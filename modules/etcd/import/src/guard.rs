@@ -5,12 +5,9 @@
 use anyhow::{Context, Result, ensure};
 use tonic::Code;
 
-use crate::connection::{Connection, ETCD, Failure};
+use crate::connection::{Cause, Connection, ETCD, Failure};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::read::ZERO;
-
-/// How a connection fails if the server answers the handshake with an alert.
-const TLS_REFUSAL: &str = "the server refuses the connection";
 
 /// `remedy` says how to close the target.
 pub(crate) async fn expect_no_exposure(
@@ -33,13 +30,14 @@ pub(crate) async fn expect_no_exposure(
 }
 
 async fn is_open(store: &Connection) -> Result<bool> {
+    let refuses_tls = |failure: &Failure| failure.cause == Cause::TlsRefusal;
     let stranger = match store.anonymous().await {
-        Err(error) if error.to_string().contains(TLS_REFUSAL) => return Ok(false),
+        Err(error) if error.downcast_ref().is_some_and(refuses_tls) => return Ok(false),
         stranger => stranger?,
     };
     // Only a caller with the right to read learns of an import.
-    let is_importing = |failure: &Failure| failure.says("an import is not complete");
-    let is_refusal = |failure: &Failure| failure.is_denial() || failure.says(TLS_REFUSAL);
+    let is_importing = |failure: &Failure| failure.cause == Cause::Importing;
+    let is_refusal = |failure: &Failure| failure.is_denial() || refuses_tls(failure);
     let is_final = |failure: &Failure| is_importing(failure) || is_refusal(failure);
     let request = RangeRequest { key: ZERO.into(), count_only: true, ..Default::default() };
     match stranger.call_until::<RangeResponse>(ETCD.range, request, is_final).await {

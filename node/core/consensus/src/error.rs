@@ -6,6 +6,9 @@ use balsa_protocol::limits::STREAM_BYTES_MAX;
 /// The result of a call.
 pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
 
+/// Why a node with [`ServiceError::CutOff`] is not ready.
+pub const CUT_OFF: &str = "it has had no leader for several election timeouts";
+
 /// Why a call has no outcome. Unless it says otherwise, the command was surely not applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceError {
@@ -27,6 +30,9 @@ pub enum ServiceError {
     /// The node does not serve yet.
     #[error("the node is not ready: {0}")]
     NotReady(String),
+    /// The node has had no leader for longer than an election takes.
+    #[error("the node is not ready: {CUT_OFF}")]
+    CutOff,
     /// The genesis entry is not applied yet.
     #[error("no module is active yet")]
     NoModule,
@@ -94,13 +100,6 @@ pub enum ServiceError {
     /// No rule of the policy allows the caller to do this.
     #[error("{0}")]
     NotAllowed(String),
-}
-
-impl ServiceError {
-    /// The refusal of a node that has had no leader for longer than an election takes.
-    pub fn cut_off() -> Self {
-        Self::NotReady("it has had no leader for several election timeouts".into())
-    }
 }
 
 /// A state that cannot be read ends the node wherever it is used.

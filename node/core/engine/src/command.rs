@@ -115,6 +115,9 @@ pub const EVICTION_APPLY_VERSION: u32 = 13;
 /// The version from which the state records what each migration has [left alone](pb::Footprint).
 pub const FOOTPRINTS_APPLY_VERSION: u32 = 13;
 
+/// The version from which a refusal says whether it is [by a rehearsal](pb::Refuse::by_rehearsal).
+pub const BY_REHEARSAL_APPLY_VERSION: u32 = 13;
+
 /// The first version in which `kind` has its meaning. Nodes that only know an older one stop at the
 /// entry. Callers, policies and alarms have 2. An activation has the version of its module: older
 /// nodes would refuse the module, and their state would differ.
@@ -132,6 +135,7 @@ pub fn apply_version(kind: &Kind) -> u32 {
         Kind::Call(call) | Kind::BoundedCall(call) if SequenceKey::parse(&call.key).is_some() => {
             SEQUENCES_APPLY_VERSION
         }
+        Kind::Refuse(refuse) if refuse.by_rehearsal => BY_REHEARSAL_APPLY_VERSION,
         Kind::EditRows(_) => EDITS_APPLY_VERSION,
         Kind::Call(call) | Kind::BoundedCall(call)
             if call.turn.as_ref().is_some_and(|turn| turn.stream != 0) =>
@@ -589,6 +593,8 @@ mod tests {
             (Kind::Call(pb::Call { received_ms: 1, ..pb::Call::default() }), 7),
             (skip(Kind::Answers(pb::Answers::default())), 6),
             (Kind::EditRows(pb::EditRows::default()), 11),
+            (Kind::Refuse(pb::Refuse::default()), 1),
+            (Kind::Refuse(pb::Refuse { by_rehearsal: true, ..pb::Refuse::default() }), 13),
             (Kind::Tick(pb::Tick {}), 1),
             (activate(0), 1),
             (activate(3), 3),

@@ -1,14 +1,43 @@
 //! The rules for sending effects that a leader and a test host share. Applying an entry depends on
 //! none of them.
 
+use std::fmt;
+
 use balsa_protocol::command::{Answer, Effect, Target};
 use balsa_sdk::Code;
 
 /// Why an effect is given up that is no longer wanted.
 pub const WITHDRAWN: &str = "the module has withdrawn the effect";
-/// Why one is given up after its only attempt.
-pub const NOT_TWICE: &str = "it may have arrived, and is not sent again (at_most_once)";
-const TOO_LATE: &str = "it may have arrived, and is not sent again this late (key_lifetime_ms)";
+
+/// Why an effect that may have arrived is not sent again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NotAgain {
+    /// It has only one attempt.
+    AtMostOnce,
+    /// The target may have forgotten its key.
+    TooLate,
+}
+
+impl NotAgain {
+    /// The setting of the target that forbids another attempt.
+    fn setting(self) -> &'static str {
+        match self {
+            Self::AtMostOnce => "at_most_once",
+            Self::TooLate => "key_lifetime_ms",
+        }
+    }
+}
+
+impl fmt::Display for NotAgain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::AtMostOnce => "it may have arrived, and is not sent again (at_most_once)",
+            Self::TooLate => {
+                "it may have arrived, and is not sent again this late (key_lifetime_ms)"
+            }
+        })
+    }
+}
 
 /// Like 5xx, these leave open whether the target has acted.
 const ALWAYS_RETRIED: [Code; 6] = [
@@ -53,7 +82,7 @@ pub fn retries_http(target: &Target, status: u32) -> bool {
     !(200..500).contains(&status) || target.retry_on.contains(&status)
 }
 
-/// The same for a code of gRPC.
+/// Whether a code of gRPC fails an attempt, and so is no answer.
 pub fn retries_grpc(target: &Target, code: u32) -> bool {
     ALWAYS_RETRIED.iter().any(|it| *it as u32 == code) || target.retry_on.contains(&code)
 }
@@ -70,21 +99,21 @@ pub fn why_not_again(
     key_lifetime_ms: Option<u64>,
     effect: &Effect,
     age_ms: u64,
-) -> Option<&'static str> {
+) -> Option<NotAgain> {
     if effect.intent.is_some() || target.at_most_once {
-        return Some(NOT_TWICE);
+        return Some(NotAgain::AtMostOnce);
     }
-    (age_ms.saturating_add(target.timeout_ms) >= key_lifetime_ms?).then_some(TOO_LATE)
+    (age_ms.saturating_add(target.timeout_ms) >= key_lifetime_ms?).then_some(NotAgain::TooLate)
 }
 
 /// What to log in place of giving such an effect up, if a restore may have repeated it. Nobody knows
 /// whether it was ever sent, so an operator decides.
-pub fn doubt(effect: &Effect, why_not_again: &str) -> Option<Answer> {
+pub fn doubt(effect: &Effect, why: NotAgain) -> Option<Answer> {
     effect.repeats_ms.map(|_| Answer {
         target: effect.target.clone(),
         number: effect.number,
         key: effect.key.clone(),
-        reason: if why_not_again == NOT_TWICE { "at_most_once" } else { "key_lifetime_ms" }.into(),
+        reason: why.setting().into(),
         is_in_doubt: true,
         ..Answer::default()
     })

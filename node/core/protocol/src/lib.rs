@@ -3,6 +3,8 @@
 //! Messages are generated from `proto/` and `kvstore-wasm/proto/`, which document them.
 
 #[cfg(feature = "grpc")]
+pub mod anonymous;
+#[cfg(feature = "grpc")]
 mod code;
 pub mod ids;
 pub mod limits;
@@ -11,6 +13,7 @@ mod opaque;
 #[cfg(feature = "grpc")]
 mod reason;
 pub mod socket;
+mod stage;
 #[cfg(feature = "grpc")]
 mod stream;
 pub mod text;
@@ -23,6 +26,7 @@ pub use generated::balsa::{
 pub use opaque::Opaque;
 #[cfg(feature = "grpc")]
 pub use reason::{DOMAIN, FIRST_SENT_HEADER, KEY_FORGOTTEN_HEADER, Reason, Retry};
+pub use stage::Stage;
 #[cfg(feature = "grpc")]
 pub use stream::Coalesced;
 
@@ -63,6 +67,3 @@ pub struct FileSet {
 
 /// The file descriptors of [`kvstore`].
 pub const KVSTORE_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/kvstore.bin"));
-
-/// How the stages of a push begin while the leader rehearses it.
-pub const REHEARSING: &str = "rehearsing";

@@ -207,20 +207,44 @@ fn is_plaintext(error: &io::Error) -> bool {
         || matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
 }
 
+/// Why the handshake with a server has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    /// This client does not accept the server's certificate.
+    #[error("the server's certificate is not valid: {0}")]
+    InvalidServer(String),
+    /// The server does not accept this client's certificate.
+    #[error("the server does not trust the CA of this client's certificate")]
+    UntrustedClient,
+    /// The server has sent another alert, for example because it requires a certificate.
+    #[error("the server refuses the connection: {0:?}")]
+    Refused(AlertDescription),
+    /// The server has answered in plaintext, or has closed the connection.
+    #[error("the server does not speak TLS")]
+    NoTls,
+}
+
+impl HandshakeError {
+    /// Finds the failed handshake among the causes of `error`.
+    pub fn behind<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Self> {
+        // The `source` of an `io::Error` skips the error that it holds.
+        std::iter::successors(Some(error), |error| (*error).source())
+            .find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
+    }
+}
+
 /// Explains why a handshake failed. `ca` is the file of the trusted CAs.
 fn explain(error: io::Error, ca: &str) -> io::Error {
     use AlertDescription::{DecryptError, UnknownCA};
     use rustls::Error::{AlertReceived, InvalidCertificate};
-    let text = match tls_error(&error) {
+    let explained = match tls_error(&error) {
         Some(invalid @ InvalidCertificate(_)) => {
-            format!("the server's certificate is not valid: {}", reason(invalid, &ca))
+            HandshakeError::InvalidServer(reason(invalid, &ca))
         }
-        Some(AlertReceived(UnknownCA | DecryptError)) => {
-            "the server does not trust the CA of this client's certificate".into()
-        }
-        Some(AlertReceived(alert)) => format!("the server refuses the connection: {alert:?}"),
-        _ if is_plaintext(&error) => "the server does not speak TLS".into(),
+        Some(AlertReceived(UnknownCA | DecryptError)) => HandshakeError::UntrustedClient,
+        Some(AlertReceived(alert)) => HandshakeError::Refused(*alert),
+        _ if is_plaintext(&error) => HandshakeError::NoTls,
         _ => return error,
     };
-    io::Error::new(error.kind(), text)
+    io::Error::new(error.kind(), explained)
 }

@@ -41,6 +41,17 @@ impl From<rcgen::Error> for Error {
     }
 }
 
+/// Says that a certificate has the `presented` names, and not the `expected` one.
+pub(crate) fn issued_for_others(presented: &[String], expected: &str) -> String {
+    // `DnsName("balsa")` or `IpAddress(::1)`. URIs are not addresses.
+    let addresses = presented.iter().filter_map(|name| {
+        let name = name.strip_prefix("DnsName(").or(name.strip_prefix("IpAddress("))?;
+        Some(name.trim_matches(['"', ')']))
+    });
+    let addresses: Vec<_> = addresses.collect();
+    format!("it was issued for {addresses:?}, not for {expected}")
+}
+
 /// Why a certificate is refused. `ca` is the file of the trusted CAs.
 pub(crate) fn reason(error: &rustls::Error, ca: &dyn Display) -> String {
     let rustls::Error::InvalidCertificate(problem) = error else { return error.to_string() };
@@ -52,13 +63,7 @@ pub(crate) fn reason(error: &rustls::Error, ca: &dyn Display) -> String {
             format!("it is not valid before {}", date(*not_before))
         }
         NotValidForNameContext { expected, presented } => {
-            // `DnsName("balsa")` or `IpAddress(::1)`. URIs are not addresses.
-            let addresses = presented.iter().filter_map(|name| {
-                let name = name.strip_prefix("DnsName(").or(name.strip_prefix("IpAddress("))?;
-                Some(name.trim_matches(['"', ')']))
-            });
-            let addresses: Vec<_> = addresses.collect();
-            format!("it was issued for {addresses:?}, not for {:?}", expected.to_str())
+            issued_for_others(presented, &format!("{:?}", expected.to_str()))
         }
         UnsupportedSignatureAlgorithmContext { .. }
         | UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(

@@ -31,7 +31,7 @@ mod target;
 mod tests;
 
 pub use certificates::{Certificates, FILES, PEERS_REQUIRED, provider, read_certificates};
-pub use dial::{ClientTls, system_cas};
+pub use dial::{ClientTls, HandshakeError, system_cas};
 pub use error::Error;
 pub use identity::{Identity, Stream};
 pub use presented::Presented;

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::certificates::{read_pair, roots};
-use crate::error::reason;
+use crate::error::{issued_for_others, reason};
 use crate::pinned::PinnedOrIssued;
 use crate::{Error, Stream, provider, read_certificates, system_cas};
 
@@ -84,12 +84,16 @@ fn explain(error: io::Error) -> io::Error {
         {
             "its certificate is self-signed or a CA's, and is not in the target's `ca`".to_owned()
         }
+        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            presented,
+            ..
+        })) => {
+            // The host can be a part of a secret URL, and this text enters the log.
+            let why = issued_for_others(presented, "the host of its URL");
+            format!("its certificate is not valid: {why}")
+        }
         Some(invalid @ rustls::Error::InvalidCertificate(_)) => {
             let why = reason(invalid, &"the target's `ca` (default: the system's)");
-            // The host can be a part of a secret URL, and this text enters the log.
-            let why = why
-                .split_once(", not for ")
-                .map_or(why.clone(), |(names, _)| format!("{names}, not for the host of its URL"));
             format!("its certificate is not valid: {why}")
         }
         Some(rustls::Error::InvalidMessage(_)) => "it does not answer with TLS".to_owned(),

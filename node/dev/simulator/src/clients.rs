@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use balsa_client::{Call, Client, Error, Kind, Read, Stream};
+use balsa_client::{Call, Cause, Client, Error, Kind, Read, Stream};
 use futures::{StreamExt, stream};
 use rand::{random, random_bool, random_range};
 use tokio::task::{JoinSet, spawn_local};
@@ -117,9 +117,7 @@ pub(crate) async fn append(world: &World, client: &Client, book: u64) -> bool {
             holds(world.history.borrow_mut().reply(token, line, reply.index, true_time_ms()));
             if reply.replayed { "command replayed" } else { "command" }
         }
-        Err(Error::Unavailable { last, .. }) if last.contains("over the rate") => {
-            "command over the rate"
-        }
+        Err(Error::Unavailable { cause: Cause::RateExceeded, .. }) => "command over the rate",
         Err(error) if was_not_applied(world, error, seen) => "command not applied",
         Err(_) => "command with unknown outcome",
     };

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use balsa_client::Client;
 use balsa_client::load::Answer;
-use balsa_protocol::admin::ModulePushRequest;
+use balsa_protocol::Stage;
+use balsa_protocol::admin::{ModulePushRequest, StageKind};
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activated, Activation};
 use parking_lot::Mutex;
@@ -23,8 +24,6 @@ use crate::common::{STREAM_TIMEOUT, Session, push};
 const FUEL_MIN: u64 = 10_000_000;
 /// Requests that the push has delayed are answered within this time after it.
 const TAIL: Duration = Duration::from_millis(200);
-/// The stage after all of the cluster's own.
-const OVER: &str = "after it";
 
 pub(super) struct Swap {
     operator: Client,
@@ -77,10 +76,10 @@ impl Swap {
 
     pub(super) async fn push(&self) -> Result<Pushed, Error> {
         let begun = Instant::now();
-        let on_stage = |stage: &str| self.gaps.lock().enter(stage, Instant::now());
-        on_stage("sending");
+        let on_stage = |stage: &Stage| self.gaps.lock().enter(stage);
+        on_stage(&Stage::other("sending"));
         let pushed = push::push(&self.operator, &self.request, &on_stage).await;
-        on_stage(OVER);
+        self.gaps.lock().end(Instant::now());
         match pushed.map_err(|error| Error::Swap(error.to_string()))? {
             Activation { name, version, outcome: Some(Outcome::Activated(activated)), .. } => {
                 Ok(Pushed { module: format!("{name} {version}"), activated, took: begun.elapsed() })
@@ -118,10 +117,15 @@ impl Swap {
 }
 
 impl Gaps {
-    fn enter(&mut self, stage: &str, now: Instant) {
-        self.has_reached_activation |= stage == "activating";
-        self.over = (stage == OVER).then_some(now);
-        self.stage = Some(stage.into());
+    fn enter(&mut self, stage: &Stage) {
+        self.has_reached_activation |= stage.kind == StageKind::Activating;
+        self.stage = Some(stage.text.clone());
+    }
+
+    /// Notes that the push is over.
+    fn end(&mut self, now: Instant) {
+        self.over = Some(now);
+        self.stage = Some("after it".into());
     }
 
     fn answered(&mut self, now: Instant) {
@@ -150,10 +154,10 @@ mod tests {
         let (start, mut gaps) = (Instant::now(), Gaps::default());
         let at = |ms| start + Duration::from_millis(ms);
         [0, 3].into_iter().for_each(|ms| gaps.answered(at(ms)));
-        gaps.enter("checking", at(4));
+        gaps.enter(&Stage::other("checking"));
         gaps.answered(at(303));
-        gaps.enter("activating", at(304));
-        gaps.enter(OVER, at(340));
+        gaps.enter(&Stage { kind: StageKind::Activating, text: "activating".into() });
+        gaps.end(at(340));
         [343, 550, 557].into_iter().for_each(|ms| gaps.answered(at(ms)));
         let times = [gaps.quiet, gaps.swap.0, gaps.activation].map(|gap| gap.as_millis());
         assert_eq!((times, &*gaps.swap.1), ([7, 300, 40], "checking"));

@@ -150,8 +150,7 @@ impl Settings {
         let why = match source.parse(&text) {
             Ok(_) => return Ok(text),
             // The number is that of a line which the author has never seen.
-            Err(config::Error::Value { place, line: Some(line), problem }) => {
-                let quoted = place.split_once(&format!(":{line}: ")).map_or(&*place, |it| it.1);
+            Err(config::Error::Value { line: Some(_), quoted, problem, .. }) => {
                 format!("{quoted}: {problem}")
             }
             Err(error) => error.to_string(),

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use balsa_client::Error::{OutcomeUnknown, Refused, Rejected, Unavailable, Undecodable};
-use balsa_client::{Call, Client, Code, Read, Reply};
+use balsa_client::{Call, Cause, Client, Code, Read, Reply};
 use balsa_engine::platform;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use prost::Message;
@@ -104,7 +104,9 @@ impl Lock {
                 // Whatever became of the lease, the command was not run.
                 Err(OutcomeUnknown { last, .. }) => {
                     let tried = self.client().endpoints().to_vec();
-                    return Err(Unavailable { tried, connected: true, last }.into());
+                    return Err(
+                        Unavailable { tried, connected: true, last, cause: Cause::Other }.into()
+                    );
                 }
                 Err(error) => return Err(error.into()),
             };

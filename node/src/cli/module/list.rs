@@ -101,8 +101,8 @@ impl<'a> Module<'a> {
         for (hash, nodes) in &self.desired {
             terminal.line(format!("  desired: {} on {}", short(hash), nodes.join(", ")))?;
         }
-        if let Some(Change { hash, wanted_by, stage, .. }) = self.change {
-            let by = describe::wanted_by(wanted_by);
+        if let Some(change @ Change { hash, stage, .. }) = self.change {
+            let by = describe::wanted_by(change);
             let text = format!("  changing to {} ({by}): {stage}", short(hash));
             terminal.styled(WARNING, text)?;
         } else if let Some(row) = self.last.filter(|row| is_refused(row))

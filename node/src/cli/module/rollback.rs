@@ -51,16 +51,20 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     Ok(exit)
 }
 
-/// A node that does not know rollbacks sees the push of an empty file.
 fn explain(error: balsa_client::Error) -> Error {
     match &error {
         balsa_client::Error::Refused(refusal)
-            if refusal.message.starts_with("the pushed file ") =>
+            if is_from_node_without_rollbacks(&refusal.message) =>
         {
             Error::NoRollback
         }
         _ => error.into(),
     }
+}
+
+/// Early nodes of 0.1.0 take a rollback for the push of an empty file, and say so only in words.
+fn is_from_node_without_rollbacks(message: &str) -> bool {
+    message.starts_with("the pushed file ")
 }
 
 fn answer(verdict: &ModuleVerdict, terminal: &mut Terminal) -> Result<Exit, Error> {

@@ -140,7 +140,7 @@ fn a_benchmark_uses_tls_and_tokens_and_ends_when_it_is_refused() {
 fn swap(outcome: Option<Outcome>, arguments: &str) -> Ran {
     let cluster = FakeCluster::of(1);
     let pushed = move || {
-        let event = |event| ModulePushResponse { event: Some(event) };
+        let event = |event| ModulePushResponse { event: Some(event), ..Default::default() };
         let stage = event(Event::Stage("activating".into()));
         let Some(outcome) = outcome.clone() else { return stream_without_end([stage]) };
         let (name, version, outcome) = ("kvstore".into(), "0.2.0".into(), Some(outcome));

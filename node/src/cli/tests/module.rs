@@ -216,7 +216,7 @@ fn refused() -> Activation {
 
 fn events(stages: &[&str], done: Option<Activation>) -> Vec<ModulePushResponse> {
     let stages = stages.iter().map(|stage| Event::Stage((*stage).into()));
-    let event = |event| ModulePushResponse { event: Some(event) };
+    let event = |event| ModulePushResponse { event: Some(event), ..Default::default() };
     stages.chain(done.map(Event::Done)).map(event).collect()
 }
 
@@ -359,7 +359,7 @@ fn a_list_has_active_desired_and_changing_modules() {
             hash: vec![9; 32].into(),
             wanted_by: "files".into(),
             stage: "waiting for balsa-2".into(),
-            since_ms: 1,
+            ..Change::default()
         }];
     });
     let ran = Shell::on(&cluster, &["module", "list"]).run().exits(Exit::Ok);

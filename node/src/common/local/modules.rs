@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use balsa_engine::wasm::binary;
 use balsa_engine::wasm::embedded;
-use balsa_protocol::admin::{NodeStatus, StatusResponse};
-use balsa_replica::desired::urls::NOT_FETCHED;
+use balsa_protocol::Stage;
+use balsa_protocol::admin::{Change, NodeStatus, StageKind, StatusResponse};
 use balsa_server::config;
 use toml::Value;
 
@@ -66,6 +66,10 @@ impl Wanted {
     }
 }
 
+fn cannot_be_fetched(change: &Change) -> bool {
+    Stage::received(change.stage_kind, change.stage.clone()).kind == StageKind::NotFetched
+}
+
 /// Waits until each of these modules is active on all nodes, was refused, or cannot be fetched.
 pub(super) async fn settled(names: &[String], session: &mut Session<'_>) -> Result<(), Error> {
     let client = session.client()?;
@@ -75,7 +79,7 @@ pub(super) async fn settled(names: &[String], session: &mut Session<'_>) -> Resu
         let lacks_it = |node: &NodeStatus| !node.modules.is_empty() && !has_it(node);
         let is_coming = |status: StatusResponse| {
             status.nodes.iter().any(lacks_it)
-                && !status.changes.iter().any(|it| it.name == *name && it.stage == NOT_FETCHED)
+                && !status.changes.iter().any(|it| it.name == *name && cannot_be_fetched(it))
         };
         while is_coming(client.status().await?)
             && !client.module_history(name).await?.last().is_some_and(is_refused)

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
-use super::failure::{Failure, Retry};
+use super::failure::{Cause, Failure, Retry};
 use super::{Call, Client, Error, Kind, new_key};
 
 /// An unused key of this age is replaced. Nodes would refuse it after their window.
@@ -28,6 +28,7 @@ pub(super) struct Attempts<'a> {
     pub(super) may_have_run: bool,
     failures: usize,
     last: String,
+    last_cause: Cause,
 }
 
 impl<'a> Attempts<'a> {
@@ -45,6 +46,7 @@ impl<'a> Attempts<'a> {
             may_have_run: false,
             failures: 0,
             last,
+            last_cause: Cause::Other,
         }
     }
 
@@ -108,6 +110,7 @@ impl<'a> Attempts<'a> {
         }
         self.failures += 1;
         self.last = failure.text;
+        self.last_cause = failure.cause;
         let Retry { may_have_run, pushback, leader } = match (failure.verdict, &self.key) {
             (Ok(retry), _) => retry,
             // An opaque key must work with any clock.
@@ -149,6 +152,7 @@ impl<'a> Attempts<'a> {
                 tried: self.client.options.endpoints.clone(),
                 connected: self.client.connections.ever_answered(),
                 last,
+                cause: self.last_cause,
             },
         }
     }

@@ -9,7 +9,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use balsa_protocol::{DOMAIN, code_name};
+use balsa_protocol::{DOMAIN, Reason, anonymous, code_name};
+use balsa_tls::HandshakeError;
 use prost::Message;
 use prost_types::Any;
 use tonic::Status;
@@ -31,6 +32,8 @@ pub enum Error {
         connected: bool,
         /// The last failure.
         last: String,
+        /// The cause of the last failure.
+        cause: Cause,
     },
     /// The command was sent, and whether it was run is not known.
     #[error(
@@ -94,6 +97,40 @@ impl Error {
     }
 }
 
+/// Why an attempt has failed, as far as programs act on that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The client uses TLS, and the server does not.
+    NoTls,
+    /// A `[[rate]]` has no room for the command.
+    RateExceeded,
+    /// The module calls another module, which is not active.
+    CalleeMissing,
+    /// Only the text of the failure says more.
+    Other,
+}
+
+impl Cause {
+    fn of_connection(error: &(dyn std::error::Error + 'static)) -> Self {
+        match HandshakeError::behind(error) {
+            Some(HandshakeError::NoTls) => Self::NoTls,
+            _ => Self::Other,
+        }
+    }
+
+    fn of_status(status: &Status) -> Self {
+        let Some(info) = balsa_info(status) else { return Self::of_connection(status) };
+        let has = |reason: Reason| info.reason == reason.name();
+        if has(Reason::CalleeMissing) {
+            Self::CalleeMissing
+        } else if has(Reason::Overloaded) && status.metadata().contains_key("retry-after") {
+            Self::RateExceeded
+        } else {
+            Self::Other
+        }
+    }
+}
+
 /// The final answer to a call that failed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rejection {
@@ -103,6 +140,8 @@ pub struct Rejection {
     pub message: String,
     /// The node's reason, if it is from the node: `TRAP`, `KEY_REUSED`.
     pub reason: Option<String>,
+    /// Whether the node has refused a caller that has proved no name.
+    pub is_anonymous: bool,
     /// The module's details.
     pub details: Vec<Any>,
     /// Whether this is the stored answer to an earlier attempt.
@@ -120,6 +159,7 @@ pub(super) struct Failure {
     /// The connection is not to be used again.
     pub(super) broken: bool,
     pub(super) text: String,
+    pub(super) cause: Cause,
 }
 
 /// Facts from a failed attempt for the next one.
@@ -137,13 +177,14 @@ impl Failure {
     /// The connection could not be made: nothing was sent.
     pub(super) fn not_connected(at: Endpoint, error: &(dyn std::error::Error + 'static)) -> Self {
         let text = format!("{at}: {}", innermost(error));
-        Self { at, verdict: Ok(Retry::default()), broken: true, text }
+        let cause = Cause::of_connection(error);
+        Self { at, verdict: Ok(Retry::default()), broken: true, text, cause }
     }
 
     /// The cause is on this machine, so other nodes are not tried. Nothing was sent.
     pub(super) fn local(at: Endpoint, error: Error) -> Self {
         let text = error.to_string();
-        Self { at, verdict: Err(error), broken: false, text }
+        Self { at, verdict: Err(error), broken: false, text, cause: Cause::Other }
     }
 
     /// No answer within the attempt's share of the timeout.
@@ -151,13 +192,14 @@ impl Failure {
         let timeout = Duration::from_millis(timeout.as_millis() as u64);
         let text = format!("{at}: no answer within {}", humantime::format_duration(timeout));
         let verdict = Ok(Retry { may_have_run: true, ..Retry::default() });
-        Self { at, verdict, broken: true, text }
+        Self { at, verdict, broken: true, text, cause: Cause::Other }
     }
 
     /// The attempt ended with `status`.
     pub(super) fn of(at: Endpoint, status: &Status) -> Self {
         let text = format!("{at}: {}", describe(status));
-        Self { at, verdict: judge(status), broken: is_transport(status), text }
+        let cause = Cause::of_status(status);
+        Self { at, verdict: judge(status), broken: is_transport(status), text, cause }
     }
 }
 
@@ -211,10 +253,14 @@ fn rejection(status: &Status, info: Option<ErrorInfo>) -> Box<Rejection> {
         }
         message => message,
     };
+    let is_anonymous = info.as_ref().is_some_and(|info| {
+        anonymous::is_refused(&info.reason, info.metadata.contains_key(anonymous::FACT), message)
+    });
     Box::new(Rejection {
         code: status.code(),
         message: message.into(),
         reason: info.map(|info| info.reason),
+        is_anonymous,
         details,
         replayed: raw::replayed(status.metadata()),
         trap_detail: trap_detail.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),

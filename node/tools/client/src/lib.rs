@@ -45,7 +45,7 @@ use tonic::Status;
 
 pub use balsa_tls::ClientTls;
 pub use endpoint::{Endpoint, Endpoints};
-pub use failure::{Code, Error, Rejection};
+pub use failure::{Cause, Code, Error, Rejection};
 pub use operators::{Messages, ModuleVerdict};
 #[cfg(any(test, feature = "testing"))]
 pub use raw::RawCodec;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use balsa_protocol::admin::module_push_response::Event;
 use balsa_protocol::admin::operator_client::OperatorClient;
-use balsa_protocol::{admin, command};
+use balsa_protocol::{Stage, admin, command};
 use bytes::Bytes;
 use prost::Message;
 use tonic::metadata::MetadataValue;
@@ -94,7 +94,7 @@ impl Client {
     pub async fn module_push(
         &self,
         push: &admin::ModulePushRequest,
-        on_stage: &(dyn Fn(&str) + Sync),
+        on_stage: &(dyn Fn(&Stage) + Sync),
     ) -> Result<command::Activation, Error> {
         let attempt = |node: Connection, timeout| async move {
             let mut request = Request::new(push.clone());
@@ -323,12 +323,12 @@ pub struct ModuleVerdict {
 
 async fn decided(
     events: &mut Streaming<admin::ModulePushResponse>,
-    on_stage: &(dyn Fn(&str) + Sync),
+    on_stage: &(dyn Fn(&Stage) + Sync),
 ) -> Result<ModuleVerdict, Status> {
     let (mut notes, mut objections) = (Vec::new(), Vec::new());
     while let Some(response) = events.message().await? {
         match response.event {
-            Some(Event::Stage(stage)) => on_stage(&stage),
+            Some(Event::Stage(text)) => on_stage(&Stage::received(response.stage_kind, text)),
             Some(Event::Note(note)) => notes.push(note),
             Some(Event::Objection(objection)) => objections.push(objection),
             Some(Event::Done(activation)) => {

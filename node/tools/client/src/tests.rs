@@ -199,7 +199,7 @@ async fn a_broken_connection_is_replaced() {
 async fn a_command_that_was_never_sent_is_unavailable() {
     let closed_port = closed_port().await;
     let error = short(std::slice::from_ref(&closed_port)).command(PATH, "").await.unwrap_err();
-    let Error::Unavailable { tried, connected: false, last } = error else { panic!("{error}") };
+    let Error::Unavailable { tried, connected: false, last, .. } = error else { panic!("{error}") };
     assert_eq!(tried, [closed_port]);
     assert!(last.contains("refused"), "{last}");
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use balsa_engine::sending::{self, NOT_TWICE, WITHDRAWN};
+use balsa_engine::sending::{self, NotAgain, WITHDRAWN};
 use balsa_engine::state_machine::Departure;
 use balsa_protocol::command::EffectState::{self, Failed, Waiting};
 use balsa_protocol::command::{self as pb, command::Kind};
@@ -66,7 +66,7 @@ impl Host {
             Answer::Unsent => return self.give_up(effect, UNREACHABLE, true),
         };
         if effect.intent.is_some() || target.at_most_once {
-            return self.end(effect, Err(format!("{NOT_TWICE}: {cause}")), false);
+            return self.end(effect, Err(format!("{}: {cause}", NotAgain::AtMostOnce)), false);
         }
         if effect.is_withdrawn {
             return self.give_up(effect, &cause, false);
@@ -92,7 +92,7 @@ impl Host {
             Some(it) => {
                 _ = self.log(Kind::Answers(pb::Answers { answers: vec![it], bounded: false }))?
             }
-            None => _ = self.end(effect, Err(why.into()), false)?,
+            None => _ = self.end(effect, Err(why.to_string()), false)?,
         }
         Ok(true)
     }

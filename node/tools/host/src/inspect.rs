@@ -51,6 +51,7 @@ impl Host {
         let handlers =
             answers.into_iter().filter(|row| !row.handler.is_empty()).map(|row| Failure {
                 is_retried: row.state() == Held,
+                is_handler: true,
                 task: format!("handler {}", row.handler),
                 module: row.module,
                 why: row.failure,
@@ -88,5 +89,12 @@ fn broken(module: &str, ran: Option<Executed>) -> Option<Broken> {
 fn failure(Task { module, kind, collection, detail, failures, .. }: Task) -> Failure {
     let kind = if kind == kind::RETRY { kind::TIMER } else { &kind };
     let task = format!("{kind} {collection}").trim_end().into();
-    Failure { module, task, why: detail, count: failures.max(1), is_retried: true }
+    Failure {
+        module,
+        task,
+        why: detail,
+        count: failures.max(1),
+        is_retried: true,
+        is_handler: false,
+    }
 }

@@ -142,4 +142,6 @@ pub struct Failure {
     pub count: u32,
     /// Whether it is tried again as time passes. A failed handler waits for an operator.
     pub is_retried: bool,
+    /// Whether the task is the handler of an effect.
+    pub is_handler: bool,
 }

@@ -25,18 +25,15 @@ impl fmt::Display for Lost {
         let (index, term) = (self.last.index, self.last.committed_leader_id().term);
         write!(
             f,
-            "{}, up to entry {index} of term {term}, from entry {} on",
-            Self::WORDS,
+            "the disk has lost the end of the log, up to entry {index} of term {term}, from entry \
+             {} on",
             self.first
         )
     }
 }
 
 impl Lost {
-    /// How its messages begin.
-    pub const WORDS: &str = "the disk has lost the end of the log";
-
-    /// The same, with what a node does about it, and what its operator should do.
+    /// The loss in words, with what a node does about it, and what its operator should do.
     pub fn advice(&self) -> String {
         format!(
             "{self}. Until this node has those entries again, it does not lead, and votes for no \

@@ -26,7 +26,7 @@ pub mod types;
 use balsa_engine::command::Executed;
 use balsa_protocol::peer as pb;
 
-use crate::error::ServiceError;
+use crate::error::{CUT_OFF, ServiceError};
 
 /// openraft with our types.
 pub type Raft = openraft::Raft<types::TypeConfig, apply::Applier>;
@@ -59,13 +59,14 @@ impl From<&ServiceError> for pb::Failure {
         };
         let text = match error {
             ServiceError::NotReady(why) => why.clone(),
+            ServiceError::CutOff => CUT_OFF.into(),
             error => error.to_string(),
         };
         let retry_ms = match error {
             ServiceError::RateExceeded { retry_ms, .. } => *retry_ms,
             _ => 0,
         };
-        Self { kind: kind as i32, text, retry_ms }
+        Self { kind: kind as i32, text, retry_ms, is_cut_off: *error == ServiceError::CutOff }
     }
 }
 
@@ -74,6 +75,9 @@ impl From<pb::Failure> for ServiceError {
         use pb::failure::Kind;
         match failure.kind() {
             Kind::NotLeader => Self::NotLeader { leader: None },
+            Kind::NotReady if failure.is_cut_off || is_older_node_cut_off(&failure.text) => {
+                Self::CutOff
+            }
             Kind::NotReady => Self::NotReady(failure.text),
             Kind::Overloaded if failure.retry_ms > 0 => {
                 Self::RateExceeded { why: failure.text, retry_ms: failure.retry_ms }
@@ -85,5 +89,28 @@ impl From<pb::Failure> for ServiceError {
             Kind::Effect => Self::Effect(failure.text),
             Kind::Unspecified | Kind::OutcomeUnknown => Self::OutcomeUnknown,
         }
+    }
+}
+
+/// Nodes before 0.5.0 say only in words that they are cut off.
+fn is_older_node_cut_off(text: &str) -> bool {
+    text == "it has had no leader for several election timeouts"
+}
+
+#[cfg(test)]
+mod failure_tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_cut_off_is_known_by_its_flag_or_by_the_text_of_0_4_0() {
+        let sent = pb::Failure::from(&ServiceError::CutOff);
+        let received = |text: &str, is_cut_off| {
+            ServiceError::from(pb::Failure { text: text.into(), is_cut_off, ..sent.clone() })
+        };
+        let released = "it has had no leader for several election timeouts";
+
+        assert_eq!(received("other words", sent.is_cut_off), ServiceError::CutOff);
+        assert_eq!(received(released, false), ServiceError::CutOff);
+        assert_eq!(received("it starts", false), ServiceError::NotReady("it starts".into()));
     }
 }

@@ -20,7 +20,17 @@ use crate::state_machine::{ActiveModule, View, sdk_rows};
 use crate::wasm::{Call, CallResult, Context, Export, HostFault, Module, Situation};
 
 /// How the reason begins for which a rehearsal refuses a version.
-pub const FAILED: &str = "its rehearsal has failed";
+const FAILED: &str = "its rehearsal has failed";
+
+/// Whether the refusal in a row of the history is by a rehearsal.
+pub fn has_refused(refused: &pb::Refused) -> bool {
+    refused.by_rehearsal || has_refused_before_version_13(&refused.reason)
+}
+
+/// Up to apply version 12, the log has only the words of a refusal.
+fn has_refused_before_version_13(reason: &str) -> bool {
+    reason.starts_with("its rehearsal has failed")
+}
 
 /// What a rehearsal has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -315,5 +325,16 @@ mod tests {
         assert_eq!(findings.clone().refusal(false), Some(format!("{FAILED}: {why}")));
         assert_eq!(findings.refusal(true), None);
         assert_eq!(findings.warnings, [format!("{why}; it takes no new keys")]);
+    }
+
+    #[test]
+    fn a_refusal_by_a_rehearsal_is_known_by_its_flag_or_by_the_text_of_0_4_0() {
+        let by_text = |reason: &str| {
+            has_refused(&pb::Refused { reason: reason.into(), ..pb::Refused::default() })
+        };
+        assert!(has_refused(&pb::Refused { by_rehearsal: true, ..pb::Refused::default() }));
+        assert!(by_text("its rehearsal has failed: the index `a` cannot be checked: no"));
+        assert!(by_text(FAILED), "a cluster that holds version 12 logs only the text");
+        assert!(!by_text("it would break clients"));
     }
 }

@@ -352,7 +352,11 @@ impl StateMachine {
             return Ok(Reply::refused(Refusal::GenerationMismatch, None));
         }
         history::decide(&mut self.txn, &refuse.name, &refuse.decides, index, true);
-        let refused = pb::Refused { reason: refuse.reason, ..Default::default() };
+        let refused = pb::Refused {
+            reason: refuse.reason,
+            by_rehearsal: refuse.by_rehearsal,
+            ..Default::default()
+        };
         let recorded = pb::Activation {
             name: refuse.name,
             index,

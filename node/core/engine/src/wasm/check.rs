@@ -52,20 +52,17 @@ impl Rejection {
         matches!(self, Self::Host(_))
     }
 
-    /// The import, such as `balsa_v1.get`, that the host did not offer, if `text` says so. Of
+    /// The import, such as `balsa_v1.get`, that a node did not offer, if its refusal says so. Of
     /// several, the last one.
-    pub fn missing_import(text: &str) -> Option<&str> {
-        let (before, _) = of_the_host(text).split_once("`, which the host does not offer")?;
+    ///
+    /// A node that lacks an import of this program is of an earlier release, so `text` has released
+    /// words. Tests keep the present words like them, for the programs of later releases.
+    pub fn import_missing_at_older_node(text: &str) -> Option<&str> {
+        // What a module has printed at its start can say anything.
+        let of_the_host = text.split_once("the module cannot start").map_or(text, |it| it.0);
+        let (before, _) = of_the_host.split_once("`, which the host does not offer")?;
         Some(before.rsplit_once('`')?.1)
     }
-}
-
-/// Begins the refusal of a module that fails at its start.
-pub(super) const CANNOT_START: &str = "the module cannot start";
-
-/// The text of a refusal without what the module has printed, which can say anything.
-fn of_the_host(text: &str) -> &str {
-    text.split_once(CANNOT_START).map_or(text, |(before, _)| before)
 }
 
 /// Refuses the module, with a sentence that says what to do.

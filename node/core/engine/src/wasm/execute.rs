@@ -7,7 +7,7 @@ use bytes::Bytes;
 use wasmtime::{Store, Trap};
 
 use super::call::{Access, Call, CallResult, DETAIL_BYTES_MAX, Export, State};
-use super::check::{CANNOT_START, Rejection, refuse};
+use super::check::{Rejection, refuse};
 use super::engine::Slots;
 use super::fuel::{self, Counter};
 use super::module::Module;
@@ -201,8 +201,8 @@ impl Module {
             stopped => stopped.to_string(),
         };
         let why = format!(
-            "{CANNOT_START}: {why}; constructors and `_initialize` must do without input and \
-             state, and be quick"
+            "the module cannot start: {why}; constructors and `_initialize` must do without input \
+             and state, and be quick"
         );
         let mut logs = store.into_data().logs;
         let panic = logs.panic.take().map(|message| format!("panic: {message}"));

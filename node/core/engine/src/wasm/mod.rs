@@ -86,7 +86,7 @@ pub use metadata::SECTION as METADATA_SECTION;
 pub use module::{Method, MethodKind, Module};
 pub use needs::Needs;
 pub use nested::{Callees, Nesting};
-pub use outcome::{HostError, HostFault, Interrupted};
+pub use outcome::{HostError, HostFault, Interrupted, is_frame};
 pub use profile::{HOST_FRAME, Stacks};
 pub use services::is_reserved;
 pub(crate) use services::reads_only;

@@ -523,7 +523,7 @@ fn refused_imports(engine: &Engine, imports: &[String], error: &wasmtime::Error)
         return cannot_load(error);
     }
     let missing: BTreeSet<_> = imports.iter().filter(|import| !engine.offers(import)).collect();
-    // `Rejection::missing_import` finds a name between backticks, also in older releases.
+    // Clients find a name between backticks: see `Rejection::import_missing_at_older_node`.
     let names: Vec<_> =
         missing.iter().map(|name| format!("`{}`", name.replace('`', "'"))).collect();
     let Some((last, others)) = names.split_last() else {

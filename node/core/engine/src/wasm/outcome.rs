@@ -99,6 +99,21 @@ pub(super) fn stopped(
     }
 }
 
+/// Begins each line of a backtrace in the text of a trap.
+const FRAME: &str = "  in ";
+/// Begins each line of a backtrace that QuickJS has written.
+const SCRIPT_FRAME: &str = "    at ";
+
+/// The line of a backtrace for a function or a method.
+pub(super) fn frame(name: &str) -> String {
+    format!("{FRAME}{name}")
+}
+
+/// Whether a line in the text of a trap is a part of its backtrace.
+pub fn is_frame(line: &str) -> bool {
+    line.starts_with(FRAME) || line.starts_with(SCRIPT_FRAME)
+}
+
 /// The functions of the author that led to `error`, innermost first.
 pub(super) fn backtrace(error: &wasmtime::Error) -> Option<String> {
     let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
@@ -106,7 +121,7 @@ pub(super) fn backtrace(error: &wasmtime::Error) -> Option<String> {
         Some(symbol) => authors(symbol),
         None => Some(format!("function {}", frame.func_index())),
     });
-    names.map(|name| format!("  in {name}")).reduce(|frames, frame| frames + "\n" + &frame)
+    names.map(|name| frame(&name)).reduce(|frames, next| frames + "\n" + &next)
 }
 
 /// The name of a function, if it is the author's.

@@ -29,7 +29,7 @@ use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::{Done, Event};
 use balsa_protocol::peer::peer_client::PeerClient;
 use balsa_protocol::peer::{OperateRequest, OperateResponse};
-use balsa_protocol::{admin, command};
+use balsa_protocol::{Stage, admin, command};
 use futures::stream;
 use futures::stream::{BoxStream, StreamExt};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -208,7 +208,7 @@ impl Admin {
         let events = run_call(|stages| async move {
             let _permit = permit;
             // Confirms the upload to the operator, because compilation takes up to a minute.
-            let _ = stages.try_send("checking".to_owned());
+            let _ = stages.try_send(Stage::other("checking"));
             match &push.rollback {
                 Some(rollback) => this.checks.check_rollback(rollback, &push).await,
                 None => this.checks.check_module(push).await,
@@ -242,24 +242,47 @@ impl Admin {
     }
 }
 
-/// Converts an event of a push or a check to a response for the operator.
-fn pushed(event: Result<Event>) -> Result<admin::ModulePushResponse> {
-    use admin::module_push_response::Event as Pushed;
-    let event = match event? {
-        Event::Stage(stage) => Some(Pushed::Stage(stage)),
-        Event::Done(done) => done.activation.map(|row| Pushed::Done(in_words(row))),
-        Event::Failure(failure) => return Err(failure.into()),
-    };
-    Ok(admin::ModulePushResponse { event })
+/// What a running call tells its caller.
+enum Update {
+    Stage(Stage),
+    Done(Box<Done>),
 }
 
-/// The same for a check, whose result follows its notes and objections.
-fn checked(event: Result<Event>) -> Vec<Result<admin::ModulePushResponse>> {
+/// Converts an update of a call to a response for the node that has forwarded the call.
+fn forwarded(update: Result<Update>) -> OperateResponse {
+    let without_kind = |event| OperateResponse { event: Some(event), ..Default::default() };
+    match update {
+        Ok(Update::Stage(Stage { kind, text })) => {
+            OperateResponse { event: Some(Event::Stage(text)), stage_kind: kind.into() }
+        }
+        Ok(Update::Done(done)) => without_kind(Event::Done(*done)),
+        Err(error) => without_kind(Event::Failure((&error).into())),
+    }
+}
+
+/// Converts an update of a push or a check to a response for the operator.
+fn pushed(update: Result<Update>) -> Result<admin::ModulePushResponse> {
+    use admin::module_push_response::Event as Pushed;
+    Ok(match update? {
+        Update::Stage(Stage { kind, text }) => {
+            admin::ModulePushResponse { event: Some(Pushed::Stage(text)), stage_kind: kind.into() }
+        }
+        Update::Done(done) => {
+            let event = done.activation.map(|row| Pushed::Done(in_words(row)));
+            admin::ModulePushResponse { event, ..Default::default() }
+        }
+    })
+}
+
+/// Converts an update of a check, whose result follows its notes and objections.
+fn checked(update: Result<Update>) -> Vec<Result<admin::ModulePushResponse>> {
     use admin::module_push_response::Event::{Note, Objection};
-    let done = if let Ok(Event::Done(done)) = &event { done.clone() } else { Done::default() };
+    let done =
+        if let Ok(Update::Done(done)) = &update { Done::clone(done) } else { Done::default() };
     let first = done.names.into_iter().map(Note).chain(done.objections.into_iter().map(Objection));
-    let first = first.map(|event| Ok(admin::ModulePushResponse { event: Some(event) }));
-    first.chain([pushed(event)]).collect()
+    let first = first
+        .map(|event| Ok(admin::ModulePushResponse { event: Some(event), ..Default::default() }));
+    first.chain([pushed(update)]).collect()
 }
 
 /// Replaces the reason of a refused activation by a text that also covers traps and statuses.
@@ -295,11 +318,11 @@ impl Admin {
     /// Has the leader carry out `call`, and retries when the leader changes. All calls are
     /// idempotent.
     async fn ask_leader(&self, call: Call, stages: &Stages) -> Result<Done> {
-        use ServiceError::{NoLeader, NotLeader, NotReady, OutcomeUnknown, ShuttingDown};
+        use ServiceError::{CutOff, NoLeader, NotLeader, NotReady, OutcomeUnknown, ShuttingDown};
         let is_transient = |error: &ServiceError| {
             matches!(
                 error,
-                NoLeader | NotLeader { .. } | NotReady(_) | OutcomeUnknown | ShuttingDown
+                NoLeader | NotLeader { .. } | NotReady(_) | CutOff | OutcomeUnknown | ShuttingDown
             )
         };
         let is_push = matches!(call, Call::PushModule(_));
@@ -328,7 +351,7 @@ impl Admin {
                 Err(error @ ServiceError::Overloaded(_)) => return Err(less_certain(last, error)),
                 done => return done,
             };
-            let _ = stages.try_send(format!("waiting for the leader: {error}"));
+            let _ = stages.try_send(Stage::other(&format!("waiting for the leader: {error}")));
             last = less_certain(last, error);
             let given_up = if is_push { stages.is_closed() } else { Instant::now() >= deadline };
             if given_up {
@@ -356,11 +379,13 @@ impl Admin {
             let answer = peers.call(id, addr, timeout, request, PeerClient::operate).await;
             let mut answer = answer.map_err(|status| unanswered(&status))?;
             drop(turn);
-            while let Ok(Some(OperateResponse { event: Some(event) })) = answer.message().await {
+            while let Ok(Some(OperateResponse { event: Some(event), stage_kind })) =
+                answer.message().await
+            {
                 match event {
                     Event::Done(done) => return Ok(done),
                     Event::Failure(failure) => return Err(failure.into()),
-                    Event::Stage(stage) => drop(stages.try_send(stage)),
+                    Event::Stage(text) => drop(stages.try_send(Stage::received(stage_kind, text))),
                 }
             }
             Err(ServiceError::OutcomeUnknown)
@@ -387,21 +412,20 @@ impl Admin {
             let _permit = is_push.then(|| this.push_permit()).transpose()?;
             this.seat.carry_out(call, &stages).await
         });
-        let response = |event: Result<Event>| {
-            let event = event.unwrap_or_else(|error| Event::Failure((&error).into()));
-            OperateResponse { event: Some(event) }
-        };
-        events.map(response).boxed()
+        events.map(forwarded).boxed()
     }
 }
 
 /// Runs a call in a task; the stream has its stages, and at last its result.
-fn run_call<F>(call: impl FnOnce(Stages) -> F) -> impl stream::Stream<Item = Result<Event>>
+fn run_call<F>(call: impl FnOnce(Stages) -> F) -> impl stream::Stream<Item = Result<Update>>
 where
     F: Future<Output = Result<Done>> + Send + 'static,
 {
     let (stages, queued) = mpsc::channel(STAGES_QUEUED);
     let call = tokio::spawn(call(stages));
-    let done = async { call.await.unwrap_or(Err(ServiceError::OutcomeUnknown)).map(Event::Done) };
-    ReceiverStream::new(queued).map(|stage| Ok(Event::Stage(stage))).chain(stream::once(done))
+    let done = async {
+        let done = call.await.unwrap_or(Err(ServiceError::OutcomeUnknown))?;
+        Ok(Update::Done(Box::new(done)))
+    };
+    ReceiverStream::new(queued).map(|stage| Ok(Update::Stage(stage))).chain(stream::once(done))
 }

@@ -17,9 +17,6 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    /// How the reason of a failed check begins.
-    pub(crate) const SILENT: &str = "its disk has not answered";
-
     /// How long the oldest operation has been waiting.
     pub(crate) fn stall(&self) -> Duration {
         self.log.stall().max(self.state.stall())
@@ -39,6 +36,6 @@ impl Disks {
 fn answers(stall: Duration, max: Duration) -> Result<(), String> {
     match stall < max {
         true => Ok(()),
-        false => Err(format!("{} for {} s", Disks::SILENT, stall.as_secs())),
+        false => Err(format!("its disk has not answered for {} s", stall.as_secs())),
     }
 }

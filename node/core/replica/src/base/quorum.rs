@@ -134,7 +134,7 @@ impl Quorum {
             return Ok(());
         }
         Mark::LeaderlessRefusal.note();
-        Err(ServiceError::cut_off())
+        Err(ServiceError::CutOff)
     }
 
     /// The same for a query, which also needs the leader's entries. This node has them up to `last`.

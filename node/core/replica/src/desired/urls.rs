@@ -12,9 +12,6 @@ use balsa_protocol::command::Decided;
 use balsa_protocol::ids::{ModuleHash, short};
 use bytes::Bytes;
 
-/// The stage of a change whose last fetch has failed.
-pub const NOT_FETCHED: &str = "its file cannot be fetched; retrying";
-
 const HASH_BYTES: usize = 32;
 
 /// A module's file at a URL.

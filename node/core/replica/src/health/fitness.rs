@@ -24,6 +24,9 @@ pub(crate) struct Fitness {
 }
 
 impl Fitness {
+    /// The name of the check that fails while the log cannot be written.
+    pub(crate) const DISK_ANSWERS: &str = "disk_answers";
+
     pub(crate) fn new(
         base: &Base,
         clock: &Arc<Clock>,
@@ -55,7 +58,7 @@ impl Fitness {
         readiness
     }
 
-    /// The same for metrics, which send no clients.
+    /// The readiness for metrics, which send no clients.
     pub(crate) fn readiness(&self) -> Readiness {
         let (cluster, lifecycle) = (&self.cluster, &self.lifecycle);
         let expect = |is: bool, otherwise: &str| if is { Ok(()) } else { Err(otherwise.into()) };
@@ -73,7 +76,7 @@ impl Fitness {
         let needed = [
             ("not_draining", expect(!lifecycle.is_stopping(), "the node is stopping")),
             ("not_fenced", none(lifecycle.fenced())),
-            ("disk_answers", self.volume.disks().check_log()),
+            (Self::DISK_ANSWERS, self.volume.disks().check_log()),
             ("states_agree", none(lifecycle.undecided())),
             ("one_cluster", self.rivals.prevails()),
             ("recovered", recovered),

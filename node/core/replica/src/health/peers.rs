@@ -39,6 +39,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(crate) struct PeerView {
     pub(crate) status: admin::NodeStatus,
+    pub(crate) causes: peer::Causes,
     pub(crate) at: Instant,
     /// Whether it [excludes](PeerStatus::excludes) this node.
     pub(crate) excludes: bool,
@@ -46,6 +47,19 @@ pub(crate) struct PeerView {
     pub(super) sync: Duration,
     /// Its wall clock then.
     clock_ms: u64,
+}
+
+/// Nodes before 0.5.0 send only the texts of their problems.
+fn causes_from_older_node(status: &admin::NodeStatus) -> peer::Causes {
+    const PUBLIC: [&str; 2] =
+        ["a certificate in tls.crt or ca.crt", "the disk has lost the end of the log"];
+    let is_public = |problem: &&String| PUBLIC.iter().any(|start| problem.starts_with(start));
+    let first_reason = status.not_ready.first();
+    peer::Causes {
+        public_problems: status.problems.iter().filter(is_public).cloned().collect(),
+        has_silent_disk: first_reason
+            .is_some_and(|why| why.starts_with("its disk has not answered")),
+    }
 }
 
 impl PeerView {
@@ -206,7 +220,8 @@ impl PeerStatus {
         let at = sent + sent.elapsed() / 2;
         let (status, clock_ms) = (response.status.unwrap_or_default(), response.clock_ms);
         let sync = Duration::from_millis(response.sync_ms.into());
-        Ok(PeerView { status, at, excludes: response.excludes, sync, clock_ms })
+        let causes = response.causes.unwrap_or_else(|| causes_from_older_node(&status));
+        Ok(PeerView { status, causes, at, excludes: response.excludes, sync, clock_ms })
     }
 
     fn note_answer(&self, id: NodeId, member: &Member, addr: &str, view: PeerView) {
@@ -295,9 +310,32 @@ mod tests {
             let at = now + Duration::from_secs(second);
             peers.note(
                 id,
-                PeerView { status, at, excludes: false, sync: Duration::ZERO, clock_ms: 0 },
+                PeerView {
+                    status,
+                    causes: peer::Causes::default(),
+                    at,
+                    excludes: false,
+                    sync: Duration::ZERO,
+                    clock_ms: 0,
+                },
             );
             assert_eq!(peers.0.lock()[&id].status.term, known);
         }
+    }
+
+    #[test]
+    fn the_causes_of_0_4_0_are_known_by_their_texts() {
+        let expiry = "a certificate in tls.crt or ca.crt has expired; renew it";
+        let loss = "the disk has lost the end of the log, up to entry 9 of term 2, from entry 7 on";
+        let status = admin::NodeStatus {
+            problems: [expiry, "balsa.toml:3: secret", loss].map(String::from).into(),
+            not_ready: vec!["its disk has not answered for 4 s".into()],
+            ..admin::NodeStatus::default()
+        };
+
+        let causes = causes_from_older_node(&status);
+        assert_eq!(causes.public_problems, [expiry, loss]);
+        assert!(causes.has_silent_disk);
+        assert_eq!(causes_from_older_node(&admin::NodeStatus::default()), peer::Causes::default());
     }
 }

@@ -35,8 +35,8 @@ use crate::write::Writes;
 /// Raft announces neither a resignation, nor that the same node has won another term.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Takes the stages of a call, in words. It is closed when the operator has disconnected.
-pub(crate) type Stages = mpsc::Sender<String>;
+/// Takes the stages of a call. It is closed when the operator has disconnected.
+pub(crate) type Stages = mpsc::Sender<balsa_protocol::Stage>;
 
 /// A term that this node has won.
 pub(crate) struct Term {

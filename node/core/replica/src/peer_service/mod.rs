@@ -235,8 +235,10 @@ impl Peer for PeerService {
             self.peers.note_addr(from, message.peer_addr);
         }
         let sync = self.cluster.patience().recent_sync();
+        let (status, causes) = self.report.own_status_with_causes();
         Ok(Response::new(pb::ExchangeResponse {
-            status: Some(self.report.own_status()),
+            status: Some(status),
+            causes: Some(causes),
             clock_ms: wall_clock_ms(),
             stranger,
             excludes: self.peers.excludes(from),

@@ -219,7 +219,7 @@ impl Reads {
 
     /// Only the first attempt has that `urgency`.
     async fn wait_read_index(&self, mut urgency: Urgency, deadline: Instant) -> Result<u64> {
-        use ServiceError::{Deadline, NoLeader, NotLeader, NotReady};
+        use ServiceError::{CutOff, Deadline, NoLeader, NotLeader, NotReady};
         *self.last_query.lock() = Some(Instant::now());
         // The time of a query that may never have asked says nothing about the leader.
         let mut error = if urgency == Urgency::Later { Deadline } else { NoLeader };
@@ -235,7 +235,7 @@ impl Reads {
             if let Some(why) = self.lifecycle.fenced() {
                 return Err(ServiceError::Fenced(why));
             }
-            let is_transient = matches!(error, NoLeader | NotLeader { .. } | NotReady(_));
+            let is_transient = matches!(error, NoLeader | NotLeader { .. } | NotReady(_) | CutOff);
             if !is_transient || Instant::now() >= deadline {
                 return Err(error);
             }

@@ -104,7 +104,7 @@ impl Reads {
             biased;
             () = leaderless, if may_be_stale => Ok(STALE),
             waited = self.wait_consistent(wanted, deadline) => match waited {
-                Err(error) if may_be_stale && error == ServiceError::cut_off() => Ok(STALE),
+                Err(ServiceError::CutOff) if may_be_stale => Ok(STALE),
                 waited => waited.map(|_| wanted),
             },
         }
@@ -118,7 +118,7 @@ impl Reads {
         requests: Requests,
         query: &Query,
     ) -> BoxStream<'static, Incoming> {
-        use ServiceError::{NoLeader, NotLeader, NotReady};
+        use ServiceError::{CutOff, NoLeader, NotLeader, NotReady};
         let (reads, wanted, lasting) = (self.clone(), query.consistency, query.lasting);
         let wait = move |message| {
             let reads = reads.clone();
@@ -128,7 +128,9 @@ impl Reads {
                     match reads.wait_readable(wanted, lasting, deadline).await {
                         Ok(consistency) => return Ok((message, consistency)),
                         // Until `watch_live_streams` ends the stream.
-                        Err(NoLeader | NotLeader { .. } | NotReady(_)) if lasting.is_some() => {
+                        Err(NoLeader | NotLeader { .. } | NotReady(_) | CutOff)
+                            if lasting.is_some() =>
+                        {
                             tokio::time::sleep(RETRY_DELAY).await;
                         }
                         Err(error) => return Err(ServiceError::StreamEnded(error.to_string())),

@@ -523,7 +523,8 @@ fn is_about_key(outcome: &Outcome) -> bool {
 /// Whether another attempt is safe and can help.
 fn is_repeatable(error: &ServiceError, command: &Execute) -> bool {
     match error {
-        ServiceError::NotLeader { .. } | ServiceError::NoLeader | ServiceError::NotReady(_) => true,
+        ServiceError::NotLeader { .. } | ServiceError::NoLeader => true,
+        ServiceError::NotReady(_) | ServiceError::CutOff => true,
         ServiceError::OutcomeUnknown => command.key.is_some(),
         _ => false,
     }

@@ -88,6 +88,8 @@ pub enum Error {
         place: String,
         /// Its line in the file, from 1.
         line: Option<usize>,
+        /// That line as `place` quotes it; empty without one.
+        quoted: String,
         /// What is wrong, and what would be right.
         problem: String,
     },
@@ -136,6 +138,7 @@ impl Source {
             Error::Value {
                 place: without_secrets(&place),
                 line: Some(at + 1),
+                quoted: without_secrets(&line),
                 problem: without_secrets(error.message()),
             }
         };
@@ -161,6 +164,7 @@ impl Source {
             let wrong = |error: toml::de::Error| Error::Value {
                 place: name.clone(),
                 line: None,
+                quoted: String::new(),
                 problem: without_secrets(error.message()),
             };
             file = layers.add(name, DeTable::parse(line)).map_err(wrong)?;
@@ -217,6 +221,7 @@ impl Source {
             "" => Err(Error::Value {
                 place: name.to_owned(),
                 line: None,
+                quoted: String::new(),
                 problem: "empty; leave it out or set a value".to_owned(),
             }),
             value => Ok((name.to_owned(), format!("{key} = {}", Value::from(value)))),

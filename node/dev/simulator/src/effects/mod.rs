@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use balsa_client::{Client, Error, Read};
+use balsa_engine::sending::NotAgain;
 use balsa_protocol::admin::effects_change::Kind;
 use balsa_protocol::admin::{EffectStatus, EffectsChange, EffectsRequest};
 use balsa_protocol::command::EffectState;
@@ -219,7 +220,10 @@ impl Market {
 
 /// A failed effect that no retry sends counts as unknown.
 fn state(effect: &EffectStatus) -> EffectState {
-    if effect.reason.contains("is not sent again") { EffectState::Unknown } else { effect.queue() }
+    // The log has only the words of a reason, and the nodes have those of this build.
+    let is_reason = |why: NotAgain| effect.reason.contains(&why.to_string());
+    let is_final = is_reason(NotAgain::AtMostOnce) || is_reason(NotAgain::TooLate);
+    if is_final { EffectState::Unknown } else { effect.queue() }
 }
 
 fn decode<M: Message + Default>(message: &[u8]) -> M {

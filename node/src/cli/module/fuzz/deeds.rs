@@ -1,6 +1,7 @@
 //! What a step of a failure did: its reply, the tasks that ran, and its rows, effects and timers.
 
 use balsa_archive::Point;
+use balsa_engine::wasm::is_frame;
 use balsa_history::row_changes;
 use balsa_host::script::{Done, Step};
 use balsa_host::{Host, why};
@@ -76,8 +77,7 @@ impl Deeds {
 /// A text without its quotes, and without the frames of a trap.
 fn text(json: &Value) -> String {
     let Some(text) = json.as_str() else { return json.to_string() };
-    let head = ["\n  in ", "\n    at "].iter().filter_map(|it| text.find(it)).min();
-    text[..head.unwrap_or(text.len())].replace('\n', " ")
+    text.split('\n').take_while(|line| !is_frame(line)).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -151,7 +151,7 @@ fn stuck(runs: &[Run], host: &mut Host) -> Result<Option<Finding>, Error> {
     if !host.leader.known.is_empty() {
         // A handler's older failures can be known traps.
         let has_run = |task: &str| failed.iter().any(|run| task.starts_with(&run.source));
-        standing.retain(|it| !it.task.starts_with("handler") || has_run(&it.task));
+        standing.retain(|it| !it.is_handler || has_run(&it.task));
         standing.reverse();
     }
     let mark = host.mark()?;

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use balsa_engine::wasm::is_frame;
+
 use super::Finding;
 use crate::{Error, Host};
 
@@ -27,7 +29,6 @@ impl Known {
     pub(super) fn lacks(&self, finding: &Finding) -> bool {
         let text = finding.to_string();
         // Many bugs share the frames of a backtrace.
-        let is_frame = |line: &str| line.starts_with("  in ") || line.starts_with("    at ");
         let text = text.lines().filter(|it| !is_frame(it)).collect::<Vec<_>>().join("\n");
         let known = self.0.iter().find(|it| text.contains(&it.0));
         known.map(|it| it.1.fetch_add(1, Relaxed)).is_none()

@@ -17,25 +17,26 @@ const RULE = "this fails a call even if it is caught";
 /** Whether this call has broken the rule. A loop of fallbacks then skips the work of a report. */
 let isReported = false;
 
-function report(error: Error): void {
+/** A library may probe for a feature while it loads, but not do without time zones. */
+function report(error: Error, needsZones: boolean): void {
   if (isInCall()) {
     isReported = true;
     enforce(2, RULE, () => error);
   } else {
-    const isProbe = isLoadingLibrary() && !error.message.endsWith(USE_ZONES);
+    const isProbe = isLoadingLibrary() && !needsZones;
     if (!isProbe) console.warn("warning: top-level code uses what a module lacks:", error);
   }
 }
 
-export function refuse(error: Error): never {
-  if (!isReported) report(error);
+export function refuse(error: Error, needsZones = false): never {
+  if (!isReported) report(error, needsZones);
   throw error;
 }
 
 /** A function or constructor that refuses each use. */
-export function missing(name: string, advice: string): () => never {
+export function missing(name: string, advice: string, needsZones = false): () => never {
   return function () {
-    refuse(new Error(`a module has no ${name}: ${advice}`));
+    refuse(new Error(`a module has no ${name}: ${advice}`), needsZones);
   };
 }
 
@@ -84,7 +85,7 @@ export const absent = {
     if (!advice) return;
 
     const error = new ReferenceError(`${name} is not defined: ${advice}`);
-    report(error);
+    report(error, name === "Intl");
     if (!isInCall()) throw error;
   },
 };

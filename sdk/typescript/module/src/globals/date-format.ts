@@ -19,7 +19,7 @@ export const zones = {
     if (/^utc$/i.test(name)) {
       return { name: "UTC", rules: { at: () => ({ offsetMs: 0, abbreviation: "UTC" }) } };
     }
-    refuse(new RangeError(`this module has no time zone ${name}: ${USE_ZONES}`));
+    refuse(new RangeError(`this module has no time zone ${name}: ${USE_ZONES}`), true);
   },
 };
 

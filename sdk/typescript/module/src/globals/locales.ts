@@ -28,8 +28,10 @@ function guard(prototype: object, name: string, mended?: Method): void {
     const hasOptions = (hasOperand ? third : second) !== undefined;
     if (hasOptions || (locale !== undefined && !(isNew && ENGLISH.test(locale as string)))) {
       const takes = isNew ? "no options, and only en-US" : "neither one nor options";
-      const advice = prototype === Date.prototype ? USE_ZONES : USE_CLIENT;
-      refuse(new RangeError(`a module has no locales, so ${name}() takes ${takes}: ${advice}`));
+      const needsZones = prototype === Date.prototype;
+      const advice = needsZones ? USE_ZONES : USE_CLIENT;
+      const message = `a module has no locales, so ${name}() takes ${takes}: ${advice}`;
+      refuse(new RangeError(message), needsZones);
     }
   }
 
@@ -56,6 +58,6 @@ export function mendLocales(): void {
   guard(String.prototype, "localeCompare", localeCompare);
   for (const name of ["toLocaleString", "toLocaleDateString", "toLocaleTimeString"]) {
     // dates.ts replaces this, unless code computes the name.
-    guard(Date.prototype, name, missing(`${name}() for dates`, USE_ZONES));
+    guard(Date.prototype, name, missing(`${name}() for dates`, USE_ZONES, true));
   }
 }

@@ -9,7 +9,7 @@ use super::{ABI, Guest, Span, bad_host_call, cost, host};
 use crate::command::{Outcome, TrapClass};
 use crate::wasm::call::{Call, CallResult};
 use crate::wasm::nested::{MODULES_MAX, Nesting};
-use crate::wasm::outcome::HostError;
+use crate::wasm::outcome::{HostError, frame};
 use crate::wasm::run::Run;
 use crate::wasm::stack;
 
@@ -116,7 +116,7 @@ fn returned(run: &mut Run, path: &str, result: CallResult) -> Result<(u32, Bytes
         Outcome::Status(status) => Ok((status.code, status.details)),
         Outcome::Trap(class) => {
             run.logs.panic = result.panic;
-            Err(HostError::trap(class, format!("{detail}\n  in {path}")))
+            Err(HostError::trap(class, format!("{detail}\n{}", frame(path))))
         }
         Outcome::Refused(refusal) => Err(HostError::Refused(refusal, detail)),
     }

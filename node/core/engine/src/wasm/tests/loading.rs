@@ -129,7 +129,16 @@ fn all_imports_that_are_not_offered_are_named() {
     let text = refusal(&bare(&format!("{imports} {MINIMAL}"))).to_string();
     let start = "the module imports `env.a`, `env.b` and `env.c'balsa_v1.get`, which the host does";
     assert!(text.starts_with(start), "{text}");
-    assert_eq!(Rejection::missing_import(&text), Some("env.c'balsa_v1.get"));
+    assert_eq!(Rejection::import_missing_at_older_node(&text), Some("env.c'balsa_v1.get"));
+}
+
+#[test]
+fn the_import_that_0_4_0_misses_is_known_by_its_text() {
+    let missing = "the module imports `balsa_v1.sing`, which the host does not offer; it may \
+                   import from `balsa_v1` and a part of `wasi_snapshot_preview1`";
+    assert_eq!(Rejection::import_missing_at_older_node(missing), Some("balsa_v1.sing"));
+    let printed = format!("the module cannot start: no\noutput: {missing}");
+    assert_eq!(Rejection::import_missing_at_older_node(&printed), None);
 }
 
 #[test]
@@ -137,8 +146,8 @@ fn a_refusal_tells_whether_a_newer_host_would_take_the_module() {
     let unknown = r#"(import "balsa_v1" "sing" (func))"#;
     let text = refusal(&bare(&format!("{unknown} {MINIMAL}"))).to_string();
     let text = format!("balsa-1 says: {text}");
-    assert_eq!(Rejection::missing_import(&text), Some("balsa_v1.sing"));
-    assert_eq!(Rejection::missing_import("the module `a` is too large"), None);
+    assert_eq!(Rejection::import_missing_at_older_node(&text), Some("balsa_v1.sing"));
+    assert_eq!(Rejection::import_missing_at_older_node("the module `a` is too large"), None);
     assert!(engine().offers("balsa_v1.get") && !engine().offers("balsa_v1.sing"));
 }
 
@@ -508,7 +517,11 @@ fn a_module_that_can_not_start_is_refused_with_what_it_has_said() {
         let end = "be quick\npanic: no key\noutput: one\n\
             output: `balsa_v1.get`, which the host does not offer\noutput: setup";
         assert!(text.ends_with(end), "{text}");
-        assert_eq!(Rejection::missing_import(&text), None, "the leader would try it for ever");
+        assert_eq!(
+            Rejection::import_missing_at_older_node(&text),
+            None,
+            "the leader would try it for ever"
+        );
     }
 }
 

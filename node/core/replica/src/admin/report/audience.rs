@@ -1,18 +1,14 @@
 //! What the status leaves out for clients. An error that quotes a file may quote a secret that was
 //! pasted there, and no pattern finds them all.
 
-use balsa_consensus::log_store::Lost;
 use balsa_engine::state_machine::Registry;
 use balsa_protocol::admin::{ModuleSpec, NodeStatus};
 use balsa_protocol::command::{Refused, Status};
 
-use super::warnings::EXPIRING;
+use super::released_sdks::{self, RefusedSetting};
 use crate::desired::is_plain_key;
 use crate::service::Audience;
 use crate::service::{FOR_OPERATORS, why_refused};
-
-/// How the problems begin that quote no file. Other nodes send theirs only as text.
-const PUBLIC: [&str; 2] = [EXPIRING, Lost::WORDS];
 
 impl Audience {
     /// Removes a module's own words from a refusal. They may quote its settings or its data.
@@ -20,7 +16,9 @@ impl Audience {
         let Some(status) = &mut refused.status else { return };
         let message = match self {
             Self::Anyone => FOR_OPERATORS.into(),
-            Self::Open if refused.by_configure || status.message.contains("config.") => {
+            Self::Open
+                if refused.by_configure || released_sdks::mentions_setting(&status.message) =>
+            {
                 without_values(&status.message)
             }
             Self::Open | Self::Operators => return,
@@ -35,18 +33,17 @@ impl Audience {
 /// Keeps the name of the setting, if a module's words begin with it as those of the SDKs do.
 fn without_values(words: &str) -> String {
     const DETAILS: &str = "for the details, use --socket or `balsa config check`";
-    let named = words.strip_prefix("config.").and_then(|rest| rest.split_once([' ', ':']));
-    match named.filter(|(name, _)| is_plain_key(name)) {
-        Some((_, why)) if why.starts_with("is unknown; there are: ") => words.into(),
-        Some((name, _)) => format!("config.{name} is not valid; {DETAILS}"),
+    match released_sdks::refused_setting(words).filter(|setting| is_plain_key(setting.name)) {
+        Some(RefusedSetting { is_unknown: true, .. }) => words.into(),
+        Some(RefusedSetting { name, .. }) => format!("config.{name} is not valid; {DETAILS}"),
         None => DETAILS.into(),
     }
 }
 
-/// Leaves that there are problems, and which keys need a restart.
-pub(super) fn withhold_files(node: &mut NodeStatus) {
+/// Leaves the `public` problems, that there are others, and which keys need a restart.
+pub(super) fn withhold_files(node: &mut NodeStatus, public: &[String]) {
     let count = node.problems.len();
-    node.problems.retain(|problem| PUBLIC.iter().any(|start| problem.starts_with(start)));
+    node.problems.retain(|problem| public.contains(problem));
     if node.problems.len() < count {
         node.problems.push(format!("it has a problem with its files; {FOR_OPERATORS}"));
     }
@@ -97,11 +94,13 @@ mod tests {
     }
 
     #[test]
-    fn anyone_learns_of_a_lost_log_and_of_an_expiring_certificate() {
-        let problems = [EXPIRING, "balsa.toml:3: secret", Lost::WORDS].map(String::from).into();
+    fn anyone_learns_of_the_public_problems_only() {
+        let public = ["it expires", "it is lost"].map(String::from);
+        let problems =
+            ["it expires", "balsa.toml:3: secret", "it is lost"].map(String::from).into();
         let mut node = NodeStatus { problems, ..NodeStatus::default() };
-        withhold_files(&mut node);
-        assert_eq!(node.problems[..2], PUBLIC);
+        withhold_files(&mut node, &public);
+        assert_eq!(node.problems[..2], public);
         assert!(node.problems[2].ends_with(FOR_OPERATORS), "{node:?}");
     }
 
@@ -110,7 +109,7 @@ mod tests {
         let mut node = NodeStatus::default();
         let archive = node.archive.insert(Default::default());
         (archive.url, archive.error) = ("s3://secret".into(), "cannot list s3://secret".into());
-        withhold_files(&mut node);
+        withhold_files(&mut node, &[]);
         assert!(!format!("{node:?}").contains("secret"));
         assert_eq!(node.archive.unwrap().error, FOR_OPERATORS);
     }

@@ -1,10 +1,12 @@
 //! Members that are behind, and the progress of snapshots and backups.
 
+use std::collections::BTreeMap;
+
 use balsa_consensus::holds::{Hold, Reading};
 use balsa_protocol::admin::NodeStatus;
+use balsa_protocol::peer::Causes;
 
 use crate::admin::Report;
-use crate::base::Disks;
 
 /// Log time by which a member must be behind to be named. Statuses and ticks are a second apart.
 const BEHIND_MS: u64 = 5000;
@@ -34,15 +36,18 @@ pub(super) fn notes(nodes: &[NodeStatus]) -> impl Iterator<Item = String> {
     nodes.flat_map(|node| node.transfers.iter().map(|text| format!("{} {text}", node.name)))
 }
 
-/// Names the members that answer, but do not keep up.
-pub(super) fn warnings(nodes: &[NodeStatus]) -> impl Iterator<Item = String> {
+/// Names the members that answer, but do not keep up. `causes` are by node id.
+pub(super) fn warnings(
+    nodes: &[NodeStatus],
+    causes: &BTreeMap<u64, Causes>,
+) -> impl Iterator<Item = String> {
     let newest_ms = nodes.iter().map(|node| node.time_ms).max().unwrap_or(0);
     let nodes = nodes.iter().filter(|node| node.reachable && node.fenced.is_empty());
     nodes.filter_map(move |node| {
         // Log time can leap, but a node that keeps up stays ready then.
         let why = node.not_ready.first()?;
         let is_behind = node.time_ms > 0 && newest_ms - node.time_ms >= BEHIND_MS;
-        (is_behind || why.starts_with(Disks::SILENT))
+        (is_behind || causes.get(&node.id).is_some_and(|it| it.has_silent_disk))
             .then(|| format!("{} is slow, and {} entries behind: {why}", node.name, node.lag))
     })
 }

@@ -7,9 +7,11 @@ mod gauges;
 mod laggards;
 mod losses;
 mod names;
+mod released_sdks;
 mod room;
 mod warnings;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::state_machine::ActiveModule;
 use balsa_protocol::admin;
 use balsa_protocol::ids::NodeId;
+use balsa_protocol::peer::Causes;
 use balsa_telemetry::metrics::Meters;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -144,9 +147,13 @@ impl Report {
 
     /// The cluster, as of the last exchange of status.
     pub(crate) fn cluster_status(&self, audience: Audience) -> admin::StatusResponse {
-        let mut nodes = vec![self.own_status()];
+        let (own, own_causes) = self.own_status_with_causes();
+        let mut causes = BTreeMap::from([(own.id, own_causes)]);
+        let mut nodes = vec![own];
         nodes.extend(self.cluster.others().into_iter().map(|(id, member)| {
-            let known = self.peers.of(id).map(|view| admin::NodeStatus {
+            let view = self.peers.of(id);
+            causes.insert(id.0, view.as_ref().map(|view| view.causes.clone()).unwrap_or_default());
+            let known = view.map(|view| admin::NodeStatus {
                 reachable: view.at.elapsed() < UNREACHABLE_AFTER,
                 known_apply_version: versions::known(view.status.known_apply_version),
                 ..view.status.clone()
@@ -169,7 +176,7 @@ impl Report {
                 spec.hash = self.code_hash(spec);
             }
             if audience == Audience::Anyone {
-                audience::withhold_files(node);
+                audience::withhold_files(node, &causes[&node.id].public_problems);
             }
         }
         nodes.sort_by(|left, right| left.name.cmp(&right.name));
@@ -177,7 +184,7 @@ impl Report {
         let is_active = |name: &str| view.registry().get(name).is_some();
         let names = names::notes(view.policy().pb(), is_active).into_iter();
         let names = names.filter(|_| audience != Audience::Anyone);
-        let warnings = self.warnings(&nodes, &tasks, audience);
+        let warnings = self.warnings(&nodes, &causes, &tasks, audience);
         if audience != Audience::Operators {
             audience::withhold_settings(&mut nodes, view.registry());
         }
@@ -200,6 +207,11 @@ impl Report {
 
     /// This node alone.
     pub(crate) fn own_status(&self) -> admin::NodeStatus {
+        self.own_status_with_causes().0
+    }
+
+    /// The status of this node alone, and what its texts mean.
+    pub(crate) fn own_status_with_causes(&self) -> (admin::NodeStatus, Causes) {
         let position = self.cluster.position();
         let member = &self.cluster.identity().own;
         let progress = self.applied.view().progress().clone();
@@ -211,7 +223,15 @@ impl Report {
         let lost = self.cluster.lost().map(|lost| lost.advice());
         let has_rules = self.applied.reader().policy().has_rules();
         let masked = |text: String| if has_rules { text } else { files.mask.apply(&text) };
-        admin::NodeStatus {
+
+        let readiness = self.fitness.readiness();
+        let first_failure = readiness.checks.iter().find(|check| check.is_blocking());
+        let causes = Causes {
+            public_problems: expiry.into_iter().chain(lost).collect(),
+            has_silent_disk: first_failure.is_some_and(|check| check.name == Fitness::DISK_ANSWERS),
+        };
+
+        let status = admin::NodeStatus {
             name: member.name.clone(),
             id: self.cluster.own_id().0,
             client_addr: member.client_addr.clone(),
@@ -237,8 +257,7 @@ impl Report {
                 .into_iter()
                 .chain(issuers)
                 .map(masked)
-                .chain(expiry)
-                .chain(lost)
+                .chain(causes.public_problems.iter().cloned())
                 .collect(),
             restart_for: files.restart_for.iter().cloned().map(masked).collect(),
             changes: self.seat.leading().map(|it| it.modules().running()).unwrap_or_default(),
@@ -250,7 +269,7 @@ impl Report {
             disk_full: self.volume.disk_full(),
             disk_room: Some(self.volume.room()),
             disk_budget: self.volume.space().budget(),
-            not_ready: self.fitness.readiness().failures(),
+            not_ready: readiness.failures(),
             methods: self.method_status(),
             known_apply_version: APPLY_VERSION,
             held_apply_version: self.volume.config().held_apply_version.unwrap_or(0),
@@ -260,7 +279,8 @@ impl Report {
             tls_peers: self.volume.config().tls.mode().to_string(),
             open: files.is_reachable && self.applied.has_module() && !has_rules,
             open_peers: files.has_open_peers,
-        }
+        };
+        (status, causes)
     }
 
     /// What is wrong with this node's files, and with those that it fetches as the leader.

@@ -1,12 +1,14 @@
 //! What an operator should know, in words.
 
+use std::collections::BTreeMap;
+
 use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::command::{Refusal, TrapClass};
 use balsa_engine::inspect::unmet_needs;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::{NodeId, short};
-use balsa_protocol::{admin, command};
+use balsa_protocol::{admin, command, peer};
 use balsa_tls::Certificates;
 
 use crate::admin::Report;
@@ -16,13 +18,11 @@ use crate::leader::versions;
 use crate::service::Audience;
 use crate::service::why_refused;
 
-/// How the warning about an expiring certificate begins.
-pub(super) const EXPIRING: &str = "a certificate in tls.crt or ca.crt";
-
 impl Report {
     pub(super) fn warnings(
         &self,
         nodes: &[admin::NodeStatus],
+        causes: &BTreeMap<u64, peer::Causes>,
         tasks: &[admin::Task],
         audience: Audience,
     ) -> Vec<String> {
@@ -45,7 +45,7 @@ impl Report {
         let store = view.registry().get(embedded::NAME);
         warnings.extend(store.and_then(|store| older_store(store.module.version())));
         warnings.extend(nodes.iter().flat_map(warnings_of));
-        warnings.extend(super::laggards::warnings(nodes));
+        warnings.extend(super::laggards::warnings(nodes, causes));
         // Without a majority of the voters, the files are not what is wrong.
         let (heard, voters) = self.agreement.desired_states();
         if heard.len() > voters / 2 {
@@ -106,7 +106,7 @@ pub(super) fn expires_soon(certificates: &Certificates, now_ms: u64) -> Option<S
         hours @ 0..48 => format!("expires in {hours} hours"),
         hours => format!("expires in {} days", hours / 24),
     };
-    Some(format!("{EXPIRING} {when}; renew it"))
+    Some(format!("a certificate in tls.crt or ca.crt {when}; renew it"))
 }
 
 /// A warning if other machines can call modules without any rule.

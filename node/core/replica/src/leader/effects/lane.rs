@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use balsa_engine::command::{EXCERPT_APPLY_VERSION, ONCE_APPLY_VERSION};
 use balsa_engine::fail_point::FailPoint;
-use balsa_engine::sending::{NOT_TWICE, WITHDRAWN, doubt, given_up, is_conclusive, why_not_again};
+use balsa_engine::sending::{NotAgain, WITHDRAWN, doubt, given_up, is_conclusive, why_not_again};
 use balsa_engine::state_machine::{Outbox, View};
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::EffectState::Waiting;
@@ -239,7 +239,7 @@ impl Lane {
     }
 
     /// Ends the attempts of an effect on which the target could act twice.
-    fn withhold(&mut self, effect: &pb::Effect, why: &str) {
+    fn withhold(&mut self, effect: &pb::Effect, why: NotAgain) {
         if let Some(answer) = doubt(effect, why) {
             self.schedule().finish(effect.number);
             return self.answers.push(answer);
@@ -247,7 +247,7 @@ impl Lane {
 
         let tried = self.schedule().attempts(effect.number).filter(|it| it.failed > 0);
         let cause = tried.map(|it| format!(": {}", it.last_error));
-        self.give_up(effect, why.to_owned() + &cause.unwrap_or_default());
+        self.give_up(effect, why.to_string() + &cause.unwrap_or_default());
     }
 
     /// See [`Arrivals::first_ms`].
@@ -377,7 +377,7 @@ impl Lane {
             self.has_warned = true;
         }
         if effect.intent.is_some() && !failure.is_unreachable {
-            return self.give_up(effect, format!("{NOT_TWICE}: {}", failure.why));
+            return self.give_up(effect, format!("{}: {}", NotAgain::AtMostOnce, failure.why));
         }
         let Some(client) = self.client.clone() else { return };
         let outbox = self.effects.base.applied.view().outbox(&self.name);

@@ -51,6 +51,7 @@ pub(super) type Turn = Arc<tokio::sync::Mutex<()>>;
 fn reason(error: ServiceError) -> String {
     match error {
         ServiceError::Member(why) | ServiceError::NotReady(why) => why,
+        ServiceError::CutOff => balsa_consensus::error::CUT_OFF.into(),
         ServiceError::OutcomeUnknown => "the membership change is not committed yet".into(),
         error => error.to_string(),
     }

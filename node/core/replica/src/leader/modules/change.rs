@@ -18,17 +18,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{
-    CHECKED_APPLY_VERSION, Outcome, REHEARSAL_APPLY_VERSION, Refusal, apply_version,
+    BY_REHEARSAL_APPLY_VERSION, CHECKED_APPLY_VERSION, Outcome, REHEARSAL_APPLY_VERSION, Refusal,
+    apply_version,
 };
 use balsa_engine::inspect::{self, Allowed, Verdict, add_warning, add_warnings};
 use balsa_engine::rehearsal::Findings;
 use balsa_engine::state_machine::{View, upload_parts};
 use balsa_engine::wasm::{Engine, Module};
+use balsa_protocol::admin::StageKind;
 use balsa_protocol::command::activation::Outcome as Recorded;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::REASON_BYTES_MAX;
-use balsa_protocol::{admin, command as pb};
+use balsa_protocol::{Stage, admin, command as pb};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -146,14 +148,20 @@ impl Change {
     }
 
     /// Reports what is being done.
-    pub(super) fn stage(&self, stage: &str) {
-        if !self.modules.notes.set_stage(self.number, stage) {
+    pub(super) fn stage(&self, text: &str) {
+        self.stage_of_kind(StageKind::Other, text);
+    }
+
+    /// Reports a stage on which clients act.
+    pub(super) fn stage_of_kind(&self, kind: StageKind, text: &str) {
+        let stage = Stage { kind, text: text.into() };
+        if !self.modules.notes.set_stage(self.number, &stage) {
             return;
         }
         match &self.operator {
-            None => tracing::info!(module = self.spec.name, "{stage}"),
+            None => tracing::info!(module = self.spec.name, "{text}"),
             // A slow reader misses a stage, not the result.
-            Some(operator) => drop(operator.stages.try_send(stage.to_owned())),
+            Some(operator) => drop(operator.stages.try_send(stage)),
         }
     }
 
@@ -254,7 +262,7 @@ impl Change {
         let activate = self.activation(&row, module.apply_version());
         let mut findings = self.rehearse(&module, &activate).await?;
         if let Some(why) = findings.refusal(self.is_rollback()) {
-            return self.refuse(&row, why).await;
+            return self.refuse_by_rehearsal(&row, why).await;
         }
 
         if active.as_ref().map(Module::hash) != Some(self.hash) {
@@ -268,7 +276,7 @@ impl Change {
                 return Err(Undecided::Outdated);
             }
         }
-        self.stage("activating");
+        self.stage_of_kind(StageKind::Activating, "activating");
         let mut recorded = self.activate(activate, checked, findings).await?;
         let Some(old) = active.filter(|_| verdict.depends_on_rows) else { return Ok(recorded) };
         let view = self.modules.applied.view();
@@ -336,7 +344,8 @@ impl Change {
         }
         let mut index = 0;
         for part in upload_parts(self.hash, self.wasm.clone()) {
-            self.stage(&format!("uploading: {} of {} bytes", part.offset, part.size));
+            let text = format!("uploading: {} of {} bytes", part.offset, part.size);
+            self.stage_of_kind(StageKind::Uploading, &text);
             index = self.modules.log_change(Kind::Upload(part)).await?.0;
             self.expect_requested()?;
         }
@@ -392,15 +401,28 @@ impl Change {
         Ok(recorded)
     }
 
-    /// Records why the module cannot become active.
+    /// Records why the leader's check does not let the module become active.
     async fn refuse(
         &self,
         row: &pb::ActiveModule,
-        mut why: String,
+        why: String,
     ) -> Result<pb::Activation, Undecided> {
-        self.modules.notes.checked.lock().insert(self.spec.spec_hash.clone());
+        self.log_refusal(self.refusal(row, why)).await
+    }
+
+    /// Records why the module has failed in its rehearsal.
+    async fn refuse_by_rehearsal(
+        &self,
+        row: &pb::ActiveModule,
+        why: String,
+    ) -> Result<pb::Activation, Undecided> {
+        let by_rehearsal = self.modules.applied.apply_version() >= BY_REHEARSAL_APPLY_VERSION;
+        self.log_refusal(pb::Refuse { by_rehearsal, ..self.refusal(row, why) }).await
+    }
+
+    fn refusal(&self, row: &pb::ActiveModule, mut why: String) -> pb::Refuse {
         why.truncate(why.floor_char_boundary(REASON_BYTES_MAX));
-        let refuse = pb::Refuse {
+        pb::Refuse {
             name: row.name.clone(),
             expected_generation: row.generation,
             hash: self.hash.0.to_vec().into(),
@@ -409,9 +431,15 @@ impl Change {
             proposed_by: self.wanted_by.clone(),
             source: self.source.into(),
             decides: self.decides.clone(),
-        };
+            by_rehearsal: false,
+        }
+    }
+
+    async fn log_refusal(&self, refuse: pb::Refuse) -> Result<pb::Activation, Undecided> {
+        self.modules.notes.checked.lock().insert(self.spec.spec_hash.clone());
+        let name = refuse.name.clone();
         let (index, _) = self.modules.log_change(Kind::Refuse(refuse)).await?;
-        self.recorded(&row.name, index)
+        self.recorded(&name, index)
     }
 
     /// The row of the history that was written at `index`, or the last activation, if the entry

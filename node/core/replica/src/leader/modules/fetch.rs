@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use balsa_protocol::admin::StageKind;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::peer::FetchRequest;
 use balsa_protocol::peer::peer_client::PeerClient;
@@ -12,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::change::{Change, INTERVAL, Undecided};
 use super::settled;
-use crate::desired::urls::{self, Download, NOT_FETCHED};
+use crate::desired::urls::{self, Download};
 use crate::service::ServiceError;
 
 /// For another node to fetch a file and to pass it on.
@@ -78,7 +79,7 @@ impl Change {
             };
             notes.problems.lock().insert(self.number, format!("module {name}: {why}"));
             notes.log_failure(name, why);
-            self.stage(NOT_FETCHED);
+            self.stage_of_kind(StageKind::NotFetched, "its file cannot be fetched; retrying");
             sleep(delay).await;
             delay = (delay * 2).min(RETRY_DELAY_MAX);
         }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
 use balsa_protocol::ids::{ModuleHash, short};
-use balsa_protocol::{admin, command as pb};
+use balsa_protocol::{Stage, admin, command as pb};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -118,12 +118,14 @@ pub(super) struct Notes {
 
 impl Notes {
     /// Shows a change in `status`, until it is dropped; returns its number there.
-    fn show(&self, hash: ModuleHash, name: &str, wanted_by: &str) -> u64 {
+    fn show(&self, hash: ModuleHash, name: &str, source: pb::Source, wanted_by: &str) -> u64 {
         let change = admin::Change {
             name: name.to_owned(),
             hash: hash.0.to_vec().into(),
             wanted_by: wanted_by.to_owned(),
+            source: source.into(),
             stage: "beginning".to_owned(),
+            stage_kind: admin::StageKind::Other.into(),
             since_ms: balsa_engine::clock::wall_clock_ms(),
         };
         let mut running = self.running.lock();
@@ -133,11 +135,12 @@ impl Notes {
     }
 
     /// Whether this is a new stage of the change.
-    fn set_stage(&self, number: u64, stage: &str) -> bool {
+    fn set_stage(&self, number: u64, stage: &Stage) -> bool {
         let mut running = self.running.lock();
         let Some(change) = running.get_mut(&number) else { return false };
-        let is_new = change.stage != stage;
-        change.stage = stage.to_owned();
+        let is_new = change.stage != stage.text;
+        change.stage.clone_from(&stage.text);
+        change.set_stage_kind(stage.kind);
         is_new
     }
 

@@ -41,7 +41,7 @@ impl Modules {
         self.notes.remember_fetched(&self.applied.view().decisions()?);
         let change = Change {
             modules: self.clone(),
-            number: self.notes.show(hash, name, &push.pushed_by),
+            number: self.notes.show(hash, name, pb::Source::Push, &push.pushed_by),
             spec,
             decides: Bytes::new(),
             hash,

@@ -49,9 +49,9 @@ fn refusal_by_check(
     let last = decided.get(&spec.name).filter(|it| it.refused && !is_undecided(spec, decided))?;
     let history = view.history(Some(&spec.name)).ok()?;
     let row = history.into_iter().find(|row| row.index == last.index)?;
-    let Some(Outcome::Refused(pb::Refused { reason, .. })) = &row.outcome else { return None };
-    let has_reason = !reason.is_empty() && !reason.starts_with(rehearsal::FAILED);
-    (has_reason || row.version.is_empty()).then_some(row)
+    let Some(Outcome::Refused(refused)) = &row.outcome else { return None };
+    let is_by_check = !refused.reason.is_empty() && !rehearsal::has_refused(refused);
+    (is_by_check || row.version.is_empty()).then_some(row)
 }
 
 /// The differences between the `desired` modules and the log, in order of their names.
@@ -174,15 +174,16 @@ impl Modules {
         let hash = hash.unwrap_or_else(|_| ModuleHash::of(embedded::KVSTORE));
         let wanted_by = self.supporters(|state| state.modules.contains(&spec));
         let is_first = !self.applied.has_module();
+        let source = if is_first { pb::Source::Genesis } else { pb::Source::Files };
         Change {
             modules: self.clone(),
-            number: self.notes.show(hash, &spec.name, &wanted_by),
+            number: self.notes.show(hash, &spec.name, source, &wanted_by),
             decides: spec.spec_hash.clone(),
             spec,
             hash,
             wasm: Bytes::new(),
             keeps_code: false,
-            source: if is_first { pb::Source::Genesis } else { pb::Source::Files },
+            source,
             wanted_by,
             operator: None,
             rehearsed: None.into(),

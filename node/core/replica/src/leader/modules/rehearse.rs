@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use balsa_engine::rehearsal::{Findings, Rehearsal, Stage};
 use balsa_engine::wasm::{Module, on_a_deep_stack};
-use balsa_protocol::{REHEARSING, command as pb};
+use balsa_protocol::admin::StageKind;
+use balsa_protocol::command as pb;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -55,7 +56,8 @@ impl Change {
             }
             self.expect_requested()?;
             if progress.has_changed().unwrap_or(false) {
-                self.stage(&format!("{REHEARSING}: {}", *progress.borrow_and_update()));
+                let text = format!("rehearsing: {}", *progress.borrow_and_update());
+                self.stage_of_kind(StageKind::Rehearsing, &text);
             }
         };
 

@@ -142,10 +142,16 @@ async fn await_leader(writes: &Writes, deadline: Instant) -> Result<()> {
 
 /// Whether a leg that ends like this has applied no unanswered command, and another leader might.
 fn needs_other_leader(error: &ServiceError) -> bool {
-    use ServiceError::{Fenced, NoLeader, NotLeader, NotReady, ShuttingDown, StreamEnded};
+    use ServiceError::{CutOff, Fenced, NoLeader, NotLeader, NotReady, ShuttingDown, StreamEnded};
     matches!(
         error,
-        NoLeader | NotLeader { .. } | NotReady(_) | StreamEnded(_) | ShuttingDown | Fenced(_)
+        NoLeader
+            | NotLeader { .. }
+            | NotReady(_)
+            | CutOff
+            | StreamEnded(_)
+            | ShuttingDown
+            | Fenced(_)
     )
 }
 

@@ -26,7 +26,7 @@ use super::origins::Origins;
 use super::senders::Senders;
 use super::sessions::Sessions;
 use crate::api::wire::message::once;
-use crate::api::wire::status::{failure, of_error};
+use crate::api::wire::status::{failure, not_allowed_anonymously, of_error};
 use crate::api::wire::{STREAM_WINDOW_BYTES, split};
 use crate::config::RIGHTS;
 use crate::password::{USER_PREFIX, has_user, owner};
@@ -382,10 +382,11 @@ fn address(from: Option<IpAddr>) -> Option<tracing::field::DisplayValue<IpAddr>>
 
 /// The error for a caller without a rule that grants `right`.
 fn not_allowed(caller: &str, method: &str, right: &str) -> Status {
-    let caller = if caller.is_empty() { "an anonymous caller" } else { caller };
-    let message =
-        format!("{caller} may not call {method}: it needs an [[allow]] in balsa.toml with {right}");
-    failure(Reason::NotAllowed, &message)
+    let why = format!("may not call {method}: it needs an [[allow]] in balsa.toml with {right}");
+    match caller {
+        "" => not_allowed_anonymously(&format!("an anonymous caller {why}")),
+        _ => failure(Reason::NotAllowed, &format!("{caller} {why}")),
+    }
 }
 
 /// Logs a call that ended with `status`, if the node refused its caller. A module's own errors are

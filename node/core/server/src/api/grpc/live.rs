@@ -29,7 +29,9 @@ use crate::api::schema::options::{is_login, webhook_of};
 use crate::api::schema::routes::Table;
 use crate::api::wire::message::{self, ClientBody, RECEIVE_TIMEOUT, late};
 use crate::api::wire::metadata;
-use crate::api::wire::status::{failure, of_error, outcome_for, own_reason};
+use crate::api::wire::status::{
+    failure, not_allowed_anonymously, of_error, outcome_for, own_reason,
+};
 use crate::transport::{Share, Usage};
 
 const DIGEST_BYTES: usize = 16;
@@ -137,7 +139,7 @@ fn identify(
     if credential.name.is_empty() && !queries.iter().any(may) {
         let why = "an anonymous caller may call none of these queries: it needs a token, or an \
                    [[allow]] in balsa.toml";
-        return Err(failure(Reason::NotAllowed, why));
+        return Err(not_allowed_anonymously(why));
     }
     Ok(credential)
 }

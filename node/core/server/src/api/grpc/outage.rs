@@ -97,7 +97,7 @@ impl OutageWait {
 
 /// Whether the replica has rejected a call for lack of a leader. Such a command has not run.
 pub(super) fn is_rejected<T>(result: &Result<T, ServiceError>) -> bool {
-    result.as_ref().is_err_and(|error| *error == ServiceError::cut_off())
+    matches!(result, Err(ServiceError::CutOff))
 }
 
 /// What a call tells about its client's chances to try again.

@@ -26,7 +26,7 @@ use super::shared::Core;
 use crate::api::wire::large;
 use crate::api::wire::message::{self, PREFIX_BYTES};
 use crate::api::wire::requests::closing;
-use crate::api::wire::status::{of_error, outcome_for};
+use crate::api::wire::status::{is_cut_off, of_error, outcome_for};
 use crate::transport::{OpenStream, Share, Usage};
 
 /// The size of a batch: two HTTP/2 frames of the usual size.
@@ -67,7 +67,7 @@ async fn begin_with_leader<B: Backend>(
 ) -> Result<Streaming, Status> {
     loop {
         let rejection = match core.query_stream(query.clone(), None, usage).await {
-            Err(status) if status.message() == ServiceError::cut_off().to_string() => status,
+            Err(status) if is_cut_off(&status) => status,
             begun => return begun,
         };
 

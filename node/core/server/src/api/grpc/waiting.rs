@@ -127,7 +127,7 @@ async fn run_undo(backend: &impl Backend, method: Option<String>, query: Query) 
     let mut attempts = 1..UNDO_ATTEMPTS;
     let why = loop {
         match backend.execute(command.clone()).await {
-            Err(ServiceError::Overloaded(_) | ServiceError::NotReady(_))
+            Err(ServiceError::Overloaded(_) | ServiceError::NotReady(_) | ServiceError::CutOff)
                 if attempts.next().is_some() =>
             {
                 sleep(Duration::from_millis(PUSHBACK_MS)).await;

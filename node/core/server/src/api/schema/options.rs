@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::fill::Fill;
 use super::login::{self, Login};
-use crate::api::wire::status::{clip, of_error, own_reason, reworded};
+use crate::api::wire::status::{clip, is_cut_off, of_error, own_reason, reworded};
 
 /// A call fails with these before its service is known.
 const EARLY: [Reason; 3] = [Reason::NoModule, Reason::TlsRequired, Reason::UnknownMethod];
@@ -273,8 +273,8 @@ impl Options {
         let errors = Some(&self.service.errors).filter(|errors| !errors.is_empty());
         // Clients of such a service know a missing leader only by its words for that.
         let words_no_leader = errors.is_some_and(|it| it.contains_key(Reason::NoLeader.name()));
-        let is_cut_off = words_no_leader && status.message() == ServiceError::cut_off().to_string();
-        let status = if is_cut_off { of_error(ServiceError::NoLeader) } else { status };
+        let means_no_leader = words_no_leader && is_cut_off(&status);
+        let status = if means_no_leader { of_error(ServiceError::NoLeader) } else { status };
 
         match errors.and_then(|errors| errors.get(own_reason(&status)?.name())) {
             Some((code, message)) => reworded(&status, *code, message.as_deref()),

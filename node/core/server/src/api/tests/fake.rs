@@ -372,7 +372,10 @@ impl AdminBackend for Fake {
     /// Sends one stage, and ends when the gate is open.
     fn module_push(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events {
         self.0.pushes.lock().push(push);
-        let begun = admin::ModulePushResponse { event: Some(Event::Stage("begun".into())) };
+        let begun = admin::ModulePushResponse {
+            event: Some(Event::Stage("begun".into())),
+            ..Default::default()
+        };
         let mut gate = self.0.gate.subscribe();
         let opened = async move {
             let opened = gate.wait_for(|open| *open).await.map(drop).ok();

@@ -105,7 +105,7 @@ async fn each_kind_of_call_fails_in_the_words_of_its_service() {
         server.fake.answer(Err(ServiceError::NoLeader));
         answers.push(client.call(&path(method), &[], b"").await);
     }
-    server.fake.answer(Err(ServiceError::cut_off()));
+    server.fake.answer(Err(ServiceError::CutOff));
     let first_attempt = [("grpc-timeout", "1M"), ("idempotency-key", "k")];
     answers.push(client.call(&path("Put"), &first_attempt, b"").await);
     let call = begin(&server, "Await", &[], b"").await;

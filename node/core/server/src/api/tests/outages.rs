@@ -31,7 +31,7 @@ const LAST_ATTEMPT: (&str, &str) = ("grpc-previous-rpc-attempts", "4");
 async fn rejected_call(method: &str, headers: Headers<'static>) -> (Server, JoinHandle<Answer>) {
     let server = Server::start(Fake::serving(&[&DESK])).await;
     server.fake.lose_leader();
-    server.fake.answer(Err(ServiceError::cut_off()));
+    server.fake.answer(Err(ServiceError::CutOff));
 
     let client = server.client().await;
     let path = format!("/desk.Desk/{method}");

@@ -9,11 +9,13 @@
 //! compressed message, a truncated body) have a code and a message, and no reason.
 
 use std::collections::HashMap;
+use std::error::Error as _;
+use std::sync::Arc;
 
 use balsa_engine::command::{Executed, GuestStatus, Outcome, Refusal, TrapClass};
 use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::PUSHBACK_MS;
-use balsa_protocol::{DOMAIN, KEY_FORGOTTEN_HEADER, Reason};
+use balsa_protocol::{DOMAIN, KEY_FORGOTTEN_HEADER, Reason, anonymous};
 use balsa_replica::service::ServiceError;
 use bytes::Bytes;
 use tonic::metadata::MetadataValue;
@@ -29,6 +31,12 @@ const TEXT_BYTES_MAX: usize = 1024;
 /// A failure with a reason.
 pub(crate) fn failure(reason: Reason, message: &str) -> Status {
     with_facts(reason, reason.code(), message, &[])
+}
+
+/// The failure of a caller that has proved no name, and that no rule allows to do this.
+pub(crate) fn not_allowed_anonymously(message: &str) -> Status {
+    let reason = Reason::NotAllowed;
+    with_facts(reason, reason.code(), message, &[(anonymous::FACT, "true")])
 }
 
 fn with_facts(reason: Reason, code: Code, message: &str, facts: &[(&str, &str)]) -> Status {
@@ -72,7 +80,9 @@ pub(crate) fn of_error(error: ServiceError) -> Status {
     let reason = match &error {
         ServiceError::NotLeader { .. } => Reason::NotLeader,
         ServiceError::NoLeader => Reason::NoLeader,
-        ServiceError::NotReady(_) | ServiceError::StreamEnded(_) => Reason::NotReady,
+        ServiceError::NotReady(_) | ServiceError::CutOff | ServiceError::StreamEnded(_) => {
+            Reason::NotReady
+        }
         ServiceError::NoModule => Reason::NoModule,
         ServiceError::Overloaded(_) | ServiceError::RateExceeded { .. } => Reason::Overloaded,
         ServiceError::OutcomeUnknown => Reason::OutcomeUnknown,
@@ -92,8 +102,16 @@ pub(crate) fn of_error(error: ServiceError) -> Status {
     if let ServiceError::RateExceeded { retry_ms, .. } = error {
         status.metadata_mut().insert("grpc-retry-pushback-ms", retry_ms.into());
         status.metadata_mut().insert("retry-after", retry_ms.div_ceil(1000).into());
+    } else if error == ServiceError::CutOff {
+        // Its reason has other causes too. The source is not sent.
+        status.set_source(Arc::new(error));
     }
     status
+}
+
+/// Whether [`of_error`] has made this status of [`ServiceError::CutOff`].
+pub(crate) fn is_cut_off(status: &Status) -> bool {
+    matches!(status.source().and_then(|it| it.downcast_ref()), Some(ServiceError::CutOff))
 }
 
 impl From<Full> for Status {
@@ -122,7 +140,8 @@ fn outcome(executed: Executed) -> Result<(Bytes, Vec<Metadatum>), Status> {
     Err(status)
 }
 
-/// The same. Unless it `shows_traps`, a trap has only the host's line about a limit.
+/// The [`outcome`] for a client. Unless it `shows_traps`, a trap has only the host's line about a
+/// limit.
 pub(crate) fn outcome_for(
     mut executed: Executed,
     shows_traps: bool,
