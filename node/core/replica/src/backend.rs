@@ -19,7 +19,7 @@ use crate::Replica;
 use crate::service::Audience;
 use crate::service::{
     AdminBackend, Backend, BackupStream, Commands, Consistency, Events, Execute, Lines, LogStream,
-    Memory, Outcomes, PushPermit, Query, Requests, Responder, Result, Streaming, Turn,
+    Memory, Outcomes, PendingPermit, PushPermit, Query, Requests, Responder, Result, Streaming,
 };
 
 impl Backend for Replica {
@@ -43,7 +43,7 @@ impl Backend for Replica {
         &self,
         query: Query,
         requests: Option<Requests>,
-        turn: Turn,
+        turn: PendingPermit,
         memory: Memory,
     ) -> Result<Streaming> {
         self.0.reads.run_stream(query, requests, turn, memory).await

@@ -213,7 +213,7 @@ pub type Events = BoxStream<'static, Result<admin::ModulePushResponse>>;
 pub type Permit = Box<dyn Any + Send>;
 
 /// Completes when the first call of a stream may run.
-pub type Turn = BoxFuture<'static, Result<Permit>>;
+pub type PendingPermit = BoxFuture<'static, Result<Permit>>;
 
 /// Who reads a status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -274,7 +274,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         query: Query,
         requests: Option<Requests>,
-        turn: Turn,
+        turn: PendingPermit,
         memory: Memory,
     ) -> impl Future<Output = Result<Streaming>> + Send;
     /// The active modules. Cheap.

@@ -16,7 +16,7 @@ use super::node::{Node, agreed_leader, one_says};
 use super::ports::free_ports;
 use super::programs::{Ran, balsa};
 use super::shim::Shim;
-use super::turns::{Turn, turn, turn_alone};
+use super::turns::{NodesPermit, turn, turn_alone};
 use super::{TIMEOUT, until};
 
 /// The configuration of a cluster.
@@ -89,7 +89,7 @@ pub(crate) struct Cluster {
     /// Number of nodes that bootstrap it.
     initial: usize,
     network: Option<Network>,
-    turn: Turn,
+    turn: NodesPermit,
 }
 
 impl Cluster {
@@ -98,7 +98,7 @@ impl Cluster {
         Self::stopped_in(turn().await, setup)
     }
 
-    pub(crate) fn stopped_in(turn: Turn, setup: Setup<'_>) -> Self {
+    pub(crate) fn stopped_in(turn: NodesPermit, setup: Setup<'_>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let count = setup.replicas + setup.spare;
         let base = free_ports(3 * count);
@@ -194,7 +194,7 @@ impl Cluster {
     }
 
     /// The same, in a turn that the test already has.
-    pub(crate) async fn start_in(turn: Turn, setup: Setup<'_>) -> Self {
+    pub(crate) async fn start_in(turn: NodesPermit, setup: Setup<'_>) -> Self {
         let mut cluster = Self::stopped_in(turn, setup);
         cluster.start_all();
         cluster.ready().await;

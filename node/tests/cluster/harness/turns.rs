@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The permission to run nodes. Several clusters of one test may share it.
-pub(crate) type Turn = Arc<SemaphorePermit<'static>>;
+pub(crate) type NodesPermit = Arc<SemaphorePermit<'static>>;
 
 /// More than there are test threads.
 const ALL: u32 = 10_000;
@@ -14,16 +14,16 @@ const ALL: u32 = 10_000;
 static PERMITS: Semaphore = Semaphore::const_new(ALL as usize);
 
 /// For a test that runs nodes without a [`Cluster`], or more than one.
-pub(crate) async fn turn() -> Turn {
+pub(crate) async fn turn() -> NodesPermit {
     permits(1).await
 }
 
 /// For a test that needs the whole machine: no other test runs nodes meanwhile. nextest,
 /// which gives each test a process, knows it only by its name (.config/nextest.toml).
-pub(crate) async fn turn_alone() -> Turn {
+pub(crate) async fn turn_alone() -> NodesPermit {
     permits(ALL).await
 }
 
-async fn permits(count: u32) -> Turn {
+async fn permits(count: u32) -> NodesPermit {
     Arc::new(PERMITS.acquire_many(count).await.expect("it is never closed"))
 }

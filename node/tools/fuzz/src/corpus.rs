@@ -61,11 +61,11 @@ impl Corpus {
         } else if self.entries.len() < ENTRIES_MAX {
             self.entries.push(entry());
         } else {
-            let rival = &mut self.entries[dice.below(ENTRIES_MAX)];
+            let drawn = &mut self.entries[dice.below(ENTRIES_MAX)];
             if cost(self.counts[counter], length)
-                < cost(self.counts[rival.counter], rival.steps.len())
+                < cost(self.counts[drawn.counter], drawn.steps.len())
             {
-                *rival = entry();
+                *drawn = entry();
             }
         }
     }

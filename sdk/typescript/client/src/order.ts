@@ -9,7 +9,7 @@ import { fields } from "./errors.ts";
 const METHOD_OPTION = 6000001;
 const WAIT = 4;
 
-export interface Turn {
+export interface QueuePlace {
   /** Fails if the command must not be sent. */
   begun: Promise<void>;
   end: (isUnknown: boolean) => void;
@@ -18,7 +18,7 @@ export interface Turn {
 export class Order {
   readonly #queue: { begin: () => void; fail: (error: ConnectError) => void }[] = [];
 
-  join(): Turn {
+  join(): QueuePlace {
     const queue = this.#queue;
     const begun = new Promise<void>((begin, fail) => queue.push({ begin, fail }));
     const own = queue.at(-1);

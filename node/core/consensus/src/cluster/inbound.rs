@@ -121,10 +121,10 @@ impl Cluster {
         if self.lacks_lost_entries(&request) {
             return self.refuse_vote().await;
         }
-        let rival = (request.last_log_id, from);
+        let candidate = (request.last_log_id, from);
         let response = self.raft.pre_vote(request).await.map_err(unavailable)?;
-        if response.vote_granted && rival > (response.last_log_id, self.own_id()) {
-            self.network.rivals.note_better();
+        if response.vote_granted && candidate > (response.last_log_id, self.own_id()) {
+            self.network.head_start.note_better();
         }
         Ok(response.pb())
     }

@@ -10,6 +10,7 @@ pub mod apply;
 pub mod bootstrap;
 pub mod codec;
 pub mod exchange;
+mod head_start;
 pub(crate) mod invariants;
 pub mod moves;
 pub mod network;
@@ -17,7 +18,6 @@ pub mod patience;
 pub mod peers;
 pub mod plausible;
 pub mod read_index;
-mod rivals;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;

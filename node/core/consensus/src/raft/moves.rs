@@ -120,8 +120,8 @@ impl Moves {
             let is_tie = id == self.own && own.moves > 0 && place.moves == own.moves;
             self.is_accepted.fetch_or(is_tie && place.addr == own.addr, Relaxed);
             // Another copy has moved first. This one's next move would outcount it.
-            let is_rival = is_tie && !self.is_accepted.load(Relaxed);
-            if !is_rival && place.moves <= places.get(&id).map_or(0, |known| known.moves) {
+            let is_other_copy = is_tie && !self.is_accepted.load(Relaxed);
+            if !is_other_copy && place.moves <= places.get(&id).map_or(0, |known| known.moves) {
                 continue;
             }
             // At the right address, this node has only lost its file.

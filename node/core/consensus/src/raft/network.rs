@@ -41,11 +41,11 @@ use self::laggards::Laggards;
 use self::pause::Pause;
 use super::acks::{Acks, Sent};
 use super::codec::{Malformed, ToPb, ToRaft};
+use super::head_start::HeadStart;
 use super::invariants::ballot;
 use super::patience::{Patience, SLACK_MAX};
 use super::peers::{Client, Peers, Purpose};
 use super::plausible::check_term;
-use super::rivals::Rivals;
 use super::types::{Entry, LogId, Member, TypeConfig, Vote, trace_of};
 use crate::config;
 use crate::fatal::{Fatal, PanicGuard};
@@ -79,7 +79,7 @@ pub struct Network {
     pub acks: Acks,
     /// How far slow syncs stretch the timeouts.
     pub patience: Patience,
-    pub(crate) rivals: Rivals,
+    pub(crate) head_start: HeadStart,
     pub(crate) laggards: Laggards,
     pub(crate) pause: Pause,
     pub(crate) holds: Holds,
@@ -100,7 +100,7 @@ impl Network {
             peers,
             acks: Acks::default(),
             patience,
-            rivals: Rivals::default(),
+            head_start: HeadStart::default(),
             laggards: Laggards::default(),
             pause: Pause::new(lease),
             holds: Holds::default(),
@@ -352,7 +352,7 @@ impl NetVote<TypeConfig> for Link {
             .await?;
         let response = vote_response(response, &request.vote)?;
         if response.vote_granted
-            && let Some(end) = self.network.rivals.end_of_head_start(asked_at.elapsed())
+            && let Some(end) = self.network.head_start.end(asked_at.elapsed())
         {
             sleep_until(end).await;
         }

@@ -109,7 +109,7 @@ impl Type<'_> {
                 continue;
             }
             nested.push((held(&before), held(&after)));
-            let rival = oneof(&after).and_then(|new| {
+            let oneof_clash = oneof(&after).and_then(|new| {
                 let first = first_in_oneof.entry(new.name().to_owned()).or_insert(before.clone());
                 let were_exclusive = oneof(first).is_some() && oneof(first) == oneof(&before);
                 (*first != before && !were_exclusive).then(|| {
@@ -117,7 +117,7 @@ impl Type<'_> {
                     format!("is in oneof `{oneof}` with `{first}`, so only one of them is read")
                 })
             });
-            if let Some(how) = rival.or_else(|| absence(&before, &after)) {
+            if let Some(how) = oneof_clash.or_else(|| absence(&before, &after)) {
                 self.misread(name, format!("{field} {how}"));
             }
         }

@@ -46,7 +46,7 @@ const FAILED_STREAMS_MAX: usize = 256;
 #[expect(clippy::large_enum_variant, reason = "most commands have a key, and need no allocation")]
 enum Memory {
     Key(Slot),
-    Sequence(Box<sequences::Turn>),
+    Sequence(Box<sequences::NextCommand>),
 }
 
 impl StateMachine {

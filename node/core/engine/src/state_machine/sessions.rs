@@ -119,7 +119,7 @@ pub(super) enum Verdict {
     /// It was not seen before: run it, then remember it here.
     New(Slot),
     /// It is the next command of its [sequence](super::sequences): run it.
-    InTurn(Box<super::sequences::Turn>),
+    InTurn(Box<super::sequences::NextCommand>),
     /// It ran, with this outcome.
     Replay(pb::Session),
     /// It ran at this index and wrote nothing, and its reply was not kept: run it again, but it

@@ -7,7 +7,7 @@ use balsa_consensus::cluster::Cluster;
 
 use super::rules::NO_RULES;
 use crate::base::{Applied, Base, Lifecycle, Quorum, Volume};
-use crate::health::{Clock, Rivals, Rules};
+use crate::health::{Clock, OtherClusters, Rules};
 use crate::readiness::{Check, Readiness};
 
 /// Sums up the health of this node.
@@ -19,7 +19,7 @@ pub(crate) struct Fitness {
     volume: Arc<Volume>,
     clock: Arc<Clock>,
     rules: Arc<Rules>,
-    rivals: Arc<Rivals>,
+    other_clusters: Arc<OtherClusters>,
     was_ready: AtomicBool,
 }
 
@@ -31,7 +31,7 @@ impl Fitness {
         base: &Base,
         clock: &Arc<Clock>,
         rules: &Arc<Rules>,
-        rivals: &Arc<Rivals>,
+        other_clusters: &Arc<OtherClusters>,
     ) -> Arc<Self> {
         Arc::new(Self {
             cluster: base.cluster.clone(),
@@ -41,7 +41,7 @@ impl Fitness {
             volume: base.volume.clone(),
             clock: clock.clone(),
             rules: rules.clone(),
-            rivals: rivals.clone(),
+            other_clusters: other_clusters.clone(),
             was_ready: AtomicBool::new(false),
         })
     }
@@ -78,7 +78,7 @@ impl Fitness {
             ("not_fenced", none(lifecycle.fenced())),
             (Self::DISK_ANSWERS, self.volume.disks().check_log()),
             ("states_agree", none(lifecycle.undecided())),
-            ("one_cluster", self.rivals.prevails()),
+            ("one_cluster", self.other_clusters.prevails()),
             ("recovered", recovered),
             ("voter", expect(cluster.is_committed_voter(), &no_voter)),
             ("leader_known", self.quorum.expect_led()),

@@ -6,8 +6,8 @@ mod elections;
 mod fencing;
 mod fitness;
 mod leadership;
+mod other_clusters;
 mod peers;
-mod rivals;
 mod rules;
 mod shrunk;
 mod stalls;
@@ -18,8 +18,8 @@ pub(crate) use self::clock::Clock;
 pub(crate) use self::elections::Elections;
 pub(crate) use self::fitness::Fitness;
 pub(crate) use self::leadership::Reason;
+pub(crate) use self::other_clusters::OtherClusters;
 pub(crate) use self::peers::PeerStatus;
-pub(crate) use self::rivals::Rivals;
 pub(crate) use self::rules::Rules;
 pub(crate) use self::shrunk::Shrunk;
 pub(crate) use self::tasks::Tasks;
@@ -45,7 +45,7 @@ pub(crate) struct Health {
     pub(crate) clock: Arc<Clock>,
     pub(crate) elections: Arc<Elections>,
     pub(crate) rules: Arc<Rules>,
-    pub(crate) rivals: Arc<Rivals>,
+    pub(crate) other_clusters: Arc<OtherClusters>,
     pub(crate) shrunk: Arc<Shrunk>,
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) fitness: Arc<Fitness>,
@@ -53,13 +53,15 @@ pub(crate) struct Health {
 
 impl Health {
     pub(crate) fn new(base: &Base) -> Self {
-        let (peers, clock, rivals) = (PeerStatus::new(base), Clock::new(base), Rivals::new(base));
+        let peers = PeerStatus::new(base);
+        let clock = Clock::new(base);
+        let other_clusters = OtherClusters::new(base);
         let agreement = Agreement::new(base, &peers);
         let elections = Elections::new(base, &peers, &clock);
         let rules = Rules::new(base, &agreement);
-        let fitness = Fitness::new(base, &clock, &rules, &rivals);
+        let fitness = Fitness::new(base, &clock, &rules, &other_clusters);
         let (shrunk, tasks) = (Shrunk::new(base), Tasks::new(base));
-        Self { peers, agreement, clock, elections, rules, rivals, shrunk, tasks, fitness }
+        Self { peers, agreement, clock, elections, rules, other_clusters, shrunk, tasks, fitness }
     }
 
     pub(crate) fn start(&self, base: &Base) {
@@ -77,7 +79,7 @@ impl Health {
         fatal.keep("compare_with_peers", compare);
         start!(fatal, keep, base.cluster => replace_dead_leaders);
         start!(fatal, keep, self.elections => watch_leadership);
-        start!(fatal, keep, self.rivals => watch_for_rivals);
+        start!(fatal, keep, self.other_clusters => watch_for_other_clusters);
         start!(fatal, keep, self.tasks => watch_tasks);
         start!(fatal, spawn, self.shrunk => note_redundancy);
     }

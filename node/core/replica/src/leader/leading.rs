@@ -11,7 +11,7 @@ use balsa_protocol::peer::operate_response::Done;
 use super::alarms::Alarms;
 use super::edits::Edits;
 use super::effects::Effects;
-use super::members::{Members, Turn};
+use super::members::{ChangeLock, Members};
 use super::modules::{Modules, Notes};
 use super::outbox::Outbox;
 use crate::base::{Applied, Base, Lifecycle, start};
@@ -48,11 +48,11 @@ impl Leading {
         writes: &Arc<Writes>,
         term: &Arc<Term>,
         checks: &Arc<Checks>,
-        turn: Turn,
+        change_lock: ChangeLock,
         notes: Arc<Notes>,
     ) -> Arc<Self> {
         let effects = Effects::new(base, health, writes, term);
-        let members = Members::new(base, health, writes, term, &effects, turn);
+        let members = Members::new(base, health, writes, term, &effects, change_lock);
         let modules = Modules::new(base, health, writes, checks, term, notes);
         Arc::new(Self {
             applied: base.applied.clone(),

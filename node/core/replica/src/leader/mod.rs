@@ -63,7 +63,7 @@ pub(crate) struct Seat {
     health: Health,
     writes: Arc<Writes>,
     checks: Arc<Checks>,
-    turn: members::Turn,
+    change_lock: members::ChangeLock,
     notes: Arc<modules::Notes>,
     leading: Mutex<Option<Arc<Leading>>>,
 }
@@ -80,7 +80,7 @@ impl Seat {
             health: health.clone(),
             writes: writes.clone(),
             checks: checks.clone(),
-            turn: Arc::default(),
+            change_lock: Arc::default(),
             notes: Arc::default(),
             leading: Mutex::default(),
         })
@@ -118,7 +118,7 @@ impl Seat {
                 &self.writes,
                 &term,
                 &self.checks,
-                self.turn.clone(),
+                self.change_lock.clone(),
                 self.notes.clone(),
             );
             leading.insert(new).start(base, health);

@@ -20,7 +20,8 @@ use super::live::{Client, FULL, Incoming, Patience, StandingQuery, generation, p
 use crate::base::every;
 use crate::read::{Live, QUERY_TIMEOUT, RETRY_DELAY, Reads, refused};
 use crate::service::{
-    Consistency, Lasting, Memory, Permit, Query, Requests, Result, ServiceError, Streaming, Turn,
+    Consistency, Lasting, Memory, PendingPermit, Permit, Query, Requests, Result, ServiceError,
+    Streaming,
 };
 use crate::stream;
 
@@ -41,7 +42,7 @@ impl Reads {
         self: &Arc<Self>,
         mut query: Query,
         requests: Option<Requests>,
-        turn: Turn,
+        turn: PendingPermit,
         memory: Memory,
     ) -> Result<Streaming> {
         self.expect_serving()?;

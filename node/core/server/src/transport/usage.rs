@@ -188,14 +188,14 @@ impl Usage {
 
     /// Waits for a place in [`Share::Streams`], behind earlier streams of its caller. Fails once
     /// none of them has got one for the time of `patience`.
-    pub(crate) async fn turn(self: &Arc<Self>, patience: Duration) -> Result<Turn, Full> {
+    pub(crate) async fn turn(self: &Arc<Self>, patience: Duration) -> Result<StreamPlace, Full> {
         let asked = Instant::now();
         let mut last = self.caller.last_grant[Share::Streams as usize].lock().await;
         loop {
             let ended = self.caller.budgets.turn_ended.notified();
             if let Ok(place) = self.take(Share::Streams, 1) {
                 *last = Instant::now();
-                return Ok(Turn(Some(place)));
+                return Ok(StreamPlace(Some(place)));
             }
             timeout_at(asked.max(*last) + patience, ended).await.map_err(|_| Full)?;
         }
@@ -344,9 +344,9 @@ impl Drop for Charge {
 
 /// A place in [`Share::Streams`], until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn(Option<Charge>);
+pub(crate) struct StreamPlace(Option<Charge>);
 
-impl Drop for Turn {
+impl Drop for StreamPlace {
     fn drop(&mut self) {
         // The place must be free before others look for it.
         if let Some(usage) = self.0.take().map(|place| Arc::clone(&place.usage)) {

@@ -18,7 +18,7 @@ use rand::Rng;
 
 use super::disk::{self, Opened, Operation};
 use super::net::SocketId;
-use super::threads::{self, Turn};
+use super::threads::{self, RunPermit};
 use super::{EPOCH, Errno, IS_SIMULATED, Micros, Object, poll, unsimulated, with};
 
 /// Defines functions. In their bodies, `real()` calls that of libc with the same arguments.
@@ -103,7 +103,7 @@ thread_local! {
 
 extern "C" fn run_thread(thread: *mut c_void) -> *mut c_void {
     // Nothing is allocated or freed before it is this thread's turn.
-    let thread = thread.cast::<(Arc<Turn>, Start, *mut c_void)>();
+    let thread = thread.cast::<(Arc<RunPermit>, Start, *mut c_void)>();
     unsafe { &*thread }.0.take();
     let (_, start, argument) = *unsafe { Box::from_raw(thread) };
     END.with(|_| IS_SIMULATED.set(true));
@@ -190,8 +190,8 @@ calls! {
         id: *mut pthread_t, settings: *const c_void, start: Start, argument: *mut c_void
     ) -> c_int {
         with(|kernel| {
-            let (new, turn) = kernel.add_thread();
-            let thread = Box::into_raw(Box::new((turn, start, argument)));
+            let (new, permit) = kernel.add_thread();
+            let thread = Box::into_raw(Box::new((permit, start, argument)));
             assert_eq!(pthread_create(id, settings, run_thread, thread.cast()), 0, "no thread");
             kernel.threads[new].handle = Some(id.replace(new as pthread_t));
         });

@@ -20,7 +20,7 @@ pub(super) struct Thread {
     pub(super) has_ended: bool,
     /// The real thread; `None` for the first one.
     pub(super) handle: Option<libc::pthread_t>,
-    turn: Arc<Turn>,
+    permit: Arc<RunPermit>,
     /// Whether [`Kernel::wake`] ends its wait.
     is_waiting: bool,
     timeout: Option<EventKey>,
@@ -29,9 +29,9 @@ pub(super) struct Thread {
 
 /// A thread's permission to run.
 #[derive(Default)]
-pub(super) struct Turn(AtomicU32);
+pub(super) struct RunPermit(AtomicU32);
 
-impl Turn {
+impl RunPermit {
     fn give(&self) {
         self.0.store(1, Ordering::Release);
         futex::wake(&self.0, futex::Flags::PRIVATE, 1).expect("the address is valid");
@@ -55,7 +55,7 @@ impl Thread {
             process,
             has_ended: false,
             handle: None,
-            turn: Arc::default(),
+            permit: Arc::default(),
             is_waiting: false,
             timeout: None,
             joiner: None,
@@ -65,11 +65,11 @@ impl Thread {
 
 impl Kernel {
     /// Adds a thread to the running process. It runs soon.
-    pub(super) fn add_thread(&mut self) -> (ThreadId, Arc<Turn>) {
+    pub(super) fn add_thread(&mut self) -> (ThreadId, Arc<RunPermit>) {
         let id = self.threads.len();
         self.threads.push(Thread { is_waiting: true, ..Thread::new(self.pid()) });
         self.wake(id);
-        (id, self.threads[id].turn.clone())
+        (id, self.threads[id].permit.clone())
     }
 
     fn latency(&mut self) -> Micros {
@@ -90,7 +90,7 @@ impl Kernel {
     }
 
     /// Advances to the next thread that can run.
-    fn next(&mut self) -> Arc<Turn> {
+    fn next(&mut self) -> Arc<RunPermit> {
         loop {
             let ((at, _), event) = self.events.pop_first().expect("all threads wait for ever");
             (self.now, self.readings) = (at.max(self.now + 1), 0);
@@ -115,7 +115,7 @@ impl Kernel {
             self.running = id;
             let step = self.trace.rotate_left(17) ^ self.now ^ ((id as u64) << 48);
             self.trace = step.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            return thread.turn.clone();
+            return thread.permit.clone();
         }
     }
 }
@@ -127,7 +127,7 @@ pub(super) fn wait(until: Option<Micros>) {
         let timeout = until.map(|at| kernel.schedule(at, Event::Run(id)));
         let thread = &mut kernel.threads[id];
         (thread.is_waiting, thread.timeout) = (true, timeout);
-        (thread.turn.clone(), kernel.next())
+        (thread.permit.clone(), kernel.next())
     });
     if !Arc::ptr_eq(&own, &next) {
         next.give();

@@ -53,7 +53,7 @@ pub(super) struct Field {
     /// Of one value.
     pub(super) wire_type: WireType,
     /// The numbers of the other fields of its oneof.
-    pub(super) rivals: Vec<u32>,
+    pub(super) alternatives: Vec<u32>,
 }
 
 #[derive(Debug, Clone)]
@@ -114,11 +114,11 @@ impl Field {
         cell::push_json_text(&mut label, field.name());
         label.push(':');
         let oneof = field.containing_oneof();
-        let rivals = oneof.iter().flat_map(|it| it.fields()).filter(|it| it != field);
-        let rivals = rivals.map(|it| it.number()).collect();
+        let alternatives = oneof.iter().flat_map(|it| it.fields()).filter(|it| it != field);
+        let alternatives = alternatives.map(|it| it.number()).collect();
         let wire_type =
             if field.is_group() { WireType::StartGroup } else { field.kind().wire_type() };
-        Self { number: field.number(), label, of, count, wire_type, rivals }
+        Self { number: field.number(), label, of, count, wire_type, alternatives }
     }
 }
 

@@ -40,8 +40,8 @@ pub(super) fn entries<'a>(
         if wire_type != field.wire_type && !is_packed {
             return None;
         }
-        if !field.rivals.is_empty() {
-            entries.retain(|it| !field.rivals.contains(&shape.fields[it.field].number));
+        if !field.alternatives.is_empty() {
+            entries.retain(|it| !field.alternatives.contains(&shape.fields[it.field].number));
         }
         entries.push(Entry { field: at, wire_type, payload });
     }

@@ -77,7 +77,7 @@ impl Row {
 
 /// A command that is to run, and its sequence as the command finds it.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct NextCommand {
     owner: Owner,
     id: [u8; 16],
     row: Row,
@@ -203,18 +203,25 @@ impl StateMachine {
             Verdict::New(slot) => Some(slot),
             _ => None,
         };
-        Ok(Verdict::InTurn(Box::new(Turn { owner, id, row, stored, request_hash, overflow })))
+        Ok(Verdict::InTurn(Box::new(NextCommand {
+            owner,
+            id,
+            row,
+            stored,
+            request_hash,
+            overflow,
+        })))
     }
 
     /// Remembers that the command of `turn`, whose writes are still in the overlay, ran at `index`.
     /// `false`, and nothing written, if a full disk has no room for that.
     pub(super) fn take_turn(
         &mut self,
-        turn: Turn,
+        next: NextCommand,
         index: u64,
         outcome: pb::Outcome,
     ) -> Result<bool, HostFault> {
-        let Turn { owner, id, mut row, stored, request_hash, overflow } = turn;
+        let NextCommand { owner, id, mut row, stored, request_hash, overflow } = next;
         let (room, request_hash) = (self.room()?, request_hash.to_vec().into());
         let mut reply = pb::Session { request_hash, index, ..pb::Session::default() };
         let bytes = reply.encoded_len() + outcome.encoded_len();

@@ -30,7 +30,7 @@ impl Report {
             return self.no_member().into_iter().collect();
         }
         // The operator has to choose a cluster first, as that warning says.
-        if self.rivals.warning().is_some() {
+        if self.other_clusters.warning().is_some() {
             return Vec::new();
         }
         let is_led = self.quorum.expect_led().is_ok();

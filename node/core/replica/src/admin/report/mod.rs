@@ -31,7 +31,7 @@ use self::warnings::expires_soon;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
 use crate::desired::urls;
 use crate::health::{
-    Agreement, Clock, Elections, Fitness, Health, PeerStatus, Rivals, Rules, Shrunk, Tasks,
+    Agreement, Clock, Elections, Fitness, Health, OtherClusters, PeerStatus, Rules, Shrunk, Tasks,
 };
 use crate::leader::{Seat, target_status, versions};
 use crate::read::Reads;
@@ -59,7 +59,7 @@ pub(crate) struct Report {
     clock: Arc<Clock>,
     elections: Arc<Elections>,
     rules: Arc<Rules>,
-    rivals: Arc<Rivals>,
+    other_clusters: Arc<OtherClusters>,
     shrunk: Arc<Shrunk>,
     tasks: Arc<Tasks>,
     fitness: Arc<Fitness>,
@@ -90,7 +90,7 @@ impl Report {
             clock: health.clock.clone(),
             elections: health.elections.clone(),
             rules: health.rules.clone(),
-            rivals: health.rivals.clone(),
+            other_clusters: health.other_clusters.clone(),
             shrunk: health.shrunk.clone(),
             tasks: health.tasks.clone(),
             fitness: health.fitness.clone(),
@@ -125,7 +125,7 @@ impl Report {
             Some(view) => (view.status.candidates.clone(), view.status.waiting.clone()),
             None => (self.candidates(), self.waiting()),
         };
-        waiting.extend(self.rivals.warning());
+        waiting.extend(self.other_clusters.warning());
         admin::MembersResponse {
             members,
             replicas: self.agreement.desired_replicas().unwrap_or(0),

@@ -28,7 +28,7 @@ impl Report {
     ) -> Vec<String> {
         let mut warnings: Vec<_> = self.lifecycle.undecided().into_iter().collect();
         warnings.extend(self.quorum.expect_led().err());
-        warnings.extend(self.rivals.warning());
+        warnings.extend(self.other_clusters.warning());
         warnings.extend(self.clock.log_ahead());
         let mut refusals = self.refused_modules();
         refusals.iter_mut().for_each(|(_, refused)| audience.withhold_words(refused));

@@ -30,7 +30,7 @@ impl Members {
 
     async fn admit_node(&self, request: &pb::JoinRequest) -> Result<()> {
         let (id, name) = (NodeId(request.id), &request.name);
-        let _turn = self.turn.try_lock().map_err(|_| Busy(BUSY.into()))?;
+        let _changing = self.change_lock.try_lock().map_err(|_| Busy(BUSY.into()))?;
         if self.cluster.membership().get_node(&id).is_some() {
             return Ok(());
         }
@@ -49,7 +49,7 @@ impl Members {
     }
 
     /// Makes the node a learner, after checking its id and those of other nodes with its name. The
-    /// caller holds `turn`. A `pinned` member is not removed because of `replicas`.
+    /// caller holds `change_lock`. A `pinned` member is not removed because of `replicas`.
     pub(super) async fn add_learner(
         &self,
         id: NodeId,

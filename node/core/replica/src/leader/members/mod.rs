@@ -45,7 +45,7 @@ const CANDIDATE_SHOWN_FOR: Duration = Duration::from_secs(30);
 
 /// Held by the one change that is under way, and while the apply version is raised. All terms share
 /// it, because a change can outlast its own.
-pub(super) type Turn = Arc<tokio::sync::Mutex<()>>;
+pub(super) type ChangeLock = Arc<tokio::sync::Mutex<()>>;
 
 /// Why the members were not changed, without the kind of error.
 fn reason(error: ServiceError) -> String {
@@ -78,7 +78,7 @@ pub(crate) struct Members {
     /// The names that nodes may have, by ordinal.
     names: Vec<String>,
     held_apply_version: Option<u32>,
-    turn: Turn,
+    change_lock: ChangeLock,
     /// Nodes that were not admitted, and when they asked.
     candidates: Mutex<BTreeMap<NodeId, (admin::Candidate, Instant)>>,
     /// Steps that cannot be taken yet, and why.
@@ -92,7 +92,7 @@ impl Members {
         writes: &Arc<Writes>,
         term: &Arc<Term>,
         effects: &Arc<Effects>,
-        turn: Turn,
+        change_lock: ChangeLock,
     ) -> Arc<Self> {
         Arc::new(Self {
             cluster: base.cluster.clone(),
@@ -107,7 +107,7 @@ impl Members {
             effects: effects.clone(),
             names: base.volume.config().cluster.names.clone(),
             held_apply_version: base.volume.config().held_apply_version,
-            turn,
+            change_lock,
             candidates: Mutex::default(),
             waiting: Mutex::default(),
         })

@@ -24,7 +24,7 @@ impl Members {
     /// Changes the members as an operator asks; returns what was done, in words. A repeated request
     /// succeeds again.
     pub(crate) async fn change_members(&self, request: &admin::MemberChange) -> Result<String> {
-        let _turn = self.turn.lock().await;
+        let _changing = self.change_lock.lock().await;
         self.ensure_leader().await?;
         let cluster = &self.cluster;
         let membership = cluster.settled_membership().ok_or_else(|| Busy(BUSY.into()))?;

@@ -43,7 +43,7 @@ impl Members {
     /// Makes one change at most. Returns the reasons for steps that have to wait.
     async fn reconcile(&self, floor: u64) -> Vec<String> {
         // During an operator's change, or while a node is admitted, there is nothing to decide.
-        let Ok(_turn) = self.turn.try_lock() else {
+        let Ok(_changing) = self.change_lock.try_lock() else {
             return self.waiting();
         };
         let membership = self.cluster.membership();
@@ -134,7 +134,7 @@ impl Members {
         ClusterView { members, replicas: self.agreement.desired_replicas() }
     }
 
-    /// Carries out `step`. The caller holds `turn`.
+    /// Carries out `step`. The caller holds `change_lock`.
     pub(super) async fn carry_out(&self, step: Step, membership: &StoredMembership) -> Result<()> {
         self.ensure_leader().await?;
         let name = |id: &NodeId| {

@@ -84,7 +84,7 @@ impl Members {
             return;
         }
         // No node is admitted meanwhile.
-        let Ok(_turn) = self.turn.try_lock() else { return };
+        let Ok(_changing) = self.change_lock.try_lock() else { return };
         // A member may have been downgraded since its last answer.
         let asked = Instant::now();
         self.peers.exchange_status().await;
@@ -127,7 +127,7 @@ impl Members {
         self.cluster.others().into_iter().map(of).fold(own, u32::min)
     }
 
-    /// Refuses to admit a node that could not apply the log. The caller holds the members' `turn`.
+    /// Refuses to admit a node that could not apply the log. The caller holds `change_lock`.
     pub(super) async fn expect_knows_version(&self, name: &str, reported: u32) -> Result<()> {
         // A new version may be in the log, and not applied yet.
         let deadline = Instant::now() + COMMAND_TIMEOUT;

@@ -21,7 +21,8 @@ use balsa_protocol::peer::operate_response::Done;
 use balsa_protocol::{admin, command};
 use balsa_replica::service::{
     AdminBackend, Backend, BackupStream, Commands, Consistency, Events, Execute, Lines, LogStream,
-    Memory, Outcomes, PushPermit, Query, Requests, Responder, ServiceError, Streaming, Turn,
+    Memory, Outcomes, PendingPermit, PushPermit, Query, Requests, Responder, ServiceError,
+    Streaming,
 };
 use balsa_replica::stream::{self, Sender};
 use bytes::Bytes;
@@ -250,7 +251,7 @@ impl Backend for Fake {
         &self,
         query: Query,
         requests: Option<Requests>,
-        turn: Turn,
+        turn: PendingPermit,
         _: Memory,
     ) -> Result<Streaming, ServiceError> {
         self.0.queries.lock().push(query);

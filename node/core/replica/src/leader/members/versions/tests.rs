@@ -33,7 +33,7 @@ async fn a_silent_learner_prevents_a_new_version_and_does_not_end_the_one_in_use
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let peer_addr = silent.local_addr().unwrap().to_string();
     let learner = Member { name: "b".into(), peer_addr, pinned: true, ..Member::default() };
-    let turn = members.turn.lock().await;
+    let changing = members.change_lock.lock().await;
     let (cluster, admit) = (&members.cluster, MemberChange::Admit(NodeId(7), learner, [].into()));
     cluster.change_members(admit, &cluster.membership()).await.unwrap();
     members
@@ -42,7 +42,7 @@ async fn a_silent_learner_prevents_a_new_version_and_does_not_end_the_one_in_use
         .await
         .unwrap();
     assert_eq!(members.common_version(None), BASE_APPLY_VERSION);
-    drop(turn);
+    drop(changing);
     members.raise_apply_version().await;
     assert_eq!(
         node.0.report.cluster_status(crate::service::Audience::Operators).apply_version,

@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Another cluster that was met.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Rival {
+struct OtherCluster {
     /// What it is, and what to do.
     why: String,
     /// Whether it is at least as large as this node's cluster.
@@ -28,53 +28,53 @@ struct Rival {
 }
 
 /// Looks for other clusters.
-pub(crate) struct Rivals {
+pub(crate) struct OtherClusters {
     cluster: Arc<Cluster>,
-    rival: Mutex<Option<Rival>>,
+    other: Mutex<Option<OtherCluster>>,
 }
 
-impl Rivals {
+impl OtherClusters {
     pub(crate) fn new(base: &Base) -> Arc<Self> {
-        Arc::new(Self { cluster: base.cluster.clone(), rival: Mutex::default() })
+        Arc::new(Self { cluster: base.cluster.clone(), other: Mutex::default() })
     }
 
     /// Describes the other cluster, if there is one.
     pub(crate) fn warning(&self) -> Option<String> {
-        self.rival.lock().as_ref().map(|rival| rival.why.clone())
+        self.other.lock().as_ref().map(|other| other.why.clone())
     }
 
     /// Whether this node's cluster is the only one, or the larger one.
     pub(super) fn prevails(&self) -> Result<(), String> {
-        let rival = self.rival.lock();
-        rival.as_ref().filter(|rival| rival.prevails).map_or(Ok(()), |rival| Err(rival.why.clone()))
+        let other = self.other.lock();
+        other.as_ref().filter(|other| other.prevails).map_or(Ok(()), |other| Err(other.why.clone()))
     }
 
     /// Runs until the node stops.
-    pub(super) async fn watch_for_rivals(&self) {
+    pub(super) async fn watch_for_other_clusters(&self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let rival = self.find_rival().await;
-            let mut known = self.rival.lock();
-            if let Some(Rival { why, .. }) = rival.as_ref().filter(|_| rival != *known) {
+            let other = self.find_other().await;
+            let mut known = self.other.lock();
+            if let Some(OtherCluster { why, .. }) = other.as_ref().filter(|_| other != *known) {
                 tracing::warn!("{why}");
             }
-            *known = rival;
+            *known = other;
         }
     }
 
-    async fn find_rival(&self) -> Option<Rival> {
+    async fn find_other(&self) -> Option<OtherCluster> {
         let cluster = &self.cluster;
         let own = cluster.peers().cluster().filter(|_| cluster.is_committed_member())?;
         let identity = cluster.identity();
         let met = meet(cluster.peers(), &identity.cluster_name, identity.others()).await;
-        let rival = met.iter().filter(|one| one.cluster != own).max_by_key(|one| one.voters)?;
-        let (name, addr, theirs) = (&rival.place.name, &rival.place.peer_addr, rival.cluster);
+        let other = met.iter().filter(|one| one.cluster != own).max_by_key(|one| one.voters)?;
+        let (name, addr, theirs) = (&other.place.name, &other.place.peer_addr, other.cluster);
         let why = format!(
             "{name} at {addr} is a member of cluster {theirs}, and this node of cluster {own}: \
              keep one of them, back up the other, and start its nodes with empty data directories \
              (docs/operating/recovery.md, Two clusters)"
         );
-        let prevails = rival.voters > 0 && rival.voters as usize >= cluster.voters().len();
-        Some(Rival { why, prevails })
+        let prevails = other.voters > 0 && other.voters as usize >= cluster.voters().len();
+        Some(OtherCluster { why, prevails })
     }
 }
