@@ -38,7 +38,8 @@ pub(crate) fn row_change(row: &Value) -> String {
 }
 
 /// A row in one line, such as `seats ["a",7] = {"owner":"ann"}`. One that
-/// [`RowDecoder`](balsa_server::api::RowDecoder) has not decoded is shown as escaped bytes.
+/// [`RowDecoder`](balsa_engine::inspect::row_json::RowDecoder) has not decoded is shown as
+/// escaped bytes.
 pub(crate) fn row(row: &Row) -> String {
     let raw = || format!("{} = {}", escape(&row.key), escape(&row.value));
     if !row.problem.is_empty() {

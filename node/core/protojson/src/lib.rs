@@ -7,7 +7,10 @@
 //! protobuf's conformance tests, encodes maps in hash order, and loses -0.0.
 //!
 //! [`read()`] and [`Shown`] define the form. A [`Plan`] is the fast way for usual messages.
+//! [`cost`] and [`bounded`] limit the memory and the time that a conversion takes.
 
+pub mod bounded;
+pub mod cost;
 mod parts;
 mod plain;
 mod plan;

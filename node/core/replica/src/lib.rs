@@ -37,7 +37,7 @@ mod tests;
 mod write;
 
 pub use self::leader::queues as effect_queues;
-pub use crate::admin::{OpenStore, audit_entry};
+pub use crate::admin::OpenStore;
 pub use crate::peer_service::PeerService;
 
 use std::sync::Arc;

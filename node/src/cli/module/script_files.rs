@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use balsa_archive::store::Place;
+use balsa_engine::inspect::row_json::RowDecoder;
 use balsa_engine::wasm::{Engine, Module, embedded};
 use balsa_host::script::Environment;
 use balsa_host::{Called, Code, Host};
 use balsa_project::build;
 use balsa_protocol::admin::Row;
 use balsa_protocol::command as pb;
-use balsa_server::api::{RowDecoder, status_of};
+use balsa_server::api::status_of;
 use bytes::Bytes;
 
 use crate::common::code::{installed, load, read};

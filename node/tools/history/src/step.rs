@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use balsa_engine::command::{Outcome, Reply};
+use balsa_engine::inspect::audit;
+use balsa_engine::inspect::row_json::RowDecoder;
 use balsa_engine::state_machine::{StateMachine, View, edit_result};
 use balsa_engine::storage::keys::Key;
 use balsa_engine::wasm::{HostFault, Method};
@@ -15,7 +17,6 @@ use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::{Entry, entry::Payload};
 use balsa_protocol::text::escape;
 use balsa_protojson::Shown;
-use balsa_server::api::RowDecoder;
 use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
@@ -64,7 +65,7 @@ impl Step {
                 let kind = if row?.backfill.is_some() { "backfill" } else { "timer" };
                 AuditEntry { kind: kind.into(), module: module.clone(), ..Default::default() }
             }
-            _ => balsa_replica::audit_entry(self.command.clone()).or_else(|| {
+            _ => audit::of_command(self.command.clone()).or_else(|| {
                 let answers = AuditEntry { kind: "answers".into(), ..Default::default() };
                 (!self.reply.effects.is_empty()).then_some(answers)
             })?,

@@ -20,7 +20,10 @@
 //! | `collections` | what modules do by themselves, for the status |
 //! | `typed_keys` | the keys of declared collections, for people |
 //! | `key_names` | the names and forms of their parts |
+//! | `row_json` | whole rows in JSON |
+//! | `audit` | who has asked for what in a command |
 
+pub mod audit;
 pub(crate) mod clients;
 pub mod collections;
 mod effects;
@@ -30,6 +33,7 @@ mod messages;
 mod migrations;
 mod needs;
 mod rollback;
+pub mod row_json;
 pub mod rows;
 mod stored;
 pub mod typed_keys;

@@ -10,7 +10,6 @@ mod report;
 
 pub(crate) use self::archiving::Archiving;
 pub use self::archiving::OpenStore;
-pub use self::audit::of_command as audit_entry;
 pub(crate) use self::report::Report;
 use crate::service::Audience;
 

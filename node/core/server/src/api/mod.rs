@@ -36,7 +36,6 @@ use balsa_tls::Identity;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::admin::AdminApi;
-pub use self::admin::rows::RowDecoder;
 pub(crate) use self::auth::access::Access;
 pub(crate) use self::auth::issuers::{Issuers, KeySet};
 pub(crate) use self::auth::made_up::MadeUpUsers;

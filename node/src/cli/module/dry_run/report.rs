@@ -1,12 +1,12 @@
 //! What a dry run has found, as text and as JSON.
 
+use balsa_engine::inspect::row_json::RowDecoder;
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::Module;
 use balsa_history::{Differences, Ran, STEPS_MAX, Verdict};
 use balsa_protocol::command::Activated;
 use balsa_protocol::ids::short;
 use balsa_protocol::limits::Replicated;
-use balsa_server::api::RowDecoder;
 use serde_json::{Value, json};
 
 use super::differences;

@@ -5,7 +5,7 @@
 //! can use the port for clients.
 
 mod examples;
-pub(super) mod rows;
+mod rows;
 
 use std::sync::Arc;
 use std::time::Instant;

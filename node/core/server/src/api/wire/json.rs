@@ -4,28 +4,24 @@
 //! and fields with their default value are left out. Unknown fields in a request are errors.
 
 use std::borrow::Cow;
-use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Write};
 use std::sync::LazyLock;
 
 use balsa_protocol::limits::{CALLS_BYTES_MAX, JSON_BYTES_MAX, JSON_OBJECTS_MAX};
 use balsa_protocol::{Reason, code_name, text};
-use balsa_protojson::{InParts, Plan, Room, Shown};
+use balsa_protojson::{Plan, Room, Shown, bounded, cost};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor};
+use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 use serde::Serialize;
 use serde_json::Value;
-use serde_json::ser::{Formatter, Serializer};
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 use tonic_types::{StatusExt, pb};
 
-use super::cost::{self, Refused};
 use super::message::{self, PREFIX_BYTES};
 use super::status::failure;
 use crate::transport::{Share, Usage};
@@ -123,9 +119,15 @@ pub(crate) async fn write(
         for message in messages {
             let fits =
                 is_cheap || cost::check_messages([&message[..]], &descriptor, cost::MAX).is_ok();
-            let write = if fits { at_once } else { in_parts };
+            let text = match fits {
+                true => bounded::at_once(message, &descriptor, bytes_max, |it| Shown {
+                    has_proto_names,
+                    ..Shown::of(it)
+                }),
+                false => bounded::in_parts(message, &descriptor, bytes_max, has_proto_names),
+            };
             message::frame(
-                &write(message, descriptor.clone(), has_proto_names, bytes_max)?,
+                &text.map_err(|error| failed(error, &descriptor, bytes_max))?,
                 &mut json,
             );
         }
@@ -134,7 +136,7 @@ pub(crate) async fn write(
     .await
 }
 
-/// The same in one pass, unless the plan declines a message.
+/// Does the work of [`write()`] in one pass, unless the plan declines a message.
 fn by_plan(mut data: Bytes, plan: &Plan, has_proto_names: bool, mut room: Room) -> Option<Bytes> {
     let mut json = Vec::with_capacity(data.len() * 3 / 2 + 64);
     while let Some(message) = message::next(&mut data) {
@@ -147,103 +149,15 @@ fn by_plan(mut data: Bytes, plan: &Plan, has_proto_names: bool, mut room: Room) 
     Some(json.into())
 }
 
-/// How many more levels of objects are allowed. prost has the same limit for nested messages, but
-/// counts anew in each `Any`, whose conversion copies its contents.
-struct Depth(usize);
-
-impl Depth {
-    fn of(message: &[u8]) -> Self {
-        Self(if message.len() > 1024 * 1024 { 32 } else { 100 })
+/// The error of a call whose result cannot be written as JSON.
+fn failed(error: bounded::Error, descriptor: &MessageDescriptor, bytes_max: usize) -> Status {
+    let name = descriptor.full_name();
+    match error {
+        bounded::Error::TooLarge => too_large(bytes_max),
+        bounded::Error::Invalid(why) => Status::internal(format!(
+            "the call was successful, but its {name} cannot be JSON: {why}"
+        )),
     }
-}
-
-impl Formatter for Depth {
-    fn begin_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.0 = self.0.checked_sub(1).ok_or(ErrorKind::InvalidData)?;
-        writer.write_all(b"{")
-    }
-
-    fn end_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.0 += 1;
-        writer.write_all(b"}")
-    }
-}
-
-pub(crate) fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status> {
-    at_once(message, descriptor, false, JSON_BYTES_MAX)
-}
-
-pub(crate) fn text_with_defaults(
-    message: Bytes,
-    descriptor: MessageDescriptor,
-    bytes_max: usize,
-) -> Result<Vec<u8>, Status> {
-    in_form(message, descriptor, bytes_max, |it| Shown { has_defaults: true, ..Shown::of(it) })
-}
-
-fn at_once(
-    message: Bytes,
-    descriptor: MessageDescriptor,
-    has_proto_names: bool,
-    bytes_max: usize,
-) -> Result<Vec<u8>, Status> {
-    in_form(message, descriptor, bytes_max, |it| Shown { has_proto_names, ..Shown::of(it) })
-}
-
-fn in_form(
-    message: Bytes,
-    descriptor: MessageDescriptor,
-    bytes_max: usize,
-    form: impl FnOnce(&DynamicMessage) -> Shown<'_>,
-) -> Result<Vec<u8>, Status> {
-    let (depth, name) = (Depth::of(&message), descriptor.full_name());
-    let message = DynamicMessage::decode(descriptor.clone(), message);
-    let message = message.map_err(|error| failed(name, &error.to_string(), false, bytes_max))?;
-    serialize(&form(&message), depth, bytes_max)
-        .map_err(|error| failed(name, &error.to_string(), error.is_io(), bytes_max))
-}
-
-/// For a message that costs too much memory as a whole.
-fn in_parts(
-    message: Bytes,
-    descriptor: MessageDescriptor,
-    has_proto_names: bool,
-    bytes_max: usize,
-) -> Result<Vec<u8>, Status> {
-    let (depth, name) = (Depth::of(&message), descriptor.full_name().to_owned());
-    // This bounds the time.
-    cost::check_messages([&message[..]], &descriptor, bytes_max / 4).map_err(|refused| {
-        failed(&name, "it is malformed", refused == Refused::TooCostly, bytes_max)
-    })?;
-    let is_costly = Cell::new(false);
-    let fits = &|part: &[u8], descriptor: &MessageDescriptor, depth: u32| {
-        // The parts around it are still in memory.
-        let budget = cost::MAX.unbounded_shr(depth + 1);
-        is_costly.set(cost::check_messages([part], descriptor, budget).is_err());
-        !is_costly.get()
-    };
-    let parts = InParts { message, descriptor, has_proto_names, depth: 0, fits };
-    serialize(&parts, depth, bytes_max).map_err(|error| {
-        failed(&name, &error.to_string(), error.is_io() || is_costly.get(), bytes_max)
-    })
-}
-
-fn serialize(
-    value: &impl Serialize,
-    depth: Depth,
-    bytes_max: usize,
-) -> serde_json::Result<Vec<u8>> {
-    let mut json = Vec::<u8>::new().limit(bytes_max).writer();
-    value.serialize(&mut Serializer::with_formatter(&mut json, depth))?;
-    Ok(json.into_inner().into_inner())
-}
-
-fn failed(name: &str, why: &str, is_too_large: bool, bytes_max: usize) -> Status {
-    // prost's error for too many levels has no type.
-    if is_too_large || why.ends_with("recursion limit reached") {
-        return too_large(bytes_max);
-    }
-    Status::internal(format!("the call was successful, but its {name} cannot be JSON: {why}"))
 }
 
 pub(super) fn too_large(bytes_max: usize) -> Status {
@@ -308,7 +222,10 @@ impl Detail {
     fn of(url: &str, value: &[u8]) -> Self {
         let name = url.rsplit('/').next().unwrap_or_default();
         let descriptor = DETAILS.get_message_by_name(name);
-        let json = descriptor.and_then(|known| text(Bytes::copy_from_slice(value), known).ok());
+        let json = descriptor.and_then(|known| {
+            let value = Bytes::copy_from_slice(value);
+            bounded::at_once(value, &known, JSON_BYTES_MAX, |it| Shown::of(it)).ok()
+        });
         let debug = json.and_then(|json| serde_json::from_slice(&json).ok());
         Self { r#type: name.to_owned(), value: STANDARD_NO_PAD.encode(value), debug }
     }
@@ -351,6 +268,11 @@ mod tests {
 
     fn google(name: &str) -> MessageDescriptor {
         DescriptorPool::global().get_message_by_name(&format!("google.protobuf.{name}")).unwrap()
+    }
+
+    fn text(message: Bytes, descriptor: MessageDescriptor) -> Result<Vec<u8>, Status> {
+        bounded::at_once(message, &descriptor, JSON_BYTES_MAX, |it| Shown::of(it))
+            .map_err(|error| failed(error, &descriptor, JSON_BYTES_MAX))
     }
 
     fn plan(name: &str) -> Plan {

@@ -1,12 +1,11 @@
 //! What is sent and received, whoever calls and whatever the method.
 //!
 //! A request has a [`message`] or a stream of [`requests`], possibly in [`gzip`], or in [`json`]
-//! within a [`cost`]. A response has messages, which may be [`large`], and a [`status`]. The node
-//! can [`compress`] it. Both can have a module's [`metadata`]. The node's own [`services`] leave
-//! their messages to tonic.
+//! within a [cost](balsa_protojson::cost). A response has messages, which may be [`large`], and a
+//! [`status`]. The node can [`compress`] it. Both can have a module's [`metadata`]. The node's own
+//! [`services`] leave their messages to tonic.
 
 pub(super) mod compress;
-pub(super) mod cost;
 pub(super) mod gzip;
 pub(super) mod json;
 pub(super) mod large;

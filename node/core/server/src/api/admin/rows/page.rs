@@ -1,6 +1,7 @@
 //! `Operator/Rows`: a page of rows, looked up and decoded.
 
 use balsa_engine::inspect::key_names::{Form, KeyNames};
+use balsa_engine::inspect::row_json::{RowDecoder, continued};
 use balsa_engine::inspect::typed_keys::{self, OWN, kind_name, uuid_bytes, uuid_text};
 use balsa_engine::storage::keys::after_prefix;
 use balsa_engine::wasm::Module;
@@ -15,7 +16,7 @@ use prost::Message;
 use prost_reflect::MessageDescriptor;
 use tonic::Status;
 
-use super::{RowDecoder, preview};
+use super::preview;
 use crate::api::wire::json::convert;
 use crate::api::wire::status::{failure, of_error};
 
@@ -93,7 +94,7 @@ async fn part_before(
     let Some((first, declaration)) = lowest.zip(module.declaration()) else {
         return Ok(None);
     };
-    let Some(start) = super::continued(declaration, &first.key) else { return Ok(None) };
+    let Some(start) = continued(declaration, &first.key) else { return Ok(None) };
     let (module, start, end) = (name.into(), start.into(), first.key.clone());
     let request = RowsRequest { module, start, end, limit: 1, ..RowsRequest::default() };
     Ok(backend.rows(request).await.map_err(of_error)?.rows.pop().map(|row| row.key))
@@ -105,8 +106,7 @@ pub(super) fn decoded(
     mut page: RowsResponse,
     below: Option<Bytes>,
 ) -> RowsResponse {
-    let Some(mut decoder) = RowDecoder::new(module) else { return page };
-    decoder.has_defaults = true;
+    let Some(decoder) = RowDecoder::new(module).map(RowDecoder::with_defaults) else { return page };
     let rows = std::mem::take(&mut page.rows);
     let mut entries = std::mem::take(&mut page.entries).into_iter();
     let mut bytes = 0;
@@ -135,10 +135,11 @@ pub(super) fn decoded(
 }
 
 fn collections(decoder: &RowDecoder<'_>) -> Vec<RowsCollection> {
-    let declaration = decoder.declaration;
+    let declaration = decoder.declaration();
     let describe = |(name, kind): (&str, Kind)| {
         let parts = typed_keys::lookup_parts(declaration, name).filter(|_| kind != Kind::Item);
-        let labelled = parts.into_iter().flatten().zip(decoder.names.of_lookup(declaration, name));
+        let labelled =
+            parts.into_iter().flatten().zip(decoder.key_names().of_lookup(declaration, name));
         let key = labelled.map(|((name, part), label)| {
             let is_uuid = label.is_some_and(|it| it.form == Some(Form::Uuid));
             format!(
@@ -155,7 +156,7 @@ fn collections(decoder: &RowDecoder<'_>) -> Vec<RowsCollection> {
         }
     };
     let declared = |it: &Collection| RowsCollection {
-        fields: decoder.types.get(&*it.value).map(fields).unwrap_or_default(),
+        fields: decoder.value_type(it).map(fields).unwrap_or_default(),
         map: it.map.clone(),
         ..describe((&it.name, it.kind()))
     };

@@ -1,15 +1,10 @@
 //! Clients' data in a list of effects: tags, and what targets have answered.
 
-use std::collections::BTreeMap;
-
-use balsa_engine::wasm::Module;
+use balsa_engine::inspect::row_json::decode_tag;
 use balsa_protocol::admin::EffectsResponse;
 use balsa_replica::service::Backend;
-use balsa_sdk::abi::{Collection, Declaration};
-use bytes::Bytes;
 use tonic::Status;
 
-use super::{Parts, RowDecoder};
 use crate::api::wire::json::convert;
 
 /// So that a page stays below gRPC's usual limit of 4 MiB.
@@ -31,29 +26,12 @@ pub(in crate::api) async fn show_effects(
     convert(false, move || {
         for effect in page.effects.iter_mut().filter(|it| !it.tag.is_empty()) {
             let module = catalog.get(&effect.module).map(|active| &active.module);
-            effect.tag_text = cut(text(module, &effect.handler, &effect.tag));
+            let json = decode_tag(module, &effect.handler, effect.tag.clone());
+            effect.tag_text = cut(json.unwrap_or_else(|| effect.tag.escape_ascii().to_string()));
         }
         Ok(page)
     })
     .await
-}
-
-/// Like a row's value. Without a declared type, its fields have numbers for names.
-fn text(module: Option<&Module>, handler: &str, tag: &Bytes) -> String {
-    let (declaration, untyped) = (&Declaration::default(), Collection::default());
-    let declared = module.and_then(|it| it.needs().tags.iter().find(|it| it.name == handler));
-    let of = declared.unwrap_or(&untyped);
-    let message = module.and_then(|it| Some((&*of.value, it.value_type(of)?)));
-    let decoder = RowDecoder {
-        declaration,
-        names: Default::default(),
-        types: BTreeMap::from_iter(message),
-        has_defaults: false,
-    };
-    let mut parts = Parts::default();
-    let value = decoder.value(of, tag.clone(), &mut parts).ok();
-    let value = value.and_then(|()| parts.0.into_iter().find(|part| part.name == "value"));
-    value.map_or_else(|| tag.escape_ascii().to_string(), |part| part.json)
 }
 
 fn cut(text: String) -> String {

@@ -22,9 +22,9 @@ const LEVELS: usize = 16;
 const DEPTH_MAX: usize = 256;
 
 /// What may be converted on the network thread: a third of a millisecond.
-pub(super) const CHEAP: usize = 400 * MESSAGE;
+pub const CHEAP: usize = 400 * MESSAGE;
 /// What may be converted at all.
-pub(crate) const MAX: usize = JSON_OBJECTS_MAX * MESSAGE;
+pub const MAX: usize = JSON_OBJECTS_MAX * MESSAGE;
 
 /// What is left; `None` if more was needed.
 struct Budget(Cell<Option<usize>>);
@@ -46,7 +46,7 @@ impl Budget {
 
 /// Whether `budget` is enough to convert JSON of this kind, as far as it is JSON. `None`: it can be
 /// of any kind.
-pub(super) fn json_fits(text: &[u8], kind: Option<Kind>, budget: usize) -> bool {
+pub fn json_fits(text: &[u8], kind: Option<Kind>, budget: usize) -> bool {
     let budget = Budget::new(budget);
     let value = JsonValue { budget: &budget, kind, depth: 0 };
     let _ = value.deserialize(&mut serde_json::Deserializer::from_slice(text));
@@ -55,14 +55,15 @@ pub(super) fn json_fits(text: &[u8], kind: Option<Kind>, budget: usize) -> bool 
 
 /// Why messages are not converted.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub enum Refused {
+    /// The budget is not enough.
     TooCostly,
     /// Their cost is not known, since the conversion may read on where the count cannot.
     Malformed,
 }
 
 /// Fails unless `budget` is enough to convert all of these messages.
-pub(crate) fn check_messages<'a>(
+pub fn check_messages<'a>(
     messages: impl IntoIterator<Item = &'a [u8]>,
     descriptor: &MessageDescriptor,
     budget: usize,
@@ -242,7 +243,7 @@ impl<'de> Visitor<'de> for JsonValue<'_> {
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use prost_reflect::{DescriptorPool, DynamicMessage};
+    use prost_reflect::{DescriptorPool, DynamicMessage, prost_types};
 
     use super::*;
 
