@@ -65,7 +65,7 @@ impl Settings {
         if self.max_bytes == 0 { UNLIMITED } else { limited(self.max_bytes) }
     }
 
-    /// The same with an id, which is exact as a double.
+    /// These settings with an id, which is exact as a double.
     fn named(self, ctx: &View) -> Self {
         if self.id > 0 { self } else { Self { id: 1 + ctx.random().below(1 << 52), ..self } }
     }
@@ -129,7 +129,7 @@ impl History {
         self.events.push(Event {
             key: Bytes::copy_from_slice(key::client(stored)),
             value: new.map(|(_, value)| value.clone()),
-            // That of the journal.
+            // The journal gives each event its index.
             index: 0,
             version: new.map_or(0, |(header, _)| header.version),
             previous,

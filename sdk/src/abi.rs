@@ -27,7 +27,7 @@ pub const CHECK: &str = "?";
 /// The map with a [`Failure`] for each entry of a schedule that waits for a retry. Its key is the
 /// name of the schedule, and then the entry's key in it: the time, and the module's own key.
 pub const FAILED: &str = "balsa.failed";
-/// The same keys, each after the time of its retry.
+/// The keys of [`FAILED`], each after the time of its retry.
 pub const RETRIES: &str = "balsa.retries";
 /// The index of [`Timers`](crate::Timers). A key is their name, the module's own key, and its time.
 pub const TIMES: &str = "balsa.times";
@@ -216,7 +216,7 @@ pub struct Work {
     /// The log time of the next step.
     #[prost(uint64, tag = "4")]
     pub time_ms: u64,
-    /// That of the last step that succeeded, or of the activation.
+    /// The log time of the last step that succeeded, or of the activation.
     #[prost(uint64, tag = "5")]
     pub progress_ms: u64,
     /// Rows of the next step.

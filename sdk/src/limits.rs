@@ -47,7 +47,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Those of the cluster.
+    /// The limits of the cluster.
     pub const fn new() -> Self {
         Self {
             command_fuel: 0,

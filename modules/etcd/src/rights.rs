@@ -90,7 +90,7 @@ impl<'a> Rights<'a> {
         self.writable.around(key).is_some()
     }
 
-    /// Those of a lock or an election. `0` is the character after `/`.
+    /// Whether the keys of a lock or an election can be read. `0` is the character after `/`.
     pub(crate) fn read_contenders(&self, name: &[u8]) -> bool {
         self.read(&[name, b"/"].concat().into(), &[name, b"0"].concat().into())
     }

@@ -85,7 +85,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     called.map_err(|error| with_pool(error, method.parent_pool().clone())).map(|()| Exit::Ok)
 }
 
-/// Those of the services whose names have this end, or of all.
+/// The methods of the services whose names have this end, or of all.
 async fn methods(client: &Client, end: Option<&str>) -> Result<Vec<MethodDescriptor>, Error> {
     let mut methods = Vec::new();
     for name in client.services().await? {

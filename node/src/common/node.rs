@@ -26,7 +26,7 @@ pub(crate) struct Args {
 const CONFIG: &str = "BALSA_CONFIG";
 
 impl Args {
-    /// Those of a node without arguments.
+    /// The arguments of a node that has only its environment variables.
     pub(crate) fn of_environment() -> Self {
         let config = std::env::var_os(CONFIG).filter(|path| !path.is_empty());
         Self { config: config.map(Into::into), name: None, data_dir: None }

@@ -23,7 +23,7 @@ pub(crate) struct Compiled {
     pub(crate) pool: DescriptorPool,
     /// All files, with the queries of the settings.
     pub(crate) all: Descriptors,
-    /// Those of them that need code.
+    /// The files that need code.
     pub(crate) descriptors: FileDescriptorSet,
     /// The names of the files of the module's own API.
     pub(crate) described: BTreeSet<String>,

@@ -181,7 +181,7 @@ fn take(ctx: &mut Context, key: &[u8]) -> Failure {
     take_failed(ctx, key).unwrap_or_default()
 }
 
-/// That of an entry which waits for a retry.
+/// The failure of an entry which waits for a retry.
 pub(super) fn failure(view: &View, key: &[u8]) -> Option<Failure> {
     Some(Failure::from_stored(view.get(&failed_key(key))?).unwrap_or_default())
 }

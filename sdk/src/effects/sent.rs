@@ -25,7 +25,7 @@ pub struct Sent<Tag = (), R = Response> {
     pub key: String,
     /// What its handler gets.
     pub tag: Tag,
-    /// That of HTTP, or `GRPC`.
+    /// The HTTP method, or `GRPC`.
     pub method: String,
     /// Percent-encoded, with the query.
     pub path: String,
@@ -47,7 +47,7 @@ pub struct Sent<Tag = (), R = Response> {
 }
 
 impl Effects {
-    /// Those for a handler. Fails where that would, if a tag or an answer does not decode.
+    /// The effects for a handler. Fails, as the handler would, on a tag or answer it cannot decode.
     pub fn of<Tag: Value, R: Protocol>(
         &self,
         handler: &Handler<Tag, R>,
@@ -61,7 +61,7 @@ impl Effects {
         self.select(|it| it.target == target.name && !it.is_grpc(), |_| Ok(()))
     }
 
-    /// The same for a method of gRPC.
+    /// The calls of a method of gRPC.
     pub fn grpc<In, Out: Message + Default>(
         &self,
         target: &Target,

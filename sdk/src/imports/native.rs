@@ -45,7 +45,7 @@ pub(crate) struct Call {
     pub(crate) metadata: Option<String>,
     pub(crate) config: Option<String>,
     pub(crate) cluster: Cluster,
-    /// Those of the next message, and how large that can be.
+    /// The parts of the next message, and how large that message can be.
     pub(crate) parts: Vec<u8>,
     pub(crate) response_bytes: usize,
     /// The headers and the trailers of the response.

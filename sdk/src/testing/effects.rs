@@ -24,7 +24,7 @@ pub struct Effect {
     pub module: String,
     /// The name of the target.
     pub target: String,
-    /// That of HTTP, or `GRPC`.
+    /// The HTTP method, or `GRPC`.
     pub method: String,
     /// Percent-encoded, with the query.
     pub path: String,
@@ -104,13 +104,13 @@ impl Host {
         }
     }
 
-    /// The same with [`Outcome::Unknown`](crate::effects::Outcome::Unknown).
+    /// Ends an effect with [`Outcome::Unknown`](crate::effects::Outcome::Unknown).
     pub fn give_up(&mut self, effect: &Effect) -> Result<(), Status> {
         self.lose_answer(effect);
         self.end(effect, None, "the target has not answered")
     }
 
-    /// The same if no attempt has left, as without a connection or after a withdrawal. The outcome
+    /// Gives up an effect that has not left, as without a connection or once withdrawn. The outcome
     /// is [certain](crate::View::is_outcome_certain), unless an attempt came before.
     pub fn give_up_unsent(&mut self, effect: &Effect) -> Result<(), Status> {
         self.end(effect, None, "the request was not sent")

@@ -24,7 +24,7 @@ pub struct Name {
     pub last: u64,
     /// Log time after the last entry.
     pub time_ms: u64,
-    /// That of its [`Seal`](crate::seal::Seal).
+    /// The suffix of its [`Seal`](crate::seal::Seal).
     pub suffix: &'static str,
 }
 

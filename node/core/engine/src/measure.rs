@@ -60,7 +60,7 @@ impl Stopwatch {
         Span { from: self.0, to: Instant::now() }
     }
 
-    /// The same, and starts again where that ends.
+    /// Returns the span until now, and starts again at its end.
     pub fn lap(&mut self) -> Span {
         let span = self.stop();
         self.0 = span.to;
@@ -101,7 +101,7 @@ impl Histogram {
         sum.fetch_add(value, RELAXED);
     }
 
-    /// The same for one whose bounds are nanoseconds.
+    /// Takes in a duration, for a histogram whose bounds are nanoseconds.
     pub fn took(&self, duration: Duration) {
         self.observe(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     }
@@ -155,8 +155,8 @@ impl<T> Default for ByMethod<T> {
 }
 
 impl<T: Default> ByMethod<T> {
-    /// That of the method at `path` of `module`. For when a module is loaded or begins to serve,
-    /// not for each call.
+    /// The meter of the method at `path` of `module`. For when a module is loaded or begins to
+    /// serve, not for each call.
     pub fn of(&self, module: &str, path: &str) -> Arc<T> {
         let mut known = self.0.lock();
         known.retain(|_, meter| meter.strong_count() > 0);

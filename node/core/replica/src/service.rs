@@ -236,7 +236,7 @@ pub trait Allowance: Send + Sync {
     fn for_stream(&self, bytes: usize) -> Option<Permit>;
     /// For results on their way to the client.
     fn for_results(&self, bytes: usize) -> Option<Permit>;
-    /// The same as soon as there is room. `None`: none was freed for a long time.
+    /// Memory for results, as soon as there is room. `None`: none was freed for a long time.
     fn wait_for_results(&self, bytes: usize) -> BoxFuture<'static, Option<Permit>>;
 }
 
@@ -299,7 +299,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
 pub trait AdminBackend: Clone + Send + Sync + 'static {
     /// The cluster as this node sees it.
     fn status(&self) -> impl Future<Output = admin::StatusResponse> + Send;
-    /// The same without what this audience must not read, if this backend has any of that.
+    /// The status without what this audience must not read, if this backend has any of that.
     fn status_for(&self, _: Audience) -> impl Future<Output = admin::StatusResponse> + Send {
         self.status()
     }

@@ -103,8 +103,8 @@ impl Service for Probes {
 }
 
 impl Probes {
-    /// Those of a node that is not open yet, for the reason in `doing`. It is alive however long
-    /// that takes: a restart would only begin the work again.
+    /// The probes of a node that is not open yet, for the reason in `doing`. It is alive however
+    /// long that takes: a restart would only begin the work again.
     pub(crate) fn opening(doing: watch::Receiver<String>, metrics: Arc<Metrics>) -> Self {
         let check =
             move || Check { name: "open", result: Err(doing.borrow().clone()), needed: true };

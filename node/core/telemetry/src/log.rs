@@ -27,7 +27,7 @@ pub struct LogMeter {
 
     /// Segments begun after the one that was open at the start.
     pub segments_begun: Counter,
-    /// Those of them whose file was not ready in time.
+    /// Begun segments whose file was not ready in time.
     pub segment_waits: Counter,
     /// Entries read, by `source`.
     pub reads: Family<Labels, Counter>,

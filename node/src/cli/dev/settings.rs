@@ -46,7 +46,7 @@ pub(super) fn token_file(project: &Path, user: &str) -> PathBuf {
 #[derive(Debug)]
 pub(super) struct Settings {
     file: PathBuf,
-    /// That of the node.
+    /// The directory of the node.
     dir: PathBuf,
     pub(super) tokens: Tokens,
     /// The claims of each user.

@@ -48,7 +48,8 @@ pub(super) struct Args {
     /// First run this version's migrations on the copy, so that the rows fit it; can be repeated
     #[arg(long, value_name = "FILE", conflicts_with = "follow")]
     with_module: Vec<PathBuf>,
-    /// Those of the cluster's migration, such as '{"rate":4}'; one for each version that reads settings
+    /// The settings of the cluster's migration, such as '{"rate":4}'; one for each version that
+    /// reads settings
     #[arg(long, value_name = "JSON", requires = "with_module", value_parser = settings::parse)]
     settings: Vec<Settings>,
     /// Only this module's tables, or this table; can be repeated

@@ -45,7 +45,8 @@ impl Group {
         let _ = process::kill_process_group(self.id, signal);
     }
 
-    /// That of the first process as a shell reports it, once it has ended. Reaps all children.
+    /// Reaps all children that have ended. Returns the command's exit code once it has one: after a
+    /// signal, 128 plus its number.
     pub(super) fn exit_code(&mut self) -> Option<i32> {
         while let Ok(Some((id, status))) = process::wait(WaitOptions::NOHANG) {
             if id == self.id {

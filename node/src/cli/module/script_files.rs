@@ -19,7 +19,7 @@ use crate::common::progress::Reading;
 use crate::common::{Error, Terminal};
 
 pub(super) struct Files<'a> {
-    /// That of the script.
+    /// The directory of the script.
     directory: PathBuf,
     decrypt: &'a Decrypt,
     pub(super) terminal: &'a mut Terminal,

@@ -14,7 +14,7 @@ pub const DEFAULT_PORT: u16 = 6000;
 
 /// The directory of a local cluster, unless another one is given.
 pub const LOCAL_DIRECTORY: &str = ".balsa";
-/// That of `balsa dev`, in the project's.
+/// The directory of `balsa dev`, in the project's directory.
 pub const DEV_DIRECTORY: &str = ".balsa-dev";
 /// Written by `balsa up` and `balsa dev` into their directory: one `host:port` a line, with
 /// `https://` before it if the nodes require TLS.

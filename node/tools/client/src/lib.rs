@@ -63,7 +63,7 @@ pub struct Options {
     pub endpoints: Vec<Endpoint>,
     /// Time for one call, with all its attempts.
     pub timeout: Duration,
-    /// The same as long as no node has ever accepted a connection; at most `timeout`.
+    /// Time for one call as long as no node has ever accepted a connection; at most `timeout`.
     pub first_contact: Duration,
     /// How long a stream may last, once it has begun. `None`: `timeout`.
     pub stream_timeout: Option<Duration>,
@@ -247,7 +247,7 @@ impl Client {
         self.unary(attempt_timeout, call).await
     }
 
-    /// The same, but the outcome does not count as replayed if an attempt of this call may have
+    /// Makes a call, whose outcome does not count as replayed if an attempt of this call may have
     /// stored it.
     pub async fn call_as_one(&self, call: &Call) -> Result<Reply, Error> {
         let mut attempts = Attempts::new(self, call.key());
@@ -275,7 +275,7 @@ impl Client {
         self.send(&mut Attempts::new(self, call.key()), share, call).await
     }
 
-    /// The same, which records its attempts in `attempts`.
+    /// Makes a call, and records its attempts in `attempts`.
     async fn send(
         &self,
         attempts: &mut Attempts<'_>,

@@ -113,7 +113,8 @@ impl Client {
         self.module_verdict(push).await.map(|checked| checked.activation)
     }
 
-    /// The same, with what the operator of a rollback should know.
+    /// Checks a module like [`Self::module_check`], and adds what the operator of a rollback should
+    /// know.
     pub async fn module_check_with_notes(
         &self,
         push: &admin::ModulePushRequest,
@@ -121,7 +122,7 @@ impl Client {
         self.module_verdict(push).await.map(|checked| (checked.activation, checked.notes))
     }
 
-    /// The same, with each objection.
+    /// Checks a module like [`Self::module_check`], and adds each objection.
     pub async fn module_verdict(
         &self,
         push: &admin::ModulePushRequest,
@@ -237,7 +238,7 @@ impl Client {
         self.retry(None, attempt_timeout, |node, _| open_logs(node, request.clone())).await
     }
 
-    /// The same with a single attempt.
+    /// The recent lines of modules, with a single attempt.
     pub async fn logs_once(
         &self,
         request: &admin::LogsRequest,
@@ -315,7 +316,7 @@ async fn hand_over<M>(
 pub struct ModuleVerdict {
     /// The result that a push would have.
     pub activation: command::Activation,
-    /// Those that are not allowed. Nodes before 0.2.0 give only the text of a refusal.
+    /// The objections that are not allowed. Nodes before 0.2.0 give only the text of a refusal.
     pub objections: Vec<admin::Objection>,
     /// What is unchecked, and what else the operator of a rollback should know.
     pub notes: Vec<String>,

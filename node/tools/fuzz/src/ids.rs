@@ -35,7 +35,7 @@ pub(crate) struct Ids {
 struct Member {
     /// The part of the request that it repeats.
     echoes: Option<String>,
-    /// Those of the present example.
+    /// The id's values in the present example.
     values: BTreeSet<String>,
     /// How often it had a new value, less how often an old one.
     novelty: i64,

@@ -31,7 +31,7 @@ pub struct Plan {
     pub samples: Vec<Sample>,
     /// Steps that runs can begin with. Unlike an example, they need not fit the first state.
     pub opening: Vec<Step>,
-    /// Those of the module's code, in groups. Earlier groups are drawn more often.
+    /// The constants of the module's code, in groups. Earlier groups are drawn more often.
     pub constants: Vec<Constants>,
     /// The step that activates the new version, if the host has the old one.
     pub upgrade: Option<Step>,
@@ -141,7 +141,7 @@ impl Search {
         self.run_while(host, &mut |tally| tally.steps < end)
     }
 
-    /// The same, but it asks `goes_on` before each step.
+    /// Resets the host, and takes some dozens of steps. Asks `goes_on` before each one.
     pub fn run_while(
         &mut self,
         host: &mut Host,

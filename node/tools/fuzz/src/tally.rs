@@ -29,7 +29,7 @@ pub struct Tally {
     pub code: BTreeMap<String, Calls>,
     /// Commands of the version under test that have succeeded.
     pub accepted: u64,
-    /// Those of them that have written, in the module or in a callee.
+    /// The accepted commands that have written, in the module or in a callee.
     pub changes: u64,
     /// Timers that have run.
     pub timers: u64,

@@ -112,7 +112,7 @@ pub enum Answer {
     /// The request may have arrived, and no response does. It still waits, unless its target has
     /// `at_most_once`.
     Lost,
-    /// The same, and the leader gives it up.
+    /// The request may have arrived, no response does, and the leader gives it up.
     Unknown,
     /// The target cannot be reached, and the leader gives it up.
     Unsent,

@@ -176,7 +176,7 @@ impl SdkCopy {
         self.replaced().filter(|path| !self.ours.contains_key(*path)).collect()
     }
 
-    /// Those of both that the author has edited; without a stamp, all of them.
+    /// The changed or removed files that the author has edited; without a stamp, all of them.
     pub(super) fn edited(&self) -> Vec<&str> {
         let written = |path: &str| self.stamp.as_ref()?.hashes.get(path);
         self.replaced().filter(|path| written(path) != self.found.get(*path)).collect()

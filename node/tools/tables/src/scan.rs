@@ -17,12 +17,12 @@ use crate::{Filter, Layout, Problem, Row, Table, Tables};
 const LAST_PART: u8 = 0x80;
 
 impl Tables {
-    /// Those of the modules that serve.
+    /// The tables of the modules that serve.
     pub fn all(view: &View) -> Vec<Self> {
         view.registry().modules().map(Self::of).collect()
     }
 
-    /// Those of the other modules whose state is kept.
+    /// The tables of the stopped modules whose state is kept.
     pub fn stopped(view: &View) -> Result<Vec<Self>, HostFault> {
         let mut all = Vec::new();
         for row in view.registry().rows().filter(|it| view.registry().get(&it.name).is_none()) {

@@ -37,7 +37,7 @@ pub struct Table {
     pub message: Option<MessageDescriptor>,
     /// What a stored key has before its parts.
     pub prefix: Vec<u8>,
-    /// Those of the key come first.
+    /// The columns of the key come first.
     pub columns: Vec<Column>,
     /// Whether amounts, days and times of day have columns of their own types, and not JSON.
     pub has_sql_types: bool,

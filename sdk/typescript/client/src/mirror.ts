@@ -25,7 +25,7 @@ interface Built<Message, T> {
   data: T;
   /** These wait for a mark, so that the value never has a part of a command. */
   pending: Message[];
-  /** That of the module which has sent the messages. */
+  /** The activation of the module which has sent the messages. */
   activation?: string;
   /** Whether the feed has served it up to some point without an error. */
   wasWhole: boolean;

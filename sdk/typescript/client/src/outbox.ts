@@ -46,7 +46,7 @@ export class Outbox {
   readonly #queue: Entry[] = [];
   readonly #store = new Store<number>();
   #sequence: Sequence | undefined;
-  /** That of a sequence whose opening has had no answer. */
+  /** The id of a sequence whose opening has had no answer. */
   #newId: string | undefined;
   #declined: Stopwatch | undefined;
   /** After a failure, only the first command is tried, until one has ended. */

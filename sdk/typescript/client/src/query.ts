@@ -44,7 +44,7 @@ export class Query {
   readonly method: string;
   readonly request: string;
   readonly store = new Store<unknown>();
-  /** That of the newest result. */
+  /** The digest of the newest result. */
   digest = "";
   readonly #decode: (response: Uint8Array) => unknown;
   #newest: Result = { snapshot: LOADING, number: 0 };

@@ -26,7 +26,7 @@ export interface Sent<Tag = undefined, A = HttpResponse> {
   /** Its `idempotency-key`. */
   readonly key: string;
   readonly tag: Tag;
-  /** That of HTTP, or `GRPC`. */
+  /** The HTTP method, or `GRPC`. */
   readonly method: string;
   /** Percent-encoded, with the query. */
   readonly path: string;

@@ -17,7 +17,7 @@ use crate::{Error, Folder, History, Lock};
 const DELETES: usize = 8;
 /// In place of an index: no file of the history is needed.
 const ALL: u64 = u64::MAX;
-/// Those of two minutes. A reader must find the head that it has listed, and NFS may give it a
+/// The heads of two minutes. A reader must find the head that it has listed, and NFS may give it a
 /// listing that is a minute old.
 pub(super) const HEADS_KEPT: usize = 32;
 

@@ -9,7 +9,7 @@ use balsa_engine::wasm::binary::is_zstd;
 use super::{Error, Keys};
 
 pub(super) const AGE: &str = "age-encryption.org/";
-/// That of `zstd --long=31`. Only the part of a window that a file fills takes memory.
+/// The window of `zstd --long=31`. Only the part of a window that a file fills takes memory.
 const WINDOW_LOG_MAX: u32 = 31;
 
 type Input<'a> = Box<dyn Read + Send + 'a>;

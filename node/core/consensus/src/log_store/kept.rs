@@ -31,7 +31,7 @@ use crate::start::blocking;
 
 /// The extension of a segment that was set aside.
 pub(super) const KEPT: &str = "kept";
-/// That of a file with entries from other members, in the format of a segment.
+/// The extension of a file with entries from other members, in the format of a segment.
 const FETCHED: &str = "fetched";
 
 /// An entry, after the id of the one before it if that is known.

@@ -71,8 +71,8 @@ impl KeyNames {
         names
     }
 
-    /// Those of the parts that [`Typed`](typed_keys::Typed) calls `key` or `entry`. Empty if they
-    /// have none.
+    /// The labels of the parts that [`Typed`](typed_keys::Typed) calls `key` or `entry`. Empty if
+    /// they have none.
     pub fn of(&self, collection: &Collection, name: &str) -> &[Label] {
         let owner = match (name, collection.kind()) {
             ("entry", _) | ("key", Kind::Feed) => &collection.map,

@@ -95,7 +95,7 @@ pub struct Rehearsal {
     /// `None`: all changes stay in memory.
     files: Option<ScratchFiles>,
     limits: Replicated,
-    /// That of the last call.
+    /// The context of the last call.
     context: Context,
     situation: Situation,
     findings: Findings,

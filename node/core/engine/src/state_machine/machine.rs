@@ -72,7 +72,7 @@ pub struct StateMachine {
     pub(super) txn: Txn,
     pub(super) sessions: Sessions,
     pub(super) uploads: Uploads,
-    /// That of the entry that is being applied.
+    /// The budget of the entry that is being applied.
     pub(super) budget: Option<Budget>,
     /// Digests of the batch that is being applied.
     pub(super) digests: Vec<(u64, Digest)>,

@@ -132,7 +132,7 @@ pub(super) enum Verdict {
 /// Where an idempotency key is looked for.
 #[derive(Debug)]
 struct Address {
-    /// That of a row of its own.
+    /// The stored key, if the idempotency key has a row of its own.
     key: Vec<u8>,
     /// Milliseconds, for a UUIDv7.
     minted_ms: Option<u64>,
@@ -492,7 +492,7 @@ impl Slot {
 }
 
 impl Address {
-    /// That of `key` in the module and method of `attempt`.
+    /// The address of `key` in the module and method of `attempt`.
     fn of(&Attempt { module, method, .. }: &Attempt<'_>, key: &str, progress: &Progress) -> Self {
         let Some(id) = uuid_v7(key) else {
             let key = Key::OpaqueSession { module, method, key: key.as_bytes() }.encode();

@@ -49,7 +49,7 @@ impl StateMachine {
         let begun = self.uploads.get(&hash).cloned();
         let is_new = begun.is_none();
         let known = begun.unwrap_or_else(|| pb::Uploaded {
-            // That of the part shares the memory of its entry.
+            // The hash in the part shares the memory of its entry.
             hash: hash.0.to_vec().into(),
             size: part.size,
             ..Default::default()

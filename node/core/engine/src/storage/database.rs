@@ -82,9 +82,9 @@ pub(crate) struct Frozen {
     cache_bytes: usize,
     read_ahead: Arc<ReadAhead>,
     changes: Layer,
-    /// The same, in order of their keys, once they are being written.
+    /// The changes in order of their keys, once they are being written.
     rows: Vec<Row>,
-    /// That of the file before these changes.
+    /// The usage of the file before these changes.
     usage: Usage,
     step: Option<Step>,
 }
@@ -141,7 +141,7 @@ impl Database {
         Self::open_watched(disk, data_dir, cache_bytes, Watch::default())
     }
 
-    /// The same, with a scrub and callbacks.
+    /// Opens the state like [`Self::open`], with a scrub and callbacks.
     pub(crate) fn open_watched(
         disk: Arc<dyn Disk>,
         data_dir: &Path,
@@ -298,15 +298,15 @@ impl Database {
         move || layout.incoming()
     }
 
-    /// The same with a small cache, for rows that never become the state.
+    /// What makes an [`Incoming`] with a small cache, for rows that never become the state.
     pub(crate) fn scratch(&self) -> impl Fn() -> Result<Incoming, Error> + Send + Sync + use<> {
         let cache_bytes = self.layout.cache_bytes.min(SCRATCH_CACHE_BYTES);
         let layout = Layout { cache_bytes, ..self.layout.clone() };
         move || layout.incoming()
     }
 
-    /// The same for the state in `data_dir`, which is not open and may be damaged. See
-    /// [`Incoming::replace_state`].
+    /// What makes an [`Incoming`] for the state in `data_dir`, which is not open and may be
+    /// damaged. See [`Incoming::replace_state`].
     pub(crate) fn replacements(
         disk: Arc<dyn Disk>,
         data_dir: &Path,

@@ -23,7 +23,8 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// That of the last commit. Reads all rows of a file that an earlier release has written last.
+    /// The usage as of the last commit. Reads all rows of a file that an earlier release has
+    /// written last.
     pub(super) fn load(redb: &redb::Database) -> Result<Self, Error> {
         let (live, reusable) = stored(redb)?;
         Ok(Self { live: live.map_or_else(|| count(redb), Ok)?, reusable: reusable.unwrap_or(0) })

@@ -44,7 +44,7 @@ pub(super) type Table = ReadOnlyTable<&'static [u8], &'static [u8]>;
 /// The rows of the file as of one checkpoint.
 pub(super) struct Base {
     pub(super) table: Table,
-    /// That of its commit.
+    /// The root of the checkpoint's commit.
     pub(super) root: Vec<u8>,
     /// Whether a scan of all rows would displace others from the cache.
     exceeds_cache: bool,
@@ -158,7 +158,7 @@ impl ReadView {
         self.scan_under(&Overlay::default(), start, end, false, &mut visit)
     }
 
-    /// The same, descending if `reverse`.
+    /// Visits rows like [`Self::each`], descending if `reverse`.
     pub fn each_in_order(
         &self,
         start: &[u8],
@@ -169,7 +169,7 @@ impl ReadView {
         self.scan_under(&Overlay::default(), start, end, reverse, &mut visit)
     }
 
-    /// The same with the rows of `top` over it.
+    /// Visits the rows of this view, with the rows of `top` over them.
     pub(super) fn scan_under(
         &self,
         top: &Overlay,

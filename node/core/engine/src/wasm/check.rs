@@ -105,7 +105,7 @@ impl Inspection {
         Self::with_services(wasm, services::check)
     }
 
-    /// The same, with another way to read the metadata sections.
+    /// Reads `wasm` like [`Self::of`], with another way to read the metadata sections.
     pub(super) fn with_services(
         wasm: &[u8],
         read: impl FnOnce(&[&[u8]]) -> Result<(Metadata, Vec<Method>, DescriptorPool), Rejection>,

@@ -295,7 +295,7 @@ impl Module {
             HostError::Trap { class: TrapClass::OutOfFuel, .. } => {
                 HostError::trap(TrapClass::OutOfFuel, run.call.fuel_limit())
             }
-            // That of a callee has its text already.
+            // The stack overflow of a callee has its text already.
             HostError::Trap { class: class @ TrapClass::StackOverflow, .. }
                 if error.is::<Trap>() =>
             {

@@ -179,7 +179,7 @@ impl Module {
         Self::load_as(engine, wasm, false)
     }
 
-    /// The same for a module that is to be made active: refuses one that takes too much memory or
+    /// Loads a module that is to be made active: refuses one that takes too much memory or
     /// time to compile. One that is active must load, since nodes read the log again.
     pub fn load_new(engine: &Engine, wasm: &[u8]) -> Result<Self, Rejection> {
         Self::load_as(engine, wasm, true)
@@ -275,7 +275,7 @@ impl Module {
         self.compiled.metadata.shares_index
     }
 
-    /// That of its project, or 0.
+    /// The edition of the module's project, or 0.
     pub fn edition(&self) -> u32 {
         self.compiled.metadata.edition
     }

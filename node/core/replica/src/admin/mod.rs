@@ -48,7 +48,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(9);
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two attempts, unless the leader changes.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The same for a push, which sends the module again each time.
+/// Between two attempts of a push, which sends the module again each time.
 const PUSH_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Stages that the reader of a call has not read yet.
 const STAGES_QUEUED: usize = 64;

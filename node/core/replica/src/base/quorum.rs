@@ -72,7 +72,7 @@ impl Quorum {
         self.read_index_with(Urgency::Now).await
     }
 
-    /// The same, for a query that may have other things to wait for.
+    /// Waits like [`Self::read_index`], for a query that may have other things to wait for.
     pub(crate) async fn read_index_with(&self, urgency: Urgency) -> Result<u64> {
         self.linearizable.read_index_with(urgency).await
     }
@@ -87,7 +87,8 @@ impl Quorum {
         self.leadership.read_index().await
     }
 
-    /// The same for a request of any node. The index of a query also has the present log time.
+    /// Confirms this node's lead for a request of any node, and returns the committed index. The
+    /// index of a query also has the present log time.
     pub(crate) async fn answer_read_index(&self, request: ReadIndexRequest) -> Result<u64> {
         let committed = self.confirm_own_lead().await?;
         if !request.for_query {
@@ -137,7 +138,8 @@ impl Quorum {
         Err(ServiceError::CutOff)
     }
 
-    /// The same for a query, which also needs the leader's entries. This node has them up to `last`.
+    /// Refuses a query if no leader, or none of its entries, is to be expected soon. This node has
+    /// the entries up to `last`.
     pub(crate) fn expect_entries_soon(&self, last: u64) -> Result<()> {
         self.expect_leader_soon()?;
 

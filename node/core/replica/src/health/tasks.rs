@@ -79,7 +79,7 @@ impl Tasks {
         }
     }
 
-    /// Those of all modules that serve.
+    /// The tasks of all modules that serve.
     pub(crate) fn all(&self) -> Vec<Task> {
         let (tasks, now_ms) = self.stored_tasks();
         let due = self.due.lock();

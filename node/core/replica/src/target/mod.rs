@@ -83,7 +83,7 @@ pub(crate) struct Failure {
 pub(crate) struct Client {
     pub(crate) target: pb::Target,
     pub(crate) endpoint: Arc<Endpoint>,
-    /// That of the target, unless this node has too few files for it.
+    /// The `max_in_flight` of the target, unless this node has too few files for it.
     pub(crate) in_flight_max: u32,
     /// Of a connection that works.
     age_max: Duration,

@@ -382,7 +382,7 @@ impl Writes {
         self.propose_with(None, trace, kind, deadline).await
     }
 
-    /// The same for an entry that holds `permits` until it is applied.
+    /// Proposes an entry that holds `permits` until it is applied.
     async fn propose_with(
         &self,
         permits: Option<Permits>,

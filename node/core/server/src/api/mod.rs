@@ -59,7 +59,7 @@ pub(crate) fn client_port() -> Port {
     client_port_with(CLIENT_MEMORY_BYTES)
 }
 
-/// The same with budgets for this `node.client_memory_bytes`.
+/// The client port with budgets for this `node.client_memory_bytes`.
 pub(crate) fn client_port_with(memory_bytes: usize) -> Port {
     let grown = |limit: usize| limit * (memory_bytes >> 20) / (CLIENT_MEMORY_BYTES >> 20);
     Port {

@@ -40,7 +40,7 @@ pub struct Source {
     pub host_name: Option<String>,
     /// The available memory, for defaults that grow with it. `None`: the lowest ones.
     pub memory_bytes: Option<u64>,
-    /// The same for cores.
+    /// The available cores, for defaults that grow with them. `None`: the lowest ones.
     pub cores: Option<u64>,
 }
 
@@ -127,7 +127,7 @@ impl Source {
         self.parse(&text::read(path).map_err(unreadable)?)
     }
 
-    /// The same, with `text` as the file's contents.
+    /// Loads the configuration, with `text` as the file's contents.
     pub fn parse(&self, text: &str) -> Result<Config, Error> {
         let path = self.path.as_deref().unwrap_or(Path::new("")).display().to_string();
         let wrong = |error: toml::de::Error| {

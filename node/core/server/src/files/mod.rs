@@ -83,7 +83,7 @@ struct Watcher {
     /// When to read them; `None`: `state` is current.
     read_at: Option<Instant>,
     state: FileState,
-    /// Those of the files when they were last read.
+    /// The problems of the files when they were last read.
     problems: Vec<String>,
     security: Security,
 }

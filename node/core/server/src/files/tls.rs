@@ -48,7 +48,7 @@ pub(super) struct Contents {
     kept: Vec<String>,
     /// `None` if there are none, and none are required.
     certificates: Result<Option<Certificates>, Error>,
-    /// Those of the client port, if it has its own.
+    /// The certificates of the client port, if it has its own.
     of_clients: Option<Result<Certificates, Error>>,
     clients_tls12: Vec<Tls12Suite>,
 }

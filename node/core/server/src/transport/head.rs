@@ -18,7 +18,7 @@ pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 
 /// so the proxy must be the one to close it. Envoy waits longest, for an hour.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 
-/// That of one connection.
+/// The timer for the requests of one connection.
 #[derive(Debug, Clone, Default)]
 pub(super) struct HeadTimer {
     /// Whether nothing has come since hyper began to wait for a further request.

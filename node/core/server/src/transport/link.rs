@@ -29,7 +29,7 @@ pub(crate) struct Connection {
     pub(crate) certificate: Option<Arc<balsa_tls::Presented>>,
     /// Whether it came through the node's Unix socket.
     pub(crate) is_local: bool,
-    /// That of its handshake; zero if it is not known.
+    /// The round trip of its handshake; zero if it is not known.
     pub(crate) round_trip: Duration,
 }
 

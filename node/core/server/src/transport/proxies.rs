@@ -14,7 +14,7 @@ use crate::config::Network;
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// Those of `web.trusted_proxies`. Clones share them.
+/// The networks of `web.trusted_proxies`. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Proxies(Arc<ArcSwap<Vec<Network>>>);
 

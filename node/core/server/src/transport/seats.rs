@@ -13,7 +13,7 @@ const SPARE: usize = 12;
 /// The seats of a port.
 #[derive(Debug, Default)]
 pub(super) struct Seats {
-    /// That of the port; 0: it has no limit.
+    /// The most connections of the port; 0: it has no limit.
     pub(super) connections_max: AtomicUsize,
     /// Has a clone for each seat.
     taken: Arc<()>,

@@ -152,12 +152,12 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// That of the client at the other end of `link`.
+    /// The usage of the client at the other end of `link`.
     pub(super) fn new(link: Arc<Link>, from: Option<IpAddr>) -> Arc<Self> {
         Arc::new(Self { from, caller: Arc::clone(&link.caller), link })
     }
 
-    /// That of a client behind this one, which is a trusted proxy.
+    /// The usage of a client behind this one, which is a trusted proxy.
     pub(super) fn on_behalf_of(&self, from: IpAddr) -> Arc<Self> {
         let caller = Caller::at(from, &self.caller.budgets);
         Arc::new(Self { from: Some(from), caller, link: Arc::clone(&self.link) })
@@ -264,7 +264,8 @@ impl Usage {
         self.link.use_now();
     }
 
-    /// The same until the token is dropped, in favour of connections with running calls.
+    /// Records that the connection is in use until the token is dropped, in favour of connections
+    /// with running calls.
     pub(crate) fn running(&self) -> Arc<()> {
         self.use_now();
         Arc::clone(&self.link.running)
@@ -305,7 +306,7 @@ impl Charge {
         Ok(())
     }
 
-    /// The same for a received part of a request, which is progress.
+    /// Grows the charge by a received part of a request, which is progress.
     pub(crate) fn receive(&mut self, more: usize) -> Result<(), Full> {
         self.usage.link.progress.fetch_add(1, Ordering::Relaxed);
         self.add(more)

@@ -13,7 +13,7 @@ const TEXT_BYTES_MAX: usize = 64;
 /// Words of memory that are read as a table of texts.
 const TABLE_WORDS: i64 = 64;
 
-/// Those of the author's code, and then those of its libraries.
+/// The constants of the author's code, and then those of its libraries.
 pub(super) fn of(wasm: &[u8], module: &str) -> wasmparser::Result<Vec<Constants>> {
     let mut data = Data::default();
     let mut bodies = Vec::new();

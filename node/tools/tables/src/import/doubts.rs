@@ -40,7 +40,7 @@ impl std::fmt::Display for Doubt {
     }
 }
 
-/// Those of one file.
+/// The doubts about the cells of one file.
 pub(super) struct Doubts<'a> {
     table: &'a Table,
     style: &'a Style,

@@ -9,7 +9,7 @@ use crate::{Column, Source, Type, cell};
 /// Decodes the values of one table.
 #[derive(Debug, Clone)]
 pub(crate) struct Decoder {
-    /// That of the values, then those of all messages in them.
+    /// The shape of the values, then the shapes of all messages in them.
     pub(super) shapes: Vec<Shape>,
     /// Of each field of the values, or of the whole value.
     pub(super) spellings: Vec<Spelling>,

@@ -41,7 +41,7 @@ export interface Effect {
   body?: string;
   body_base64: string;
   json?: unknown;
-  /** That of gRPC, in protobuf's JSON. */
+  /** The request message of gRPC, in protobuf's JSON. */
   request?: unknown;
   withdrawn: boolean;
 }
@@ -218,7 +218,7 @@ interface HostOptions {
   descriptors: string;
   /** What to activate, callees first. Default: `["."]`, the project in the working directory. */
   modules?: readonly string[];
-  /** Those of the last module. */
+  /** The settings of the last module. */
   settings?: Settings;
   /** Whether each step gets a `profile`. One that shows a bug then prints its table. */
   profile?: boolean;

@@ -129,8 +129,9 @@ impl Outbox {
             || queues.iter().map(|queue| queue.bytes).sum::<u64>() > OUTBOX_BYTES_MAX
     }
 
-    /// The same for handlers. They have twice the room, so that clients cannot keep them from
-    /// running. Only waiting effects count, or held answers would wait for each other.
+    /// Whether the outbox is too full for the effects of handlers. They have twice the room, so
+    /// that clients cannot keep them from running. Only waiting effects count, or held answers
+    /// would wait for each other.
     pub(super) fn exceeds_for_handlers(&self, rows_max: u64) -> bool {
         let waiting = self.queue(EffectState::Waiting);
         waiting.count > rows_max.saturating_mul(2) || waiting.bytes > 2 * OUTBOX_BYTES_MAX
@@ -171,7 +172,7 @@ impl View {
         Outbox { row, pauses: self.outboxes.pauses }
     }
 
-    /// Those of the policy's targets, and of earlier targets that still have rows, by name.
+    /// The outboxes of the policy's targets, and of earlier targets that still have rows, by name.
     pub fn outboxes(&self) -> Vec<Outbox> {
         let has_rows = |row: &&pb::Outbox| row.queues.iter().any(|queue| queue.count > 0);
         let used = self.outboxes.by_target.values().filter(has_rows).map(|row| &row.target);

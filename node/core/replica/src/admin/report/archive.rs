@@ -70,7 +70,7 @@ impl Report {
     }
 }
 
-/// That of the newest leader that archives, or else of any node that answers.
+/// The archive's status at the newest leader that archives, or else at any node that answers.
 pub(super) fn best<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<&'a ArchiveStatus> {
     let all =
         nodes.filter(|it| it.reachable).filter_map(|it| Some((it.archive.as_ref()?, it.term)));

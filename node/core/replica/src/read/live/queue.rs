@@ -21,13 +21,13 @@ pub(super) struct Queue<J> {
 }
 
 struct Jobs<J> {
-    /// Those of no caller, which go first.
+    /// The jobs of no caller, which go first.
     urgent: VecDeque<J>,
     accounts: BTreeMap<Party, Account<J>>,
     /// The callers with jobs, by the time that they have had, and then in order of arrival.
     order: BTreeSet<(Duration, u64, Party)>,
     arrivals: u64,
-    /// That of the caller whose job was taken last.
+    /// The time used by the caller whose job was taken last.
     clock: Duration,
     is_closed: bool,
 }

@@ -71,7 +71,7 @@ impl Waiting {
         clients
     }
 
-    /// That of a client of a waiting query.
+    /// The party of a client of a waiting query.
     pub(super) fn party_of(&self, query: &Arc<StandingQuery>) -> Party {
         self.clients.get(query).and_then(|(_, all)| all.first()).map_or(0, |client| client.party)
     }

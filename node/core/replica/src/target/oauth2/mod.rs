@@ -28,7 +28,7 @@ const BLANKED_TOKENS: usize = 4;
 
 pub(super) struct Token {
     pub(super) header: HeaderValue,
-    /// Those of the target, with this token and the ones before it.
+    /// The secrets of the target, with this token and the ones before it.
     pub(super) secrets: Secrets,
     requested: Instant,
     lifetime: Duration,

@@ -30,7 +30,7 @@ pub(crate) struct Origins(Arc<ArcSwap<Known>>);
 #[derive(Default)]
 struct Known {
     origins: Vec<String>,
-    /// Those of the nodes, of `origins` and of `hosts`.
+    /// The host names of the nodes, of `origins` and of `hosts`.
     hosts: Vec<String>,
     allows_local: bool,
 }

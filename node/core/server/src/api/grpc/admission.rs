@@ -212,7 +212,7 @@ impl<B: Backend> Admitted<'_, B> {
         })
     }
 
-    /// That of a query, as far as it does not depend on the request.
+    /// The consistency of a query, as far as it does not depend on the request.
     pub(super) fn consistency(&mut self) -> Result<Consistency, Status> {
         let Route { method, options, .. } = &*self.record.route;
         // The replica decides for each message of such a stream: a leader may come back.

@@ -71,7 +71,7 @@ struct Writer<B> {
     index: Option<u64>,
     /// Takes the headers that the module sets for the first command.
     headers: Option<oneshot::Sender<HeaderMap>>,
-    /// Those of the last command that has set any.
+    /// The trailers of the last command that has set any.
     trailers: Vec<Metadatum>,
 }
 

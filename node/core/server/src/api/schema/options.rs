@@ -157,7 +157,7 @@ pub(crate) fn is_login(method: &Method) -> bool {
 }
 
 impl Options {
-    /// Those of each method of a module, and why some cannot work.
+    /// The options of each method of a module, and why some cannot work.
     pub(crate) fn of(module: &Module) -> (Vec<Self>, BTreeSet<String>) {
         let (mut files, mut services) = (HashMap::new(), BTreeMap::new());
         let (mut all, mut problems) = (Vec::new(), BTreeSet::new());

@@ -76,7 +76,7 @@ pub struct RestPaths {
 }
 
 impl RestPaths {
-    /// Those of a module by itself. Another module can have the same paths.
+    /// The REST paths of a module by itself. Another module can have the same paths.
     pub fn of(module: &Module) -> Self {
         let options = Options::of(module).0.into_iter().map(|options| options.rest());
         let (mut bindings, problems) = bindings(module.methods().iter().zip(options));

@@ -40,7 +40,7 @@ const FAR_HEADERS: [&str; 4] = ["origin", "sec-fetch-site", "forwarded", "x-forw
 pub(crate) enum Way {
     /// HTTP's encoding, of a single message.
     Whole,
-    /// The same for a stream. Browsers know no other way.
+    /// HTTP's encoding, of a stream. Browsers know no other way.
     Stream,
     /// Each message, with a flag in its prefix.
     Grpc,
@@ -67,7 +67,7 @@ impl Way {
     }
 }
 
-/// That of a port.
+/// Compresses the responses of one port.
 #[derive(Clone)]
 pub(crate) struct Compressor {
     setting: Compression,
