@@ -58,8 +58,9 @@ hex_to_base64() {
 # Sets `state` to "active", to the log index at which the cluster refused this module last, or to
 # nothing. A refusal counts until the module of this name changes.
 read_state() {
-    history=$(on_server module history "$name" -o json) || return 1
-    state=$(printf '%s\n' "$history" | awk -v hash="$(hex_to_base64 "$hash")" '
+    history=$(on_server module history -o json) || return 1
+    state=$(printf '%s\n' "$history" | awk -v name="$name" -v hash="$(hex_to_base64 "$hash")" '
+        !index($0, "\"name\":\"" name "\"") { next }
         { is_this = index($0, "\"hash\":\"" hash); refused = "" }
         !/"refused":[{]/ { active = is_this && /"activated":[{]/; next }
         is_this && match($0, /"index":"[0-9]+/) { refused = substr($0, RSTART + 9, RLENGTH - 9) }
