@@ -23,11 +23,24 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The size of each command of a flood, and the row that they all replace.
 pub(crate) const FLOOD_BYTES: usize = 40_000;
 const FLOOD_ROW: u64 = u64::MAX - 1;
-/// Each takes a descriptor, and they are a thousand times smaller than real ones.
+/// Each segment takes a descriptor, and segments are a thousand times smaller than real ones.
 const FLOOD_SEGMENTS_MAX: u64 = 100;
+const FLOOD_TIME_MAX: Duration = Duration::from_secs(15);
+/// The check that only a flood past the bound of the log can make. The summary lists it even if no
+/// seed has made it.
+pub(crate) const LOGS_BOUNDED: &str = "logs bounded beside a sick member";
 /// How the delay of a deposed leader's answers grows.
 const DELAY_STEPS: u32 = 10;
 const DELAY_STEP_INTERVAL: Duration = Duration::from_millis(150);
+
+/// How far a flood has got. Tiny segments or slow links can end it early.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub(crate) enum Flood {
+    PastTheBound,
+    /// Even a log that is never purged could have stayed within its bound, so nothing is proved.
+    TooShort,
+}
 
 /// What can be wrong with a follower whose process goes on, and whose connections may.
 pub(crate) fn sicknesses(leader: usize, follower: usize) -> [Fault; 6] {
@@ -52,7 +65,9 @@ impl World {
         match (dice.random_range(0..4), followers.first()) {
             (0, Some(&sick)) => {
                 self.suffer(&[pick(dice, &sicknesses(leader, sick))]);
-                self.outgrow_the_log(sick).await;
+                if self.outgrow_the_log(sick).await == Flood::TooShort {
+                    count("not checked", "flood too short to outgrow the log");
+                }
             }
             (1, Some(_)) => {
                 self.read_at_a_deposed_leader(leader, &followers, span(dice, 2500..4500)).await;
@@ -62,24 +77,45 @@ impl World {
         self.settle().await;
     }
 
-    /// Logs about so many bytes, or what fits into 15 s. The state hardly grows.
-    pub(crate) async fn flood(&self, bytes: u64) {
-        let (begun, commands) = (Instant::now(), bytes.div_ceil(FLOOD_BYTES as u64));
+    /// Logs about so many bytes, or what fits into [`FLOOD_TIME_MAX`]. The state hardly grows.
+    /// Returns the bytes of the commands that were acknowledged.
+    pub(crate) async fn flood(&self, bytes: u64) -> u64 {
+        let begun = Instant::now();
+        let commands = bytes.div_ceil(FLOOD_BYTES as u64);
         let client = Self::client_of([observer::leader()], CLIENT_PORT, RECOVERY);
-        for _ in (0..commands).take_while(|_| begun.elapsed() < 15 * SECOND) {
-            let _ = scraps::send(self, &client, &scraps::command(FLOOD_ROW, FLOOD_BYTES, 0)).await;
+
+        let mut logged = 0;
+        for _ in (0..commands).take_while(|_| begun.elapsed() < FLOOD_TIME_MAX) {
+            let command = scraps::command(FLOOD_ROW, FLOOD_BYTES, 0);
+            if scraps::send(self, &client, &command).await.is_ok() {
+                logged += FLOOD_BYTES as u64;
+            }
         }
+        logged
     }
 
-    /// Logs more than a log may keep for the `sick` member, and checks the bounds of all others.
-    pub(crate) async fn outgrow_the_log(&self, sick: usize) {
-        let Some(state) = state_of(observer::leader()).await else { return };
+    /// Tries to log more than a log may keep for the `sick` member, and checks the bounds of all
+    /// other members. The check counts only if the flood has got past the bound.
+    pub(crate) async fn outgrow_the_log(&self, sick: usize) -> Flood {
+        let Some(state) = state_of(observer::leader()).await else { return Flood::TooShort };
         // With what rows take besides their bytes, and with the flood's row and keys.
         let state_bytes = state.bytes + 16 * state.keys + 2 * FLOOD_BYTES as u64;
         let limit = log_bytes_max(&self.scenario, state_bytes);
-        self.flood((limit + limit / 4).min(FLOOD_SEGMENTS_MAX * self.scenario.log.segment_bytes))
-            .await;
 
+        let bytes_max = FLOOD_SEGMENTS_MAX * self.scenario.log.segment_bytes;
+        let logged = self.flood((limit + limit / 4).min(bytes_max)).await;
+        tracing::info!("the flood has logged {logged} bytes, and a log may keep {limit}");
+        self.demand_bounded_logs(sick, limit).await;
+
+        if logged <= limit {
+            return Flood::TooShort;
+        }
+        count("checks", LOGS_BOUNDED);
+        Flood::PastTheBound
+    }
+
+    /// Fails unless the log of each member but the `sick` one soon has at most `limit` bytes.
+    async fn demand_bounded_logs(&self, sick: usize, limit: u64) {
         for node in (0..self.replicas()).filter(|node| *node != sick) {
             let bytes = RefCell::new(None);
             let is_bounded = async || {
@@ -95,7 +131,6 @@ impl World {
                 ));
             }
         }
-        count("checks", "logs bounded beside a sick member");
     }
 
     /// Answers from before an election reach the old leader after it, while queries wait there.

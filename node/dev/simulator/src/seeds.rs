@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::damage::Harm;
 use crate::faults::Kind;
 use crate::kernel::Part;
+use crate::ordeals::LOGS_BOUNDED;
 use crate::report::Report;
 use crate::{Arguments, kernel, written};
 
@@ -187,7 +188,8 @@ impl Totals {
         let paths = Mark::ALL.iter().map(|mark| ("paths", mark.name()));
         let harms = [Part::Log, Part::State].map(|part| Harm::ALL.map(|harm| harm.name(part)));
         let harms = harms.iter().flatten().map(|name| ("damage", name.as_str()));
-        for (group, name) in faults.chain(paths).chain(harms).filter(|_| lists_missed) {
+        let expected = faults.chain(paths).chain(harms).chain([("checks", LOGS_BOUNDED)]);
+        for (group, name) in expected.filter(|_| lists_missed) {
             counts.entry(group.into()).or_default().entry(name.into()).or_default();
         }
         for (group, counts) in counts {

@@ -9,18 +9,18 @@ use tokio::time::sleep;
 use crate::cluster::{CLIENT_PORT, PEER_PORT, RESERVE_BYTES};
 use crate::faults::{Fault, OnLink, OnNode};
 use crate::kernel::{Hang, Part};
-use crate::ordeals::{FLOOD_BYTES, sicknesses};
+use crate::ordeals::{FLOOD_BYTES, Flood, sicknesses};
 use crate::scenario::Scenario;
 use crate::world::{RECOVERY, World};
 use crate::{kernel, observer, scraps};
 
 super::scenarios! {
     a_follower_whose_syncs_hang_is_named_and_left_behind,
-    so_is_one_whose_syncs_take_8_s,
-    so_is_one_that_answers_only_heartbeats,
+    a_follower_whose_syncs_take_8_s_is_named_and_left_behind,
+    a_follower_that_answers_only_heartbeats_is_named_and_left_behind,
     a_snapshot_that_hangs_is_shown_and_keeps_no_long_log,
     a_follower_whose_checkpoint_hangs_does_not_fill_its_disk,
-    nor_does_one_whose_checkpoints_are_slow,
+    a_follower_whose_checkpoints_are_slow_does_not_fill_its_disk,
     a_member_on_a_slow_link_catches_up_with_one_snapshot,
     a_backup_that_is_not_read_ends_once_it_costs_space,
 }
@@ -43,11 +43,11 @@ async fn left_behind(sickness: usize) -> Rc<World> {
     let world = World::serving(short_log(3)).await;
     let ([leader, sick, well], term) = (world.roles(), observer::term());
     world.suffer(&[sicknesses(leader, sick)[sickness]]);
-    world.outgrow_the_log(sick).await;
+    assert_eq!(world.outgrow_the_log(sick).await, Flood::PastTheBound);
     world.reaches(leader, Mark::MemberLeftBehind).await;
     world.reports(well, &format!("balsa-{sick} is slow")).await;
 
-    world.outgrow_the_log(sick).await;
+    assert_eq!(world.outgrow_the_log(sick).await, Flood::PastTheBound);
     assert_eq!(observer::term(), term);
     assert_eq!(observer::reached(well, Mark::SnapshotReceived), None);
     world
@@ -57,11 +57,11 @@ async fn a_follower_whose_syncs_hang_is_named_and_left_behind() -> Rc<World> {
     left_behind(0).await
 }
 
-async fn so_is_one_whose_syncs_take_8_s() -> Rc<World> {
+async fn a_follower_whose_syncs_take_8_s_is_named_and_left_behind() -> Rc<World> {
     left_behind(3).await
 }
 
-async fn so_is_one_that_answers_only_heartbeats() -> Rc<World> {
+async fn a_follower_that_answers_only_heartbeats_is_named_and_left_behind() -> Rc<World> {
     left_behind(5).await
 }
 
@@ -69,13 +69,13 @@ async fn a_snapshot_that_hangs_is_shown_and_keeps_no_long_log() -> Rc<World> {
     let world = World::serving(short_log(3)).await;
     let [leader, sick, well] = world.roles();
     world.cut(&[sick], &[leader, well]);
-    world.outgrow_the_log(sick).await;
+    assert_eq!(world.outgrow_the_log(sick).await, Flood::PastTheBound);
 
     world.heal();
     world.trouble(sick, HUNG_STATE);
     world.reaches(sick, Mark::SnapshotReceived).await;
     world.reports(well, &format!("balsa-{sick} receives a snapshot")).await;
-    world.outgrow_the_log(sick).await;
+    assert_eq!(world.outgrow_the_log(sick).await, Flood::PastTheBound);
     world
 }
 
@@ -83,7 +83,7 @@ async fn a_follower_whose_checkpoint_hangs_does_not_fill_its_disk() -> Rc<World>
     on_a_small_volume(HUNG_STATE).await
 }
 
-async fn nor_does_one_whose_checkpoints_are_slow() -> Rc<World> {
+async fn a_follower_whose_checkpoints_are_slow_does_not_fill_its_disk() -> Rc<World> {
     on_a_small_volume(OnNode::Slow(Part::State, 2_000_000)).await
 }
 
