@@ -107,7 +107,8 @@ case_context() {
     copied=$TARGET/tmp/context
     copy_context . "$copied"
     files_in "$copied" | grep -vx ./k8s/base/kvstore.wasm >"$scratch/files"
-    ! grep -E '^./(\.git|README|docs/|k8s/|target/|node/tests/|node/dev/package/)' "$scratch/files" ||
+    ! grep -E '^./(\.git|README|docs/|k8s/|target/|node/tests/|node/dev/package/)' \
+        "$scratch/files" ||
         fail "a change of these files would cause a new build"
     (cd "$copied" && make CARGO=true build etcd-module && .ci/sbom "$scratch") \
         >"$scratch/log" 2>&1 || fail_with "$scratch/log" "the context lacks a manifest or a script"
