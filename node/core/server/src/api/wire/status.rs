@@ -185,7 +185,10 @@ fn of_trap(class: TrapClass, detail: Option<&str>) -> Status {
 fn of_refusal(refusal: Refusal, detail: Option<String>) -> Status {
     let message = match (refusal, detail) {
         (Refusal::QuotaExceeded, Some(detail)) => detail,
-        (Refusal::KeysFull | Refusal::ReplyTooLarge, Some(cause)) => format!("{cause}: {refusal}"),
+        (Refusal::KeysFull, Some(cause)) => {
+            format!("{cause}: this idempotency key cannot be stored, and the command was not run")
+        }
+        (Refusal::ReplyTooLarge, Some(cause)) => format!("{cause}: {refusal}"),
         // The module's own words.
         (Refusal::Backfilling, Some(detail)) => format!("{}; retry later", clip(&detail)),
         (
