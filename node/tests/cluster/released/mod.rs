@@ -12,7 +12,6 @@ mod migrations;
 mod modules;
 mod moved;
 mod quoted_keys;
-mod script;
 mod served;
 mod settings;
 mod stored;
