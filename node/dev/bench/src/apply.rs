@@ -26,7 +26,7 @@ use tempfile::TempDir;
 pub(crate) const BATCHES: u32 = 2_000;
 /// Puts in a batch, as with 64 in flight.
 pub(crate) const BATCH: u32 = 64;
-pub(crate) const KEYS: u32 = 10_000;
+const KEYS: u32 = 10_000;
 /// Log time of the first entries.
 pub(crate) const START_MS: u64 = 1_800_000_000_000;
 pub(crate) const PUT: &str = "/kvstore.v1.KvStore/Put";
@@ -119,14 +119,9 @@ fn apply_put(state: &mut ModuleState, index: u64, request: &PutRequest) -> Resul
 /// A state machine with this module of the store, and its directory.
 pub(crate) fn store(wasm: Bytes) -> Result<(StateMachine, TempDir)> {
     let directory = tempfile::tempdir()?;
-    Ok((with_module(Options::new(directory.path()), embedded::NAME, wasm)?, directory))
-}
-
-/// A new state machine in which this module is active.
-pub(crate) fn with_module(options: Options, name: &str, wasm: Bytes) -> Result<StateMachine> {
-    let mut machine = StateMachine::open(Engine::new(1)?, options)?;
-    activate(&mut machine, name, wasm)?;
-    Ok(machine)
+    let mut machine = StateMachine::open(Engine::new(1)?, Options::new(directory.path()))?;
+    activate(&mut machine, embedded::NAME, wasm)?;
+    Ok((machine, directory))
 }
 
 pub(crate) fn activate(machine: &mut StateMachine, module: &str, wasm: Bytes) -> Result<()> {
@@ -142,7 +137,7 @@ pub(crate) fn activate(machine: &mut StateMachine, module: &str, wasm: Bytes) ->
 }
 
 /// The next batch.
-pub(crate) fn puts(machine: &StateMachine) -> Vec<Entry> {
+fn puts(machine: &StateMachine) -> Vec<Entry> {
     (machine.progress().index() + 1..)
         .zip((0..BATCH).map(|_| Kind::Call(put())))
         .map(entry)

@@ -13,12 +13,10 @@ mod failover;
 mod figures;
 mod fill;
 mod fuzz;
-mod keys;
 mod live;
 mod load;
 mod pages;
 mod shop;
-mod stores;
 mod target;
 mod transfers;
 mod updates;
@@ -43,13 +41,11 @@ enum Command {
     Watch(watch::Args),
     /// Open live queries of keys that are never put, and hold them until Ctrl-C
     Live(live::Args),
-    /// Open pages with live queries of node/dev/bench/relay; each line of input, such as 60s, is a time
-    /// of writes
+    /// Open pages with live queries of node/dev/bench/relay; each line of input, such as 60s, is a
+    /// time of writes
     Pages(pages::Args),
     /// Print the keys of the issuer whose tokens those pages have
     Issuer,
-    /// Send puts with idempotency keys, and in short turns puts without to another cluster
-    Keys(keys::Args),
     /// Transfers of modules/ledger, with idempotency keys; in etcd, by compare-and-swap
     #[command(subcommand)]
     Transfers(transfers::Command),
@@ -68,15 +64,10 @@ enum Command {
     },
     /// Connect, wait for a line of input, and then try to put a key until that succeeds
     Failover(target::Target),
-    /// Apply puts in this process, with the module and with native code; or transfers
-    Apply(transfers::apply::Args),
+    /// Apply puts in this process, with the module and with native code
+    Apply,
     /// Search for bugs of a module, and apply the same entries with the engine alone
     Fuzz(fuzz::Args),
-    /// Apply puts and run gets in this process, with the built-in store and another build of it
-    Stores {
-        /// Its .wasm file
-        other: std::path::PathBuf,
-    },
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -88,7 +79,6 @@ async fn main() -> Result<()> {
         Command::Live(args) => return live::run(&args).await,
         Command::Pages(args) => return pages::run(&args).await,
         Command::Issuer => pages::Issuer::new().keys(),
-        Command::Keys(args) => keys::run(&args).await?,
         Command::Transfers(command) => command.run().await?,
         Command::Shop(args) => shop::run(&args).await?,
         Command::Updates(args) => updates::run(&args).await?,
@@ -96,12 +86,8 @@ async fn main() -> Result<()> {
         Command::Bookings(args) => bookings::run(&args).await?,
         Command::Calls { relay } => calls::run(&relay)?,
         Command::Failover(target) => failover::run(&target).await?,
-        Command::Apply(args) => match &args.ledger {
-            Some(ledger) => transfers::apply::run(ledger, &args)?,
-            None => apply::run()?,
-        },
+        Command::Apply => apply::run()?,
         Command::Fuzz(args) => fuzz::run(&args)?,
-        Command::Stores { other } => stores::run(&other)?,
     };
     println!("{figures}");
     Ok(())

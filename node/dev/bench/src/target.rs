@@ -13,7 +13,7 @@ use prost::Message;
 use crate::etcd;
 
 // No doc comment: clap would show it as the description of each command.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct Target {
     /// Nodes of the cluster; connections are spread over them
     #[arg(long, env = "BALSA_ENDPOINTS", value_delimiter = ',', value_name = "HOST:PORT,...")]

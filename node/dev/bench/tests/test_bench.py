@@ -12,7 +12,6 @@ sys.path.append(str(ROOT / "node/dev/bench/scripts"))
 
 from benchmarks import (  # noqa: E402
     grown,
-    keys,
     page,
     parts,
     postgres,
@@ -23,17 +22,6 @@ from benchmarks import (  # noqa: E402
 )
 
 RUN = {"binary": "a1", "machine": "2 cores at 2.0 GHz", "build": "<a> & \\1", "date": "today"}
-
-
-def test_a_window_has_the_rates_of_its_own_turns():
-    def turn(at, puts, seconds):
-        keyed = {"puts": puts, "seconds": seconds, "errors": 1}
-        return {"at": at, "with": keyed, "without": {"puts": 50, "seconds": 0.5, "errors": 0}}
-
-    assert keys.windows([turn(0, 100, 1), turn(19.9, 100, 3), turn(23, 180, 2)]) == [
-        {"from": 0, "with": 50, "without": 100, "errors": 2, "ratio": 0.5},
-        {"from": 20, "with": 90, "without": 100, "errors": 1, "ratio": 0.9},
-    ]
 
 
 def test_ratios_are_within_rounds_and_bars_are_medians():

@@ -12,14 +12,12 @@ from . import (
     failover,
     fairness,
     grown,
-    keys,
-    large,
     live,
     middle,
     rates,
     reach,
     shop,
-    stalls,
+    swap,
     threads,
     transfers,
 )
@@ -63,8 +61,6 @@ PARTS = {
     "wasm": Part(["wasm"], reach.wasm, lambda times: listing(times, 1)),
     "calls": Part(["calls"], reach.calls, lambda times: listing(times, 1)),
     "effects": Part(["effects"], reach.effects, table, LONG + ", without effects {seconds} s"),
-    "stalls": Part([stalls.RESTART, stalls.STALLS], stalls.measure, listing),
-    "keys": Part(["keys"], keys.measure, keys.tables, "{keys_seconds} s"),
     "etcd-memory": Part(
         [etcd_api.KUBERNETES], etcd_api.memory, listing, "MiB of a node after {keys_seconds} s"
     ),
@@ -72,14 +68,13 @@ PARTS = {
     "middle": Part(
         [middle.LOAD], middle.measure, middle.tables, ROUNDS + " of twice {long_seconds} s"
     ),
-    "large": Part(large.LOADS, large.measure, large.tables, LONG + ", {large_keys} keys"),
-    "swap": Part(["swap"], stalls.swap, listing),
+    "swap": Part(["swap"], swap.measure, listing),
 }
 # --swap selects its load.
 LOADS = [load for part in PARTS.values() for load in part.loads if load != "swap"]
-# Those that can run on other hosts.
+# The loads that can run on other hosts.
 REMOTE = [*rates.MAIN, "threads", *rates.OTHERS, *rates.WATCHED, *rates.MILLION]
-# Those in docs/reference/performance.md.
+# The loads in docs/reference/performance.md.
 PAGE = [
     *rates.MAIN,
     *transfers.LOADS,

@@ -39,7 +39,7 @@ WARMUP_SECONDS = 1
 
 
 def figures_of(log: str, seconds: int) -> Figures:
-    """Those of balsa-bench, from pgbench's log of transactions."""
+    """The figures that balsa-bench would print, from pgbench's log of transactions."""
     lines = (map(int, line.split()) for line in log.splitlines())
     ends = [(second * 10**6 + micros, took) for _, _, took, _, second, micros in lines]
     # pgbench counts the time to connect as part of its duration, so it runs a second longer.

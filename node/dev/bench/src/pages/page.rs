@@ -1,4 +1,5 @@
-//! The page of one user. It has a shared and a private query, and opens its stream again if it ends.
+//! The page of one user. It has a shared and a private query, and opens its stream again if it
+//! ends.
 
 use std::convert::Infallible;
 use std::rc::Rc;

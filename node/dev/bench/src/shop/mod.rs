@@ -1,5 +1,5 @@
-//! The load of node/dev/bench/shop, for any server with its methods in JSON. A call that fails, or a wrong
-//! answer, ends it.
+//! The load of node/dev/bench/shop, for any server with its methods in JSON. A call that fails, or
+//! a wrong answer, ends it.
 
 mod http;
 mod orders;
@@ -31,7 +31,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT")]
     address: String,
     /// Each has 200 orders after `fill`
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..1_000_000))]
+    #[arg(long, default_value_t = 1000)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..1_000_000))]
     customers: u32,
     /// Calls in flight, each on its own connection
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]

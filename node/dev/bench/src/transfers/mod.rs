@@ -1,6 +1,5 @@
 //! Transfers of `modules/ledger` with idempotency keys, and the same work in etcd.
 
-pub(crate) mod apply;
 mod in_etcd;
 mod ledger;
 mod pairs;

@@ -1,34 +1,21 @@
-"""How long checkpoints, snapshots, module changes and restarts keep clients waiting."""
+"""How long changes of modules keep clients waiting, for `make bench-swap`."""
 
 import argparse
 import contextlib
 import json
 import os
-import shutil
 import signal
-import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from .clusters import NODES, Cluster, output, say, start_balsa
+from .clusters import Cluster, output, say, start_balsa
 from .report import Figures, spread
 
 KVSTORE = "k8s/base/kvstore.wasm"
-RESTART, STALLS = "restart-1M", "stalls-1M"
 
 Events = Mapping[str, Callable[[], None]]
 Spreads = Iterator[tuple[str, dict[str, float]]]
-
-
-def restart(balsa: Cluster, rounds: int) -> Iterator[float]:
-    """Milliseconds until all nodes are ready."""
-    for _ in range(rounds):
-        balsa.stop()
-        stopped = time.monotonic()
-        balsa.start()
-        yield (time.monotonic() - stopped) * 1000
 
 
 def stalls(balsa: Cluster, keys: int, rounds: int, events: Events) -> Spreads:
@@ -78,33 +65,6 @@ def migrate_in_steps(balsa: Cluster, module: str) -> None:
     balsa.command("call", "--timeout=1h", "Hostile/Total")
 
 
-def large_stalls(balsa: Cluster, rounds: int) -> Spreads:
-    """Stalls with a million keys."""
-    # From a complete log, a follower without data would get all entries instead of a snapshot.
-    balsa.env["BALSA_RAFT__KEEP_LOG_BYTES"] = "0 B"
-    balsa.stop()
-    balsa.start()
-    events = {
-        "during checkpoints": lambda: time.sleep(21),  # There is one every 10 s.
-        "while a follower gets a snapshot": lambda: lose_data(balsa),
-        "while a module is replaced": lambda: replace_module(balsa),
-    }
-    return stalls(balsa, 1_000_000, rounds, events)
-
-
-def lose_data(balsa: Cluster) -> None:
-    """Deletes the data of a follower, and waits until it has a snapshot."""
-    node = (balsa.leader() + 1) % len(NODES)
-    process, lost = balsa.process(node), f"{balsa.directory}/lost"
-    # Before the node dies, because `balsa up` restarts it.
-    os.rename(f"{balsa.directory}/balsa-{node}", lost)
-    os.kill(int(process.name), signal.SIGKILL)
-    shutil.rmtree(lost)
-    balsa.wait_ready()
-    if 'balsa_snapshots_total{direction="received"} 1' not in balsa.ask(node, "/metrics"):
-        sys.exit("error: the follower got the log instead of a snapshot")
-
-
 def replace_module(balsa: Cluster, module: str = KVSTORE) -> None:
     """Activates a copy of a module with another hash."""
     with tempfile.NamedTemporaryFile(suffix=".wasm") as copy:
@@ -115,17 +75,5 @@ def replace_module(balsa: Cluster, module: str = KVSTORE) -> None:
 
 
 def measure(args: argparse.Namespace) -> Figures:
-    figures = {}
-    with contextlib.ExitStack() as stack:
-        balsa = start_balsa(stack)
-        balsa.fill(1_000_000)
-        if RESTART in args.loads:
-            figures["ms to restart all nodes"] = spread(restart(balsa, args.rounds))
-        if STALLS in args.loads:
-            figures.update(large_stalls(balsa, args.rounds))
-    return figures
-
-
-def swap(args: argparse.Namespace) -> Figures:
     with contextlib.ExitStack() as stack:
         return dict(swap_stalls(start_balsa(stack), args.swap, args.rounds))
