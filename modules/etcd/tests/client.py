@@ -4,7 +4,7 @@ import queue
 
 import grpc
 from aetcd import rpc as pb
-from stores import PATIENCE
+from rig import PATIENCE
 
 
 class Client:

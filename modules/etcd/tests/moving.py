@@ -3,7 +3,8 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-from stores import PATIENCE, TARGET, environment, run, tool
+from rig import PATIENCE
+from stores import TARGET, environment, run, tool
 
 TOOL = TARGET / "debug/balsa-etcd-import"
 ALL = {"key": b"\0", "range_end": b"\0"}

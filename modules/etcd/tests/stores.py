@@ -1,28 +1,25 @@
 """Clusters on loopback that serve etcd's API: Balsa with the module, and etcd itself."""
 
 import contextlib
-import http.client
 import json
 import os
-import random
 import shutil
-import socket
+import signal
 import ssl
 import subprocess
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+import rig
+from rig import PATIENCE, free_ports, probe, until
 
 ROOT = Path(__file__).resolve().parents[3]
 TOOLS = ROOT / "target/etcd"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 BALSA = Path(os.environ.get("BALSA_BINARY") or TARGET / "debug/balsa").resolve()
 MODULE = Path(os.environ.get("BALSA_MODULES_DIR", TARGET / "wasm/wasm32-wasip1/wasm"), "etcd.wasm")
-# Seconds after which any wait fails. Other tests may be using all processors.
-PATIENCE = 300
 
 
 def tool(part, path):
@@ -58,84 +55,11 @@ def user(name, password):
     return run(BALSA, "user", "hash", name, input=f"{password}\n")
 
 
-def until(condition, what, seconds=PATIENCE):
-    """Waits until `condition` returns something true, and returns that."""
-    deadline, pause = time.monotonic() + seconds, 0.02
-    while not (result := condition()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {seconds} s until {what}")
-        time.sleep(pause)
-        pause = min(pause * 1.2, 0.5)
-    return result
-
-
-class Program(subprocess.Popen):
-    """Runs in the background with its output in a file, and is killed at the end of `with`."""
+class Program(rig.Program):
+    """A program in the background, which by default has only the variables of `environment`."""
 
     def __init__(self, log, *command, env=None, **options):
-        self.log = log
-        options |= {"env": env or environment(), "stdin": subprocess.PIPE, "bufsize": 0}
-        with log.open("a") as file:
-            super().__init__(list(map(str, command)), stdout=file, stderr=file, **options)
-
-    def output(self):
-        return self.log.read_text(errors="replace")
-
-    def until(self, condition, what):
-        """Like `until`, but fails at once if the program ends."""
-
-        def holds():
-            has_ended = self.poll() is not None
-            result = condition()
-            assert result or not has_ended, f"{self.args[0]} ended:\n{self.output()[-4000:]}"
-            return result
-
-        return until(holds, f"{what}; see {self.log}")
-
-    def prints(self, text):
-        self.until(lambda: text in self.output(), f"the program prints {text!r}")
-
-    def __exit__(self, *error):
-        self.kill()
-        super().__exit__(*error)
-
-
-@contextlib.contextmanager
-def free_ports():
-    """The first of 20 ports. As in node/tests/cluster, its UDP port reserves them."""
-    for first in random.sample(range(10_000, 30_000, 20), 1000):
-        with socket.socket(type=socket.SOCK_DGRAM) as reservation:
-            try:
-                reservation.bind(("127.0.0.1", first))
-                for port in range(first, first + 20):
-                    socket.create_server(("127.0.0.1", port)).close()
-            except OSError:
-                continue
-            yield first
-            return
-    raise OSError("no ports are free")
-
-
-def request(port, path, body=None, headers=None, tls=None, timeout=PATIENCE):
-    """The response to a GET, or to a POST of `body`: bytes, or a value for JSON."""
-    if tls:
-        connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=timeout, context=tls)
-    else:
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
-    data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
-    connection.request("GET" if body is None else "POST", path, data, headers or {})
-    return connection.getresponse()
-
-
-def probe(port, path, body=None, **options):
-    """The body of the response if that is a success, and otherwise nothing."""
-    with (
-        contextlib.suppress(OSError, http.client.HTTPException),
-        request(port, path, body, timeout=10, **options) as response,
-    ):
-        if response.status < 300:
-            return response.read()
-    return b""
+        super().__init__(log, *command, env=env or environment(), **options)
 
 
 class Tls(NamedTuple):
@@ -154,15 +78,21 @@ class Tls(NamedTuple):
         return context
 
 
-class Store(contextlib.ExitStack):
+class Store(rig.Nodes, contextlib.ExitStack):
     """Up to five nodes, which run during `with`. Each has four ports: for clients, for peers, for
     probes, and one for tests."""
 
     def __init__(self, directory, size=1, tls=None):
-        super().__init__()
-        self.directory, self.nodes, self.tls = directory, range(size), tls
-        self.first_port = self.enter_context(free_ports())
-        self.running = {}
+        reservation = contextlib.ExitStack()
+        self.first_port = reservation.enter_context(free_ports())
+        super().__init__(directory, [self.port(node) for node in range(size)])
+        self.push(reservation)
+        self.callback(self.stop, signal.SIGKILL)
+
+        self.directory = directory
+        self.probes = [port + 2 for port in self.clients]
+        self.env = environment(BALSA_TEST_COMPILED=TARGET / "tmp/compiled")
+        self.tls = tls
         self.context = tls and tls.context()
 
     def __enter__(self):
@@ -185,16 +115,13 @@ class Store(contextlib.ExitStack):
     def url(self, node=0):
         return f"{'https' if self.tls else 'http'}://{self.address(node)}"
 
-    def launch(self, node):
-        if node not in self.running:
-            env = environment(BALSA_TEST_COMPILED=TARGET / "tmp/compiled")
-            program = Program(self.directory / f"{node}.log", *self.command(node), env=env)
-            self.running[node] = self.enter_context(program)
+    def commands(self):
+        return [self.command(node) for node in self.nodes]
 
-    def start(self):
-        """Starts the nodes that do not run, and waits until all serve."""
-        for node in self.nodes:
-            self.launch(node)
+    def log(self, node):
+        return self.directory / f"{node}.log"
+
+    def wait_ready(self):
         for node in self.nodes:
             self.wait_until_serving(node)
 
@@ -202,11 +129,6 @@ class Store(contextlib.ExitStack):
         read = self.port(node), "/v3/kv/range", {"key": "AA=="}
         options["tls"] = self.context
         self.running[node].until(lambda: probe(*read, **options), "the node serves")
-
-    def kill(self, node=0):
-        if process := self.running.pop(node, None):
-            process.kill()
-            process.wait()
 
     def status(self, node=0):
         """Empty if the node does not answer."""
@@ -290,8 +212,7 @@ class ReusableBalsa(Balsa):
     def create(self):
         for node in self.nodes:
             self.launch(node)
-        for node, process in self.running.items():
-            process.until(lambda n=node: probe(self.port(n) + 2, "/readyz"), "the node is ready")
+        self.wait("the nodes are ready", lambda: self.are_ready(self.nodes))
         self.operate("module", "push", MODULE)
         self.start()
 

@@ -6,7 +6,8 @@ import termios
 
 import pytest
 from moving import TOOL, before, certificates, copy, export, restore
-from stores import PATIENCE, Balsa, Etcd, environment, probe, until, user
+from rig import PATIENCE, probe, until
+from stores import Balsa, Etcd, environment, user
 
 PASSWORD = "sésame ouvre-toi"
 ROOT = f"--user=root:{PASSWORD}"
@@ -35,7 +36,7 @@ def closed(start):
 
 class ClosedBalsa(Balsa):
     def wait_until_serving(self, node):
-        self.running[node].until(lambda: probe(self.port(node) + 2, "/readyz"), "the node is ready")
+        self.running[node].until(lambda: self.are_ready([node]), "the node is ready")
 
 
 def test_an_open_target_needs_a_flag_and_a_lost_token_is_replaced(closed, store, client, tmp_path):

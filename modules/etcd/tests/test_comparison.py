@@ -10,7 +10,7 @@ import pytest
 from client import Client
 from google.protobuf.json_format import MessageToDict
 from random_requests import Requests
-from stores import PATIENCE, until
+from rig import PATIENCE, until
 
 
 def comparable(message):

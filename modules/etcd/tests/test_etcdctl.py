@@ -5,7 +5,8 @@ import json
 import re
 
 import pytest
-from stores import Program, until
+from rig import until
+from stores import Program
 
 
 @pytest.fixture

@@ -6,7 +6,8 @@ import json
 import pytest
 from client import Client
 from moving import ALL, Proxy, before, certificates, export, restore
-from stores import Balsa, Etcd, free_ports, until
+from rig import free_ports, until
+from stores import Balsa, Etcd
 from test_kubernetes import RULE, ApiServer, resource
 
 DONE = "etcd and all its keys are above"

@@ -4,7 +4,7 @@ import base64
 import json
 from concurrent.futures import ThreadPoolExecutor
 
-from stores import probe, request, until
+from rig import probe, request, until
 
 
 def b64(text):

@@ -14,7 +14,8 @@ from pathlib import Path
 import go_suites
 import left_out
 import pytest
-from stores import Tls, environment, until
+from rig import Timeout, until
+from stores import Tls, environment
 from timeouts import has_go_only_timed_out
 
 pytestmark = pytest.mark.long
@@ -83,7 +84,7 @@ class Control(socketserver.ThreadingTCPServer):
         if 2 * len(store.running) > len(store.nodes):
             store.leader()
             return
-        with contextlib.suppress(TimeoutError):
+        with contextlib.suppress(Timeout):
             others = list(store.running)
             until(lambda: all("leader" not in store.status(n) for n in others), "none leads", 10)
 

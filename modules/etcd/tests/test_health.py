@@ -7,7 +7,8 @@ import shutil
 import grpc
 import pytest
 from client import Client, pb
-from stores import PATIENCE, ROOT, Balsa, environment, probe, request, run, tool, until
+from rig import PATIENCE, probe, request, until
+from stores import ROOT, Balsa, environment, run, tool
 
 JSON = {"content-type": "application/json"}
 NO_SPACE = 503, '{"health":"false","reason":"ALARM NOSPACE"}\n'

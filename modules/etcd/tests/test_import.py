@@ -4,7 +4,8 @@ import grpc
 import pytest
 from client import Client
 from moving import ALL, TOOL, Proxy, before, certificates, copy
-from stores import PATIENCE, Balsa, Etcd, Program
+from rig import PATIENCE
+from stores import Balsa, Etcd, Program
 
 LEASE = 0x0102030405060708
 

@@ -5,7 +5,8 @@ import secrets
 import ssl
 
 import pytest
-from stores import Balsa, Etcd, Program, environment, free_ports, probe, run, tool, until
+from rig import free_ports, probe, until
+from stores import Balsa, Etcd, Program, environment, run, tool
 
 RULE = '[[allow]]\nwho = ["cert:kube-apiserver-etcd-client"]\ncall = ["*"]'
 

@@ -6,7 +6,8 @@ import re
 import grpc
 import pytest
 from client import Client
-from stores import Balsa, request, until
+from rig import request, until
+from stores import Balsa
 from test_limits import ALL, MIB, fill, key, puts
 
 ALL_IN_JSON = {"key": "AA==", "range_end": "AA=="}

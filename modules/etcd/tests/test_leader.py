@@ -6,7 +6,7 @@ import signal
 import grpc
 import pytest
 from client import Client
-from stores import probe, request, until
+from rig import probe, request, until
 
 HAS_LEADER = [("hasleader", "true")]
 

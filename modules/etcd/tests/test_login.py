@@ -8,7 +8,8 @@ import aetcd
 import grpc
 import pytest
 from client import Client
-from stores import BALSA, PATIENCE, Balsa, Program, request, run, until, user
+from rig import PATIENCE, request, until
+from stores import BALSA, Balsa, Program, run, user
 
 PASSWORD, KEY = "sésame, ouvre-toi ", {"key": "YQ=="}
 ALL_KEYS = 'config.rights = "off"\n'

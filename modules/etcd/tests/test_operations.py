@@ -5,7 +5,8 @@ import shutil
 import grpc
 import pytest
 from client import Client
-from stores import BALSA, MODULE, Balsa, probe, run, until
+from rig import probe, until
+from stores import BALSA, MODULE, Balsa, run
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif("config.getoption('baseline')")]
 

@@ -11,7 +11,8 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from stores import ROOT, Balsa, Program, environment, free_ports, probe, run, tool, until, user
+from rig import free_ports, probe, until
+from stores import ROOT, Balsa, Program, environment, run, tool, user
 
 pytestmark = pytest.mark.long
 

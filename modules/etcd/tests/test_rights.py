@@ -8,7 +8,8 @@ from base64 import b64encode
 
 import pytest
 from moving import copy, export
-from stores import BALSA, MODULE, ROOT, Balsa, Etcd, environment, probe, request, run, until, user
+from rig import probe, request, until
+from stores import BALSA, MODULE, ROOT, Balsa, Etcd, environment, run, user
 
 pytestmark = pytest.mark.skipif("config.getoption('baseline')")
 
@@ -37,7 +38,7 @@ class Caller:
 
 class Closed(Balsa):
     def wait_until_serving(self, node):
-        self.running[node].until(lambda: probe(self.port(node) + 2, "/readyz"), "it is ready")
+        self.running[node].until(lambda: self.are_ready([node]), "it is ready")
 
 
 def settings():

@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 from client import Client, pb
-from stores import PATIENCE, Balsa, probe, request, until
+from rig import PATIENCE, probe, request, until
+from stores import Balsa
 
 HAS_LEADER = [("hasleader", "true")]
 only_balsa = pytest.mark.skipif("config.getoption('baseline')")

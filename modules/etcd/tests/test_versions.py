@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from client import Client
-from stores import BALSA, MODULE, PATIENCE, ROOT, Balsa, environment, probe, run, until
+from rig import PATIENCE, probe, until
+from stores import BALSA, MODULE, ROOT, Balsa, environment, run
 from test_large import assert_deletions, count_of, events_of
 from test_limits import ALL, fill
 from test_streams import frozen

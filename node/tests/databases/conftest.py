@@ -10,9 +10,10 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from rig import UP_PORTS, Supervisor, free_ports
 
 sys.path.append(str(Path(__file__).parents[1] / "installed"))
-from shell import PATIENCE_S, ROOT, commands, free_port, run, until
+from shell import PATIENCE_S, ROOT, commands, run, until
 
 PAGE = "docs/operating/postgresql.md"
 FOLLOW = commands(PAGE)["Keep it current"]
@@ -76,12 +77,11 @@ def postgres(monkeypatch):
 
 
 @pytest.fixture(autouse=True)
-def cluster(postgres, tmp_path, monkeypatch):
+def cluster(postgres, tmp_path, tmp_path_factory, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    with subprocess.Popen(["balsa", "up", "--port", free_port()]) as nodes:
-        try:
-            until(Path(".balsa/endpoints").exists)
-            until(lambda: sh("balsa put ready yes"))
-            yield
-        finally:
-            nodes.terminate()
+    log = tmp_path_factory.mktemp("up") / "log"
+    with free_ports(UP_PORTS) as port, Supervisor(log, "balsa", "up", f"--port={port}") as nodes:
+        nodes.until(Path(".balsa/endpoints").exists, "the cluster is ready")
+        until(lambda: sh("balsa put ready yes"))
+        yield
+    print(nodes.output())

@@ -1,17 +1,14 @@
 """Commands, and the documents that they come from."""
 
 import contextlib
-import random
 import re
-import socket
 import subprocess
-import time
 from pathlib import Path
 
-import pytest
+import rig
 
 ROOT = Path(__file__).resolve().parents[3]
-PATIENCE_S = 300
+PATIENCE_S = rig.PATIENCE
 
 
 def run(*command, status=0, timeout=PATIENCE_S, **options):
@@ -24,25 +21,16 @@ def run(*command, status=0, timeout=PATIENCE_S, **options):
 
 def until(condition):
     """Waits until `condition` returns something true, and its commands succeed."""
-    deadline = time.monotonic() + PATIENCE_S
-    while time.monotonic() < deadline:
+
+    def holds():
         with contextlib.suppress(AssertionError):
-            if condition():
-                return
-        time.sleep(0.3)
-    assert condition()
+            return condition()
 
-
-def free_port():
-    """The first port for `balsa up`, below those of outgoing connections."""
-    for port in random.sample(range(20_000, 30_000), 100):
-        try:
-            for offset in 0, 1, 80, 100, 101, 180, 200, 201, 280:
-                socket.create_server(("127.0.0.1", port + offset)).close()
-            return str(port)
-        except OSError:
-            continue
-    pytest.fail("no ports are free")
+    try:
+        rig.until(holds, "a condition holds")
+    except rig.Timeout:
+        # Shows the output of the command that fails.
+        assert condition()
 
 
 def commands(page):

@@ -2,11 +2,11 @@
 
 import json
 import shlex
-import subprocess
 
 import pytest
 from conftest import BUILD_S, TARGET, build_module
-from shell import PATIENCE_S, ROOT, commands, free_port, run, until
+from rig import UP_PORTS, Supervisor, free_ports
+from shell import ROOT, commands, run, until
 
 
 def test_the_documented_command_installs_balsa_from_git(clone, tmp_path):
@@ -24,16 +24,13 @@ def test_the_documented_command_installs_balsa_from_git(clone, tmp_path):
     head = run("git", "rev-parse", "HEAD", cwd=clone)
     assert run(balsa, "--version") == f"{run(balsa, '-V')} ({head[:12]})"
     wasm = build_module(balsa, tmp_path)
-    run(balsa, "up", "--check", "--once", "--port", free_port(), cwd=tmp_path)
-    cluster = subprocess.Popen([balsa, "up"], cwd=tmp_path)
-    try:
-        until(lambda: run(balsa, "check", "--dir", ".balsa", cwd=tmp_path))
-        run(balsa, "module", "push", wasm, cwd=tmp_path)
-        reply = run(balsa, "call", "Basket/Add", '{"name": "a", "amount": 2}', cwd=tmp_path)
-        assert json.loads(reply) == {"total": "2"}
-    finally:
-        cluster.terminate()
-        cluster.wait(PATIENCE_S)
+    with free_ports(UP_PORTS) as port:
+        run(balsa, "up", "--check", "--once", "--port", str(port), cwd=tmp_path)
+        with Supervisor(tmp_path / "up.log", balsa, "up", cwd=tmp_path):
+            until(lambda: run(balsa, "check", "--dir", ".balsa", cwd=tmp_path))
+            run(balsa, "module", "push", wasm, cwd=tmp_path)
+            reply = run(balsa, "call", "Basket/Add", '{"name": "a", "amount": 2}', cwd=tmp_path)
+            assert json.loads(reply) == {"total": "2"}
 
 
 @pytest.mark.parametrize("crate", ["balsa-sdk", "balsa-build"])

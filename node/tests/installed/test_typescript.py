@@ -1,21 +1,24 @@
 """Follows the guide to modules in TypeScript, with the .deb and Node.js, and without Rust."""
 
+import contextlib
 import os
 import re
 import shutil
-import subprocess
 
 import pytest
 from conftest import BUILD_S, TARGET
-from shell import PATIENCE_S, ROOT, free_port, run, until
+from rig import UP_PORTS, Supervisor, free_ports
+from shell import ROOT, run, until
 
 # Text, and the block that follows it.
 BLOCK = re.compile(r"(.*?)^```(\w+)\n(.*?)^```\n", flags=re.M | re.S)
 
 
-class Reader:
+class Reader(contextlib.ExitStack):
     def __init__(self, directory, path):
-        self.directory, self.dev, self.log = directory, None, directory / "dev.log"
+        super().__init__()
+        self.directory = directory
+        self.log = directory / "dev.log"
         self.env = {**os.environ, "PATH": path, "XDG_CACHE_HOME": str(directory / "cache")}
         # A debug binary compiles slowly, so all commands share its code.
         self.env["BALSA_TEST_COMPILED"] = str(directory / "compiled")
@@ -28,12 +31,16 @@ class Reader:
         if command.startswith("cd "):
             self.directory /= command.removeprefix("cd ")
         elif command == "balsa dev":
-            with self.log.open("w") as log:
-                options = {"cwd": self.directory, "env": self.env, "stdout": log, "stderr": log}
-                self.dev = subprocess.Popen([*command.split(), "--port", free_port()], **options)
-            until(lambda: "no type errors" in self.log.read_text())
+            self.start_dev()
         else:
             self.run(command)
+
+    def start_dev(self):
+        port = self.enter_context(free_ports(UP_PORTS))
+        options = {"cwd": self.directory, "env": self.env}
+        dev = Supervisor(self.log, "balsa", "dev", f"--port={port}", **options)
+        self.callback(lambda: print(dev.output()))
+        self.enter_context(dev).prints("no type errors")
 
     def expect(self, block):
         command, printed = block.removeprefix("$ ").strip().split("\n", 1)
@@ -61,12 +68,8 @@ def reader(packages, tmp_path):
     for name in "node", "npm", "sh", "cp", "sed":
         found = shutil.which(name) or shutil.which(name, path=TARGET / "venv/bin")
         (programs / name).symlink_to(found or pytest.skip("without Node.js"))
-    reader = Reader(tmp_path, str(programs))
-    yield reader
-    if reader.dev:
-        reader.dev.terminate()
-        reader.dev.wait(PATIENCE_S)
-        print(reader.log.read_text())
+    with Reader(tmp_path, str(programs)) as reader:
+        yield reader
 
 
 def test_the_guide_needs_only_the_deb_and_node(reader):

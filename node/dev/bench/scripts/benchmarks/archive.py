@@ -7,7 +7,9 @@ import sys
 import time
 from pathlib import Path
 
-from .clusters import OTHER_PORT, SMALL_CACHE, Balsa, Cluster, run, scratch, started, tries, turns
+from rig import tries
+
+from .clusters import OTHER_PORT, SMALL_CACHE, Balsa, Cluster, run, scratch, started, turns
 from .report import Figures, Tables, markdown, number, with_ratios
 from .transfers import IN_FLIGHT, Ledger
 
@@ -34,7 +36,7 @@ def begin_archive(stack: contextlib.ExitStack, cluster: Cluster, args: argparse.
 def wait_archived(cluster: Cluster) -> None:
     """Waits until the archive can restore the present."""
     now_ms = time.time() * 1000
-    for _ in tries("the archive", 600):
+    for _ in tries("the archive has the present", 600):
         status = json.loads(run("balsa", "--endpoints", cluster.endpoints(), "status", "-o=json"))
         archive = status.get("archive") or {}
         if archive.get("error") or archive.get("gap"):

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from .clusters import Cluster, run, say, start_balsa, tries
+from .clusters import Cluster, run, say, start_balsa
 
 SOURCES = Path(__file__).resolve().parents[2] / "billing"
 
@@ -42,10 +42,7 @@ def build(project: Path) -> str:
 
 def serve(stack: contextlib.ExitStack, module: str) -> Cluster:
     cluster = start_balsa(stack, "--module", module)
-    for _ in tries("the cluster's endpoints"):
-        if Path(cluster.directory, "endpoints").exists():
-            break
-        time.sleep(0.05)
+    cluster.wait("the file of endpoints exists", Path(cluster.directory, "endpoints").exists)
     return cluster
 
 

@@ -6,12 +6,14 @@ import json
 import re
 import resource
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from subprocess import PIPE, Popen
 
+from rig import Command
+
 from . import pods
-from .clusters import NODES, Balsa, field, run, say, scratch, started, tries
+from .clusters import NODES, Balsa, field, run, say, scratch, started
 from .report import Figures, markdown, number
 
 FEW = 100
@@ -41,19 +43,19 @@ class Site(Balsa):
         (self.data / "balsa.toml").write_text(pods.to_toml(config))
         run("balsa", "cert", "create", f"{self.data}/tls", f"--config={self.data}/balsa.toml")
 
-    def commands(self) -> Iterator[list[str]]:
-        return (pods.serve(self.data, node, self.groups[node]) for node in NODES)
+    def commands(self) -> Sequence[Command]:
+        return [pods.serve(self.data, node, self.groups[node]) for node in NODES]
 
     def process(self, node: int) -> Path:
-        if (status := self.processes[node].poll()) is not None:
-            sys.exit(f"error: node {node} has died with status {status}")
-        return Path(f"/proc/{self.processes[node].pid}")
+        self.running[node].check_running()
+        return Path(f"/proc/{self.running[node].pid}")
+
+    def has_relay(self, node: int) -> bool:
+        return bool(ACTIVE.search(self.ask(node, "/metrics")))
 
     def wait_ready(self) -> None:
         super().wait_ready()
-        for _ in tries("the module relay"):
-            if all(ACTIVE.search(self.ask(node, "/metrics")) for node in NODES):
-                return
+        self.wait("the module relay is active", lambda: all(map(self.has_relay, NODES)))
 
     def open(self, pages: int, *options: str) -> Popen[str]:
         say(f"opening {pages} pages")
@@ -97,7 +99,7 @@ def with_pages(stack: contextlib.ExitStack, pages: int, args: argparse.Namespace
 
     leader = site.leader()
     say(f"killing the leader, node {leader}")
-    site.processes[leader].kill()
+    site.kill(leader)
     kill = figures_of(load, max(1, args.pages_seconds // 2))
     kill["peak_mib"] = site.peak(node for node in NODES if node != leader)
     kill["moved"] = total([kill["ended"].pop(leader)])

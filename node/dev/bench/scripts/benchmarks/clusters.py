@@ -1,10 +1,10 @@
-"""Local clusters of Balsa and etcd."""
+"""Local clusters of Balsa and etcd, with their loads and what their nodes use."""
 
 import contextlib
 import glob
-import http.client
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -12,6 +12,8 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TypeVar
+
+from rig import Command, Nodes, client_ports
 
 from .report import Figures
 
@@ -22,9 +24,8 @@ OTHER_PORT = PORT + PORT_STEP
 NODES = range(3)
 # Balsa begins a checkpoint within this many seconds of a change.
 CHECKPOINT_SECONDS = 10
-# That of k8s/base.
+# The value of `storage.cache_bytes` in k8s/base.
 SMALL_CACHE = "64 MiB"
-LOOPBACK = "127.0.0.1"
 
 T = TypeVar("T")
 
@@ -33,29 +34,10 @@ def say(text: str) -> None:
     print(f"==> {time.strftime('%T')} {text}", file=sys.stderr)
 
 
-def tries(what: str, seconds: int = 120) -> Iterator[None]:
-    """For a loop that waits for something. It fails after this time."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        yield
-        time.sleep(0.05)
-    sys.exit(f"error: waited {seconds} s for {what}")
-
-
 def turns(systems: Sequence[T], rounds: int) -> Iterator[T]:
     """Every other round is in reverse order, so that a steady drift favours none."""
     for at in range(rounds):
         yield from systems[:: (-1) ** at]
-
-
-def ask(port: int, path: str, address: str = LOOPBACK) -> str:
-    """A node's answer, empty unless the status is 200."""
-    with contextlib.suppress(OSError, http.client.HTTPException):
-        connection = http.client.HTTPConnection(address, port, timeout=5)
-        connection.request("GET", path)
-        reply = connection.getresponse()
-        return reply.read().decode() if reply.status == 200 else ""
-    return ""
 
 
 def run(*command: str) -> str:
@@ -82,45 +64,32 @@ def field(text: str, name: str) -> int:
     return int(text.partition(f"\n{name}:")[2].split()[0])
 
 
-class Cluster:
+def disk_mib(directories: Iterable[Path]) -> list[float]:
+    """MiB that the files in each directory take."""
+    # It fails if a file is deleted meanwhile, but counts the others.
+    sizes = subprocess.run(["du", "-sk", *directories], capture_output=True, text=True).stdout
+    return [int(line.split()[0]) / 1024 for line in sizes.splitlines()]
+
+
+class Cluster(Nodes):
     """Three nodes on this machine."""
 
     name: str
-    binary: str
     # Of the names of the nodes.
     prefix: str
-    addresses = [LOOPBACK for _ in NODES]
     options: list[str]
-    clients: list[int]
-    probes: list[int]
-    leads: str
 
-    def __init__(self, directory: str) -> None:
-        self.directory, self.keys = directory, 0
-        self.processes: list[subprocess.Popen[bytes]] = []
+    def __init__(self, directory: str, port: int, binary: str) -> None:
+        super().__init__(Path(directory), client_ports(port))
+        self.directory = directory
+        self.binary = binary
+        self.keys = 0
         self.generators: list[subprocess.Popen[str]] = []
+        # For `balsa up`.
         self.flags: list[str] = []
-        self.env = dict(os.environ)
 
-    def commands(self) -> Iterator[list[str]]:
-        raise NotImplementedError
-
-    def endpoints(self, nodes: Iterable[int] = NODES) -> str:
-        return ",".join(f"{self.addresses[node]}:{self.clients[node]}" for node in nodes)
-
-    def start(self) -> None:
-        with open(f"{self.directory}/{self.prefix}.log", "w") as log:
-            for command in self.commands():
-                command += self.flags
-                process = subprocess.Popen(command, stdout=log, stderr=log, env=self.env)
-                self.processes.append(process)
-        self.wait_ready()
-
-    def stop(self) -> None:
-        for process in self.processes:
-            process.terminate()
-        while self.processes:
-            self.processes.pop().wait()
+    def log(self, node: int) -> Path:
+        return self.logs / f"{self.prefix}.{node}.log"
 
     def close(self) -> None:
         """Also ends loads that an error has left behind."""
@@ -128,24 +97,6 @@ class Cluster:
             generator.kill()
             generator.wait()
         self.stop()
-
-    def check_running(self) -> None:
-        if any(process.poll() is not None for process in self.processes):
-            log = Path(f"{self.directory}/{self.prefix}.log").read_text()
-            sys.exit(f"error: {self.name} has stopped:\n{log}")
-
-    def ask(self, node: int, path: str) -> str:
-        return ask(self.probes[node], path, self.addresses[node])
-
-    def wait_ready(self) -> None:
-        for _ in tries(f"{self.name} at {self.endpoints()} to be ready"):
-            self.check_running()
-            if all(self.ask(node, "/readyz") for node in NODES):
-                return
-
-    def leader(self) -> int:
-        nodes = (node for _ in tries(f"a leader of {self.name}") for node in NODES)
-        return next(node for node in nodes if self.leads in self.ask(node, "/metrics"))
 
     def command(self, *words: str) -> str:
         """Runs a command of `balsa`."""
@@ -186,10 +137,7 @@ class Cluster:
 
     def disk(self) -> list[float]:
         """MiB that the files of each node take, with its log."""
-        paths = [f"{self.directory}/{self.prefix}-{node}" for node in NODES]
-        # It fails if a file is deleted meanwhile, but counts the others.
-        sizes = subprocess.run(["du", "-sk", *paths], capture_output=True, text=True).stdout
-        return [int(line.split()[0]) / 1024 for line in sizes.splitlines()]
+        return disk_mib(Path(self.directory, f"{self.prefix}-{node}") for node in NODES)
 
     def settle(self, seconds: int) -> None:
         """Waits this long, and then until the nodes are almost idle, but for at most a minute."""
@@ -237,19 +185,16 @@ class Cluster:
 
 class Balsa(Cluster):
     name, prefix, options = "Balsa", "balsa", []
-    leads = 'balsa_raft_role{role="leader"} 1'
     has_history = False
 
     def __init__(self, directory: str, port: int = PORT, binary: str = "balsa") -> None:
-        super().__init__(directory)
-        self.binary = binary
-        self.clients = [port + 100 * node for node in NODES]
-        self.probes = [port + 80 for port in self.clients]
+        super().__init__(directory, port, binary)
         # Not all loads of balsa-bench reconnect.
         self.env["BALSA_NODE__MAX_CONNECTION_AGE_MS"] = "0"
 
-    def commands(self) -> Iterator[list[str]]:
-        yield [self.binary, "up", "--dir", self.directory, "--port", str(self.clients[0])]
+    def commands(self) -> Sequence[Command]:
+        port = str(self.clients[0])
+        return [[self.binary, "up", "--dir", self.directory, "--port", port, *self.flags]]
 
     def keep_history(self, is_needed: bool) -> None:
         if is_needed != self.has_history:
@@ -260,33 +205,32 @@ class Balsa(Cluster):
 
 class Etcd(Cluster):
     name, prefix, options = "etcd", "etcd", ["--etcd"]
-    clients = probes = [PORT + 100 * node + 10 for node in NODES]
-    leads = "etcd_server_is_leader 1"
+    leader_metric = "etcd_server_is_leader 1"
 
     def __init__(self, directory: str, binary: str) -> None:
-        super().__init__(directory)
-        self.binary = binary
+        super().__init__(directory, PORT + 10, binary)
+        self.probes = self.clients
 
-    def commands(self) -> Iterator[list[str]]:
+    def commands(self) -> Sequence[Command]:
+        return [self.command_of(node) for node in NODES]
+
+    def command_of(self, node: int) -> Command:
         nodes = list(zip(self.addresses, self.clients, strict=True))
         clients = [f"http://{address}:{port}" for address, port in nodes]
         peers = [f"http://{address}:{port + 1}" for address, port in nodes]
-        members = ",".join(f"etcd-{node}={peers[node]}" for node in NODES)
-        for node in NODES:
-            yield [
-                *(self.binary, "--name", f"etcd-{node}", "--initial-cluster", members),
-                *("--data-dir", f"{self.directory}/etcd-{node}"),
-                *("--listen-client-urls", clients[node], "--advertise-client-urls", clients[node]),
-                *("--listen-peer-urls", peers[node], "--initial-advertise-peer-urls", peers[node]),
-                # It keeps all versions of a key; the default of 2 GiB could be too small.
-                *("--quota-backend-bytes", str(8 << 30)),
-            ]
+        members = ",".join(f"etcd-{each}={peers[each]}" for each in NODES)
+        return [
+            *(self.binary, "--name", f"etcd-{node}", "--initial-cluster", members),
+            *("--data-dir", f"{self.directory}/etcd-{node}"),
+            *("--listen-client-urls", clients[node], "--advertise-client-urls", clients[node]),
+            *("--listen-peer-urls", peers[node], "--initial-advertise-peer-urls", peers[node]),
+            # It keeps all versions of a key; the default of 2 GiB could be too small.
+            *("--quota-backend-bytes", str(8 << 30)),
+        ]
 
-    def stop(self) -> None:
-        # Its leader would try for seconds to hand over to a node that is gone.
-        for process in self.processes:
-            process.kill()
-        super().stop()
+    def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
+        # After SIGTERM, its leader would try for seconds to hand over to a node that is gone.
+        super().stop(how)
 
 
 def scratch(stack: contextlib.ExitStack) -> str:
@@ -303,8 +247,8 @@ def started(stack: contextlib.ExitStack, cluster: Cluster, *flags: str) -> Clust
     return cluster
 
 
-def start_balsa(stack: contextlib.ExitStack, *flags: str, port: int = PORT) -> Cluster:
-    return started(stack, Balsa(scratch(stack), port), *flags)
+def start_balsa(stack: contextlib.ExitStack, *flags: str) -> Cluster:
+    return started(stack, Balsa(scratch(stack)), *flags)
 
 
 def etcd_binary() -> str | None:
@@ -315,6 +259,6 @@ def etcd_binary() -> str | None:
     return f"{tools.stdout.strip()}/etcd"
 
 
-def start_etcd(stack: contextlib.ExitStack, *flags: str) -> Cluster | None:
+def start_etcd(stack: contextlib.ExitStack) -> Cluster | None:
     binary = etcd_binary()
-    return started(stack, Etcd(scratch(stack), binary), *flags) if binary else None
+    return started(stack, Etcd(scratch(stack), binary)) if binary else None

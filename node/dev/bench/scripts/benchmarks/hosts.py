@@ -11,10 +11,13 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Sequence
+
+from rig import Command
 
 from .clusters import NODES, PORT, PORT_STEP, Balsa, Cluster, Etcd, etcd_binary, scratch, started
 
@@ -75,10 +78,11 @@ class Remote(Cluster):
         variables = [f"{name}={value}" for name, value in self.env.items() if SETTING.match(name)]
         for host, command in zip(self.hosts, self.commands(), strict=True):
             self.shells.append(Shell(host))
-            self.shells[-1].start(command, variables, self.config())
+            self.shells[-1].start(list(map(str, command)), variables, self.config())
         self.wait_ready()
 
-    def stop(self) -> None:
+    def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
+        """Each shell kills its node, whatever `how` asks for."""
         while self.shells:
             self.shells.pop().close()
 
@@ -96,9 +100,9 @@ class Remote(Cluster):
 
 
 class RemoteBalsa(Remote, Balsa):
-    def commands(self) -> Iterator[list[str]]:
-        for node in NODES:
-            yield [self.binary, "serve", f"--name=balsa-{node}", "--config=config", "--data-dir=db"]
+    def commands(self) -> Sequence[Command]:
+        serve = [self.binary, "serve", "--config=config", "--data-dir=db"]
+        return [[*serve, f"--name=balsa-{node}"] for node in NODES]
 
     def config(self) -> str:
         lines = ["[cluster]", f"replicas = {len(NODES)}", "[node]"]

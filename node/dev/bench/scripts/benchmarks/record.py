@@ -12,6 +12,8 @@ import time
 import traceback
 from pathlib import Path
 
+from rig import Failure
+
 from .clusters import run, say
 from .hosts import Shell
 from .parts import Part
@@ -86,6 +88,8 @@ def add(record: Figures, name: str, part: Part, args: argparse.Namespace) -> boo
             save(args.json, record)
     except SystemExit as error:
         print(error.code, file=sys.stderr)
+    except Failure as error:
+        print(f"error: {error}", file=sys.stderr)
     except Exception:
         traceback.print_exc()
     else:

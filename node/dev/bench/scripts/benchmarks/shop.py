@@ -11,19 +11,19 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from rig import probe, tries
+
 from .clusters import (
     CHECKPOINT_SECONDS,
     PORT,
     PORT_STEP,
     Balsa,
-    ask,
     output,
     run,
     say,
     scratch,
     started,
     stat,
-    tries,
     turns,
 )
 from .postgres import PORTS, start_postgres
@@ -108,10 +108,10 @@ def on_postgres(stack: contextlib.ExitStack) -> Shop | None:
     command = ["node", str(EXAMPLES / "shop-postgres/server.mjs"), str(PEER_PORT), str(PORTS[0])]
     server = stack.enter_context(subprocess.Popen(command))
     stack.callback(server.terminate)
-    for _ in tries("the shop on Node.js"):
+    for _ in tries("the shop on Node.js answers"):
         if server.poll() is not None:
             sys.exit("error: the shop on Node.js has stopped")
-        if ask(PEER_PORT, "/"):
+        if probe(PEER_PORT, "/"):
             break
 
     def settle() -> None:

@@ -19,8 +19,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from benchmarks.clusters import NODES
 from benchmarks.report import Figures
+from rig import Failure
 
-from .nodes import PATIENCE_SECONDS, Failure, Nodes
+from .nodes import PATIENCE_SECONDS, Nodes
 
 CLIENTS = 16
 PAUSE_SECONDS = 0.25
@@ -86,7 +87,7 @@ class Clients:
         headers = {"content-type": "application/json", "idempotency-key": str(uuid.uuid4())}
         deadline = time.monotonic() + RETRY_SECONDS
         while time.monotonic() < deadline:
-            port = random.choice(self.nodes.cluster.clients)
+            port = random.choice(self.nodes.clients)
             connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
             try:
                 connection.request("POST", f"/{method}", json.dumps(request), headers)

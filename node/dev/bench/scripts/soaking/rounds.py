@@ -10,9 +10,10 @@ from pathlib import Path
 from benchmarks.clusters import NODES, say
 from benchmarks.pods import BASE
 from benchmarks.report import Figures
+from rig import Failure
 
 from .clients import Clients, Sink
-from .nodes import PATIENCE_SECONDS, Failure, Nodes
+from .nodes import PATIENCE_SECONDS, Nodes
 from .verdict import SPARED
 
 ROUND_SECONDS = 60
@@ -91,7 +92,7 @@ class Rounds:
         nodes.lead(leader)
         sample = self.burst(leader, victim, share * ROUND_SECONDS)
         if victim is not None:
-            nodes.start(victim)
+            nodes.launch(victim)
         nodes.wait_ready()
         # All samples show it in the same role.
         nodes.lead(SPARED)
@@ -106,7 +107,7 @@ class Rounds:
             "nodes": [nodes.usage(node) for node in NODES],
             "peak_mib": nodes.peak_mib,
             "is_limited": all(nodes.groups),
-            "disk_mib": round(sum(nodes.cluster.disk())),
+            "disk_mib": round(nodes.disk_mib()),
         }
 
     def finish(self) -> None:

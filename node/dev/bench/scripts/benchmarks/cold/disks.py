@@ -12,7 +12,9 @@ import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from ..clusters import run, say, scratch, tries
+from rig import tries
+
+from ..clusters import run, say, scratch
 
 BLOCK = 4096
 DELAY_MS = 1
@@ -44,7 +46,7 @@ def create(image: Path, mib: int) -> None:
 
 
 def remove_loop(control: int, number: int) -> None:
-    for _ in tries(f"/dev/loop{number} to be unused"):
+    for _ in tries(f"/dev/loop{number} is unused"):
         with suppress(OSError):
             fcntl.ioctl(control, LOOP_CTL_REMOVE, number)
             return
@@ -59,7 +61,7 @@ def loop(stack: ExitStack, file: Path, *options: str) -> str:
     device = f"/dev/loop{number}"
     run("losetup", f"--sector-size={BLOCK}", *options, device, str(file))
     stack.callback(run, "losetup", "--detach", device)
-    # The kernel's usual value. That of loop devices differs between its versions.
+    # The kernel's usual read-ahead. The default for loop devices differs between kernels.
     Path(f"/sys/block/loop{number}/queue/read_ahead_kb").write_text("128")
     return device
 

@@ -5,7 +5,9 @@ import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from ..clusters import field, tries
+from rig import tries
+
+from ..clusters import field
 from ..pods import memory_group
 
 
@@ -20,7 +22,7 @@ class Groups:
         return [pid for path in self.paths for pid in (path / "cgroup.procs").read_text().split()]
 
     def wait_empty(self) -> None:
-        for _ in tries("the servers to end"):
+        for _ in tries("the servers have ended"):
             if not self.processes():
                 return
 

@@ -61,17 +61,17 @@ def backup(nodes: Nodes, load: str, args: argparse.Namespace) -> Iterator[Figure
 def catch_up(nodes: Nodes, node: int) -> float:
     """Seconds until a node is ready, and has applied all that was committed by then."""
     begin = time.monotonic()
-    nodes.start(node)
+    nodes.join(node)
     index = nodes.metric(nodes.leader(), "balsa_raft_committed_index")
-    nodes.wait("a node to catch up", lambda: nodes.metric(node, APPLIED) >= index)
+    nodes.wait("a node has caught up", lambda: nodes.metric(node, APPLIED) >= index)
     return time.monotonic() - begin
 
 
 def rejoin(nodes: Nodes, load: str, args: argparse.Namespace) -> Iterator[Figures]:
-    follower = (nodes.leader() + 1) % len(nodes.all)
+    follower = (nodes.leader() + 1) % len(nodes.nodes)
     process = nodes.begin(load)
     time.sleep(args.seconds)
-    nodes.stop(follower)
+    nodes.kill(follower)
     disks.forget(nodes.data(follower))
     yield {"restart_s": catch_up(nodes, follower)}
     nodes.wipe(follower)
@@ -90,7 +90,7 @@ def restore(nodes: Nodes, load: str, args: argparse.Namespace) -> Iterator[Figur
     process = nodes.begin(load)
     begin = time.monotonic()
     command = nodes.as_client("backup", f"--follow={archive}")
-    archiver = nodes.spawn(command, subprocess.DEVNULL, None)
+    archiver = nodes.spawn(command, subprocess.DEVNULL)
     nodes.wait("a backup", lambda: archiver.poll() is not None or any(archive.rglob("*.backup")))
     yield {"backup_s": time.monotonic() - begin}
     time.sleep(args.seconds)
@@ -103,7 +103,7 @@ def restore(nodes: Nodes, load: str, args: argparse.Namespace) -> Iterator[Figur
     disks.forget(archive)
     begin = time.monotonic()
     run(*nodes.as_node(0, "restore", str(archive)))
-    nodes.start(0)
+    nodes.join(0)
     yield {"restore_s": time.monotonic() - begin, "replayed": entries_after_backup(archive)}
 
 

@@ -3,7 +3,6 @@
 import argparse
 import json
 import shutil
-import signal
 import subprocess
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -62,12 +61,12 @@ def fill(args: argparse.Namespace, kind: str, rows: int, image: Path) -> int:
         nodes = Nodes(stack, args.baseline or args.binary, place, Groups(stack, 0, 0))
         nodes.config["storage"] |= {"cache_bytes": "1 GiB"}
         nodes.config["raft"] = {"keep_log_bytes": "0 B"}
-        nodes.start_all()
+        nodes.start()
         if kind == "accounts":
             open_accounts(nodes, rows)
         else:
             output(nodes.bench(f"fill --batches --in-flight=16 --keys={rows}"))
-        nodes.stop(0, signal.SIGTERM)
+        nodes.stop()
         run("sync", "--file-system", str(place))
         run("fstrim", str(place))
         return (nodes.data(0) / "state/state.redb").stat().st_blocks * 512 >> 20
