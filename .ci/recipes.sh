@@ -38,7 +38,14 @@ setup() { .ci/setup build "$@"; }
 plus() { eval "shift; \"\$@\" $1"; }
 
 # LOCKED=--locked fails instead of changing Cargo.lock.
-cargo() { verb=$1; shift; command ${CARGO:-cargo} "$verb" ${LOCKED:-} "$@"; }
+# FAST_NODES=1 optimizes the debug binary a little. The first build then takes twice as long.
+CONFIG=${FAST_NODES:+--config=.ci/optimized.toml}
+cargo() {
+    verb=$1
+    shift
+    case $verb in build | rustc | test) set -- $CONFIG "$@" ;; esac
+    command ${CARGO:-cargo} "$verb" ${LOCKED:-} "$@"
+}
 build_wasm() { WASM_DIR=$WASM modules/build ${LOCKED:-} "$@" >/dev/null; }
 
 # build_static FLAGS ARGUMENT...: with glibc. Without --target, the flags would also apply to build
