@@ -39,7 +39,7 @@ def test_actionlint():
 
 
 def test_the_jobs_have_each_phase_of_ci():
-    steps = " ".join(re.findall(r"^ +\.ci/together .*", PHASES, re.M))
+    steps = " ".join(re.findall(r"^ +\.ci/together .*", PHASES.replace("\\\n", ""), re.M))
     phases = {it.removesuffix("-built") for it in re.findall(r"test-[\w-]+", steps)}
     # A job builds its own tests, and has no others beside those on Kubernetes.
     phases -= {"test-build", "test-beside"}

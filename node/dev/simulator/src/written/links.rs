@@ -21,7 +21,7 @@ super::scenarios! {
     a_majority_replaces_a_leader_that_reaches_only_one_of_them,
     a_cluster_with_round_trips_of_300_ms_works,
     distant_voters_do_not_split_their_votes,
-    a_rival_that_cannot_win_does_not_prevent_an_election,
+    a_candidate_that_cannot_win_does_not_prevent_an_election,
     a_new_leader_soon_finds_the_end_of_a_distant_log,
     a_distant_leader_stays_and_warns_only_of_late_answers,
     a_distant_follower_gets_ready_while_clients_write,
@@ -106,7 +106,7 @@ async fn distant_voters_do_not_split_their_votes() -> Rc<World> {
     world
 }
 
-async fn a_rival_that_cannot_win_does_not_prevent_an_election() -> Rc<World> {
+async fn a_candidate_that_cannot_win_does_not_prevent_an_election() -> Rc<World> {
     let world = distant_five().await;
     // Ids are random, so several nodes take the middle.
     for _ in 0..3 {
