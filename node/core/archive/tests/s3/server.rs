@@ -27,7 +27,7 @@ pub(super) struct Server {
 impl Server {
     pub(super) fn shared() -> Option<&'static Self> {
         static SERVER: OnceLock<Server> = OnceLock::new();
-        let folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().take(3);
+        let folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().take(4);
         let mut programs = folders.map(|it| it.join("target/tools/seaweedfs/bin/weed"));
         let Some(weed) = programs.find(|it| it.exists()) else {
             balsa_skip::skipped("SeaweedFS");
