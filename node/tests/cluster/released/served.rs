@@ -77,7 +77,8 @@ async fn no_method_or_field_is_gone() {
 async fn no_http_route_is_gone() {
     let Some(release) = Release::newest() else { return };
     // Strings in the server's source that look like a path. The release tells which are routes.
-    let search = ["grep", "-ohIE", r#""/[a-z0-9._/-]*""#, release.commit, release.server_source()];
+    let pattern = r#""/[a-z0-9._/-]*""#;
+    let search = ["grep", "-ohIE", pattern, release.commit, "--", release.server_source()];
     let found = String::from_utf8(Release::git(&search)).unwrap();
     let paths: Surface = found.lines().map(|path| path.trim_matches('"').to_owned()).collect();
 
