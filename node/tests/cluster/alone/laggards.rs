@@ -75,41 +75,6 @@ async fn a_follower_whose_disk_hangs_does_not_keep_the_leaders_log() {
     write_beside_a_hung_follower(&mut cluster, 64 << 20).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_on_a_slow_link_needs_one_snapshot_whose_progress_is_shown() {
-    let setup = Setup { raft: Some(SHORT_LOG), ..Setup::default() };
-    let Some(mut cluster) = Cluster::with_faults(setup).await else { return };
-    let (leader, far) = start(&mut cluster).await;
-    cluster.nodes[far].kill().await;
-    let known = cluster.nodes[leader].tells_own_status().await.last_index;
-    write(&cluster.nodes[leader], 32 << 20, u64::MAX).await;
-    until_purged(&cluster.nodes[leader], known + 1).await;
-
-    cluster.network().limit(4_000_000, |way| way.touches(far));
-    cluster.nodes[far].start();
-    let (leader, far) = (&cluster.nodes[leader], &cluster.nodes[far]);
-    // A quarter of what the link carries.
-    let writes = async {
-        let mut ticks = tokio::time::interval(Duration::from_millis(500));
-        loop {
-            ticks.tick().await;
-            write(leader, VALUE_BYTES, 1).await;
-        }
-    };
-    let catches_up = async {
-        status_says(&cluster, &format!("{} sends a snapshot to {}: ", leader.name, far.name)).await;
-        status_says(&cluster, &format!("{} receives a snapshot: ", far.name)).await;
-        cluster.ready().await;
-    };
-    tokio::select! {
-        () = writes => {}
-        () = catches_up => {}
-    }
-
-    assert_eq!(far.log().matches("receiving a snapshot").count(), 1);
-    cluster.assert_same_state().await;
-}
-
 mod long {
     use super::*;
     use crate::harness::turn_alone;
@@ -168,5 +133,43 @@ mod long {
             }
         }
         assert!(!node.log().contains("disk is full"));
+    }
+
+    /// In CI, a written scenario of the simulator covers this.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_member_on_a_slow_link_needs_one_snapshot_whose_progress_is_shown() {
+        let setup = Setup { raft: Some(SHORT_LOG), ..Setup::default() };
+        let Some(mut cluster) = Cluster::with_faults(setup).await else { return };
+        let (leader, far) = start(&mut cluster).await;
+        cluster.nodes[far].kill().await;
+        let known = cluster.nodes[leader].tells_own_status().await.last_index;
+        write(&cluster.nodes[leader], 32 << 20, u64::MAX).await;
+        until_purged(&cluster.nodes[leader], known + 1).await;
+
+        cluster.network().limit(4_000_000, |way| way.touches(far));
+        cluster.nodes[far].start();
+        let (leader, far) = (&cluster.nodes[leader], &cluster.nodes[far]);
+        // A quarter of what the link carries.
+        let writes = async {
+            let mut ticks = tokio::time::interval(Duration::from_millis(500));
+            loop {
+                ticks.tick().await;
+                write(leader, VALUE_BYTES, 1).await;
+            }
+        };
+        let catches_up = async {
+            status_says(&cluster, &format!("{} sends a snapshot to {}: ", leader.name, far.name))
+                .await;
+            status_says(&cluster, &format!("{} receives a snapshot: ", far.name)).await;
+            cluster.ready().await;
+        };
+        tokio::select! {
+            () = writes => {}
+            () = catches_up => {}
+        }
+
+        assert_eq!(far.log().matches("receiving a snapshot").count(), 1);
+        cluster.assert_same_state().await;
     }
 }

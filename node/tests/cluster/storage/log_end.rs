@@ -107,51 +107,6 @@ async fn a_backup_says_so_if_nothing_shows_where_the_log_ended() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_lost_a_write_elects_none_that_lacks_it() {
-    let mut cluster = start(3).await;
-    for harm in ["zeroed-end", "empty-file", "missing-file"] {
-        let whole = cluster.leader().await;
-        let [damaged, behind] = [(whole + 1) % 3, (whole + 2) % 3];
-        cluster.nodes[behind].kill().await;
-        cluster.balsa(&["put", "x", harm]).await.ends(0);
-        cluster.nodes[damaged].kill().await;
-        cluster.nodes[whole].kill().await;
-        let segment = segment(&cluster.nodes[damaged]);
-        match harm {
-            "zeroed-end" => zero_from(&segment, harm),
-            "empty-file" => fs::write(segment, "").unwrap(),
-            _ => fs::remove_file(segment).unwrap(),
-        }
-
-        for at in [damaged, behind] {
-            cluster.nodes[at].start();
-            cluster.nodes[at].tells_own_status().await;
-        }
-        let node = &cluster.nodes[behind];
-        let term = node.tells_own_status().await.term;
-        stays("no election begins", Duration::from_secs(5), async || {
-            !node.is_ready().await && node.tells_own_status().await.term == term
-        })
-        .await;
-        until("the status says why", async || {
-            node.status().await?.warnings.into_iter().find(|warning| warning.contains(LOST))
-        })
-        .await;
-
-        // The damaged node's vote is enough for one that has the write.
-        if harm == "zeroed-end" {
-            cluster.nodes[behind].kill().await;
-        }
-        cluster.nodes[whole].start();
-        cluster.ready().await;
-        assert_eq!(cluster.balsa(&["get", "x"]).await.ends(0), harm);
-        cluster.start_all();
-        cluster.ready().await;
-        cluster.assert_same_state().await;
-    }
-}
-
-#[tokio::test]
 async fn a_running_leader_sends_the_lost_entries_again() {
     let mut cluster = start(3).await;
     cluster.balsa(&["put", "x", "sent-twice"]).await.ends(0);
@@ -198,4 +153,55 @@ async fn a_sole_node_gives_up_a_write_only_when_it_is_told_to() {
     cluster.start_all();
     cluster.ready().await;
     assert_eq!(cluster.balsa(&["get", "x"]).await.ends(0), "in-the-state");
+}
+
+/// In CI, a written scenario of the simulator covers this.
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_node_that_has_lost_a_write_elects_none_that_lacks_it() {
+        let mut cluster = start(3).await;
+        for harm in ["zeroed-end", "empty-file", "missing-file"] {
+            let whole = cluster.leader().await;
+            let [damaged, behind] = [(whole + 1) % 3, (whole + 2) % 3];
+            cluster.nodes[behind].kill().await;
+            cluster.balsa(&["put", "x", harm]).await.ends(0);
+            cluster.nodes[damaged].kill().await;
+            cluster.nodes[whole].kill().await;
+            let segment = segment(&cluster.nodes[damaged]);
+            match harm {
+                "zeroed-end" => zero_from(&segment, harm),
+                "empty-file" => fs::write(segment, "").unwrap(),
+                _ => fs::remove_file(segment).unwrap(),
+            }
+
+            for at in [damaged, behind] {
+                cluster.nodes[at].start();
+                cluster.nodes[at].tells_own_status().await;
+            }
+            let node = &cluster.nodes[behind];
+            let term = node.tells_own_status().await.term;
+            stays("no election begins", Duration::from_secs(5), async || {
+                !node.is_ready().await && node.tells_own_status().await.term == term
+            })
+            .await;
+            until("the status says why", async || {
+                node.status().await?.warnings.into_iter().find(|warning| warning.contains(LOST))
+            })
+            .await;
+
+            // The damaged node's vote is enough for one that has the write.
+            if harm == "zeroed-end" {
+                cluster.nodes[behind].kill().await;
+            }
+            cluster.nodes[whole].start();
+            cluster.ready().await;
+            assert_eq!(cluster.balsa(&["get", "x"]).await.ends(0), harm);
+            cluster.start_all();
+            cluster.ready().await;
+            cluster.assert_same_state().await;
+        }
+    }
 }
