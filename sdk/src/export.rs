@@ -427,7 +427,7 @@ macro_rules! export_wasm {
 #[macro_export]
 macro_rules! export_metadata {
     ($module:expr) => {
-        const NAME: &str = env!("CARGO_PKG_NAME");
+        const NAME: &str = $module.name(env!("CARGO_PKG_NAME"));
         const VERSION: &str = env!("CARGO_PKG_VERSION");
 
         // ABI 1 reserves these names, and only this macro defines them, once in a module.
@@ -468,7 +468,7 @@ macro_rules! export_native {
         #[cfg(not(target_arch = "wasm32"))]
         #[allow(dead_code, unreachable_pub)]
         pub const BALSA_EXPORTS: $crate::testing::Exports = $crate::testing::Exports::new(
-            env!("CARGO_PKG_NAME"),
+            [$(<$server as $crate::Service>::MODULE),+][0].name(env!("CARGO_PKG_NAME")),
             env!("CARGO_PKG_VERSION"),
             &[$((<$server as $crate::Service>::METHODS, <$server as $crate::Service>::call)),+],
         )

@@ -61,8 +61,23 @@ pub trait Service {
 pub struct Module {
     /// All services that the `.proto` files define.
     pub services: &'static [ServiceEntry],
-    /// The content of the custom section `balsa.module`, without name and version.
+    /// The content of the custom section `balsa.module`, without the package's name and version.
     pub metadata: &'static [u8],
+}
+
+impl Module {
+    /// The `name` in the project's settings, or else that of its `package`.
+    pub const fn name(&self, package: &'static str) -> &'static str {
+        const EDITION: u8 = 15 << 3;
+        const NAME: u8 = (2 << 3) | 2;
+        let ([EDITION, _, NAME, len, rest @ ..] | [NAME, len, rest @ ..]) = self.metadata else {
+            return package;
+        };
+        match std::str::from_utf8(rest.split_at(*len as usize).0) {
+            Ok(name) => name,
+            Err(_) => panic!("the generated code is damaged; run `balsa module generate`"),
+        }
+    }
 }
 
 /// The name of a service, and the compile error if `export!` does not list it.
@@ -237,6 +252,15 @@ mod tests {
     #[test]
     fn services_can_be_listed_in_any_order() {
         check(&["a.B", "a.A"], DEFINED);
+    }
+
+    #[test]
+    fn a_name_in_the_metadata_replaces_that_of_the_package() {
+        let name = |metadata| Module { services: &[], metadata }.name("package");
+        assert_eq!(name(b"\x08\x01"), "package");
+        assert_eq!(name(b"x\x03\x08\x01"), "package");
+        assert_eq!(name(b"\x12\x04till\x08\x01"), "till");
+        assert_eq!(name(b"x\x03\x12\x04till\x08\x01"), "till");
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub(crate) struct Generator {
     pub(crate) called: Vec<String>,
     /// The content of the module's custom section.
     pub(crate) metadata: Vec<u8>,
+    /// Whether `metadata` has the module's name.
+    pub(crate) has_name: bool,
     /// With the options that are extensions.
     pub(crate) pool: DescriptorPool,
 }
@@ -39,6 +41,13 @@ impl ServiceGenerator for Generator {
             self.table.listing(),
             self.metadata.escape_ascii()
         ));
+        // An older SDK would silently use the package's name, so this makes it fail to compile.
+        if self.has_name {
+            code.push_str(
+                "#[allow(dead_code)]\n\
+                 const NAME_NEEDS_BALSA_MODULE_UPGRADE: &str = BALSA_MODULE.name(\"\");\n",
+            );
+        }
     }
 }
 

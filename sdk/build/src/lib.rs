@@ -17,9 +17,10 @@
 //! request. For `balsa_sdk::export!`, each file also has the list of all services and the module's
 //! metadata: descriptors and method table.
 //!
-//! `[package.metadata.balsa]` in a module's `Cargo.toml` can list more `queries`, and leave out the
-//! `comments` of its descriptors. Google's common imports need no copy. Each service `S` in the
-//! files that it lists as `clients` gets a type `SClient`, which calls its unary methods.
+//! `[package.metadata.balsa]` in a module's `Cargo.toml` can give the module another `name` than
+//! that of its package, list more `queries`, and leave out the `comments` of its descriptors.
+//! Google's common imports need no copy. Each service `S` in the files that it lists as `clients`
+//! gets a type `SClient`, which calls its unary methods.
 //!
 //! The method table lists the methods of all services of the given files, in order of definition;
 //! a file comes after its imports. Services of files that are only imported are not served. The
@@ -118,6 +119,7 @@ pub fn generate_api(project: &Path, out_dir: &Path) -> Result<Api, Error> {
 /// Returns the files read.
 fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let Compiled { pool, descriptors, described, table, called, metadata, read, .. } = compiled;
+    let metadata = metadata::with_name(metadata, settings.name.as_ref());
     let metadata = metadata::with_edition(metadata, settings.edition);
     fs::create_dir_all(out_dir).map_err(Error::Generate)?;
     let mut config = prost_build::Config::new();
@@ -125,6 +127,7 @@ fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<
     for file in pool.files().filter(|it| is_called(&it.name().into())) {
         client::allow_unused(&mut config, &file);
     }
+    let has_name = settings.name.is_some();
     let packages: BTreeSet<_> = pool.files().map(|file| file.package_name().to_owned()).collect();
     config
         .out_dir(out_dir)
@@ -133,7 +136,7 @@ fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<
         .prost_types_path("::balsa_sdk::prost_types")
         .bytes(["."])
         .enable_type_names()
-        .service_generator(Box::new(Generator { table, called, metadata, pool }))
+        .service_generator(Box::new(Generator { table, called, metadata, has_name, pool }))
         .compile_fds(descriptors)
         .map_err(Error::Generate)?;
     for package in packages {

@@ -54,6 +54,13 @@ pub(crate) fn encode(
     .encode_to_vec()
 }
 
+/// Puts field 2 first, where `export!` finds it and prefers it to the package's name.
+pub(crate) fn with_name(metadata: Vec<u8>, name: Option<&String>) -> Vec<u8> {
+    let mut field = Vec::new();
+    name.into_iter().for_each(|name| prost::encoding::string::encode(2, name, &mut field));
+    [field, metadata].concat()
+}
+
 /// Puts field 15 first, where `export!` finds it, and any earlier SDK ignores it. Neither that
 /// nor a node tells the editions before the third apart.
 pub(crate) fn with_edition(metadata: Vec<u8>, edition: u8) -> Vec<u8> {

@@ -18,6 +18,8 @@ pub const NEWEST_EDITION: i64 = 3;
 /// `[package.metadata.balsa]`
 #[derive(Debug)]
 pub(crate) struct Settings {
+    /// The module's name, under which clusters keep its rows. `None`: that of the package.
+    pub(crate) name: Option<String>,
     /// Methods that are queries, whatever their `.proto` says.
     pub(crate) queries: Vec<String>,
     /// The files and folders in `proto/` that are served. Empty: [`Files::find`] chooses.
@@ -32,6 +34,7 @@ pub(crate) struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
+            name: None,
             queries: Vec::new(),
             protos: Vec::new(),
             clients: Vec::new(),
@@ -70,6 +73,7 @@ impl Settings {
                 texts.ok_or_else(|| wrong("must be a list of strings"))
             };
             match key.as_str() {
+                "name" => settings.name = Some(check_name(value).map_err(wrong)?),
                 "edition" => settings.edition = check_edition(value).map_err(|why| wrong(&why))?,
                 "queries" => settings.queries = list()?,
                 "protos" => settings.protos = list()?,
@@ -79,14 +83,20 @@ impl Settings {
                         value.as_bool().ok_or_else(|| wrong("must be true or false"))?;
                 }
                 _ => {
-                    let why = "is unknown; there are `edition`, `queries`, `protos`, `clients` and \
-                               `comments`";
+                    let why = "is unknown; there are `name`, `edition`, `queries`, `protos`, \
+                               `clients` and `comments`";
                     return Err(wrong(why));
                 }
             }
         }
         Ok(settings)
     }
+}
+
+fn check_name(value: &Value) -> Result<String, &'static str> {
+    let is_good = |it: char| it.is_ascii_alphanumeric() || "-_.+".contains(it);
+    let name = value.as_str().filter(|it| (1..=64).contains(&it.len()) && it.chars().all(is_good));
+    name.map(str::to_owned).ok_or("must be a string of 1 to 64 letters, digits or -_.+")
 }
 
 fn check_edition(value: &Value) -> Result<u8, String> {

@@ -49,9 +49,9 @@ pub fn generate(
         let folder = project.join("proto");
         let Files { served, overlooked } = Files::find(&folder, &settings)?;
         let served: Vec<_> = served.iter().map(|file| folder.join(file)).collect();
-        Ok((Compiled::new(&settings, &served, &[folder])?, overlooked, settings.edition))
+        Ok((Compiled::new(&settings, &served, &[folder])?, overlooked, settings))
     };
-    let (compiled, overlooked, edition) = compile().map_err(|error: Error| {
+    let (compiled, overlooked, settings) = compile().map_err(|error: Error| {
         let text = error.to_string().replace("[package.metadata.balsa]", "\"balsa\"");
         mistake(text.replace("Cargo.toml", "package.json"))
     })?;
@@ -59,8 +59,8 @@ pub fn generate(
     let web = web::Web(&code).to_string();
     let code = code.to_string();
     let Compiled { metadata, all, methods, .. } = compiled;
-    let mut metadata = crate::metadata::with_edition(metadata, edition);
-    string::encode(2, name, &mut metadata);
+    let mut metadata = crate::metadata::with_edition(metadata, settings.edition);
+    string::encode(2, settings.name.as_ref().unwrap_or(name), &mut metadata);
     string::encode(3, version, &mut metadata);
     let descriptors = all.encode(&BTreeSet::new());
     Ok(Generated { code, web, descriptors, metadata, overlooked, methods })

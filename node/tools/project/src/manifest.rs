@@ -82,7 +82,7 @@ impl Manifest {
                 return Some(found);
             }
             let mut members = found.members().into_iter().filter_map(|it| Self::read(&it).ok());
-            members.find(|member| is_module(member) && member.name() == name)
+            members.find(|member| is_module(member) && member.module_name() == name)
         })
     }
 
@@ -101,6 +101,10 @@ impl Manifest {
 
     fn name(&self) -> &str {
         self.package.text(&["package", "name"]).unwrap_or_default()
+    }
+
+    fn module_name(&self) -> &str {
+        self.package.text(&["package", "metadata", "balsa", "name"]).unwrap_or_else(|| self.name())
     }
 
     /// The dependency on the SDK, under whichever name, and the file that defines it.

@@ -109,11 +109,28 @@ fn maps_in_options_give_the_same_code_each_time() {
 }
 
 #[test]
+fn the_settings_can_give_the_module_another_name_than_that_of_its_package() {
+    let crate_ = shop("name = 'till'\nedition = 3", SHOP).unwrap();
+    let code = crate_.text("shop.v1.rs");
+    assert!(code.contains(r#"metadata: b"x\x03\x12\x04till\x08"#), "{code}");
+    assert!(code.contains("BALSA_MODULE.name("), "{code}");
+
+    let package = (&"shop".to_owned(), &"1.0.0".to_owned());
+    for (settings, name) in [("", "shop"), ("name = 'till'", "till")] {
+        let settings = settings.parse().unwrap();
+        let made = crate::typescript::generate(crate_.protos.path(), package, &settings).unwrap();
+        assert!(made.metadata.ends_with(format!("\x12\x04{name}\x1a\x051.0.0").as_bytes()));
+    }
+}
+
+#[test]
 fn a_wrong_setting_is_named() {
     for (settings, why) in [
         ("queries = ['Shop/Gte']", "lists Shop/Gte, which names no method"),
         ("queries = 'Shop/Get'", "`queries` in [package.metadata.balsa] must be a list"),
         ("querys = []", "`querys` in [package.metadata.balsa] is unknown"),
+        ("name = 'a shop'", "`name` in [package.metadata.balsa] must be a string of 1 to 64"),
+        ("name = 7", "`name` in [package.metadata.balsa] must be a string"),
         ("protos = ['store']", "lists store, which is not in"),
     ] {
         let error = shop(settings, SHOP).err().unwrap();
