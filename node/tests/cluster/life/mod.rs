@@ -43,8 +43,20 @@ const FEATURES: [&str; 13] = [
     "live query",
 ];
 /// Each must happen.
-const RARE: [&str; 5] =
-    ["failed rehearsal", "corrected row", "refused import", "held and sent", "held and dropped"];
+const RARE: [&str; 12] = [
+    "failed rehearsal",
+    "corrected row",
+    "refused import",
+    "held and sent",
+    "held and dropped",
+    "held for an overdue timer",
+    "held after a second restore",
+    "id after a backup's second restore",
+    "id after a chain of restores",
+    "higher counter",
+    "lower counter",
+    "counter raised by rows",
+];
 /// Features meet if they are among so many events in a row.
 const NEAR: usize = 6;
 
@@ -133,12 +145,13 @@ fn assert_holds(language: &str, seeds: Range<u64>) {
         wanted.map(|pair| (met.get(&pair).copied().unwrap_or(0), pair)).collect();
     counts.sort_unstable();
     println!("how often features have met: {counts:?}");
-    assert!(counts[0].0 > 0, "{:?} have never met", counts[0].1);
+    counts.retain(|(count, _)| *count == 0);
+    assert!(counts.is_empty(), "no seed has reached these events, or pairs of them: {counts:?}");
 }
 
 #[test]
 fn a_service_in_rust_agrees_with_its_model() {
-    assert_holds("rust", 0..16);
+    assert_holds("rust", 0..22);
 }
 
 mod long {

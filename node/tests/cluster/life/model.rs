@@ -7,6 +7,8 @@ use super::club::Member;
 pub(super) const TRIAL_MS: u32 = 40_000;
 pub(super) const KEY_LIFETIME_MS: u64 = 150_000;
 const PERIOD_MS: u64 = 60_000;
+/// The ids of new members follow this one, unless an import sets the counter first.
+pub(super) const ID_BEFORE_THE_FIRST: u64 = 1_000_000;
 /// The migration fails at this fee.
 pub(super) const UNLUCKY_CENTS: u32 = 1300;
 
@@ -26,6 +28,10 @@ pub(super) enum Unit {
 #[derive(Clone, Default)]
 pub(super) struct Club {
     pub(super) members: BTreeMap<u64, Member>,
+    /// The counter of ids is at least this. `None`: the club may not have stored it yet.
+    pub(super) last_id: Option<u64>,
+    /// Whether this state descends from a restore.
+    pub(super) is_restored: bool,
     /// When each trial ends.
     pub(super) trials: BTreeMap<u64, u64>,
     pub(super) next_bill_ms: u64,
@@ -105,6 +111,13 @@ impl Club {
         if self.unit == Unit::Mixed && !self.is_stuck() {
             self.unit = Unit::Cents;
         }
+    }
+
+    /// The requests of the timers that should have run before `now_ms`.
+    pub(super) fn overdue(&self, now_ms: u64) -> BTreeSet<String> {
+        let mut later = self.clone();
+        later.pass(now_ms, now_ms - 1);
+        &(&later.owed - &self.owed) - &self.held
     }
 
     /// All work runs, and all timers up to `until_ms`. Overdue ones run at `from_ms`.

@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::club::Member;
-use super::model::UNLUCKY_CENTS;
+use super::model::{KEY_LIFETIME_MS, UNLUCKY_CENTS};
 
 const LENGTH: usize = 70;
 /// Neither these ids nor these addresses are near an end of the founders'.
@@ -30,9 +30,17 @@ pub(super) enum Step {
     Edit(Member),
     Export(u64),
     Import,
+    /// Of a value for the counter of ids, which is so far above or below the last id.
+    ImportCounter(i64),
+    /// Of a member with the id that the club would give next, with `--counter`.
+    ImportNextId,
     Backup,
+    /// After an outage of so many milliseconds, and before the overdue timers run.
+    LateBackup(u64),
     /// After so many milliseconds.
     Restore(u64),
+    /// The same, and the restored cluster is backed up before its overdue timers run.
+    RestoreAndBackup(u64),
     Pass(u64),
     /// Sends the effects. If true, their responses are lost.
     Send(bool),
@@ -62,7 +70,7 @@ pub(super) fn of_seed(seed: u64) -> Vec<Step> {
                 Member { id: IDS[4], mail: "late".into(), cents: UNLUCKY_CENTS },
             ),
             0 => Step::Put(member),
-            1 => Step::Put(Member { id: 0, mail: format!("new{at}"), cents: 0 }),
+            1 => join(&format!("new{at}")),
             2 => Step::Leave(if dice.random_bool(0.3) { 0 } else { member.id }),
             3 => Step::Push(version),
             4 => Step::PushAround(version, Member { cents: UNLUCKY_CENTS, ..member }),
@@ -78,5 +86,42 @@ pub(super) fn of_seed(seed: u64) -> Vec<Step> {
             _ => Step::Follow,
         }
     };
-    (0..LENGTH).map(step).chain([Step::Pass(3_000), Step::Send(false), Step::Follow]).collect()
+    let mut steps: Vec<_> = (0..LENGTH).map(step).collect();
+
+    for story in [story_of_a_counter(seed), story_of_restores(seed)] {
+        let mut at = dice.random_range(0..steps.len());
+        for step in story {
+            steps.insert(at, step);
+            at = steps.len().min(at + 1 + usize::from(dice.random_bool(0.15)));
+        }
+    }
+    steps.extend([Step::Pass(3_000), Step::Send(false), Step::Follow]);
+    steps
+}
+
+fn join(mail: &str) -> Step {
+    Step::Put(Member { id: 0, mail: mail.into(), cents: 0 })
+}
+
+// A story is a sequence that the dice would seldom throw. Each seed has two, among its other steps.
+
+fn story_of_a_counter(seed: u64) -> Vec<Step> {
+    let import = match seed % 3 {
+        0 => Step::ImportCounter(-2),
+        1 => Step::ImportCounter(2),
+        _ => Step::ImportNextId,
+    };
+    vec![Step::Pass(3_000), join("new-a"), import, join("new-b")]
+}
+
+fn story_of_restores(seed: u64) -> Vec<Step> {
+    let first = match seed / 2 % 3 {
+        0 => vec![Step::LateBackup(70_000)],
+        1 => vec![Step::Backup, Step::Restore(70_000)],
+        _ => vec![Step::Backup, Step::RestoreAndBackup(70_000)],
+    };
+    // The last restore loses an id and charges, and the provider has forgotten their keys by then.
+    let restore = Step::Restore(KEY_LIFETIME_MS);
+    let rest = [join("new-c"), Step::Send(false), restore, join("new-d"), Step::Send(false)];
+    first.into_iter().chain(rest).collect()
 }

@@ -1,6 +1,7 @@
 //! Balsa's export, import and correction, on the test host.
 
 use std::cell::RefCell;
+use std::fs;
 use std::path::Path;
 
 use balsa_host::Host;
@@ -55,6 +56,28 @@ pub(super) fn import_as(host: &mut Host, path: &Path, table: Option<&str>) -> Re
         needs_no_counter: true,
         overwrites: true,
         starts_again: true,
+        ..<_>::default()
+    };
+    with_target(host, async |target| import::run(target, &options, &mut Silent).await)
+}
+
+/// Imports a file that means the same in euros and in cents. The import raises these `counters`.
+pub(super) fn import_csv(
+    host: &mut Host,
+    table: &str,
+    text: &str,
+    counters: &[&str],
+) -> Result<(), String> {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join(format!("{table}.csv"));
+    fs::write(&path, text).unwrap();
+
+    let options = import::Options {
+        paths: vec![path],
+        counters: counters.iter().map(|name| (*name).into()).collect(),
+        overwrites: true,
+        starts_again: true,
+        unaffected_by: vec!["cents".into()],
         ..<_>::default()
     };
     with_target(host, async |target| import::run(target, &options, &mut Silent).await)

@@ -12,7 +12,7 @@ use prost::Message;
 use tempfile::TempDir;
 
 use super::club::{Member, Members, path};
-use super::model::{Club, KEY_LIFETIME_MS, Provider, TRIAL_MS, Unit};
+use super::model::{Club, ID_BEFORE_THE_FIRST, KEY_LIFETIME_MS, Provider, TRIAL_MS, Unit};
 use super::steps::{MAILS, Step};
 use super::tables;
 
@@ -38,13 +38,38 @@ pub(super) struct World<'a> {
     club: Club,
     provider: Provider,
     given_ids: BTreeSet<u64>,
-    backup: Option<(Mark, Club)>,
+    /// The event of the last import of a counter. It counts once the next id shows its effect.
+    counter_event: Option<&'static str>,
+    backup: Option<Backup>,
+    last_restore: LastRestore,
+    /// The log index of the last outage.
+    outage_at: u64,
     export: Option<(TempDir, Member, Unit)>,
     follower: Follower,
     /// The last result of a live query, and what it has read.
     live: Option<(Outcome, ReadSet)>,
     /// What has taken effect, in order. Refused steps are not among them.
     pub(super) events: Vec<&'static str>,
+}
+
+struct Backup {
+    mark: Mark,
+    club: Club,
+    /// The requests of its overdue timers.
+    overdue: BTreeSet<String>,
+    was_restored: bool,
+}
+
+/// What the last restore could make the club do twice. A fault in a restore shows only later, so
+/// these events count only when the club gives an id, or holds a charge that the provider has.
+#[derive(Default)]
+struct LastRestore {
+    /// The events of the next id, if the restore has lost an id.
+    id_events: Vec<&'static str>,
+    /// As in [`Backup`].
+    overdue: BTreeSet<String>,
+    /// The backup was restored before, or is that of a restored cluster.
+    is_second: bool,
 }
 
 /// A client of the feed.
@@ -83,8 +108,17 @@ impl<'a> World<'a> {
                 self.export = member.map(|it| (tables::export(host, *id), it, self.club.unit));
             }
             Step::Import => self.import(host)?,
-            Step::Backup => self.backup = Some((host.mark().unwrap(), self.club.clone())),
-            Step::Restore(ms) => self.restore(host, *ms)?,
+            Step::ImportCounter(distance) => self.import_counter(host, *distance)?,
+            Step::ImportNextId => self.import_next_id(host)?,
+            Step::Backup => self.back_up(host),
+            Step::LateBackup(ms) => {
+                host.outage(*ms).unwrap();
+                self.outage_at = host.index();
+                self.back_up(host);
+                self.pass(host, SETTLING_MS)?;
+            }
+            Step::Restore(ms) => self.restore(host, *ms, false)?,
+            Step::RestoreAndBackup(ms) => self.restore(host, *ms, true)?,
             Step::Pass(ms) => self.pass(host, *ms)?,
             Step::Send(loses) => self.send(host, *loses)?,
             Step::Follow => self.follow(host)?,
@@ -133,9 +167,20 @@ impl<'a> World<'a> {
         if self.stored(&Member { id, ..member.clone() }, &result.map(drop), event)?
             && member.id == 0
         {
-            ensure!(self.given_ids.insert(id), "an id is given twice: {id}");
+            self.judge_new_id(id)?;
             self.club.trials.insert(id, host.now_ms() + u64::from(TRIAL_MS));
         }
+        Ok(())
+    }
+
+    fn judge_new_id(&mut self, id: u64) -> Verdict {
+        ensure!(self.given_ids.insert(id), "an id is given twice: {id}");
+        let last_id = self.club.last_id.replace(id).unwrap_or(0);
+        ensure!(id > last_id, "an id is not above the counter: {id} after {last_id}");
+
+        // The first id after a restore skips ahead, whatever the counter is.
+        self.events.extend(self.counter_event.take().filter(|_| id == last_id + 1));
+        self.events.append(&mut self.last_restore.id_events);
         Ok(())
     }
 
@@ -279,12 +324,67 @@ impl<'a> World<'a> {
         self.stored(&member.clone(), &result, "import").map(drop)
     }
 
-    fn restore(&mut self, host: &mut Host, ms: u64) -> Verdict {
-        let Some((mark, club)) = &self.backup else { return Ok(()) };
-        host.restore_mark(mark, ms).unwrap();
-        (self.club, self.live) = (club.clone(), None);
+    /// An import raises a counter, and never lowers it.
+    fn import_counter(&mut self, host: &mut Host, distance: i64) -> Verdict {
+        let Some(last_id) = self.club.last_id else { return Ok(()) };
+        let value = last_id.saturating_add_signed(distance);
+        let result = tables::import_csv(host, "last-id", &format!("nextval\n{value}\n"), &[]);
+        if self.waits(&result, false)? {
+            return Ok(());
+        }
+
+        result?;
+        self.club.last_id = Some(last_id.max(value));
+        self.counter_event = Some(if value > last_id { "higher counter" } else { "lower counter" });
+        Ok(())
+    }
+
+    fn import_next_id(&mut self, host: &mut Host) -> Verdict {
+        let id = self.club.last_id.unwrap_or(ID_BEFORE_THE_FIRST) + 1;
+        let member = Member { id, mail: format!("imported{id}"), cents: 0 };
+        let file = format!("key,mail,fee\n{id},{},0\n", member.mail);
+        let result = tables::import_csv(host, "members", &file, &["last-id"]);
+
+        if self.stored(&member, &result, "import")? {
+            self.club.last_id = Some(id + 1);
+            self.counter_event = Some("counter raised by rows");
+        }
+        Ok(())
+    }
+
+    fn back_up(&mut self, host: &mut Host) {
+        self.backup = Some(Backup {
+            mark: host.mark().unwrap(),
+            club: self.club.clone(),
+            overdue: self.club.overdue(host.now_ms()),
+            was_restored: false,
+        });
+    }
+
+    fn restore(&mut self, host: &mut Host, ms: u64, backs_up: bool) -> Verdict {
+        let Some(backup) = &mut self.backup else { return Ok(()) };
+        host.restore_mark(&backup.mark, ms).unwrap();
+
+        let loses_id = self.club.last_id > backup.club.last_id;
+        let mut id_events = Vec::new();
+        id_events.extend(
+            (loses_id && backup.was_restored).then_some("id after a backup's second restore"),
+        );
+        id_events.extend(
+            (loses_id && backup.club.is_restored).then_some("id after a chain of restores"),
+        );
+        let is_second = backup.was_restored || backup.club.is_restored;
+        self.last_restore = LastRestore { id_events, overdue: backup.overdue.clone(), is_second };
+        backup.was_restored = true;
+
+        self.club = Club { is_restored: true, ..backup.club.clone() };
+        self.live = None;
+        self.counter_event = None;
         self.follower.has_missed_a_restore = true;
         self.events.push("restore");
+        if backs_up {
+            self.back_up(host);
+        }
         self.pass(host, SETTLING_MS)
     }
 
@@ -295,11 +395,12 @@ impl<'a> World<'a> {
         // The receipts that handlers have asked for.
         self.attempt_all(host, loses)?;
 
-        // One that has waited too long in a backup has an unknown outcome, and stays listed.
+        // One that has waited too long across a restore or an outage has an unknown outcome, and
+        // stays listed.
         let restored_at = host.view().gaps().last().map_or(0, |gap| gap.end);
         let mut listed =
             [EffectState::Failed, EffectState::Unknown].map(|it| host.queued(it).unwrap()).concat();
-        listed.retain(|effect| effect.index < restored_at);
+        listed.retain(|effect| effect.index < restored_at.max(self.outage_at));
         for charge in self.club.owed.difference(&self.provider.charged) {
             let is_listed =
                 listed.iter().any(|it| it.body == *charge || it.key == charge.replace(' ', "-"));
@@ -318,6 +419,14 @@ impl<'a> World<'a> {
             let has_acted = self.provider.charged.contains(&text(&held.body));
             host.decide_effect(&held, has_acted).unwrap();
             self.note_once(if has_acted { "held and dropped" } else { "held and sent" });
+
+            if has_acted && self.last_restore.overdue.contains(&text(&held.body)) {
+                self.last_restore.overdue.clear();
+                self.events.push("held for an overdue timer");
+            }
+            if has_acted && std::mem::take(&mut self.last_restore.is_second) {
+                self.events.push("held after a second restore");
+            }
         }
 
         for effect in host.effects().unwrap() {
