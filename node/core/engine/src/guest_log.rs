@@ -13,6 +13,7 @@
 
 mod recent;
 mod runs;
+mod tally;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,6 +26,7 @@ use tracing::Level;
 
 use self::recent::Recent;
 pub use self::runs::{Run, Runs};
+pub(crate) use self::tally::Tally;
 use crate::clock::wall_clock_ms;
 use crate::command::Outcome;
 use crate::state_machine::{EffectEvent, Fate, effect_problem};
@@ -45,6 +47,8 @@ pub struct GuestLog {
     started_ms: u64,
     recent: Recent,
     pub(crate) runs: Runs,
+    /// Only for a copy of the state, whose calls are not logged.
+    tally: Option<Mutex<Tally>>,
     /// The begin of each module's window, and its lines since.
     windows: Mutex<BTreeMap<String, (Instant, u64)>>,
 }
@@ -70,8 +74,20 @@ impl GuestLog {
         Self { node: node.to_owned(), started_ms: wall_clock_ms(), ..Self::default() }
     }
 
+    /// One that logs nothing, and only keeps a [`Tally`].
+    pub(crate) fn muted() -> Self {
+        Self { tally: Some(Mutex::default()), ..Self::default() }
+    }
+
+    pub(crate) fn take_tally(&self) -> Tally {
+        self.tally.as_ref().map(|tally| std::mem::take(&mut *tally.lock())).unwrap_or_default()
+    }
+
     /// Logs the lines of `call`, a warning if it used much of its fuel, and its trap.
     pub fn finished(&self, call: Call<'_>, result: &CallResult) {
+        if let Some(tally) = &self.tally {
+            return tally.lock().add(result);
+        }
         if self.runs.are_kept() {
             return self.runs.push(call, result);
         }

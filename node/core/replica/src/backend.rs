@@ -135,9 +135,14 @@ impl AdminBackend for Replica {
         stream_on_raft(move || admin.module_push(push, permit))
     }
 
-    fn module_check(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events {
+    fn module_check(
+        &self,
+        push: admin::ModulePushRequest,
+        permit: PushPermit,
+        shows_data: bool,
+    ) -> Events {
         let admin = self.0.admin.clone();
-        stream_on_raft(move || admin.module_check(push, permit))
+        stream_on_raft(move || admin.module_check(push, permit, shows_data))
     }
 
     fn logs(&self, request: admin::LogsRequest) -> Result<Lines> {

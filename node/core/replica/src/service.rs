@@ -335,8 +335,14 @@ pub trait AdminBackend: Clone + Send + Sync + 'static {
     fn push_permit(&self) -> Result<PushPermit>;
     /// Activates the module in `push`, which is not compressed.
     fn module_push(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events;
-    /// Checks the module in `push` as the leader would, without activating it.
-    fn module_check(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events;
+    /// Checks the module in `push` as the leader would, without activating it. `shows_data` says
+    /// whether the caller may see users' data, such as the row at which a migration fails.
+    fn module_check(
+        &self,
+        push: admin::ModulePushRequest,
+        permit: PushPermit,
+        shows_data: bool,
+    ) -> Events;
     /// The lines of modules in this node's memory.
     fn logs(&self, request: admin::LogsRequest) -> Result<Lines>;
     /// A page of the rows of a module, from a linearizable read.

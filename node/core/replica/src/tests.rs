@@ -285,7 +285,7 @@ async fn a_module_is_checked_without_being_activated() {
     let (node, _dir) = leader().await;
     let wasm = tape("Tape", "").into();
     let push = ModulePushRequest { wasm, ..ModulePushRequest::default() };
-    let events = node.module_check(push, node.push_permit().unwrap());
+    let events = node.module_check(push, node.push_permit().unwrap(), true);
     let mut events: Vec<_> = events.map(|event| event.unwrap().event).collect().await;
     let Some(Some(Event::Done(checked))) = events.pop() else { panic!("{events:?}") };
     assert_eq!((&*checked.name, &*checked.version), ("tape", "0.1.0"));

@@ -4,7 +4,8 @@
 //! descriptors, sizes, the features of WebAssembly that make a module deterministic, compiling it,
 //! and starting it once. It reports the first problem with its remedy.
 //!
-//! `check` can also compare it with an older file, or have a node check it against the cluster.
+//! `check` can also compare it with an older file, or have a node check it against the cluster. The
+//! node then also rehearses its migrations, as the leader would.
 
 use std::path::{Path, PathBuf};
 
@@ -123,7 +124,12 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
             Compared::of(&Change { allowed, ..Change::between(&old, &module) })?
         }
         None if args.against_cluster => {
-            let push = ModulePushRequest { wasm: wasm.into(), ..args.overrides.request() };
+            let rehearsal = session.global.timeout.unwrap_or(push::TIMEOUT) / 2;
+            let push = ModulePushRequest {
+                wasm: wasm.into(),
+                rehearsal_ms: Some(rehearsal.as_millis() as u64),
+                ..args.overrides.request()
+            };
             session.operator(push::TIMEOUT).await?.module_verdict(&push).await?.into()
         }
         None => Compared::default(),

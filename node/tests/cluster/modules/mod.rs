@@ -12,6 +12,7 @@ mod own_limits;
 mod pending_commands;
 mod preflight;
 mod pushes;
+mod rehearsals;
 mod releases;
 mod rollback;
 mod rows;

@@ -3,6 +3,9 @@
 //! A backup becomes a state machine in a temporary directory, as on a node that receives it as a
 //! snapshot. It applies the entries that a leader would log: the upload, the activation, and
 //! everything that is then due immediately, such as the steps of a backfill.
+//!
+//! Whether the migrations can finish is decided before that, by the [leader's
+//! rehearsal](balsa_engine::rehearsal), so that a dry run and a cluster agree.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -10,7 +13,9 @@ use std::time::{Duration, Instant};
 
 use balsa_archive::{Backup, Error, Observer, Scratch, damaged};
 use balsa_engine::command::Outcome;
+use balsa_engine::inspect::add_warning;
 use balsa_engine::inspect::collections::{DONE, kind};
+use balsa_engine::rehearsal::{self, Forecast, Stage};
 use balsa_engine::state_machine::{Fate, StateMachine, View, upload_parts};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{Engine, HostFault, Module};
@@ -117,10 +122,12 @@ impl Rehearsal {
         config: Option<&str>,
     ) -> Result<Ran, Error> {
         let (name, before) = (module.name(), self.scratch.machine.reader().view());
+        let activate = entries::activation(&before, module, config);
+        let forecast = self.forecast(&before, module, &activate);
+
         for part in upload_parts(module.hash(), wasm) {
             self.apply(Kind::Upload(part))?;
         }
-        let activate = entries::activation(&before, module, config);
         let begun = Instant::now();
         let (outcome, longest) = self.apply(Kind::Activate(activate))?;
         let mut ran = Ran { steps: 1, longest, ..Ran::default() };
@@ -154,7 +161,28 @@ impl Rehearsal {
             format!("its work would stop: {kind} `{collection}`: {detail}")
         }));
         (ran.rows_changed, ran.first_rows) = changed_rows(&before, &after, name)?;
+
+        ran.failure = forecast.refusal.as_deref().map(refused).or(ran.failure);
+        if ran.failure.is_none() {
+            let warnings = forecast.warnings.into_iter().chain(forecast.unchecked);
+            warnings.for_each(|warning| add_warning(&mut ran.activated, warning));
+        }
         Ok(ran)
+    }
+
+    /// What a leader would find before it logs this activation.
+    fn forecast(&self, view: &View, module: &Module, activate: &pb::Activate) -> Forecast {
+        let files = Some(self.scratch.machine.scratch_files());
+        let Some(rehearsal) = rehearsal::Rehearsal::of(view, module, activate, files) else {
+            return Forecast::default();
+        };
+
+        let mut entries = 0..STEPS_MAX;
+        let findings = rehearsal.run(&mut |stage, _| match stage {
+            Stage::Copying(_) => Ok(()),
+            _ => entries.next().map(drop).ok_or_else(|| "they have too many steps".into()),
+        });
+        findings.forecast()
     }
 
     /// Activates the module, and runs only as much as converts its rows. Returns why that has failed.

@@ -1,74 +1,27 @@
-//! Tries a new version on a copy of its module's rows, before the activation is logged.
+//! Tries a new version on a copy of the state, before the activation is logged.
 //!
-//! It runs the activation and all steps of the migrations, and then compares the unique indexes with
-//! their maps. These calls cannot reach other modules or targets, and their lines are not logged.
+//! A [`Fork`] of the real state machine applies the activation and all steps of the migrations, and
+//! then compares the unique indexes with their maps. The leader, `balsa module dry-run` and
+//! `balsa module check --against-cluster` all get their verdict here, so that they agree.
 
-mod rows;
+mod findings;
 mod timers;
 
 use balsa_protocol::command as pb;
-use balsa_protocol::limits::Replicated;
-use balsa_sdk::abi::{Collection, Phase, Work};
-use bytes::Bytes;
+use balsa_protocol::command::activation::Outcome as Recorded;
+use balsa_sdk::abi::{Collection, Phase};
+use prost::Message;
 
-use self::rows::Rows;
-pub use self::rows::ScratchFiles;
-use crate::command::Outcome;
+use self::findings::{FAILED, Refused, WITHHELD};
+pub use self::findings::{Findings, Forecast, has_refused};
+use crate::command::{Outcome, Refusal, Reply};
 use crate::fail_point::FailPoint;
 use crate::inspect::collections::describe_next_step;
-use crate::state_machine::{ActiveModule, View, sdk_rows};
-use crate::wasm::{Call, CallResult, Context, Export, HostFault, Module, Situation};
-
-/// How the reason begins for which a rehearsal refuses a version.
-const FAILED: &str = "its rehearsal has failed";
-
-/// Whether the refusal in a row of the history is by a rehearsal.
-pub fn has_refused(refused: &pb::Refused) -> bool {
-    refused.by_rehearsal || has_refused_before_version_13(&refused.reason)
-}
-
-/// Up to apply version 12, the log has only the words of a refusal.
-fn has_refused_before_version_13(reason: &str) -> bool {
-    reason.starts_with("its rehearsal has failed")
-}
-
-/// What a rehearsal has found.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Findings {
-    /// Why a migration would stop.
-    pub failure: Option<String>,
-    /// Why a unique index that differs cannot be repaired. It would never take a new key again.
-    beyond_repair: Option<String>,
-    /// For [`pb::Activate::changed_indexes`].
-    pub changed_indexes: Vec<String>,
-    /// Such as that the rehearsal has not come to its end.
-    pub warnings: Vec<String>,
-}
-
-impl Findings {
-    /// Why the version is to be refused. An index blocks no rollback, and becomes a warning.
-    pub fn refusal(&mut self, is_rollback: bool) -> Option<String> {
-        match self.beyond_repair.take() {
-            Some(why) if is_rollback => self.warnings.push(format!("{why}; it takes no new keys")),
-            Some(why) => return Some(format!("{FAILED}: {why}")),
-            None => {}
-        }
-        self.failure.take()
-    }
-
-    fn note_check(&mut self, index: &String, check: &Work) {
-        if check.repaired > 0 && !self.changed_indexes.contains(index) {
-            self.changed_indexes.push(index.clone());
-        }
-
-        let why = || format!("the index `{index}` cannot be checked: {}", check.error);
-        match (check.failures, check.repaired) {
-            (0, _) => {}
-            (_, 0) => self.warnings.push(why()),
-            _ => self.beyond_repair = Some(why()),
-        }
-    }
-}
+use crate::inspect::why_refused;
+pub use crate::state_machine::ScratchFiles;
+use crate::state_machine::{Fork, View, sdk_rows};
+use crate::storage::Txn;
+use crate::wasm::{HostFault, Module};
 
 /// How far a rehearsal has come.
 #[derive(Debug, Clone, Copy)]
@@ -84,21 +37,29 @@ pub enum Stage<'a> {
 /// Gets each stage, and whether the rehearsal writes to the disk. An error ends it, with a warning.
 pub type Watcher<'a> = dyn FnMut(Stage<'_>, bool) -> Result<(), String> + 'a;
 
-/// One version on its copy.
+/// One version, and the state on which it is to be tried.
 pub struct Rehearsal {
-    new: ActiveModule,
-    from_version: String,
+    /// A rollback waits for no other rehearsal.
+    pub is_rollback: bool,
+    /// Whether the findings may name rows and quote the module, which can show users' data.
+    pub shows_data: bool,
+    real: View,
+    /// Whether the leader stops another module before the activation.
+    is_takeover: bool,
+    module: Module,
+    activate: pb::Activate,
     new_timers: Vec<String>,
-    rows: Rows,
-    /// The name under which calls find the rows.
-    state: String,
     /// `None`: all changes stay in memory.
     files: Option<ScratchFiles>,
-    limits: Replicated,
-    /// The context of the last call.
-    context: Context,
-    situation: Situation,
-    findings: Findings,
+}
+
+/// A rehearsal under way. It holds no view of the real state, apart from that in its fork.
+struct Running<'a, 'w> {
+    fork: Fork,
+    module: Module,
+    shows_data: bool,
+    watcher: &'a mut Watcher<'w>,
+    findings: &'a mut Findings,
 }
 
 /// Why a rehearsal has ended early. That is no fault of the version.
@@ -111,174 +72,256 @@ impl From<HostFault> for Unfinished {
 }
 
 impl Rehearsal {
-    /// `None` if there can be nothing to rehearse. A module that is converting its data does not
-    /// serve, so the version that corrects its migration is not delayed either.
+    /// For an activation that follows. `None` if that entry will find all that a rehearsal could.
+    /// A module that is converting its data does not serve, so the version that corrects its
+    /// migration is not delayed either.
     pub fn of(
         view: &View,
         module: &Module,
         activate: &pb::Activate,
         files: Option<ScratchFiles>,
     ) -> Option<Self> {
-        let name = module.name();
-        let old = view.registry().row(name).filter(|old| old.hash != module.hash().0[..])?;
-        let new_timers = timers::added(view, module);
-        let has_work = module.has_backfill() || has_unique_index(module) || !new_timers.is_empty();
-        if view.is_backfilling(name) || !has_work {
+        // After the activation's entry, it is too late to keep the other module serving.
+        if view.registry().taken(module.name(), module).is_some() {
+            return Self::for_check(view, module, activate, files);
+        }
+
+        view.registry().row(module.name()).filter(|_| !view.is_backfilling(module.name()))?;
+        Self::for_check(view, module, activate, files).filter(Self::has_work_after_activation)
+    }
+
+    /// For a check, which no activation follows. `None` if no code of the module would run.
+    pub fn for_check(
+        view: &View,
+        module: &Module,
+        activate: &pb::Activate,
+        files: Option<ScratchFiles>,
+    ) -> Option<Self> {
+        let old = view.registry().row(module.name());
+        if old.is_some_and(|old| old.hash == module.hash().0[..]) {
             return None;
         }
 
-        let new = ActiveModule {
-            generation: view.index() + 1,
+        let rehearsal = Self {
+            is_rollback: false,
+            shows_data: true,
+            real: view.clone(),
+            is_takeover: view.registry().taken(module.name(), module).is_some(),
             module: module.clone(),
-            limits: activate.limits.unwrap_or_default(),
-            config: activate.config.clone(),
-            counts_equal_effects: old.counts_equal_effects,
-        };
-        let situation = Situation {
-            follows_undeclared: module.declaration().is_some()
-                && view.registry().get(name).is_some_and(|old| old.module.declaration().is_none()),
-            alarm_ms: Some(
-                view.alarms().find(|it| it.module == name).map_or(u64::MAX, |it| it.time_ms),
-            ),
-            gaps: view.gaps().into(),
-            ..Situation::default()
-        };
-        Some(Self {
-            from_version: old.version.clone(),
-            new_timers,
-            rows: Rows::over(view.state().clone()),
-            state: name.into(),
+            activate: activate.clone(),
+            new_timers: timers::added(view, module),
             files,
-            limits: view.limits_of(&new),
-            context: view.context(view.index(), view.progress().digest().0),
-            situation,
-            findings: Findings::default(),
-            new,
-        })
+        };
+        let begins = if old.is_some() { module.has_migrate() } else { module.has_init() };
+        let runs_code = begins || module.has_configure() || rehearsal.has_work_after_activation();
+        runs_code.then_some(rehearsal)
+    }
+
+    fn has_work_after_activation(&self) -> bool {
+        self.module.has_backfill() || has_unique_index(&self.module) || !self.new_timers.is_empty()
     }
 
     /// Blocks for as long as the migrations take.
-    pub fn run(mut self, watcher: &mut Watcher<'_>) -> Findings {
-        if let Err(Unfinished(why)) = self.run_all(watcher) {
-            let warning =
-                format!("migrations and unique indexes were not rehearsed to the end: {why}");
-            self.findings.warnings.push(warning);
-        }
-        self.findings
+    pub fn run(self, watcher: &mut Watcher<'_>) -> Findings {
+        self.run_and_keep(watcher).0
     }
 
-    fn run_all(&mut self, watcher: &mut Watcher<'_>) -> Result<(), Unfinished> {
-        // If this fails, so does the real activation, which records why.
-        let Ok(token) = self.activate(Some(&self.from_version.clone()))? else { return Ok(()) };
+    /// The same. Also returns the copy, if the version serves on it.
+    pub fn run_and_keep(self, watcher: &mut Watcher<'_>) -> (Findings, Option<Fork>) {
+        if self.real.is_backfilling(self.module.name()) {
+            return (Findings::not_rehearsed("the active version is still migrating"), None);
+        }
 
-        let token = token.filter(|_| !FailPoint::UnrehearsedMigration.is_on());
-        self.findings.failure = self.migrate(token, watcher)?;
-        if self.findings.failure.is_some() || FailPoint::UncomparedIndex.is_on() {
+        let is_takeover = self.is_takeover;
+        let mut findings = Findings::default();
+        let fork = self.run_all(watcher, &mut findings).unwrap_or_else(|Unfinished(why)| {
+            let what = "migrations and unique indexes were not rehearsed to the end";
+            findings.unfinished = Some(format!("{what}: {why}"));
+            None
+        });
+        if is_takeover && let Some(Refused { why, .. }) = findings.refused.take() {
+            findings.failure.get_or_insert(format!("{FAILED}: {why}"));
+        }
+        (findings, fork)
+    }
+
+    fn run_all(
+        self,
+        watcher: &mut Watcher<'_>,
+        findings: &mut Findings,
+    ) -> Result<Option<Fork>, Unfinished> {
+        let Self { is_rollback, shows_data, real, module, activate, new_timers, files, .. } = self;
+        let fork = |files| Fork::of(&real, &module, is_rollback, files);
+        let set_by_init = match new_timers.is_empty() {
+            true => Vec::new(),
+            false => timers::set_by_init(fork(None)?, &activate, &new_timers)?,
+        };
+        let fork = fork(files)?;
+        // Otherwise the state's file could reuse no page until the end.
+        drop(real);
+
+        let mut running = Running { fork, module, shows_data, watcher, findings };
+        if !running.activate(&activate)? || !running.migrate()? {
+            return Ok(None);
+        }
+        running.compare_indexes(activate.limits.and_then(|limits| limits.max_bytes))?;
+
+        let Running { fork, module, findings, .. } = running;
+        let warnings = timers::warnings(&fork.view(), module.name(), &new_timers, &set_by_init)?;
+        findings.warnings.extend(warnings);
+        Ok(findings.refused.is_none().then_some(fork))
+    }
+}
+
+impl Running<'_, '_> {
+    /// Returns whether the version is active on the copy.
+    fn activate(&mut self, activate: &pb::Activate) -> Result<bool, Unfinished> {
+        let replaces = self.fork.view().registry().row(&activate.name).is_some();
+        let reply = self.fork.activate(activate)?;
+        let Some(Outcome::Refused(refusal)) = outcome(&reply) else { return Ok(true) };
+
+        let view = self.fork.view();
+        let row = view.history(Some(&activate.name))?.pop().filter(|it| it.index == view.index());
+        let Some(Recorded::Refused(mut refused)) = row.and_then(|row| row.outcome) else {
+            return Err(Unfinished(refusal.to_string()));
+        };
+        if let Some(status) = refused.status.as_mut().filter(|_| !self.shows_data) {
+            status.message = WITHHELD.into();
+        }
+
+        let (why, is_by_migration) = match (refusal, reply.trap_detail) {
+            (Refusal::QuotaExceeded, Some(detail)) => {
+                (format!("{refusal}: {detail}"), self.module.has_migrate())
+            }
+            (Refusal::MigrationFailed, _) => (why_refused(&refused), !refused.by_configure),
+            _ => (why_refused(&refused), false),
+        };
+        self.findings.refused = Some(Refused { why, is_by_migration: replaces && is_by_migration });
+
+        // The activation undoes the steps that it tries, so it cannot name the row that fails.
+        Ok(replaces && refused.by_step && has_succeeded(&self.fork.activate_untried(activate)?))
+    }
+
+    /// Runs all steps. Returns whether they have succeeded.
+    fn migrate(&mut self) -> Result<bool, Unfinished> {
+        let mut steps = 0;
+        while self.fork.view().is_backfilling(self.module.name())
+            && !FailPoint::UnrehearsedMigration.is_on()
+        {
+            self.prepare(Stage::Migrating(steps))?;
+            let reply = self.fork.ring()?;
+            steps += self.fork.tally.steps;
+
+            if let Some(why) = self.why_failed(&reply)? {
+                let place = self.place()?;
+                self.findings.failure = Some(format!("{FAILED} in step {steps}, {place}: {why}"));
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Why the last call of an entry has failed. An error if the real call might still succeed.
+    fn why_failed(&self, reply: &Reply) -> Result<Option<String>, Unfinished> {
+        let Some(outcome) = outcome(reply) else {
+            return Err(Unfinished("the module lacks the export for its next step".into()));
+        };
+        Ok(Some(match outcome {
+            Outcome::Ok(_) => return Ok(None),
+            Outcome::Status(status) => self.shown(status.message),
+            Outcome::Trap(class) if class.is_limit() => format!(
+                "{class}; a step has the limits of a command, so convert one row at a time, with \
+                 `Migration::each_row` or `migration.eachRow`"
+            ),
+            Outcome::Trap(class) => match self.fork.tally.panic.clone() {
+                Some(panic) => self.shown(panic),
+                None => class.to_string(),
+            },
+            // These causes pass, and the real step is retried until then.
+            Outcome::Refused(refusal @ (Refusal::OutboxFull | Refusal::Backfilling)) => {
+                return Err(Unfinished(refusal.to_string()));
+            }
+            Outcome::Refused(Refusal::CalleeMissing) if self.fork.is_on_disk() => {
+                return Err(Unfinished("the copy lacks the rows of a module that it calls".into()));
+            }
+            // The detail of another refusal can have a name that the module has chosen.
+            Outcome::Refused(refusal) => {
+                let is_shown = self.shows_data || refusal == Refusal::QuotaExceeded;
+                let detail = reply.trap_detail.clone().filter(|_| is_shown);
+                detail.unwrap_or_else(|| refusal.to_string())
+            }
+        }))
+    }
+
+    /// The migration whose step is next, and its row.
+    fn place(&self) -> Result<String, HostFault> {
+        let place = describe_next_step(&self.rows(), self.module.name())?;
+        Ok(if place.is_empty() || !self.shows_data { "the backfill".into() } else { place })
+    }
+
+    fn compare_indexes(&mut self, quota: Option<u64>) -> Result<(), Unfinished> {
+        if FailPoint::UncomparedIndex.is_on() {
             return Ok(());
         }
 
-        for index in declared(&self.new.module.clone()).filter(|it| it.unique) {
-            self.compare_index(&index.name, watcher)?;
+        // The quota would undo a repair, and the index would pass for one that does not differ.
+        if quota.is_some() {
+            self.fork.set_quota(u64::MAX);
         }
-        Ok(self.compare_new_timers()?)
-    }
-
-    /// Returns the token of the first step, if there is one, or the module's error.
-    fn activate(&mut self, from: Option<&str>) -> Result<Result<Option<Bytes>, String>, HostFault> {
-        let migrated = self.call(Call::transition(from, self.context, &self.limits))?;
-        self.situation.follows_undeclared = false;
-        if migrated.is_err() || !self.new.module.has_configure() {
-            return Ok(migrated);
+        for index in declared(&self.module.clone()).filter(|it| it.unique) {
+            self.compare_index(&index.name)?;
         }
+        let Some(max_bytes) = quota else { return Ok(()) };
+        self.fork.set_quota(max_bytes);
 
-        let configure = Call::transition(None, self.context, &self.limits);
-        Ok(self.call(Call { export: Export::Configure, ..configure })?.and(migrated))
-    }
-
-    /// Runs all steps. Returns why one has failed.
-    fn migrate(
-        &mut self,
-        mut next: Option<Bytes>,
-        watcher: &mut Watcher<'_>,
-    ) -> Result<Option<String>, Unfinished> {
-        let mut steps = 0;
-        while let Some(token) = next {
-            self.prepare(Stage::Migrating(steps), watcher)?;
-            steps += 1;
-            next = match self.call(Call::backfill(token, self.context, &self.limits))? {
-                Ok(next) => next,
-                Err(why) => {
-                    let place = describe_next_step(&self.rows.txn, self.new.module.name())?;
-                    let place = if place.is_empty() { "the backfill" } else { &place };
-                    return Ok(Some(format!("{FAILED} in step {steps}, {place}: {why}")));
-                }
-            };
-        }
-        Ok(None)
-    }
-
-    /// Runs the SDK's check of an index until that has added all missing keys. An earlier SDK begins
-    /// with another phase, and would make no use of the result.
-    fn compare_index(
-        &mut self,
-        index: &String,
-        watcher: &mut Watcher<'_>,
-    ) -> Result<(), Unfinished> {
-        let module = self.new.module.name().to_owned();
-        while let Some(check) = sdk_rows::check(&self.rows.txn, &module, index)? {
-            self.findings.note_check(index, &check);
-            if check.failures > 0 || check.phase() != Phase::Fill {
-                break;
-            }
-            self.prepare(Stage::Comparing(index, check.rows), watcher)?;
-
-            // The earliest task runs first.
-            sdk_rows::set_check(&mut self.rows.txn, &module, index, &Work { time_ms: 0, ..check });
-            if let Err(why) = self.call(Call::alarm(self.context, &self.limits))? {
-                self.call(Call::alarm_failed(why, self.context, &self.limits))?
-                    .map_err(Unfinished)?;
-            }
+        let bytes = self.fork.view().usage(self.module.name())?.unwrap_or_default().bytes;
+        if bytes > max_bytes && !self.findings.changed_indexes.is_empty() {
+            self.findings.warnings.push(format!(
+                "the repair of its unique indexes needs {bytes} bytes, above the quota of \
+                 {max_bytes}; they take no new keys until you raise max_bytes of the module"
+            ));
         }
         Ok(())
     }
 
-    /// Before each step: reports it, and moves the rows to a file when it is time.
-    fn prepare(&mut self, stage: Stage<'_>, watcher: &mut Watcher<'_>) -> Result<(), Unfinished> {
-        if let Some(new_file) = self.files.as_ref().filter(|_| self.rows.needs_file()) {
-            let mut report = |rows| watcher(Stage::Copying(rows), true).map_err(Unfinished);
-            report(0)?;
-            self.rows.move_to(
-                new_file().map_err(HostFault::from)?,
-                self.new.module.name(),
-                report,
-            )?;
+    /// Runs the SDK's check of an index until that has added all missing keys. An earlier SDK
+    /// begins with another phase, and would make no use of the result.
+    fn compare_index(&mut self, index: &String) -> Result<(), Unfinished> {
+        loop {
+            let check = sdk_rows::check(&self.rows(), self.module.name(), index)?;
+            let Some(check) = check else { return Ok(()) };
+            self.findings.note_check(index, &check, self.shows_data);
+            if check.failures > 0 || check.phase() != Phase::Fill {
+                return Ok(());
+            }
+
+            self.prepare(Stage::Comparing(index, check.rows))?;
+            let reply = self.fork.step_check(index, check)?;
+
+            // A module notes the failure of a step in the check. Otherwise its whole alarm fails.
+            let view = self.fork.view();
+            let is_stuck =
+                view.alarms().any(|it| it.module == self.module.name() && it.failures > 0);
+            if is_stuck || outcome(&reply).is_none() {
+                return Err(Unfinished(self.why_failed(&reply)?.unwrap_or_default()));
+            }
         }
-        watcher(stage, self.rows.is_on_disk()).map_err(Unfinished)
     }
 
-    /// Runs a call at an index of its own. Returns its token, or its error after undoing it.
-    fn call(&mut self, mut call: Call) -> Result<Result<Option<Bytes>, String>, HostFault> {
-        self.context.index += 1;
-        // A step may wait for a time.
-        self.context.time_ms += 1;
-        self.context.random = blake3::hash(&self.context.random).into();
-        call.context = self.context;
-        call.config.clone_from(&self.new.config);
-        call.situation = self.situation.clone();
-        call.is_rehearsed = true;
+    /// Before each entry: reports it, and moves the rows to a file when it is time.
+    fn prepare(&mut self, stage: Stage<'_>) -> Result<(), Unfinished> {
+        let watcher = &mut *self.watcher;
+        self.fork.make_room(|rows| watcher(Stage::Copying(rows), true).map_err(Unfinished))?;
+        watcher(stage, self.fork.is_on_disk()).map_err(Unfinished)
+    }
 
-        let txn = &mut self.rows.txn;
-        let savepoint = txn.savepoint();
-        let mut result = self.new.module.call(call, txn.lend(&self.state))?;
-        txn.take_back(&mut *result.state);
-        if let Some(why) = failure(&result) {
-            txn.roll_back_to(savepoint);
-            return Ok(Err(why));
-        }
+    fn rows(&self) -> Txn {
+        Txn::new(self.fork.view().state().clone())
+    }
 
-        txn.release(savepoint);
-        self.rows.note(&result.written, result.fuel_used)?;
-        Ok(Ok(result.written.backfill))
+    /// A text of the module, if the reader may see users' data.
+    fn shown(&self, text: String) -> String {
+        if self.shows_data { text } else { WITHHELD.into() }
     }
 }
 
@@ -291,50 +334,17 @@ fn declared(module: &Module) -> impl Iterator<Item = &Collection> {
     module.declaration().into_iter().flat_map(|it| &it.collections)
 }
 
-fn failure(result: &CallResult) -> Option<String> {
-    Some(match (&result.outcome, &result.panic) {
-        (Outcome::Ok(_), _) => return None,
-        (Outcome::Status(status), _) => status.message.clone(),
-        (Outcome::Trap(class), _) if class.is_limit() => format!(
-            "{class}; a step has the limits of a command, so convert one row at a time, with \
-             `Migration::each_row` or `migration.eachRow`"
-        ),
-        (Outcome::Trap(_), Some(panic)) => panic.clone(),
-        (Outcome::Trap(class), None) => class.to_string(),
-        (Outcome::Refused(refusal), _) => refusal.to_string(),
-    })
+/// `None` for an alarm that could not run.
+fn outcome(reply: &Reply) -> Option<Outcome> {
+    pb::Outcome::decode(reply.outcome.clone()).ok()?.try_into().ok()
+}
+
+fn has_succeeded(reply: &Reply) -> bool {
+    matches!(outcome(reply), Some(Outcome::Ok(_)))
 }
 
 impl std::fmt::Debug for Rehearsal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Rehearsal").field("findings", &self.findings).finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_index_that_cannot_be_repaired_refuses_a_new_version_but_no_rollback() {
-        let check = Work { repaired: 1, failures: 1, error: "no mail".into(), ..Work::default() };
-        let mut findings = Findings::default();
-        findings.note_check(&"by-mail".into(), &check);
-
-        let why = "the index `by-mail` cannot be checked: no mail";
-        assert_eq!(findings.clone().refusal(false), Some(format!("{FAILED}: {why}")));
-        assert_eq!(findings.refusal(true), None);
-        assert_eq!(findings.warnings, [format!("{why}; it takes no new keys")]);
-    }
-
-    #[test]
-    fn a_refusal_by_a_rehearsal_is_known_by_its_flag_or_by_the_text_of_0_4_0() {
-        let by_text = |reason: &str| {
-            has_refused(&pb::Refused { reason: reason.into(), ..pb::Refused::default() })
-        };
-        assert!(has_refused(&pb::Refused { by_rehearsal: true, ..pb::Refused::default() }));
-        assert!(by_text("its rehearsal has failed: the index `a` cannot be checked: no"));
-        assert!(by_text(FAILED), "a cluster that holds version 12 logs only the text");
-        assert!(!by_text("it would break clients"));
+        f.debug_struct("Rehearsal").field("activate", &self.activate).finish_non_exhaustive()
     }
 }

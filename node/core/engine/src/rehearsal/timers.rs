@@ -1,10 +1,12 @@
 //! Finds timers that start in only some clusters: `init` runs only in a new state, and a migration
 //! only in an old one.
 
+use balsa_protocol::command as pb;
 use balsa_sdk::abi::Kind;
 
-use super::{Rehearsal, declared};
-use crate::state_machine::{View, sdk_rows};
+use super::{declared, has_succeeded};
+use crate::state_machine::{Fork, View, sdk_rows};
+use crate::storage::Txn;
 use crate::wasm::{HostFault, Module};
 
 /// No module has this name, so its state is empty.
@@ -18,26 +20,43 @@ pub(super) fn added(view: &View, new: &Module) -> Vec<String> {
     added.map(|it| it.name.clone()).collect()
 }
 
-impl Rehearsal {
-    /// At the end: warns of new timers that are set only here, or only in a new state.
-    pub(super) fn compare_new_timers(&mut self) -> Result<(), HostFault> {
-        let migrated = std::mem::replace(&mut self.state, NEW_STATE.into());
-        if self.new_timers.is_empty() || self.activate(None)?.is_err() {
-            return Ok(());
-        }
-
-        for timer in &self.new_timers {
-            let time = |state| sdk_rows::row_after(&self.rows.txn, state, timer, &[]);
-            let why = match (time(&migrated)?, time(NEW_STATE)?) {
-                (None, Some(_)) => "is not set here, since `init` runs only in a new state",
-                (Some(_), None) => "would not be set in a new cluster, where no migration runs",
-                _ => continue,
-            };
-            self.findings.warnings.push(format!(
-                "the new timer `{}` {why}; a job starts by itself, and can compute its times",
-                timer.escape_debug()
-            ));
-        }
-        Ok(())
+/// Whether `init` sets each of these timers. Empty if the candidate cannot begin a new state.
+pub(super) fn set_by_init(
+    mut fork: Fork,
+    activate: &pb::Activate,
+    timers: &[String],
+) -> Result<Vec<bool>, HostFault> {
+    let anew = pb::Activate { name: NEW_STATE.into(), expected_generation: 0, ..activate.clone() };
+    if !has_succeeded(&fork.activate_untried(&anew)?) {
+        return Ok(Vec::new());
     }
+    are_set(&fork.view(), NEW_STATE, timers)
+}
+
+/// Warns of new timers that are set only in the `migrated` state, or only by `init`.
+pub(super) fn warnings(
+    migrated: &View,
+    module: &str,
+    timers: &[String],
+    set_by_init: &[bool],
+) -> Result<Vec<String>, HostFault> {
+    let set_here = are_set(migrated, module, timers)?;
+    let mut warnings = Vec::new();
+    for (timer, is_set) in timers.iter().zip(set_here.iter().zip(set_by_init)) {
+        let why = match is_set {
+            (false, true) => "is not set here, since `init` runs only in a new state",
+            (true, false) => "would not be set in a new cluster, where no migration runs",
+            _ => continue,
+        };
+        warnings.push(format!(
+            "the new timer `{}` {why}; a job starts by itself, and can compute its times",
+            timer.escape_debug()
+        ));
+    }
+    Ok(warnings)
+}
+
+fn are_set(view: &View, module: &str, timers: &[String]) -> Result<Vec<bool>, HostFault> {
+    let txn = Txn::new(view.state().clone());
+    timers.iter().map(|it| Ok(sdk_rows::row_after(&txn, module, it, &[])?.is_some())).collect()
 }

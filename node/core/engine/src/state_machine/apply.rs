@@ -90,7 +90,7 @@ impl StateMachine {
         Ok(applied)
     }
 
-    fn apply_entry(&mut self, entry: &Entry) -> Result<Reply, HostFault> {
+    pub(super) fn apply_entry(&mut self, entry: &Entry) -> Result<Reply, HostFault> {
         // A part of the log must not be taken for all of it, nor a purged log for a new one.
         let (last, got) = (self.last_applied(), entry.log_id());
         if !last.map_or(got.index <= 1, |last| got.index == last.index + 1 && got > last) {

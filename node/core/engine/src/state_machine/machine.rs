@@ -7,6 +7,7 @@
 //! at the end. Dropping the state machine makes nothing durable, like a crash.
 
 use std::fmt;
+use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -22,6 +23,8 @@ use super::changes::{ChangeFeed, Changes};
 use super::checkpoint::Checkpoints;
 use super::digest::Recent;
 use super::effects::{EffectEvent, Outboxes};
+use super::fork::Deviation;
+use super::fork_file::ScratchFiles;
 use super::query::Shared;
 use super::scouts::Scouts;
 use super::sessions::Sessions;
@@ -31,7 +34,6 @@ use super::{
     Progress, Reader, Received, Receiver, Registry, Snapshot, View, alarms, gaps, rows, settings,
 };
 use crate::guest_log::GuestLog;
-use crate::rehearsal::ScratchFiles;
 use crate::storage::keys::Key;
 use crate::storage::{Database, Disk, Fence, Files, ReadView, Report, Scrubbed, Txn, Watch};
 use crate::wasm::{Engine, HostFault};
@@ -66,7 +68,7 @@ pub struct Options {
 /// The replicated state machine. One thread owns it.
 pub struct StateMachine {
     pub(super) engine: Engine,
-    pub(super) database: Database,
+    pub(super) database: InDirectory<Database>,
     /// The state after the last applied entry, but for the rows, which are in `txn`.
     pub(super) view: View,
     pub(super) txn: Txn,
@@ -80,10 +82,30 @@ pub struct StateMachine {
     pub(super) effects: Vec<EffectEvent>,
     pub(super) shared: Arc<Shared>,
     pub(super) feed: ChangeFeed,
-    fence: Fence,
+    fence: InDirectory<Fence>,
     pub(super) checkpoints: Checkpoints,
     /// Whether a change is under way. Stays set after a fault, when only a part of it may be done.
     changing: bool,
+    /// Only a fork has one, for one entry.
+    pub(super) deviation: Option<Deviation>,
+}
+
+/// A part that needs the data directory. The state machine of a [`Fork`](super::Fork) lacks it: a
+/// fork only applies entries, and lets nobody else reach its state machine.
+pub(super) struct InDirectory<T>(Option<T>);
+
+impl<T> Deref for InDirectory<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().expect("a fork does not use the data directory")
+    }
+}
+
+impl<T> DerefMut for InDirectory<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.0.as_mut().expect("a fork does not use the data directory")
+    }
 }
 
 impl Options {
@@ -114,32 +136,46 @@ impl StateMachine {
         let database =
             Database::open_watched(options.disk, &options.data_dir, options.cache_bytes, watch)?;
         let state = database.view()?;
-        let (txn, uploads) = (Txn::new(state.clone()), uploads::load(&state)?);
         let registry = Registry::load(&engine, &state)?;
         let view = View::load(state, registry, options.guest_log)?;
         view.guest_log.skip_to(view.index());
+        Ok(Self {
+            database: InDirectory(Some(database)),
+            fence: InDirectory(Some(fence)),
+            checkpoints: Checkpoints::new(options.checkpoint_bytes, view.progress.last_applied),
+            ..Self::without_directory(engine, view, options.on_publish)?
+        })
+    }
+
+    /// A state machine that continues after `view`, and can make nothing durable.
+    pub(super) fn without_directory(
+        engine: Engine,
+        view: View,
+        on_publish: Arc<dyn Fn(&View) + Send + Sync>,
+    ) -> Result<Self, HostFault> {
         let shared = Shared {
             view: ArcSwap::from_pointee(view.clone()),
             recent: Mutex::new(Recent::default()),
-            on_publish: options.on_publish,
+            on_publish,
             requests: Requests::default(),
             scouts: Scouts::default(),
         };
         shared.restart(&view.progress);
         Ok(Self {
             engine,
-            txn,
+            txn: Txn::new(view.state.clone()),
             sessions: Sessions::default(),
-            uploads,
+            uploads: uploads::load(&view.state)?,
             budget: None,
             digests: Vec::new(),
             effects: Vec::new(),
             shared: Arc::new(shared),
             feed: ChangeFeed::default(),
-            fence,
-            checkpoints: Checkpoints::new(options.checkpoint_bytes, view.progress.last_applied),
+            fence: InDirectory(None),
+            checkpoints: Checkpoints::new(0, None),
             changing: false,
-            database,
+            deviation: None,
+            database: InDirectory(None),
             view,
         })
     }

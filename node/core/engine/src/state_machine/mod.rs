@@ -46,6 +46,8 @@
 //! | `digest` | the rolling digest and the deep hash |
 //! | `query` | reading: views, queries |
 //! | `snapshot_at` | the state right after one entry |
+//! | `fork` | a second state machine on a copy of the state, for rehearsals |
+//! | `fork_file` | the rows of a fork move to a file |
 //! | `replay` | for copies of a state: what an entry writes, and commands that no log has |
 //! | `test_host` | for tests of modules: going back to a state, idle time, invariants |
 //! | `snapshot` | the state as a stream |
@@ -64,6 +66,8 @@ mod edits;
 mod effects;
 mod execute;
 mod footprints;
+mod fork;
+mod fork_file;
 mod gaps;
 mod history;
 mod large_replies;
@@ -96,6 +100,8 @@ pub use changes::{Changes, Listener};
 pub use checkpoint::Checkpoint;
 pub use edits::{describe_edit, edit_result};
 pub use effects::{Departure, EffectEvent, Fate, Outbox, effect_problem};
+pub use fork::Fork;
+pub use fork_file::ScratchFiles;
 pub use machine::{Options, StateMachine, load_membership};
 pub use modules::{ActiveModule, Registry};
 pub use progress::Progress;

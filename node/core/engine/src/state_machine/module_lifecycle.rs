@@ -30,6 +30,7 @@ use balsa_protocol::limits::{DROP_BYTES_MAX, DROP_ROWS_MAX};
 use bytes::Bytes;
 use prost::Message;
 
+use super::fork::Deviation;
 use super::modules::kept_code;
 use super::rows::corrupt;
 use super::{ActiveModule, Registry, StateMachine, history, sdk_rows, uploads};
@@ -138,7 +139,8 @@ impl StateMachine {
             Some(old) => old.counts_equal_effects,
             None => change.context.apply_version >= REPEATS_APPLY_VERSION,
         };
-        if is_new_code && change.context.apply_version >= STEPS_APPLY_VERSION {
+        let tries_steps = is_new_code && self.deviation != Some(Deviation::UntriedSteps);
+        if tries_steps && change.context.apply_version >= STEPS_APPLY_VERSION {
             let active = ActiveModule {
                 generation: change.context.index,
                 module: module.clone(),

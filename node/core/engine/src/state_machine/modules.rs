@@ -159,6 +159,36 @@ impl Registry {
         self.rows.insert(row.name.clone(), row);
     }
 
+    /// The same modules, for the rehearsal that has this engine.
+    pub(super) fn in_rehearsal(&self, engine: &Engine) -> Self {
+        let mut registry = self.clone();
+        registry.active.values_mut().for_each(|it| it.module = it.module.in_rehearsal(engine));
+        registry
+    }
+
+    /// The modules other than `name` that serve a service of `module`, with their generations.
+    pub(super) fn rivals(&self, name: &str, module: &Module) -> Vec<(String, u64)> {
+        let is_claimed = |served: &Method| {
+            module.methods().iter().any(|method| service(&method.path) == service(&served.path))
+        };
+        self.iter()
+            .filter(|(other, it)| *other != name && it.module.methods().iter().any(is_claimed))
+            .map(|(other, active)| (other.to_owned(), active.generation))
+            .collect()
+    }
+
+    /// For a fork that no longer has the rows of other modules.
+    pub(super) fn stop_all_but(&mut self, name: &str) {
+        self.active.retain(|other, _| other == name);
+    }
+
+    /// For a fork: changes the quota of a module that serves, without a trace in its row.
+    pub(super) fn set_quota(&mut self, name: &str, max_bytes: u64) {
+        if let Some(active) = self.active.get_mut(name) {
+            active.limits.max_bytes = Some(max_bytes);
+        }
+    }
+
     /// Removes a module that does not serve.
     pub(super) fn remove(&mut self, name: &str) {
         self.rows.remove(name);

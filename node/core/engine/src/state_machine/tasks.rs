@@ -11,6 +11,7 @@ use prost::Message;
 use super::StateMachine;
 use super::alarms::{Ringing, reply_of};
 use super::digest::Fold;
+use super::fork::Deviation;
 use crate::command::{Outcome, Refusal, Reply};
 use crate::wasm::{Call, CallResult, Context, HostFault};
 
@@ -52,6 +53,7 @@ impl StateMachine {
                 is_last |= told.ends_entry;
             }
             self.merge(fold)?;
+            is_last |= self.deviation == Some(Deviation::OneTask);
             let may_go_on = !is_last && fuel < limits.command_fuel / FUEL_DIVISOR;
             match self.due_alarm(&ringing.row.module) {
                 Some(row) if may_go_on => ringing.row = row,

@@ -349,6 +349,15 @@ impl<'a> Key<'a> {
     }
 }
 
+/// Where the small rows lie: all but code, idempotency keys, sequences, effects and modules' data.
+pub(crate) fn bookkeeping() -> [(Vec<u8>, Vec<u8>); 3] {
+    [
+        (vec![space::PROGRESS], vec![space::WASM]),
+        (vec![space::UPLOAD], vec![space::TIMED_SESSION]),
+        outboxes(),
+    ]
+}
+
 /// Where the registry's rows lie: start and end (not included).
 pub fn modules() -> (Vec<u8>, Vec<u8>) {
     (vec![space::MODULE], vec![space::MODULE + 1])

@@ -152,12 +152,6 @@ impl Txn {
         !self.command.is_empty()
     }
 
-    /// Removes the running command's writes, and returns them.
-    pub(crate) fn take_writes(&mut self) -> Overlay {
-        assert!(self.undo.is_none(), "writes are taken that a savepoint may still undo");
-        take(&mut self.command)
-    }
-
     /// Forgets the running command's writes.
     pub fn roll_back(&mut self) {
         debug_assert!(self.undo.is_none(), "a savepoint could bring the writes back");

@@ -3,6 +3,7 @@
 //! ```text
 //! recent   changes since the last checkpoint began
 //! older    changes that this checkpoint is writing; empty after it has ended
+//! oldest   only in a fork, which has the two layers of the real state below its own
 //! base     the file, as of the last checkpoint that has ended
 //! ```
 //!
@@ -36,6 +37,7 @@ pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 pub struct ReadView {
     pub(super) recent: Layer,
     pub(super) older: Layer,
+    pub(super) oldest: Option<Layer>,
     pub(super) base: Arc<Base>,
 }
 
@@ -101,7 +103,26 @@ pub(super) fn open_table(redb: &impl ReadableDatabase) -> Result<Table, Error> {
 
 impl ReadView {
     pub(super) fn new(base: Arc<Base>) -> Self {
-        Self { recent: Layer::default(), older: Layer::default(), base }
+        Self { recent: Layer::default(), older: Layer::default(), oldest: None, base }
+    }
+
+    /// The same rows, for a second writer that makes no checkpoints. If both wrote to one layer,
+    /// the later writer would have to copy it, and that could be the real state machine.
+    pub(crate) fn fork(&self) -> Self {
+        assert!(self.oldest.is_none(), "a fork has no layer left for another fork");
+        Self {
+            recent: Layer::default(),
+            older: self.recent.clone(),
+            oldest: Some(self.older.clone()),
+            base: self.base.clone(),
+        }
+    }
+
+    /// The changes since the last checkpoint began, or since the fork.
+    pub(crate) fn recent_changes(&self) -> Overlay {
+        let mut changes = Overlay::default();
+        self.recent.iter().for_each(|row| changes.insert(row));
+        changes
     }
 
     /// The same rows, for a scan of all of them: see [`bypass`]. May wait for the disk.
@@ -133,7 +154,7 @@ impl ReadView {
     /// Sets the value of a key, or deletes it.
     pub(super) fn change(&mut self, row: Row) {
         // A row that is only in memory leaves no tombstone.
-        let is_below = || match self.older.get(row.key()) {
+        let is_below = || match self.changed_earlier(row.key()) {
             Some(older) => older.value().is_some(),
             None => !matches!(self.base.table.get(row.key()), Ok(None)),
         };
@@ -144,7 +165,11 @@ impl ReadView {
     }
 
     fn changed(&self, key: &[u8]) -> Option<Row> {
-        self.recent.get(key).or_else(|| self.older.get(key))
+        self.recent.get(key).or_else(|| self.changed_earlier(key))
+    }
+
+    fn changed_earlier(&self, key: &[u8]) -> Option<Row> {
+        self.older.get(key).or_else(|| self.oldest.as_ref()?.get(key))
     }
 
     /// Calls `visit` for each row from `start` up to `end` (not included; `None`: to the last), in
@@ -206,7 +231,10 @@ impl ReadView {
         let mut top = std::iter::from_fn(|| step(&mut top, reverse).cloned());
         let [mut recent, mut older] =
             [&self.recent, &self.older].map(|it| it.range(start, end, reverse));
-        let mut layers: [&mut dyn Iterator<Item = Row>; 3] = [&mut top, &mut recent, &mut older];
+        let mut oldest = self.oldest.as_ref().map(|it| it.range(start, end, reverse));
+        let mut oldest = std::iter::from_fn(|| oldest.as_mut()?.next());
+        let mut layers: [&mut dyn Iterator<Item = Row>; 4] =
+            [&mut top, &mut recent, &mut older, &mut oldest];
         let mut row = step(&mut stored, reverse).transpose()?;
         let mut tops = layers.each_mut().map(Iterator::next);
         let is_before =

@@ -127,8 +127,6 @@ pub struct Call {
     pub is_live: bool,
     /// It runs only to warm the cache, and leaves no trace.
     pub is_scout: bool,
-    /// It writes to a copy of the state, and must not hold up commands.
-    pub is_rehearsed: bool,
     /// If another module has made this call.
     pub nesting: Option<Box<Nesting>>,
     /// In a handler, a timer and their callees.
@@ -397,7 +395,6 @@ impl Call {
             resumed: None,
             is_live: false,
             is_scout: false,
-            is_rehearsed: false,
             callees: None,
             nesting: None,
             cause: None,

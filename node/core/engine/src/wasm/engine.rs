@@ -29,6 +29,7 @@ use super::host;
 use super::module::Compiled;
 use super::nested::MODULES_MAX;
 use super::outcome::HostFault;
+use super::rehearsed::{self, Rehearsed};
 use super::reuse::Idle;
 use super::run::Run;
 use super::{profile, scout, self_test, thread};
@@ -71,6 +72,7 @@ pub(super) const FEATURES: WasmFeatures = WasmFeatures::LIME1
 #[derive(Clone)]
 pub struct Engine {
     pub(super) shared: Opaque<Shared>,
+    pub(super) rehearsed: Option<Arc<Rehearsed>>,
 }
 
 pub(super) struct Shared {
@@ -84,6 +86,8 @@ pub(super) struct Shared {
     pub(super) command_callees: [Slots; MODULES_MAX - 1],
     pub(super) query_callees: [Slots; MODULES_MAX - 1],
     pub(super) scouts: [Slots; MODULES_MAX],
+    pub(super) rehearsals: [Slots; MODULES_MAX],
+    pub(super) rollbacks: [Slots; MODULES_MAX],
     pub(super) start_ups: Slots,
     /// Of the methods of what is loaded.
     pub(super) meters: ByMethod<RunMeter>,
@@ -148,6 +152,7 @@ impl Engine {
             query_callees.saturating_add(CALLEE_SLOTS).saturating_mul(MODULES_MAX as u32 - 1);
         let slots = query_slots.saturating_add(others).saturating_add(callees);
         let slots = slots.saturating_add(scout::SLOTS.iter().sum());
+        let slots = slots.saturating_add(2 * rehearsed::SLOTS.iter().sum::<u32>());
         let fault = |error: wasmtime::Error| {
             HostFault(format!("the wasm engine cannot be set up: {error:#}"))
         };
@@ -168,6 +173,8 @@ impl Engine {
             command_callees: std::array::from_fn(|_| Slots::new(CALLEE_SLOTS)),
             query_callees: std::array::from_fn(|_| Slots::new(query_callees)),
             scouts: scout::SLOTS.map(Slots::new),
+            rehearsals: rehearsed::SLOTS.map(Slots::new),
+            rollbacks: rehearsed::SLOTS.map(Slots::new),
             start_ups: Slots::new(START_UP_SLOTS),
             meters: ByMethod::default(),
             task_meters: ByMethod::default(),
@@ -175,7 +182,7 @@ impl Engine {
             profiles,
             compiled: Mutex::default(),
         };
-        Ok(Self { shared: Opaque::new(shared) })
+        Ok(Self { shared: Opaque::new(shared), rehearsed: None })
     }
 
     /// Whether modules can import `name`, such as `balsa_v1.get`.
@@ -187,7 +194,9 @@ impl Engine {
 
     /// Compiled code for the module with this hash, if it was made lately.
     pub(super) fn compiled(&self, hash: ModuleHash) -> Option<Arc<Compiled>> {
-        self.shared.compiled.lock().iter().find(|compiled| compiled.hash == hash).cloned()
+        let candidate = self.rehearsed.iter().map(|it| &it.candidate);
+        let kept = self.shared.compiled.lock();
+        candidate.chain(kept.iter()).find(|compiled| compiled.hash == hash).cloned()
     }
 
     /// Keeps `compiled` for the next load of the same bytes.

@@ -46,10 +46,16 @@ impl Module {
 
     /// The slots for `call`, and how long it waits for one.
     fn slots(&self, call: &Call) -> (&Slots, Option<Instant>) {
+        if let Some(slots) = self.engine.rehearsal_slots(call.depth()) {
+            return match call.access {
+                Access::Read { deadline } => (slots, deadline),
+                Access::Write { .. } => (slots, None),
+            };
+        }
+
         let shared = &self.engine.shared;
         match (call.access, call.depth()) {
             (_, depth) if call.is_scout => (&shared.scouts[depth], None),
-            _ if call.is_rehearsed => (&shared.streams, None),
             (Access::Write { .. }, 0) => (&shared.commands, None),
             // Slow clients of other streams do not hold them up.
             (Access::Read { deadline }, 0) if call.is_live || call.resumed.is_some() => {
@@ -95,7 +101,7 @@ impl Module {
         );
         let fuel_used = fuel + refuelled - left;
         if let Export::Call(method) = export
-            && !store.data().call.is_scout
+            && self.is_measured(&store.data().call)
         {
             let meter = &self.compiled.meters[method as usize];
             meter.fuel.observe(fuel_used);
@@ -160,7 +166,7 @@ impl Module {
             export,
             is_callee: run.call.nesting.is_some(),
             took,
-            task: self.task_of(&run.call),
+            task: self.task_of(&run.call).filter(|_| !self.engine.rehearses()),
             nested: Vec::new(),
             ends_entry: false,
             memory_bytes: memory.unwrap_or(0) as u64,
@@ -174,11 +180,16 @@ impl Module {
         })
     }
 
+    /// Whether metrics and warnings count `call`.
+    fn is_measured(&self, call: &Call) -> bool {
+        !call.is_scout && !self.engine.rehearses()
+    }
+
     /// The warning for a call that used at least half of its fuel. It is only repeated for a call
     /// that used notably more.
     fn fuel_warning(&self, call: &Call, used: u64) -> Option<String> {
         // An import fits its batches to the limit.
-        if used < call.fuel / 2 || call.export == Export::Edit || call.is_scout {
+        if used < call.fuel / 2 || call.export == Export::Edit || !self.is_measured(call) {
             return None;
         }
         let mut warned = self.compiled.warned_fuel.lock();

@@ -59,6 +59,7 @@ mod nested;
 mod outcome;
 mod parts;
 mod profile;
+mod rehearsed;
 mod reuse;
 mod run;
 mod scout;

@@ -202,15 +202,15 @@ impl Admin {
         self: &Arc<Self>,
         push: admin::ModulePushRequest,
         permit: PushPermit,
+        shows_data: bool,
     ) -> Events {
         let this = self.clone();
-        let events = run_call(|stages| async move {
-            let _permit = permit;
+        let events = run_call(move |stages| async move {
             // Confirms the upload to the operator, because compilation takes up to a minute.
             let _ = stages.try_send(Stage::other("checking"));
             match &push.rollback {
                 Some(rollback) => this.checks.check_rollback(rollback, &push).await,
-                None => this.checks.check_module(push).await,
+                None => this.checks.check_module(push, permit, shows_data, &stages).await,
             }
         });
         events.flat_map(|event| stream::iter(checked(event))).boxed()

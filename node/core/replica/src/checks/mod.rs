@@ -1,6 +1,8 @@
 //! Whether a module can be activated. Any node can tell, and nothing is logged.
 
 mod compiler;
+mod forecast;
+mod rehearsals;
 pub(crate) mod rollback;
 
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use balsa_protocol::peer::preflight_response::Verdict;
 use balsa_protocol::{admin, command as pb};
 
 use self::compiler::Compiler;
+use self::rehearsals::Rehearsals;
 use crate::base::{Applied, Base, Quorum};
 use crate::health::{Agreement, Health};
 use crate::service::{Result, ServiceError};
@@ -29,6 +32,7 @@ pub(crate) struct Checks {
     quorum: Arc<Quorum>,
     agreement: Arc<Agreement>,
     compiler: Compiler,
+    rehearsals: Rehearsals,
 }
 
 impl Checks {
@@ -38,11 +42,16 @@ impl Checks {
             quorum: base.quorum.clone(),
             agreement: health.agreement.clone(),
             compiler: Compiler::new(engine),
+            rehearsals: Rehearsals::new(base),
         })
     }
 
     pub(crate) fn compiler(&self) -> &Compiler {
         &self.compiler
+    }
+
+    pub(crate) fn rehearsals(&self) -> &Rehearsals {
+        &self.rehearsals
     }
 
     /// Compares `module` with the one called `name`. Also returns why it is refused, if it is.
@@ -94,17 +103,6 @@ impl Checks {
         let warning = foresee_repetition(module, view).await?;
         let activation = Some(expected(module, refusal, warning, view));
         Ok(Done { activation, objections, names: verdict.unchecked, ..Done::default() })
-    }
-
-    /// Returns the expected outcome of a push, which the module's init or migrate may still refuse.
-    pub(crate) async fn check_module(&self, push: admin::ModulePushRequest) -> Result<Done> {
-        let wasm = push.wasm.clone();
-        let load = move |engine: &Engine| Module::load_new(engine, &wasm);
-        let module = self.compiler.compile(load).await;
-        let module = module.map_err(|why| ServiceError::Module(why.to_string()))?;
-        self.quorum.read_index().await?;
-        let view = self.applied.view();
-        self.check(&module, &push, &view).await
     }
 
     /// Checks and compiles an uploaded module, so that its activation finds compiled code here.

@@ -45,7 +45,9 @@ impl StateMachine {
                 continue;
             }
             let sender = self.view.registry.get(&row.module);
-            sender.inspect(|active| active.module.needs().note_use(&row.target));
+            if let Some(active) = sender.filter(|_| !self.engine.rehearses()) {
+                active.module.needs().note_use(&row.target);
+            }
             row.is_withdrawable |= sender.is_some_and(|active| active.module.withdraws());
             let (module, target) = (&row.module, &row.target);
             let rows_max = match self.view.target(target) {
@@ -96,6 +98,21 @@ impl StateMachine {
             }
         }
         Ok(None)
+    }
+
+    /// For a fork: deletes the effects that an entry has asked for. A leader would send them, so
+    /// they must not fill their outbox.
+    pub(in crate::state_machine) fn forget_asked(
+        &mut self,
+        events: &[super::EffectEvent],
+    ) -> Result<(), HostFault> {
+        for event in events.iter().filter(|event| event.fate == super::Fate::Asked) {
+            let pb::Effect { target, number, .. } = &event.effect;
+            if let Some(stored) = self.effect(target, EffectState::Waiting, *number)? {
+                self.remove_effect(&stored)?;
+            }
+        }
+        Ok(())
     }
 
     /// A row, as the running command sees it.

@@ -22,6 +22,7 @@ mod overdue;
 mod own_limits;
 mod packs;
 mod policy;
+mod rehearsals;
 mod replay;
 mod rollback;
 mod rows;

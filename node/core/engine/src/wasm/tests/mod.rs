@@ -26,6 +26,7 @@ mod live;
 mod loading;
 mod many;
 mod metering;
+mod rehearsed;
 mod reuse;
 mod stack;
 mod stream;

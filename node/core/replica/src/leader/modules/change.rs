@@ -319,7 +319,7 @@ impl Change {
         Ok(refusal.is_none() && !verdict.depends_on_rows && !self.has_unread_config(module))
     }
 
-    fn is_rollback(&self) -> bool {
+    pub(super) fn is_rollback(&self) -> bool {
         self.operator.as_ref().is_some_and(|it| it.rollback.is_some())
     }
 

@@ -32,7 +32,7 @@ use balsa_protocol::{Stage, admin, command as pb};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
+use crate::base::{Applied, Base, Files, Lifecycle, Quorum};
 use crate::checks::Checks;
 use crate::desired::urls;
 use crate::health::{Agreement, Health, Rules};
@@ -49,7 +49,6 @@ pub(crate) struct Modules {
     applied: Arc<Applied>,
     lifecycle: Arc<Lifecycle>,
     quorum: Arc<Quorum>,
-    volume: Arc<Volume>,
     files: Files,
     fatal: Fatal,
     agreement: Arc<Agreement>,
@@ -74,7 +73,6 @@ impl Modules {
             applied: base.applied.clone(),
             lifecycle: base.lifecycle.clone(),
             quorum: base.quorum.clone(),
-            volume: base.volume.clone(),
             files: base.files.clone(),
             fatal: base.fatal.clone(),
             agreement: health.agreement.clone(),
@@ -112,8 +110,6 @@ pub(super) struct Notes {
     excused: Mutex<BTreeMap<String, (Bytes, Vec<String>)>>,
     /// The refused entries of the files that this process has checked, by their hashes.
     checked: Mutex<BTreeSet<Bytes>>,
-    /// Rehearsals take turns, since each needs memory and disk.
-    rehearsing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Notes {

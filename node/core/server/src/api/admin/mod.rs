@@ -129,14 +129,16 @@ pub(super) fn called_by<T>(
     }
 }
 
-/// Not all who may ask for the status, the history or the effects may see all of them.
+/// Not all who may ask for the status, the history, the effects or a check may see all of them.
 pub(super) fn note_reader<T>(
     request: &mut http::Request<T>,
     (access, usage): (&Access, &Usage),
     backend: &impl Backend,
 ) {
     let method = request.uri().path().strip_prefix("/balsa.admin.v1.");
-    if matches!(method, Some("Admin/Status" | "Admin/ModuleHistory" | "Operator/Effects"))
+    let filtered =
+        ["Admin/Status", "Admin/ModuleHistory", "Operator/Effects", "Operator/ModuleCheck"];
+    if method.is_some_and(|method| filtered.contains(&method))
         && (usage.connection().is_local || backend.rules_hold().is_ok())
     {
         let shown = access.shows(request.headers(), usage, &backend.policy());
@@ -325,8 +327,9 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         &self,
         request: Request<pb::ModulePushRequest>,
     ) -> Result<Response<Self::ModuleCheckStream>, Status> {
+        let shown = shown(&request);
         let (push, permit) = self.read_push(request).await?;
-        let events = self.backend.module_check(push, permit);
+        let events = self.backend.module_check(push, permit, shown.data);
         Ok(Response::new(events.map(|event| event.map_err(of_error)).boxed()))
     }
 

@@ -387,7 +387,7 @@ impl AdminBackend for Fake {
         futures::stream::once(async { Ok(begun) }).chain(end).boxed()
     }
 
-    fn module_check(&self, push: admin::ModulePushRequest, permit: PushPermit) -> Events {
+    fn module_check(&self, push: admin::ModulePushRequest, permit: PushPermit, _: bool) -> Events {
         self.module_push(push, permit)
     }
 

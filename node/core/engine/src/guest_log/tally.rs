@@ -1,0 +1,31 @@
+//! What a rehearsal keeps of its calls, in place of a log.
+
+use crate::wasm::{CallResult, Export};
+
+/// What a row takes in memory besides its key and value.
+const ROW_BYTES: u64 = 64;
+
+/// The calls since the tally was last taken.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    /// Steps of a backfill, including one that has failed.
+    pub(crate) steps: u64,
+    pub(crate) fuel: u64,
+    /// The memory of all writes, also if they have replaced each other.
+    pub(crate) written_bytes: u64,
+    /// The message of the last call, if that has panicked. A reply has it only with the backtrace.
+    pub(crate) panic: Option<String>,
+}
+
+impl Tally {
+    pub(super) fn add(&mut self, result: &CallResult) {
+        // Its caller counts the fuel and the bytes, and inherits the panic.
+        if result.is_callee {
+            return;
+        }
+        self.steps += u64::from(result.export == Export::Backfill);
+        self.fuel = self.fuel.saturating_add(result.fuel_used);
+        self.written_bytes += result.written.bytes + ROW_BYTES * result.written.count;
+        self.panic.clone_from(&result.panic);
+    }
+}

@@ -1,0 +1,142 @@
+//! What a rehearsal has found, and what follows from it for an activation and for a check.
+
+use balsa_protocol::command as pb;
+use balsa_sdk::abi::Work;
+
+/// How the reason begins for which a rehearsal refuses a version.
+pub(super) const FAILED: &str = "its rehearsal has failed";
+/// Stands for a text that can have users' data.
+pub(super) const WITHHELD: &str = "only operators with the right \"backup\" see the details";
+
+/// Whether the refusal in a row of the history is by a rehearsal.
+pub fn has_refused(refused: &pb::Refused) -> bool {
+    refused.by_rehearsal || has_refused_before_version_13(&refused.reason)
+}
+
+/// Up to apply version 12, the log has only the words of a refusal.
+fn has_refused_before_version_13(reason: &str) -> bool {
+    reason.starts_with("its rehearsal has failed")
+}
+
+/// What a rehearsal has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// Why a migration in steps would stop.
+    pub failure: Option<String>,
+    /// Why the activation itself would be refused. A leader logs it anyway, which records why.
+    pub(super) refused: Option<Refused>,
+    /// Why a unique index that differs cannot be repaired. It would never take a new key again.
+    pub(super) beyond_repair: Option<String>,
+    /// For [`pb::Activate::changed_indexes`].
+    pub changed_indexes: Vec<String>,
+    /// What an author should know, although it is no reason to refuse the version.
+    pub warnings: Vec<String>,
+    /// Says that the rehearsal has not come to its end, and why.
+    pub unfinished: Option<String>,
+}
+
+/// A refusal by the entry of the activation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refused {
+    pub(super) why: String,
+    /// Otherwise `init` or `configure` has failed, or the module cannot serve here.
+    pub(super) is_by_migration: bool,
+}
+
+/// The findings for someone who only asks what an activation would do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Forecast {
+    /// Why a migration cannot finish.
+    pub refusal: Option<String>,
+    /// These include all other reasons for a refusal. Earlier releases did not find those, and
+    /// scripts rely on the exit code.
+    pub warnings: Vec<String>,
+    /// What was not rehearsed.
+    pub unchecked: Option<String>,
+}
+
+impl Findings {
+    /// Those of a rehearsal that has not begun.
+    pub fn not_rehearsed(why: &str) -> Self {
+        let unfinished = format!("migrations and unique indexes were not rehearsed: {why}");
+        Self { unfinished: Some(unfinished), ..Self::default() }
+    }
+
+    /// Why the leader is to refuse the version. An index blocks no rollback, and becomes a warning.
+    pub fn refusal(&mut self, is_rollback: bool) -> Option<String> {
+        match self.beyond_repair.take() {
+            Some(why) if is_rollback => self.warnings.push(format!("{why}; it takes no new keys")),
+            Some(why) => return Some(format!("{FAILED}: {why}")),
+            None => {}
+        }
+        self.failure.take()
+    }
+
+    /// What a check or a dry run reports.
+    pub fn forecast(self) -> Forecast {
+        let (by_migration, by_other) = match self.refused {
+            Some(Refused { why, is_by_migration: true }) => (Some(why), None),
+            other => (None, other.map(|refused| refused.why)),
+        };
+        let others = by_other.into_iter().chain(self.beyond_repair);
+        let others = others.map(|why| format!("a push would be refused: {why}"));
+        Forecast {
+            refusal: self.failure.or(by_migration),
+            warnings: others.chain(self.warnings).collect(),
+            unchecked: self.unfinished,
+        }
+    }
+
+    pub(super) fn note_check(&mut self, index: &String, check: &Work, shows_data: bool) {
+        if check.repaired > 0 && !self.changed_indexes.contains(index) {
+            self.changed_indexes.push(index.clone());
+        }
+
+        let error = if shows_data { check.error.as_str() } else { WITHHELD };
+        let why = || format!("the index `{index}` cannot be checked: {error}");
+        match (check.failures, check.repaired) {
+            (0, _) => {}
+            (_, 0) => self.warnings.push(why()),
+            _ => self.beyond_repair = Some(why()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_that_cannot_be_repaired_refuses_a_new_version_but_no_rollback_and_no_check() {
+        let check = Work { repaired: 1, failures: 1, error: "no mail".into(), ..Work::default() };
+        let mut findings = Findings::default();
+        findings.note_check(&"by-mail".into(), &check, true);
+
+        let why = "the index `by-mail` cannot be checked: no mail";
+        let warnings = vec![format!("a push would be refused: {why}")];
+        assert_eq!(findings.clone().forecast(), Forecast { warnings, ..Forecast::default() });
+        assert_eq!(findings.clone().refusal(false), Some(format!("{FAILED}: {why}")));
+        assert_eq!(findings.refusal(true), None);
+        assert_eq!(findings.warnings, [format!("{why}; it takes no new keys")]);
+    }
+
+    #[test]
+    fn the_error_of_an_index_can_be_withheld() {
+        let check = Work { failures: 1, error: "no mail".into(), ..Work::default() };
+        let mut findings = Findings::default();
+        findings.note_check(&"by-mail".into(), &check, false);
+        let why = format!("the index `by-mail` cannot be checked: {WITHHELD}");
+        assert_eq!(findings.warnings, [why]);
+    }
+
+    #[test]
+    fn a_refusal_by_a_rehearsal_is_known_by_its_flag_or_by_the_text_of_0_4_0() {
+        let by_text = |reason: &str| {
+            has_refused(&pb::Refused { reason: reason.into(), ..pb::Refused::default() })
+        };
+        assert!(has_refused(&pb::Refused { by_rehearsal: true, ..pb::Refused::default() }));
+        assert!(by_text("its rehearsal has failed: the index `a` cannot be checked: no"));
+        assert!(by_text(FAILED), "a cluster that holds version 12 logs only the text");
+        assert!(!by_text("it would break clients"));
+    }
+}
