@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use balsa_consensus::meta;
+use balsa_engine::inspect::KEEP_THE_NAME;
 use balsa_engine::wasm::{Inspection, binary, embedded};
 use balsa_server::config::{self, Config, Effect, Node, Source};
 use balsa_server::files::{self, download};
@@ -108,7 +109,8 @@ fn check(config: &Config) -> Result<Vec<String>, Error> {
         if module.name() != name {
             let own = module.name();
             return Err(invalid(format!(
-                "{path} is the module {own:?}, not {name:?}; set its `name`"
+                "{path} is the module {own:?}, not {name:?}; {KEEP_THE_NAME}. For a new module \
+                 with an empty state, set `name` in [[module]] to {own:?}"
             )));
         }
         let service =

@@ -7,7 +7,7 @@ mod mask;
 mod targets;
 pub mod urls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use balsa_engine::command::{
 };
 use balsa_engine::policy::has_scopes;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
-use balsa_protocol::command::{Limits, Policy, Rule};
+use balsa_protocol::command::{Decided, Limits, Policy, Rule};
 use balsa_protocol::ids::ModuleHash;
 use balsa_tls::Mode;
 use bytes::Bytes;
@@ -41,6 +41,16 @@ pub type Endpoints = BTreeMap<String, Result<Arc<Endpoint>, String>>;
 pub fn spec_hash(spec: &ModuleSpec) -> Bytes {
     let fields = ModuleSpec { spec_hash: Bytes::new(), ..spec.clone() };
     ModuleHash::of(&fields.encode_to_vec()).0.to_vec().into()
+}
+
+/// The modules that the files have listed and list no more, until the log has recorded that.
+pub(crate) fn removed(
+    files: &DesiredState,
+    decided: &BTreeMap<String, Decided>,
+) -> BTreeSet<String> {
+    let is_listed = |name: &str| files.modules.iter().any(|spec| spec.name == name);
+    let gone = decided.iter().filter(|(name, last)| !last.spec_hash.is_empty() && !is_listed(name));
+    gone.map(|(name, _)| name.clone()).collect()
 }
 
 /// The configuration and module files of this node.

@@ -202,6 +202,7 @@ fn a_check_of_a_configuration_fails_for_what_would_stop_a_node() {
         (reachable.into(), Exit::Usage, "[tls] sets neither"),
         (module("tape") + "config.a = 1", Exit::Usage, "reads no settings"),
         (module("other"), Exit::Usage, "is the module \"tape\", not \"other\""),
+        (module("other"), Exit::Usage, "old module's `name` under [package.metadata.balsa]"),
         (module("tape") + &rule("tape.v1.Tape/Pot"), Exit::Ok, "names tape.v1.Tape/Pot, but no"),
         (rule("kvstore.v1.Kvstore/*"), Exit::Ok, "no module in this file has such a method"),
     ] {

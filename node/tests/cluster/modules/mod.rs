@@ -20,4 +20,5 @@ mod settings;
 pub(crate) mod side_by_side;
 mod situation;
 pub(crate) mod swaps;
+mod takeovers;
 mod urls;

@@ -182,7 +182,7 @@ async fn limits_and_the_module_of_a_service_change_with_the_files() {
 
     // In one edit, one module goes and another takes its service over; it has a state of its own.
     let new = Abacus { name: "new", ..named("shop", "2.0.0") }.wasm();
-    cluster.give_all(files(&[file("new", &new)]));
+    cluster.give_all(files(&[File { allow_breaking: true, ..file("new", &new) }]));
     serve(&cluster, &["new"]).await;
     let reading = add(&client, "shop", 7).await.unwrap();
     assert_eq!((&*reading.version, reading.added()), ("2.0.0", 7));

@@ -16,6 +16,7 @@
 //! | `rows` | how collections are stored, and how many rows an objection is about |
 //! | `effects` | whether effects in flight can be answered |
 //! | `needs` | whether modules have their callees and targets |
+//! | `takeover` | whether a service would move away from its rows |
 //! | `rollback` | the code that a module can go back to |
 //! | `collections` | what modules do by themselves, for the status |
 //! | `typed_keys` | the keys of declared collections, for people |
@@ -36,6 +37,7 @@ mod rollback;
 pub mod row_json;
 pub mod rows;
 mod stored;
+mod takeover;
 pub mod typed_keys;
 mod verdict;
 mod warnings;
@@ -44,6 +46,7 @@ use balsa_protocol::command as pb;
 
 pub use self::migrations::Conversions;
 pub use self::needs::{callers, unmet_needs};
+pub use self::takeover::{KEEP_THE_NAME, Services, predecessors, services, services_in};
 pub use self::verdict::{Allowed, Kind, Objection, Verdict, why_refused};
 pub use self::warnings::{add_late_losses, add_warning, add_warnings, foresee_repetition};
 use crate::state_machine::{Registry, View};
@@ -71,6 +74,10 @@ pub fn compare(change: &Change<'_>) -> Result<Verdict, HostFault> {
     let mut verdict = Verdict::default();
     if let Some(why) = change.invalid() {
         verdict.object(Kind::Invalid, change.name, why);
+        // Otherwise an operator would remove the module that is in the way, and learn this later.
+        if change.name == change.new.name() {
+            takeover::compare(change, &mut verdict)?;
+        }
         return Ok(verdict);
     }
     if change.allowed.all {
@@ -89,6 +96,7 @@ pub fn compare(change: &Change<'_>) -> Result<Verdict, HostFault> {
         }
         effects::compare(change, old, &mut verdict)?;
     }
+    takeover::compare(change, &mut verdict)?;
     needs::compare(change, &mut verdict);
     Ok(verdict)
 }
@@ -107,7 +115,7 @@ impl<'a> Change<'a> {
         if new.name() != name {
             return Some(format!(
                 "the file holds a module called {:?}, and [[module]] calls it {name:?}; the names \
-                 must be the same",
+                 must be the same; {KEEP_THE_NAME}",
                 new.name()
             ));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use balsa_protocol::{admin, command};
 use bytes::Bytes;
 
-use super::{Change, stored};
+use super::{Change, KEEP_THE_NAME, stored};
 use crate::command::{Refusal, TrapClass};
 
 /// What an objection is about.
@@ -37,6 +37,8 @@ pub enum Kind {
     Tag,
     /// A caller and its callee would not fit each other.
     Call,
+    /// A service would be answered without the rows that another module has for it.
+    Takeover,
 }
 
 /// One reason to refuse a change.
@@ -93,6 +95,7 @@ impl Kind {
             Self::Handler => "handler",
             Self::Tag => "tag",
             Self::Call => "call",
+            Self::Takeover => "takeover",
         };
         // A module chooses its names, and operators paste ids into shells.
         let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"._-+/".contains(&byte) {
@@ -129,6 +132,7 @@ impl Kind {
                 "would break calls between modules",
                 "upgrade a callee before its callers, and roll it back after them",
             ),
+            Self::Takeover => ("would take over a service without its data", KEEP_THE_NAME),
             _ => return (format!("does not fit the data of {from}"), stored::remedy(change)),
         };
         (heading.into(), remedy.into())
@@ -167,12 +171,14 @@ impl Verdict {
 
     /// Why the change is refused, for people. `None`: it is not.
     pub fn refusal(&self, change: &Change<'_>) -> Option<String> {
-        let first = self.standing(change.allowed).next()?;
-        if first.kind == Kind::Invalid {
-            return Some(first.text.clone());
+        let (invalid, acceptable): (Vec<_>, Vec<_>) =
+            self.standing(change.allowed).partition(|it| it.kind == Kind::Invalid);
+        let invalid = invalid.first().map(|it| it.text.clone());
+        if acceptable.is_empty() {
+            return invalid;
         }
         let mut groups: Vec<((String, String), String)> = Vec::new();
-        for objection in self.standing(change.allowed) {
+        for objection in &acceptable {
             let words = objection.kind.heading_and_remedy(change);
             let line = format!("- {} [{}]\n", objection.text, objection.id());
             match groups.iter_mut().find(|(other, _)| *other == words) {
@@ -184,12 +190,12 @@ impl Verdict {
         let groups = groups.iter().map(|((heading, remedy), list)| {
             format!("{name} {version} {heading}:\n{list}{remedy}")
         });
-        let ids: BTreeSet<_> = self.standing(change.allowed).map(|it| it.id()).collect();
+        let ids: BTreeSet<_> = acceptable.iter().map(|it| it.id()).collect();
         let flags: Vec<_> = ids.iter().map(|id| format!("--allow {id}")).collect();
         let flags = flags.join(" ");
         let last =
             format!("or accept each by its id: {flags}, or `allow` if you change [[module]]");
-        Some(groups.chain([last]).collect::<Vec<_>>().join("\n"))
+        Some(invalid.into_iter().chain(groups).chain([last]).collect::<Vec<_>>().join("\n"))
     }
 }
 

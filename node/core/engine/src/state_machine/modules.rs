@@ -9,6 +9,7 @@
 //! one module: a second one that claims a service already served is refused.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use balsa_protocol::command as pb;
 use balsa_protocol::ids::ModuleHash;
@@ -83,6 +84,17 @@ impl View {
             query_fuel: query.map_or(all.query_fuel, settings::clamp_query_fuel),
             ..all
         }
+    }
+
+    /// This state as it would be if these modules were stopped. Only the registry differs, so the
+    /// result is for checks.
+    pub fn after_stopping(&self, names: &[String]) -> Self {
+        let mut view = self.clone();
+        for row in names.iter().filter_map(|name| self.registry.row(name)) {
+            let stopped = pb::ActiveModule { serving: pb::Serving::Stopped.into(), ..row.clone() };
+            Arc::make_mut(&mut view.registry).set(stopped, None);
+        }
+        view
     }
 }
 

@@ -5,6 +5,7 @@ mod forecast;
 mod rehearsals;
 pub(crate) mod rollback;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,7 @@ use balsa_protocol::{admin, command as pb};
 use self::compiler::Compiler;
 use self::rehearsals::Rehearsals;
 use crate::base::{Applied, Base, Quorum};
+use crate::desired;
 use crate::health::{Agreement, Health};
 use crate::service::{Result, ServiceError};
 
@@ -77,6 +79,12 @@ impl Checks {
         blocking(compare).await
     }
 
+    /// The modules that the files have removed, and that may still serve.
+    pub(crate) fn removed(&self, view: &View) -> Result<BTreeSet<String>> {
+        let Some(files) = self.agreement.agreed_state() else { return Ok(BTreeSet::new()) };
+        Ok(desired::removed(&files, &view.decisions()?))
+    }
+
     /// The module that has this name, also if it is stopped.
     async fn replaced(&self, name: &str, view: &View) -> Result<Option<Module>> {
         if let Some(active) = view.registry().get(name) {
@@ -97,6 +105,9 @@ impl Checks {
         view: &View,
     ) -> Result<Done> {
         let allowed = Allowed { all: push.allow_breaking, ids: push.allow.clone() };
+        let removed = self.removed(view)?;
+        let stopped = inspect::predecessors(view, module.name(), module, &removed, &allowed);
+        let view = &view.after_stopping(&stopped);
         let (verdict, refusal) =
             self.compare(module.name(), module, push.rollback.is_some(), &allowed, view).await?;
         let objections = verdict.standing(&allowed).map(Into::into).collect();

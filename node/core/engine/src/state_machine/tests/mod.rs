@@ -34,6 +34,7 @@ mod skipped;
 mod snapshot;
 mod snapshot_at;
 mod succession;
+mod takeovers;
 mod tasks;
 mod turns;
 mod uploads;

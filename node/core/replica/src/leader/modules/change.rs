@@ -276,6 +276,7 @@ impl Change {
                 return Err(Undecided::Outdated);
             }
         }
+        self.stop_predecessors(&row.name, &module).await?;
         self.stage_of_kind(StageKind::Activating, "activating");
         let mut recorded = self.activate(activate, checked, findings).await?;
         let Some(old) = active.filter(|_| verdict.depends_on_rows) else { return Ok(recorded) };
@@ -313,7 +314,7 @@ impl Change {
     }
 
     /// Whether the check accepts the module, and not just because some rows are absent right now.
-    pub(super) async fn fits_any_rows(&self, module: &Module) -> Result<bool> {
+    pub(super) async fn fits_any_rows(&self, module: &Module) -> Result<bool, Undecided> {
         let view = self.modules.applied.view();
         let (verdict, refusal) = self.compare(&self.spec.name, module, &view).await?;
         Ok(refusal.is_none() && !verdict.depends_on_rows && !self.has_unread_config(module))
@@ -323,17 +324,19 @@ impl Change {
         self.operator.as_ref().is_some_and(|it| it.rollback.is_some())
     }
 
-    fn allowed(&self) -> Allowed {
+    pub(super) fn allowed(&self) -> Allowed {
         Allowed { all: self.spec.allow_breaking, ids: self.spec.allow.clone() }
     }
 
-    async fn compare(
+    pub(super) async fn compare(
         &self,
         name: &str,
         module: &Module,
         view: &View,
-    ) -> Result<(Verdict, Option<String>)> {
-        self.modules.checks.compare(name, module, self.is_rollback(), &self.allowed(), view).await
+    ) -> Result<(Verdict, Option<String>), Undecided> {
+        let view = self.after_takeover(name, module, view)?;
+        let checks = &self.modules.checks;
+        Ok(checks.compare(name, module, self.is_rollback(), &self.allowed(), &view).await?)
     }
 
     /// Brings the bytes into the log, unless they are there; returns an index at which all are.

@@ -20,6 +20,7 @@ mod preflight;
 mod reconcile;
 mod rehearse;
 mod settled;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,11 +28,13 @@ use std::time::Duration;
 
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
+use balsa_engine::inspect::Services;
 use balsa_protocol::ids::{ModuleHash, short};
 use balsa_protocol::{Stage, admin, command as pb};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use self::takeover::Kept;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum};
 use crate::checks::Checks;
 use crate::desired::urls;
@@ -86,7 +89,11 @@ impl Modules {
 
     /// Why changes for the files cannot go on, for `status`.
     pub(crate) fn problems(&self) -> Vec<String> {
-        self.notes.problems.lock().values().cloned().collect()
+        let mut problems: Vec<_> = self.notes.problems.lock().values().cloned().collect();
+        let registry = self.applied.reader().registry();
+        let serves = |kept: &&Kept| registry.get(&kept.name).is_some();
+        problems.extend(self.notes.kept.lock().iter().filter(serves).map(Kept::in_words));
+        problems
     }
 
     /// The changes under way, for `status`.
@@ -110,6 +117,10 @@ pub(super) struct Notes {
     excused: Mutex<BTreeMap<String, (Bytes, Vec<String>)>>,
     /// The refused entries of the files that this process has checked, by their hashes.
     checked: Mutex<BTreeSet<Bytes>>,
+    /// The services of entries of the files, by their hashes. `None`: the file is not a module.
+    claims: Mutex<BTreeMap<Bytes, Option<Services>>>,
+    /// The removed modules that wait for a successor.
+    kept: Mutex<Vec<Kept>>,
 }
 
 impl Notes {

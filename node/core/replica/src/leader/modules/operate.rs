@@ -100,7 +100,8 @@ impl Modules {
                 "no module is called {name:?}; there are: {names}"
             )));
         };
-        if view.decisions()?.get(name).is_some_and(|last| !last.spec_hash.is_empty()) {
+        let was_listed = view.decisions()?.get(name).is_some_and(|last| !last.spec_hash.is_empty());
+        if was_listed && !self.checks.removed(&view)?.contains(name) {
             return Err(ServiceError::Module(format!(
                 "module {name} is in the desired state: remove its [[module]] from balsa.toml \
                  first (without any [[module]], the built-in module is active)"

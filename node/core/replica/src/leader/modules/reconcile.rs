@@ -41,7 +41,7 @@ pub(super) fn is_undecided(spec: &ModuleSpec, decided: &BTreeMap<String, Decided
 
 /// The row of the history in which a leader's check has refused this entry of the files. A module's
 /// own refusal does not count, since it is the same in all releases.
-fn refusal_by_check(
+pub(super) fn refusal_by_check(
     spec: &ModuleSpec,
     decided: &BTreeMap<String, Decided>,
     view: &View,
@@ -61,9 +61,7 @@ fn refusal_by_check(
 fn steps(desired: &DesiredState, decided: &BTreeMap<String, Decided>) -> Vec<Step> {
     let open = desired.modules.iter().filter(|spec| is_undecided(spec, decided));
     let activate = open.cloned().map(Box::new).map(Step::Activate);
-    let is_listed = |name: &str| desired.modules.iter().any(|spec| spec.name == name);
-    let gone = decided.iter().filter(|(name, last)| !last.spec_hash.is_empty() && !is_listed(name));
-    let stop = gone.map(|(name, _)| Step::Stop(name.clone()));
+    let stop = desired::removed(desired, decided).into_iter().map(Step::Stop);
     stop.chain(activate).collect()
 }
 
@@ -86,7 +84,16 @@ impl Modules {
             Err(fault) => return self.fatal.raise(fault),
         };
         self.notes.remember_fetched(&decided);
+        let kept = match self.find_kept(&desired, &decided, &view).await {
+            Ok(kept) => kept,
+            Err(error) => return tracing::warn!(%error, "the services of a module are not known"),
+        };
+        let known = std::mem::replace(&mut *self.notes.kept.lock(), kept.clone());
         for spec in &desired.modules {
+            // It may have been refused only because the files still had its predecessor.
+            if kept.iter().any(|it| it.successor == spec.name && !known.contains(it)) {
+                self.notes.checked.lock().remove(&spec.spec_hash);
+            }
             if let Some(refusal) = refusal_by_check(spec, &decided, &view)
                 && self.notes.checked.lock().insert(spec.spec_hash.clone())
             {
@@ -96,6 +103,7 @@ impl Modules {
         }
         for step in steps(&desired, &decided) {
             let done = match step {
+                Step::Stop(name) if kept.iter().any(|it| it.name == name) => Ok(()),
                 Step::Stop(name) => self.stop_module(&name, &view).await,
                 Step::Activate(spec) => {
                     // The task of an older entry ends by itself.
@@ -107,7 +115,6 @@ impl Modules {
                 }
             };
             if let Err(error) = done {
-                // A module would be refused for good beside another one that still has its service.
                 return tracing::debug!(%error, "a step towards the desired state was not logged");
             }
         }
@@ -152,7 +159,7 @@ impl Modules {
         Ok(())
     }
 
-    async fn stop_module(&self, name: &str, view: &View) -> Result<(), Undecided> {
+    pub(super) async fn stop_module(&self, name: &str, view: &View) -> Result<(), Undecided> {
         let stop = pb::Deactivate {
             name: name.to_owned(),
             expected_generation: view.registry().row(name).map_or(0, |row| row.generation),
@@ -380,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_stop_before_others_start_so_that_a_service_can_move() {
+    fn modules_stop_before_others_start() {
         let open = steps_of(&[("new", "v1")], &[("old", "v1")]);
         assert_eq!(open, [Step::Stop("old".into()), Step::Activate(module("new", "v1").into())]);
     }

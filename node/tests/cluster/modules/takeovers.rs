@@ -1,0 +1,115 @@
+//! A renamed module keeps its service. The old module serves until an operator accepts that the
+//! new module starts without its rows.
+
+use std::fs;
+
+use crate::fixtures::abacus::{Abacus, add, total};
+use crate::fixtures::operator::{decided, history_of, refused};
+use crate::harness::{Cluster, File, Setup, until};
+use crate::modules::side_by_side::{file, serve};
+use crate::modules::swaps::files;
+
+const OBJECTION: &str = "module old has the rows of abacus.v1.Abacus, and new cannot read them \
+                         [takeover:old]";
+
+fn setup<'a>(modules: &'a [File<'a>]) -> Setup<'a> {
+    Setup { replicas: 1, ..files(modules) }
+}
+
+async fn status_says(cluster: &Cluster, text: &str) {
+    until(&format!("the status says {text}"), async || {
+        cluster.status().await.warnings.iter().any(|warning| warning.contains(text)).then_some(())
+    })
+    .await;
+}
+
+async fn added(cluster: &Cluster) -> u64 {
+    total(&cluster.client(), "abacus").await.unwrap().added()
+}
+
+/// Runs `balsa module` with these words and the file of the module `new`.
+async fn with_new_file(cluster: &Cluster, words: &str, code: i32) -> String {
+    let mut arguments = vec!["module"];
+    arguments.extend(words.split(' ').chain(["renamed.wasm"]));
+    let ran = cluster.balsa(&arguments).await;
+    let err = ran.err.clone();
+    ran.ends(code) + &err
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_module_takes_over_only_when_an_operator_accepts_that() {
+    let [old, new] = ["old", "new"].map(|name| Abacus { name, ..Abacus::default() }.wasm());
+    let other = Abacus { name: "other", package: "other", ..Abacus::default() }.wasm();
+    let mut cluster = Cluster::start(setup(&[file("old", &old), file("other", &other)])).await;
+    serve(&cluster, &["old", "other"]).await;
+    add(&cluster.client(), "abacus", 5).await.unwrap();
+    fs::write(cluster.dir().join("renamed.wasm"), &new).unwrap();
+
+    assert!(with_new_file(&cluster, "check --against-cluster", 1).await.contains(OBJECTION));
+    assert!(with_new_file(&cluster, "push", 5).await.contains(OBJECTION));
+    with_new_file(&cluster, "check --against-cluster --allow takeover:old", 0).await;
+
+    a_successor_that_does_not_load_stops_nothing(&cluster, &other).await;
+    the_old_module_outlasts_a_refusal(&mut cluster, &new).await;
+    an_operator_accepts_and_goes_back(&cluster, &old, &new).await;
+}
+
+async fn a_successor_that_does_not_load_stops_nothing(cluster: &Cluster, other: &[u8]) {
+    let import = "wasi_snapshot_preview1.sock_shutdown";
+    let broken = Abacus { name: "new", import, ..Abacus::default() }.wasm();
+    let accepted = File { allow_breaking: true, ..file("new", &broken) };
+    cluster.give_all(setup(&[accepted, file("other", other)]));
+
+    let row = decided(cluster, "new", &broken, 0).await;
+    assert!(refused(&row).reason.contains(import), "{row:?}");
+    assert_eq!(added(cluster).await, 5);
+}
+
+async fn the_old_module_outlasts_a_refusal(cluster: &mut Cluster, new: &[u8]) {
+    let before = history_of(cluster, "new").await.pop().unwrap().index;
+    cluster.give_all(setup(&[file("new", new)]));
+    let row = decided(cluster, "new", new, before).await;
+    assert!(refused(&row).reason.contains(OBJECTION), "{row:?}");
+    // The module `other` has no successor.
+    serve(cluster, &["old"]).await;
+
+    cluster.nodes[0].kill().await;
+    cluster.start_all();
+    cluster.ready().await;
+    status_says(cluster, "module old is not in the files any more, but keeps serving").await;
+    status_says(cluster, OBJECTION).await;
+    let listed = cluster.balsa(&["module", "list"]).await.ends(0);
+    assert!(listed.contains(OBJECTION), "{listed}");
+    assert!(with_new_file(cluster, "check --against-cluster", 1).await.contains(OBJECTION));
+    assert_eq!(added(cluster).await, 5);
+    assert_eq!(history_of(cluster, "old").await.len(), 1, "it was never stopped");
+}
+
+async fn an_operator_accepts_and_goes_back(cluster: &Cluster, old: &[u8], new: &[u8]) {
+    let toml = cluster.toml(setup(&[file("new", new)])) + "allow = ['takeover:old']\n";
+    cluster.put_all("balsa.toml", toml.as_bytes());
+    serve(cluster, &["new"]).await;
+    assert_eq!(add(&cluster.client(), "abacus", 2).await.unwrap().added(), 2);
+
+    cluster.give_all(setup(&[file("old", old)]));
+    serve(cluster, &["old"]).await;
+    assert_eq!(added(cluster).await, 5);
+
+    // A push stops a module of the files only if the operator names that module.
+    with_new_file(cluster, "push --allow-breaking", 5).await;
+    with_new_file(cluster, "push --allow takeover:old", 0).await;
+    serve(cluster, &["new"]).await;
+    assert_eq!(added(cluster).await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_module_that_was_refused_beside_another_is_tried_again_when_that_one_is_removed() {
+    let [old, new] = ["old", "new"].map(|name| Abacus { name, ..Abacus::default() }.wasm());
+    let cluster = Cluster::start(setup(&[file("old", &old)])).await;
+    let accepted = || File { allow_breaking: true, ..file("new", &new) };
+
+    cluster.give_all(setup(&[accepted(), file("old", &old)]));
+    refused(&decided(&cluster, "new", &new, 0).await);
+    cluster.give_all(setup(&[accepted()]));
+    serve(&cluster, &["new"]).await;
+}
