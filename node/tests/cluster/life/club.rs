@@ -61,6 +61,24 @@ pub(super) fn versions(language: &str) -> [Vec<u8>; 3] {
     files.map(|file| fs::read(file).unwrap())
 }
 
+/// Version 4. A custom section makes another build of version 3.
+pub(super) fn another_build(wasm: &[u8]) -> Vec<u8> {
+    [wasm, &[0, 2, 1, b'x']].concat()
+}
+
+/// Version 1 as the module `clan`, which a renamed package would give. The service stays the same.
+pub(super) fn renamed(wasm: &[u8]) -> Vec<u8> {
+    // The name and the version in the module's metadata.
+    let old = b"\x12\x04club\x1a\x050.1.0";
+    let new = b"\x12\x04clan\x1a\x050.1.0";
+
+    let mut wasm = wasm.to_vec();
+    while let Some(at) = wasm.windows(old.len()).position(|bytes| bytes == old) {
+        wasm[at..at + new.len()].copy_from_slice(new);
+    }
+    wasm
+}
+
 fn source(name: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/life").join(name)
 }

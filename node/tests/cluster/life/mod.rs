@@ -2,7 +2,8 @@
 //!
 //! A seed interleaves commands with all that authors and operators do to one service, the [`club`].
 //! After each [step](steps), the real engine must agree with a plain [`model`], or refuse as the manual
-//! says. [`nodes`] has the parts that only a cluster and the command line have.
+//! says. [`nodes`] has the parts that only a cluster and the command line have, and
+//! [`verdicts`] compares the commands that judge a version.
 
 mod club;
 mod model;
@@ -11,6 +12,7 @@ mod repeats;
 mod spared;
 mod steps;
 mod tables;
+mod verdicts;
 mod world;
 
 use std::collections::BTreeMap;
@@ -43,9 +45,12 @@ const FEATURES: [&str; 13] = [
     "live query",
 ];
 /// Each must happen.
-const RARE: [&str; 12] = [
+const RARE: [&str; 15] = [
     "failed rehearsal",
     "corrected row",
+    "migration beyond a quota",
+    "migration within a quota",
+    "refused takeover",
     "refused import",
     "held and sent",
     "held and dropped",
@@ -63,6 +68,7 @@ const NEAR: usize = 6;
 /// A host with the first version and the founders.
 struct Stage {
     host: Host,
+    /// Versions 1 to 4, and then the renamed module.
     versions: Vec<Code>,
     start: (Mark, Club),
 }
@@ -70,8 +76,8 @@ struct Stage {
 impl Stage {
     fn new(language: &str) -> Self {
         let mut files = club::versions(language).to_vec();
-        // A custom section makes another build.
-        files.push([&files[2][..], &[0, 2, 1, b'x']].concat());
+        files.push(club::another_build(&files[2]));
+        files.push(club::renamed(&files[0]));
         let mut host = Host::new(engine(), 0).unwrap();
         let versions: Vec<_> =
             files.into_iter().map(|it| Code::load(host.engine(), it).unwrap()).collect();

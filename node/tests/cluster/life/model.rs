@@ -43,6 +43,8 @@ pub(super) struct Club {
     pub(super) version: usize,
     pub(super) previous: Option<usize>,
     pub(super) unit: Unit,
+    /// The quota is so large that the club never reaches it.
+    pub(super) has_quota: bool,
     /// The function of the index has changed, and its repair may not have ended.
     pub(super) is_repairing: bool,
 }

@@ -13,11 +13,11 @@ use crate::access::rules::allow;
 use crate::fixtures::operator::{decided, refused};
 use crate::harness::{Act, Cluster, File, Ran, Setup, Target, balsa, until};
 
-fn files(wasm: &[u8]) -> [File<'_>; 1] {
+pub(super) fn files(wasm: &[u8]) -> [File<'_>; 1] {
     [File { name: "club", wasm, allow_breaking: false }]
 }
 
-fn setup<'a>(files: &'a [File<'a>], security: &'a str) -> Setup<'a> {
+pub(super) fn setup<'a>(files: &'a [File<'a>], security: &'a str) -> Setup<'a> {
     Setup { replicas: 1, security, modules: Some(files), ..Setup::default() }
 }
 
@@ -30,13 +30,13 @@ async fn start_held(setup: Setup<'_>, held: Option<u32>) -> Cluster {
     cluster
 }
 
-async fn on_socket(cluster: &Cluster, line: &str) -> Ran {
+pub(super) async fn on_socket(cluster: &Cluster, line: &str) -> Ran {
     let socket = cluster.nodes[0].socket().display().to_string();
     let arguments: Vec<_> = ["--socket", &socket].into_iter().chain(line.split(' ')).collect();
     balsa(cluster.dir(), &arguments).await
 }
 
-async fn says(cluster: &Cluster, line: &str, code: i32, text: &str) {
+pub(super) async fn says(cluster: &Cluster, line: &str, code: i32, text: &str) {
     let ran = on_socket(cluster, line).await;
     assert!(ran.out.contains(text) || ran.err.contains(text), "{line}: {ran:#?}");
     ran.ends(code);
@@ -51,14 +51,14 @@ async fn warns(cluster: &Cluster, text: &str) {
 }
 
 /// `None` if the call is refused.
-async fn cents(cluster: &Cluster, mail: &str) -> Option<u32> {
+pub(super) async fn cents(cluster: &Cluster, mail: &str) -> Option<u32> {
     let request = Member { mail: mail.into(), ..Member::default() }.encode_to_vec();
     let reply = cluster.client().query(&path("Find"), request, Read::Linearizable).await.ok()?;
     Some(Members::decode(reply.message).unwrap().members.first()?.cents)
 }
 
 /// The rows with these ids have 12 euros, and row 290 has 13. A long address makes them large.
-fn csv(ids: std::ops::RangeInclusive<u64>, padding: usize) -> String {
+pub(super) fn csv(ids: std::ops::RangeInclusive<u64>, padding: usize) -> String {
     ids.fold("key,mail,fee\n".into(), |file, id| {
         file + &format!("{id},m{id}{},{}\n", "x".repeat(padding), if id == 290 { 13 } else { 12 })
     })

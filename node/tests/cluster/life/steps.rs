@@ -23,6 +23,12 @@ pub(super) enum Step {
     Push(usize),
     /// This member is stored after the rehearsal.
     PushAround(usize, Member),
+    /// Of the first version with cents, with a quota that has no room for its migration.
+    PushBeyondQuota,
+    /// Of a module with another name and the same service.
+    PushRenamed,
+    /// Gives the active version an ample quota.
+    SetQuota,
     Rollback,
     /// One entry of a migration or a repair.
     Work,
@@ -95,6 +101,14 @@ pub(super) fn of_seed(seed: u64) -> Vec<Step> {
             at = steps.len().min(at + 1 + usize::from(dice.random_bool(0.15)));
         }
     }
+
+    // Only a club that still has euros can be refused a migration.
+    steps.insert(dice.random_range(0..=cents_from), Step::PushBeyondQuota);
+    steps.insert(dice.random_range(0..LENGTH), Step::PushRenamed);
+    if dice.random_bool(0.5) {
+        steps.insert(dice.random_range(0..=cents_from), Step::SetQuota);
+    }
+
     steps.extend([Step::Pass(3_000), Step::Send(false), Step::Follow]);
     steps
 }

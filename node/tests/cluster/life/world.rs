@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use balsa_engine::command::Refusal;
 use balsa_engine::state_machine::ReadSet;
 use balsa_host::{Activation, Answer, Call, Code, Host, Mark, Outcome, entries, why};
-use balsa_protocol::command::{EffectState, Response};
+use balsa_protocol::command::{Activate, EffectState, ModuleLimits, Response};
 use bytes::Bytes;
 use prost::Message;
 use tempfile::TempDir;
@@ -20,6 +20,9 @@ use super::tables;
 pub(super) const WAITS: &str = "BACKFILLING";
 /// Enough for the retry of an index that has had duplicates.
 const SETTLING_MS: u64 = 3_000;
+const AMPLE_QUOTA_BYTES: u64 = 1 << 30;
+/// Enough for an activation, but not for a copy of the founders.
+const TIGHT_ROOM_BYTES: u64 = 2_000;
 
 /// The text of a failure begins with its kind, and a colon.
 pub(super) type Verdict<T = ()> = Result<T, String>;
@@ -91,6 +94,7 @@ impl<'a> World<'a> {
         acted?;
         self.compare_rows(host)?;
         self.compare_lookups(host)?;
+        self.compare_usage(host)?;
         self.compare_live_query(host, &written)
     }
 
@@ -100,6 +104,9 @@ impl<'a> World<'a> {
             Step::Leave(id) => self.leave(host, *id)?,
             Step::Push(version) => self.push(host, *version, None)?,
             Step::PushAround(version, late) => self.push(host, *version, Some(late))?,
+            Step::PushBeyondQuota => self.push_beyond_quota(host)?,
+            Step::PushRenamed => self.push_renamed(host)?,
+            Step::SetQuota => self.set_quota(host)?,
             Step::Rollback => self.roll_back(host)?,
             Step::Work => self.work(host),
             Step::Edit(member) => self.edit(host, member.clone())?,
@@ -204,6 +211,44 @@ impl<'a> World<'a> {
         self.activated(version, result.map(drop), "version")
     }
 
+    /// The real migration would stop halfway, and the club would refuse all calls from then on.
+    fn push_beyond_quota(&mut self, host: &Host) -> Verdict {
+        if self.club.unit != Unit::Euros {
+            return Ok(());
+        }
+
+        let module = &self.versions[2].module;
+        let limits = quota(stored_bytes(host) + TIGHT_ROOM_BYTES);
+        let activate = Activate { limits, ..entries::activation(&host.view(), module, None) };
+        let failure = host.rehearse(module, &activate).failure;
+        ensure!(
+            failure.as_ref().is_some_and(|why| why.contains("above its quota")),
+            "a migration would stop: at the quota, but the rehearsal has found {failure:?}"
+        );
+        self.events.push("migration beyond a quota");
+        Ok(())
+    }
+
+    /// The comparisons after the step show that the club serves on.
+    fn push_renamed(&mut self, host: &mut Host) -> Verdict {
+        let result = host.activate(&self.versions[4], &Activation::default());
+        ensure!(
+            result.as_ref().is_err_and(|why| why.to_string().contains("[takeover:club]")),
+            "no objection to a takeover: {result:?}"
+        );
+        self.events.push("refused takeover");
+        Ok(())
+    }
+
+    fn set_quota(&mut self, host: &mut Host) -> Verdict {
+        let how = Activation { limits: quota(AMPLE_QUOTA_BYTES), ..Activation::default() };
+        let result = host.activate(&self.versions[self.club.version - 1], &how);
+        result.map_err(|why| format!("refused: {why}"))?;
+        self.club.has_quota = true;
+        self.live = None;
+        Ok(())
+    }
+
     fn roll_back(&mut self, host: &mut Host) -> Verdict {
         let previous = self.club.previous;
         match previous {
@@ -264,7 +309,9 @@ impl<'a> World<'a> {
 
     fn note_work(&mut self) {
         let club = &self.club;
-        self.events.extend((club.is_migrating() && !club.is_stuck()).then_some("migration"));
+        let migrates = club.is_migrating() && !club.is_stuck();
+        self.events.extend(migrates.then_some("migration"));
+        self.events.extend((migrates && club.has_quota).then_some("migration within a quota"));
         self.events.extend((club.is_repairing && !club.is_stuck()).then_some("repair"));
     }
 
@@ -495,6 +542,14 @@ impl<'a> World<'a> {
         Ok(())
     }
 
+    /// A quota counts all rows, whatever has written them.
+    fn compare_usage(&self, host: &Host) -> Verdict {
+        let counted = host.view().usage("club").unwrap().map(|usage| usage.bytes);
+        let stored = self.club.has_quota.then(|| stored_bytes(host));
+        ensure!(counted == stored, "the quota miscounts: {counted:?} bytes instead of {stored:?}");
+        Ok(())
+    }
+
     /// A node runs a live query again only after an activation, or a write to what it has read.
     fn compare_live_query(&mut self, host: &Host, written: &BTreeSet<Vec<u8>>) -> Verdict {
         let request = Member { mail: MAILS[0].into(), ..Member::default() }.encode_to_vec().into();
@@ -536,6 +591,14 @@ impl Follower {
             called = host.poll(stream).unwrap();
         }
     }
+}
+
+fn quota(max_bytes: u64) -> Option<ModuleLimits> {
+    Some(ModuleLimits { max_bytes: Some(max_bytes), ..ModuleLimits::default() })
+}
+
+fn stored_bytes(host: &Host) -> u64 {
+    host.rows("club").unwrap().iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
 }
 
 fn call_of(method: &str, request: &impl Message) -> Call {
