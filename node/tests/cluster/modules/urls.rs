@@ -8,8 +8,10 @@ use balsa_protocol::limits::MODULE_BYTES_MAX;
 use ring::digest::{SHA256, digest};
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
+use crate::fixtures::abacus::{Abacus, Migrate};
 use crate::fixtures::operator::{activated, decided, push, refused, retry};
 use crate::harness::{Act, Cluster, Setup, Target, balsa, until};
+use crate::modules::side_by_side::serve;
 
 fn file(bytes: &[u8]) -> Act {
     let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", bytes.len());
@@ -134,6 +136,34 @@ async fn a_failing_server_delays_only_its_own_module() {
     activated(&decided(&cluster, "almanac", &new, 0).await);
     assert!(node.tells_own_status().await.problems.is_empty());
     assert!(!node.log().contains("hush"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_version_at_a_url_delays_no_removal_after_a_restart() {
+    let working = Abacus { name: "almanac", ..Abacus::default() };
+    let failing = Abacus { version: "0.2.0", migrate: Migrate::Refuse, ..working }.wasm();
+    let working = working.wasm();
+    let server = serving(file(&working)).await;
+    let first = section(&server, &working);
+    let mut cluster = Cluster::start(Setup { replicas: 1, ..setup(&first) }).await;
+    let give = |cluster: &Cluster, sections: &str| {
+        let toml = cluster.toml(Setup { replicas: 1, ..setup(sections) });
+        cluster.put_all("balsa.toml", toml.as_bytes());
+    };
+
+    let path = cluster.dir().join("other.wasm");
+    fs::write(&path, courier::wasm("other", "1.0.0")).unwrap();
+    let mirror = serving(file(&failing)).await;
+    let update = section(&mirror, &failing);
+    give(&cluster, &format!("{update}[[module]]\nname = 'other'\npath = {path:?}\n"));
+    refused(&decided(&cluster, "almanac", &failing, 0).await);
+    serve(&cluster, &["almanac", "other"]).await;
+
+    cluster.nodes[0].kill().await;
+    cluster.start_all();
+    cluster.ready().await;
+    give(&cluster, &update);
+    serve(&cluster, &["almanac"]).await;
 }
 
 #[tokio::test]

@@ -98,7 +98,9 @@ impl Rehearsal {
         files: Option<ScratchFiles>,
     ) -> Option<Self> {
         let old = view.registry().row(module.name());
-        if old.is_some_and(|old| old.hash == module.hash().0[..]) {
+        // A stopped module that returns with its own code can still fail in `configure`.
+        let is_takeover = view.registry().taken(module.name(), module).is_some();
+        if !is_takeover && old.is_some_and(|old| old.hash == module.hash().0[..]) {
             return None;
         }
 
@@ -106,7 +108,7 @@ impl Rehearsal {
             is_rollback: false,
             shows_data: true,
             real: view.clone(),
-            is_takeover: view.registry().taken(module.name(), module).is_some(),
+            is_takeover,
             module: module.clone(),
             activate: activate.clone(),
             new_timers: timers::added(view, module),

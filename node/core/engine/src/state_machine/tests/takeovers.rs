@@ -157,3 +157,24 @@ fn a_failing_init_is_found_while_the_old_module_still_serves() {
         assert!(refusal("refuse").unwrap().contains("its init or migrate refused"));
     });
 }
+
+#[test]
+fn a_module_that_returns_with_its_own_code_is_rehearsed_before_its_successor_stops() {
+    on_a_wasm_thread(|| {
+        let mut shop = Shop::new();
+        let wasm = Tape { migrate: "ok", ..Tape::default() }.wasm();
+        shop.activate("tape", &wasm, None);
+        stop(&mut shop, "tape");
+        shop.activate("reel", &renamed(), None);
+
+        let module = load(&wasm);
+        let activate = pb::Activate {
+            name: "tape".into(),
+            hash: module.hash().0.to_vec().into(),
+            expected_generation: shop.view().registry().row("tape").unwrap().generation,
+            ..Default::default()
+        };
+        let rehearsal = Rehearsal::of(&shop.view(), &module, &activate, None).unwrap();
+        assert_eq!(rehearsal.run(&mut |_, _| Ok(())).refusal(false), None);
+    });
+}

@@ -96,17 +96,18 @@ impl Modules {
         Ok(claimed)
     }
 
-    /// Whether the entry is a version of an active module that cannot be fetched or loaded. Such a
-    /// version rarely has another module's service, so it must not delay a removal.
+    /// Whether the entry is a version of an active module that cannot be fetched, or is refused for
+    /// good. Such a version rarely has another module's service, so it must not delay a removal.
     fn is_failed_update(
         &self,
         spec: &ModuleSpec,
         decided: &BTreeMap<String, Decided>,
         view: &View,
     ) -> bool {
-        let is_invalid =
-            refusal_by_check(spec, decided, view).is_some_and(|it| it.version.is_empty());
-        let has_failed = is_invalid || self.notes.failures.lock().contains_key(&spec.name);
+        // A new leader fetches a refused entry again only if it has loaded, and the check refused it.
+        let is_final = !is_undecided(spec, decided)
+            && refusal_by_check(spec, decided, view).is_none_or(|it| it.version.is_empty());
+        let has_failed = is_final || self.notes.failures.lock().contains_key(&spec.name);
         has_failed && view.registry().get(&spec.name).is_some()
     }
 }
