@@ -56,7 +56,7 @@ pub struct Forecast {
 }
 
 impl Findings {
-    /// Those of a rehearsal that has not begun.
+    /// The findings of a rehearsal that has not begun.
     pub fn not_rehearsed(why: &str) -> Self {
         let unfinished = format!("migrations and unique indexes were not rehearsed: {why}");
         Self { unfinished: Some(unfinished), ..Self::default() }
