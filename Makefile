@@ -29,7 +29,7 @@ soak:       ## Look for leaks and losses in three nodes under load and kills (tw
 
 ## Release (docs/internals/releasing.md)
 release:    ## Build a static release binary
-package:    ## Build a tarball, a .deb and the Helm chart
+package:    ## Build a tarball, a .deb, the symbol file and the Helm chart
 images:     ## Build both container images in Docker
 dist:       ## Build all files of a release, in target/packages
 

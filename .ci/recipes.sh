@@ -50,17 +50,22 @@ build_wasm() { WASM_DIR=$WASM modules/build ${LOCKED:-} "$@" >/dev/null; }
 
 # build_static FLAGS ARGUMENT...: with glibc. Without --target, the flags would also apply to build
 # scripts. They are separated by \037, because the path of a profile may contain spaces.
+# `perf` needs the symbols for names, and the frame pointers for stacks. .ci/previous builds alike.
 build_static() (
-    CARGO_ENCODED_RUSTFLAGS=$(printf '%b' "-C\037target-feature=+crt-static$1")
-    export CARGO_ENCODED_RUSTFLAGS
+    always='-C\037target-feature=+crt-static\037-C\037force-frame-pointers=yes'
+    CARGO_ENCODED_RUSTFLAGS=$(printf '%b' "$always$1")
+    export CARGO_ENCODED_RUSTFLAGS CARGO_PROFILE_RELEASE_STRIP=none
     shift
     cargo build --release --target "$HOST" "$@"
 )
 
-# Without warnings about code that has changed since the profile.
+# Without warnings about code that has changed since the profile. Cargo puts back the programs with
+# their symbols each time, so each build strips those that are shipped.
 build_release() {
     flags="\037-C\037profile-use=$PWD/$PROFILE\037-C\037llvm-args=-no-pgo-warn-mismatch"
     build_static "${PGO:+$flags}" "$@"
+    .ci/strip "$RELEASE/balsa" "$RELEASE/balsa.debug"
+    .ci/strip "$RELEASE/balsa-etcd-import"
 }
 
 # with PROBE TOOL WHAT COMMAND...: says what the command does, or skips it if the probe fails.

@@ -1,4 +1,4 @@
-//! Finds the commit for `balsa --version`, and makes a static binary smaller.
+//! Finds the commit for `balsa --version`, and sets how a static binary is linked.
 //!
 //! Only this crate knows the commit, so a new one compiles no other crate again.
 
@@ -22,6 +22,8 @@ fn main() {
     let features = env::var("CARGO_CFG_TARGET_FEATURE").unwrap_or_default();
     if features.split(',').any(|feature| feature == "crt-static") {
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+        // `perf` finds the symbol file by this id. Not every system's C compiler asks for one.
+        println!("cargo::rustc-link-arg-bins=-Wl,--build-id=sha1");
     }
 }
 

@@ -36,6 +36,8 @@ def make_package(binary, target, *variables, **options):
 def binary(tmp_path_factory):
     stripped = tmp_path_factory.mktemp("binary") / "the binary"
     run("strip", "-o", stripped, BINARY)
+    # With only the build id, because the symbols of a debug binary are large.
+    run("objcopy", "--only-keep-debug", stripped, stripped.with_name("balsa.debug"))
     modules = ["etcd.wasm", "ledger.wasm", "lock.wasm", "queue.wasm"]
     for name in [*modules, "balsa-etcd-import", "NOTICES", "balsa.cdx.json"]:
         shutil.copy(BINARY.with_name(name), stripped.parent)

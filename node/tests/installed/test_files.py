@@ -12,7 +12,20 @@ def test_each_file_has_a_checksum(packages):
     checked = run("sha256sum", "--check", "SHA256SUMS", cwd=packages).splitlines()
     files = [file for file in packages.iterdir() if file.name != "SHA256SUMS"]
     assert sorted(checked) == sorted(f"{file.name}: OK" for file in files)
-    assert sorted(file.suffix for file in files) == [".deb", ".gz", ".tgz"]
+    assert sorted(file.suffix for file in files) == [".deb", ".debug", ".gz", ".tgz"]
+
+
+def test_the_symbol_file_has_the_name_and_the_build_id_of_the_tarball(packages, tmp_path):
+    [tarball] = packages.glob("*.tar.gz")
+    run("tar", "-xf", tarball, "--strip-components=1", cwd=tmp_path)
+    [build_id] = re.findall(r"Build ID: \w{40}", run("readelf", "--notes", tmp_path / "bin/balsa"))
+    assert build_id in run("readelf", "--notes", str(tarball).replace(".tar.gz", ".debug"))
+
+
+def test_the_symbols_of_another_build_are_not_packaged(binary, tmp_path):
+    (tmp_path / "balsa").hardlink_to(binary)
+    (tmp_path / "balsa.debug").symlink_to("/bin/sh")
+    assert "symbols of another build" in make_package(tmp_path / "balsa", tmp_path, status=2)
 
 
 def test_the_tarball_has_modules_and_the_tool_for_etcd(packages, tmp_path):
