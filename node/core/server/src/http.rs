@@ -29,7 +29,7 @@ const THREAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 const ENDPOINTS: &str =
     "There is nothing here; the endpoints are /livez, /readyz, /readyz?verbose and /metrics.\n";
-const TEXT: &str = "text/plain; charset=utf-8";
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// A line for each check, as in Kubernetes: `[+]log ok` or `[-]log failed: why`, and
@@ -137,7 +137,7 @@ impl Probes {
     }
 }
 
-fn text(code: StatusCode, text: String, content_type: &'static str) -> Response<Body> {
+pub(crate) fn text(code: StatusCode, text: String, content_type: &'static str) -> Response<Body> {
     let response = Response::builder().status(code);
     let response = response.header(CONTENT_TYPE, content_type).header(CACHE_CONTROL, "no-store");
     response.body(Body::new(Full::from(text))).expect("the headers are constants")

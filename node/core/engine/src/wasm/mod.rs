@@ -60,6 +60,7 @@ mod needs;
 mod nested;
 mod outcome;
 mod parts;
+mod perf_map;
 mod profile;
 mod rehearsed;
 mod reuse;

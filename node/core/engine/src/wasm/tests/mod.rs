@@ -26,6 +26,7 @@ mod live;
 mod loading;
 mod many;
 mod metering;
+mod perf_map;
 mod rehearsed;
 mod reuse;
 mod stack;

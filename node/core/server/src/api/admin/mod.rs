@@ -5,6 +5,7 @@
 //! can use the port for clients.
 
 mod examples;
+mod perf_map;
 mod rows;
 
 use std::sync::Arc;
@@ -169,6 +170,9 @@ impl<B: Backend> Service for AdminApi<B> {
         mut request: http::Request<Incoming>,
         usage: &Arc<Usage>,
     ) -> http::Response<Body> {
+        if perf_map::is_asked_for(&request, usage) {
+            return perf_map::answer(&self.backend).await;
+        }
         if let Some(response) = not_grpc(&request) {
             return response;
         }

@@ -19,6 +19,7 @@ mod masks;
 mod openapi;
 mod options;
 mod outages;
+mod perf_map;
 mod plain;
 mod probes;
 mod proxied;
