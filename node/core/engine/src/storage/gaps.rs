@@ -5,36 +5,44 @@
 
 use std::collections::VecDeque;
 
-/// How many gaps are kept.
+use super::queue_heads::QueueHeads;
+
+/// How many gaps around missed rows are kept.
 const GAPS_MAX: usize = 8;
 
 /// Ranges of keys without rows, each up to a key that is not included.
 #[derive(Debug, Default)]
-pub(super) struct Gaps(VecDeque<(Vec<u8>, Vec<u8>)>);
+pub(super) struct Gaps {
+    /// Around the rows that commands have missed.
+    missed: VecDeque<(Vec<u8>, Vec<u8>)>,
+    /// Where scans have stepped over deleted rows.
+    pub(super) queues: QueueHeads,
+}
 
 impl Gaps {
     /// The end of the gap around `key`, if there is one.
     pub(super) fn end(&self, key: &[u8]) -> Option<&[u8]> {
-        let gap = self.0.iter().find(|(start, end)| start[..] <= *key && *key < end[..]);
+        let gap = self.missed.iter().find(|(start, end)| start[..] <= *key && *key < end[..]);
         gap.map(|(_, end)| &end[..])
     }
 
     /// Adds a gap, or extends the one that it overlaps or follows.
     pub(super) fn add(&mut self, start: Vec<u8>, end: Vec<u8>) {
         debug_assert!(start < end, "a gap has no keys");
-        match self.0.iter_mut().find(|gap| gap.0 <= start && start <= gap.1) {
+        match self.missed.iter_mut().find(|gap| gap.0 <= start && start <= gap.1) {
             Some(gap) if gap.1 >= end => {}
             Some(gap) => gap.1 = end,
             None => {
-                self.0.truncate(GAPS_MAX - 1);
-                self.0.push_front((start, end));
+                self.missed.truncate(GAPS_MAX - 1);
+                self.missed.push_front((start, end));
             }
         }
     }
 
     /// Shortens the gap around `key`, which has a row now.
     pub(super) fn fill(&mut self, key: &[u8]) {
-        self.0.retain_mut(|(start, end)| {
+        self.queues.fill(key);
+        self.missed.retain_mut(|(start, end)| {
             if *key >= end[..] || *key < start[..] {
                 return true;
             }

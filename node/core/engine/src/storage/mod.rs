@@ -30,6 +30,7 @@ mod layer;
 mod overlay;
 mod pace;
 mod pages;
+mod queue_heads;
 mod reads;
 mod saved;
 mod scrub;

@@ -290,7 +290,7 @@ impl State for ModuleState {
         let is_unchanged =
             |from: &[u8], to: &[u8]| txn.command.range(from, Some(to)).next().is_none();
         if !range.reverse
-            && let Some(end) = txn.gaps.end(&start)
+            && let Some(end) = txn.gaps.queues.end(&start)
             && is_unchanged(&start, end)
         {
             start = end.to_vec();
@@ -306,7 +306,7 @@ impl State for ModuleState {
             && let Some(first) = first.or(end).filter(|first| start < *first)
             && is_unchanged(&start, &first)
         {
-            txn.gaps.add(start, first);
+            txn.gaps.queues.add(start, first);
         }
         Ok(())
     }
@@ -555,6 +555,23 @@ mod tests {
             assert_eq!(command(&mut txn, &delete), Some(key));
         }
         assert_eq!(txn.view().skipped(), 19);
+    }
+
+    #[test]
+    fn commands_step_over_a_deleted_row_once_in_each_of_many_queues() {
+        let (mut database, mut txn) = open();
+        let keys = || (0..5).flat_map(|row| (0..100).map(move |queue| vec![queue, row]));
+        let rows = keys().map(|key| (key, Some(Vec::new()))).collect();
+        write_by_command(&mut txn, &rows, true);
+        database.checkpoint(&mut txn).unwrap();
+        for key in keys() {
+            let mut state = txn.lend("m");
+            assert_eq!(scanned_by(&mut state, &key[..1], None, false, 1)[0].0, key);
+            state.delete(&key).unwrap();
+            txn.take_back(&mut *state);
+            txn.merge(|_, _| ());
+        }
+        assert_eq!(txn.view().skipped(), 400);
     }
 
     #[test]
