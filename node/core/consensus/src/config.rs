@@ -85,10 +85,19 @@ pub struct Storage {
     pub checkpoint_interval_ms: u64,
     /// Free bytes below which the state must not grow.
     pub reserve_bytes: u64,
+    /// Not a setting: which of those above the node may adapt.
+    pub adapted: Adapted,
     /// Not a setting: only the simulator has other sizes.
     pub log: LogSizes,
     /// Not a setting: the simulator keeps no compiled code, whose size depends on the processor.
     pub always_compile: bool,
+}
+
+/// Settings of `[storage]` that the operator has not set, so that the node may adapt them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Adapted {
+    /// Checkpoints are smaller while the disk has little room.
+    pub checkpoint_bytes: bool,
 }
 
 /// The sizes of the log's files and of its cache.

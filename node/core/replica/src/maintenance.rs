@@ -1,6 +1,7 @@
 //! Checkpoints by time, compaction, the length of the log, slow readers, the ballast, and the file
 //! with the members' addresses.
 
+use std::io;
 use std::mem::replace;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use balsa_consensus::meta::Meta;
 use balsa_consensus::start::blocking;
 use balsa_engine::marks::Mark;
 
-use crate::base::{Applied, Base, Space, Volume, every, start};
+use crate::base::{Applied, Base, Space, Volume, checkpoint_bytes, every, start};
 
 /// The log grows by up to so many times the state for members that are behind. If a member's link
 /// is faster than the writes, less than one state is written while it receives a snapshot. The rest
@@ -79,19 +80,35 @@ impl Maintenance {
         let interval = Duration::from_millis(storage.config().storage.checkpoint_interval_ms);
         let started = Instant::now();
         let period = || checkpoint_period(started.elapsed(), interval, storage.config().ordinal);
-        let (mut checkpointed, mut trimmed) = (period(), 0);
+        let (mut checkpointed, mut trimmed, mut told_bytes) = (period(), 0, 0);
         loop {
             seconds.tick().await;
             let now = period();
-            let is_due = replace(&mut checkpointed, now) != now;
-            if storage.applier().compact(storage.space().room_for_copy()).await.is_err()
-                || is_due && storage.applier().begin_checkpoint().await.is_err()
-            {
+            let has_period_ended = replace(&mut checkpointed, now) != now;
+            if self.prompt_checkpoints(&mut told_bytes, has_period_ended).await.is_err() {
                 // The apply thread has reported its fault, or the node closes.
                 return;
             }
             trimmed = self.trim_log(storage.space(), trimmed).await.unwrap_or(trimmed);
         }
+    }
+
+    /// Tells the apply thread how much room the disk has, and whether a period has ended.
+    async fn prompt_checkpoints(
+        &self,
+        told_bytes: &mut usize,
+        has_period_ended: bool,
+    ) -> io::Result<()> {
+        let (applier, config) = (self.volume.applier(), self.volume.config());
+        let bytes = checkpoint_bytes(config);
+        if replace(told_bytes, bytes) != bytes {
+            applier.resize_checkpoints(bytes).await?;
+        }
+        applier.compact(self.volume.space().room_for_copy()).await?;
+        if has_period_ended {
+            applier.begin_checkpoint().await?;
+        }
+        Ok(())
     }
 
     /// Once the log has grown enough since it was trimmed at the index `trimmed`, makes the state

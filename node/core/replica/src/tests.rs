@@ -79,6 +79,7 @@ pub(crate) fn config(data_dir: PathBuf) -> Config {
             checkpoint_bytes: 1 << 20,
             checkpoint_interval_ms: 5000,
             reserve_bytes: 0,
+            adapted: Default::default(),
             log: Default::default(),
             always_compile: false,
         },

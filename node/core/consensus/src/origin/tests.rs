@@ -41,6 +41,7 @@ fn config(dir: &Path) -> Config {
             checkpoint_bytes: 0,
             checkpoint_interval_ms: 0,
             reserve_bytes: 0,
+            adapted: Default::default(),
             log: Default::default(),
             always_compile: false,
         },

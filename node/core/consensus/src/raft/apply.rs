@@ -159,6 +159,15 @@ impl Applier {
         self.run(ApplyThread::begin_checkpoint).await
     }
 
+    /// Sets how many bytes of changes the next checkpoints may have.
+    pub async fn resize_checkpoints(&self, bytes: usize) -> io::Result<()> {
+        let resize = move |thread: &mut ApplyThread| {
+            thread.state_machine.resize_checkpoints(bytes);
+            Ok(())
+        };
+        self.run(resize).await
+    }
+
     /// Advances a compaction of the state file, if one is due and fits into `room_bytes`.
     /// Call it once a second.
     pub async fn compact(&self, room_bytes: u64) -> io::Result<()> {

@@ -60,8 +60,7 @@ impl Checkpoints {
     pub(super) fn new(bytes_max: usize, durable: Option<LogId>) -> Self {
         Self {
             bytes_max,
-            cold_bytes_max: COLD_BYTES
-                .clamp(bytes_max.saturating_mul(2), bytes_max.saturating_mul(8)),
+            cold_bytes_max: cold_bytes_max(bytes_max),
             cold_bytes_before: 0,
             writing: None,
             durable,
@@ -69,6 +68,10 @@ impl Checkpoints {
             has_throttled: false,
         }
     }
+}
+
+fn cold_bytes_max(bytes_max: usize) -> usize {
+    COLD_BYTES.clamp(bytes_max.saturating_mul(2), bytes_max.saturating_mul(8))
 }
 
 /// Changes to be made durable. Dropping them without [`write`](Self::write) is a fault.
@@ -110,6 +113,12 @@ impl StateMachine {
     pub fn is_checkpoint_due(&self) -> bool {
         let is_behind = self.checkpoints.has_throttled && self.used_share() >= BEHIND_SHARE;
         self.is_full() || is_behind || self.txn.view().skipped() >= SKIPPED_MAX
+    }
+
+    /// Replaces [`Options::checkpoint_bytes`](super::Options::checkpoint_bytes).
+    pub fn resize_checkpoints(&mut self, bytes_max: usize) {
+        self.checkpoints.bytes_max = bytes_max;
+        self.checkpoints.cold_bytes_max = cold_bytes_max(bytes_max);
     }
 
     /// Lets checkpoints compact the state file, with `room_bytes` of the disk. Call it once a

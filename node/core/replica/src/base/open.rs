@@ -23,7 +23,7 @@ use balsa_telemetry::traces::Traces;
 use tokio::sync::watch;
 
 use super::applied::Announced;
-use super::volume::{code_cache, log_bytes_at_start};
+use super::volume::{checkpoint_bytes, code_cache, log_bytes_at_start};
 use super::waiting::Waiting;
 use crate::base::{Applied, Base, Disks, Files, Lifecycle, Quorum, Restored, Traffic, Volume};
 use crate::desired::FileState;
@@ -41,7 +41,6 @@ fn open_state(
     let (entered, effects) = watch::channel(0);
     let publish = Arc::new(publish);
     let on_publish = Arc::clone(&publish);
-    let checkpoint_bytes = config.storage.changes_bytes_max();
     let (Range { start: first, end }, fatal) = (log.range(), fatal.clone());
     let raise = Arc::new(move |why: &str| fatal.raise(why));
     let options = state_machine::Options {
@@ -50,8 +49,8 @@ fn open_state(
         on_fault: raise,
         scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
         // The rest of the memory is redb's cache.
-        cache_bytes: config.storage.cache_bytes - 2 * checkpoint_bytes,
-        checkpoint_bytes,
+        cache_bytes: config.storage.cache_bytes - 2 * config.storage.changes_bytes_max(),
+        checkpoint_bytes: checkpoint_bytes(config),
         on_publish: Arc::new(move |view: &View| {
             let alarm_ms = view.next_alarm().map_or(0, |(_, time_ms)| time_ms);
             for (sender, now) in [

@@ -35,6 +35,7 @@ use balsa_engine::rehearsal::ScratchFiles;
 use balsa_engine::state_machine::{Received, Receiver};
 use balsa_engine::storage::Files;
 use balsa_engine::wasm::Cache;
+use balsa_protocol::limits::SMALL_CHECKPOINT_BYTES;
 use balsa_protocol::peer::SnapshotChunk;
 use balsa_telemetry::measure::ReplicationMeter;
 use futures::TryStreamExt;
@@ -46,6 +47,9 @@ use crate::base::Disks;
 
 /// The limit of all compiled code in a data directory.
 const COMPILED_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// A checkpoint can take so many times its changes on the disk: it copies a page of 4 KiB for each
+/// small row at a random key.
+const PAGE_BYTES_PER_CHANGED: u64 = 32;
 
 /// Free bytes for a data directory.
 #[derive(Debug, Clone, Copy)]
@@ -96,6 +100,12 @@ impl Space {
         if is_stalled { self.budget() } else { self.room().max(self.budget()) }
     }
 
+    /// The bytes of changes whose checkpoint surely fits on the disk.
+    fn room_for_changes(self) -> usize {
+        let bytes = self.available.saturating_sub(self.reserve) / PAGE_BYTES_PER_CHANGED;
+        usize::try_from(bytes).unwrap_or(usize::MAX).max(SMALL_CHECKPOINT_BYTES)
+    }
+
     /// Why the state must not grow; empty if it may.
     fn complaint(self) -> String {
         if !self.is_full() {
@@ -129,6 +139,16 @@ impl Space {
 pub(super) fn log_bytes_at_start(config: &Config) -> Option<u64> {
     let space = Space::of(&config.data_dir, config.storage.reserve_bytes, 0);
     space.is_scarce().then(|| space.log_bytes(config).1)
+}
+
+/// The bytes of changes at which a checkpoint begins now. A large default shrinks with the free
+/// space, because a checkpoint that does not fit on the disk would stop the node.
+pub(crate) fn checkpoint_bytes(config: &Config) -> usize {
+    let (storage, bytes) = (&config.storage, config.storage.changes_bytes_max());
+    if !storage.adapted.checkpoint_bytes || bytes <= SMALL_CHECKPOINT_BYTES {
+        return bytes;
+    }
+    bytes.min(Space::of(&config.data_dir, storage.reserve_bytes, 0).room_for_changes())
 }
 
 /// Where compiled code is kept, unless space is scarce.
@@ -257,7 +277,7 @@ impl Volume {
     /// their memory. If that is full, all commands wait for the checkpoint.
     pub(crate) fn is_behind(&self) -> bool {
         let bytes = self.applier.meter().dirty_bytes.load(Ordering::Relaxed);
-        bytes > self.config.storage.changes_bytes_max() as u64 * 3 / 2
+        bytes > checkpoint_bytes(&self.config) as u64 * 3 / 2
     }
 
     /// Why this node's state must not grow; empty if it may.
@@ -346,6 +366,19 @@ mod tests {
         assert_eq!(log_bytes_at_start(&config), Some(1 << 46));
         config.storage.reserve_bytes = 0;
         assert_eq!(log_bytes_at_start(&config), None);
+    }
+
+    #[test]
+    fn only_a_large_default_of_checkpoints_shrinks_with_the_free_space() {
+        let mib = |free_gib: u64| space((free_gib << 30) + 100, 1 << 40).room_for_changes() >> 20;
+        assert_eq!([0, 1, 2, 8].map(mib), [32, 32, 64, 256]);
+
+        let mut config = crate::tests::config(".".into());
+        config.storage.reserve_bytes = 1 << 50;
+        (config.storage.cache_bytes, config.storage.checkpoint_bytes) = (2 << 30, 256 << 20);
+        assert_eq!(checkpoint_bytes(&config), 256 << 20);
+        config.storage.adapted.checkpoint_bytes = true;
+        assert_eq!(checkpoint_bytes(&config), 32 << 20);
     }
 
     #[tokio::test]

@@ -264,6 +264,8 @@ struct Storage {
     #[serde(deserialize_with = "bytes::<0, TIB, _, _>")]
     reserve_bytes: u64,
     #[serde(skip)]
+    adapted: consensus::Adapted,
+    #[serde(skip)]
     log: consensus::LogSizes,
     #[serde(skip)]
     always_compile: bool,

@@ -42,7 +42,7 @@ pub(super) struct File {
     #[serde(with = "Raft")]
     raft: consensus::Raft,
     #[serde(with = "Storage")]
-    storage: consensus::Storage,
+    pub(super) storage: consensus::Storage,
     archive: archive::Section,
     log: Log,
     otlp: Otlp,

@@ -7,7 +7,7 @@ use std::{fmt, io};
 use balsa_consensus::config::HOLD;
 use balsa_engine::command::{APPLY_VERSION, BASE_APPLY_VERSION};
 use balsa_engine::wasm::binary;
-use balsa_protocol::limits::STATE_CACHE_BYTES;
+use balsa_protocol::limits::{SMALL_CHECKPOINT_BYTES, STATE_CACHE_BYTES};
 use balsa_protocol::text;
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer};
@@ -113,6 +113,12 @@ fn default_cache_bytes(memory_bytes: u64) -> u64 {
     (first / 8 + (memory_bytes - first) / 5).max(STATE_CACHE_BYTES)
 }
 
+/// The default of `storage.checkpoint_bytes`. A larger checkpoint writes each page for more changes,
+/// but a restart after a crash has more to apply, and a stop has more to write.
+fn default_checkpoint_bytes(cache_bytes: usize) -> u64 {
+    (cache_bytes as u64 / 8).clamp(SMALL_CHECKPOINT_BYTES as u64, 256 * MIB)
+}
+
 /// The default of `node.client_threads`. Raft and the apply thread keep two cores busy. Memory
 /// counts too, because a small container without a quota sees all cores of a large machine.
 fn default_threads(cores: u64, memory_bytes: u64) -> u64 {
@@ -168,6 +174,12 @@ impl Source {
                 problem: without_secrets(error.message()),
             };
             file = layers.add(name, DeTable::parse(line)).map_err(wrong)?;
+        }
+        let checkpoint = default_checkpoint_bytes(file.storage.cache_bytes) / MIB;
+        let checkpoint = format!("storage.checkpoint_bytes = \"{checkpoint} MiB\"");
+        if layers.is_default("storage.checkpoint_bytes") {
+            file = layers.add(DEFAULT, DeTable::parse(&checkpoint)).map_err(wrong)?;
+            file.storage.adapted.checkpoint_bytes = true;
         }
         let values = read(&layers.table).map_err(wrong)?;
         let (source, origins) = (self.clone(), layers.origins);
@@ -254,6 +266,11 @@ impl<'a> Layers<'a> {
             }
         }
         read(&self.table)
+    }
+
+    /// Whether neither the file nor the environment has set `key`.
+    fn is_default(&self, key: &str) -> bool {
+        self.origins.get(key).is_some_and(|origin| origin == DEFAULT)
     }
 }
 

@@ -52,6 +52,19 @@ fn the_cache_grows_with_the_memory() {
 }
 
 #[test]
+fn checkpoints_grow_with_the_cache_unless_their_size_is_set() {
+    let checkpoints = |memory: u64, text| {
+        let source = Source { memory_bytes: Some(memory * MIB), ..Source::default() };
+        let storage = source.parse(text).unwrap().storage;
+        (storage.changes_bytes_max() as u64 / MIB, storage.adapted.checkpoint_bytes)
+    };
+    let sizes = [512, 2048, 4096, 8192, 65_536].map(|memory| checkpoints(memory, "").0);
+    assert_eq!(sizes, [16, 32, 64, 128, 256]);
+    assert_eq!(checkpoints(4096, "storage.cache_bytes = \"1 GiB\""), (128, true));
+    assert_eq!(checkpoints(8192, "storage.checkpoint_bytes = \"32 MiB\""), (32, false));
+}
+
+#[test]
 fn clients_get_a_quarter_of_the_memory_and_only_a_set_age_ends_their_streams() {
     let of = |memory: u64| Source { memory_bytes: Some(memory * MIB), ..Source::default() };
     let clients = |memory| of(memory).parse("").unwrap().node.client_memory_bytes as u64 / MIB;
@@ -336,6 +349,7 @@ fn reference() -> String {
     let computed = ["cache_bytes", "client_memory_bytes", "idempotency_keys", "data_dir"];
     let keys = computed.into_iter().chain(["max_connection_age_ms", "clients", "peers"]);
     let keys = keys.chain(["client_threads", "query_threads"]);
+    let keys = keys.chain(["checkpoint_bytes"]);
     let keys: Vec<_> = keys.map(|key| format!("{key} = ")).collect();
     let shown = |line: &str| match keys.iter().any(|key| line.starts_with(key)) {
         true => format!("# {}\n", line.replacen("  #", "#", 1)),
