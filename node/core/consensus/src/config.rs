@@ -98,6 +98,8 @@ pub struct Storage {
 pub struct Adapted {
     /// Checkpoints are smaller while the disk has little room.
     pub checkpoint_bytes: bool,
+    /// Checkpoints by time are rarer while commands change much.
+    pub checkpoint_interval: bool,
 }
 
 /// The sizes of the log's files and of its cache.

@@ -22,6 +22,9 @@ use crate::base::{Applied, Base, Space, Volume, checkpoint_bytes, every, start};
 const STATES_OF_LOG: u64 = 4;
 /// A reader of the state whose receiver takes nothing for so long is worth little space.
 const READER_STALL: Duration = Duration::from_secs(60);
+/// Under a heavy load, so many default intervals may pass between two checkpoints. That bounds the
+/// commands that a restart applies again.
+const BUSY_PERIODS_MAX: u32 = 6;
 
 /// Keeps the data directory in order.
 pub(crate) struct Maintenance {
@@ -106,7 +109,8 @@ impl Maintenance {
         }
         applier.compact(self.volume.space().room_for_copy()).await?;
         if has_period_ended {
-            applier.begin_checkpoint().await?;
+            let is_adapted = config.storage.adapted.checkpoint_interval;
+            applier.end_period(if is_adapted { BUSY_PERIODS_MAX } else { 1 }).await?;
         }
         Ok(())
     }

@@ -154,9 +154,14 @@ impl Applier {
         &self.meter
     }
 
-    /// Begins to make the current state durable.
-    pub async fn begin_checkpoint(&self) -> io::Result<()> {
-        self.run(ApplyThread::begin_checkpoint).await
+    /// Ends an interval between checkpoints, and begins one unless it may be put off. At most
+    /// `periods_max` such periods pass between two checkpoints.
+    pub async fn end_period(&self, periods_max: u32) -> io::Result<()> {
+        let end = move |thread: &mut ApplyThread| {
+            let is_due = thread.state_machine.end_period(periods_max);
+            if is_due { thread.begin_checkpoint() } else { Ok(()) }
+        };
+        self.run(end).await
     }
 
     /// Sets how many bytes of changes the next checkpoints may have.

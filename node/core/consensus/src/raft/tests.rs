@@ -184,7 +184,7 @@ async fn entries_do_not_wait_for_a_checkpoint_and_its_fault_ends_the_node() {
     for index in 1..=2 {
         let entry = Entry::new_blank(log_id(1, index));
         applier.apply(stream::iter([Ok((entry, None))])).await.unwrap();
-        applier.begin_checkpoint().await.unwrap();
+        applier.end_period(1).await.unwrap();
     }
     assert_eq!(reader.view().index(), 2);
     drop(log);

@@ -20,6 +20,7 @@ use std::time::Duration;
 use balsa_protocol::raft::LogId;
 
 use super::StateMachine;
+use super::periods::Periods;
 use super::throttle::Throttle;
 use crate::measure::Stopwatch;
 use crate::storage::{Frozen, Offer, Written};
@@ -51,6 +52,7 @@ pub(super) struct Checkpoints {
     pub(super) writing: Option<Writing>,
     /// The last entry in the last checkpoint, after which a restart continues.
     pub(super) durable: Option<LogId>,
+    periods: Periods,
     throttle: Throttle,
     /// Whether entries have waited for the last checkpoint that began.
     has_throttled: bool,
@@ -64,6 +66,7 @@ impl Checkpoints {
             cold_bytes_before: 0,
             writing: None,
             durable,
+            periods: Periods::default(),
             throttle: Throttle::default(),
             has_throttled: false,
         }
@@ -113,6 +116,12 @@ impl StateMachine {
     pub fn is_checkpoint_due(&self) -> bool {
         let is_behind = self.checkpoints.has_throttled && self.used_share() >= BEHIND_SHARE;
         self.is_full() || is_behind || self.txn.view().skipped() >= SKIPPED_MAX
+    }
+
+    /// Ends a period of the timer for checkpoints, and returns whether one should begin. Under a
+    /// heavy load, up to `periods_max` periods pass between two checkpoints.
+    pub fn end_period(&mut self, periods_max: u32) -> bool {
+        self.checkpoints.periods.end(self.txn.view().recent_bytes(), periods_max)
     }
 
     /// Replaces [`Options::checkpoint_bytes`](super::Options::checkpoint_bytes).
@@ -200,6 +209,7 @@ impl StateMachine {
         self.checkpoints.cold_bytes_before = self.shared.scouts.commands.cold_bytes();
         self.checkpoints.writing = Some(Writing { last, began: began.clone(), share, written });
         self.checkpoints.has_throttled = false;
+        self.checkpoints.periods.note_checkpoint(self.txn.view().recent_bytes());
         let changes = self.database.begin_checkpoint(&mut self.txn);
         Ok(Some(Checkpoint { last, changes, began, written: sender }))
     }

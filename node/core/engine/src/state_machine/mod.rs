@@ -22,6 +22,7 @@
 //! | `execute` | a module runs, and its writes stay or not |
 //! | `calls` | a module calls others |
 //! | `checkpoint` | the state becomes durable |
+//! | `periods` | checkpoints by time are put off under a heavy load |
 //! | `throttle` | entries slow down to the speed of checkpoints |
 //! | `scouts` | waiting calls run ahead, to warm the cache |
 //! | `modules` | which module serves which method |
@@ -76,6 +77,7 @@ mod large_replies;
 mod machine;
 mod module_lifecycle;
 mod modules;
+mod periods;
 mod progress;
 mod query;
 mod quota;

@@ -181,6 +181,8 @@ impl Source {
             file = layers.add(DEFAULT, DeTable::parse(&checkpoint)).map_err(wrong)?;
             file.storage.adapted.checkpoint_bytes = true;
         }
+        file.storage.adapted.checkpoint_interval =
+            layers.is_default("storage.checkpoint_interval_ms");
         let values = read(&layers.table).map_err(wrong)?;
         let (source, origins) = (self.clone(), layers.origins);
         let settings = Settings { source, values, origins, text: text.to_owned() };

@@ -65,6 +65,12 @@ fn checkpoints_grow_with_the_cache_unless_their_size_is_set() {
 }
 
 #[test]
+fn a_set_interval_of_checkpoints_is_kept_under_any_load() {
+    assert!(load("").storage.adapted.checkpoint_interval);
+    assert!(!load("storage.checkpoint_interval_ms = 10000").storage.adapted.checkpoint_interval);
+}
+
+#[test]
 fn clients_get_a_quarter_of_the_memory_and_only_a_set_age_ends_their_streams() {
     let of = |memory: u64| Source { memory_bytes: Some(memory * MIB), ..Source::default() };
     let clients = |memory| of(memory).parse("").unwrap().node.client_memory_bytes as u64 / MIB;
@@ -349,7 +355,7 @@ fn reference() -> String {
     let computed = ["cache_bytes", "client_memory_bytes", "idempotency_keys", "data_dir"];
     let keys = computed.into_iter().chain(["max_connection_age_ms", "clients", "peers"]);
     let keys = keys.chain(["client_threads", "query_threads"]);
-    let keys = keys.chain(["checkpoint_bytes"]);
+    let keys = keys.chain(["checkpoint_bytes", "checkpoint_interval_ms"]);
     let keys: Vec<_> = keys.map(|key| format!("{key} = ")).collect();
     let shown = |line: &str| match keys.iter().any(|key| line.starts_with(key)) {
         true => format!("# {}\n", line.replacen("  #", "#", 1)),
