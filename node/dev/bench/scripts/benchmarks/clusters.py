@@ -22,8 +22,8 @@ PORT = int(os.environ.get("BENCH_PORT", 7600))
 PORT_STEP = 300
 OTHER_PORT = PORT + PORT_STEP
 NODES = range(3)
-# Balsa begins a checkpoint within this many seconds of a change.
-CHECKPOINT_SECONDS = 10
+# Balsa begins a checkpoint within this many seconds after a load has ended.
+CHECKPOINT_SECONDS = 20
 # The value of `storage.cache_bytes` in k8s/base.
 SMALL_CACHE = "64 MiB"
 
