@@ -67,6 +67,15 @@ pub(crate) fn timed<T>(bytes: usize, read: impl FnOnce() -> T) -> (T, bool) {
     (result, has_waited)
 }
 
+/// Runs reads that the usual jobs could not make ahead, so that their waits pay for no jobs. Also
+/// returns whether they have waited for the disk.
+pub(crate) fn unpaid<T>(read: impl FnOnce() -> T) -> (T, bool) {
+    let (earned, cold_bytes) = (EARNED.take(), COLD_BYTES.get());
+    let result = read();
+    COLD_BYTES.set(cold_bytes);
+    (result, EARNED.replace(earned) > 0)
+}
+
 /// How many reads of a state file in this process have waited for the disk, and how long in all.
 pub fn waits() -> (u64, Duration) {
     (WAITS.load(Relaxed), Duration::from_micros(WAITED_MICROS.load(Relaxed)))
@@ -305,6 +314,15 @@ mod tests {
         assert!(timed(0, || std::thread::park_timeout(Duration::from_millis(50))).1);
         // The first may have to wait for its code.
         assert!((0..10).any(|_| !timed(0, compute).1));
+    }
+
+    #[test]
+    fn unpaid_waits_are_noticed_and_leave_the_credit_as_it_was() {
+        EARNED.set(7);
+        assert!(!unpaid(|| ()).1);
+        let wait = || timed(4096, || std::thread::park_timeout(Duration::from_millis(50)));
+        assert!(unpaid(wait).1);
+        assert_eq!((EARNED.get(), COLD_BYTES.get()), (7, 0));
     }
 
     #[test]

@@ -90,6 +90,7 @@ impl StateMachine {
         drop(taps);
         self.end_change();
         self.hurry_if_nearly_full();
+        self.sessions.expiring.read_ahead(&reader, self.view.progress.forgotten_before_ms);
         Ok(applied)
     }
 

@@ -50,6 +50,7 @@
 //! How many are left is never visible: whether a key is forgotten depends on its time, not on its
 //! row.
 
+mod expiring;
 mod packs;
 mod uuid7;
 
@@ -59,6 +60,7 @@ use balsa_protocol::command as pb;
 use balsa_protocol::limits::{KEY_AHEAD_MAX_MS, Replicated, SMALL_REPLY_BYTES};
 use prost::Message;
 
+use self::expiring::Expiring;
 use self::packs::{Packs, Place, period_of};
 pub use self::uuid7::{key_in_stream, quoted_key_ms};
 use self::uuid7::{minted_ms, uuid_v7};
@@ -97,6 +99,7 @@ pub(super) struct Sessions {
     /// No row in the order of time of opaque keys has a key below this.
     opaque_from: Vec<u8>,
     packs: Packs,
+    pub(super) expiring: Expiring,
 }
 
 /// A command that carries an idempotency key, resolved.
@@ -251,7 +254,8 @@ impl Sessions {
         let expired = packs(period_of(before));
         if is_ahead || self.packs.from < expired.1 {
             self.write_back(txn, progress);
-            let expired = take_range(txn, &mut self.packs.from, expired, max)?;
+            let from = &mut self.packs.from;
+            let expired = self.expiring.watch(|| take_range(txn, from, expired, max))?;
             self.delete_packs(txn, progress, expired)?;
         }
         let timed =

@@ -1,6 +1,7 @@
 //! Idempotency keys in packs give the answers of keys in rows.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::limits::Replicated;
@@ -12,6 +13,7 @@ use super::super::Progress;
 use super::super::sessions::{Attempt, Sessions, Verdict};
 use super::harness::{self, apply, checkpoint, fingerprint, key_at, open, tape_call};
 use crate::command::{Outcome, PACKS_APPLY_VERSION, Refusal};
+use crate::measure::Stopwatch;
 use crate::storage::{Database, Txn};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, tape};
@@ -117,6 +119,32 @@ fn many_keys_take_few_rows() {
         assert_eq!([states[1].1, states[2].1], [257, 56]);
         assert_eq!(machine.reader().view().oldest_session_ms().unwrap(), Some(BASE_MS + 100));
         assert_eq!(balsa_protocol::ids::hex(&states[2].0.state[..8]), "1555aa9c8d2e4e7a");
+    });
+}
+
+#[test]
+fn packs_that_expire_next_are_read_ahead_and_start_no_scouts() {
+    on_a_wasm_thread(|| {
+        // Each reply fills a pack.
+        let calls = (0..300).map(|at| (0, tape_call("Big", "3", &key_at(BASE_MS + 4 * at, 0))));
+        let kinds = [(0, PACKED)].into_iter().chain(calls).chain([(WINDOW_MS + 100, TICK)]);
+        let log = log(Replicated::default(), kinds);
+        let (calls, tick) = log.split_at(log.len() - 1);
+        let disk = SimDisk::default();
+        let mut machine = open(&disk);
+        apply(&mut machine, calls).unwrap();
+        checkpoint(&mut machine).unwrap();
+
+        disk.drop_cache();
+        apply(&mut machine, tick).unwrap();
+        assert_eq!(machine.progress().session_rows, 275);
+        let watch = Stopwatch::start();
+        // The state's own cache may have the others.
+        while disk.misses().pages < 250 {
+            assert!(watch.stop().elapsed() < Duration::from_secs(120), "{:?}", disk.misses());
+            std::thread::park_timeout(Duration::from_millis(1));
+        }
+        assert!(!machine.shared.scouts.commands.is_useful());
     });
 }
 
