@@ -144,6 +144,7 @@ fn packs_that_expire_next_are_read_ahead_and_start_no_scouts() {
             assert!(watch.stop().elapsed() < Duration::from_secs(120), "{:?}", disk.misses());
             std::thread::park_timeout(Duration::from_millis(1));
         }
+        machine.shared.scouts.commands.note_waits();
         assert!(!machine.shared.scouts.commands.is_useful());
     });
 }
