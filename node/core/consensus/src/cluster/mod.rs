@@ -5,6 +5,7 @@ mod commit_time;
 pub(crate) mod copy;
 mod failover;
 mod inbound;
+mod leader_commit;
 mod proofs;
 mod proposing;
 mod settings;
@@ -12,6 +13,7 @@ mod settings;
 #[allow(missing_docs, clippy::unwrap_used)]
 pub mod testing;
 
+pub use self::leader_commit::LeaderCommit;
 pub use self::proposing::{LeaderTerm, MemberChange, Proposal};
 
 use std::collections::BTreeMap;
@@ -306,8 +308,10 @@ impl Cluster {
 
     /// The term in which this node leads, if it does.
     pub fn leading_term(&self) -> Option<u64> {
-        let term = self.term();
-        (self.is_leader() && self.term() == term).then_some(term)
+        let metrics = self.server.borrow_watched();
+        let term = metrics.vote.leader_id.term;
+        let has_resigned = term == self.resigned.load(Ordering::Relaxed);
+        (metrics.current_leader == Some(self.own_id()) && !has_resigned).then_some(term)
     }
 
     /// How long ago the leader last changed.
@@ -347,7 +351,7 @@ impl Cluster {
 
     /// Whether this node leads.
     pub fn is_leader(&self) -> bool {
-        self.leader() == Leader::This
+        self.leading_term().is_some()
     }
 
     /// The leader's id and entry in the membership.
@@ -434,7 +438,8 @@ impl Cluster {
         self.leader_changes.load(Ordering::Relaxed)
     }
 
-    /// Confirms with a majority that this node leads; returns the index to read at.
+    /// Confirms with a majority that this node leads; returns the index to read at. The confirmed
+    /// term is one that [`Self::term`] has had during this call.
     pub async fn confirm_leadership(&self) -> Result<u64> {
         let begun = Instant::now();
         let confirmed = async {
@@ -449,6 +454,9 @@ impl Cluster {
             };
             // The entry is of the leader's own term.
             let since = Sent { term: read_at.committed_leader_id().term, at: begun };
+            if since.term != self.term() {
+                return Err(ServiceError::NoLeader);
+            }
             let membership = self.membership();
             let voters = membership.membership().get_joint_config();
             self.network.acks.majority_after(since, self.own_id(), voters).await;

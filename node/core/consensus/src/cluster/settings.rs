@@ -48,6 +48,7 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // A follower whose disk has lost the end of its log gets those entries again.
         allow_log_reversion: Some(true),
         // A restarted leader would stand at once, even if it is fenced or has lost entries.
+        // `leader_commit` also needs each restart to end the node's term as the leader.
         enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };

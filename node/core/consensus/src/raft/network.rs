@@ -12,7 +12,7 @@ mod snapshots;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use balsa_engine::marks::{Event, Mark};
@@ -87,6 +87,8 @@ pub struct Network {
     late: Duration,
     /// How long a leader goes on without answers from a majority.
     lease: Duration,
+    /// See [`Self::sent_commit_index`].
+    sent_commit: Arc<AtomicU64>,
     warned_at: Arc<Mutex<Option<Instant>>>,
     fatal: Fatal,
 }
@@ -106,6 +108,7 @@ impl Network {
             holds: Holds::default(),
             late,
             lease,
+            sent_commit: Arc::default(),
             warned_at: Arc::default(),
             fatal,
         }
@@ -125,6 +128,21 @@ impl Network {
                  [raft]"
             );
         }
+    }
+
+    /// The highest commit index that another node may have received from this one. Linearizable
+    /// queries [rely on it](crate::cluster::LeaderCommit).
+    pub(crate) fn sent_commit_index(&self) -> u64 {
+        self.sent_commit.load(Ordering::SeqCst)
+    }
+
+    /// The message for an append or a heartbeat. All of them must be made here, so that their
+    /// commit index is noted before they leave.
+    fn outgoing(&self, request: &AppendEntriesRequest<TypeConfig>) -> pb::AppendRequest {
+        if let Some(commit) = request.leader_commit {
+            self.sent_commit.fetch_max(commit.index, Ordering::SeqCst);
+        }
+        request.pb()
     }
 
     fn link(&self, target: NodeId, member: &Member, purpose: Purpose) -> Link {
@@ -245,9 +263,10 @@ impl Link {
                 request
             }
         });
+        let network = self.network.clone();
         let outbound = requests.map(move |request| {
             sending.lock().push_back(Instant::now());
-            request.pb()
+            network.outgoing(&request)
         });
         let inbound = self.call(self.purpose, APPEND_TIMEOUT, outbound, PeerClient::append).await?;
         let answers = inbound.map(move |response| {

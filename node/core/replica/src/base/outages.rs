@@ -54,6 +54,12 @@ impl Outages {
         });
     }
 
+    /// An index whose state has a time from after all outages so far, if there is one yet.
+    pub(super) fn renewed(&self) -> Option<u64> {
+        let counts = self.counts.borrow();
+        (counts.renewed >= counts.ended).then_some(counts.index)
+    }
+
     /// Waits for an index whose state has a time from after all outages so far.
     pub(super) async fn renewed_at(&self) -> u64 {
         let outage = self.counts.borrow().ended;
@@ -77,6 +83,7 @@ mod tests {
         for (term, second, waits) in [(1, 0, true), (1, 1, false), (1, 4, true), (2, 5, true)] {
             outages.note_confirmed(term, start + Duration::from_secs(second));
             assert_eq!(outages.renewed_at().now_or_never().is_none(), waits, "at {second} s");
+            assert_eq!(outages.renewed(), outages.renewed_at().now_or_never());
 
             if let Some(outage) = outages.next().now_or_never() {
                 outages.note_renewed(outage, second);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_consensus::cluster::{CONFIRM_TIMEOUT, Cluster, Leader};
+use balsa_consensus::cluster::{CONFIRM_TIMEOUT, Cluster, Leader, LeaderCommit};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::peers::Purpose;
 use balsa_consensus::raft::read_index::{ReadIndexBatcher, Urgency};
@@ -31,7 +31,7 @@ pub(crate) struct Quorum {
     lifecycle: Arc<Lifecycle>,
     /// For this node's own queries: the index to read at, once it can be read here.
     linearizable: ReadIndexBatcher,
-    /// For followers: confirms that this node leads.
+    /// For all read indexes, also those of followers: confirms that this node leads.
     leadership: ReadIndexBatcher,
     /// For streams of commands: confirms the leader, however far this node is behind.
     any_lead: ReadIndexBatcher,
@@ -77,9 +77,25 @@ impl Quorum {
         self.linearizable.read_index_with(urgency).await
     }
 
+    /// Returns the read index of a query that has taken `commit` when it arrived. That is the index
+    /// of `commit`, which this node's state may still lack. After an election or an outage, it is
+    /// that of [`Self::read_index`].
+    pub(crate) async fn confirm_commit(
+        &self,
+        commit: LeaderCommit,
+        urgency: Urgency,
+    ) -> Result<u64> {
+        self.leadership.read_index_with(urgency).await?;
+        // Terms only grow. If this is still the term, it is the one that was confirmed.
+        let is_confirmed = self.cluster.term() == commit.term;
+        let has_present_time = self.outages.renewed().is_some_and(|index| index <= commit.index);
+        if is_confirmed && has_present_time { Ok(commit.index) } else { self.read_index().await }
+    }
+
     /// Gets the read index of those that have asked with [`Urgency::Later`].
     pub(crate) fn hurry_read_index(&self) {
         self.linearizable.hurry();
+        self.leadership.hurry();
     }
 
     /// Has a majority confirm that this node leads; returns the index that is committed then.
@@ -297,7 +313,7 @@ mod tests {
     use tonic::Status;
 
     use super::*;
-    use crate::tests::{Rig, serve_as, until};
+    use crate::tests::{Rig, put, serve_as, until};
 
     /// The address of a leader that confirms this index.
     async fn leader_at(index: u64) -> String {
@@ -312,6 +328,39 @@ mod tests {
             )))))
         })
         .await
+    }
+
+    /// A leader's commit, and the index of a command that it has applied since.
+    async fn overtaken(Rig { base, writes, .. }: &Rig) -> (LeaderCommit, u64) {
+        let commit = base.cluster.leader_commit().expect("it leads");
+        let later = writes.run_command(put("a=1")).await.expect("it leads").index;
+        until(|| base.applied.published() >= later).await;
+        assert!(commit.index < later);
+        (commit, later)
+    }
+
+    #[tokio::test]
+    async fn a_query_at_the_leader_needs_no_command_that_is_committed_after_it_has_arrived() {
+        let rig = Rig::leading().await;
+        let (commit, _) = overtaken(&rig).await;
+        assert_eq!(rig.base.quorum.confirm_commit(commit, Urgency::Now).await, Ok(commit.index));
+    }
+
+    #[tokio::test]
+    async fn the_commit_of_an_earlier_term_is_no_read_index() {
+        let rig = Rig::leading().await;
+        let (commit, later) = overtaken(&rig).await;
+        let earlier = LeaderCommit { term: commit.term - 1, ..commit };
+        assert!(rig.base.quorum.confirm_commit(earlier, Urgency::Now).await.unwrap() >= later);
+    }
+
+    #[tokio::test]
+    async fn a_commit_from_before_an_outage_is_no_read_index() {
+        let rig = Rig::leading().await;
+        let (commit, later) = overtaken(&rig).await;
+        // A confirmation in another term ends an outage.
+        rig.base.quorum.outages.note_confirmed(commit.term - 1, Instant::now());
+        assert!(rig.base.quorum.confirm_commit(commit, Urgency::Now).await.unwrap() >= later);
     }
 
     #[tokio::test]

@@ -1,7 +1,10 @@
 //! The path of a query: an index to read at, that index applied here, a thread to run on.
 //!
 //! Getting the read index takes a round trip, during which a linearizable query may run
-//! speculatively. If it has read a state older than that index, it runs again.
+//! speculatively. If it has read a state older than that index, it runs again. The leader
+//! need not guess, because it [knows the index](Cluster::leader_commit) when the query arrives.
+//! There the query runs as soon as that index is applied, and only its reply waits for the round
+//! trip.
 
 mod live;
 mod probes;
@@ -17,7 +20,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use balsa_consensus::cluster::Cluster;
+use balsa_consensus::cluster::{Cluster, LeaderCommit};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::read_index::Urgency;
 use balsa_engine::command::Executed;
@@ -182,19 +185,21 @@ impl Reads {
     }
 
     async fn attempt(&self, query: &Query, deadline: Instant) -> Result<Executed> {
-        // If the whole log is applied, the state is probably new enough already.
-        if query.consistency == Consistency::Linearizable
-            && self.applied.published() + 1 >= self.volume.log().range().end
-        {
+        let is_linearizable = query.consistency == Consistency::Linearizable;
+        let commit = if is_linearizable { self.cluster.leader_commit() } else { None };
+        // If the whole log is applied, the state of any node is probably new enough already.
+        let has_whole_log = || self.applied.published() + 1 >= self.volume.log().range().end;
+        if commit.is_some() || (is_linearizable && has_whole_log()) {
+            let min_index = commit.map_or(0, |commit| commit.index);
             let urgency =
                 if self.queries.waiting() < BACKLOG { Urgency::Now } else { Urgency::Later };
             let is_confirmed = AtomicBool::new(false);
             // Both are large, and are not copied once they are pinned.
             let consistent = pin!(
-                self.wait_read_index(urgency, deadline)
+                self.wait_read_index(commit, urgency, deadline)
                     .inspect(|_| is_confirmed.store(true, Relaxed))
             );
-            let run = pin!(self.run(query.clone(), deadline).inspect(|_| {
+            let run = pin!(self.run_from(min_index, query, deadline).inspect(|_| {
                 if urgency == Urgency::Later && !is_confirmed.load(Relaxed) {
                     self.quorum.hurry_read_index();
                 }
@@ -202,13 +207,22 @@ impl Reads {
             if let Some(executed) = speculate(run, consistent, &self.unconfirmed).await? {
                 return Ok(executed);
             }
-            return self.run(query.clone(), deadline).await;
+            return self.run_from(min_index, query, deadline).await;
         }
 
         let index = self.wait_consistent(query.consistency, deadline).await?;
         let executed = self.run(query.clone(), deadline).await?;
         debug_assert!(executed.index >= index, "a query sees the index that it has waited for");
         Ok(executed)
+    }
+
+    /// Runs `query` once this node's state has reached `index`.
+    async fn run_from(&self, index: u64, query: &Query, deadline: Instant) -> Result<Executed> {
+        if self.applied.published() < index {
+            // In a box: the future of each query would contain it.
+            Box::pin(self.applied.wait_published(index, deadline)).await?;
+        }
+        self.run(query.clone(), deadline).await
     }
 
     /// Waits until the state has the commands that this node has answered. Their replies leave
@@ -230,7 +244,7 @@ impl Reads {
         deadline: Instant,
     ) -> Result<u64> {
         let Consistency::Stale { min_index } = consistency else {
-            return self.wait_read_index(Urgency::Now, deadline).await;
+            return self.wait_read_index(None, Urgency::Now, deadline).await;
         };
         *self.last_query.lock() = Some(Instant::now());
         // The log may never reach that index, and clients could let many queries wait for it.
@@ -239,8 +253,14 @@ impl Reads {
         self.applied.wait_published(min_index, deadline).await.map(|()| min_index)
     }
 
-    /// Only the first attempt has that `urgency`.
-    async fn wait_read_index(&self, mut urgency: Urgency, deadline: Instant) -> Result<u64> {
+    /// Only the first attempt has that `urgency`, and uses the leader's `commit`. This node's state
+    /// then has the read index, unless that is the index of `commit`.
+    async fn wait_read_index(
+        &self,
+        mut commit: Option<LeaderCommit>,
+        mut urgency: Urgency,
+        deadline: Instant,
+    ) -> Result<u64> {
         use ServiceError::{CutOff, Deadline, NoLeader, NotLeader, NotReady};
         *self.last_query.lock() = Some(Instant::now());
         // The time of a query that may never have asked says nothing about the leader.
@@ -248,7 +268,11 @@ impl Reads {
         loop {
             self.quorum.expect_entries_soon(self.volume.log().range().end.saturating_sub(1))?;
             let leader = self.cluster.leader();
-            let index = self.quorum.read_index_with(std::mem::replace(&mut urgency, Urgency::Now));
+            let urgency = std::mem::replace(&mut urgency, Urgency::Now);
+            let index = match commit.take() {
+                Some(commit) => self.quorum.confirm_commit(commit, urgency).left_future(),
+                None => self.quorum.read_index_with(urgency).right_future(),
+            };
             match tokio::time::timeout_at(deadline.into(), index).await {
                 Err(_) => return Err(error),
                 Ok(Ok(index)) => return Ok(index),

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::stream::channel;
-use crate::tests::{Rig, open, put, serve, two_nodes};
+use crate::tests::{Rig, open, put, serve, two_nodes, until};
 use balsa_consensus::raft::codec::ToPb;
 use balsa_consensus::raft::types::Vote;
 use balsa_engine::testing::Text;
@@ -127,6 +127,42 @@ async fn a_query_sees_each_command_that_was_acknowledged() {
         let read = reads.run_query(get(Consistency::Linearizable)).await.unwrap();
         assert!(read.index >= written.index && matches!(read.outcome, Outcome::Ok(_)), "{read:?}");
     }
+}
+
+#[tokio::test]
+async fn the_commit_of_a_leader_includes_each_command_that_it_has_answered() {
+    let Rig { base, writes, .. } = &Rig::leading().await;
+    let index = writes.run_command(put("a=1")).await.unwrap().index;
+    let term = base.cluster.term();
+    assert_eq!(base.cluster.leader_commit(), Some(LeaderCommit { term, index }));
+
+    base.cluster.resign(term);
+    assert_eq!(base.cluster.leader_commit(), None);
+}
+
+#[tokio::test]
+async fn the_commit_index_of_a_follower_is_no_read_index() {
+    let Rig { base, .. } = &Rig::open().await;
+    base.cluster.bootstrap().await.unwrap();
+    until(|| base.applied.published() > 0).await;
+    let (leader, _dir) = open(&Fatal::default()).await;
+    let (id, addr) = (leader.peers().own(), serve(leader).await);
+    base.cluster.follow(id, &addr).await;
+
+    let committed = || base.volume.log().committed().unwrap().pb();
+    until(|| !base.cluster.is_leader() && committed().term == base.cluster.term()).await;
+    assert_eq!(base.cluster.leader_commit(), None);
+}
+
+#[tokio::test]
+async fn a_query_runs_only_when_the_state_has_its_index() {
+    let Rig { base, writes, reads, .. } = &Rig::leading().await;
+    let index = base.cluster.last_index() + 1;
+    let query = get(Consistency::Linearizable);
+    let mut run = pin!(reads.run_from(index, &query, Instant::now() + QUERY_TIMEOUT));
+    assert!(poll!(&mut run).is_pending());
+    writes.run_command(put("a=1")).await.unwrap();
+    assert_eq!(run.await.unwrap().index, index);
 }
 
 #[tokio::test]

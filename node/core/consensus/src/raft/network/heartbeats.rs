@@ -19,9 +19,8 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::{Link, append_result};
+use super::{Link, Network, append_result};
 use crate::raft::acks::Sent;
-use crate::raft::codec::ToPb;
 use crate::raft::peers::Purpose;
 use crate::raft::types::{LogId, TypeConfig, Vote};
 
@@ -57,16 +56,15 @@ impl Link {
         &mut self,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<Answer, Status> {
-        let lease = self.network.lease + self.network.patience.slack();
         self.heartbeats.take_if(|open| open.outdated.is_cancelled());
         if let Some(open) = &mut self.heartbeats
-            && let Ok(answer) = open.exchange(request, lease).await
+            && let Ok(answer) = open.exchange(request, &self.network).await
         {
             return Ok(answer);
         }
         // The peer may have restarted since the last heartbeat, so a new stream is tried at once.
         let open = Heartbeats::open(self);
-        let answer = self.heartbeats.insert(open).exchange(request, lease).await;
+        let answer = self.heartbeats.insert(open).exchange(request, &self.network).await;
         answer.inspect_err(|_| self.heartbeats = None)
     }
 }
@@ -109,15 +107,16 @@ impl Heartbeats {
     }
 
     /// Sends `request`, and returns the newest answer that has not been returned yet. Answers to
-    /// heartbeats that are older than the `lease` do not count: such a leader is of no use.
+    /// heartbeats that are older than the lease do not count: such a leader is of no use.
     async fn exchange(
         &mut self,
         request: &AppendEntriesRequest<TypeConfig>,
-        lease: Duration,
+        network: &Network,
     ) -> Result<Answer, Status> {
+        let lease = network.lease + network.patience.slack();
         let (vote, prev) = (request.vote, request.prev_log_id);
         match self.unanswered.try_send(Heartbeat { at: Instant::now(), vote, prev }) {
-            Ok(()) => drop(self.requests.send(request.pb())),
+            Ok(()) => drop(self.requests.send(network.outgoing(request))),
             Err(mpsc::error::TrySendError::Full(_)) => {
                 return Err(Status::deadline_exceeded("no answer"));
             }

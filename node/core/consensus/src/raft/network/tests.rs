@@ -257,6 +257,21 @@ async fn a_late_answer_to_entries_confirms_no_later_read() {
 }
 
 #[tokio::test]
+async fn a_commit_index_is_noted_before_a_heartbeat_or_an_append_is_answered() {
+    let committing = AppendEntriesRequest { leader_commit: Some(log_id(1, 7)), ..request() };
+
+    let (mut link, _answer) = scripted(Purpose::Heartbeat).await;
+    assert!(link.heartbeat(&committing).now_or_never().is_none());
+    assert_eq!(link.network.sent_commit_index(), 7);
+
+    // This peer answers nothing before it has read all requests.
+    let mut link = self::link(ends_every_stream(false).await, Purpose::Replication);
+    let network = link.network.clone();
+    let _answers = link.stream_append(stream::iter([committing]), OPTION()).await.unwrap();
+    assert_eq!(network.sent_commit_index(), 7);
+}
+
+#[tokio::test]
 async fn heartbeats_that_are_later_than_the_lease_do_not_extend_it() {
     let (mut link, answer) = scripted(Purpose::Heartbeat).await;
     link.network.lease = Duration::ZERO;
