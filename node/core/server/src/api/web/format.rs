@@ -247,11 +247,11 @@ impl Format {
             large::joined(body, output.usage.clone(), output.kind, self.is_json && !output.is_raw);
         let body = body.collect().await?;
         let status = body.trailers().and_then(Status::from_header_map);
-        let status = status.unwrap_or_else(|| Status::ok(""));
+        let mut status = status.unwrap_or_else(|| Status::ok(""));
         if status.code() != Code::Ok {
             return Err(status);
         }
-        for (name, value) in &status.metadata().clone().into_headers() {
+        for (name, value) in &std::mem::take(status.metadata_mut()).into_headers() {
             if let Ok(name) = HeaderName::try_from(format!("trailer-{name}")) {
                 headers.append(name, value.clone());
             }
