@@ -164,6 +164,11 @@ pub mod private {
         unknown_method,
     };
 
+    /// What the derived code of generated messages calls.
+    pub mod prost {
+        pub use crate::outlined::*;
+    }
+
     /// The type of `init` and `alarm` in `export!`.
     pub type Init = fn(&mut crate::Context) -> Result<(), crate::Status>;
     /// The type of `invariant` in `export!`.

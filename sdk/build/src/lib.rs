@@ -69,6 +69,8 @@ use protox::prost_reflect::MethodDescriptor;
 const STACK_BYTES: u32 = 64 * 1024;
 /// The file that includes those of all packages.
 const ROOT: &str = "mod.rs";
+/// The SDK's stand-in for prost, whose functions take less fuel. An SDK before 0.5.0 lacks it.
+const OUTLINED_PATH: &str = r#"#[prost(prost_path = "::balsa_sdk::private::prost")]"#;
 
 /// Generates code in a build script, for `balsa_sdk::include_proto!`.
 pub fn compile(protos: &[impl AsRef<Path>], includes: &[impl AsRef<Path>]) -> Result<(), Error> {
@@ -126,7 +128,8 @@ pub fn generate_api_for_older_sdk(project: &Path, out_dir: &Path) -> Result<Api,
     let settings = Settings::read(&project.join("Cargo.toml"))?;
     // No such SDK has edition 4.
     let is_for_older_sdk = settings.edition < 4;
-    generate_with(&Settings { is_for_older_sdk, ..settings }, project, out_dir)
+    // The code must compile also if its author has raised the edition before the upgrade.
+    generate_with(&Settings { is_for_older_sdk, has_outlined: false, ..settings }, project, out_dir)
 }
 
 fn generate_with(settings: &Settings, project: &Path, out_dir: &Path) -> Result<Api, Error> {
@@ -186,7 +189,7 @@ fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<
         .compile_fds(descriptors)
         .map_err(Error::Generate)?;
     for file in written.iter().map(String::as_str).chain([ROOT]) {
-        complete(out_dir, file, &names).map_err(Error::Generate)?;
+        complete(out_dir, file, &names, settings).map_err(Error::Generate)?;
     }
     Ok(read)
 }
@@ -209,14 +212,17 @@ fn clear_packages_without_code(files: &mut [FileDescriptorProto], is_used: &dyn 
 }
 
 /// Makes the changes to a file of prost for which prost has no setting.
-fn complete(out_dir: &Path, file: &str, names: &Names) -> io::Result<()> {
+fn complete(out_dir: &Path, file: &str, names: &Names, settings: &Settings) -> io::Result<()> {
     let path = out_dir.join(file);
     let code = match fs::read_to_string(&path) {
         // A package without code has no file.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         code => code?,
     };
-    let completed = map_fields::sort_in(fields::qualify_enums(names.fill_in(&code)));
+    let mut completed = map_fields::sort_in(fields::qualify_enums(names.fill_in(&code)));
+    if settings.has_outlined {
+        completed = completed.replace(map_fields::PROST_PATH, OUTLINED_PATH);
+    }
     if completed != code {
         fs::write(&path, completed)?;
     }

@@ -7,7 +7,7 @@
 /// The name of the stand-in.
 pub(crate) const MODULE: &str = "balsa_sorted";
 const STAND_IN: &str = include_str!("map_fields/sorted.rs.in");
-const PROST_PATH: &str = r#"#[prost(prost_path = "::balsa_sdk::prost")]"#;
+pub(crate) const PROST_PATH: &str = r#"#[prost(prost_path = "::balsa_sdk::prost")]"#;
 /// Spaces for each level of nested modules.
 const INDENT: usize = 4;
 

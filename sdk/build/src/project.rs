@@ -31,6 +31,8 @@ pub(crate) struct Settings {
     pub(crate) edition: u8,
     /// No setting: see [`generate_api_for_older_sdk`](crate::generate_api_for_older_sdk).
     pub(crate) is_for_older_sdk: bool,
+    /// No setting either: whether the SDK is known to have its own stand-in for prost.
+    pub(crate) has_outlined: bool,
 }
 
 impl Default for Settings {
@@ -43,6 +45,7 @@ impl Default for Settings {
             comments: true,
             edition: 1,
             is_for_older_sdk: false,
+            has_outlined: true,
         }
     }
 }

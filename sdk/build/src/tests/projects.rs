@@ -80,13 +80,22 @@ fn a_project_with_an_older_sdk_keeps_its_code() {
         .replace("service Shop", "service Empty {} service Shop");
     let files = [("s.proto", text.as_bytes()), ("other/o.proto", OTHER.as_bytes())];
     let (crate_, _) = project("", &files).unwrap();
-    let news = ["black_box", "```text", "unused_variables"];
+    let news = ["black_box", "```text", "unused_variables", "private::prost"];
     let found = || news.map(|part| crate_.text("shop.v1.rs").contains(part));
-    assert_eq!(found(), [true; 3]);
+    assert_eq!(found(), [true; 4]);
 
     generate_api_for_older_sdk(crate_.protos.path(), crate_.out.path()).unwrap();
-    assert_eq!(found(), [false; 3]);
+    assert_eq!(found(), [false; 4]);
     assert!(crate_.text("other.rs").contains("const BALSA_MODULE"), "its service is only imported");
+}
+
+#[test]
+fn a_new_edition_calls_nothing_that_an_older_sdk_lacks() {
+    let (crate_, _) = project("edition = 4", &[("s.proto", SHOP.as_bytes())]).unwrap();
+    assert!(crate_.text("shop.v1.rs").contains("private::prost"));
+
+    generate_api_for_older_sdk(crate_.protos.path(), crate_.out.path()).unwrap();
+    assert!(!crate_.text("shop.v1.rs").contains("private::prost"));
 }
 
 #[test]
