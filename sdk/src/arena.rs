@@ -12,6 +12,9 @@
 //! The first blocks come from zeroed static data ([`FIRST_BYTES`]), so small commands do not grow
 //! memory. Further ones come from `memory.grow`, which the C library may call too.
 //!
+//! Most modules are built with overflow checks. The usual paths here cannot overflow, and use
+//! wrapping arithmetic, so that they spend no fuel on those checks.
+//!
 //! To use another allocator, disable the SDK's feature `allocator`.
 #![allow(unsafe_code)]
 
@@ -20,8 +23,9 @@ use std::ptr;
 
 /// Alignment of every block. Sizes are multiples of it.
 const UNIT: usize = 16;
-/// Number of classes, for blocks of up to 4 GiB.
-const CLASSES: usize = 112;
+/// More than the number of classes for blocks of up to 4 GiB. The remainder by this power of two is
+/// an index that needs no check.
+const CLASSES: usize = 128;
 /// Static data for the first blocks. With a stack of 64 KiB and small tables, it fits two pages.
 #[cfg(target_arch = "wasm32")]
 const FIRST_BYTES: usize = 40 * 1024;
@@ -34,18 +38,23 @@ struct Class {
 }
 
 impl Class {
-    /// The smallest class that holds `bytes`.
+    /// The smallest class that holds `bytes`, which is from 1 to `isize::MAX`, as in a [`Layout`].
+    #[inline(always)]
     fn of(bytes: usize) -> Self {
-        let last = bytes.saturating_sub(1);
+        let last = bytes.wrapping_sub(1);
         // Most blocks have up to eight units, and a class for each number of them.
         if last < 8 * UNIT {
-            return Self { index: last / UNIT, bytes: (last | (UNIT - 1)) + 1 };
+            return Self { index: last / UNIT, bytes: (last | (UNIT - 1)).wrapping_add(1) };
         }
 
         // The number of bits below the three significant ones.
-        let shift = (last / UNIT).ilog2() as usize - 2;
-        let significant = (last / UNIT) >> shift;
-        Self { index: shift * 4 + significant, bytes: ((significant + 1) << shift) * UNIT }
+        let shift = (usize::BITS - 3).wrapping_sub(last.leading_zeros());
+        let significant = last.wrapping_shr(shift);
+        let doublings = shift.wrapping_sub(UNIT.ilog2()) as usize;
+        Self {
+            index: doublings.wrapping_mul(4).wrapping_add(significant) % CLASSES,
+            bytes: significant.wrapping_add(1).wrapping_shl(shift),
+        }
     }
 }
 
@@ -55,6 +64,7 @@ type Grow = fn(usize) -> Option<(usize, usize)>;
 /// Free memory: from `top` to `limit`, and the blocks in the free lists. An address of 0 is none.
 #[derive(Debug)]
 pub(crate) struct Arena {
+    /// A multiple of [`UNIT`], and at most `limit`.
     top: usize,
     limit: usize,
     /// First free block of each class; each block begins with the address of the next.
@@ -71,22 +81,26 @@ impl Arena {
     ///
     /// # Safety
     /// The memory returned by `grow` must not be used otherwise.
+    #[inline(always)]
     pub(crate) unsafe fn alloc(&mut self, layout: Layout) -> *mut u8 {
         let class = Class::of(layout.size());
+        if layout.align() > UNIT {
+            return self.alloc_elsewhere(layout.align(), class.bytes);
+        }
         let first = self.free[class.index];
-        if first != 0 && layout.align() <= UNIT {
+        if first != 0 {
             let block = ptr::with_exposed_provenance_mut::<usize>(first);
             // SAFETY: a block on a list is ours, at least a unit long and aligned to it, and
             // `dealloc` wrote the next address.
             self.free[class.index] = unsafe { block.read() };
             return block.cast();
         }
-        let start = self.top.next_multiple_of(layout.align().max(UNIT));
-        if self.reach(start, class.bytes) {
-            self.top = start + class.bytes;
+        let start = self.top;
+        if class.bytes <= self.limit.wrapping_sub(start) {
+            self.top = start.wrapping_add(class.bytes);
             return ptr::with_exposed_provenance_mut(start);
         }
-        self.alloc_elsewhere(layout, class)
+        self.alloc_elsewhere(UNIT, class.bytes)
     }
 
     /// Whether `bytes` fit between `start` and `limit`.
@@ -94,17 +108,20 @@ impl Arena {
         start != 0 && start <= self.limit && bytes <= self.limit - start
     }
 
-    /// Allocates from new memory. The rest of the old memory is lost, unless both are adjacent.
+    /// Allocates at a later multiple of `align`, or from new memory. The rest of the old memory is
+    /// then lost, unless both are adjacent.
     #[cold]
-    fn alloc_elsewhere(&mut self, layout: Layout, class: Class) -> *mut u8 {
-        let align = layout.align().max(UNIT);
-        let Some((start, end)) = (self.grow)(class.bytes + align) else { return ptr::null_mut() };
-        if start != self.limit {
-            self.top = start;
+    #[inline(never)]
+    fn alloc_elsewhere(&mut self, align: usize, bytes: usize) -> *mut u8 {
+        if !self.reach(self.top.next_multiple_of(align), bytes) {
+            let Some((start, end)) = (self.grow)(bytes + align) else { return ptr::null_mut() };
+            if start != self.limit {
+                self.top = start;
+            }
+            self.limit = end;
         }
-        self.limit = end;
         let start = self.top.next_multiple_of(align);
-        self.top = start + class.bytes;
+        self.top = start + bytes;
         ptr::with_exposed_provenance_mut(start)
     }
 
@@ -112,10 +129,11 @@ impl Arena {
     ///
     /// # Safety
     /// `block` was allocated by this arena with this `layout`, and is no longer used.
+    #[inline(always)]
     pub(crate) unsafe fn dealloc(&mut self, block: *mut u8, layout: Layout) {
         let class = Class::of(layout.size());
         let address = block.expose_provenance();
-        if address + class.bytes == self.top {
+        if address.wrapping_add(class.bytes) == self.top {
             self.top = address;
             return;
         }
@@ -265,7 +283,7 @@ mod tests {
             );
             last = class;
         }
-        assert!(Class::of(u32::MAX as usize).index < CLASSES);
+        assert_eq!(Class::of(1 << 31), Class { index: 103, bytes: 1 << 31 });
     }
 
     #[test]
