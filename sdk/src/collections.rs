@@ -120,6 +120,8 @@ macro_rules! collections {
 /// What a module stores. [`collections!`](crate::collections!) creates it.
 pub struct Collections {
     listed: &'static [Collection],
+    /// Without feeds, a write need not look for those of its map.
+    has_feeds: bool,
     deleting: &'static [&'static str],
     understands: &'static str,
     migrations: &'static [Migration],
@@ -132,13 +134,15 @@ pub struct Collections {
 impl Collections {
     #[doc(hidden)]
     pub const fn new(listed: &'static [Collection]) -> Self {
-        let mut rest = listed;
+        let (mut rest, mut has_feeds) = (listed, false);
         while let [collection, others @ ..] = rest {
             check(collection, listed);
+            has_feeds |= matches!(collection.code, Code::Feed { .. });
             rest = others;
         }
         Self {
             listed,
+            has_feeds,
             deleting: &[],
             understands: "",
             migrations: &[],
@@ -285,6 +289,9 @@ impl Declared for Collections {
             } else {
                 local::Migration::Converted
             });
+        }
+        if !self.has_feeds {
+            return;
         }
         for feed in self.listed {
             if let Code::Feed { keep, record } = feed.code

@@ -62,6 +62,23 @@ pub(crate) fn key_in<'a>(map: &str, stored_key: &'a [u8]) -> Option<&'a [u8]> {
     stored_key.strip_prefix(map.as_bytes())?.strip_prefix(&[MAP])
 }
 
+/// `starts_with`, but by words for a usual name. In wasm, `memcmp` spends fuel on each byte.
+#[inline]
+pub(crate) fn begins(stored_key: &[u8], name: &str) -> bool {
+    /// For slices of one length, from `N` to twice that.
+    fn same<const N: usize>(a: &[u8], b: &[u8]) -> bool {
+        a.first_chunk::<N>() == b.first_chunk::<N>() && a.last_chunk::<N>() == b.last_chunk::<N>()
+    }
+
+    let name = name.as_bytes();
+    let Some(start) = stored_key.get(..name.len()) else { return false };
+    match name.len() {
+        4..8 => same::<4>(start, name),
+        8..=16 => same::<8>(start, name),
+        _ => start == name,
+    }
+}
+
 fn named(name: &str, end: u8, room: usize) -> Vec<u8> {
     let mut key = Vec::with_capacity(name.len() + 1 + room);
     key.extend_from_slice(name.as_bytes());
@@ -90,4 +107,24 @@ pub(crate) fn located(status: Status, stored_key: &[u8]) -> Status {
     let level = if is_callers { Level::Debug } else { Level::Warn };
     imports::log(level, &format!("{place}: {}", status.message()));
     status.at(&format!("map `{name}`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_byte_of_a_name_is_compared() {
+        for len in 1..=NAME_BYTES_MAX {
+            let name = &"abcdefghijklmnopqrstuvwxyz01234"[..len];
+            let key = map_prefix(name);
+            assert!(begins(&key, name));
+            assert!(!begins(&key[..len - 1], name));
+            for at in 0..len {
+                let mut other = key.clone();
+                other[at] = b'_';
+                assert!(!begins(&other, name), "byte {at} of {name}");
+            }
+        }
+    }
 }

@@ -117,13 +117,20 @@ impl Collection {
     }
 
     /// Whether this state key is one of its own.
+    #[inline]
     pub(super) fn has(&self, stored_key: &[u8]) -> bool {
+        // These two bytes rule out most collections, and each write looks at many.
+        matches!(stored_key.get(self.name.len()), Some(&(name::ITEM | name::MAP)))
+            && stored_key.first() == self.name.as_bytes().first()
+            && self.has_place_of(stored_key)
+    }
+
+    /// The same for a state key whose name can have the length of its own.
+    #[inline(never)]
+    fn has_place_of(&self, stored_key: &[u8]) -> bool {
         let (has_item, has_map) = self.places();
-        match stored_key.get(self.name.len()) {
-            Some(&name::ITEM) if has_item => stored_key.starts_with(self.name.as_bytes()),
-            Some(&name::MAP) if has_map => stored_key.starts_with(self.name.as_bytes()),
-            _ => false,
-        }
+        let is_item = stored_key.get(self.name.len()) == Some(&name::ITEM);
+        (if is_item { has_item } else { has_map }) && name::begins(stored_key, self.name)
     }
 
     /// The state keys of its entries, or that of an item.
