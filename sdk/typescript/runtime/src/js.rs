@@ -16,9 +16,9 @@ use std::mem::ManuallyDrop;
 
 use rquickjs_sys as q;
 
-pub(crate) use convert::{Integer, SAFE_MAX, is_ascii};
+pub(crate) use convert::{Integer, SAFE_MAX};
 use engine::context;
-pub(crate) use properties::{Model, Name};
+pub(crate) use properties::{Name, Shape};
 
 /// The first two classes of QuickJS.
 const OBJECT: q::JSClassID = 1;
@@ -44,6 +44,15 @@ impl Js {
     #[inline(always)]
     unsafe fn own(raw: q::JSValue) -> Result {
         if unsafe { q::JS_IsException(raw) } { Err(Thrown) } else { Ok(Self(raw, PhantomData)) }
+    }
+
+    /// `None` if a short way of quickjs-fuel.patch does not apply.
+    ///
+    /// # Safety
+    /// The caller owns a reference to `raw`.
+    #[inline(always)]
+    unsafe fn found(raw: q::JSValue) -> Option<Self> {
+        (raw != q::JS_UNINITIALIZED).then(|| Self(raw, PhantomData))
     }
 
     fn into_raw(self) -> q::JSValue {
@@ -141,7 +150,11 @@ impl Js {
     }
 
     fn array_of(elements: &mut dyn Iterator<Item = Result>) -> Result {
-        Self::list(elements.collect::<Result<_>>()?)
+        let mut values = Vec::with_capacity(8);
+        for element in elements {
+            values.push(element?);
+        }
+        Self::list(values)
     }
 
     pub(crate) fn list(mut elements: Vec<Self>) -> Result {
@@ -164,10 +177,11 @@ impl Js {
     }
 
     pub(crate) fn elements(&self) -> Result<Vec<Self>> {
-        if !self.is_array() {
-            return Err(self.is_not("an array"));
+        let mut elements = Vec::new();
+        for at in 0..self.length()? {
+            elements.push(self.element(at)?);
         }
-        (0..self.length()?).map(|at| self.element(at)).collect()
+        Ok(elements)
     }
 
     /// The elements of an array that has exactly two.

@@ -51,9 +51,9 @@ impl KeyType {
         let mut out = Vec::with_capacity(48);
         let written = match self.parts {
             [part] if !self.is_tuple => part.write(key, &mut out),
-            parts => key.elements().and_then(|given| match given.len() == parts.len() {
-                true => self.write(&given, &mut out),
-                false => Err(self.miscounted(given.len())),
+            parts => key.length().and_then(|given| match given as usize == parts.len() {
+                true => self.write(key, given, &mut out),
+                false => Err(self.miscounted(given)),
             }),
         };
         written.map(|()| RawKey(out)).map_err(|thrown| self.located(thrown))
@@ -62,13 +62,13 @@ impl KeyType {
     /// Encodes the first parts of a key, and the start of the next one. Both can be `undefined`.
     pub(crate) fn encode_prefix(&self, parts: &Js, start: &Js) -> Result<RawKey> {
         let encode = || {
-            let given = parts.defined().map_or(Ok(Vec::new()), Js::elements)?;
-            if given.len() > self.parts.len() {
-                return Err(self.miscounted(given.len()));
+            let given = parts.defined().map_or(Ok(0), Js::length)?;
+            if given as usize > self.parts.len() {
+                return Err(self.miscounted(given));
             }
             let mut out = Vec::with_capacity(48);
-            self.write(&given, &mut out)?;
-            let start = match (start.defined(), self.parts.get(given.len())) {
+            self.write(parts, given, &mut out)?;
+            let start = match (start.defined(), self.parts.get(given as usize)) {
                 (None, _) => return Ok(RawKey(out)),
                 (Some(start), Some(Part::Text | Part::Bytes)) => start.to_text_or_bytes()?,
                 _ => return Err(type_error("only a part that is a string or bytes has a start")),
@@ -89,12 +89,16 @@ impl KeyType {
         if rest.is_empty() { Ok(key) } else { Err(self.invalid()) }
     }
 
-    fn write(&self, given: &[Js], out: &mut Vec<u8>) -> Result<()> {
-        self.parts.iter().zip(given).try_for_each(|(part, value)| part.write(value, out))
+    /// Writes so many parts from an array.
+    fn write(&self, array: &Js, count: u32, out: &mut Vec<u8>) -> Result<()> {
+        for at in 0..count {
+            self.parts[at as usize].write(&array.element(at)?, out)?;
+        }
+        Ok(())
     }
 
     #[cold]
-    fn miscounted(&self, given: usize) -> Thrown {
+    fn miscounted(&self, given: u32) -> Thrown {
         type_error(&format!("expected the parts [{}], but got {given}", self.name()))
     }
 
@@ -136,7 +140,21 @@ impl Part {
         }
     }
 
-    fn write(self, value: &Js, out: &mut Vec<u8>) -> Result<()> {
+    #[inline(always)]
+    fn write(&self, value: &Js, out: &mut Vec<u8>) -> Result<()> {
+        // The usual numbers need neither a check of their range nor 128 bits.
+        if let Self::Integer(Integer { is_signed: false, bits: bits @ (32 | 64) }) = *self
+            && let Some(number @ 0..) = value.as_small()
+        {
+            let bytes = u64::from(number as u32).to_be_bytes();
+            out.extend_from_slice(&bytes[8 - bits as usize / 8..]);
+            return Ok(());
+        }
+        self.write_any(value, out)
+    }
+
+    #[inline(never)]
+    fn write_any(self, value: &Js, out: &mut Vec<u8>) -> Result<()> {
         match self {
             Self::Integer(of) => {
                 let bytes = &mut value.to_integer(of)?.to_be_bytes()[16 - of.bits as usize / 8..];
@@ -144,7 +162,11 @@ impl Part {
                 out.extend_from_slice(bytes);
             }
             Self::Bool => out.push(value.to_bool()?.into()),
-            Self::Text => AsKey::<String>::write(&value.to_text()?, out),
+            // Texts are written like their bytes.
+            Self::Text => match value.as_ascii() {
+                Some(text) => AsKey::<Vec<u8>>::write(text, out),
+                None => AsKey::<String>::write(&value.to_text()?, out),
+            },
             Self::Bytes => AsKey::<Vec<u8>>::write(&value.to_bytes()?, out),
             Self::Fixed(len) => match value.to_bytes()? {
                 bytes if bytes.len() == len => out.extend(bytes),
@@ -162,6 +184,10 @@ impl Part {
     /// `None` if the bytes are invalid.
     fn read(self, key: &mut &[u8]) -> Option<Result> {
         Some(match self {
+            Self::Integer(Integer { is_signed: false, bits: 32 }) => {
+                Ok(f64::from(u32::read(key)?).into())
+            }
+            Self::Integer(Integer { is_signed: false, bits: 64 }) => Js::big(u64::read(key)?),
             Self::Integer(of) => {
                 let (first, rest) = self.take(key)?.split_first()?;
                 let first =

@@ -180,11 +180,51 @@ test.each([
   ["new (class { get int32() { return encode({ bool: true }).length } })()", "{ int32: 2 }"],
   ["new Proxy({ lists: { bool: new Proxy([true], {}) } }, {})", "{ lists: { bool: [true] } }"],
   ["{ old: {} }", "{ old: { id: 5 } }"],
+  ["{ string: 'a', int32: 1, [Symbol()]: 2 }", "{ int32: 1, string: 'a' }"],
+  ["Object.create({ int32: 1 })", "{ int32: 1 }"],
+  ["Object.defineProperty({ bool: true }, 'int32', { value: 1 })", "{ int32: 1, bool: true }"],
+  ["((it) => (delete it.other, it))({ other: 1, int32: 1 })", "{ int32: 1 }"],
+  ["{ string: 'abc'.repeat(1000).slice(1, 2001) }", "{ string: 'bca'.repeat(666) + 'bc' }"],
+  ["{ lists: { string: Object.freeze(['a', '']) } }", "{ lists: { string: ['a', ''] } }"],
 ])("%s is written like %s", async (one, other) => {
   const [found, expected] = await inside<unknown[]>(
     `({ encode }) => [${one}, ${other}].map(encode)`,
   );
   expect(found).toEqual(expected);
+});
+
+test("each message has only its own fields, whichever were decoded before", async () => {
+  const names = ["child", "lists", "maps", "choices", "names"];
+  // Each of the 32 comes twice, and there are more than the codec keeps shapes for.
+  const subsets = [...Array(64).keys()].map((bits) => names.filter((_, at) => (bits >> at) & 1));
+  const found = await inside(`({ decode, encode }) => ${JSON.stringify(subsets)}.map((names) => {
+    const all = decode(encode(Object.fromEntries(names.map((name) => [name, {}]))));
+    const keys = Object.keys(all).slice(16);
+    // This must not reach the next message of the same shape.
+    delete all.digits;
+    all.other = 1;
+    return keys;
+  })`);
+  expect(found).toEqual(subsets.map((names) => [...names, "digits"]));
+});
+
+test("a getter can change the message that is being written", async () => {
+  const [found, expected] = await inside<unknown[]>(`({ encode }) => {
+    const all = { child: { get bool() { delete all.lists; all.digits = "2"; return true; } } };
+    Object.assign(all, { lists: {}, digits: "1" });
+    return [all, { child: { bool: true }, digits: "2" }].map(encode);
+  }`);
+  expect(found).toEqual(expected);
+});
+
+test("a character beyond ASCII is found at each place of a text", async () => {
+  const wrong = await inside(({ decode, encode }) => {
+    const texts = [3, 8, 13, 24].flatMap((length) =>
+      Array.from({ length }, (_, at) => "a".repeat(at) + "é" + "b".repeat(length - at - 1)),
+    );
+    return texts.filter((string) => decode(encode({ string })).string !== string);
+  });
+  expect(wrong).toEqual([]);
 });
 
 test("an exception of a getter passes through", async () => {

@@ -128,6 +128,32 @@ test("a loop that ends after its first row costs little more than a limit of one
   for (const at of [0, 2, 4]) expect(fuel[at], `${fuel}`).toBeLessThan(1.2 * fuel[at + 1]!);
 });
 
+const PHASES = `import { Jobs } from "./proto";
+
+export const jobs = Jobs.serve({
+  fill() {
+    let count = Array.from({ length: 18_000 }, () => "a".repeat(480)).length;
+    count += Array.from({ length: 9 }, () => new ArrayBuffer(1_000_000)).length;
+    return { count };
+  },
+  delete: () => ({}),
+  fetch: () => ({}),
+  list: () => ({}),
+});
+`;
+
+test("the memory of small values that are freed serves for large ones", async () => {
+  const project = await Project.create();
+  project.write("proto/shop.proto", project.read("proto/shop.proto") + PROTO);
+  project.write("src/jobs.js", PHASES);
+  project.edit("src/index.ts", "import * as", 'import { jobs } from "./jobs";\nimport * as');
+  project.edit("src/index.ts", "[service]", "[service, jobs]");
+  // Each of the two lists takes more than half of the 16 MiB.
+  const steps = [{ activate: "." }, call("Fill")];
+  project.write("jobs.jsonl", steps.map((step) => `${JSON.stringify(step)}\n`).join(""));
+  await project.run(0, balsa, "module", "host", "jobs.jsonl");
+});
+
 test("a new project declares the same limits with and without a page", async () => {
   const limits = (project: Project) => /limits: .*/.exec(`${project.read("src/index.ts")}`)![0];
   expect(limits(await Project.create("--react"))).toBe(limits(await Project.create()));

@@ -1,10 +1,12 @@
 //! Makes the tables from a `FileDescriptorSet`. `prost-types` would add its code to each module.
 
+use std::cell::RefCell;
+
 use super::fault::{Fault, Result};
 use super::scalar;
-use super::table::{Field, Kind, Label, Member, Message, words};
+use super::table::{Field, Kind, Label, Member, Message, Missing, words};
 use super::wire::{Raw, Reader};
-use crate::js::{Js, Model, Name};
+use crate::js::{Js, Name, Shape};
 
 // Numbers in `descriptor.proto`.
 const NAME: u32 = 1;
@@ -35,8 +37,8 @@ const LABEL_REQUIRED: u64 = 2;
 const LABEL_REPEATED: u64 = 3;
 const JS_STRING: u64 = 1;
 
-/// Shapes are kept for so many properties, since their memory grows with the square.
-const SHAPES_MAX: usize = 12;
+/// So many prefixes of a message get a shape, since their memory grows with the square.
+const PREFIXES_MAX: usize = 12;
 
 /// Returns the messages of `set` that `known` lacks. They refer to each other as if appended to it.
 pub(super) fn read(known: &[Message], set: &[u8]) -> Result<Vec<Message>> {
@@ -161,11 +163,15 @@ impl<'a> Types<'a> {
             fields.push(field);
         }
         let prototype = self.prototype(&fields)?;
-        // Google's files are mostly imported for options, whose messages are never decoded.
-        let is_rare = declared.name.starts_with("google.") || !declared.is_proto3;
-        let models = models(if is_rare || declared.is_entry { &[] } else { &members })?;
-        let is_usual = !models.is_empty() && fields.iter().all(Field::is_usual);
-        Ok(Message { name: declared.name.clone(), fields, members, prototype, models, is_usual })
+        let has_shapes = declared.is_proto3 && !declared.is_entry && !is_rare(&declared.name);
+        let prefixes = prefixes(if has_shapes { &members } else { &[] })?;
+        let is_usual = !prefixes.is_empty()
+            && fields.len() <= Missing::BITS as usize
+            && fields.iter().all(Field::is_usual);
+        let whole = is_usual.then(|| shape(&members)).transpose()?;
+        let shapes = RefCell::new(Vec::from_iter(whole.map(|it| (0, it))));
+        let name = declared.name.clone();
+        Ok(Message { name, fields, members, prototype, prefixes, shapes, is_usual })
     }
 
     fn field(&self, parent: &Declared<'_>, record: &Record<'_>) -> Result<Field> {
@@ -206,6 +212,7 @@ impl<'a> Types<'a> {
             number,
             kind,
             wire,
+            key: number << 3 | wire,
             label,
             member: 0,
             message: match kind {
@@ -297,10 +304,21 @@ fn unescape(mut text: &[u8]) -> Vec<u8> {
     }
 }
 
-fn models(members: &[Member]) -> Result<Vec<Model>> {
-    let mut models = Vec::new();
-    for count in 1..=members.len().min(SHAPES_MAX) {
-        models.push(Model::new(members[..count].iter().map(|member| &member.name))?);
+/// Google's files are mostly imported for options, whose messages are never decoded.
+fn is_rare(message: &str) -> bool {
+    message.strip_prefix("google.").is_some_and(|name| {
+        !matches!(name, "protobuf.Timestamp" | "protobuf.Duration") && !name.starts_with("type.")
+    })
+}
+
+fn prefixes(members: &[Member]) -> Result<Vec<Shape>> {
+    let mut prefixes = Vec::new();
+    for count in 1..=members.len().min(PREFIXES_MAX) {
+        prefixes.push(shape(&members[..count])?);
     }
-    Ok(models)
+    Ok(prefixes)
+}
+
+fn shape(members: &[Member]) -> Result<Shape> {
+    Ok(Shape::new(members.iter().map(|member| &member.name))?)
 }

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use super::fault::{Fault, Result};
 use super::table::{Field, Kind, Label, Message, words};
 use super::{DEPTH_MAX, scalar, wire};
-use crate::js::{Js, Model, Name};
+use crate::js::{Js, Name};
 
 pub(super) fn encode(
     all: &[Message],
@@ -32,23 +32,24 @@ impl Encoder<'_> {
         if self.is_unboxed {
             return self.member(message, &message.fields[0], object, out);
         }
-        if message.is_usual
-            && let Some(model) = message.models.get(message.members.len() - 1)
-            && object.property_like(model, 0).is_some()
-        {
-            return self.modelled(message, model, object, out);
-        }
-        let keys = plain(object)?.keys()?;
+        // Only other objects than records need a list of their keys, which costs much fuel.
+        let record = object.as_record();
+        let keys = if record.is_none() { Some(plain(object)?.keys()?) } else { None };
         // How many keys are known. They tend to be in the order of the members.
         let mut known = 0;
         for member in &message.members {
             let field = &message.fields[member.field];
-            if keys.contains(&member.name, known) {
+            let value = if let Some(own) = record.and_then(|it| it.get(&member.name, known)) {
                 known += 1;
-            } else if field.label == Label::Inherited {
-                continue;
-            }
-            let value = object.property(&member.name)?;
+                own
+            } else {
+                if keys.as_ref().is_some_and(|keys| keys.contains(&member.name, known)) {
+                    known += 1;
+                } else if field.label == Label::Inherited {
+                    continue;
+                }
+                object.property(&member.name)?
+            };
             let written = match field.label {
                 _ if !value.is_undefined() => self.member(message, field, &value, out),
                 Label::Required => self.default(field, out),
@@ -56,24 +57,8 @@ impl Encoder<'_> {
             };
             written.map_err(|fault| fault.in_field(&member.name.to_value()))?;
         }
-        if known < keys.len() {
+        if known < record.map(|it| it.len()).or(keys.map(|it| it.len())).unwrap_or(0) {
             refuse_others(object, &Vec::from_iter(message.members.iter().map(|each| &each.name)))?;
-        }
-        Ok(())
-    }
-
-    /// Writes an object that has exactly the members of its message, as one that was decoded.
-    fn modelled(&self, of: &Message, model: &Model, object: &Js, out: &mut Vec<u8>) -> Result<()> {
-        for (at, field) in of.fields.iter().enumerate() {
-            // A getter in an earlier member can have changed the object.
-            let value = match object.property_like(model, at) {
-                Some(value) => value,
-                None => object.property(&of.members[at].name)?,
-            };
-            if !value.is_undefined() {
-                let written = self.member(of, field, &value, out);
-                written.map_err(|fault| fault.in_field(&of.members[at].name.to_value()))?;
-            }
         }
         Ok(())
     }
@@ -92,6 +77,7 @@ impl Encoder<'_> {
             Label::Map => self.map(field, value, out),
             Label::Oneof if self.is_unboxed => self.json(of, value, out),
             Label::Oneof => self.oneof(of, field.member, value, out),
+            _ if scalar::write_usual(field, value, out) => Ok(()),
             _ => self.single(field, value, out),
         }
     }
@@ -149,6 +135,7 @@ impl Encoder<'_> {
             let item = list.element(index)?;
             let written = match start {
                 Some(_) => scalar::write(field, &item, out).map(drop),
+                None if scalar::write_usual(field, &item, out) => continue,
                 None => self.single(field, &item, out),
             };
             written.map_err(|fault| fault.at(&Js::from(f64::from(index))))?;

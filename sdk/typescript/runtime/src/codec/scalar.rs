@@ -1,11 +1,22 @@
 //! Converts single numbers, strings and bytes. Nothing is coerced, wrapped around or cut.
 
 use super::fault::{Cause, Fault, Result};
-use super::table::{Field, Kind};
+use super::table::{Field, Kind, Label};
 use super::wire::{self, Raw};
-use crate::js::{Js, SAFE_MAX, is_ascii};
+use crate::js::{Js, SAFE_MAX};
 
+/// [`read`] for a varint, with the usual ones inlined.
 #[inline(always)]
+pub(super) fn number(field: &Field, bits: u64) -> Result<Js> {
+    match field.kind {
+        Kind::Int32 | Kind::Uint32 if bits < 1 << 31 && !field.is_digits => {
+            Ok(Js::int(bits as i32))
+        }
+        _ => read(field, Raw { bits, bytes: &[] }),
+    }
+}
+
+#[inline(never)]
 pub(super) fn read(field: &Field, Raw { bits, bytes }: Raw<'_>) -> Result<Js> {
     let value = match field.kind {
         Kind::Double => Js::from(f64::from_bits(bits)),
@@ -23,6 +34,30 @@ pub(super) fn read(field: &Field, Raw { bits, bytes }: Raw<'_>) -> Result<Js> {
     Ok(if field.is_digits { Js::text(&value.shown()?)? } else { value })
 }
 
+/// Writes a field with its key, if it is ASCII or a small natural number, as most are. Returns
+/// false for any other value.
+#[inline(always)]
+pub(super) fn write_usual(field: &Field, value: &Js, out: &mut Vec<u8>) -> bool {
+    let small = match field.kind {
+        Kind::String => {
+            let Some(text) = value.as_ascii() else { return false };
+            if !text.is_empty() || field.label != Label::Plain {
+                wire::put_pair(out, field.key, text.len() as u32);
+                out.extend_from_slice(text);
+            }
+            return true;
+        }
+        Kind::Int32 | Kind::Uint32 => value.as_int(),
+        Kind::Int64 | Kind::Uint64 => value.as_small(),
+        _ => None,
+    };
+    let (Some(number @ 0..), wire::VARINT) = (small, field.wire) else { return false };
+    if number as u64 != field.default_bits || field.label != Label::Plain {
+        wire::put_pair(out, field.key, number as u32);
+    }
+    true
+}
+
 /// Writes a value without a key. Returns whether it is the default of a plain field.
 pub(super) fn write(field: &Field, value: &Js, out: &mut Vec<u8>) -> Result<bool> {
     let expected = |what| Fault::expected(what, value);
@@ -32,7 +67,7 @@ pub(super) fn write(field: &Field, value: &Js, out: &mut Vec<u8>) -> Result<bool
                 return Err(expected("a string"));
             }
             let text = value.wtf8()?;
-            if !is_ascii(&text) && str::from_utf8(&text).is_err() {
+            if str::from_utf8(&text).is_err() {
                 let reason = "the string has half of a character (a lone surrogate), as when \
                               slice() cuts an emoji; cut [...text], or call toWellFormed()";
                 return Err(Fault::new(Cause::Range, reason));

@@ -1,7 +1,12 @@
 //! What the codec knows about a type of message.
 
+use std::cell::RefCell;
+
 use super::wire::{self, Raw};
-use crate::js::{Js, Model, Name};
+use crate::js::{Js, Name, Shape};
+
+/// A bit for each optional field that an object lacks, by the position of the field.
+pub(super) type Missing = u64;
 
 pub(super) struct Message {
     pub(super) name: String,
@@ -11,9 +16,11 @@ pub(super) struct Message {
     pub(super) members: Vec<Member>,
     /// Holds the defaults of proto2.
     pub(super) prototype: Option<Js>,
-    /// With the first one, two, ... properties. They also keep QuickJS's shapes alive, which it
-    /// would otherwise make anew for each object.
-    pub(super) models: Vec<Model>,
+    /// The shapes with the first one, two, ... properties. A literal in the order of the fields
+    /// passes through these too, so QuickJS need not make them anew for it.
+    pub(super) prefixes: Vec<Shape>,
+    /// The shape with all properties, and others that this call has needed.
+    pub(super) shapes: RefCell<Vec<(Missing, Shape)>>,
     /// Whether [`usual`](super::usual) knows all its fields. Then each is the member at its position.
     pub(super) is_usual: bool,
 }
@@ -57,6 +64,8 @@ pub(super) struct Field {
     pub(super) number: u32,
     pub(super) kind: Kind,
     pub(super) wire: u32,
+    /// Its number and its wire type, as they are written.
+    pub(super) key: u32,
     pub(super) label: Label,
     /// The index of its member.
     pub(super) member: usize,
@@ -76,6 +85,11 @@ impl Field {
         matches!(self.label, Label::Plain | Label::Optional | Label::Repeated | Label::Packed)
             && !self.is_unboxed
             && self.wire != wire::GROUP
+    }
+
+    #[inline(always)]
+    pub(super) fn is_list(&self) -> bool {
+        matches!(self.label, Label::Repeated | Label::Packed)
     }
 
     pub(super) fn default(&self) -> Raw<'_> {

@@ -18,7 +18,7 @@ pub(super) struct Raw<'a> {
 }
 
 /// The bytes that are left to read.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -33,7 +33,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the next key if it is this one, in one or two bytes.
     #[inline(always)]
-    pub(super) fn skip_key(&mut self, number: u32, wire: u32) -> bool {
+    pub(super) fn skip_key(&mut self, expected: u32) -> bool {
         let (key, rest) = match self.0 {
             [key @ ..0x80, rest @ ..] => (u32::from(*key), rest),
             [low, high @ ..0x80, rest @ ..] => {
@@ -41,7 +41,7 @@ impl<'a> Reader<'a> {
             }
             _ => return false,
         };
-        let is_next = key == number << 3 | wire;
+        let is_next = key == expected;
         if is_next {
             self.0 = rest;
         }
@@ -54,10 +54,7 @@ impl<'a> Reader<'a> {
         let mut raw = Raw::default();
         match wire {
             VARINT => raw.bits = self.varint()?,
-            DELIMITED => {
-                let length = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
-                (raw.bytes, self.0) = self.0.split_at_checked(length).ok_or_else(cut_off)?;
-            }
+            DELIMITED => raw.bytes = self.delimited()?,
             FIXED_64 => raw.bits = u64::from_le_bytes(self.fixed()?),
             FIXED_32 => raw.bits = u32::from_le_bytes(self.fixed()?).into(),
             GROUP => raw.bytes = self.group(number, depth + 1)?,
@@ -67,27 +64,21 @@ impl<'a> Reader<'a> {
     }
 
     #[inline(always)]
-    fn varint(&mut self) -> Result<u64> {
-        if let [byte @ ..0x80, rest @ ..] = self.0 {
-            self.0 = rest;
-            return Ok((*byte).into());
-        }
-        self.long_varint()
+    pub(super) fn delimited(&mut self) -> Result<&'a [u8]> {
+        let length = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
+        let (bytes, rest) = self.0.split_at_checked(length).ok_or_else(cut_off)?;
+        self.0 = rest;
+        Ok(bytes)
     }
 
-    fn long_varint(&mut self) -> Result<u64> {
-        let mut bits = 0;
-        for (at, &byte) in self.0.iter().enumerate() {
-            if at == 9 && byte > 1 {
-                return Err(Fault::invalid("a number has more than 64 bits"));
-            }
-            bits |= u64::from(byte & 0x7f) << (7 * at);
-            if byte < 0x80 {
-                self.0 = &self.0[at + 1..];
-                return Ok(bits);
-            }
-        }
-        Err(cut_off())
+    #[inline(always)]
+    pub(super) fn varint(&mut self) -> Result<u64> {
+        let (bits, rest) = match self.0 {
+            [byte @ ..0x80, rest @ ..] => ((*byte).into(), rest),
+            bytes => long_varint(bytes)?,
+        };
+        self.0 = rest;
+        Ok(bits)
     }
 
     fn fixed<const N: usize>(&mut self) -> Result<[u8; N]> {
@@ -112,16 +103,46 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Returns the number and the bytes after it. It takes no reader, so that one can stay in locals.
+#[inline(never)]
+fn long_varint(mut bytes: &[u8]) -> Result<(u64, &[u8])> {
+    let (mut bits, mut shift) = (0, 0_u64);
+    while let [byte, rest @ ..] = bytes {
+        bits |= u64::from(byte & 0x7f) << shift;
+        if shift == 63 && *byte > 1 {
+            return Err(Fault::invalid("a number has more than 64 bits"));
+        }
+        if *byte < 0x80 {
+            return Ok((bits, rest));
+        }
+        (bytes, shift) = (rest, shift + 7);
+    }
+    Err(cut_off())
+}
+
 fn cut_off() -> Fault {
     Fault::invalid("the message is cut off")
 }
 
+#[inline(never)]
 pub(super) fn put_varint(out: &mut Vec<u8>, mut bits: u64) {
     while bits >= 0x80 {
         out.push(bits as u8 | 0x80);
         bits >>= 7;
     }
     out.push(bits as u8);
+}
+
+/// Writes a key with the number or the length that follows it.
+#[inline(always)]
+pub(super) fn put_pair(out: &mut Vec<u8>, key: u32, bits: u32) {
+    if key | bits < 0x80 {
+        out.push(key as u8);
+        out.push(bits as u8);
+    } else {
+        put_varint(out, key.into());
+        put_varint(out, bits.into());
+    }
 }
 
 #[inline(always)]

@@ -9,6 +9,12 @@ use rquickjs_sys as q;
 use super::engine::context;
 use super::{Js, Name, Result, Thrown, checked, range_error, type_error};
 
+// From quickjs-fuel.patch.
+unsafe extern "C" {
+    fn JS_NewAscii(context: *mut q::JSContext, text: *const u8, len: usize) -> q::JSValue;
+    fn JS_GetAscii(value: q::JSValue) -> u64;
+}
+
 /// `Number.MAX_SAFE_INTEGER`
 pub(crate) const SAFE_MAX: f64 = ((1_u64 << 53) - 1) as f64;
 
@@ -73,6 +79,12 @@ impl Js {
     /// A number that QuickJS keeps as an integer, which most small ones are.
     pub(crate) fn as_int(&self) -> Option<i32> {
         (self.tag() == q::JS_TAG_INT).then_some(self.0 as i32)
+    }
+
+    /// The same, or a `bigint` that has 32 bits.
+    #[inline(always)]
+    pub(crate) fn as_small(&self) -> Option<i32> {
+        matches!(self.tag(), q::JS_TAG_INT | q::JS_TAG_SHORT_BIG_INT).then_some(self.0 as i32)
     }
 
     pub(crate) fn as_number(&self) -> Option<f64> {
@@ -180,14 +192,19 @@ impl Js {
     /// The same for bytes, unless they are not UTF-8.
     #[inline(always)]
     pub(crate) fn utf8(bytes: &[u8]) -> Option<Result> {
-        unsafe extern "C" {
-            /// From quickjs.patch.
-            fn JS_NewAscii(context: *mut q::JSContext, text: *const u8, len: usize) -> q::JSValue;
+        match unsafe { JS_NewAscii(context(), bytes.as_ptr(), bytes.len()) } {
+            q::JS_UNINITIALIZED => str::from_utf8(bytes).ok().map(Self::text),
+            raw => Some(unsafe { Self::own(raw) }),
         }
-        if is_ascii(bytes) {
-            return Some(unsafe { Self::own(JS_NewAscii(context(), bytes.as_ptr(), bytes.len())) });
-        }
-        str::from_utf8(bytes).ok().map(Self::text)
+    }
+
+    /// The bytes of a string that QuickJS keeps as ASCII in one piece, as it does with most.
+    #[inline(always)]
+    pub(crate) fn as_ascii(&self) -> Option<&[u8]> {
+        let found = unsafe { JS_GetAscii(self.0) };
+        let (start, len) = (found as u32 as *const u8, (found >> 32) as usize);
+        // SAFETY: a string does not change while this value refers to it.
+        (found != 0).then(|| unsafe { slice::from_raw_parts(start, len) })
     }
 
     pub(crate) fn to_text(&self) -> Result<String> {
@@ -266,15 +283,6 @@ impl Js {
         };
         format!("expected {expected}, but got {found}")
     }
-}
-
-/// Takes eight bytes at a time also from a short text, unlike the standard library.
-#[inline(always)]
-pub(crate) fn is_ascii(bytes: &[u8]) -> bool {
-    let Some(last) = bytes.last_chunk() else { return bytes.iter().all(u8::is_ascii) };
-    let words = bytes.as_chunks().0.iter();
-    let all = words.fold(u64::from_ne_bytes(*last), |all, word| all | u64::from_ne_bytes(*word));
-    all & 0x8080_8080_8080_8080 == 0
 }
 
 /// See [`Js::wtf8`].

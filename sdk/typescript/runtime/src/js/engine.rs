@@ -112,10 +112,15 @@ pub(crate) unsafe fn run(bytecode: &[u8]) -> Result {
 
 /// Prepares the snapshot, with so many free bytes.
 pub(crate) fn seal(free_bytes: usize) {
+    unsafe extern "C" {
+        /// From quickjs-fuel.patch.
+        fn JS_KeepUsualShapes(context: *mut q::JSContext);
+    }
+    unsafe { JS_KeepUsualShapes(context()) };
     // Unless QuickJS has a trace already, it makes one for any value that is thrown, like a Status.
     Js::catch(super::type_error(""));
     unsafe { q::JS_RunGC(runtime()) };
-    heap::seal(free_bytes);
+    heap::seal(runtime(), free_bytes);
     let used_bytes = core::arch::wasm32::memory_size::<0>() << 16;
     unsafe { q::JS_SetGCThreshold(runtime(), (used_bytes + UNCOLLECTED_BYTES) as _) };
 }

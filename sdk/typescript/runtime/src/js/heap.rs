@@ -11,7 +11,7 @@ use std::ffi::c_void;
 use std::hint::black_box;
 
 use balsa_sdk::dynamic::CLEARS_FREED;
-use rquickjs_sys::{JSMallocFunctions, size_t};
+use rquickjs_sys::{JSMallocFunctions, JSRuntime, size_t};
 
 unsafe extern "C" {
     safe fn malloc(size: size_t) -> *mut c_void;
@@ -22,6 +22,8 @@ unsafe extern "C" {
 
     /// From quickjs.patch.
     static mut js_clears_blocks: bool;
+    /// From quickjs-fuel.patch.
+    fn JS_KeepSpares(runtime: *mut JSRuntime);
 }
 
 pub(super) const FUNCTIONS: JSMallocFunctions = JSMallocFunctions {
@@ -33,10 +35,13 @@ pub(super) const FUNCTIONS: JSMallocFunctions = JSMallocFunctions {
 };
 
 /// Prepares the snapshot, with so many free bytes.
-pub(super) fn seal(free_bytes: usize) {
+pub(super) fn seal(runtime: *mut JSRuntime, free_bytes: usize) {
     CLEARS_FREED.set(false);
     // SAFETY: there is one thread.
-    unsafe { js_clears_blocks = false };
+    unsafe {
+        js_clears_blocks = false;
+        JS_KeepSpares(runtime);
+    }
 
     // SAFETY: the block is new.
     unsafe { free(black_box(malloc(free_bytes as _))) };

@@ -1,5 +1,6 @@
 //! The properties of objects.
 
+use std::ffi::c_void;
 use std::marker::PhantomData;
 use std::{ptr, slice};
 
@@ -8,29 +9,62 @@ use rquickjs_sys as q;
 use super::engine::context;
 use super::{Js, Result, Thrown, checked};
 
-// From quickjs.patch.
+// From quickjs-fuel.patch.
 unsafe extern "C" {
+    fn JS_KeepShape(object: q::JSValue) -> *mut c_void;
     fn JS_NewObjectLike(
         context: *mut q::JSContext,
-        model: q::JSValue,
+        shape: *mut c_void,
         values: *const q::JSValue,
     ) -> q::JSValue;
-    fn JS_GetPropertyLike(object: q::JSValue, model: q::JSValue, at: u32) -> q::JSValue;
+    fn JS_CountPlainProperties(value: q::JSValue) -> i32;
+    fn JS_GetPlainProperty(object: q::JSValue, name: q::JSAtom, likely_at: usize) -> q::JSValue;
+    fn JS_GetPlainLength(value: q::JSValue) -> i32;
+    fn JS_GetPlainElement(value: q::JSValue, at: u32) -> q::JSValue;
 }
 
-/// An object that JavaScript never gets, and the number of its properties. Objects like it share its
-/// shape, so their properties need no lookup.
-pub(crate) struct Model(Js, usize);
+/// The names of an object's properties, in their order. An object that is made from a shape needs
+/// no lookup for its properties. A shape is never freed.
+#[derive(Clone, Copy)]
+pub(crate) struct Shape {
+    raw: *mut c_void,
+    properties: usize,
+}
 
-impl Model {
+impl Shape {
     /// The names must be distinct.
-    pub(crate) fn new<'a>(names: impl ExactSizeIterator<Item = &'a Name>) -> Result<Self> {
-        let model = Self(Js::empty(None)?, names.len());
+    pub(crate) fn new<'a>(names: impl Iterator<Item = &'a Name>) -> Result<Self> {
+        let object = Js::empty(None)?;
         for name in names {
-            model.0.define(name, Js::UNDEFINED)?;
+            object.define(name, Js::UNDEFINED)?;
         }
-        assert!(model.0.keys()?.len() == model.1, "each name has its own property");
-        Ok(model)
+        Ok(Self::of(&object))
+    }
+
+    /// The shape of a [`Record`].
+    pub(crate) fn of(object: &Js) -> Self {
+        let properties = object.as_record().expect("the object has only plain values").len();
+        Self { raw: unsafe { JS_KeepShape(object.0) }, properties }
+    }
+}
+
+/// An ordinary object whose properties are all enumerable, and have no getters.
+#[derive(Clone, Copy)]
+pub(crate) struct Record<'a> {
+    object: &'a Js,
+    properties: usize,
+}
+
+impl Record<'_> {
+    /// The number of its properties, with those whose keys are symbols.
+    pub(crate) fn len(self) -> usize {
+        self.properties
+    }
+
+    /// The value of an own property. Looks at the position `likely` first.
+    #[inline(always)]
+    pub(crate) fn get(self, name: &Name, likely: usize) -> Option<Js> {
+        unsafe { Js::found(JS_GetPlainProperty(self.object.0, name.0, likely)) }
     }
 }
 
@@ -73,22 +107,21 @@ impl Js {
         }
     }
 
-    /// An object with the properties of `model`. It takes their values from the end of `values`.
+    /// An object of this shape. It takes the values of its properties from the end of `values`.
     #[inline(always)]
-    pub(crate) fn like(Model(model, count): &Model, values: &mut Vec<Self>) -> Result {
-        let start = values.len().checked_sub(*count).expect("each property has a value");
+    pub(crate) fn like(shape: Shape, values: &mut Vec<Self>) -> Result {
+        let start = values.len().checked_sub(shape.properties).expect("each property has a value");
         // SAFETY: `Js` is transparent, and the new object owns the values that the list forgets.
         unsafe {
             values.set_len(start);
-            Self::own(JS_NewObjectLike(context(), model.0, values.as_ptr().add(start).cast()))
+            Self::own(JS_NewObjectLike(context(), shape.raw, values.as_ptr().add(start).cast()))
         }
     }
 
-    /// The value of the property at this position, if it has exactly the properties of `model`.
     #[inline(always)]
-    pub(crate) fn property_like(&self, Model(model, count): &Model, at: usize) -> Option<Self> {
-        let raw = (at < *count).then(|| unsafe { JS_GetPropertyLike(self.0, model.0, at as u32) });
-        Some(Self(raw?, PhantomData)).filter(|value| value.tag() != q::JS_TAG_UNINITIALIZED)
+    pub(crate) fn as_record(&self) -> Option<Record<'_>> {
+        let properties = usize::try_from(unsafe { JS_CountPlainProperties(self.0) }).ok()?;
+        Some(Record { object: self, properties })
     }
 
     pub(crate) fn to_name(&self) -> Result<Name> {
@@ -111,14 +144,28 @@ impl Js {
             .map(drop)
     }
 
+    /// The length of an array.
+    #[inline(always)]
     pub(crate) fn length(&self) -> Result<u32> {
+        u32::try_from(unsafe { JS_GetPlainLength(self.0) }).or_else(|_| self.any_length())
+    }
+
+    #[cold]
+    fn any_length(&self) -> Result<u32> {
+        if !self.is_array() {
+            return Err(self.is_not("an array"));
+        }
         let mut len = 0;
         checked(unsafe { q::JS_GetLength(context(), self.0, &mut len) })?;
         Ok(u32::try_from(len).unwrap_or(u32::MAX))
     }
 
+    #[inline(always)]
     pub(crate) fn element(&self, at: u32) -> Result {
-        unsafe { Self::own(q::JS_GetPropertyUint32(context(), self.0, at)) }
+        match unsafe { Self::found(JS_GetPlainElement(self.0, at)) } {
+            Some(element) => Ok(element),
+            None => unsafe { Self::own(q::JS_GetPropertyUint32(context(), self.0, at)) },
+        }
     }
 
     /// `Object.keys(value)`.
@@ -148,7 +195,6 @@ impl Keys {
     }
 
     /// Looks at the position `likely` first.
-    #[inline(always)]
     pub(crate) fn contains(&self, name: &Name, likely: usize) -> bool {
         let is_it = |key: &q::JSPropertyEnum| key.atom == name.0;
         self.all().get(likely).is_some_and(is_it) || self.all().iter().any(is_it)
