@@ -109,8 +109,14 @@ export function partsOf(key: unknown): readonly unknown[] {
 /** A range is read later, when the caller may have changed its arrays or bytes. */
 export function copyOf<K>(key: K): K {
   if (typeof key !== "object") return key;
-  if (Array.isArray(key)) return key.map(copyOf) as K;
-  return key instanceof Uint8Array ? (new Uint8Array(key) as K) : key;
+  if (!Array.isArray(key)) return key instanceof Uint8Array ? (new Uint8Array(key) as K) : key;
+  // A call for each part, as by `map`, would take more fuel.
+  const copy: unknown[] = [];
+  for (let at = 0; at < key.length; at++) {
+    const part: unknown = key[at];
+    copy[at] = typeof part === "object" ? copyOf(part) : part;
+  }
+  return copy as K;
 }
 
 /** Entries in the order of keys of the type `By`. */
