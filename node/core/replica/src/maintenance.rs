@@ -14,7 +14,7 @@ use balsa_consensus::meta::Meta;
 use balsa_consensus::start::blocking;
 use balsa_engine::marks::Mark;
 
-use crate::base::{Applied, Base, Space, Volume, checkpoint_bytes, every, start};
+use crate::base::{Applied, Base, Lifecycle, Space, Volume, checkpoint_bytes, every, start};
 
 /// The log grows by up to so many times the state for members that are behind. If a member's link
 /// is faster than the writes, less than one state is written while it receives a snapshot. The rest
@@ -30,6 +30,7 @@ const BUSY_PERIODS_MAX: u32 = 6;
 pub(crate) struct Maintenance {
     cluster: Arc<Cluster>,
     applied: Arc<Applied>,
+    lifecycle: Arc<Lifecycle>,
     volume: Arc<Volume>,
 }
 
@@ -38,6 +39,7 @@ impl Maintenance {
         Arc::new(Self {
             cluster: base.cluster.clone(),
             applied: base.applied.clone(),
+            lifecycle: base.lifecycle.clone(),
             volume: base.volume.clone(),
         })
     }
@@ -108,8 +110,12 @@ impl Maintenance {
             applier.resize_checkpoints(bytes).await?;
         }
         applier.compact(self.volume.space().room_for_copy()).await?;
-        if has_period_ended {
-            let is_adapted = config.storage.adapted.checkpoint_interval;
+
+        let is_adapted = config.storage.adapted.checkpoint_interval;
+        if is_adapted && self.lifecycle.is_stopping() {
+            // The last checkpoint gets only seconds, which is too little for one that was put off.
+            applier.end_period(1).await?;
+        } else if has_period_ended {
             applier.end_period(if is_adapted { BUSY_PERIODS_MAX } else { 1 }).await?;
         }
         Ok(())

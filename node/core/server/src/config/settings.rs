@@ -113,8 +113,8 @@ fn default_cache_bytes(memory_bytes: u64) -> u64 {
     (first / 8 + (memory_bytes - first) / 5).max(STATE_CACHE_BYTES)
 }
 
-/// The default of `storage.checkpoint_bytes`. A larger checkpoint writes each page for more changes,
-/// but a restart after a crash has more to apply, and a stop has more to write.
+/// The default of `storage.checkpoint_bytes`. A larger checkpoint writes each page for more
+/// changes, but a restart after a crash has more to apply, and a stop has more to write.
 fn default_checkpoint_bytes(cache_bytes: usize) -> u64 {
     (cache_bytes as u64 / 8).clamp(SMALL_CHECKPOINT_BYTES as u64, 256 * MIB)
 }
