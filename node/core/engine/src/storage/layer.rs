@@ -35,7 +35,7 @@ pub(crate) struct Layer {
 #[derive(Debug, Default)]
 struct Shared {
     rows: BTreeMap<Key, Version>,
-    /// Of all keys that `rows` has ever had.
+    /// Of all keys in `rows`, and of some that it had earlier.
     filter: Filter,
     newest: u64,
     /// Earlier generations that may still be read, oldest first.
@@ -97,6 +97,9 @@ impl Layer {
                     self.bytes += size_of::<(u64, Key)>() + key_bytes;
                 }
             }
+        }
+        if filter.is_too_small_for(rows.len()) {
+            *filter = Filter::large(rows.keys().map(<Key as Borrow<[u8]>>::borrow));
         }
     }
 
@@ -284,6 +287,7 @@ mod tests {
     use proptest::prelude::*;
     use proptest::sample::Index;
 
+    use super::super::filter::SMALL_KEYS_MAX;
     use super::*;
 
     type Model = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
@@ -353,6 +357,19 @@ mod tests {
             layer.forget(&[key - 1]);
         }
         assert!(layer.bytes() < 7000, "{}", layer.bytes());
+    }
+
+    #[test]
+    fn old_and_new_clones_find_their_rows_after_the_filter_has_grown() {
+        let (mut layer, row) = (Layer::default(), |key: &[u8]| Row::new(&[key], None));
+        layer.insert(row(b"early"));
+        let early = layer.clone();
+        layer.forget(b"early");
+        let keys = || (0..=SMALL_KEYS_MAX).map(usize::to_be_bytes);
+        keys().for_each(|key| layer.insert(row(&key)));
+        assert!(!layer.shared.read().filter.is_too_small_for(usize::MAX));
+        assert!(keys().all(|key| layer.get(&key).is_some()));
+        assert!(early.get(b"early").is_some() && layer.get(b"early").is_none());
     }
 
     #[test]
