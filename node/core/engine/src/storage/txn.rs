@@ -167,6 +167,7 @@ impl Txn {
             if row.value().is_some() {
                 self.gaps.fill(row.key());
                 debug_assert!(self.gaps.end(row.key()).is_none(), "a gap hides a new row");
+                debug_assert!(self.gaps.queues.end(row.key()).is_none(), "scans skip a new row");
             }
             self.view.change(row);
         }
