@@ -53,15 +53,16 @@ use crate::storage::{self, ReadView};
 /// Digests kept in memory, so that a node can answer for an index that a slower one has just
 /// reached.
 pub const RECENT_MAX: usize = 16 * 1024;
-/// Holds all that most entries add to the digest.
-const PENDING_BYTES: usize = 2048;
+/// BLAKE3 hashes up to 16 chunks of 1 KiB side by side, but only if it gets them at once and they
+/// begin at a multiple of their total size. So parts are collected up to that size.
+const PENDING_BYTES: usize = 16 * blake3::CHUNK_LEN;
 
 /// One step of the rolling digest, while its entry is being applied.
 #[derive(Debug)]
 pub struct Fold {
     /// Has what came before `pending`, if anything.
     hasher: Option<Box<blake3::Hasher>>,
-    /// Small parts are hashed together, which is faster.
+    /// What is not hashed yet: at most [`PENDING_BYTES`].
     pending: Vec<u8>,
 }
 
@@ -101,14 +102,22 @@ impl Fold {
     }
 
     #[inline]
-    fn add(&mut self, part: &[u8]) -> &mut Self {
-        if self.pending.len() + part.len() <= PENDING_BYTES {
-            self.pending.extend_from_slice(part);
-        } else {
-            self.hasher.get_or_insert_default().update(&self.pending).update(part);
-            self.pending.clear();
+    fn add(&mut self, mut part: &[u8]) -> &mut Self {
+        while self.pending.len() + part.len() > PENDING_BYTES {
+            part = self.fill_and_hash(part);
         }
+        self.pending.extend_from_slice(part);
         self
+    }
+
+    /// Fills `pending` from the start of `part`, and hashes it. Returns the rest of `part`.
+    #[cold]
+    fn fill_and_hash<'a>(&mut self, part: &'a [u8]) -> &'a [u8] {
+        let (start, rest) = part.split_at(PENDING_BYTES - self.pending.len());
+        self.pending.extend_from_slice(start);
+        self.hasher.get_or_insert_default().update(&self.pending);
+        self.pending.clear();
+        rest
     }
 
     fn payload(&mut self, kind: u8, bytes: &[u8]) {
@@ -231,7 +240,7 @@ mod tests {
         let bytes: Vec<u8> = (0..251).cycle().take(3 * PENDING_BYTES).collect();
         // What `finish` adds here.
         let expected = blake3::hash(&[&bytes[..], &[0; 14]].concat());
-        for size in [1, 100, PENDING_BYTES, PENDING_BYTES + 1] {
+        for size in [1, 100, PENDING_BYTES, PENDING_BYTES + 1, bytes.len()] {
             let mut fold = Fold { hasher: None, pending: Vec::new() };
             for part in bytes.chunks(size) {
                 fold.add(part);
