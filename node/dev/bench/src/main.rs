@@ -13,11 +13,13 @@ mod failover;
 mod figures;
 mod fill;
 mod fuzz;
+mod http;
 mod live;
 mod load;
 mod pages;
 mod shop;
 mod target;
+mod tpcc;
 mod transfers;
 mod updates;
 mod watch;
@@ -51,6 +53,9 @@ enum Command {
     Transfers(transfers::Command),
     /// Call the methods of node/dev/bench/shop, in JSON over HTTP/1.1, and check the answers
     Shop(shop::Args),
+    /// A load that is derived from TPC-C, for node/dev/bench/tpcc and for PostgreSQL
+    #[command(subcommand)]
+    Tpcc(tpcc::Command),
     /// Update keys by compare-and-swap through etcd's API, as Kubernetes does; needs `fill`
     Updates(updates::Args),
     /// Send commands of node/dev/bench/relay that each have an effect, and serve their target
@@ -81,6 +86,7 @@ async fn main() -> Result<()> {
         Command::Issuer => pages::Issuer::new().keys(),
         Command::Transfers(command) => command.run().await?,
         Command::Shop(args) => shop::run(&args).await?,
+        Command::Tpcc(command) => command.run().await?,
         Command::Updates(args) => updates::run(&args).await?,
         Command::Effects(args) => effects::run(&args).await?,
         Command::Bookings(args) => bookings::run(&args).await?,

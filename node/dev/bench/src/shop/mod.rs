@@ -1,7 +1,6 @@
 //! The load of node/dev/bench/shop, for any server with its methods in JSON. A call that fails, or
 //! a wrong answer, ends it.
 
-mod http;
 mod orders;
 
 use std::cell::{Cell, RefCell};
@@ -13,9 +12,9 @@ use futures::future::try_join_all;
 use rand::random_range;
 use serde_json::{Value, json};
 
-use self::http::Connection;
 use self::orders::{ARTICLES, COUNT, LINES, ORDERS, STOCK};
 use crate::figures::{Length, Period, arrived, figures};
+use crate::http::Connection;
 
 /// Orders in one call of `Load`, and such calls at once.
 const BATCH: u32 = 200;
@@ -58,7 +57,8 @@ enum Load {
 
 pub(crate) async fn run(args: &Args) -> Result<Value> {
     let count = if args.load == Load::Fill { BATCHES_IN_FLIGHT } else { args.in_flight };
-    let mut connections = try_join_all((0..count).map(|_| Connection::open(&args.address))).await?;
+    let open = |_| Connection::open(&args.address, "shop.v1.Shop");
+    let mut connections = try_join_all((0..count).map(open)).await?;
     match args.load {
         Load::Fill => fill(&mut connections, args.customers).await,
         Load::Count => count_stocks(&mut connections).await,
