@@ -23,7 +23,7 @@ audit:      ## Check the dependencies for known vulnerabilities; needs a network
 simulate:   ## Simulate clusters under faults (docs/internals/simulator.md). SEEDS=1-100
 
 ## Measure (docs/internals/benchmarks.md)
-bench:      ## Compare Balsa with etcd and PostgreSQL on this machine (two hours)
+bench:      ## Compare Balsa with etcd and PostgreSQL on this machine (three hours)
 bench-%:    ## Run another one: cold, fuzz, history, live, migrate, swap, tables, trial or typescript
 soak:       ## Look for leaks and losses in three nodes under load and kills (two hours)
 

@@ -21,6 +21,8 @@ from benchmarks import (  # noqa: E402
     threads,
     transfers,
 )
+from benchmarks.tpcc import runs as tpcc  # noqa: E402
+from benchmarks.tpcc.side import kept  # noqa: E402
 
 RUN = {"binary": "a1", "machine": "2 cores at 2.0 GHz", "build": "<a> & \\1", "date": "today"}
 
@@ -138,3 +140,39 @@ def test_the_longest_pause_includes_both_ends_of_a_change() -> None:
     assert migrate.longest_pause([17, 19], 10, 20) == 7
     assert migrate.longest_pause([11, 12], 10, 20) == 8
     assert migrate.longest_pause([], 10, 20) == 10
+
+
+def test_tpcc_compares_rates_with_postgres_and_reads_with_the_idle_cluster() -> None:
+    def run(per_minute: int, *reads: float) -> report.Figures:
+        idle, half, full = ({"OrderStatus": {"p50_ms": ms}} for ms in reads)
+        costs = {"cpu_us": 800, "p99_ms": 20, "checkpoints": 1}
+        return {"per_minute": per_minute, "idle": idle, "half": half, "full": full | costs}
+
+    rust = run(3000, 0.5, 1.5, 6)
+    sizes = {"2": {"PostgreSQL": run(2000, 1, 1, 1), "Rust": rust}, "8": {"Rust": rust}}
+    assert [line for line in tpcc.tables(sizes).splitlines() if "Rust" in line] == [
+        "|  | Rust | 3 000 | 1.50 | 800 | 20.0 | 1 |",
+        "| 8 | Rust | 3 000 |  | 800 | 20.0 | 1 |",
+        "|  | Rust | 0.50 | 1.50 | 6.00 | 3.0 |",
+        "| 8 | Rust | 0.50 | 1.50 | 6.00 | 3.0 |",
+    ]
+
+
+def test_tpcc_notices_a_lost_or_a_repeated_order() -> None:
+    loads = [{"acknowledged_orders": 2}, {"acknowledged_orders": 3}]
+    tpcc.check_orders("Rust", 5, loads)
+    for stored in (4, 6):
+        with pytest.raises(SystemExit, match=f"stored {stored} new orders, but acknowledged 5"):
+            tpcc.check_orders("Rust", stored, loads)
+
+
+def test_tpcc_keeps_only_rows_that_were_loaded_completely(tmp_path: Path) -> None:
+    def interrupted(directory: Path) -> None:
+        (directory / "half").touch()
+        raise KeyboardInterrupt
+
+    path = tmp_path / "rows"
+    with pytest.raises(KeyboardInterrupt):
+        kept(path, interrupted)
+    kept(path, lambda directory: (directory / "all").touch())
+    assert [file.name for file in kept(path, interrupted).iterdir()] == ["all"]

@@ -22,6 +22,7 @@ from . import (
     transfers,
 )
 from .report import Figures, Tables, listing, table
+from .tpcc import runs as tpcc
 
 ROUNDS = "{rounds} rounds"
 SHORT = "{rounds} rounds of {seconds} s"
@@ -45,6 +46,7 @@ PARTS = {
         ["threads"], threads.measure, threads.tables, SHORT + ", transfers {long_seconds} s"
     ),
     "shop": Part(["shop"], shop.measure, shop.tables, SHORT + ", {customers} customers"),
+    "tpcc": Part(["tpcc"], tpcc.measure, tpcc.tables, "One run of {tpcc_seconds} s for each row"),
     "transfers": Part(transfers.LOADS, transfers.measure, transfers.tables, LONG + ACCOUNTS),
     "grown": Part(["grown"], grown.measure, grown.tables, "{minute_seconds} s a row" + ACCOUNTS),
     "fairness": Part(["fairness"], fairness.measure, fairness.tables),
@@ -78,7 +80,7 @@ REMOTE = [*rates.MAIN, "threads", *rates.OTHERS, *rates.WATCHED, *rates.MILLION]
 PAGE = [
     *rates.MAIN,
     *transfers.LOADS,
-    *("shop", "board", middle.LOAD, "threads", "grown", "fairness", archive.RATE),
+    *("shop", "tpcc", "board", middle.LOAD, "threads", "grown", "fairness", archive.RATE),
     *("get-1", "put-1", "stream-3", "put-watched", "live", "busy-pages", "failover"),
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
 ]

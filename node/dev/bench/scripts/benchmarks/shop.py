@@ -4,7 +4,6 @@ import argparse
 import contextlib
 import json
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -27,9 +26,9 @@ from .clusters import (
     turns,
 )
 from .postgres import PORTS, start_postgres
+from .projects import ROOT, build
 from .report import Figures, Rounds, markdown, number, ratios, spreads, with_range
 
-ROOT = Path(__file__).resolve().parents[5]
 EXAMPLES = ROOT / "sdk/typescript/examples"
 PROTO = ROOT / "node/dev/bench/shop/proto/shop.proto"
 SOURCES = {
@@ -66,25 +65,11 @@ class Shop(NamedTuple):
         return figures
 
 
-def build(binary: str, language: str, project: Path) -> str:
-    """In a new project of this binary, so with its SDK and with users' settings."""
-    say(f"building the shop in {language}")
-    run(binary, "module", "new", "shop", f"--lang={language.lower()}", f"--dir={project}")
-    shutil.copy(PROTO, project / "proto")
-    shutil.copy(SOURCES[language], project / "src")
-    # The dependencies of all projects are compiled once.
-    env = os.environ | {"CARGO_TARGET_DIR": str(Path("target/shop").absolute())}
-    if language == "TypeScript":
-        install = ["npm", "install", "--omit=dev", "--no-audit", "--no-fund"]
-        subprocess.run(install, cwd=project, check=True, stdout=sys.stderr)
-    built = subprocess.check_output([binary, "module", "build"], cwd=project, env=env, text=True)
-    return str(shutil.copy(project / built.splitlines()[0], project / "shop.wasm"))
-
-
 def in_balsa(
     stack: contextlib.ExitStack, args: argparse.Namespace, at: int, binary: str, language: str
 ) -> Shop:
-    module = build(binary, language, Path(scratch(stack), "shop").absolute())
+    project = Path(scratch(stack), "shop").absolute()
+    module = build(binary, language, project, PROTO, [SOURCES[language]])
     cluster = Balsa(scratch(stack), PORT + PORT_STEP * at, binary)
     started(stack, cluster, "--module", module)
     return Shop(

@@ -1,0 +1,1 @@
+"""The load `tpcc`, which is derived from TPC-C; see docs/internals/benchmarks.md."""
