@@ -72,7 +72,9 @@ def test_a_grown_ledger_is_compared_with_its_first_minute_and_with_postgres():
         return [{"per_second": rate, "p99_ms": 1, "kb": 2, "failed": 0} for rate in rates]
 
     systems = {"Balsa": rows(100, 80), "PostgreSQL": rows(40, 20)}
-    table = grown.tables({"systems": systems, "memory_mib": 1, "disk_mib": 1})["grown"]
+    figures = {"systems": systems, "memory_mib": 1, "disk_mib": 1, "is_limited": False}
+    table = grown.tables(figures)["grown"]
+    assert "512 MiB for each server could not be enforced" in table
     assert table.splitlines()[3:5] == [
         "| 2 | 80 | 1.0 | 2.0 | 20 | 1.0 | 2.0 | 4.00 |",
         "| last / first | 80 % |  |  | 50 % |  |  |  |",

@@ -6,14 +6,12 @@ import json
 import re
 import resource
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from subprocess import PIPE, Popen
 
-from rig import Command
-
 from . import pods
-from .clusters import NODES, Balsa, field, run, say, scratch, started
+from .clusters import NODES, field, run, say, started
 from .report import Figures, markdown, number
 
 FEW = 100
@@ -22,33 +20,21 @@ ACTIVE = re.compile(r'^balsa_module_active\{.*module="relay"', re.M)
 SHARED_RUNS = re.compile(r'^balsa_run_fuel_count\{.*Relay/Shared".*\} (\d+)', re.M)
 
 
-class Site(Balsa):
+class Site(pods.Pods):
     """Nodes like those of k8s/base, with the module `relay`, which trust the issuer of the load."""
 
     def __init__(self, stack: contextlib.ExitStack, relay: str) -> None:
-        super().__init__(scratch(stack))
+        super().__init__(stack)
         del self.env["BALSA_NODE__MAX_CONNECTION_AGE_MS"]
-        self.groups = [pods.memory_group(stack, node) for node in NODES]
-        self.data = Path(self.directory).resolve()
-        config = pods.base_config(self.data, self.clients)
-        if not all(self.groups):
-            config["node"]["client_memory_bytes"] = f"{pods.MEMORY_MIB // 4} MiB"
-        config["module"].append({"name": "relay", "path": str(Path(relay).resolve())})
-        config["issuer"] = [{"url": ISSUER, "audience": "balsa", "jwks": "keys.json"}]
-        config["allow"] = [
+        self.config["module"].append({"name": "relay", "path": str(Path(relay).resolve())})
+        self.config["issuer"] = [{"url": ISSUER, "audience": "balsa", "jwks": "keys.json"}]
+        self.config["allow"] = [
             {"issuer": ISSUER, "subjects": ["*"], "call": ["queries"]},
             {"who": ["*"], "call": ["relay.v1.Relay/Store"]},
         ]
         (self.data / "keys.json").write_text(run("balsa-bench", "issuer"))
-        (self.data / "balsa.toml").write_text(pods.to_toml(config))
+        self.write_config()
         run("balsa", "cert", "create", f"{self.data}/tls", f"--config={self.data}/balsa.toml")
-
-    def commands(self) -> Sequence[Command]:
-        return [pods.serve(self.data, node, self.groups[node]) for node in NODES]
-
-    def process(self, node: int) -> Path:
-        self.running[node].check_running()
-        return Path(f"/proc/{self.running[node].pid}")
 
     def has_relay(self, node: int) -> bool:
         return bool(ACTIVE.search(self.ask(node, "/metrics")))
@@ -105,7 +91,7 @@ def with_pages(stack: contextlib.ExitStack, pages: int, args: argparse.Namespace
     kill["moved"] = total([kill["ended"].pop(leader)])
     del kill["refused"][leader]
     phases = {"start": start, "steady": steady, "kill": kill}
-    return phases | {"empty_mib": empty, "is_limited": all(site.groups)}
+    return phases | {"empty_mib": empty, "is_limited": site.is_limited}
 
 
 def allow_files(pages: int) -> None:

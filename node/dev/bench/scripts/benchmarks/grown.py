@@ -1,4 +1,4 @@
-"""A ledger that grows beyond a small cache, minute by minute. PostgreSQL runs after Balsa."""
+"""A ledger that grows within the memory of k8s/base, minute by minute. PostgreSQL runs second."""
 
 import argparse
 import contextlib
@@ -7,8 +7,11 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from .clusters import NODES, SMALL_CACHE, Balsa, scratch, started
-from .postgres import Postgres, start_postgres
+from .clusters import NODES, say, scratch, started
+from .cold.groups import Groups
+from .cold.in_postgres import Limited
+from .pods import MEMORY_MIB, Pods
+from .postgres import Postgres, install
 from .report import Figures, Tables, markdown, number
 from .transfers import IN_FLIGHT, Ledger, check_books
 
@@ -37,17 +40,30 @@ def minutes(system: Ledger | Postgres, args: argparse.Namespace) -> list[Figures
     return rows
 
 
+def start_postgres(stack: contextlib.ExitStack, accounts: int, is_limited: bool) -> Postgres:
+    say("starting PostgreSQL")
+    # A quarter for its buffers, as its manual advises.
+    postgres = Limited(scratch(stack), accounts, MEMORY_MIB // 4)
+    if is_limited:
+        postgres.groups = Groups(stack, len(NODES), MEMORY_MIB).paths
+    stack.callback(postgres.stop)
+    postgres.start()
+    return postgres
+
+
 def measure(args: argparse.Namespace) -> Iterator[Figures]:
     with contextlib.ExitStack() as stack:
-        balsa = Balsa(scratch(stack))
-        balsa.env["BALSA_STORAGE__CACHE_BYTES"] = SMALL_CACHE
-        ledger = Ledger(started(stack, balsa, "--module", args.ledger), args.accounts)
+        balsa = Pods(stack)
+        balsa.config["module"] = [{"name": "ledger", "path": str(Path(args.ledger).resolve())}]
+        balsa.write_config()
+        ledger = Ledger(started(stack, balsa), args.accounts)
         systems = {ledger.name: minutes(ledger, args)}
         mib = math.ceil(max(balsa.peak_memory()))
-        sizes = {"memory_mib": mib, "disk_mib": max(balsa.disk())}
+        sizes = {"memory_mib": mib, "disk_mib": max(balsa.disk()), "is_limited": balsa.is_limited}
     yield {"systems": systems, **sizes}
-    with contextlib.ExitStack() as stack:
-        if "postgres" in args.against and (postgres := start_postgres(stack, args.accounts, mib)):
+    if "postgres" in args.against and install():
+        with contextlib.ExitStack() as stack:
+            postgres = start_postgres(stack, args.accounts, balsa.is_limited)
             yield {"systems": systems | {postgres.name: minutes(postgres, args)}, **sizes}
 
 
@@ -67,4 +83,6 @@ def tables(figures: Figures) -> Tables:
     memory, disk = number(figures["memory_mib"]), number(figures["disk_mib"])
     failed = number(sum(row["failed"] for row in systems["Balsa"]))
     sizes = f"A node of Balsa peaked at {memory} MiB of memory, and ended with {disk} MiB on disk."
-    return {"grown": f"{table}\n\n{sizes}\n{failed} transfers failed."}
+    how = "was enforced" if figures["is_limited"] else "could not be enforced"
+    limit = f"The limit of {MEMORY_MIB} MiB for each server {how}."
+    return {"grown": f"{table}\n\n{sizes}\n{limit} {failed} transfers failed."}

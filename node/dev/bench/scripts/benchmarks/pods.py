@@ -5,8 +5,12 @@ import json
 import os
 import shutil
 import tomllib
+from collections.abc import Sequence
 from pathlib import Path
 
+from rig import Command
+
+from .clusters import NODES, Balsa, scratch
 from .report import Figures
 
 BASE = Path(__file__).resolve().parents[5] / "k8s/base"
@@ -62,3 +66,26 @@ def within(group: Path | None, command: list[str]) -> list[str]:
     if group:
         return ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(group), *command]
     return command
+
+
+class Pods(Balsa):
+    """Nodes like those of k8s/base. The owner can change `config` until it calls `write_config`."""
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        super().__init__(scratch(stack))
+        self.groups = [memory_group(stack, node) for node in NODES]
+        self.is_limited = all(self.groups)
+        self.data = Path(self.directory).resolve()
+        self.config = base_config(self.data, self.clients)
+        if not self.is_limited:
+            self.config["node"]["client_memory_bytes"] = f"{MEMORY_MIB // 4} MiB"
+
+    def write_config(self) -> None:
+        (self.data / "balsa.toml").write_text(to_toml(self.config))
+
+    def commands(self) -> Sequence[Command]:
+        return [serve(self.data, node, self.groups[node]) for node in NODES]
+
+    def process(self, node: int) -> Path:
+        self.running[node].check_running()
+        return Path(f"/proc/{self.running[node].pid}")
