@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use balsa_protocol::limits::LOG_CACHE_BYTES;
+use balsa_protocol::limits::{LOG_CACHE_BYTES, STATE_CACHE_BYTES};
 use balsa_tls::Identity;
 
 use crate::origin::Origin;
@@ -10,6 +10,9 @@ use crate::raft::types::Member;
 
 /// The variable that holds an upgrade back. Earlier releases ignore it, but would refuse a key.
 pub const HOLD: &str = "BALSA_HOLD_APPLY_VERSION";
+
+/// Commands wait while the table of the row cache grows, so the cache must not be much larger.
+const ROW_CACHE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// A node's place in its cluster, and how it works.
 #[derive(Debug, Clone)]
@@ -123,6 +126,18 @@ impl Storage {
     pub fn changes_bytes_max(&self) -> usize {
         let bytes = usize::try_from(self.checkpoint_bytes).unwrap_or(usize::MAX);
         bytes.min(self.cache_bytes / 4)
+    }
+
+    /// Memory for single rows that commands have read. The smallest default cache has none, because
+    /// its checkpoints need all the pages that they can get.
+    pub fn row_cache_bytes(&self) -> usize {
+        let spare = self.cache_bytes.saturating_sub(STATE_CACHE_BYTES as usize);
+        (spare / 8).min(ROW_CACHE_BYTES_MAX)
+    }
+
+    /// The rest of the memory for the state, which is redb's cache.
+    pub fn page_cache_bytes(&self) -> usize {
+        self.cache_bytes - 2 * self.changes_bytes_max() - self.row_cache_bytes()
     }
 }
 

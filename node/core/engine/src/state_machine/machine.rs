@@ -45,6 +45,8 @@ pub struct Options {
     pub data_dir: PathBuf,
     /// Memory for redb's page cache.
     pub cache_bytes: usize,
+    /// Memory for single rows that commands have read, which are found faster than in the pages.
+    pub row_cache_bytes: usize,
     /// Memory for changes until a checkpoint must begin, and as much for those that it writes. The
     /// last command may exceed it by all that one command may write.
     pub checkpoint_bytes: usize,
@@ -115,6 +117,7 @@ impl Options {
         Self {
             data_dir: data_dir.into(),
             cache_bytes: STATE_CACHE_BYTES as usize,
+            row_cache_bytes: 1 << 20,
             checkpoint_bytes: STATE_CACHE_BYTES as usize / 4,
             disk: Arc::new(Files),
             on_publish: Arc::new(|_: &View| ()),
@@ -141,6 +144,7 @@ impl StateMachine {
         view.guest_log.skip_to(view.index());
         Ok(Self {
             database: InDirectory(Some(database)),
+            txn: Txn::with_row_cache(view.state.clone(), options.row_cache_bytes),
             fence: InDirectory(Some(fence)),
             checkpoints: Checkpoints::new(options.checkpoint_bytes, view.progress.last_applied),
             ..Self::without_directory(engine, view, options.on_publish)?
@@ -260,7 +264,8 @@ impl StateMachine {
         self.view = View { surroundings, ..View::load(state.clone(), registry, guest_log)? };
         self.view.guest_log.skip_to(self.view.index());
         self.uploads = uploads::load(&state)?;
-        (self.txn, self.sessions) = (Txn::new(state), Sessions::default());
+        self.txn.restart(state);
+        self.sessions = Sessions::default();
         self.checkpoints.durable = self.view.progress.last_applied;
         debug_assert_eq!(self.last_applied(), snapshot, "another state was installed");
         self.digests.clear();

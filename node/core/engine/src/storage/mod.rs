@@ -32,6 +32,7 @@ mod pace;
 mod pages;
 mod queue_heads;
 mod reads;
+mod row_cache;
 mod saved;
 mod scrub;
 mod stamp;

@@ -7,6 +7,7 @@ use std::mem::{replace, take};
 use std::ops::ControlFlow;
 
 use super::gaps::Gaps;
+use super::row_cache::RowCache;
 use super::{Error, Overlay, ReadView, Reads, Row, Trail, Visit, keys};
 use crate::wasm::{HostFault, ScanRange, State};
 
@@ -17,6 +18,8 @@ pub struct Txn {
     command: Overlay,
     /// Some ranges of keys without rows in `view`.
     gaps: Gaps,
+    /// Some rows of `view`.
+    cache: RowCache,
     /// The writes since the last savepoint, if there is one.
     undo: Option<Undo>,
 }
@@ -31,7 +34,18 @@ pub(crate) struct Savepoint(Option<Undo>);
 impl Txn {
     /// Nothing written yet over `view`.
     pub fn new(view: ReadView) -> Self {
-        Self { view, command: Overlay::default(), gaps: Gaps::default(), undo: None }
+        let (command, gaps, cache) = Default::default();
+        Self { view, command, gaps, cache, undo: None }
+    }
+
+    /// The same, for one that lasts. It keeps so many bytes of the rows that modules read.
+    pub(crate) fn with_row_cache(view: ReadView, bytes: usize) -> Self {
+        Self { cache: RowCache::new(bytes), ..Self::new(view) }
+    }
+
+    /// Begins anew over another state.
+    pub(crate) fn restart(&mut self, view: ReadView) {
+        *self = Self::with_row_cache(view, self.cache.bytes_max());
     }
 
     /// The state without the running command's writes.
@@ -169,6 +183,7 @@ impl Txn {
                 debug_assert!(self.gaps.end(row.key()).is_none(), "a gap hides a new row");
                 debug_assert!(self.gaps.queues.end(row.key()).is_none(), "scans skip a new row");
             }
+            self.cache.update(&row);
             self.view.change(row);
         }
     }
@@ -176,7 +191,8 @@ impl Txn {
     /// Lends this transaction to the module called `name`, until [`Txn::take_back`].
     pub fn lend(&mut self, name: &str) -> Box<ModuleState> {
         let (command, gaps) = (take(&mut self.command), take(&mut self.gaps));
-        Self { view: self.view.clone(), command, gaps, undo: self.undo.take() }.give(name)
+        let (cache, undo) = (take(&mut self.cache), self.undo.take());
+        Self { view: self.view.clone(), command, gaps, cache, undo }.give(name)
     }
 
     /// The same for good.
@@ -189,7 +205,7 @@ impl Txn {
     pub fn take_back(&mut self, state: &mut dyn State) {
         assert!(!self.has_written(), "writes beside a lent transaction would be lost");
         let lent = &mut ModuleState::of(state).txn;
-        self.undo = lent.undo.take();
+        (self.undo, self.cache) = (lent.undo.take(), take(&mut lent.cache));
         (self.command, self.gaps) = (take(&mut lent.command), take(&mut lent.gaps));
     }
 }
@@ -242,13 +258,22 @@ impl State for ModuleState {
         if let Some(value) = txn.command.get(&key) {
             return Ok(value.map(<[u8]>::to_vec));
         }
+        if let Some(row) = txn.cache.get(&key) {
+            txn.view.base.pages.check()?;
+            let value = row.value().map(<[u8]>::to_vec);
+            debug_assert_eq!(value, txn.view.get(&key)?, "the cache has an outdated row");
+            return Ok(value);
+        }
         if txn.gaps.end(&key).is_some() {
             return Ok(None);
         }
         let value = txn.view.get(&key)?;
-        if value.is_none() {
-            let end = [&key, &[0][..]].concat();
-            txn.gaps.add(key, end);
+        match &value {
+            Some(value) => txn.cache.add(&key, value),
+            None => {
+                let end = [&key, &[0][..]].concat();
+                txn.gaps.add(key, end);
+            }
         }
         Ok(value)
     }
@@ -340,7 +365,8 @@ mod tests {
     fn open() -> (Database, Txn) {
         let disk = Arc::new(SimDisk::default());
         let database = Database::open(disk, "d".as_ref(), 1024 * 1024).unwrap();
-        let txn = Txn::new(database.view().unwrap());
+        // The cache has room for only a few rows, so that tests also see it drop some.
+        let txn = Txn::with_row_cache(database.view().unwrap(), 500);
         (database, txn)
     }
 

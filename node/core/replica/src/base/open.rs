@@ -48,8 +48,8 @@ fn open_state(
         on_damage: raise.clone(),
         on_fault: raise,
         scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
-        // The rest of the memory is redb's cache.
-        cache_bytes: config.storage.cache_bytes - 2 * config.storage.changes_bytes_max(),
+        cache_bytes: config.storage.page_cache_bytes(),
+        row_cache_bytes: config.storage.row_cache_bytes(),
         checkpoint_bytes: checkpoint_bytes(config),
         on_publish: Arc::new(move |view: &View| {
             let alarm_ms = view.next_alarm().map_or(0, |(_, time_ms)| time_ms);
