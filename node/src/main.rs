@@ -5,6 +5,7 @@
 
 mod cli;
 mod common;
+mod memory;
 
 /// A command allocates about a hundred times on three threads. With glibc's allocator, a cluster's
 /// throughput is a tenth lower.
@@ -25,6 +26,7 @@ fn use_built_in_resolvers() {
 }
 
 fn main() -> std::process::ExitCode {
+    memory::use_small_pages();
     #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
     use_built_in_resolvers();
     cli::main()

@@ -9,9 +9,8 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use balsa_consensus::start;
+use balsa_consensus::{heal, start};
 use balsa_engine::platform;
 use balsa_server::config;
 use balsa_server::run::{self, Stop};
@@ -29,6 +28,7 @@ use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::common::log::lines;
 use crate::common::{Error, Exit, keep_private, local, node};
+use crate::memory;
 
 /// Ends the process itself, once the node has ended.
 pub(super) async fn run(args: &node::Args) -> Result<Exit, Error> {
@@ -43,7 +43,7 @@ pub(super) async fn run(args: &node::Args) -> Result<Exit, Error> {
     }
     balsa_telemetry::panics::count_panics();
     descriptors::raise_limit();
-    tokio::spawn(return_free_memory());
+    memory::manage(config.storage.cache_bytes, heal::state_file(&config.node.data_dir));
     let set_level = move |level_of_file| {
         if let Err(error) = level.reload(targets(level_of_file)) {
             tracing::warn!(%error, "the log level cannot be changed");
@@ -77,17 +77,6 @@ pub(super) async fn run(args: &node::Args) -> Result<Exit, Error> {
     drop(writer);
     // Threads that still apply or write are not waited for: as after a crash, nothing is lost.
     std::process::exit(code)
-}
-
-/// Returns free memory to the system, once a second. The allocator does so only while threads
-/// allocate and free, so an idle node would keep the memory that it needed to start.
-async fn return_free_memory() {
-    // By default, it keeps free memory for four seconds, which would raise the peak.
-    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
-    loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        mimalloc::collect(false);
-    }
 }
 
 /// Replaces this process with a new run of the same command, under the same process id. For the

@@ -47,9 +47,15 @@ const KEEP_BIRTH_TIMES: [u32; 9] = [
 /// Linux lists the pages of this process there, 8 bytes each.
 static PAGEMAP: LazyLock<Option<File>> = LazyLock::new(|| {
     // The kernel may create a huge page in the background, without a page fault.
-    disable_transparent_huge_pages(true).ok()?;
-    File::open("/proc/self/pagemap").ok()
+    HAS_SMALL_PAGES.then(|| File::open("/proc/self/pagemap").ok())?
 });
+
+/// Whether the kernel has agreed to make no huge pages, except where they are advised and allowed.
+static HAS_SMALL_PAGES: LazyLock<bool> =
+    LazyLock::new(|| disable_transparent_huge_pages(true).is_ok());
+
+/// A flag of `PR_SET_THP_DISABLE` since Linux 6.18. Earlier kernels reject it.
+const PR_THP_DISABLE_EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
 
 /// True unless a test has asked for the fallback.
 pub(super) fn is_enabled() -> bool {
@@ -119,6 +125,18 @@ impl Platform for Linux {
         };
         let written = entries.iter().enumerate().filter(|(_, entry)| is_written(entry));
         Some(written.map(|(at, _)| at * page..(at + 1) * page).collect())
+    }
+
+    fn forbid_huge_pages(&self) {
+        LazyLock::force(&HAS_SMALL_PAGES);
+    }
+
+    #[allow(unsafe_code, reason = "`rustix` and `nix` do not have this flag")]
+    fn allow_advised_huge_pages(&self) -> bool {
+        let [disable, flags, none]: [libc::c_ulong; 3] = [1, PR_THP_DISABLE_EXCEPT_ADVISED, 0];
+        // SAFETY: the call gets numbers only.
+        *HAS_SMALL_PAGES
+            && unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, flags, none, none) } == 0
     }
 
     fn page_faults(&self) -> u64 {

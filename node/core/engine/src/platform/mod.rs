@@ -69,6 +69,15 @@ pub trait Platform {
         None
     }
 
+    /// Keeps the kernel from giving this process huge pages. Only the first call has an effect.
+    fn forbid_huge_pages(&self) {}
+
+    /// Lets the kernel use huge pages for memory whose owner has advised them, as the allocator
+    /// does. The memories of modules keep small pages. `false` if the kernel cannot tell them apart.
+    fn allow_advised_huge_pages(&self) -> bool {
+        false
+    }
+
     /// The number of this thread's page faults; 0 if they are not counted.
     fn page_faults(&self) -> u64 {
         0
