@@ -3,14 +3,10 @@
 //! [`cli`] has the commands, and [`common`] what they share. `docs/internals/architecture.md` is the
 //! tour of the crates below.
 
+mod allocator;
 mod cli;
 mod common;
 mod memory;
-
-/// A command allocates about a hundred times on three threads. With glibc's allocator, a cluster's
-/// throughput is a tenth lower.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Looks up host names only in /etc/hosts and DNS, which a static glibc has built in. Otherwise it
 /// loads the libraries that /etc/nsswitch.conf names, such as systemd's, and crashes in them.
