@@ -149,3 +149,25 @@ pub struct Otlp {
     /// Fraction of the calls without a `traceparent` header that are traced.
     pub sample_ratio: f64,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_row_cache_takes_its_memory_from_the_pages_of_a_larger_cache() {
+        let shares = |cache_mib: usize| {
+            let storage = Storage {
+                cache_bytes: cache_mib << 20,
+                checkpoint_bytes: 256 << 20,
+                checkpoint_interval_ms: 10_000,
+                reserve_bytes: 0,
+                adapted: Adapted::default(),
+                log: LogSizes::default(),
+                always_compile: false,
+            };
+            (storage.row_cache_bytes() >> 20, storage.page_cache_bytes() >> 20)
+        };
+        assert_eq!([2, 64, 1024, 8192].map(shares), [(0, 1), (0, 32), (120, 392), (256, 7424)]);
+    }
+}

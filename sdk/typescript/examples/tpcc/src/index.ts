@@ -1,6 +1,6 @@
-// The module of node/dev/bench/tpcc in TypeScript, with the same rows and responses. It is derived
-// from TPC-C, and numbers such as 2.4 are clauses of that specification. The benchmark puts these
-// files into a new project, and checks their rows with the invariant of the module in Rust.
+// The module of node/dev/bench/tpcc in TypeScript, with the same rows. It is derived from TPC-C,
+// and numbers such as 2.4 are clauses of that specification. The benchmark puts these files into a
+// new project, and checks their rows with the invariant of the module in Rust.
 
 import { defineModule } from "balsa-sdk";
 import { delivery } from "./delivery";
