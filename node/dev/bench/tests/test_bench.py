@@ -22,6 +22,7 @@ from benchmarks import (  # noqa: E402
     transfers,
 )
 from benchmarks.tpcc import runs as tpcc  # noqa: E402
+from benchmarks.tpcc import sample  # noqa: E402
 from benchmarks.tpcc.side import kept  # noqa: E402
 
 RUN = {"binary": "a1", "machine": "2 cores at 2.0 GHz", "build": "<a> & \\1", "date": "today"}
@@ -166,6 +167,15 @@ def test_tpcc_notices_a_lost_or_a_repeated_order() -> None:
     for stored in (4, 6):
         with pytest.raises(SystemExit, match=f"stored {stored} new orders, but acknowledged 5"):
             tpcc.check_orders("Rust", stored, loads)
+
+
+def test_tpcc_compares_responses_without_their_names_and_times() -> None:
+    sent = sample.transactions(2)[:1]
+    theirs = [{"entered": "2027-01-05T10:00:00.5+00:00", "total": 12, "carrier": None}]
+    ours = {"enteredAt": "2027-01-05T11:00:00Z", "total": "12"}
+    sample.check_same(sent, {"PostgreSQL": [theirs], "Rust": [ours]})
+    with pytest.raises(SystemExit, match=r"for new_order.*PostgreSQL has .*12.* Rust .*13"):
+        sample.check_same(sent, {"PostgreSQL": [theirs], "Rust": [ours | {"total": "13"}]})
 
 
 def test_tpcc_keeps_only_rows_that_were_loaded_completely(tmp_path: Path) -> None:

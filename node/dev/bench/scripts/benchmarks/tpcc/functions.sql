@@ -41,6 +41,7 @@ declare
     amounts bigint[];
     infos text[];
     net bigint := 0;
+    unknown_item int;
 begin
     for wanted in
         select * from unnest(item_ids, suppliers, quantities)
@@ -67,7 +68,9 @@ begin
             end as info
         into taken;
         if not found then
-            raise 'item % is not valid', wanted.item using errcode = 'TP404';
+            -- The specification asks for the rest of the work before the rollback (2.4.2.3).
+            unknown_item := wanted.item;
+            continue;
         end if;
         lines[wanted.number] :=
             row(taken.name, taken.quantity, taken.brand, taken.price, taken.amount)::ordered_line;
@@ -95,7 +98,11 @@ begin
     insert into order_lines
     select the_warehouse, the_district, the_order, number, item, supplier, null, count, amount, info
     from unnest(item_ids, suppliers, quantities, amounts, infos)
-        with ordinality as line (item, supplier, count, amount, info, number);
+        with ordinality as line (item, supplier, count, amount, info, number)
+    where amount is not null;
+    if unknown_item is not null then
+        raise 'item % is not valid', unknown_item using errcode = 'TP404';
+    end if;
 
     total := net * (10000 - customer_discount) * (10000 + warehouse_tax + district_tax);
     total := (total + 50000000) / 100000000;

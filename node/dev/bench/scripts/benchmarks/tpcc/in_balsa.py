@@ -2,6 +2,7 @@
 
 import contextlib
 import hashlib
+import http.client
 import json
 import os
 import re
@@ -12,6 +13,7 @@ from pathlib import Path
 
 from ..clusters import NODES, Balsa, say, scratch, started
 from ..projects import ROOT, build
+from .sample import Transaction
 from .side import CACHE_MIB, Size, copy, kept, rows
 
 PROTO = ROOT / "node/dev/bench/tpcc/proto/tpcc.proto"
@@ -159,11 +161,24 @@ class InBalsa:
         nodes = sorted(NODES, key=lambda node: node != self.leader)
         return [int(self.nodes.process(node).name) for node in nodes]
 
+    def responses(self, transactions: list[Transaction]) -> list[object]:
+        connection = http.client.HTTPConnection(self.nodes.endpoints([self.leader]), timeout=60)
+        responses: list[object] = []
+        with contextlib.closing(connection):
+            for method, request, _ in transactions:
+                headers = {"content-type": "application/json"}
+                connection.request("POST", f"/tpcc.v1.Tpcc/{method}", json.dumps(request), headers)
+                response = connection.getresponse()
+                if response.status != http.client.OK:
+                    sys.exit(f"error: {method} {request} has failed: {response.read().decode()}")
+                responses.append(json.load(response))
+        return responses
+
     def cpu_seconds(self) -> float:
         return self.nodes.cpu_seconds()
 
     def begin_cycle(self) -> None:
-        """Balsa's checkpoints are so frequent that their timing does not matter."""
+        """Balsa has no cycle to begin: its checkpoints depend on how much has changed."""
 
     def checkpoints(self) -> int:
         metrics = self.nodes.ask(self.leader, "/metrics")

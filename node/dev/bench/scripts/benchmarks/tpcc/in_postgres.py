@@ -1,7 +1,9 @@
 """The same tables and transactions in PostgreSQL: a primary and two quorum standbys."""
 
 import contextlib
+import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -10,6 +12,7 @@ from pathlib import Path
 
 from ..clusters import NODES, run, say, scratch
 from ..postgres import PORTS, PRIMARY, PROGRAMS, USER, Postgres
+from .sample import Transaction
 from .side import CACHE_MIB, Size, copy, kept, rows
 
 SQL = Path(__file__).parent
@@ -39,6 +42,20 @@ WHILE_LOADING = {
 }
 PREWARM = """select sum(pg_prewarm(oid)) from pg_class
     where relnamespace = 'public'::regnamespace and relkind in ('r', 'i')"""
+
+# How many huge pages the kernel may assemble for programs that ask for them.
+HUGE_PAGES_MAX = Path("/proc/sys/vm/nr_overcommit_hugepages")
+
+
+def allow_huge_pages(stack: contextlib.ExitStack) -> None:
+    """Lets the servers have huge pages, as Balsa's nodes may, until the stack ends. Needs root."""
+    with contextlib.suppress(OSError):
+        before = int(HUGE_PAGES_MAX.read_text())
+        [page_kib] = re.findall(r"Hugepagesize: *(\d+) kB", Path("/proc/meminfo").read_text())
+        # A server has more shared memory than its cache.
+        pages = len(NODES) * 2 * CACHE_MIB * 1024 // int(page_kib)
+        HUGE_PAGES_MAX.write_text(str(before + pages))
+        stack.callback(HUGE_PAGES_MAX.write_text, str(before))
 
 
 def servers(stack: contextlib.ExitStack, directory: Path, settings: dict[str, str]) -> Postgres:
@@ -85,6 +102,7 @@ class InPostgres:
         os.sync()
 
         say("starting PostgreSQL")
+        allow_huge_pages(stack)
         cycle = {"checkpoint_timeout": f"{max(seconds, SHORTEST_CYCLE_SECONDS)}s"}
         self.postgres = servers(stack, directory, SETTINGS | cycle)
         self.postgres.serve(0)
@@ -101,6 +119,11 @@ class InPostgres:
 
     def pids(self) -> list[int]:
         return [server.pid for server in self.postgres.servers]
+
+    def responses(self, transactions: list[Transaction]) -> list[object]:
+        query = "--command=select array_to_json(array(select to_json(it) from {} as it))"
+        lines = self.postgres.psql(*(query.format(each.call) for each in transactions))
+        return [json.loads(line) for line in lines.splitlines()]
 
     def cpu_seconds(self) -> float:
         # A count misses the process of a connection that ends just then, so it is repeated.

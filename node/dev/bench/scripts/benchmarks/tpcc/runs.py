@@ -11,13 +11,15 @@ from pathlib import Path
 from .. import postgres
 from ..clusters import output, run, say, scratch
 from ..report import Figures, markdown, number
-from . import in_balsa, in_postgres
+from . import in_balsa, in_postgres, sample
 from .side import Side, Size
 
 PEER = "PostgreSQL"
 NAMES = {"postgres": PEER, "rust": "Rust", "typescript": "TypeScript"}
 SIDES = list(NAMES)
 IDLE_SECONDS = 2
+# So few queries a second hardly ever meet. They arrive in the same way as those at half load.
+IDLE_RATE = 200
 # The warm-up and the load at half the rate each last this part of the measured window.
 SHORT_PART = 1 / 5
 
@@ -54,7 +56,7 @@ def check_orders(name: str, stored: int, loads: list[Figures]) -> None:
 def one_run(name: str, side: Side, size: Size, seconds: int) -> Figures:
     short_seconds = max(IDLE_SECONDS, round(seconds * SHORT_PART))
     first_ids = side.next_order_ids()
-    idle = send(side, size, IDLE_SECONDS, "--clients=1", "--only-order-status")
+    idle = send(side, size, IDLE_SECONDS, f"--rate={IDLE_RATE}", "--only-order-status")
     side.begin_cycle()
     warmup = send(side, size, short_seconds)
     full = window(name, side, size, seconds)
@@ -64,6 +66,8 @@ def one_run(name: str, side: Side, size: Size, seconds: int) -> Figures:
         f"{name}: {per_minute:.0f} new orders a minute, {full['cpu_us']:.0f} µs of CPU for a"
         f" transaction, {full['checkpoints']} checkpoints"
     )
+    if not full["checkpoints"]:
+        say(f"{name}: this rate is too high, because the window was too short for a checkpoint")
     half = send(side, size, short_seconds, f"--rate={round(full['per_second'] / 2)}")
 
     say(f"{name}: checking the stored orders and the consistency conditions")
@@ -97,9 +101,12 @@ def measure(args: argparse.Namespace) -> Iterator[Figures]:
                     in_postgres.prepare(keep, size)
                 else:
                     in_balsa.prepare(keep, size, name)
+            sent, responses = sample.transactions(warehouses), {}
             for name in [] if args.tpcc_prepare else names:
                 with contextlib.ExitStack() as stack:
                     side = start(stack, name, keep, size, args.tpcc_seconds)
+                    responses[name] = side.responses(sent)
+                    sample.check_same(sent, responses)
                     title = f"{name}, {warehouses} warehouses"
                     result = one_run(title, side, size, args.tpcc_seconds)
                 figures.setdefault(str(warehouses), {})[name] = result

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from ..clusters import run, say
+from .sample import Transaction
 
 # Each server of both systems gets this cache, which has room for all rows of eight warehouses.
 CACHE_MIB = 2048
@@ -32,6 +33,9 @@ class Side(Protocol):
 
     def pids(self) -> list[int]:
         """The leader is the first."""
+
+    def responses(self, transactions: list[Transaction]) -> list[object]:
+        """Runs the transactions one after the other, and returns each response as JSON."""
 
     def cpu_seconds(self) -> float:
         """Of all servers."""
