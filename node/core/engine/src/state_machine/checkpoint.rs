@@ -21,7 +21,7 @@ use balsa_protocol::raft::LogId;
 
 use super::StateMachine;
 use super::periods::Periods;
-use super::throttle::{self, Throttle};
+use super::throttle::Throttle;
 use crate::measure::Stopwatch;
 use crate::storage::{Frozen, Offer, Written};
 use crate::wasm::HostFault;
@@ -31,8 +31,8 @@ use crate::wasm::HostFault;
 const SKIPPED_MAX: u64 = 100_000;
 /// Bytes of rows for a step of a compaction, and so its rate per second on an idle node.
 const STEP_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// If a checkpoint has slowed entries down and their [paced share](throttle::paced_share) is this
-/// large, the next one follows at once.
+/// If a checkpoint has slowed entries down and they used this share of the memory for changes, the
+/// next one follows at once.
 const BEHIND_SHARE: f64 = 0.3;
 /// What commands may read from the disk between two checkpoints, within two to eight times the
 /// memory for changes. The kernel's cache should hold about five times as much.
@@ -114,7 +114,7 @@ impl StateMachine {
     /// Whether a checkpoint should begin: the memory for changes is full, entries are faster than
     /// checkpoints, or scans step over many deleted rows.
     pub fn is_checkpoint_due(&self) -> bool {
-        let is_behind = self.checkpoints.has_throttled && self.paced_share() >= BEHIND_SHARE;
+        let is_behind = self.checkpoints.has_throttled && self.used_share() >= BEHIND_SHARE;
         self.is_full() || is_behind || self.txn.view().skipped() >= SKIPPED_MAX
     }
 
@@ -145,9 +145,9 @@ impl StateMachine {
         self.changed_share(self.room_bytes()) >= 1.0 || can_begin && self.cold_share() >= 1.0
     }
 
-    /// How much of the fuller memory is used, as far as the throttle gives that memory out.
-    fn paced_share(&self) -> f64 {
-        throttle::paced_share(self.changed_share(self.room_bytes()), self.cold_share())
+    /// How much of the fuller memory is used.
+    fn used_share(&self) -> f64 {
+        self.share_of(self.room_bytes())
     }
 
     /// Views from before a checkpoint keep its changes in memory, which leaves less for others.
@@ -172,7 +172,7 @@ impl StateMachine {
     /// Waits until further entries may be applied. Ends a checkpoint that is finished by then.
     pub(super) fn throttle(&mut self) -> Result<(), HostFault> {
         let wait = self.checkpoints.writing.as_ref().and_then(|writing| {
-            let allowed = self.checkpoints.throttle.allows(writing.share, self.paced_share());
+            let allowed = self.checkpoints.throttle.allows(writing.share, self.used_share());
             allowed.checked_sub(writing.elapsed()?)
         });
         let wait = wait.unwrap_or_default().min(THROTTLE_MAX);

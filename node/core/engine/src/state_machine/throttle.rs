@@ -5,10 +5,7 @@
 
 use std::time::Duration;
 
-/// Changes up to this share of their memory do not count. Otherwise a checkpoint that keeps up
-/// would slow entries down, and later ones would be smaller and write the same pages more often.
-const UNPACED: f64 = 0.2;
-/// The paced share that is free at once.
+/// The share of the memory that is free at once.
 const AT_ONCE: f64 = 0.05;
 /// The share that is free when the checkpoint should end.
 const IN_TIME: f64 = 0.6;
@@ -16,11 +13,6 @@ const IN_TIME: f64 = 0.6;
 const LATE_FACTOR: f64 = 2.0;
 /// Checkpoints of a smaller share say little, since they mostly wait for their syncs.
 const TELLING: f64 = 0.1;
-
-/// The share that the throttle gives out, of those that changes and reads from the disk have used.
-pub(super) fn paced_share(changed: f64, cold: f64) -> f64 {
-    (changed - UNPACED).max(cold)
-}
 
 /// How fast checkpoints are.
 #[derive(Debug, Default)]
@@ -55,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_whole_share_lasts_for_twice_the_expected_time_in_similar_steps() {
+    fn the_memory_lasts_for_twice_the_expected_time_in_similar_steps() {
         let mut throttle = Throttle::default();
         throttle.learn(0.5, Duration::from_millis(700));
         throttle.learn(1.0, Duration::from_millis(800));
@@ -63,17 +55,6 @@ mod tests {
         let ms = |percent| throttle.allows(0.5, f64::from(percent) / 100.0).as_secs_f64() * 1e3;
         let times = [0, 5, 6, 59, 60, 61, 100].map(|percent| ms(percent).round() as u32);
         assert_eq!(times, [0, 0, 10, 540, 550, 570, 1350]);
-    }
-
-    #[test]
-    fn changes_may_fill_most_of_their_memory_during_a_checkpoint_that_is_in_time() {
-        let mut throttle = Throttle::default();
-        throttle.learn(1.0, Duration::from_millis(1100));
-        let ms = |changed, cold| {
-            (throttle.allows(1.0, paced_share(changed, cold)).as_secs_f64() * 1e3).round() as u32
-        };
-        assert_eq!([0.0, 0.25, 0.8, 1.0].map(|changed| ms(changed, 0.0)), [0, 0, 1100, 1900]);
-        assert_eq!(ms(0.2, 0.6), 1100);
     }
 
     #[test]
