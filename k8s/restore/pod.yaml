@@ -47,7 +47,8 @@ spec:
         limits:
           # Unlike a server, it sends no heartbeats.
           cpu: "2"
-          memory: 512Mi
+          # `recover` and `skip-entry` keep all changes since the node's last checkpoint in memory.
+          memory: 1Gi
           ephemeral-storage: 1Gi
       securityContext:
         allowPrivilegeEscalation: false

@@ -72,6 +72,7 @@ mod tests {
             adapted: Adapted::default(),
             log: LogSizes::default(),
             always_compile: false,
+            row_cache_bytes_min: 0,
         };
         assert_eq!(wanted_bytes(&storage), 1 << 30);
         storage.adapted.checkpoint_bytes = true;

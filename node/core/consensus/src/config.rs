@@ -94,6 +94,8 @@ pub struct Storage {
     pub log: LogSizes,
     /// Not a setting: the simulator keeps no compiled code, whose size depends on the processor.
     pub always_compile: bool,
+    /// Not a setting: the simulator has row caches, although its cache is too small for one.
+    pub row_cache_bytes_min: usize,
 }
 
 /// Settings of `[storage]` that the operator has not set, so that the node may adapt them.
@@ -132,7 +134,7 @@ impl Storage {
     /// its checkpoints need all the pages that they can get.
     pub fn row_cache_bytes(&self) -> usize {
         let spare = self.cache_bytes.saturating_sub(STATE_CACHE_BYTES as usize);
-        (spare / 8).min(ROW_CACHE_BYTES_MAX)
+        (spare / 8).clamp(self.row_cache_bytes_min, ROW_CACHE_BYTES_MAX)
     }
 
     /// The rest of the memory for the state, which is redb's cache.
@@ -165,6 +167,7 @@ mod tests {
                 adapted: Adapted::default(),
                 log: LogSizes::default(),
                 always_compile: false,
+                row_cache_bytes_min: 0,
             };
             (storage.row_cache_bytes() >> 20, storage.page_cache_bytes() >> 20)
         };

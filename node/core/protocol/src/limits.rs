@@ -131,8 +131,8 @@ pub const LOG_CACHE_BYTES: usize = 32 * 1024 * 1024;
 /// Memory for the state, unless the configuration says otherwise: changes that are not on disk yet,
 /// and the database's cache. The system's page cache is behind it.
 pub const STATE_CACHE_BYTES: u64 = 64 * 1024 * 1024;
-/// The lowest default of `storage.checkpoint_bytes`. The default reserve of the disk has room for a
-/// checkpoint of this size.
+/// The lowest default of `storage.checkpoint_bytes`. A lack of disk space shrinks checkpoints only
+/// to this size.
 pub const SMALL_CHECKPOINT_BYTES: usize = 32 * 1024 * 1024;
 /// Queries waiting for a thread, per node.
 pub const PENDING_QUERIES_MAX: usize = 16 * 1024;

@@ -248,10 +248,14 @@ impl Replica {
         };
         let closed = timeout(CLOSE_TIMEOUT, close).await;
         traces.stop().await;
-        // Otherwise the next start continues from the last checkpoint.
         if let Ok(closed) = closed {
             // A fault since the signal is the cause.
             closed.map_err(|error| fatal.raised().now_or_never().map_or(error, Error::Fault))?;
+        } else {
+            tracing::info!(
+                "there is no time left for a last checkpoint; nothing is lost, but the next start \
+                 takes longer"
+            );
         }
         let left = cluster.last_index().saturating_sub(applied.published());
         if left > 0 {

@@ -82,6 +82,7 @@ pub(crate) fn config(data_dir: PathBuf) -> Config {
             adapted: Default::default(),
             log: Default::default(),
             always_compile: false,
+            row_cache_bytes_min: 0,
         },
         otlp: None,
         tls: Identity::default(),

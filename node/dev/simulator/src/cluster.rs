@@ -187,6 +187,8 @@ reserve_bytes = {RESERVE_BYTES}
         config.birth_time = kernel::birth_time;
         config.read_claim = || None;
         config.storage.always_compile = true;
+        // The digests then compare nodes that have a row cache with one that has none.
+        config.storage.row_cache_bytes_min = [256 << 10, 2 << 10, 0][node % 3];
         // Below what a file may say, so that each run reaches these limits many times.
         config.storage.log = self.scenario.log;
         config.storage.checkpoint_bytes = self.scenario.checkpoint_bytes;

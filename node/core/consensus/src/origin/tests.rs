@@ -44,6 +44,7 @@ fn config(dir: &Path) -> Config {
             adapted: Default::default(),
             log: Default::default(),
             always_compile: false,
+            row_cache_bytes_min: 0,
         },
         otlp: None,
         tls: Default::default(),

@@ -269,6 +269,8 @@ struct Storage {
     log: consensus::LogSizes,
     #[serde(skip)]
     always_compile: bool,
+    #[serde(skip)]
+    row_cache_bytes_min: usize,
 }
 
 /// `[log]`
