@@ -63,11 +63,11 @@ def transactions(warehouses: int) -> list[Transaction]:
 
 
 def values(response: object) -> list[str]:
-    """The values in a response, in their order, in a form that is the same for all systems."""
+    """The values in a response, sorted, because the systems name and order their fields freely."""
     if isinstance(response, dict):
         return values(list(response.values()))
     if isinstance(response, list):
-        return [value for part in response for value in values(part)]
+        return sorted(value for part in response for value in values(part))
     # Protobuf's JSON may leave out default values, and writes large numbers as text.
     text = "" if response is None else str(response)
     return [] if text in ("", "0") else ["a time" if TIME.fullmatch(text) else text]
