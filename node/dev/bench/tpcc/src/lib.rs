@@ -1,7 +1,7 @@
 //! A wholesale supplier, derived from TPC-C. Numbers such as 2.4 are clauses of its specification.
 //!
 //! `tables` declares the state, and each of the five transactions has a file. The benchmark puts
-//! these files into a new project, which has users' settings.
+//! these files into a project from `balsa module new`, so that they are built as a user's would be.
 
 use balsa_sdk::{Context, Limits, Status, View};
 use proto::tpcc::v1::{
