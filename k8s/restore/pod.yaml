@@ -47,8 +47,7 @@ spec:
         limits:
           # Unlike a server, it sends no heartbeats.
           cpu: "2"
-          # `recover` and `skip-entry` keep all changes since the node's last checkpoint in memory.
-          memory: 1Gi
+          memory: 512Mi
           ephemeral-storage: 1Gi
       securityContext:
         allowPrivilegeEscalation: false

@@ -99,3 +99,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_varint_continues_in_the_next_chunk_of_a_buffer() {
+    use prost::bytes::BufMut;
+
+    let mut expected = Vec::new();
+    prost::encoding::uint64::encode(300, &u64::MAX, &mut expected);
+    for split in 0..=expected.len() {
+        let mut bytes = vec![0; expected.len()];
+        let (first, second) = bytes.split_at_mut(split);
+        super::encoding::uint64::encode(300, &u64::MAX, &mut first.chain_mut(second));
+        assert_eq!(bytes, expected, "split at {split}");
+    }
+}
