@@ -132,7 +132,8 @@ const PHASES = `import { Jobs } from "./proto";
 
 export const jobs = Jobs.serve({
   fill() {
-    let count = Array.from({ length: 18_000 }, () => "a".repeat(480)).length;
+    const text = "a".repeat(500);
+    let count = Array.from({ length: 18_000 }, () => text.slice(20)).length;
     count += Array.from({ length: 9 }, () => new ArrayBuffer(1_000_000)).length;
     return { count };
   },

@@ -163,10 +163,11 @@ mod tests {
         for key in (0..1000_u32).map(u32::to_be_bytes) {
             cache.add(&key, b"small");
             cache.update(&Row::new(&[&key], Some(&[0; 1000])));
-            assert!(cache.get(b"hot").is_some() && cache.get(&key).is_some());
+            assert!(cache.get(b"hot").is_some());
             assert!(cache.bytes <= 10_000 && cache.queue.len() == cache.places.len());
         }
         assert!(cache.places.len() <= 10);
+        assert!(cache.get(&999_u32.to_be_bytes()).is_some() && cache.get(&[0; 4]).is_none());
     }
 
     #[test]
