@@ -70,7 +70,8 @@ pub(crate) fn timed<T>(bytes: usize, read: impl FnOnce() -> T) -> (T, bool) {
 /// Runs reads that the usual jobs could not make ahead, so that their waits pay for no jobs. Also
 /// returns whether they have waited for the disk.
 pub(crate) fn unpaid<T>(read: impl FnOnce() -> T) -> (T, bool) {
-    let (earned, cold_bytes) = (EARNED.take(), COLD_BYTES.get());
+    let earned = EARNED.take();
+    let cold_bytes = COLD_BYTES.get();
     let result = read();
     COLD_BYTES.set(cold_bytes);
     (result, EARNED.replace(earned) > 0)

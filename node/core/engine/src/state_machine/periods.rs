@@ -41,7 +41,9 @@ mod tests {
 
     /// The periods at whose end a checkpoint begins, if each has new changes of so many MiB.
     fn checkpoints(changed_mib: &[usize], periods_max: u32) -> Vec<u32> {
-        let (mut periods, mut waiting, mut begun) = (Periods::default(), 0, Vec::new());
+        let mut periods = Periods::default();
+        let mut waiting = 0;
+        let mut begun = Vec::new();
         for (period, mib) in (1..).zip(changed_mib) {
             waiting += mib << 20;
             if periods.end(waiting, periods_max) {

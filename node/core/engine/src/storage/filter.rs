@@ -45,7 +45,8 @@ impl Filter {
 
     fn place(&self, key: &[u8]) -> (usize, u64) {
         // Both sizes are powers of two.
-        let (hash, mask) = (xxh3_64(key), self.0.len().saturating_sub(1));
+        let mask = self.0.len().saturating_sub(1);
+        let hash = xxh3_64(key);
         ((hash / 64) as usize & mask, 1 << (hash % 64))
     }
 }

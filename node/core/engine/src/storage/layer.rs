@@ -361,7 +361,8 @@ mod tests {
 
     #[test]
     fn old_and_new_clones_find_their_rows_after_the_filter_has_grown() {
-        let (mut layer, row) = (Layer::default(), |key: &[u8]| Row::new(&[key], None));
+        let mut layer = Layer::default();
+        let row = |key: &[u8]| Row::new(&[key], None);
         layer.insert(row(b"early"));
         let early = layer.clone();
         layer.forget(b"early");

@@ -82,7 +82,8 @@ mod tests {
     proptest! {
         #[test]
         fn no_range_hides_a_row(steps in vec((0..30_u8, 0..6_u8), 1..60)) {
-            let (mut heads, mut is_empty) = (QueueHeads::default(), [false; 36]);
+            let mut heads = QueueHeads::default();
+            let mut is_empty = [false; 36];
             for (key, length) in steps {
                 if length == 0 {
                     heads.fill(&[key]);

@@ -41,7 +41,8 @@ impl Expiring {
         if forgotten_ms.abs_diff(self.began_ms) < STEP_MS || !self.has_waited.swap(false, Relaxed) {
             return;
         }
-        let (own_reader, has_waited) = (reader.clone(), self.has_waited.clone());
+        let own_reader = reader.clone();
+        let has_waited = self.has_waited.clone();
         let job = Job::new(move || {
             Ok(watch(&has_waited, || read_packs(&own_reader.view().state, forgotten_ms))?)
         });
