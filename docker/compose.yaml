@@ -5,7 +5,7 @@
 name: balsa
 
 x-node: &node
-  image: balsa:0.5.0
+  image: balsa:0.6.0
   restart: unless-stopped
   # A stopping node transfers leadership, drains and writes its state.
   stop_grace_period: 60s
@@ -21,7 +21,7 @@ x-node: &node
 services:
   # Creates a CA and a certificate for all nodes. Each `up` renews the certificate.
   certs:
-    image: balsa-client:0.5.0
+    image: balsa-client:0.6.0
     # Builds the image for the client too.
     build:
       context: ..
@@ -88,7 +88,7 @@ services:
       - .:/etc/balsa
 
   client:
-    image: balsa-client:0.5.0
+    image: balsa-client:0.6.0
     environment:
       BALSA_ENDPOINTS: balsa-0:6000,balsa-1:6000,balsa-2:6000
       BALSA_CA: /etc/balsa-tls/ca.crt

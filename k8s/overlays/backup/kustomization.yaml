@@ -24,4 +24,4 @@ labels:
 
 images:
   - name: balsa-client
-    newTag: 0.5.0
+    newTag: 0.6.0

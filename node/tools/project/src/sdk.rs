@@ -19,7 +19,7 @@ use super::typescript::Package;
 use crate::{Error, file_error};
 
 /// Orders copies, since the SDK's version number does not: the number of this release of Balsa.
-const RELEASE: i64 = 7;
+const RELEASE: i64 = 8;
 /// The number of 0.4.0.
 const LAST_WITH_INLINED_METHODS: i64 = 6;
 /// The number of 0.3.0. Its SDK always behaves as in edition 2, and earlier ones as in edition 1.
