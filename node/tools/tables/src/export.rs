@@ -144,7 +144,7 @@ impl<'a> Export<'a> {
             collection: table.collection.name.clone(),
             file: writer.seen.name.clone(),
             version: table.collection.version,
-            sql_types: table.has_sql_types,
+            sql_types: true,
             rows: writer.rows,
             undecoded: problems.undecoded(),
         });

@@ -53,7 +53,8 @@ pub struct Exported {
     pub file: String,
     /// Of its values. In another version, a field can mean something else.
     pub version: u32,
-    /// Whether amounts and days have columns of their own types, and not JSON.
+    /// Whether amounts and days have columns of their own types, and not JSON. Stored exports of
+    /// releases up to 0.5.0 can have either.
     pub sql_types: bool,
     pub rows: u64,
     /// Rows whose cells are missing, so that sums over the table are wrong.

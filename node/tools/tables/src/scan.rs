@@ -10,7 +10,6 @@ use balsa_engine::wasm::{HostFault, Inspection};
 use balsa_protocol::ids::ModuleHash;
 use balsa_sdk::abi;
 
-use crate::table::has_sql_types;
 use crate::{Filter, Layout, Problem, Row, Table, Tables};
 
 /// Ends the key of the last part of a change in a journal.
@@ -30,9 +29,8 @@ impl Tables {
             let wasm = hash.map(|hash| view.wasm(hash)).transpose()?.flatten();
             let code = wasm.and_then(|wasm| Inspection::of(&wasm).ok());
             let declaration = code.as_ref().and_then(|it| it.metadata.declared()?.ok());
-            let has_sql_types = code.as_ref().is_some_and(|it| has_sql_types(it.metadata.edition));
             let pool = code.map(|it| it.descriptors).unwrap_or_default();
-            all.push(Self::new(&row.name, declaration.as_ref(), &pool, has_sql_types));
+            all.push(Self::new(&row.name, declaration.as_ref(), &pool));
         }
         Ok(all)
     }

@@ -13,8 +13,6 @@ use crate::names::{self, Names};
 
 const RAW: &str = "_raw";
 const STORED: &str = "_stored";
-/// From this edition of a module on, its tables [have the types of SQL](Table::has_sql_types).
-const SQL_TYPES_EDITION: u32 = 3;
 
 /// The tables of one module. The last one has [`Layout::Raw`].
 #[derive(Debug, Clone)]
@@ -39,8 +37,8 @@ pub struct Table {
     pub prefix: Vec<u8>,
     /// The columns of the key come first.
     pub columns: Vec<Column>,
-    /// Whether amounts, days and times of day have columns of their own types, and not JSON.
-    pub has_sql_types: bool,
+    /// Only [`Tables::of_json_export`] makes a table without them.
+    has_sql_types: bool,
     pub(crate) decoder: Option<Decoder>,
 }
 
@@ -137,10 +135,6 @@ impl Column {
     }
 }
 
-pub(crate) fn has_sql_types(edition: u32) -> bool {
-    edition >= SQL_TYPES_EDITION
-}
-
 /// What decides the columns of a module's declared collections.
 struct Schema<'a> {
     module: &'a str,
@@ -152,11 +146,24 @@ struct Schema<'a> {
 
 impl Tables {
     pub fn of(module: &Module) -> Self {
-        let has_sql_types = has_sql_types(module.edition());
-        Self::new(module.name(), module.declaration(), module.descriptors(), has_sql_types)
+        Self::new(module.name(), module.declaration(), module.descriptors())
     }
 
-    pub fn new(
+    pub fn new(module: &str, declaration: Option<&Declaration>, pool: &DescriptorPool) -> Self {
+        Self::build(module, declaration, pool, true)
+    }
+
+    /// The tables of an export whose manifest lacks `sql_types`. There, amounts, days and times of
+    /// day are JSON like other messages, and Google's UUIDs are text. Only imports read these.
+    pub(crate) fn of_json_export(
+        module: &str,
+        declaration: Option<&Declaration>,
+        pool: &DescriptorPool,
+    ) -> Self {
+        Self::build(module, declaration, pool, false)
+    }
+
+    fn build(
         module: &str,
         declaration: Option<&Declaration>,
         pool: &DescriptorPool,
@@ -228,7 +235,7 @@ impl Table {
             message: None,
             prefix: Vec::new(),
             columns: Vec::new(),
-            has_sql_types: false,
+            has_sql_types: true,
             decoder: None,
         }
     }

@@ -27,7 +27,7 @@ fn table(syntax: &str, key: &str, fields: &str) -> Table {
     }];
     let declaration = Declaration { collections, ..Declaration::default() };
     let pool = DescriptorPool::from_file_descriptor_set(files).unwrap();
-    Tables::new("t", Some(&declaration), &pool, true).tables.remove(0)
+    Tables::new("t", Some(&declaration), &pool).tables.remove(0)
 }
 
 fn row(item: &Table, value: &[u8]) -> Row {

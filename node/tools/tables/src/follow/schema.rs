@@ -17,7 +17,7 @@ pub(super) fn add(hasher: &mut blake3::Hasher, module: &Tables, pool: &Descripto
     for table in &module.tables {
         hasher.update(&table.collection.encode_length_delimited_to_vec());
         let columns: Vec<_> = table.columns.iter().map(|it| (&it.name, it.kind)).collect();
-        hasher.update(format!("{} {columns:?}", table.has_sql_types).as_bytes());
+        hasher.update(format!("{columns:?}").as_bytes());
     }
 }
 
@@ -33,7 +33,7 @@ mod tests {
         // An order.
         message M { string id = 1; State state = 2; } enum State { OPEN = 0; }";
 
-    fn hash(source: &str, has_sql_types: bool) -> blake3::Hash {
+    fn hash(source: &str) -> blake3::Hash {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("t.proto"), source).unwrap();
         let options = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../sdk/build/proto");
@@ -44,17 +44,16 @@ mod tests {
         let item = Collection { name, value, kind: Kind::Item.into(), ..Collection::default() };
         let declaration = Declaration { collections: vec![item], ..Declaration::default() };
         let mut hasher = blake3::Hasher::new();
-        add(&mut hasher, &Tables::new("t", Some(&declaration), &pool, has_sql_types), &pool);
+        add(&mut hasher, &Tables::new("t", Some(&declaration), &pool), &pool);
         hasher.finalize()
     }
 
     #[test]
     fn all_that_changes_a_cell_counts_and_no_comment() {
-        let with = |old, new| hash(&PROTO.replace(old, new), false);
-        let before = hash(PROTO, false);
+        let with = |old, new| hash(&PROTO.replace(old, new));
+        let before = hash(PROTO);
         assert_eq!(with("An order.", "What a customer\n// has ordered."), before);
         assert_ne!(with("OPEN", "NEW"), before);
-        assert_ne!(hash(PROTO, true), before);
         let is_uuid = |it| format!("id = 1 [(balsa_v1.field).uuid = {it}]");
         let (yes, no) = (is_uuid(true), is_uuid(false));
         assert_ne!(with("id = 1", &yes), with("id = 1", &no));

@@ -16,7 +16,6 @@ use prost_reflect::DescriptorPool;
 
 use super::{Error, Observer};
 use crate::manifest::Exported;
-use crate::table::has_sql_types;
 use crate::{Layout, Table, Tables};
 
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,8 +43,8 @@ pub struct Target<'a> {
     client: &'a dyn Cluster,
     pub(super) schema: ModuleSchema,
     pub(super) tables: Tables,
-    /// The same with the other choice of [`Table::has_sql_types`].
-    others: Tables,
+    /// The same tables, as an export without the types of SQL has them.
+    json_tables: Tables,
     pub(super) declared_migrations: Vec<String>,
     /// The log index at which the schema was read.
     pub(super) index: u64,
@@ -63,9 +62,8 @@ impl<'a> Target<'a> {
         else {
             return Err(Error::Usage(format!("the types of {module} cannot be read")));
         };
-        let own = has_sql_types(schema.edition);
-        let [tables, others] =
-            [own, !own].map(|it| Tables::new(module, declaration.as_ref(), &pool, it));
+        let tables = Tables::new(module, declaration.as_ref(), &pool);
+        let json_tables = Tables::of_json_export(module, declaration.as_ref(), &pool);
         if !schema.takes_edits {
             let remedy = match tables.tables[0].layout {
                 Layout::Store => {
@@ -76,7 +74,7 @@ impl<'a> Target<'a> {
             return Err(Error::Refused(format!("{module} takes no edits of its rows; {remedy}")));
         }
         let declared_migrations = declaration.unwrap_or_default().migrations;
-        Ok(Self { client, schema, tables, others, declared_migrations, index: answer.index })
+        Ok(Self { client, schema, tables, json_tables, declared_migrations, index: answer.index })
     }
 
     /// What has converted the module's rows by the time of an edit. Nodes of 0.3.0 do not say.
@@ -107,10 +105,10 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// The table with the columns that it had in an export, which can be of another edition.
+    /// The table with the columns that it had in an export.
     pub(super) fn as_exported<'t>(&'t self, table: &'t Table, exported: &Exported) -> &'t Table {
-        let other = self.others.tables.iter().find(|it| it.name == table.name);
-        other.filter(|_| table.has_sql_types != exported.sql_types).unwrap_or(table)
+        let with_json = self.json_tables.tables.iter().find(|other| other.name == table.name);
+        with_json.filter(|_| !exported.sql_types).unwrap_or(table)
     }
 
     pub(super) fn request(&self, rows: Vec<RowEdit>) -> EditRowsRequest {

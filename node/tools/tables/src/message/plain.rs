@@ -24,8 +24,8 @@ pub(crate) fn type_of(plain: Plain) -> Type {
     }
 }
 
-/// Whether an option says that the field holds one UUID. Google's is older than the choice of
-/// `has_sql_types`, so it counts only with that.
+/// Whether an option says that the field holds one UUID. An export without the types of SQL has
+/// ignored Google's option.
 pub(crate) fn is_uuid(field: &FieldDescriptor, has_sql_types: bool) -> bool {
     let has_format = field.options().extensions().any(|(option, value)| {
         let format = || value.as_message()?.get_field_by_name("format")?.as_enum_number();

@@ -22,7 +22,7 @@ static ORDERS: LazyLock<Table> = LazyLock::new(|| {
         ..Collection::default()
     }];
     let declaration = Declaration { collections, ..Declaration::default() };
-    Tables::new("m", Some(&declaration), &pool, true).tables.remove(0)
+    Tables::new("m", Some(&declaration), &pool).tables.remove(0)
 });
 
 /// `flags` are those of the command, without their dashes.

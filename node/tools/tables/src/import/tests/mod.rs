@@ -36,7 +36,7 @@ fn table(kind: Kind, key: &str, value: &str, version: u32) -> Table {
         ..Collection::default()
     }];
     let declaration = Declaration { collections, ..Declaration::default() };
-    Tables::new("m", Some(&declaration), &POOL, true).tables.remove(0)
+    Tables::new("m", Some(&declaration), &POOL).tables.remove(0)
 }
 
 /// The rows that an import of `file` would send.

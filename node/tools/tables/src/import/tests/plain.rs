@@ -42,8 +42,13 @@ fn declaration() -> Declaration {
     Declaration { collections, ..Declaration::default() }
 }
 
-fn table(name: &str, has_sql_types: bool) -> Table {
-    Tables::new("m", Some(&declaration()), &POOL, has_sql_types).get(name).unwrap().clone()
+fn table(name: &str) -> Table {
+    Tables::new("m", Some(&declaration()), &POOL).get(name).unwrap().clone()
+}
+
+/// As in an export whose manifest lacks `sql_types`.
+fn json_table(name: &str) -> Table {
+    Tables::of_json_export("m", Some(&declaration()), &POOL).get(name).unwrap().clone()
 }
 
 fn columns(table: &Table) -> String {
@@ -77,27 +82,27 @@ fn payment(json: Value) -> (Vec<u8>, Vec<u8>) {
 }
 
 #[test]
-fn the_edition_chooses_the_columns() {
+fn columns_have_the_types_of_sql_except_in_a_json_export() {
     assert_eq!(
-        columns(&table("rows", true)),
+        columns(&table("rows")),
         "key integer, amount numeric, fee numeric, fee_currency text, due date, cutoff time, \
          invoice uuid, batch uuid, request uuid, rates jsonb, _stored bytea"
     );
     assert_eq!(
-        columns(&table("rows", false)),
+        columns(&json_table("rows")),
         "key integer, amount jsonb, fee jsonb, due jsonb, cutoff jsonb, invoice uuid, batch uuid, \
          request text, rates jsonb, _stored bytea"
     );
-    assert!(columns(&table("ids", true)).ends_with("c uuid, value date, _stored bytea"));
-    assert!(columns(&table("ids", false)).contains("year integer, month integer, day integer"));
+    assert!(columns(&table("ids")).ends_with("c uuid, value date, _stored bytea"));
+    assert!(columns(&json_table("ids")).contains("year integer, month integer, day integer"));
 }
 
 #[test]
 fn indexes_and_feeds_have_the_names_of_their_map() {
     let key = "id uuid, day date, at time, line integer";
-    assert!(columns(&table("named", true)).starts_with(&format!("{key}, value numeric, value_c")));
-    assert_eq!(columns(&table("by-day", true)), format!("due date, {key}"));
-    assert!(columns(&table("changes", true)).contains(&format!("{key}, removed")));
+    assert!(columns(&table("named")).starts_with(&format!("{key}, value numeric, value_c")));
+    assert_eq!(columns(&table("by-day")), format!("due date, {key}"));
+    assert!(columns(&table("changes")).contains(&format!("{key}, removed")));
 }
 
 #[test]
@@ -114,7 +119,7 @@ fn a_row_of_postgresql_comes_back_as_it_was() {
         "key,amount,fee,fee_currency,due,cutoff,invoice,batch,request,rates,_stored\n\
          1,12345678901234567890.123456789010,-0.50,EUR,2024-02-29,23:59:59.5,{ID},{ID},{ID},[],\n"
     );
-    let rows = table("rows", true);
+    let rows = table("rows");
     assert_eq!(exported(&rows, &decoded(&rows, &stored(&rows, &file).unwrap()), Format::Csv), file);
 
     for (name, file) in [
@@ -126,14 +131,14 @@ fn a_row_of_postgresql_comes_back_as_it_was() {
         ),
         ("ids", format!("a,b,c,value,_stored\n{ID},{ID},{ID},9999-12-31,\n")),
     ] {
-        let table = table(name, true);
+        let table = table(name);
         let row = stored(&table, &file.replace(ID, &ID.to_uppercase())).unwrap();
         assert_eq!(exported(&table, &decoded(&table, &row), Format::Csv), file);
     }
 }
 
 #[test]
-fn both_editions_read_both_spellings() {
+fn both_spellings_are_read_with_and_without_a_manifest() {
     let wanted = payment(json!({
         "amount": { "value": "1234.50" },
         "fee": { "currencyCode": "EUR", "units": 12, "nanos": 500_000_000 },
@@ -141,7 +146,7 @@ fn both_editions_read_both_spellings() {
         "cutoff": { "hours": 8, "minutes": 30 },
         "rates": [{ "value": "0.1" }, { "value": "7" }],
     }));
-    let earlier = table("rows", false);
+    let earlier = json_table("rows");
     let released = decoded(&earlier, &wanted);
     assert_eq!(released.get(1), Some(r#"{"value":"1234.50"}"#));
     let files = [
@@ -150,7 +155,7 @@ fn both_editions_read_both_spellings() {
         "key,amount,fee,due,cutoff,rates\n1,\"$1,234.50\",12.5 EUR,2022-02-14,8:30,\"{0.1,7}\"".into(),
         r#"{"key":1,"amount":1234.50,"fee":"12.50 EUR","due":"2022-02-14","cutoff":"08:30:00","rates":["0.1","7"]}"#.into(),
     ];
-    for table in [&earlier, &table("rows", true)] {
+    for table in [&earlier, &table("rows")] {
         files
             .iter()
             .for_each(|file| assert_eq!(stored(table, file).as_ref(), Ok(&wanted), "{file}"));
@@ -159,7 +164,7 @@ fn both_editions_read_both_spellings() {
 
 #[test]
 fn a_key_is_also_found_by_its_position() {
-    let named = table("named", true);
+    let named = table("named");
     let row = |header| stored(&named, &format!("{header},value\n{ID},2026-01-01,08:00,1,1 EUR"));
     assert_eq!(row("key_1,key_2,key_3,key_4").unwrap(), row("id,day,at,line").unwrap());
 }
@@ -179,14 +184,14 @@ fn what_would_change_is_refused() {
         ("cutoff", "08:30:00+01", "without a zone"),
         ("invoice", "0192f0c1", "not a UUID"),
     ] {
-        let error = stored(&table("rows", true), &format!("key,{columns}\n1,{cells}")).unwrap_err();
+        let error = stored(&table("rows"), &format!("key,{columns}\n1,{cells}")).unwrap_err();
         assert!(error.contains(why), "{error}");
     }
 }
 
 #[test]
 fn a_value_that_no_cell_says_comes_back_from_its_bytes() {
-    let rows = table("rows", true);
+    let rows = table("rows");
     for (json, problem) in [
         (json!({ "amount": { "value": "2.5e3" } }), Problem::Inexact),
         (json!({ "amount": {} }), Problem::Inexact),
@@ -208,7 +213,7 @@ fn a_value_that_no_cell_says_comes_back_from_its_bytes() {
 #[test]
 fn a_key_with_a_second_spelling_is_no_row_of_its_table() {
     let key = |id: &str, day: &str| format!("named\x01{id}\0{day}\x0008:00:00\0\x01").into_bytes();
-    let named = table("named", true);
+    let named = table("named");
     assert!(named.has_key(&key(ID, "2026-01-01")));
     assert!(!named.has_key(&key(&ID.to_uppercase(), "2026-01-01")));
     assert!(!named.has_key(&key(ID, "2026-1-1")));
@@ -218,7 +223,7 @@ fn a_key_with_a_second_spelling_is_no_row_of_its_table() {
 fn a_condition_goes_by_the_value() {
     let row =
         payment(json!({ "amount": "20.50", "fee": "10 EUR", "due": "2022-02-14", "invoice": ID }));
-    for table in [table("rows", true), table("rows", false)] {
+    for table in [table("rows"), json_table("rows")] {
         let holds = |condition: &str| {
             let selection =
                 Selection { names: vec![], conditions: vec![condition.parse().unwrap()] };
@@ -245,18 +250,18 @@ fn a_condition_goes_by_the_value() {
 #[test]
 fn a_huge_list_of_defaults_is_refused_before_it_is_parsed() {
     let rates = ["{}"; 600_000].join(",");
-    let error = stored(&table("rows", true), &format!(r#"{{"key":1,"rates":[{rates}]}}"#));
+    let error = stored(&table("rows"), &format!(r#"{{"key":1,"rates":[{rates}]}}"#));
     assert!(error.as_ref().is_err_and(|it| it.contains("column rates")), "{error:?}");
 }
 
 #[test]
 fn one_column_fills_a_key_and_the_field_that_repeats_it() {
-    let table = table("by-invoice", true);
+    let table = table("by-invoice");
     let row = |file: String| stored(&table, &file).unwrap();
     assert_eq!(row(format!("invoice\n{ID}")), row(format!("_invoice,invoice\n{ID},{ID}")));
 }
 
 #[test]
 fn a_request_has_the_text_of_a_uuid_for_its_bytes() {
-    assert_eq!(decoded(&table("rows", true), &payment(json!({ "batch": ID }))).get(7), Some(ID));
+    assert_eq!(decoded(&table("rows"), &payment(json!({ "batch": ID }))).get(7), Some(ID));
 }
