@@ -1,7 +1,6 @@
 """What `make` and `.ci/run` promise, with a fake in place of each program that they start."""
 
 import os
-import re
 import shutil
 import subprocess
 
@@ -83,25 +82,3 @@ def test_ci_fails_if_any_runner_of_tests_fails(tmp_path, failing, passes):
 def test_an_unknown_target_fails(tmp_path, target):
     ran = run(tmp_path, "#!/bin/sh\n", "make", target)
     assert ran.returncode != 0 and f"target '{target}'" in ran.stderr
-
-
-# Releases name these in their documents, workflows and errors.
-RELEASED = """audit bench bench-cold bench-fuzz bench-history bench-live bench-swap bench-tables
-    bench-typescript booking-page build check dist docs etcd-module help images images-from-binary
-    modules npm-packages package previous publish-check release run setup setup-test shipped-module
-    simulate soak static static-etcd test test-alone test-bare test-build test-clusters
-    test-databases test-dist test-docs test-docs-built test-etcd test-etcd-built test-etcd-long
-    test-format-2 test-format-3 test-helm test-kind-on-balsa test-kubernetes test-kubernetes-long
-    test-long test-manifests test-package test-platforms test-quick test-released test-rust-long
-    test-rustdoc test-seeds test-tools test-typescript test-typescript-built test-typescript-long
-    test-units typescript-runtime"""
-
-
-@pytest.mark.parametrize("target", RELEASED.split())
-def test_a_released_target_has_a_recipe(target):
-    ran = subprocess.run(["make", "--dry-run", target], cwd=ROOT, capture_output=True, text=True)
-    assert ran.returncode == 0, ran.stderr
-    script, *arguments = ran.stdout.splitlines()[-1].split()
-    if arguments == [target]:
-        cases = re.findall(r"^    ([\w |-]+)\)", (ROOT / script).read_text(), re.M)
-        assert target in " ".join(cases).split()

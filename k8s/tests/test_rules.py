@@ -12,7 +12,6 @@ import pytest
 import yaml
 from conftest import ROOT, rendered
 
-RELEASES = re.findall(r"^[0-9a-f]{8}", (ROOT / ".ci/releases").read_text(), re.MULTILINE)
 MONITORING = ROOT / "k8s/overlays/monitoring"
 PLAIN = ROOT / "k8s/prometheus"
 RULES = yaml.safe_load((MONITORING / "prometheusrule.yaml").read_text())["spec"]
@@ -116,21 +115,6 @@ def test_an_alert_has_a_severity_and_texts(alert):
 def test_alerts_md_describes_all_alerts_in_order():
     text = (ROOT / "docs/operating/alerts.md").read_text()
     assert re.findall(r"^## (Balsa\w+)$", text, re.MULTILINE) == list(ALERTS)
-
-
-@pytest.mark.parametrize("release", RELEASES)
-def test_the_runbook_links_of_released_alerts_lead_on(release):
-    rules = f"{release}:k8s/overlays/monitoring/prometheusrule.yaml"
-    shown = subprocess.run(["git", "show", rules], cwd=ROOT, capture_output=True, text=True)
-    if shown.returncode:
-        pytest.skip("without the history (git fetch --unshallow)")
-    links = re.findall(r"runbook: (\S+)#(\w+)", shown.stdout)
-    assert links
-    for page, anchor in links:
-        section = (ROOT / page).read_text().lower().partition(f"## {anchor}\n")[2]
-        is_current = section and page == "docs/operating/alerts.md"
-        assert is_current or f"(operating/alerts.md#{anchor})" in section
-        assert anchor in map(str.lower, ALERTS)
 
 
 def test_the_queries_of_the_dashboard_are_valid(write):

@@ -95,8 +95,7 @@ fn no_link_is_broken() {
 fn the_index_lists_every_page() {
     let (docs, listed) = (root().join("docs"), links(&read("docs/README.md")));
     let mut pages = files(&docs);
-    // Beside the index are only signposts, for the links of released alerts.
-    pages.retain(|page| page.extension() == Some("md".as_ref()) && page.parent() != Some(&docs));
+    pages.retain(|page| page.extension() == Some("md".as_ref()) && *page != docs.join("README.md"));
     pages.retain(|page| !listed.iter().any(|link| docs.join(link) == *page));
     assert!(pages.is_empty(), "docs/README.md lacks {pages:?}");
 }
