@@ -191,7 +191,7 @@ is_decided() {
 eventually "$timeout" is_decided || fail "$why after $timeout s; it may still do so"
 on_server module list
 
-# Servers before 0.5.0 lack this command. In a server's pod, it may see users' requests.
+# This command fails if no version was tried. In a server's pod, it may see users' requests.
 has_findings=
 has_report=
 case $(on_server module trial "$name" -o json 2>/dev/null) in

@@ -383,7 +383,6 @@ def test_a_published_chart_names_the_published_images(helm, tmp_path, monkeypatc
         ({"tls": {"provision": False}}, False),
         ({"config": "tls.peers = 'required'"}, False),
         ({"config": "tls.peers = 'off'"}, False),
-        ({"image": {"tag": "0.3.0"}}, False),
     ],
 )
 def test_a_job_closes_optional_peers_unless_it_is_turned_off(render, values, has_job):

@@ -211,7 +211,7 @@ def test_a_swap_prints_the_report_of_a_trial_only_if_this_version_has_findings(r
         (answer % ("q6urq6urq6ur", "{}"), True),
         (answer % ("q6urq6urq6ur", ""), False),
         (answer % ("AAAAAAAAAAAA", "{}"), False),
-        ("echo unrecognized subcommand >&2; exit 2", False),
+        ("echo no trial of kv is known >&2; exit 1", False),
     ]:
         ran = swap(run, trial)
         assert ran.returncode == 5 and "the cluster refuses abababababab" in error(ran)

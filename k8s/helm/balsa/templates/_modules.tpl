@@ -42,11 +42,10 @@ of balsa.toml, and otherwise the number of one in modules.d.
 
   {{- /* `kubectl apply` copies each ConfigMap into an annotation of 256 KiB. */}}
   {{- $map := 0 }}
-  {{- $canSplit := not (include "balsa.podsWithOneConfigMap" .) }}
   {{- range $name := prepend (keys $modules | sortAlpha) "kvstore-wasm" | uniq }}
     {{- with get $modules $name }}
       {{- $used = add $used (len .base64) }}
-      {{- if and $canSplit (gt $used (mul 240 1024)) }}
+      {{- if gt $used (mul 240 1024) }}
         {{- $map = add1 $map }}
         {{- $used = len .base64 }}
       {{- end }}
@@ -57,21 +56,4 @@ of balsa.toml, and otherwise the number of one in modules.d.
     {{- end }}
   {{- end }}
   {{- toJson $modules }}
-{{- end }}
-
-{{/* Servers of an older chart, which would miss files in modules.d until they restart. */}}
-{{- define "balsa.podsWithOneConfigMap" }}
-  {{- /* Looked up once, so that balsa.toml and the ConfigMaps agree. */}}
-  {{- if not (hasKey . "podsWithOneConfigMap") }}
-    {{- $pods := list }}
-    {{- range until (int .Values.replicas) }}
-      {{- with printf "%s-%d" (include "balsa.name" $) . | lookup "v1" "Pod" $.Release.Namespace }}
-        {{- if not (toJson .spec.volumes | contains `"modules-d"`) }}
-          {{- $pods = append $pods .metadata.name }}
-        {{- end }}
-      {{- end }}
-    {{- end }}
-    {{- $_ := set . "podsWithOneConfigMap" $pods }}
-  {{- end }}
-  {{- join " " .podsWithOneConfigMap }}
 {{- end }}

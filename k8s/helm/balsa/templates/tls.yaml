@@ -115,9 +115,7 @@ spec:
 {{- define "balsa.provisions" }}
   {{- $isOn := ne (toString .Values.tls.provision) "false" }}
   {{- $isOptional := eq (include "balsa.toml" . | fromToml).tls.peers "optional" }}
-  {{- /* Those images lack the command. */}}
-  {{- $isOld := regexMatch "^v?0\\.[23]\\.0(@|$)" (.Values.image.tag | default "" | toString) }}
-  {{- if and $isOn $isOptional (not $isOld) }}true{{ end }}
+  {{- if and $isOn $isOptional }}true{{ end }}
 {{- end }}
 
 {{- /* Not empty if no earlier attempt has got past the hooks. */}}
