@@ -16,6 +16,10 @@ mod a {
     #[test] fn skips() { crate::skip::lacks("false --version"); }
 }
 """
+# The cargo of a machine without nextest.
+PLAIN_CARGO = """#!/bin/sh
+[ "$1" != nextest ] && exec cargo "$@"
+"""
 PATH = f"{ROOT}/target/tools/nextest/bin:{os.environ['PATH']}"
 
 
@@ -33,7 +37,10 @@ def run(request, tmp_path):
     (tmp_path / "Cargo.toml").write_text('package = { name = "a", edition = "2024" }\n[workspace]')
     kept = "HOME", "CARGO_HOME", "RUSTUP_HOME"
     env = {name: os.environ[name] for name in kept if name in os.environ}
-    env |= {"PATH": PATH, "NEXTEST": "1" if request.param == "nextest" else "0"}
+    env["PATH"] = PATH
+    if request.param != "nextest":
+        (tmp_path / "plain-cargo").write_text(PLAIN_CARGO)
+        env["CARGO"] = f"sh {tmp_path}/plain-cargo"
     if request.param == "busybox":
         env["PATH"] = f"{BUSYBOX}:{PATH}"
 
@@ -45,10 +52,16 @@ def run(request, tmp_path):
     return run
 
 
-@pytest.mark.parametrize("test", ["fails", "aborts"])
-def test_a_failed_test_fails_the_run(run, test):
-    status, printed = run("passes", test)
-    assert status != 0 and " 1 failed, " in printed.splitlines()[-1], printed
+def test_a_failed_test_fails_the_run_and_the_summary_has_its_reason(run):
+    status, printed = run("passes", "fails")
+    assert status != 0 and printed.endswith("FAILED: 1 passed, 1 failed, 0 skipped\n"), printed
+    _, summary = printed.split("==> summary")
+    assert "a::fails" in summary and "the reason" in summary, summary
+
+
+def test_a_crashed_test_fails_the_run(run):
+    status, printed = run("passes", "aborts")
+    assert status != 0 and "FAILED" in printed.splitlines()[-1], printed
 
 
 def test_a_skipped_test_fails_the_run_only_in_ci(run):
