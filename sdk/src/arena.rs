@@ -113,17 +113,15 @@ impl Arena {
     #[cold]
     #[inline(never)]
     fn alloc_elsewhere(&mut self, align: usize, bytes: usize) -> *mut u8 {
-        // `align` is a power of two, so this takes less code than `next_multiple_of`.
-        let aligned = |at: usize| (at.wrapping_sub(1) | align.wrapping_sub(1)).wrapping_add(1);
-        if !self.reach(aligned(self.top), bytes) {
+        if !self.reach(self.top.next_multiple_of(align), bytes) {
             let Some((start, end)) = (self.grow)(bytes + align) else { return ptr::null_mut() };
             if start != self.limit {
                 self.top = start;
             }
             self.limit = end;
         }
-        let start = aligned(self.top);
-        self.top = start.wrapping_add(bytes);
+        let start = self.top.next_multiple_of(align);
+        self.top = start + bytes;
         ptr::with_exposed_provenance_mut(start)
     }
 

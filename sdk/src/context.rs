@@ -151,8 +151,6 @@ impl Context {
         existed
     }
 
-    /// Superseded by [`Timer::set`](crate::Timer::set).
-    ///
     /// Sets the module's alarm: at this log time, in milliseconds since 1970, the function that
     /// [`export!`](crate::export!) gets as `alarm = ..` runs once, as a command. If the time has
     /// passed, it runs at once.
@@ -164,6 +162,8 @@ impl Context {
     /// In a module that declares its [collections](mod@crate::collections), this is one
     /// [`Timer`](crate::collections::Timer) among others. Otherwise, it shares the host's one alarm
     /// with all [schedules](crate::Schedule#without-a-declaration).
+    ///
+    /// This is the low-level layer. With a declaration, prefer [`Timer::set`](crate::Timer::set).
     pub fn alarm_at(&mut self, time_ms: u64) {
         match local::DECLARED.get() {
             Some(declared) => declared.set_alarm(self, Some(time_ms)),
@@ -171,9 +171,7 @@ impl Context {
         }
     }
 
-    /// Superseded by [`Timer::cancel`](crate::Timer::cancel).
-    ///
-    /// Cancels the module's alarm.
+    /// Cancels the module's [alarm](Self::alarm_at).
     pub fn no_alarm(&mut self) {
         match local::DECLARED.get() {
             Some(declared) => declared.set_alarm(self, None),
@@ -181,9 +179,10 @@ impl Context {
         }
     }
 
-    /// Superseded by [`Migration::in_steps`](crate::collections::Migration::in_steps).
-    ///
     /// Begins a backfill: a migration in steps, for changes that exceed the limits of `migrate`.
+    ///
+    /// This is the low-level layer. With a declaration, prefer
+    /// [`Migration::in_steps`](crate::collections::Migration::in_steps), which runs only once.
     ///
     /// Call it in `migrate`. Then the function that [`export!`](crate::export!) gets as
     /// `backfill = ..` runs repeatedly, each time as a command of its own. The first step gets an

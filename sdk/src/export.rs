@@ -51,22 +51,25 @@ macro_rules! include_proto {
 /// In native builds, the macro exports no symbol. It defines `pub const BALSA_EXPORTS`, for
 /// [`Host::of`](crate::testing::Host::of).
 ///
-/// # Superseded functions
+/// # Low-level functions
 ///
-/// - `migrate = g` is superseded by a [`Migration`](crate::collections::Migration), which runs only
-///   once. `fn g(ctx: &mut Context, from: Version) -> Result<(), Status>` runs whenever this module
-///   takes over the state of another one, so it runs again for each build. `from` is that module's
-///   [`Version`](crate::Version), which can be newer than this one's.
+/// These also work in a module without `collections`. With `collections`, prefer the type that each
+/// item names.
 ///
-/// - `backfill = k` is superseded by
-///   [`Migration::in_steps`](crate::collections::Migration::in_steps).
-///   `fn k(ctx: &mut Context, token: Bytes) -> Result<Bytes, Status>` is a step of a long
-///   migration: see [`Context::start_backfill`](crate::Context::start_backfill).
+/// - `migrate = g` with `fn g(ctx: &mut Context, from: Version) -> Result<(), Status>` runs
+///   whenever this module takes over the state of another one, so it runs again for each build.
+///   `from` is that module's [`Version`](crate::Version), which can be newer than this one's. A
+///   [`Migration`](crate::collections::Migration) runs only once.
 ///
-/// - `alarm = h` is superseded by a [`Timer`](crate::Timer).
-///   `fn h(ctx: &mut Context) -> Result<(), Status>` runs at the time that the module has set with
-///   [`Context::alarm_at`](crate::Context::alarm_at) or a [`Schedule`](crate::Schedule). Nodes
-///   refuse a module that sets alarms without this function.
+/// - `backfill = k` with `fn k(ctx: &mut Context, token: Bytes) -> Result<Bytes, Status>` is a step
+///   of a long migration: see [`Context::start_backfill`](crate::Context::start_backfill).
+///   [`Migration::in_steps`](crate::collections::Migration::in_steps) takes the same function, and
+///   runs its steps only once.
+///
+/// - `alarm = h` with `fn h(ctx: &mut Context) -> Result<(), Status>` runs at the time that the
+///   module has set with [`Context::alarm_at`](crate::Context::alarm_at) or a
+///   [`Schedule`](crate::Schedule). Nodes refuse a module that sets alarms without this function. A
+///   module has one alarm, but can have many [`Timer`](crate::Timer)s.
 #[macro_export]
 macro_rules! export {
     ($($part:tt)+) => {
@@ -146,7 +149,6 @@ macro_rules! export_module {
             #[cfg(target_arch = "wasm32")]
             #[inline(always)]
             fn balsa_register() {
-                $crate::private::Module::use_edition(const { MODULE.edition() });
                 $crate::export_handlers!(register $functions);
             }
 
@@ -472,7 +474,6 @@ macro_rules! export_native {
             env!("CARGO_PKG_VERSION"),
             &[$((<$server as $crate::Service>::METHODS, <$server as $crate::Service>::call)),+],
         )
-        $(.edition(<$server as $crate::Service>::MODULE.edition()))+
         $(.collections(&$collections))?
         $(.$name($function))*;
     };

@@ -74,9 +74,9 @@
 //! | every event that your commands record | a [`Journal`] |
 //! | the newest state, from a streaming method of your own | [`Sender::wait_for`] |
 //!
-//! Items whose description begins with "Superseded" keep working, and cause no compiler warning.
-//! The manual's page "Superseded APIs" (`docs/reference/conversions.md`) says how to move from each
-//! to its replacement.
+//! These rest on a low-level layer, which also works without a declaration: the
+//! [alarm](Context::alarm_at), [`Schedule`], and `migrate` and `backfill` in [`export!`]. The
+//! manual's page "Low-level APIs" (`docs/reference/low-level.md`) says when to use that layer.
 
 #![deny(missing_docs)]
 
@@ -93,7 +93,6 @@ mod context;
 #[doc(hidden)]
 pub mod dynamic;
 mod edit;
-mod edition;
 pub mod effects;
 mod export;
 mod imports;
@@ -129,8 +128,8 @@ pub use key::{AsKey, Key, Prefix, Start};
 pub use limits::Limits;
 pub use log::Level;
 pub use map::{
-    Changes, Entries, EntryPage, Index, IndexedMap, Journal, Keys, Map, Schedule, Upgraded,
-    Versions, page_limit,
+    Changes, Entries, EntryPage, Index, IndexedMap, Journal, Keys, Map, Schedule, Versions,
+    page_limit,
 };
 pub use metadata::Metadata;
 pub use node::{Member, Node, Usage};

@@ -67,9 +67,6 @@ type Watcher = fn(&[u8], Option<&[u8]>);
 thread_local! {
     pub(crate) static DECLARED: Cell<Option<&'static dyn Declared>> = const { Cell::new(None) };
     pub(crate) static HANDLERS: Cell<Handlers> = const { Cell::new(&[]) };
-    pub(crate) static EDITION: Cell<u8> = const { Cell::new(0) };
-    /// Of what a later edition refuses.
-    pub(crate) static HAS_WARNED: Cell<bool> = const { Cell::new(false) };
     /// The call is `init`, `migrate`, or a step of a backfill or of work on a collection.
     pub(crate) static IS_MIGRATING: Cell<bool> = const { Cell::new(false) };
     /// Only while the `migrate` of a module with a declaration runs.
@@ -140,9 +137,7 @@ pub(crate) fn note(done: Migration) {
 
 /// Begins a call of the test host.
 #[cfg(not(target_arch = "wasm32"))]
-pub(crate) fn reset(declared: Option<&'static dyn Declared>, handlers: Handlers, edition: u8) {
-    EDITION.set(edition);
-    HAS_WARNED.set(false);
+pub(crate) fn reset(declared: Option<&'static dyn Declared>, handlers: Handlers) {
     HANDLERS.set(handlers);
     DECLARED.set(declared);
     IS_MIGRATING.set(false);
@@ -175,7 +170,6 @@ pub(crate) fn save() -> impl FnOnce() {
     let (unread, answered) = (UNREAD.take(), ANSWERED.take());
     let readers = READERS.take();
     let all = [
-        saved(&EDITION),
         saved(&HANDLERS),
         saved(&DECLARED),
         saved(&IS_MIGRATING),

@@ -7,7 +7,6 @@ mod journal;
 mod schedule;
 #[cfg(test)]
 mod tests;
-mod upgrade;
 mod versioning;
 mod versions;
 
@@ -37,7 +36,6 @@ pub(crate) use journal::Following;
 pub use journal::{Changes, Journal};
 pub(crate) use schedule::Due;
 pub use schedule::Schedule;
-pub use upgrade::Upgraded;
 pub(crate) use versioning::Versioning;
 pub use versions::Versions;
 pub(crate) use versions::{NEWEST, Version as StoredVersion};

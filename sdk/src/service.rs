@@ -68,6 +68,7 @@ pub struct Module {
 impl Module {
     /// The `name` in the project's settings, or else that of its `package`.
     pub const fn name(&self, package: &'static str) -> &'static str {
+        // `Module.edition` in module.proto, a constant that the generator writes first.
         const EDITION: u8 = 15 << 3;
         const NAME: u8 = (2 << 3) | 2;
         let ([EDITION, _, NAME, len, rest @ ..] | [NAME, len, rest @ ..]) = self.metadata else {

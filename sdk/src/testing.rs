@@ -227,10 +227,11 @@ impl Host {
         self.transition(None, MIGRATION, init)
     }
 
-    /// Superseded by [`upgrade`](Self::upgrade), which also runs migrations.
-    ///
     /// Runs the `migrate` of a module, at the next index, with `from` as the previous module's
     /// version. [`writes`](Self::writes) then returns the number of writes, which is limited.
+    ///
+    /// This tests one low-level function. [`upgrade`](Self::upgrade) activates a whole version,
+    /// with its migrations.
     pub fn migrate(
         &mut self,
         from: &str,
@@ -241,11 +242,11 @@ impl Host {
         self.transition(next, MIGRATION, |context| migrate(context, Version::read(from)))
     }
 
-    /// Superseded by [`advance`](Self::advance), which runs the steps of a
-    /// [`Migration`](crate::collections::Migration).
-    ///
     /// Runs all steps of a [backfill](Context::start_backfill), if `migrate` has begun one, each at
     /// the next index. Returns their number. If a step fails, the next call repeats it.
+    ///
+    /// This tests one low-level function. [`advance`](Self::advance) runs the steps of a
+    /// [`Migration`](crate::collections::Migration).
     pub fn backfill(
         &mut self,
         step: impl Fn(&mut Context, Bytes) -> Result<Bytes, Status>,
@@ -385,11 +386,12 @@ impl Host {
         self.set_now(self.now());
     }
 
-    /// Superseded by [`Host::of`], whose host runs the module's [timers](crate::Timer).
-    ///
     /// Sets the function that runs at the time of an alarm: what `export!` gets as `alarm`. Without
     /// one, alarms do not run. [`set_now`](Self::set_now) and [`advance`](Self::advance) panic if
     /// it fails; to look at its error, run it with [`change`](Self::change).
+    ///
+    /// This tests one low-level function. [`Host::of`] runs a whole module, with its alarm and its
+    /// [timers](crate::Timer).
     pub fn on_alarm(&mut self, alarm: fn(&mut Context) -> Result<(), Status>) {
         self.on_alarm = Some(alarm);
     }
@@ -531,7 +533,7 @@ impl<'a> Entered<'a> {
         let outer = imports::replace(Some(call));
         assert!(outer.is_none(), "a method cannot call a host");
         let declared = host.declared.as_ref().map(|(collections, _)| *collections as _);
-        local::reset(declared, host.module.exports.handlers, host.module.exports.edition);
+        local::reset(declared, host.module.exports.handlers);
         Self { host, keep: false }
     }
 }

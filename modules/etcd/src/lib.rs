@@ -65,6 +65,7 @@ const DELETED: Map<(Bytes, i64), Record> = Map::new("deleted");
 const LEASES: Map<i64, Grant> = Map::new("leases");
 /// The keys of each lease.
 const ATTACHED: Map<(i64, Bytes), ()> = Map::new("attached");
+/// Each lease holds the time of its entry, so `Timers` would write their index by key for nothing.
 const EXPIRIES: Schedule<i64> = Schedule::running("expiries").on(lease::expire);
 const UPKEEP: Item<Upkeep> = Item::new("upkeep");
 /// Always set, so that setting it needs no room on a full disk.

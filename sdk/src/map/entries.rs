@@ -12,7 +12,7 @@ use crate::limits::STORED_KEY_BYTES_MAX;
 use crate::scan::{Batches, Items, Page, Range};
 use crate::status::Status;
 use crate::value::Value;
-use crate::{edition, local, name};
+use crate::{local, name};
 
 /// An iterator over the entries in a range of a [`Map`](crate::Map), an [`Index`](crate::Index) or
 /// [`Versions`](crate::Versions), as `Result<(K, V), Status>`. An entry that cannot be decoded is a
@@ -52,8 +52,7 @@ pub struct EntryPage<K, V> {
 const PAGE_BYTES: usize = 1024 * 1024;
 
 const LATE_REVERSE: &str = "reverse() after limit() or reverse() does not turn those entries round: \
-    call it once, before limit(), and reverse the collected Vec if you need that. From edition 3 on \
-    (Cargo.toml), this fails the call";
+    call it once, before limit(), and reverse the collected Vec if you need that";
 
 impl<K, V> Entries<K, V> {
     pub(super) fn new(range: Range, prefix_len: usize) -> Self {
@@ -70,12 +69,11 @@ impl<K, V> Entries<K, V> {
     ///
     /// # Panics
     ///
-    /// Otherwise, from edition 3 on. Earlier editions log a warning.
+    /// After `limit` or `reverse`, because it would not turn those entries round.
     #[track_caller]
     pub fn reverse(self) -> Self {
-        if self.items.range.reverse || self.items.range.limit != u32::MAX {
-            edition::enforce(3, LATE_REVERSE);
-        }
+        let range = &self.items.range;
+        assert!(!range.reverse && range.limit == u32::MAX, "{LATE_REVERSE}");
         self.with(Range::reverse)
     }
 
@@ -233,7 +231,7 @@ pub fn page_limit(asked: u32, most: usize) -> usize {
 }
 
 /// The token for the next page: the last key without the map's prefix.
-pub(super) fn next_token(page: &Page, prefix_len: usize) -> Bytes {
+fn next_token(page: &Page, prefix_len: usize) -> Bytes {
     match page.last_key() {
         Some(key) if page.has_more() => page.slice(&key[prefix_len..]),
         _ => Bytes::new(),
@@ -241,7 +239,7 @@ pub(super) fn next_token(page: &Page, prefix_len: usize) -> Bytes {
 }
 
 /// The rest of `range` after the page that returned `token`.
-pub(super) fn behind_token(range: Range, prefix_len: usize, token: &[u8]) -> Result<Range, Status> {
+fn behind_token(range: Range, prefix_len: usize, token: &[u8]) -> Result<Range, Status> {
     let key = key_of_token(&range, prefix_len, token)?;
     Ok(range.behind(&key))
 }

@@ -12,8 +12,8 @@ use prost::Message;
 use prost::bytes::Bytes;
 
 use self::batch::Batch;
-use super::entries::{Reading, Row, behind_token, next_token, read_key};
-use super::{AnyMap, Entries, Map, MapOf, Upgraded, Versioning, bounded, clip, remove};
+use super::entries::{Reading, Row, read_key};
+use super::{AnyMap, Entries, Map, MapOf, Versioning, bounded, clip, remove};
 use crate::abi::Kind;
 use crate::collections::{Code, Collection, Feed};
 use crate::context::{Context, View};
@@ -79,9 +79,9 @@ thread_local! {
 /// A map and its indexes refer to each other, so they are `static`, not `const`. Do not write to
 /// the map through a [`Map`] of the same name: its indexes would not change.
 ///
-/// In a module that declares its [collections](mod@crate::collections), a new or changed index is
-/// built by itself. Others must call [`reindex`](Self::reindex), also after a
-/// [new version of the values](Self::versioned) if that changes their keys in an index.
+/// List the map and its indexes in the module's [collections](mod@crate::collections). Nodes then
+/// build a new or changed index in the background. Without that declaration, nothing adds the
+/// existing entries to an index.
 pub struct IndexedMap<K: 'static, V: 'static> {
     entries: Map<K, V>,
     indexes: &'static [&'static dyn IndexOf<K, V>],
@@ -246,89 +246,6 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         Ok(Some(value))
     }
 
-    /// Superseded by listing the map and its indexes in [`collections!`](crate::collections!): new
-    /// and changed indexes are then built in the background.
-    ///
-    /// Brings the indexes up to date with the map. A module without a declaration calls it in
-    /// `migrate` when a version adds or changes an index:
-    ///
-    /// ```
-    /// # use balsa_sdk::{Bytes, Context, Index, IndexedMap, Map, Status, Version};
-    /// # static WORDS: IndexedMap<u64, String> = IndexedMap::new("words", &[&BY_LENGTH]);
-    /// # static BY_LENGTH: Index<u64, u64, String> =
-    /// #     Index::new(&WORDS, "words-by-length", |_, word| vec![word.len() as u64]);
-    /// fn migrate(ctx: &mut Context, _from: Version) -> Result<(), Status> {
-    ///     let mut token = Bytes::new();
-    ///     loop {
-    ///         token = WORDS.reindex(ctx, 1000, &token)?.next;
-    ///         if token.is_empty() {
-    ///             return Ok(());
-    ///         }
-    ///     }
-    /// }
-    /// # let mut host = balsa_sdk::testing::Host::new();
-    /// # let words = Map::<u64, String>::new("words");
-    /// # host.change(|ctx| words.insert(ctx, &7, &"seven".to_owned())).unwrap();
-    /// # host.migrate("0.1.0", migrate).unwrap();
-    /// # assert!(host.read(|ctx| BY_LENGTH.get(ctx, &5)).unwrap().is_some());
-    /// ```
-    ///
-    /// Each call reads up to `entries` rows of the indexes, and then of the map. `token` is empty
-    /// for the first call, and [`next`](Upgraded::next) of the previous one for the others. If all
-    /// of it would exceed the limits of `migrate`, make each call in a step of a
-    /// [backfill](Context::start_backfill). In other commands, the map can be written in between,
-    /// but an index is incomplete until `next` is empty. Fails with ALREADY_EXISTS if two entries
-    /// have the same key in a unique index.
-    pub fn reindex(
-        &self,
-        ctx: &mut Context,
-        entries: usize,
-        token: &[u8],
-    ) -> Result<Upgraded, Status> {
-        // The token begins with the position of an index, or with their number for the map itself.
-        let (part, token) = token.split_first().unwrap_or((&0, &[]));
-        let index = self.indexes.get(usize::from(*part));
-        let name = index.map_or(self.entries.name, |index| index.name());
-        let prefix_len = name.len() + 1;
-        let mut range = name::map_range(name).limit(entries);
-        if !token.is_empty() {
-            range = behind_token(range, prefix_len, token)?;
-        }
-        let page = ctx.scan(&range);
-        let mut rewritten = 0;
-        for (stored_key, value) in &page {
-            rewritten += match index {
-                Some(index) if index.is_current(ctx, stored_key)? => 0,
-                Some(_) => u64::from(ctx.delete(stored_key)),
-                None => self.add_missing_rows(ctx, stored_key, page.slice(value))?,
-            };
-        }
-        let next = next_token(&page, prefix_len);
-        let next = match index {
-            _ if !next.is_empty() => [&[*part][..], &next].concat(),
-            Some(_) => vec![part + 1],
-            None => Vec::new(),
-        };
-        Ok(Upgraded { rewritten, next: next.into() })
-    }
-
-    /// Adds the rows that an entry lacks in the indexes, and returns their number.
-    fn add_missing_rows(
-        &self,
-        ctx: &mut Context,
-        stored_key: &[u8],
-        value: Bytes,
-    ) -> Result<u64, Status> {
-        let key = self.read_key(stored_key)?;
-        let mut rows = self.rows(&key, &self.read_value(value, stored_key)?);
-        rows.retain(|row| ctx.get_head(&row.stored_key, 0).is_none());
-        for row in &rows {
-            self.check(ctx, row)?;
-            ctx.put(&row.stored_key, &[]);
-        }
-        Ok(rows.len() as u64)
-    }
-
     #[doc(hidden)]
     pub const fn declare(&self, value: (&'static str, &'static str)) -> Collection {
         Collection { indexes: self.indexes.len(), ..self.entries.declare(value) }
@@ -377,8 +294,8 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
         *index.expect("it has made the row")
     }
 
-    /// Without a declaration, nothing says whether an index was filled. If that was forgotten, the
-    /// first entries of the map usually show it. Checked once in a call. The entry with the state
+    /// Without a declaration, nothing fills an index that is added to a map with entries. The
+    /// first entries of the map usually show that. Checked once in a call. The entry with the state
     /// key `written` is about to get its rows.
     fn expect_first_rows(
         &self,
@@ -397,7 +314,7 @@ impl<K: Key, V: Value> IndexedMap<K, V> {
             && view.get_head(&row.stored_key, 0).is_none()
         {
             return Err(Status::failed_precondition(format!(
-                "the index `{name}` lacks entries: declare the module's collections, or call reindex"
+                "the index `{name}` lacks entries: list it and its map in collections![..]"
             )));
         }
         local::FILLED_INDEX.set(name);

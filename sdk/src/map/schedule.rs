@@ -13,11 +13,12 @@ use crate::key::{AsKey, Key};
 use crate::status::Status;
 use crate::{alarm, local, name};
 
-/// Superseded by [`Timers`](crate::Timers), which are moved and cancelled by their key alone.
-///
 /// Entries that become due: `const EXPIRIES: Schedule<String> = Schedule::new("expiries").on(f);`
 ///
-/// An entry is a key and a time. Then the schedule's handler gets the key, as a command:
+/// This is the low-level layer below [`Timers`](crate::Timers). It writes one row for each entry,
+/// where timers write two, but you must know an entry's time to cancel it.
+///
+/// An entry is a key and a time. At that time, the handler gets the key, as a command:
 ///
 /// ```
 /// use std::time::Duration;

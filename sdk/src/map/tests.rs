@@ -6,6 +6,7 @@ use std::ops::Bound;
 use proptest::prelude::*;
 use prost::bytes::Bytes;
 
+use crate::collections::Collections;
 use crate::limits::{STORED_BYTES_MAX, STORED_KEY_BYTES_MAX};
 use crate::testing::Host;
 use crate::{
@@ -259,9 +260,10 @@ impl Upgrade for Size {
 }
 
 #[test]
-fn old_values_are_rewritten_in_several_calls() {
+fn a_first_declaration_finishes_values_that_are_half_rewritten() {
     const OLD: Map<u8, Size> = Map::new("sizes");
     const NEW: Map<u8, Versioned<Size>> = Map::new("sizes");
+    static DECLARED: Collections = crate::collections![NEW];
     let mut host = Host::new();
     host.change(|ctx| (1..=5).try_for_each(|n| OLD.insert(ctx, &n, &Size { bytes: n.into() })))
         .unwrap();
@@ -272,16 +274,14 @@ fn old_values_are_rewritten_in_several_calls() {
     let found: Vec<_> = read(&mut host, sizes);
     assert_eq!(found, expected);
 
-    let (mut token, mut rewritten) = (Bytes::new(), Vec::new());
-    for _ in 0..3 {
-        let done = host.change(|ctx| NEW.upgrade(ctx, 2, &token)).unwrap();
-        rewritten.push(done.rewritten);
-        token = done.next;
-    }
-    assert_eq!((rewritten, token.is_empty()), (vec![1, 2, 1], true));
+    host.activate("0.2.0", &DECLARED, |_, _| Ok(())).unwrap();
+    while host.step().unwrap() {}
+
     assert_eq!(read::<Vec<_>>(&mut host, sizes), expected);
-    let again = host.change(|ctx| NEW.upgrade(ctx, 9, &[])).unwrap();
-    assert_eq!(again.rewritten, 0, "nothing is left to do when they are read");
+    for (key, bytes) in (1..).zip(expected) {
+        let newest = Versioned::from(Size { bytes }).to_stored();
+        assert_eq!(host.state()[&NEW.stored_key(&key)], newest, "the stored value of {key}");
+    }
 }
 
 #[test]
@@ -362,23 +362,16 @@ proptest! {
     }
 }
 
-fn last_three_in(edition: u8) -> (Vec<u8>, Host) {
-    const ROWS: Map<u8, ()> = Map::new("rows");
-    let mut host = Host::of(crate::testing::Exports::default().edition(edition));
-    host.change(|ctx| (1..=9).try_for_each(|n| ROWS.insert(ctx, &n, &()))).unwrap();
-    let keys = host.read(|ctx| ROWS.range(ctx, ..).reverse().limit(3).reverse().keys().collect());
-    (keys.unwrap(), host)
+#[test]
+#[should_panic(expected = "reverse the collected Vec")]
+fn reversing_after_a_limit_panics() {
+    let _ =
+        host(&[("a", 1)]).read(|ctx| PAIRS.range(ctx, ..).limit(3).reverse().next().transpose());
 }
 
 #[test]
-fn a_reverse_after_a_limit_keeps_its_result_in_earlier_editions_and_warns() {
-    let (keys, mut host) = last_three_in(2);
-    assert_eq!(keys, [9, 8, 7]);
-    assert!(format!("{:?}", host.take_logs()).contains("reverse the collected Vec"));
-}
-
-#[test]
-#[should_panic = "From edition 3 on"]
-fn a_reverse_after_a_limit_is_refused_in_edition_3() {
-    last_three_in(3);
+#[should_panic(expected = "reverse the collected Vec")]
+fn reversing_twice_panics() {
+    let _ =
+        host(&[("a", 1)]).read(|ctx| PAIRS.range(ctx, ..).reverse().reverse().next().transpose());
 }

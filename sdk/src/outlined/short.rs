@@ -69,27 +69,22 @@ pub(super) fn put_pair(tag: u32, wire_type: WireType, bits: u64, out: &mut impl 
     }
 }
 
-/// Does not fall back on prost's function, whose unrolled loop would add 700 bytes to each module.
 #[inline(never)]
 fn put_varint(mut bits: u64, out: &mut impl BufMut) {
     let room = out.chunk_mut();
-    let (start, room) = (room.as_mut_ptr(), room.len());
-    let mut written = 0_usize;
-    while written < room {
-        let is_last = bits < 0x80;
-        // SAFETY: the byte lies within the room.
-        unsafe { start.add(written).write(bits as u8 | u8::from(!is_last) << 7) };
-        (bits, written) = (bits >> 7, written.wrapping_add(1));
-        if is_last {
-            // SAFETY: so many bytes are written.
-            return unsafe { out.advance_mut(written) };
-        }
+    if room.len() < encoding::encoded_len_varint(bits) {
+        return encoding::encode_varint(bits, out);
     }
-    // prost's function panics too. Its callers make sure that a message fits.
-    assert!(written > 0, "no room");
-    // SAFETY: as above. The rest goes to the next chunk.
-    unsafe { out.advance_mut(written) };
-    put_varint(bits, out);
+
+    let mut last = 0_usize;
+    while bits >= 0x80 {
+        room.write_byte(last, bits as u8 | 0x80);
+        bits >>= 7;
+        last = last.wrapping_add(1);
+    }
+    room.write_byte(last, bits as u8);
+    // SAFETY: the bytes up to `last` are written.
+    unsafe { out.advance_mut(last.wrapping_add(1)) };
 }
 
 /// How many bytes [`put_pair`] writes.

@@ -35,7 +35,6 @@ pub struct Exports {
     pub(super) backfill: Option<Backfill>,
     limits: Limits,
     pub(super) shares_index: bool,
-    pub(super) edition: u8,
 }
 
 impl Exports {
@@ -66,12 +65,7 @@ impl Exports {
             backfill: None,
             limits: Limits::new(),
             shares_index: false,
-            edition: 0,
         }
-    }
-
-    pub const fn edition(self, edition: u8) -> Self {
-        Self { edition, ..self }
     }
 
     pub const fn handlers(self, handlers: Handlers) -> Self {

@@ -348,6 +348,8 @@ fn without_a_declaration_an_index_returns_no_entry_by_its_old_key() {
     add_lines(&mut host, |key| if key == 50 { 5 } else { 0 });
     assert_eq!(keys_with_price(&mut host, 5), Ok(vec![]));
 
-    host.change(|ctx| cents::LINES.reindex(ctx, 1000, &[2])).unwrap();
+    host.activate("0.2.0", &cents::ALL, nothing).unwrap();
+    while host.step().unwrap() {}
     assert_eq!(keys_with_price(&mut host, 500), Ok(vec![50]));
+    assert_eq!(host.check(), Ok(()));
 }

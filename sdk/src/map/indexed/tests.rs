@@ -4,6 +4,7 @@ use std::ops::Bound;
 use proptest::prelude::*;
 
 use super::*;
+use crate::collections::Collections;
 use crate::status::Code;
 use crate::testing::Host;
 
@@ -20,6 +21,7 @@ static BY_OWNER: Index<(String, bool), u8, Order> =
     Index::new(&ORDERS, "by-owner", |number, order| vec![(order.owner.clone(), *number > 1)]);
 static BY_INVOICE: Index<u32, u8, Order> =
     Index::unique(&ORDERS, "by-invoice", |_, order| order.invoices.clone());
+static DECLARED: Collections = crate::collections![ORDERS, BY_OWNER, BY_INVOICE];
 /// The map as a version without indexes has it.
 const PLAIN: Map<u8, Order> = Map::new("orders");
 
@@ -147,17 +149,15 @@ fn an_index_that_was_never_filled_fails() {
 }
 
 #[test]
-fn reindexing_fails_if_two_entries_have_a_unique_key() {
+fn a_first_declaration_reports_two_entries_with_one_unique_key() {
     let mut host = host(&[(1, order("ann", &[5]))]);
     host.change(|ctx| PLAIN.insert(ctx, &2, &order("bob", &[5]))).unwrap();
-    let reindex = |ctx: &mut Context| {
-        let mut token = Bytes::new();
-        for _ in 0..3 {
-            token = ORDERS.reindex(ctx, 9, &token)?.next;
-        }
+
+    let built = host.activate("0.2.0", &DECLARED, |_, _| Ok(())).and_then(|()| {
+        while host.step()? {}
         Ok(())
-    };
-    assert_eq!(host.change(reindex).unwrap_err().code(), Code::AlreadyExists);
+    });
+    assert_eq!(built.unwrap_err().code(), Code::AlreadyExists);
 }
 
 /// The keys in `BY_OWNER` and in `BY_INVOICE`, each with the number of the order.
@@ -250,7 +250,7 @@ proptest! {
     }
 
     #[test]
-    fn reindexing_corrects_what_was_written_without_indexes(
+    fn a_first_declaration_corrects_what_was_written_without_indexes(
         with in prop::collection::vec(change(), 0..8),
         without in prop::collection::vec(change(), 0..8),
         between in prop::collection::vec(change(), 0..8),
@@ -283,14 +283,15 @@ proptest! {
             host.change(write).unwrap();
         }
 
-        let (mut between, mut token) = (between.into_iter(), Bytes::new());
-        loop {
-            token = host.change(|ctx| ORDERS.reindex(ctx, 2, &token)).unwrap().next;
-            if token.is_empty() {
-                break;
-            }
-            between.next().into_iter().for_each(|change| write(&mut host, change));
+        // The indexes now have correct rows and stale ones, and lack others.
+        host.activate("0.2.0", &DECLARED, |_, _| Ok(())).unwrap();
+        let mut between = between.into_iter();
+        while host.step().unwrap() {
+            // A unique index takes no new key while it is built.
+            let Some((number, order)) = between.next() else { continue };
+            write(&mut host, (number, order.map(|order| Order { invoices: Vec::new(), ..order })));
         }
+
         let orders = host.read(|ctx| PLAIN.range(ctx, ..).collect()).unwrap();
         prop_assert_eq!(rows(&mut host), expected_rows(&orders));
     }

@@ -1,9 +1,12 @@
-//! As much JSON and base64 as talking to the host takes. A library would be a dependency of every
-//! module, and would change the lock files of existing projects.
+//! As much JSON as talking to the host takes.
+//!
+//! This does not use `serde_json`, which would then be linked into the tests of every module. That
+//! crate lets numbers be compared with its `Value`, so `assert_eq!(ids, [])` and
+//! `assert_eq!(total, prices.iter().sum())` would no longer compile there.
 
 use std::collections::BTreeMap;
 
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 /// A reply, or a part of one. What is absent reads as empty.
 #[derive(Debug, PartialEq)]
@@ -44,15 +47,7 @@ impl Json {
 
     /// Decodes base64.
     pub(super) fn bytes(&self) -> Vec<u8> {
-        let (mut bytes, mut bits, mut count) = (Vec::new(), 0, 0);
-        for digit in self.text().bytes().filter_map(|it| BASE64.iter().position(|of| *of == it)) {
-            (bits, count) = (bits << 6 | digit, count + 6);
-            if count >= 8 {
-                count -= 8;
-                bytes.push((bits >> count) as u8);
-            }
-        }
-        bytes
+        BASE64_STANDARD.decode(self.text()).expect("the host writes base64")
     }
 }
 
@@ -131,12 +126,7 @@ pub(super) fn object<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Str
 
 /// With quotes.
 pub(super) fn base64(bytes: &[u8]) -> String {
-    let digits = bytes.chunks(3).flat_map(|chunk| {
-        let bits = (0..3).fold(0, |bits, at| bits << 8 | usize::from(*chunk.get(at).unwrap_or(&0)));
-        let digit = move |at: usize| char::from(BASE64[(bits >> (18 - 6 * at)) & 63]);
-        (0..4).map(move |at| if at <= chunk.len() { digit(at) } else { '=' })
-    });
-    format!("\"{}\"", digits.collect::<String>())
+    quoted(&BASE64_STANDARD.encode(bytes))
 }
 
 #[cfg(test)]
