@@ -1,12 +1,16 @@
 """k8s/base/kvstore.wasm is checked in, so it must be what its sources compile to."""
 
+import json
 import os
 import pathlib
 
-from conftest import ROOT
+from conftest import ROOT, rendered
 
 CHECKED_IN = (ROOT / "k8s/base/kvstore.wasm").read_bytes()
 UPDATE = "k8s/base/kvstore.wasm is not up to date; run `make shipped-module`"
+# What Kubernetes allows for all annotations of an object, with their names.
+ANNOTATION_BYTES_MAX = 256 * 1024
+LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 
 def read_number(data, at):
@@ -42,6 +46,21 @@ def test_the_module_has_the_metadata_of_a_new_build():
     assert custom_section(CHECKED_IN, b"balsa.module") == metadata, UPDATE
 
 
-def test_the_module_is_small_enough_for_kubectl_apply():
-    # kubectl stores a copy in base64 in an annotation, and all annotations may have 256 KiB.
-    assert len(CHECKED_IN) < 150_000
+def toml_that_the_readme_adds() -> str:
+    """The `[[module]]` of "Swap modules by ConfigMap". Its file goes into another ConfigMap."""
+    step = (ROOT / "README.md").read_text().split("Swap modules by ConfigMap")[1]
+    toml = step.split("```toml\n")[1].split("```")[0]
+    added = toml[toml.rindex("\n[[module]]") :]
+    assert 'path = "modules.d/' in added
+    return added
+
+
+def test_the_configmap_fits_a_plain_kubectl_apply_after_the_readmes_swap() -> None:
+    [configmap] = [each for each in rendered("base") if each["kind"] == "ConfigMap"]
+    assert "kvstore.wasm" in configmap["binaryData"]
+    configmap["data"]["balsa.toml"] += toml_that_the_readme_adds()
+    configmap["metadata"] |= {"annotations": {}, "namespace": "n" * 63}
+
+    # kubectl stores the whole object in an annotation, as a line of JSON.
+    last_applied = json.dumps(configmap, separators=(",", ":")) + "\n"
+    assert len(LAST_APPLIED) + len(last_applied) <= ANNOTATION_BYTES_MAX

@@ -12,8 +12,7 @@ use crate::history::History;
 use crate::limits::EXPIRE_BYTES_MAX;
 use crate::row::{self, Header};
 
-/// `Schedule` and the alarm are superseded, so use `Timers` in your own module. Those need a
-/// declaration of collections, which this module cannot have: `lib.rs` says why.
+/// Each row holds its own time, so the schedule needs no index by key, as `Timers` have.
 const EXPIRIES: Schedule<StoredKey> = Schedule::new("expiries");
 
 /// How keys of its entries begin. A time of eight bytes and a state key follow.
@@ -99,12 +98,10 @@ impl Backlog {
         if page.has_more() {
             return Self { keys: None };
         }
-        let mut keys: Vec<Bytes> = Vec::new();
-        for (entry, _) in &page {
-            // A sort would add kilobytes to the module.
-            let key = page.slice(&entry[ENTRY_HEAD_BYTES..]);
-            keys.insert(keys.partition_point(|other| *other < key), key);
-        }
+
+        let stored_keys = page.iter().map(|(entry, _)| page.slice(&entry[ENTRY_HEAD_BYTES..]));
+        let mut keys: Vec<Bytes> = stored_keys.collect();
+        keys.sort_unstable();
         Self { keys: Some(keys) }
     }
 

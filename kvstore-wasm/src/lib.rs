@@ -13,12 +13,9 @@
 //!
 //! The host makes each call atomic.
 //!
-//! # Do not copy `alarm`, `Schedule`, `migrate` and `backfill`
-//!
-//! These APIs are superseded by `Timers` and `Migration`, which need a declaration: the list
-//! `collections![..]`. This module has none, because it encodes its own keys and rows for speed,
-//! and a declaration can describe only the SDK's collections. Your module should have one, as a
-//! project from `balsa module new` does. See `docs/reference/conversions.md`.
+//! The module encodes its own keys and rows, for speed. So it uses the SDK's low-level layer: raw
+//! keys, a `Schedule` and the alarm (`docs/reference/low-level.md`). `modules/counter` shows typed
+//! collections and timers, which suit most modules.
 
 mod edit;
 mod entry;
@@ -96,7 +93,6 @@ impl KvStore for Kv {
     }
 }
 
-// `alarm` is superseded. The top of this file says why this module still uses it.
 #[cfg(not(feature = "rewrite"))]
 balsa_sdk::export!(
     KvStoreServer<Kv>,
