@@ -13,7 +13,7 @@ use crate::storage::Txn;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, HostFault, Module};
 
-const REMEDY: &str = "a Migration runs once: see docs/reference/conversions.md";
+const REMEDY: &str = "a Migration runs once: see docs/reference/low-level.md";
 
 const KEYS_BY_POSITION: &str = "this module was installed by an earlier release, so if a timer or \
     a handler sends several effects, a restore can give them new keys, and they then await an \
