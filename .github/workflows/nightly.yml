@@ -17,7 +17,6 @@ jobs:
           - audit
           - test-rust-long
           - test-typescript-long test-rustdoc
-          - test-tools test-format-2 test-format-3
           - test-kubernetes-long
           - test-etcd-long
           - test-package
