@@ -5,7 +5,7 @@ import { OutcomeUnknownError, type Snapshot, cluster } from "balsa-client";
 import { Booking, type Seat, type SeatMap, State } from "./gen/booking_pb.ts";
 
 // Two nodes of a local cluster. Browsers refuse the port of the first one.
-const balsa = cluster(["http://127.0.0.1:6100", "http://127.0.0.1:6200"], { ordered: true });
+const balsa = cluster(["http://127.0.0.1:6100", "http://127.0.0.1:6200"], { reliable: true });
 const booking = createClient(Booking, balsa);
 balsa.live(Booking.method.getSeats, {}).subscribe(update);
 

@@ -93,7 +93,7 @@ export class Attempt extends Task {
 }
 
 /** A proxy may have added a space. */
-export function hasFrames({ headers }: Response): boolean {
+export function hasFrames({ headers }: Pick<Response, "headers">): boolean {
   return headers.get("content-type")?.replace(" ", "") === FRAMES;
 }
 

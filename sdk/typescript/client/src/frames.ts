@@ -4,14 +4,14 @@
 import { BinaryReader, type WireType, base64Encode } from "@bufbuild/protobuf/wire";
 import type { Update } from "./query.ts";
 
-/** Connect's stream, with empty messages as filler. Nodes before 0.4.0 answer with lines instead. */
+/** Connect's stream, with empty messages as filler. */
 export const FRAMES = "application/connect+proto;filler=empty";
 /** A flag, and a length. */
 const PREFIX_BYTES = 5;
 
 export interface WatchResponse {
-  index?: string;
-  updates?: Update[];
+  index: string;
+  updates: Update[];
 }
 
 export interface Frame {

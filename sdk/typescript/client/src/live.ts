@@ -3,8 +3,8 @@
 
 import { base64Encode } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { Attempt } from "./attempt.ts";
-import { CLOSED, linkError, reasonOf } from "./errors.ts";
+import { type Attempt, hasFrames } from "./attempt.ts";
+import { CLOSED, linkError } from "./errors.ts";
 import { FRAMES, type WatchResponse } from "./frames.ts";
 import { type Nodes, gaveUp } from "./nodes.ts";
 import type { Change } from "./optimistic.ts";
@@ -197,7 +197,7 @@ export class LiveQueries {
         isBegun = true;
         for await (const message of messages) {
           attempt.signal.throwIfAborted();
-          const { index = "0", updates = [] } = message as WatchResponse;
+          const { index, updates } = message as unknown as WatchResponse;
           const position = { index: BigInt(index), stream: this.#streams };
           if (!this.#open) this.#reviewSoon();
           this.#open = { attempt, queries, position };
@@ -238,15 +238,10 @@ export class LiveQueries {
     this.#rank.join(attempt.node);
     // A stale first response could take the page back in time.
     attempt.headers.delete("balsa-consistency");
-    attempt.headers.set("accept", `${FRAMES}, application/x-ndjson`);
-    try {
-      return { ...(await open(this.#nodes, attempt, WATCH, { queries: sent })), queries };
-    } catch (error) {
-      if (reasonOf(error) !== "UNKNOWN_METHOD") throw error;
-      this.#nodes.leave(attempt.node);
-      const message = `${attempt.node} has no live queries: they need Balsa 0.2.0`;
-      throw new ConnectError(message, Code.Unimplemented);
-    }
+    attempt.headers.set("accept", FRAMES);
+    const stream = await open(this.#nodes, attempt, WATCH, { queries: sent });
+    if (!hasFrames({ headers: stream.header })) throw this.#nodes.headerLost(attempt.node);
+    return { ...stream, queries };
   };
 }
 

@@ -17,8 +17,6 @@ export interface Call extends Pick<CallOptions, "signal" | "timeoutMs" | "header
   onFailure?: (error?: ConnectError) => void;
   /** Replaces that of the cluster. */
   token?: ClusterOptions["token"];
-  /** Nothing is sent before this. */
-  after?: Promise<void>;
   /** Each attempt waits for this. The call's time begins with the first one. */
   gate?: () => Promise<void>;
 }
@@ -43,6 +41,10 @@ export class Nodes {
     this.options = options;
     this.timeoutMs = positive("timeoutMs", options.timeoutMs ?? 30_000);
     this.#attemptMs = positive("attemptMs", options.attemptMs ?? 5000);
+    // Types do not stop a caller in JavaScript, whose commands would overtake each other.
+    if ("ordered" in options && options.ordered && !options.reliable) {
+      throw new TypeError("there is no option `ordered`; `reliable: true` keeps commands in order");
+    }
     if (new Headers(options.headers).has("idempotency-key")) {
       throw new TypeError("an idempotency-key belongs in the headers of one call");
     }
@@ -67,6 +69,13 @@ export class Nodes {
     this.current = this.#urls[(this.#urls.indexOf(node) + 1) % this.#urls.length] ?? node;
   }
 
+  /** Leaves a node whose stream lacks the form that was asked for, and returns the error. */
+  headerLost(node: string): ConnectError {
+    this.leave(node);
+    const message = `${node} has sent another kind of stream; does a proxy remove headers?`;
+    return new ConnectError(message, Code.Unimplemented);
+  }
+
   /** Repeats `run` as its errors advise. The caller must end the attempt that succeeds. */
   async retry<T>(call: Call, run: (attempt: Attempt) => Promise<T>): Promise<T> {
     const headers = new Headers(this.options.headers);
@@ -78,11 +87,7 @@ export class Nodes {
     let isRefused = false;
     let last: ConnectError | undefined;
     try {
-      if (call.after && !task.signal.aborted) {
-        // The first token tells who the user is, so it cannot wait.
-        await task.wait(Promise.all([token && tokenOf(token, false), call.after]));
-      }
-      // Here too. If this fails, so do the attempts.
+      // The first token tells who the user is, so it cannot wait. If it fails, so do attempts.
       if (call.gate && token && !task.signal.aborted) tokenOf(token, false).catch(() => {});
       for (let failures = 0; !task.signal.aborted; failures++) {
         if (call.gate) {

@@ -2,8 +2,6 @@ import type { Registry } from "@bufbuild/protobuf";
 import type { CallOptions } from "@connectrpc/connect";
 
 export interface ClusterOptions {
-  /** Commands apply in the order of their calls, since each is sent after the previous answer. */
-  ordered?: boolean;
   /** Commands apply once and in order, and are retried until they are confirmed. For pages. */
   reliable?: boolean;
   /** The bearer token for each attempt. `isRefused` asks for a new one instead of a cached one. */

@@ -15,7 +15,7 @@ import { type Keys, RETRY_MS_MAX, type Reply, type Unary, command, readClock } f
 const WINDOW = 8;
 /** A sequence that was not used for this long is opened again, before a command can be in doubt. */
 const IDLE_MS = 3_600_000;
-/** A cluster without room or support for a sequence is asked again after this. */
+/** A cluster without room for a sequence is asked again after this. */
 const DECLINED_MS = 60_000;
 /** An unused UUIDv7 of this age is replaced, before nodes refuse it. */
 const KEY_MS = 60_000;
@@ -127,9 +127,7 @@ export class Outbox {
       refused: (attempt, error, isInDoubt) => {
         // A new error, which is not retried.
         if (attempt.wasBlocked) return new ConnectError(error.rawMessage, error.code);
-        // The latter if the cluster was restored with an earlier release or apply version.
-        const isOver = ["SEQUENCE_FORGOTTEN", "KEY_INVALID"].includes(reasonOf(error) ?? "");
-        if (!isOver || !entry.place) return error;
+        if (reasonOf(error) !== "SEQUENCE_FORGOTTEN" || !entry.place) return error;
         if (this.#sequence === entry.place.sequence) this.#sequence = undefined;
         return isInDoubt ? error : linkError(error.rawMessage, "safe");
       },
@@ -163,7 +161,7 @@ export class Outbox {
     } catch (thrown) {
       attempt.signal.throwIfAborted();
       const error = thrown as ConnectError;
-      if (["KEYS_FULL", "KEY_INVALID"].includes(reasonOf(error) ?? "")) {
+      if (reasonOf(error) === "KEYS_FULL") {
         this.#declined = new Stopwatch();
       } else if ((adviceOf(error) !== "never" && !attempt.wasBlocked) || isTokenRefused(error)) {
         throw error;

@@ -8,8 +8,7 @@ import { LOADING, type Snapshot, Store } from "./store.ts";
 
 export interface Update {
   query?: number;
-  /** In JSON, it is base64. */
-  response?: Uint8Array | string;
+  response?: Uint8Array;
   error?: { code: Code; message?: string; details?: string };
   digest?: string;
 }
@@ -120,10 +119,9 @@ export class Query {
     }
   }
 
-  #snapshotOf({ response = "", error }: Update): Snapshot<unknown> {
+  #snapshotOf({ response = new Uint8Array(), error }: Update): Snapshot<unknown> {
     try {
-      const bytes = typeof response === "string" ? base64Decode(response) : response;
-      if (!error) return { data: this.#decode(bytes), error, isStale: false };
+      if (!error) return { data: this.#decode(response), error, isStale: false };
       throw errorFromStatus(error.code, error.message ?? "", base64Decode(error.details ?? ""));
     } catch (thrown) {
       const error = ConnectError.from(thrown, Code.Internal);

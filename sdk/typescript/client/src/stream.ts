@@ -64,11 +64,7 @@ export async function open(
   const response = await attempt.post(path, JSON.stringify(request));
   if (marks) {
     const activation = response.headers.get("balsa-activation");
-    if (activation === null) {
-      nodes.leave(attempt.node);
-      const message = `${attempt.node} has no mirrors: they need Balsa 0.2.0`;
-      throw new ConnectError(message, Code.Unimplemented);
-    }
+    if (activation === null) throw nodes.headerLost(attempt.node);
     marks.onOpen(activation);
   }
   const silenceMs = FILLER_MS + attempt.allowedMs;
@@ -115,7 +111,7 @@ type Lines = AsyncGenerator<[Line, number], void>;
 async function* inFrames(chunks: AsyncIterable<Uint8Array>): Lines {
   for await (const { isEnd, bytes } of frames(chunks)) {
     if (isEnd) yield [JSON.parse(new TextDecoder().decode(bytes)) as Line, bytes.length];
-    else yield [{ result: decodeResponse(bytes) as JsonValue }, bytes.length];
+    else yield [{ result: decodeResponse(bytes) as unknown as JsonValue }, bytes.length];
   }
 }
 

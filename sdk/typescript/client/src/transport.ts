@@ -10,22 +10,20 @@ import {
 } from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel as Level } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
-import { OutcomeUnknownError } from "./errors.ts";
 import type { LiveQueries } from "./live.ts";
 import { type Nodes, pathOf } from "./nodes.ts";
 import { type Change, changesOf } from "./optimistic.ts";
-import { Order, waits } from "./order.ts";
 import type { Outbox } from "./outbox.ts";
 import { notifyNow } from "./store.ts";
 import { open } from "./stream.ts";
 import { Task } from "./task.ts";
 import { type Unary, command, query } from "./unary.ts";
+import { waits } from "./waits.ts";
 
 const TRAILER = "trailer-";
 
 export function transport(nodes: Nodes, queries: LiveQueries, outbox: Outbox): Transport {
   const json = { registry: nodes.options.registry, ignoreUnknownFields: true };
-  const order = new Order();
 
   /** Sends a command in its turn, and tells the live queries of it. */
   async function submit<T>(method: DescMethod, call: Unary<T>, changes: Change[]) {
@@ -34,19 +32,16 @@ export function transport(nodes: Nodes, queries: LiveQueries, outbox: Outbox): T
       throw new ConnectError(message, Code.InvalidArgument);
     }
     const isReliable = nodes.options.reliable && !waits(method);
-    const turn = nodes.options.ordered && !isReliable && !waits(method) ? order.join() : undefined;
     const pending = queries.expect(changes);
-    const sent = { ...call, after: turn?.begun, onSend: () => queries.sent(pending) };
+    const sent = { ...call, onSend: () => queries.sent(pending) };
     try {
       const answer = isReliable ? outbox.send(sent) : command(nodes, sent);
       // React puts a field's old text back after its event, and with that moves the caret.
       if (changes.length > 0) notifyNow();
       const reply = await answer;
       queries.succeeded(pending, reply.headers);
-      turn?.end(false);
       return reply;
     } catch (error) {
-      turn?.end(error instanceof OutcomeUnknownError);
       queries.failed(pending, ConnectError.from(error).metadata);
       throw error;
     }

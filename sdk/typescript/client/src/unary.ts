@@ -84,9 +84,9 @@ export async function command<T>(nodes: Nodes, call: Unary<T>, own?: Keys): Prom
   }
 
   try {
-    const { token: provider, ordered, reliable } = nodes.options;
+    const { token: provider, reliable } = nodes.options;
     const asked = provider && call.gate ? retried(provider) : provider;
-    const token = asked && ofOneUser(asked, ordered || reliable, nodes.lastBearer);
+    const token = asked && ofOneUser(asked, reliable, nodes.lastBearer);
     const { headers, body } = await nodes.retry({ ...call, token }, send);
     return { headers, message: call.decode(body) };
   } catch (error) {

@@ -149,7 +149,7 @@ test("a mirror never reads a stale state", async () => {
   expect(streams()[0]!.headers.get("balsa-consistency")).toBe("linearizable");
 });
 
-test("a mirror refuses a node that cannot say when it has caught up", async () => {
+test("a mirror and a live query name a proxy that removes the header `accept`", async () => {
   const { balsa } = user(nodes.urls, {
     fetch(url, init) {
       const headers = new Headers(init?.headers);
@@ -161,6 +161,9 @@ test("a mirror refuses a node that cannot say when it has caught up", async () =
   const { get } = watch(balsa.mirror(Totals.method.watch, {}, reducer));
   await expect.poll(() => get().error?.code).toBe(Code.Unimplemented);
   expect(get()).toMatchObject({ data: undefined, isStale: true });
+
+  const live = watch(balsa.live(Totals.method.get, {}));
+  await expect.poll(() => live.get().error?.message).toContain("does a proxy remove headers?");
 });
 
 test("leaving the loop, or a signal, closes a feed's stream", async () => {

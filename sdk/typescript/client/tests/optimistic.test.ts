@@ -11,8 +11,8 @@ afterAll(() => nodes.remove());
 const { get, list } = Totals.method;
 const plus = (amount: bigint) => optimistic(get, (total) => (total.amount += amount));
 
-async function page(name: string, ordered = true) {
-  const client = user(nodes.urls, { ordered, timeoutMs: Infinity });
+async function page(name: string, reliable = true) {
+  const client = user(nodes.urls, { reliable, timeoutMs: Infinity });
   await client.totals.add({ name, amount: 1n });
   const live = watch(client.balsa.live(get, { name }));
   await client.balsa.synced();
@@ -34,9 +34,9 @@ test("a result that overtakes its command's answer is not changed again", async 
   expect(shown()).toEqual([1, 101, 2]);
 });
 
-test.each([true, false])("many commands count once each (ordered: %s)", async (ordered) => {
-  const name = `b ${ordered}`;
-  const { balsa, totals, shown } = await page(name, ordered);
+test.each([true, false])("many commands count once each (reliable: %s)", async (reliable) => {
+  const name = `b ${reliable}`;
+  const { balsa, totals, shown } = await page(name, reliable);
   await Promise.all(Array.from({ length: 30 }, () => totals.add({ name, amount: 1n }, plus(1n))));
   await balsa.synced();
   expect(new Set(shown().slice(1))).toEqual(new Set([31]));

@@ -2,9 +2,13 @@
 
 import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
+import { create, setExtension } from "@bufbuild/protobuf";
+import { MethodOptionsSchema } from "@bufbuild/protobuf/wkt";
+import { BinaryWriter, WireType, base64Encode } from "@bufbuild/protobuf/wire";
 import { Code, createClient } from "@connectrpc/connect";
 import { type ClusterOptions, OutcomeUnknownError, optimistic, reasonOf } from "balsa-client";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { MethodSchema, method } from "./gen/balsa/v1/options_pb.ts";
 import { Lock } from "./gen/lock_pb.ts";
 import { Totals } from "./gen/totals_pb.ts";
 import { Nodes, TOTALS } from "./nodes.ts";
@@ -16,7 +20,6 @@ afterAll(() => nodes.remove());
 
 const one = (name: string) => ({ name, amount: 1n });
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => BigInt(at + 1));
-const pass = (send: () => Promise<Response>) => send();
 
 /** A client whose link the test can take down. */
 function page(options: ClusterOptions = {}, urls = nodes.urls) {
@@ -194,16 +197,40 @@ test("after a restore, a command in doubt has an unknown outcome, and later ones
   expect(await Promise.all([later, idle.add("h"), idle.add("h")])).toEqual([2n, 2n, 3n]);
 });
 
-test("until all members know sequences, commands go one by one, each with one UUIDv7", async () => {
-  const own = await Nodes.reserve(1);
-  onTestFinished(() => own.remove());
-  await own.configure(TOTALS).start({ BALSA_HOLD_APPLY_VERSION: "11" });
-  const { add, faults, keys } = page({}, own.urls);
-  faults.push(pass, loseReply, loseReply);
+test("without room for a sequence, commands go one by one, each with one UUIDv7", async () => {
+  const { add, faults, keys } = page();
+  const info = new BinaryWriter().tag(1, WireType.LengthDelimited).string("KEYS_FULL");
+  info.tag(2, WireType.LengthDelimited).string("balsa");
+  const details = [{ type: "google.rpc.ErrorInfo", value: base64Encode(info.finish()) }];
+  const full = async () => Response.json({ code: "resource_exhausted", details }, { status: 429 });
+  faults.push(full, loseReply, loseReply);
   expect(await Promise.all([add("i"), add("i"), add("i")])).toEqual([1n, 2n, 3n]);
 
   const [opening, ...sent] = keys();
   expect(opening).toMatch(/^sequence \w+$/);
   expect(sent.map((key) => sent.indexOf(key))).toEqual([0, 0, 0, 3, 4]);
   for (const key of sent) expect(key).toMatch(/^\w{8}-\w{4}-7/);
+});
+
+test("a command that waits holds up none", async () => {
+  const { balsa, totals, faults, keys } = page();
+  const options = create(MethodOptionsSchema);
+  setExtension(options, method, create(MethodSchema, { wait: "Watch" }));
+  const add = { ...Totals.method.add, proto: { ...Totals.method.add.proto, options } };
+  const waiting = createClient({ ...Totals, methods: [add] } as unknown as typeof Totals, balsa);
+  const request = { name: "w", amount: 1n };
+  const { fault, release } = hold("request");
+  faults.push(fault);
+  const first = waiting.add(request);
+  await expect.poll(keys).toHaveLength(1);
+  expect(await totals.add(request)).toMatchObject({ amount: 1n });
+  release();
+  await first;
+  const change = optimistic(Totals.method.get, () => {});
+  await expect(waiting.add(request, change)).rejects.toThrow("cannot have an optimistic update");
+});
+
+test("a caller in JavaScript who asks for `ordered` is told of `reliable`", () => {
+  const options = { ordered: true } as ClusterOptions;
+  expect(() => user(nodes.urls, options)).toThrow("`reliable: true` keeps commands in order");
 });

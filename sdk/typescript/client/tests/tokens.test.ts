@@ -48,11 +48,11 @@ test("a refused token is replaced, once", async () => {
   expect(stale.posts).toHaveLength(2);
 });
 
-test.each([true, false])("a command stays its user's (ordered: %s)", async (ordered) => {
+test.each([true, false])("a command stays its user's (reliable: %s)", async (reliable) => {
   const ann = jwt("ann", 3600);
   for (const next of [jwt("bob", 3600), "opaque", undefined]) {
     let token: string | undefined = ann;
-    const { totals, faults, posts } = user(nodes.urls, { ordered, token: () => token });
+    const { totals, faults, posts } = user(nodes.urls, { reliable, token: () => token });
     faults.push(loseReply);
     const calls = [1, 2].map(() => totals.add({ name: "unchanged" }));
     token = next;
@@ -83,15 +83,15 @@ test("a command that waits for a token does not become the next user's", async (
   for (const { headers } of posts) expect(headers.get("authorization")).toBe(ann);
 });
 
-test("an ordered command fails if nothing tells whose its refused token was", async () => {
-  const { totals, posts } = user(nodes.urls, { ordered: true, token: cached("revoked") });
+test("a reliable command fails if nothing tells whose its refused token was", async () => {
+  const { totals, posts } = user(nodes.urls, { reliable: true, token: cached("revoked") });
   await expect(totals.add({})).rejects.toThrow("the token has changed");
   expect(posts).toHaveLength(1);
 });
 
 test("a closed cluster sends and shows nothing", async () => {
   const token = () => jwt("ann", 3600);
-  const { balsa, totals, posts } = user(nodes.urls, { ordered: true, token });
+  const { balsa, totals, posts } = user(nodes.urls, { reliable: true, token });
   const views = () => [
     watch(balsa.live(Totals.method.now, { name: crypto.randomUUID() })),
     watch(balsa.pages(Totals.method.list, {})),
