@@ -96,8 +96,12 @@ impl Compiled {
         own.retain(|name| {
             settings.comments && (served.contains(name) || !name.starts_with("google/"))
         });
-        let metadata =
-            metadata::encode(&table, of_module.encode(&own), of_callees.encode(&BTreeSet::new()));
+        let metadata = metadata::encode(
+            &table,
+            &settings.sdk_version,
+            of_module.encode(&own),
+            of_callees.encode(&BTreeSet::new()),
+        );
         Ok(Self { pool, all, descriptors, described, table, methods, called, metadata, read })
     }
 }

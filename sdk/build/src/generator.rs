@@ -18,8 +18,6 @@ pub(crate) struct Generator {
     pub(crate) metadata: Vec<u8>,
     /// Whether `metadata` has the module's name.
     pub(crate) has_name: bool,
-    /// Whether the code must stay as it was before 0.5.0, when methods could be inlined.
-    pub(crate) is_for_older_sdk: bool,
     /// With the options that are extensions.
     pub(crate) pool: DescriptorPool,
     pub(crate) names: Names,
@@ -36,7 +34,7 @@ impl ServiceGenerator for Generator {
         // A service that is only imported is not served.
         let Some(rows) = self.table.service(&name) else { return };
         write_trait(&service, rows, code);
-        write_server(&service, rows, self, code).expect("writing to a String cannot fail");
+        write_server(&service, rows, &self.pool, code).expect("writing to a String cannot fail");
     }
 
     fn finalize_package(&mut self, _: &str, code: &mut String) {
@@ -46,7 +44,7 @@ impl ServiceGenerator for Generator {
             self.table.listing(),
             self.metadata.escape_ascii()
         ));
-        // An older SDK would silently use the package's name, so this makes it fail to compile.
+        // This has no effect, but without it `generate --check` would fail in projects of 0.5.0.
         if self.has_name {
             code.push_str(
                 "#[allow(dead_code)]\n\
@@ -102,7 +100,7 @@ pub(crate) fn webhook(pool: &DescriptorPool, service: &str, position: usize) -> 
 fn write_server(
     service: &Service,
     rows: &table::Service,
-    Generator { pool, is_for_older_sdk, .. }: &Generator,
+    pool: &DescriptorPool,
     code: &mut String,
 ) -> std::fmt::Result {
     let (service_name, full_name, first) = (&service.name, &rows.name, rows.first);
@@ -132,7 +130,7 @@ fn write_server(
         writeln!(code, "}},")?;
     }
     writeln!(code, "    ];")?;
-    if rows.methods.is_empty() && !is_for_older_sdk {
+    if rows.methods.is_empty() {
         writeln!(code, "    #[allow(unused_variables)]")?;
     }
     writeln!(
@@ -145,7 +143,7 @@ fn write_server(
     )?;
     writeln!(code, "        match position {{")?;
     for (position, (method, row)) in service.methods.iter().zip(&rows.methods).enumerate() {
-        // Nodes verify no call from another module, and older ones ignore the option.
+        // Nodes verify no call from another module.
         if let Some(sender) = webhook(pool, full_name, position) {
             let caller = format!("webhook:{sender}");
             let why = format!("only {caller} may call this method");
@@ -164,11 +162,8 @@ fn write_server(
         };
         // Behind an opaque pointer, a method stays a function of its own. So backtraces name it,
         // and its variables are on the stack only while it runs.
-        let callee = match (is_for_older_sdk, row.streaming) {
-            (true, _) => format!("T::{name}"),
-            (false, true) => format!("::core::hint::black_box::<fn(_, _, _) -> _>(T::{name})"),
-            (false, false) => format!("::core::hint::black_box::<fn(_, _) -> _>(T::{name})"),
-        };
+        let parameters = if row.streaming { "_, _, _" } else { "_, _" };
+        let callee = format!("::core::hint::black_box::<fn({parameters}) -> _>(T::{name})");
         writeln!(
             code,
             "{position} => ::balsa_sdk::private::{run}(input, |{given}| {callee}(ctx, {given})),"

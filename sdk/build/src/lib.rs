@@ -57,8 +57,6 @@ use compiled::Compiled;
 pub use error::Error;
 use generator::Generator;
 use names::Names;
-#[doc(hidden)]
-pub use project::NEWEST_EDITION;
 use project::{Files, Settings};
 use prost_build::Module;
 use prost_types::FileDescriptorProto;
@@ -69,7 +67,7 @@ use protox::prost_reflect::MethodDescriptor;
 const STACK_BYTES: u32 = 64 * 1024;
 /// The file that includes those of all packages.
 const ROOT: &str = "mod.rs";
-/// The SDK's stand-in for prost, whose functions take less fuel. An SDK before 0.5.0 lacks it.
+/// The SDK's stand-in for prost, whose functions take less fuel.
 const OUTLINED_PATH: &str = r#"#[prost(prost_path = "::balsa_sdk::private::prost")]"#;
 
 /// Generates code in a build script, for `balsa_sdk::include_proto!`.
@@ -102,7 +100,7 @@ pub fn generate(
 /// Generates code for the folder `proto` of a project, with the settings in its `Cargo.toml`.
 /// Returns the files whose services are not served, unless the settings say so.
 pub fn generate_project(project: &Path, out_dir: &Path) -> Result<Vec<PathBuf>, Error> {
-    generate_api(project, out_dir).map(|api| api.overlooked)
+    generate_api(project, out_dir, metadata::SDK_VERSION).map(|api| api.overlooked)
 }
 
 /// What a project serves.
@@ -115,24 +113,13 @@ pub struct Api {
     pub overlooked: Vec<PathBuf>,
 }
 
-/// [`generate_project`] for the command line.
+/// [`generate_project`] for the command line. The code names the version of the project's SDK, so
+/// that a newer `balsa` alone does not put the code out of date.
 #[doc(hidden)]
-pub fn generate_api(project: &Path, out_dir: &Path) -> Result<Api, Error> {
-    generate_with(&Settings::read(&project.join("Cargo.toml"))?, project, out_dir)
-}
-
-/// [`generate_api`] for a project that may have an SDK before 0.5.0. Such a project keeps the code
-/// that it has, so that `balsa module generate --check` still passes.
-#[doc(hidden)]
-pub fn generate_api_for_older_sdk(project: &Path, out_dir: &Path) -> Result<Api, Error> {
+pub fn generate_api(project: &Path, out_dir: &Path, sdk_version: &str) -> Result<Api, Error> {
     let settings = Settings::read(&project.join("Cargo.toml"))?;
-    // No such SDK has edition 4.
-    let is_for_older_sdk = settings.edition < 4;
-    // The code must compile also if its author has raised the edition before the upgrade.
-    generate_with(&Settings { is_for_older_sdk, has_outlined: false, ..settings }, project, out_dir)
-}
+    let settings = &Settings { sdk_version: sdk_version.into(), ..settings };
 
-fn generate_with(settings: &Settings, project: &Path, out_dir: &Path) -> Result<Api, Error> {
     let folder = project.join("proto");
     let Files { served, overlooked } = Files::find(&folder, settings)?;
     let served: Vec<_> = served.iter().map(|file| folder.join(file)).collect();
@@ -146,15 +133,13 @@ fn generate_with(settings: &Settings, project: &Path, out_dir: &Path) -> Result<
 fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let Compiled { pool, mut descriptors, described, table, called, metadata, read, .. } = compiled;
     let metadata = metadata::with_name(metadata, settings.name.as_ref());
-    let metadata = metadata::with_edition(metadata, settings.edition);
+    let metadata = metadata::with_edition(metadata);
 
     let files = &mut descriptors.file;
     let is_served = |service: &str| table.service(service).is_some();
     let is_called = |service: &str| called.iter().any(|it| it == service);
     clear_packages_without_code(files, &|service| is_served(service) || is_called(service));
-    if !settings.is_for_older_sdk {
-        comments::make_safe(files);
-    }
+    comments::make_safe(files);
     fields::spell_infinity(files);
     let names = Names::assign(files, is_served, is_called);
 
@@ -168,15 +153,7 @@ fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<
     let written: BTreeSet<_> = modules.map(|module| module.to_file_name_or("_")).collect();
 
     let has_name = settings.name.is_some();
-    let generator = Generator {
-        table,
-        called,
-        metadata,
-        has_name,
-        is_for_older_sdk: settings.is_for_older_sdk,
-        pool,
-        names: names.clone(),
-    };
+    let generator = Generator { table, called, metadata, has_name, pool, names: names.clone() };
     fs::create_dir_all(out_dir).map_err(Error::Generate)?;
     config
         .out_dir(out_dir)
@@ -189,7 +166,7 @@ fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<
         .compile_fds(descriptors)
         .map_err(Error::Generate)?;
     for file in written.iter().map(String::as_str).chain([ROOT]) {
-        complete(out_dir, file, &names, settings).map_err(Error::Generate)?;
+        complete(out_dir, file, &names).map_err(Error::Generate)?;
     }
     Ok(read)
 }
@@ -212,17 +189,15 @@ fn clear_packages_without_code(files: &mut [FileDescriptorProto], is_used: &dyn 
 }
 
 /// Makes the changes to a file of prost for which prost has no setting.
-fn complete(out_dir: &Path, file: &str, names: &Names, settings: &Settings) -> io::Result<()> {
+fn complete(out_dir: &Path, file: &str, names: &Names) -> io::Result<()> {
     let path = out_dir.join(file);
     let code = match fs::read_to_string(&path) {
         // A package without code has no file.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         code => code?,
     };
-    let mut completed = map_fields::sort_in(fields::qualify_enums(names.fill_in(&code)));
-    if settings.has_outlined {
-        completed = completed.replace(map_fields::PROST_PATH, OUTLINED_PATH);
-    }
+    let completed = map_fields::sort_in(fields::qualify_enums(names.fill_in(&code)))
+        .replace(map_fields::PROST_PATH, OUTLINED_PATH);
     if completed != code {
         fs::write(&path, completed)?;
     }

@@ -1,8 +1,7 @@
 //! Makes equal messages give equal bytes.
 //!
 //! prost encodes a `HashMap` in its random order. So a message with a map derives its code from a
-//! stand-in for prost that sorts the entries. The stand-in is generated with the message, because a
-//! project can have the SDK of an earlier release.
+//! stand-in for prost that sorts the entries. The stand-in is generated with the message.
 
 /// The name of the stand-in.
 pub(crate) const MODULE: &str = "balsa_sorted";

@@ -9,6 +9,10 @@ use crate::table::{Method, Table};
 
 /// The version of the ABI (`sdk/ABI.md`).
 const ABI: u32 = 1;
+/// The SDK of this release has the same version as this crate.
+pub(crate) const SDK_VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Field 15, `edition`, with the value 4.
+const EDITION: [u8; 2] = [15 << 3, 4];
 
 /// `balsa.module.v1.Module`
 #[derive(Clone, PartialEq, Message)]
@@ -38,6 +42,7 @@ pub(crate) struct MethodEntry {
 /// The encoded metadata, without name and version.
 pub(crate) fn encode(
     table: &Table,
+    sdk_version: &str,
     file_descriptor_set: Vec<u8>,
     callee_descriptor_set: Vec<u8>,
 ) -> Vec<u8> {
@@ -48,8 +53,7 @@ pub(crate) fn encode(
         file_descriptor_set,
         callee_descriptor_set,
         methods: table.methods().map(entry).collect(),
-        // The SDK has the same version as this crate.
-        sdk: concat!("balsa-sdk ", env!("CARGO_PKG_VERSION")).to_owned(),
+        sdk: format!("balsa-sdk {sdk_version}"),
     }
     .encode_to_vec()
 }
@@ -61,8 +65,8 @@ pub(crate) fn with_name(metadata: Vec<u8>, name: Option<&String>) -> Vec<u8> {
     [field, metadata].concat()
 }
 
-/// Puts field 15 first, where `export!` finds it, and any earlier SDK ignores it. Neither that
-/// nor a node tells the editions before the third apart.
-pub(crate) fn with_edition(metadata: Vec<u8>, edition: u8) -> Vec<u8> {
-    if edition < 3 { metadata } else { [&[15 << 3, edition], &metadata[..]].concat() }
+/// Puts field 15 first, where `export!` expects it. Without the field, a node of 0.5.0 would
+/// activate a module that fails its trial, and an SDK of 0.5.0 would only warn of misuse.
+pub(crate) fn with_edition(metadata: Vec<u8>) -> Vec<u8> {
+    [&EDITION, &metadata[..]].concat()
 }

@@ -7,13 +7,11 @@ use protox::file::FileResolver;
 use toml::{Table, Value};
 
 use crate::error::{Error, mistake};
+use crate::metadata::SDK_VERSION;
 use crate::sources::{self, Directory};
 
 /// Folders with copies of others' files, whose services a module rarely has.
 const COPIED: [&str; 2] = ["google", "grpc"];
-
-/// The newest edition, which templates set. docs/modules/project.md lists what each one refuses.
-pub const NEWEST_EDITION: i64 = 4;
 
 /// `[package.metadata.balsa]`
 #[derive(Debug)]
@@ -28,11 +26,8 @@ pub(crate) struct Settings {
     pub(crate) clients: Vec<String>,
     /// Whether the descriptors have comments.
     pub(crate) comments: bool,
-    pub(crate) edition: u8,
-    /// No setting: see [`generate_api_for_older_sdk`](crate::generate_api_for_older_sdk).
-    pub(crate) is_for_older_sdk: bool,
-    /// No setting either: whether the SDK is known to have its own stand-in for prost.
-    pub(crate) has_outlined: bool,
+    /// No setting: the version of the SDK that the module is built with.
+    pub(crate) sdk_version: String,
 }
 
 impl Default for Settings {
@@ -43,9 +38,7 @@ impl Default for Settings {
             protos: Vec::new(),
             clients: Vec::new(),
             comments: true,
-            edition: 1,
-            is_for_older_sdk: false,
-            has_outlined: true,
+            sdk_version: SDK_VERSION.into(),
         }
     }
 }
@@ -80,7 +73,8 @@ impl Settings {
             };
             match key.as_str() {
                 "name" => settings.name = Some(check_name(value).map_err(wrong)?),
-                "edition" => settings.edition = check_edition(value).map_err(|why| wrong(&why))?,
+                // Projects of 0.5.0 have it.
+                "edition" => {}
                 "queries" => settings.queries = list()?,
                 "protos" => settings.protos = list()?,
                 "clients" => settings.clients = list()?,
@@ -89,8 +83,8 @@ impl Settings {
                         value.as_bool().ok_or_else(|| wrong("must be true or false"))?;
                 }
                 _ => {
-                    let why = "is unknown; there are `name`, `edition`, `queries`, `protos`, \
-                               `clients` and `comments`";
+                    let why = "is unknown; there are `name`, `queries`, `protos`, `clients` and \
+                               `comments`";
                     return Err(wrong(why));
                 }
             }
@@ -103,18 +97,6 @@ fn check_name(value: &Value) -> Result<String, &'static str> {
     let is_good = |it: char| it.is_ascii_alphanumeric() || "-_.+".contains(it);
     let name = value.as_str().filter(|it| (1..=64).contains(&it.len()) && it.chars().all(is_good));
     name.map(str::to_owned).ok_or("must be a string of 1 to 64 letters, digits or -_.+")
-}
-
-fn check_edition(value: &Value) -> Result<u8, String> {
-    let known = format!("from 1 to {NEWEST_EDITION}");
-    match value.as_integer() {
-        Some(edition @ 1..=NEWEST_EDITION) => Ok(edition as u8),
-        Some(later) if later > NEWEST_EDITION => Err(format!(
-            "is {later}, but this Balsa has editions {known}; correct it, or upgrade Balsa"
-        )),
-        _ if value.is_str() => Err(format!("must be a number {known}, without quotes")),
-        _ => Err(format!("must be a number {known}")),
-    }
 }
 
 /// The files in `proto/`, by their paths from there.

@@ -101,5 +101,9 @@ test("the SDK builds and tests a module, with types", async () => {
   );
   await run('npm install ./balsa-sdk-*.tgz; "$BALSA_BINARY" module generate');
   await run(`${TSC} --module preserve --lib es2023 --types balsa-sdk/globals src/index.ts`);
+
+  // A manifest that is written by hand could be that of an older project.
+  await expect(run('"$BALSA_BINARY" module build')).rejects.toThrow("could change keys");
+  await run("npm pkg set balsa.since=0.6.0 && npm pkg delete balsa.edition");
   expect(await run("npx vitest run")).toContain("1 passed");
 });

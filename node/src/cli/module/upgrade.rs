@@ -20,11 +20,10 @@ pub(crate) struct Args {
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let upgraded = upgrade(&terminal.resolve(&args.path), args.force, &terminal.directory)?;
 
-    let Upgraded { sdk, added, changed, removed, saved, generated, edition, warnings, .. } =
-        &upgraded;
+    let Upgraded { sdk, added, changed, removed, saved, generated, warnings } = &upgraded;
     let json = json!({
         "sdk": sdk, "added": added, "changed": changed, "removed": removed, "saved": saved,
-        "generated": generated, "edition": edition, "warnings": warnings,
+        "generated": generated, "warnings": warnings,
     });
     terminal.result(&json, describe(&upgraded))?;
     if !terminal.is_json() {
@@ -34,8 +33,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
 }
 
 fn describe(upgraded: &Upgraded) -> String {
-    let Upgraded { language, sdk, added, changed, removed, saved, generated, edition, .. } =
-        upgraded;
+    let Upgraded { sdk, added, changed, removed, saved, generated, .. } = upgraded;
     let mut lines = vec![match (added.len(), changed.len(), removed.len()) {
         (0, 0, 0) => format!("{sdk} is up to date"),
         (added, changed, removed) => {
@@ -47,10 +45,6 @@ fn describe(upgraded: &Upgraded) -> String {
         format!("the replaced files are in {saved}; delete it unless you need edits of yours")
     }));
     lines.extend(generated.iter().map(|file| format!("updated {file}")));
-    lines.extend(edition.map(|edition| {
-        let settings = language.settings();
-        format!("wrote `edition` {edition} under {settings}, so that the SDK gets no stricter")
-    }));
     if added.iter().chain(changed).any(|file| file.ends_with("package.json")) {
         lines.push("now run `npm install`".into());
     }

@@ -4,20 +4,34 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use balsa_build::NEWEST_EDITION;
 use balsa_engine::wasm::embedded::KVSTORE;
 
 use balsa_project::upgrade::warnings;
 
 use super::*;
 
+const SINCE: &str = r#""since": "0.6.0""#;
+
 struct Project(tempfile::TempDir);
 
 impl Project {
     fn new() -> Self {
+        Self::in_language("rust")
+    }
+
+    fn in_language(language: &str) -> Self {
         let project = Self(tempfile::tempdir().unwrap());
         let directory = project.0.path().display().to_string();
-        Shell::new(&["module", "new", "shop", "--dir", &directory]).run().exits(Exit::Ok);
+        let arguments = ["module", "new", "shop", "--lang", language, "--dir", &directory];
+        Shell::new(&arguments).run().exits(Exit::Ok);
+        project
+    }
+
+    /// A project in TypeScript with this text in place of `since`, and a copy of this version.
+    fn older_in_typescript(settings: &str, version: &str) -> Self {
+        let project = Self::in_language("ts");
+        project.edit("package.json", |text| text.replace(SINCE, settings));
+        project.had("module/package.json", &format!(r#"{{"version":"{version}"}}"#));
         project
     }
 
@@ -36,12 +50,19 @@ impl Project {
         fs::write(self.path(file), text).unwrap();
     }
 
-    fn edit(&self, file: &str, edit: impl FnOnce(String) -> String) {
-        self.write(file, &edit(fs::read_to_string(self.path(file)).unwrap()));
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.path(file)).unwrap()
     }
 
-    fn declare_edition(&self, line: &str) {
-        self.edit("Cargo.toml", |text| text.replace(&format!("edition = {NEWEST_EDITION}"), line));
+    fn edit(&self, file: &str, edit: impl FnOnce(String) -> String) {
+        self.write(file, &edit(self.read(file)));
+    }
+
+    /// Makes the copy's stamp one of an earlier release.
+    fn stamp_release(&self, release: u32) {
+        self.edit("balsa-sdk/copy.toml", |stamp| {
+            format!("release = {release}\n{}", &stamp[stamp.find("[files]").unwrap()..])
+        });
     }
 
     /// Gives the copy a file of another SDK.
@@ -58,8 +79,8 @@ impl Project {
         let (mut files, mut folders) = (BTreeMap::new(), vec![self.path("")]);
         while let Some(folder) = folders.pop() {
             for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-                match fs::read_to_string(&path) {
-                    Ok(text) => drop(files.insert(path, text)),
+                match fs::read(&path) {
+                    Ok(bytes) => drop(files.insert(path, String::from_utf8_lossy(&bytes).into())),
                     Err(_) => folders.push(path),
                 }
             }
@@ -135,55 +156,100 @@ fn an_upgrade_makes_an_old_project_a_new_one_also_after_an_interruption() {
 }
 
 #[test]
-fn templates_have_the_newest_edition() {
-    for (template, key) in [
-        (include_str!("../../../tools/project/templates/Cargo.toml.in"), "edition ="),
-        (
-            include_str!("../../../tools/project/templates/typescript/package.json.in"),
-            "\"edition\":",
-        ),
-        (include_str!("../../../tools/project/templates/react/package.json.in"), "\"edition\":"),
-    ] {
-        assert!(template.contains(&format!("{key} {NEWEST_EDITION}")), "{template}");
+fn an_edition_in_rust_is_ignored() {
+    for edition in 1..=4 {
+        let project = Project::new();
+        project.edit("Cargo.toml", |text| format!("{text}edition = {edition}\n"));
+        let before = project.files();
+        project.run(&["generate", "--check"]).exits(Exit::Ok);
+        project.run(&["upgrade"]).exits(Exit::Ok);
+        assert!(project.files() == before);
     }
 }
 
 #[test]
-fn an_upgrade_keeps_the_edition_by_which_a_project_behaves() {
-    for (release, declared, kept) in [
-        ("4", "", 1),
-        ("4", "edition = 2", 1),
-        ("5", "", 2),
-        ("5", "edition = 1", 1),
-        ("6", "", 1),
-        ("6", "edition = 2", 2),
-        ("damaged", "", 2),
-        ("damaged", "edition = 1", 1),
-    ] {
-        let project = Project::new();
-        project.declare_edition(declared);
-        let stamped = format!("release = {release} #");
-        project.edit("balsa-sdk/copy.toml", |stamp| stamp.replace("release = ", &stamped));
+fn generated_code_names_the_version_of_the_copy_until_the_upgrade() {
+    let project = Project::new();
+    let new = project.files();
+    project.stamp_release(7);
+    project.edit("src/proto/shop.v1.rs", |code| {
+        code.replace(concat!("balsa-sdk ", env!("CARGO_PKG_VERSION")), "balsa-sdk 0.5.0")
+    });
+    project.run(&["generate", "--check"]).exits(Exit::Ok);
 
-        for _ in 0..2 {
-            project.run(&["upgrade"]).exits(Exit::Ok);
-            let manifest = fs::read_to_string(project.path("Cargo.toml")).unwrap();
-            assert!(manifest.contains(&format!("edition = {kept}\n")), "{release}: {manifest}");
+    project.run(&["upgrade"]).exits(Exit::Ok);
+    assert!(project.files() == new);
+}
+
+#[test]
+fn a_copy_that_is_too_old_for_the_generator_must_be_upgraded() {
+    let stamped = Project::new();
+    stamped.stamp_release(6);
+    let unstamped = Project::new();
+    for file in ["balsa-sdk/copy.toml", "balsa-sdk/src/outlined.rs"] {
+        fs::remove_file(unstamped.path(file)).unwrap();
+    }
+
+    for project in [stamped, unstamped] {
+        for command in [&["generate"][..], &["generate", "--check"], &["build"]] {
+            let error = project.run(command).exits(Exit::Usage).err;
+            assert!(error.trim_end().ends_with("generates; run `balsa module upgrade`"), "{error}");
         }
+        project.run(&["upgrade"]).exits(Exit::Ok);
+        project.run(&["generate", "--check"]).exits(Exit::Ok);
     }
 }
 
 #[test]
-fn a_wrong_edition_is_named() {
-    for (value, why) in [
-        ("0", "must be a number from 1 to"),
-        ("'2'", "must be a number from 1 to"),
-        ("2024", "is 2024, but this Balsa has editions from 1 to"),
+fn an_upgrade_that_could_change_stored_keys_stops_until_the_author_has_migrated() {
+    for (settings, version) in [
+        ("", "0.5.0"),
+        (r#""edition": 1"#, "0.5.0"),
+        (r#""edition": 2"#, "0.4.0"),
+        // This SDK does not read the setting.
+        (r#""edition": 4"#, "0.3.0"),
+        // Another project shares the copy, and has upgraded it.
+        ("", "0.6.0"),
     ] {
-        let project = Project::new();
-        project.declare_edition(&format!("edition = {value}"));
-        let error = project.refusal(&[], Exit::Usage);
-        assert!(error.contains(&format!("`edition` in [package.metadata.balsa] {why}")), "{error}");
+        let project = Project::older_in_typescript(settings, version);
+        for arguments in [&[][..], &["--force"]] {
+            let error = project.refusal(arguments, Exit::No);
+            assert!(error.contains("toLocaleString") && error.contains("balsa.since=0.6.0"));
+        }
+        project.run(&["generate", "--check"]).exits(Exit::Ok);
+
+        project.write("package.json", &Project::in_language("ts").read("package.json"));
+        project.run(&["upgrade"]).exits(Exit::Ok);
+    }
+}
+
+#[test]
+fn a_project_in_typescript_with_edition_3_or_4_upgrades_with_its_manifest_unchanged() {
+    for (settings, version) in [(r#""edition": 3"#, "0.4.0"), (r#""edition": 4"#, "0.5.0")] {
+        let project = Project::older_in_typescript(settings, version);
+        let manifest = project.read("package.json");
+        assert!(project.run(&["upgrade"]).exits(Exit::Ok).text().starts_with("upgraded "));
+        assert!(project.run(&["upgrade"]).exits(Exit::Ok).text().ends_with(" is up to date\n"));
+        assert_eq!(project.read("package.json"), manifest);
+    }
+}
+
+#[test]
+fn an_older_sdk_does_not_build_a_project_that_has_todays_keys() {
+    let project = Project::in_language("ts");
+    project.write("node_modules/balsa-sdk/package.json", r#"{"version":"0.5.0"}"#);
+    let error = project.run(&["build"]).exits(Exit::Usage).err;
+    assert!(error.contains("needs balsa-sdk 0.6.0 or newer"), "{error}");
+}
+
+#[test]
+fn a_wrong_value_of_since_is_named() {
+    for value in [r#""0.5.0""#, "0.6", "true", "null"] {
+        let project = Project::older_in_typescript(&format!(r#""since": {value}"#), "0.5.0");
+        let generated = project.run(&["generate"]).exits(Exit::Usage).err;
+        for error in [generated, project.refusal(&[], Exit::Usage)] {
+            assert!(error.contains(r#"`since` in "balsa" must be "0.6.0""#), "{error}");
+        }
     }
 }
 
@@ -213,14 +279,6 @@ fn a_copy_without_a_stamp_is_saved_and_keeps_its_other_folders() {
     assert_eq!(json["removed"], serde_json::json!(["src/gone.rs"]));
     assert!(Path::new(json["saved"].as_str().unwrap()).join("src/gone.rs").exists());
     assert!(project.path("balsa-sdk/notes/mine.md").exists());
-}
-
-#[test]
-fn a_project_of_the_first_release_must_give_up_its_generator_first() {
-    let project = Project::new();
-    project.had("src/lib.rs", "// Old.");
-    project.write("balsa-sdk/build/Cargo.toml", "package.name = 'balsa-build'");
-    assert!(project.refusal(&["--force"], Exit::No).contains("replace `include_proto!`"));
 }
 
 #[test]

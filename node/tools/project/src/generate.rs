@@ -9,7 +9,7 @@ use balsa_build::Api;
 use balsa_build::typescript::Generated;
 
 use super::language::Language;
-use super::sdk::{SdkCopy, with_unix_lines};
+use super::sdk::{SdkCopy, VERSION, with_unix_lines};
 use super::typescript::{self, Package};
 use crate::{Error, file_error, paths, replace};
 
@@ -33,19 +33,22 @@ pub struct Code {
 impl Code {
     /// Generates the code, outside the project.
     pub fn of(project: &Path) -> Result<Self, Error> {
-        Self::for_sdk(project, SdkCopy::of(project).is_ok_and(|copy| copy.keeps_methods_apart()))
+        let copy = SdkCopy::of(project).ok().filter(|copy| copy.language == Language::Rust);
+        if copy.as_ref().is_some_and(SdkCopy::is_too_old) {
+            let why = "the project's copy of the SDK is too old for the code that this balsa \
+                       generates; run `balsa module upgrade`";
+            return Err(Error::Project { path: project.into(), why: why.into() });
+        }
+        Self::for_sdk(project, copy.as_ref().map_or(VERSION, SdkCopy::version))
     }
 
-    /// `keeps_methods_apart`: see [`SdkCopy::keeps_methods_apart`].
-    pub(super) fn for_sdk(project: &Path, keeps_methods_apart: bool) -> Result<Self, Error> {
+    /// The code for this version of the SDK, whichever the project has now.
+    pub(super) fn for_sdk(project: &Path, version: &str) -> Result<Self, Error> {
         if matches!(Language::of(project), Ok(Language::TypeScript)) {
             return Self::of_typescript(project, &Package::read(project)?.generate()?);
         }
         let scratch = tempfile::tempdir().map_err(file_error("write", env::temp_dir()))?;
-        let api = match keeps_methods_apart {
-            true => balsa_build::generate_api(project, scratch.path())?,
-            false => balsa_build::generate_api_for_older_sdk(project, scratch.path())?,
-        };
+        let api = balsa_build::generate_api(project, scratch.path(), version)?;
         let folder = project.join(CODE);
         let (mut wanted, found) = (rust_files(scratch.path())?, rust_files(&folder)?);
         if let Some(root) = wanted.get_mut(&OsString::from("mod.rs")) {

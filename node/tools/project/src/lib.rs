@@ -3,13 +3,12 @@
 //! | module | |
 //! |---|---|
 //! | [`new`], `workspace` | a new project, from the files in `templates/` |
-//! | `language`, `manifest`, `edition` | what `Cargo.toml` or `package.json` says |
+//! | `language`, `manifest` | what `Cargo.toml` or `package.json` says |
 //! | [`generate`], [`validation`] | the code for a project's `.proto` files, and what it leaves out |
 //! | [`build`], [`typescript`], [`sources`], [`inputs`], `paths` | from sources to a module |
 //! | `sdk`, `sdk_files`, [`upgrade`] | the project's copy of the SDK |
 
 pub mod build;
-mod edition;
 mod error;
 pub mod generate;
 pub mod inputs;

@@ -1,7 +1,7 @@
 //! A project's copy of the SDK.
 //!
 //! A copy has a stamp, with the hash of each file as it was written. So the author's edits can be
-//! told from an older SDK. Copies of the first two releases have none.
+//! told from an older SDK. A copy can lack the stamp, as after a merge conflict.
 //!
 //! Each file is replaced by a rename, and the stamp last. So after an interruption every file is
 //! the old or the new one, and the next upgrade continues.
@@ -18,12 +18,15 @@ use super::sdk_files::files;
 use super::typescript::Package;
 use crate::{Error, file_error};
 
-/// Orders copies, since the SDK's version number does not: the number of this release of Balsa.
+/// Orders copies: the number of this release of Balsa.
 const RELEASE: i64 = 8;
-/// The number of 0.4.0.
-const LAST_WITH_INLINED_METHODS: i64 = 6;
-/// The number of 0.3.0. Its SDK always behaves as in edition 2, and earlier ones as in edition 1.
-const LAST_WITHOUT_EDITIONS: i64 = 5;
+/// The version of this binary's SDK.
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The first release whose SDK in Rust compiles the generated code, and its version.
+const OLDEST_RELEASE: i64 = 7;
+const OLDEST_VERSION: &str = "0.5.0";
+/// The generated code needs this file, which tells the age of a copy without a stamp.
+const NEEDED_FILE: &str = "src/outlined.rs";
 const STAMP: &str = "copy.toml";
 /// A file while it is written.
 const DRAFT: &str = ".draft";
@@ -48,6 +51,7 @@ fn hash(text: &[u8]) -> String {
 /// What a copy had when it was written.
 struct Stamp {
     release: i64,
+    version: String,
     hashes: Hashes,
 }
 
@@ -61,7 +65,12 @@ impl Stamp {
         let hashes = listed
             .filter(|(path, _)| is_inside(path))
             .filter_map(|(path, hash)| Some((path.clone(), hash.as_str()?.to_owned())));
-        Some(Self { release: file.get(&["release"])?.as_integer()?, hashes: hashes.collect() })
+        Some(Self {
+            release: file.get(&["release"])?.as_integer()?,
+            // Stamps of that release do not say it.
+            version: file.text(&["version"]).unwrap_or(OLDEST_VERSION).into(),
+            hashes: hashes.collect(),
+        })
     }
 }
 
@@ -132,30 +141,17 @@ impl SdkCopy {
         differs && !self.is_newer()
     }
 
-    /// Whether the generated code for this copy keeps the compiler from inlining methods.
-    pub(super) fn keeps_methods_apart(&self) -> bool {
-        self.stamp.as_ref().is_some_and(|stamp| stamp.release > LAST_WITH_INLINED_METHODS)
-    }
-
-    /// The edition by which this copy behaves, in a project that declares this one.
-    pub(super) fn edition(&self, declared: Option<i64>) -> i64 {
-        match self.stamp.as_ref().map(|stamp| stamp.release) {
-            Some(..LAST_WITHOUT_EDITIONS) => 1,
-            // Its author may ask for fallbacks before the upgrade.
-            Some(LAST_WITHOUT_EDITIONS) => declared.unwrap_or(2).min(2),
-            Some(_) => declared.unwrap_or(1),
-            None if self.found.is_empty() => declared.unwrap_or(1),
-            None if self.has_files_of_edition_2() => declared.unwrap_or(2),
-            None => 1,
+    /// Whether a copy in Rust lacks what the generated code calls.
+    pub(super) fn is_too_old(&self) -> bool {
+        match &self.stamp {
+            Some(stamp) => stamp.release < OLDEST_RELEASE,
+            None => !self.found.contains_key(NEEDED_FILE),
         }
     }
 
-    /// Tells the age of a copy that has lost its stamp.
-    fn has_files_of_edition_2(&self) -> bool {
-        self.found.contains_key(match self.language {
-            Language::Rust => "src/edit.rs",
-            Language::TypeScript => "module/src/time-zones.ts",
-        })
+    /// The version of a copy that is not [too old](Self::is_too_old).
+    pub(super) fn version(&self) -> &str {
+        self.stamp.as_ref().map_or(VERSION, |stamp| &stamp.version)
     }
 
     /// Whether it is known which files the author has edited.
@@ -215,14 +211,17 @@ impl SdkCopy {
             let mut parents = Path::new(path).ancestors().skip(1);
             parents.all(|parent| fs::remove_dir(self.folder.join(parent)).is_ok());
         }
-        if self.stamp.as_ref().is_some_and(|it| it.release == RELEASE && it.hashes == self.ours) {
+        let is_ours = |stamp: &Stamp| {
+            stamp.release == RELEASE && stamp.version == VERSION && stamp.hashes == self.ours
+        };
+        if self.stamp.as_ref().is_some_and(is_ours) {
             return Ok(());
         }
         let lines: Vec<_> =
             self.ours.iter().map(|(path, hash)| format!("{path:?} = {hash:?}\n")).collect();
         let stamp = format!(
             "# What `balsa` has written here, so that `balsa module upgrade` notices your edits.\n\
-             release = {RELEASE}\n\n[files]\n{}",
+             release = {RELEASE}\nversion = {VERSION:?}\n\n[files]\n{}",
             lines.concat()
         );
         put(&self.folder, STAMP, stamp.as_bytes())

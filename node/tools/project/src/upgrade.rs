@@ -2,21 +2,16 @@
 
 use std::path::Path;
 
-use super::edition::Setting;
 use super::generate::{CODE, Code};
 use super::language::Language;
 use super::manifest::Manifest;
-use super::sdk::SdkCopy;
+use super::sdk::{SdkCopy, VERSION};
+use super::typescript::{Package, stored_keys};
 use crate::{Error, file_error, shown};
-
-const FALLBACKS: &str = "in edition 1, a call goes on if it catches the lack of Intl, Buffer or the \
-    like, and a library may then give a wrong result; once no call logs a warning of that, set \
-    `edition` to 2";
 
 /// What an upgrade has done.
 #[derive(Debug)]
 pub struct Upgraded {
-    pub language: Language,
     /// The folder of the copy.
     pub sdk: String,
     /// Files, by their paths in the copy.
@@ -27,71 +22,41 @@ pub struct Upgraded {
     pub saved: Option<String>,
     /// Generated files that have changed.
     pub generated: Vec<String>,
-    /// The edition that was written into the manifest.
-    pub edition: Option<i64>,
     pub warnings: Vec<String>,
 }
 
 /// With `force`, it also replaces a newer copy, and edited files. Folders are named as a user in
 /// `directory` would type them.
 pub fn upgrade(project: &Path, force: bool, directory: &Path) -> Result<Upgraded, Error> {
+    if Language::of(project)? == Language::TypeScript {
+        stored_keys::check_upgrade(&Package::read(project)?)?;
+    }
+
     let copy = SdkCopy::of(project)?;
     let folder = shown(&copy.folder, directory);
-    // Projects of the first release.
-    if copy.folder.join("build/Cargo.toml").exists() {
-        return Err(Error::Upgrade {
-            why: format!("{folder}/build generates code that does not fit today's SDK"),
-            remedy: "delete it, build.rs and the dependency on balsa-build; run `balsa module \
-                     generate`; replace `include_proto!` by `mod proto;` and a `use` of your \
-                     package, such as `use proto::shop::v1::*;`; then upgrade",
-        });
-    }
     if !force {
         expect_replaceable(&copy, &folder)?;
     }
     // First, so that a mistake in a .proto file changes nothing. Without the folder, the project
     // generates its code in a build script.
     let has_code = copy.language == Language::TypeScript || project.join(CODE).exists();
-    let code = has_code.then(|| Code::for_sdk(project, true)).transpose()?;
+    let code = has_code.then(|| Code::for_sdk(project, VERSION)).transpose()?;
 
-    // Before the copy is replaced, since its age decides. A build script may have a generator that
-    // does not know the setting.
-    let edition = if has_code { keep_edition(project, &copy)? } else { None };
     let saved = copy.save_edited().map_err(file_error("write", &copy.folder))?;
     let saved = saved.map(|saved| shown(&saved, directory));
     copy.write().map_err(file_error("write", &copy.folder))?;
     code.iter().try_for_each(Code::write)?;
 
-    let mut warnings = Vec::from_iter(overflow_warning(project));
-    if edition == Some(1) && copy.language == Language::TypeScript {
-        warnings.push(FALLBACKS.into());
-    }
-
     let owned = |paths: Vec<&str>| paths.into_iter().map(String::from).collect();
     Ok(Upgraded {
-        language: copy.language,
         sdk: folder,
         added: owned(copy.added()),
         changed: owned(copy.changed()),
         removed: owned(copy.removed()),
         saved,
         generated: code.as_ref().map(Code::outdated).unwrap_or_default(),
-        edition,
-        warnings,
+        warnings: Vec::from_iter(overflow_warning(project)),
     })
-}
-
-/// Writes down the edition by which the project behaves. Returns it, if the manifest has changed.
-fn keep_edition(project: &Path, copy: &SdkCopy) -> Result<Option<i64>, Error> {
-    let setting = Setting::read(project, copy.language)?;
-    let declared = setting.get();
-    let edition = copy.edition(declared);
-    if declared == Some(edition) {
-        return Ok(None);
-    }
-
-    setting.set(edition)?;
-    Ok(Some(edition))
 }
 
 fn expect_replaceable(copy: &SdkCopy, folder: &str) -> Result<(), Error> {

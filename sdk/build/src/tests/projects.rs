@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::{generate_api_for_older_sdk, generate_project, google};
+use crate::{generate_api, generate_project, google};
 
 const SHOP: &str = r#"syntax = "proto3";
 package shop.v1;
@@ -74,28 +74,25 @@ fn listed_methods_are_queries_in_the_table_and_in_the_descriptors() {
 }
 
 #[test]
-fn a_project_with_an_older_sdk_keeps_its_code() {
-    let text = SHOP
-        .replace("// A thing.", "import 'other/o.proto';\n//     indented")
-        .replace("service Shop", "service Empty {} service Shop");
-    let files = [("s.proto", text.as_bytes()), ("other/o.proto", OTHER.as_bytes())];
-    let (crate_, _) = project("", &files).unwrap();
-    let news = ["black_box", "```text", "unused_variables", "private::prost"];
-    let found = || news.map(|part| crate_.text("shop.v1.rs").contains(part));
-    assert_eq!(found(), [true; 4]);
+fn the_code_names_the_version_of_the_projects_sdk() {
+    let crate_ = shop("", SHOP).unwrap();
+    assert_eq!(crate_.module("shop.v1").sdk, concat!("balsa-sdk ", env!("CARGO_PKG_VERSION")));
 
-    generate_api_for_older_sdk(crate_.protos.path(), crate_.out.path()).unwrap();
-    assert_eq!(found(), [false; 4]);
-    assert!(crate_.text("other.rs").contains("const BALSA_MODULE"), "its service is only imported");
+    generate_api(crate_.protos.path(), crate_.out.path(), "0.5.0").unwrap();
+    assert_eq!(crate_.module("shop.v1").sdk, "balsa-sdk 0.5.0");
 }
 
 #[test]
-fn a_new_edition_calls_nothing_that_an_older_sdk_lacks() {
-    let (crate_, _) = project("edition = 4", &[("s.proto", SHOP.as_bytes())]).unwrap();
-    assert!(crate_.text("shop.v1.rs").contains("private::prost"));
+fn each_module_has_edition_4_whatever_its_settings_say() {
+    let package = (&"shop".to_owned(), &"1.0.0".to_owned());
+    for settings in ["", "edition = 1", "edition = 3", "edition = 4"] {
+        let crate_ = shop(settings, SHOP).unwrap();
+        assert!(crate_.text("shop.v1.rs").contains(r#"metadata: b"x\x04\x08"#), "{settings}");
 
-    generate_api_for_older_sdk(crate_.protos.path(), crate_.out.path()).unwrap();
-    assert!(!crate_.text("shop.v1.rs").contains("private::prost"));
+        let settings = settings.parse().unwrap();
+        let made = crate::typescript::generate(crate_.protos.path(), package, &settings).unwrap();
+        assert!(made.metadata.starts_with(b"x\x04\x08"), "{settings}");
+    }
 }
 
 #[test]
@@ -163,9 +160,9 @@ fn maps_in_options_give_the_same_code_each_time() {
 
 #[test]
 fn the_settings_can_give_the_module_another_name_than_that_of_its_package() {
-    let crate_ = shop("name = 'till'\nedition = 3", SHOP).unwrap();
+    let crate_ = shop("name = 'till'", SHOP).unwrap();
     let code = crate_.text("shop.v1.rs");
-    assert!(code.contains(r#"metadata: b"x\x03\x12\x04till\x08"#), "{code}");
+    assert!(code.contains(r#"metadata: b"x\x04\x12\x04till\x08"#), "{code}");
     assert!(code.contains("BALSA_MODULE.name("), "{code}");
 
     let package = (&"shop".to_owned(), &"1.0.0".to_owned());

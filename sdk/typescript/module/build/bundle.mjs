@@ -10,14 +10,13 @@ import { fileURLToPath } from "node:url";
 import { build, formatMessages } from "esbuild";
 import { recorder } from "./inputs.mjs";
 import { asyncFunctions } from "./promises.mjs";
-import { sortsWithoutTies } from "./sorts.mjs";
+import { checkStoredKeys } from "./stored-keys.mjs";
 
 const ENTRY = "src/index.ts";
 const SDK = fileURLToPath(new URL("../src/", import.meta.url));
 const ZONES = `${SDK}time-zones.ts`;
 const HASH = `${SDK}globals/hash.ts`;
 const USE_HASH = 'For SHA-256, import { createHash } from "node:crypto"; @noble/hashes has others.';
-const NEWEST_EDITION = 4;
 
 /**
  * @param {string} source a path in the source map
@@ -29,6 +28,7 @@ export function isSdk(source) {
 
 /** @returns {Promise<{ code: string, map: import("./lines.mjs").SourceMap }>} */
 export async function bundle({ isStrict = false } = {}) {
+  checkStoredKeys();
   if (!existsSync(ENTRY)) throw new Error(`${ENTRY} is missing; it calls defineModule()`);
   // The globals come first, since libraries keep what they find when they are loaded.
   let built = await link(["balsa-sdk/globals", `./${ENTRY}`]);
@@ -44,8 +44,7 @@ export async function bundle({ isStrict = false } = {}) {
   if (isStrict && promises.length > 0) {
     throw new Error((await formatMessages(promises, { kind: "error" })).join(""));
   }
-  const sorts = (edition() ?? 1) < 3 ? files.filter(isOwnCode).flatMap(sortsWithoutTies) : [];
-  const warnings = [...built.warnings, ...promises, ...sorts];
+  const warnings = [...built.warnings, ...promises];
   process.stderr.write((await formatMessages(warnings, { kind: "warning" })).join(""));
   const [code = "", map = ""] = [".js", ".map"].map(
     (end) => built.outputFiles.find(({ path }) => path.endsWith(end))?.text,
@@ -53,20 +52,6 @@ export async function bundle({ isStrict = false } = {}) {
   /** @type {import("./lines.mjs").SourceMap} */
   const { sources, mappings } = JSON.parse(map);
   return { code, map: { sources: sources.map((url) => unescape(url)), mappings } };
-}
-
-/**
- * `balsa` has checked the setting, but may know more editions than this SDK.
- * @returns {number | null} null if the project has none
- */
-function edition() {
-  // Trimming removes a byte order mark.
-  const manifest = JSON.parse(readFileSync("package.json", "utf8").trimStart());
-  if (manifest.balsa?.edition === undefined) return null;
-
-  const declared = Number(manifest.balsa.edition);
-  if (declared <= NEWEST_EDITION) return declared;
-  throw new Error(`this SDK lacks the edition ${declared}; run \`balsa module upgrade\``);
 }
 
 /**
@@ -103,7 +88,7 @@ function link(imports) {
     // Libraries then choose their code that does without Node.js.
     platform: "browser",
     target: "es2023",
-    define: { "process.env.NODE_ENV": '"production"', __balsaEdition: String(edition()) },
+    define: { "process.env.NODE_ENV": '"production"' },
     outfile: "bundle.js",
     sourcemap: "external",
     sourcesContent: false,

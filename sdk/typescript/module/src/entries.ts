@@ -1,7 +1,6 @@
 // Ranges of maps and indexes.
 
 import type { View } from "./context.ts";
-import { declaredEdition, enforce, isInCall } from "./edition.ts";
 import type { Prefix, Start } from "./key.ts";
 import type { Id, Selection, Shape } from "./native.d.ts";
 import { expectOptions, native } from "./runtime.ts";
@@ -14,14 +13,6 @@ const BOUNDS = ["gte", "gt", "lte", "lt"];
 const LATE_REVERSE =
   "reverse() after limit() does not turn the result round: call it before limit(), and use " +
   ".toArray().reverse() for that";
-
-/** Whether this call has been warned of it. A loop then skips the work of a warning. */
-let hasReversedLate = false;
-
-function reportLateReverse(): void {
-  hasReversedLate = isInCall();
-  enforce(3, "this fails the call", () => new TypeError(LATE_REVERSE));
-}
 
 /** Results that are read as a loop reaches them. */
 export class Rows<T> implements Iterable<T> {
@@ -62,12 +53,7 @@ export class Rows<T> implements Iterable<T> {
 export class Entries<K, V> extends Rows<[K, V]> {
   /** In the opposite order. Call it before `limit`; `toArray().reverse()` turns a result round. */
   reverse(): Entries<K, V> {
-    if (this.selection.limit !== undefined) {
-      if (!hasReversedLate) reportLateReverse();
-      // Projects from 0.2.0 keep the entries that the limit has chosen. One without an edition may
-      // be from 0.3.0.
-      if (this.selection.reverse && declaredEdition() === 1) return this;
-    }
+    if (this.selection.limit !== undefined) __balsa.failCall(new TypeError(LATE_REVERSE));
     return new Entries(this.id, { ...this.selection, reverse: !this.selection.reverse }, PAIRS);
   }
 

@@ -92,7 +92,8 @@ function caller() {
   rmSync(`${directory}/proto`);
   mkdirSync(`${directory}/proto`);
   symlinkSync(`${FIRST}proto/shop.proto`, `${directory}/proto/shop.proto`);
-  write("package.json", '{"name":"till","version":"0.1.0","balsa":{"clients":["shop.proto"]}}');
+  const balsa = { since: "0.6.0", clients: ["shop.proto"] };
+  write("package.json", JSON.stringify({ name: "till", version: "0.1.0", balsa }));
   write(
     "proto/till.proto",
     `syntax = "proto3"; package till;

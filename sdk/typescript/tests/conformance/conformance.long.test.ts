@@ -62,7 +62,8 @@ test("the codec passes protobuf's conformance tests", ({ skip }) => {
   }
   fs.writeFileSync(`${cwd}/proto/testee.proto`, service);
   fs.writeFileSync(`${cwd}/src/index.ts`, module);
-  fs.writeFileSync(`${cwd}/package.json`, '{ "name": "testee", "version": "0.1.0" }');
+  const manifest = { name: "testee", version: "0.1.0", balsa: { since: "0.6.0" } };
+  fs.writeFileSync(`${cwd}/package.json`, JSON.stringify(manifest));
   fs.symlinkSync(path("../../node_modules"), `${cwd}/node_modules`);
   // The runner would not wait for the module to be compiled.
   execFileSync(process.env.BALSA_BINARY!, ["module", "host"], { cwd, input: '{"activate":"."}\n' });

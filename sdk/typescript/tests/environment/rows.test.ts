@@ -184,5 +184,5 @@ test("a second reverse undoes the first", async () => {
 
 test("a reverse after a limit is refused, with the remedy", async () => {
   const call = inside(({ ctx, posts }) => posts.range(ctx).reverse().limit(3).reverse().toArray());
-  await expect(call).rejects.toThrow(/toArray\(\).reverse\(\).*From edition 3/s);
+  await expect(call).rejects.toThrow(/toArray\(\).reverse\(\)/);
 });

@@ -67,12 +67,10 @@ test("what a project lacks is named", async () => {
   expect(await project.build(2)).toContain("run `npm install`");
   project.write("src/proto.ts", "// Mine.");
   expect(await project.build(2)).toContain("would replace this file");
-  project.edit("package.json", '"edition": ', '"edition": 9');
-  expect(await project.build(2)).toMatch(/package.json: `edition` in "balsa" is 9\d, but this/);
-  project.edit("package.json", '"edition": ', '"protos": null, "edition": ');
+  project.edit("package.json", '"since": ', '"protos": null, "since": ');
   expect(await project.build(2)).toContain('package.json: `protos` in "balsa" is null');
   project.edit("package.json", '"protos": null, ', "");
-  project.edit("package.json", '"edition"', '"client"');
+  project.edit("package.json", '"since"', '"client"');
   expect(await project.build(2)).toContain('`client` in "balsa" is unknown');
   project.edit("package.json", '"shop"', '"../shop"');
   expect(await project.build(2)).toContain('needs a "name"');
@@ -95,4 +93,13 @@ test("an upgrade restores the copy of the SDK, and saves edits", async () => {
   expect(project.read(file).equals(runtime)).toBe(true);
   project.edit("package.json", "file:balsa-sdk/module", "0.2.0");
   expect(await upgrade(1, "--force")).toContain("update it with npm");
+});
+
+test("a new project prints dates without an import, unless code computes the method's name", async () => {
+  const project = await Project.create();
+  const template = project.read("src/index.ts");
+  project.write("src/index.ts", `console.log(new Date(0).toLocaleDateString("sv"));\n${template}`);
+  expect(await project.build()).toContain("1970-01-01");
+  project.write("src/index.ts", `new Date(0)["to" + "LocaleString".trim()]();\n${template}`);
+  expect(await project.build(2)).toContain('import "balsa-sdk/time-zones"');
 });

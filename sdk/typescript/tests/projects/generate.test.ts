@@ -69,7 +69,7 @@ test("the compiler and the runtime agree on awkward names and types", async () =
   expect(await project.build(2)).toContain('`queries` under "balsa" in package.json');
   project.write("proto/ledger.proto", project.read("balsa-sdk/modules/ledger.proto"));
   project.edit("package.json", '"shop"', '"@acme/shop"');
-  project.edit("package.json", '"edition"', `${JSON.stringify(settings).slice(1, -1)}, "edition"`);
+  project.edit("package.json", '"since"', `${JSON.stringify(settings).slice(1, -1)}, "since"`);
   expect(await project.run(1, balsa, "module", "generate", "--check")).toContain("src/proto.ts");
   expect(await project.build()).toContain("bank");
   const marks = project.read("dist/shop.wasm").toString().match(/<balsa\.calls \/[\w./]+>/g);
@@ -114,7 +114,7 @@ test("the code of awkward .proto files compiles, and each method gets its own ca
   cpSync(fixture, project.path("proto"), { recursive: true });
   const protos = ["game.proto", "bare.proto"];
   const settings = { protos, clients: ["called.proto"], web: "src/web" };
-  project.edit("package.json", '"edition"', `${JSON.stringify(settings).slice(1, -1)}, "edition"`);
+  project.edit("package.json", '"since"', `${JSON.stringify(settings).slice(1, -1)}, "since"`);
   project.write("src/index.ts", AWKWARD);
   expect(await project.build()).not.toContain("WARNING");
   await project.run(0, "node_modules/.bin/tsc");

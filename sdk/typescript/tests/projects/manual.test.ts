@@ -68,7 +68,7 @@ test("the code of the guides works in a new project", async () => {
   project.write("proto/ledger.proto", project.read("balsa-sdk/modules/ledger.proto"));
   project.write("tests/ledger.wasm", readFileSync(`${process.env.BALSA_MODULES_DIR}/ledger.wasm`));
   project.edit("package.json", '"0.1.0"', '"0.2.0"');
-  project.edit("package.json", '"edition"', '"clients": ["ledger.proto"], "edition"');
+  project.edit("package.json", '"since"', '"clients": ["ledger.proto"], "since"');
   const library = "node_modules/@date-fns";
   symlinkSync(`${ROOT}/sdk/typescript/${library}`, project.path(library));
 

@@ -6,6 +6,7 @@
 
 mod link;
 mod reachable;
+pub(super) mod stored_keys;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -67,6 +68,8 @@ impl Package {
         let mut settings = self.root.get("balsa").cloned();
         if let Some(Value::Object(settings)) = &mut settings {
             settings.remove("web");
+            stored_keys::check_since(self)?;
+            settings.remove("since");
             if let Some((key, _)) = settings.iter().find(|(_, value)| value.is_null()) {
                 return Err(
                     self.wrong(format!("`{key}` in \"balsa\" is null; set it, or remove it"))
@@ -164,6 +167,7 @@ impl Build {
         let generated = package.generate()?;
         Code::of_typescript(project, &generated)?.write()?;
         let sdk = installed_sdk(project)?;
+        stored_keys::check_build(&package, &sdk)?;
         let path = env::var_os(RUNTIME).map_or(sdk.join("runtime.wasm.zst"), PathBuf::from);
         let runtime = binary::expand(fs::read(&path).map_err(file_error("read", &path))?);
         let runtime = runtime.map_err(|why| Error::Runtime { path, why })?;

@@ -1,6 +1,5 @@
 // Globals that a module cannot have. Their errors say what to use instead.
 
-import { enforce, isInCall } from "../edition.ts";
 import { console } from "./console.ts";
 import { isLoadingLibrary } from "./loading.ts";
 
@@ -8,28 +7,22 @@ export const USE_CLIENT = "format and collate text in the client";
 export const USE_ZONES = `for dates and time zones, import "balsa-sdk/time-zones"; ${USE_CLIENT}`;
 const USE_TIMERS = "declare a timer with timer() or timers()";
 
+/** Whether the top-level code has ended, as the build notes. */
+const isInCall = (): boolean => "__balsaLoaded" in globalThis;
+
 /**
- * A library may catch the error: zod would take it for an invalid address, and date-fns for an
- * invalid zone. Top-level code may catch it in any edition, since polyfills probe in this way.
+ * Ends a call, since a library may catch the error: zod would take it for an invalid address, and
+ * date-fns for an invalid zone. Top-level code may catch it, since polyfills probe in this way. A
+ * library may probe for a feature while it loads, but not do without time zones.
  */
-const RULE = "this fails a call even if it is caught";
-
-/** Whether this call has broken the rule. A loop of fallbacks then skips the work of a report. */
-let isReported = false;
-
-/** A library may probe for a feature while it loads, but not do without time zones. */
-function report(error: Error, needsZones: boolean): void {
+export function refuse(error: Error, needsZones = false): never {
   if (isInCall()) {
-    isReported = true;
-    enforce(2, RULE, () => error);
+    error.message += ". This fails a call even if it is caught";
+    __balsa.failCall(error);
   } else {
     const isProbe = isLoadingLibrary() && !needsZones;
     if (!isProbe) console.warn("warning: top-level code uses what a module lacks:", error);
   }
-}
-
-export function refuse(error: Error, needsZones = false): never {
-  if (!isReported) report(error, needsZones);
   throw error;
 }
 
@@ -54,22 +47,7 @@ const ADVICE = new Map([
   ["URLSearchParams", USE_URL],
 ]);
 
-/** Top-level code has none, nor has the function of an index or of a value's upgrade. */
-function hasClock(): boolean {
-  try {
-    __balsa.now();
-    return true;
-  } catch {
-    return false;
-  }
-}
-
-/** No edition lets a method catch this. */
-function URL(): never {
-  const error = new Error(`a module has no URL: ${USE_URL}`);
-  if (hasClock()) __balsa.failCall(error);
-  refuse(error);
-}
+const URL = missing("URL", USE_URL);
 
 export const absent = {
   URL: Object.assign(URL, { canParse: URL, parse: URL }),
@@ -80,12 +58,7 @@ export const absent = {
 
   /** QuickJS calls this before it throws for an undefined variable. */
   __balsaUndefined(name: string): void {
-    if (isReported) return;
     const advice = ADVICE.get(name);
-    if (!advice) return;
-
-    const error = new ReferenceError(`${name} is not defined: ${advice}`);
-    report(error, name === "Intl");
-    if (!isInCall()) throw error;
+    if (advice) refuse(new ReferenceError(`${name} is not defined: ${advice}`), name === "Intl");
   },
 };

@@ -1,7 +1,6 @@
 // `Date` with the time of the log, which the author's top-level code cannot read.
 
-import { unwrap } from "../edition.ts";
-import { checkParsed, isChecking } from "./date-parse.ts";
+import { checkParsed } from "./date-parse.ts";
 import { now } from "./loading.ts";
 
 const Original = Date;
@@ -12,18 +11,15 @@ const parseUnchecked = Reflect.get(Original, "parse");
 export function LogDate(...parts: unknown[]): unknown {
   if (!new.target) return new Original(now()).toString();
   if (parts.length !== 1) return construct(Original, parts.length ? parts : [now()], new.target);
-  if (isChecking && typeof parts[0] === "string") parts[0] = parse(parts[0]);
+  if (typeof parts[0] === "string") parts[0] = parse(parts[0]);
   if (new.target === LogDate) return new Original(parts[0] as number);
   return construct(Original, parts, new.target);
 }
 
 function parse(value: unknown): number {
-  if (!isChecking) return parseUnchecked(value as string);
-
   const text = String(value);
   const ms = parseUnchecked(text);
   checkParsed(text, ms);
-  if (!isChecking) unwrap(LogDate, "parse", parse, parseUnchecked);
   return ms;
 }
 

@@ -1,7 +1,6 @@
 // `Intl.DateTimeFormat`, as far as libraries need it for time zones: numbers, in American English
 // and in the locales of ISO dates.
 
-import { isLikeNode } from "../edition.ts";
 import { USE_CLIENT, USE_ZONES, refuse } from "./absent.ts";
 import { findIsoLocale, hasIsoPattern, hasShortHour, styleFields } from "./iso-locales.ts";
 import type { IsoLocale } from "./iso-locales.ts";
@@ -109,7 +108,7 @@ export class DateTimeFormat {
 
   constructor(locales: string | string[] = [], options: Options = {}) {
     const locale = (Array.isArray(locales) ? locales[0] : locales) ?? "en-US";
-    const iso = (this.#iso = isLikeNode() ? findIsoLocale(String(locale)) : undefined);
+    const iso = (this.#iso = findIsoLocale(String(locale)));
     const tag = iso ? [] : (AMERICAN_TAG.exec(locale) ?? unsupported(`locale ${locale}`));
     this.#locale = iso?.name ?? (tag[1] ? "en-US" : "en");
     const { timeZone = "UTC", hour12 } = options;

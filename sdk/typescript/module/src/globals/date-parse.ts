@@ -1,6 +1,5 @@
 // Outside ISO 8601, each engine has its own guesses of what a text means as a date.
 
-import { isInCall, isLikeNode, warnOfChange } from "../edition.ts";
 import { refuse } from "./absent.ts";
 
 // No group captures, because that would double the fuel of a match.
@@ -28,20 +27,10 @@ const PRINTED = new RegExp(
   "i",
 );
 
-/** An earlier edition looks only at a call's first dates, since it must not need much more fuel. */
-let checksLeft = isLikeNode() ? Infinity : 10;
-
-/** Whether `checkParsed` still wants this call's dates. */
-export let isChecking = true;
-
 /** Takes a text and the time that QuickJS has read in it. */
 export function checkParsed(text: string, ms: number): void {
-  if (isInCall()) isChecking = --checksLeft > 0;
   if (Number.isNaN(ms) || ISO.test(text) || PRINTED.test(text)) return;
   const shown = JSON.stringify(text.slice(0, 60));
   const advice = "use ISO 8601, as in 2026-03-05T14:30:00Z, or parse() of date-fns";
-  if (isLikeNode()) refuse(new RangeError(`a module does not guess the date ${shown}: ${advice}`));
-  warnOfChange("a date in an unusual format fails the call", `: instead of ${shown}, ${advice}`);
-  // A call gets only one such warning.
-  if (isInCall()) isChecking = false;
+  refuse(new RangeError(`a module does not guess the date ${shown}: ${advice}`));
 }

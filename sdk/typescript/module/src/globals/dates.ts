@@ -1,6 +1,5 @@
 // The `toLocale` methods of dates. They are large, so the build adds them only if code names one.
 
-import { isLikeNode } from "../edition.ts";
 import { localizeDates } from "./date-format.ts";
 
-if (isLikeNode()) localizeDates();
+localizeDates();

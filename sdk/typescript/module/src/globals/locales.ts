@@ -1,6 +1,5 @@
 // QuickJS has no `Intl`: it ignores locales and their options, and its results are those of no locale.
 
-import { isInCall, isLikeNode, warnOfChange } from "../edition.ts";
 import { USE_CLIENT, USE_ZONES, missing, refuse } from "./absent.ts";
 import { localeCompare } from "./collation.ts";
 import { formatNumber } from "./number-format.ts";
@@ -11,27 +10,17 @@ const ENGLISH = /^en(-us)?$/i;
 
 /** `mended` has the results of Node.js, if the original lacks them. */
 function guard(prototype: object, name: string, mended?: Method): void {
-  const original = Reflect.get(prototype, name) as Method;
-  const isNew = isLikeNode();
+  const method = mended ?? (Reflect.get(prototype, name) as Method);
   const hasOperand = name === "localeCompare";
-  let method = mended ? (isNew ? mended : warnOnce) : original;
-
-  function warnOnce(this: unknown, operand: unknown): unknown {
-    warnOfChange(`${name}() has the result of Node.js in en-US`);
-    // A sort must not need more fuel than in its release.
-    if (isInCall()) method = original;
-    return original.call(this, operand);
-  }
 
   function checkLocale(first: unknown, second: unknown, third: unknown): void {
     const locale = hasOperand ? second : first;
     const hasOptions = (hasOperand ? third : second) !== undefined;
-    if (hasOptions || (locale !== undefined && !(isNew && ENGLISH.test(locale as string)))) {
-      const takes = isNew ? "no options, and only en-US" : "neither one nor options";
+    if (hasOptions || (locale !== undefined && !ENGLISH.test(locale as string))) {
       const needsZones = prototype === Date.prototype;
       const advice = needsZones ? USE_ZONES : USE_CLIENT;
-      const message = `a module has no locales, so ${name}() takes ${takes}: ${advice}`;
-      refuse(new RangeError(message), needsZones);
+      const why = `a module has no locales, so ${name}() takes no options, and only en-US`;
+      refuse(new RangeError(`${why}: ${advice}`), needsZones);
     }
   }
 

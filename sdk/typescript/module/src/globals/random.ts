@@ -1,6 +1,5 @@
 // `crypto`, with the random numbers of the call.
 
-import { isLikeNode } from "../edition.ts";
 import { declared } from "../runtime.ts";
 import { missing, refuse } from "./absent.ts";
 
@@ -35,8 +34,6 @@ export const crypto = {
   },
 };
 
-if (isLikeNode()) {
-  // `typeof` and conditions find that it is absent.
-  const digest = missing("crypto.subtle", 'for SHA-256, import { createHash } from "node:crypto"');
-  Object.defineProperty(crypto, "subtle", { value: __balsa.disguise({ digest }), writable: true });
-}
+// `typeof` and conditions find that it is absent.
+const digest = missing("crypto.subtle", 'for SHA-256, import { createHash } from "node:crypto"');
+Object.defineProperty(crypto, "subtle", { value: __balsa.disguise({ digest }), writable: true });
