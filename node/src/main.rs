@@ -3,7 +3,6 @@
 //! [`cli`] has the commands, and [`common`] what they share. `docs/internals/architecture.md` is the
 //! tour of the crates below.
 
-mod allocator;
 mod cli;
 mod common;
 mod memory;

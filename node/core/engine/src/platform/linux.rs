@@ -50,12 +50,9 @@ static PAGEMAP: LazyLock<Option<File>> = LazyLock::new(|| {
     HAS_SMALL_PAGES.then(|| File::open("/proc/self/pagemap").ok())?
 });
 
-/// Whether the kernel has agreed to make no huge pages, except where they are advised and allowed.
+/// Whether the kernel has agreed to make no huge pages.
 static HAS_SMALL_PAGES: LazyLock<bool> =
     LazyLock::new(|| disable_transparent_huge_pages(true).is_ok());
-
-/// A flag of `PR_SET_THP_DISABLE` since Linux 6.18. Earlier kernels reject it.
-const PR_THP_DISABLE_EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
 
 /// True unless a test has asked for the fallback.
 pub(super) fn is_enabled() -> bool {
@@ -99,10 +96,6 @@ impl Platform for Linux {
         Some(Duration::new(seconds, file.stx_btime.tv_nsec).as_nanos())
     }
 
-    fn create_unnamed(&self, folder: &Path) -> io::Result<File> {
-        File::options().write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(folder)
-    }
-
     fn link_unnamed(&self, file: &File, path: &Path) -> io::Result<()> {
         // Linking the descriptor itself needs a privilege before Linux 6.10.
         let open = format!("/proc/self/fd/{}", file.as_raw_fd());
@@ -129,14 +122,6 @@ impl Platform for Linux {
 
     fn forbid_huge_pages(&self) {
         LazyLock::force(&HAS_SMALL_PAGES);
-    }
-
-    #[allow(unsafe_code, reason = "`rustix` and `nix` do not have this flag")]
-    fn allow_advised_huge_pages(&self) -> bool {
-        let [disable, flags, none]: [libc::c_ulong; 3] = [1, PR_THP_DISABLE_EXCEPT_ADVISED, 0];
-        // SAFETY: the call gets numbers only.
-        *HAS_SMALL_PAGES
-            && unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, flags, none, none) } == 0
     }
 
     fn page_faults(&self) -> u64 {

@@ -52,13 +52,7 @@ pub trait Platform {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Creates a private file without a name on the file system of `folder`. Without it, the file
-    /// needs a name, which a power cut leaves behind.
-    fn create_unnamed(&self, _folder: &Path) -> io::Result<File> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    /// Gives such a file a name that is not taken.
+    /// Gives a file that was created without a name (`O_TMPFILE`) a name that is not taken.
     fn link_unnamed(&self, _file: &File, _path: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -71,12 +65,6 @@ pub trait Platform {
 
     /// Keeps the kernel from giving this process huge pages. Only the first call has an effect.
     fn forbid_huge_pages(&self) {}
-
-    /// Lets the kernel use huge pages for memory whose owner has advised them, as the allocator
-    /// does. The memories of modules keep small pages. `false` if the kernel cannot tell them apart.
-    fn allow_advised_huge_pages(&self) -> bool {
-        false
-    }
 
     /// The number of this thread's page faults; 0 if they are not counted.
     fn page_faults(&self) -> u64 {

@@ -3,7 +3,6 @@
 import contextlib
 import json
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -42,20 +41,6 @@ WHILE_LOADING = {
 }
 PREWARM = """select sum(pg_prewarm(oid)) from pg_class
     where relnamespace = 'public'::regnamespace and relkind in ('r', 'i')"""
-
-# How many huge pages the kernel may assemble for programs that ask for them.
-HUGE_PAGES_MAX = Path("/proc/sys/vm/nr_overcommit_hugepages")
-
-
-def allow_huge_pages(stack: contextlib.ExitStack) -> None:
-    """Lets the servers have huge pages, as Balsa's nodes may, until the stack ends. Needs root."""
-    with contextlib.suppress(OSError):
-        before = int(HUGE_PAGES_MAX.read_text())
-        [page_kib] = re.findall(r"Hugepagesize: *(\d+) kB", Path("/proc/meminfo").read_text())
-        # A server has more shared memory than its cache.
-        pages = len(NODES) * 2 * CACHE_MIB * 1024 // int(page_kib)
-        HUGE_PAGES_MAX.write_text(str(before + pages))
-        stack.callback(HUGE_PAGES_MAX.write_text, str(before))
 
 
 def servers(stack: contextlib.ExitStack, directory: Path, settings: dict[str, str]) -> Postgres:
@@ -102,7 +87,6 @@ class InPostgres:
         os.sync()
 
         say("starting PostgreSQL")
-        allow_huge_pages(stack)
         cycle = {"checkpoint_timeout": f"{max(seconds, SHORTEST_CYCLE_SECONDS)}s"}
         self.postgres = servers(stack, directory, SETTINGS | cycle)
         self.postgres.serve(0)
