@@ -140,8 +140,6 @@ fn targets(level: tracing::Level) -> Targets {
     let is_dev = std::env::var_os(local::SHOWS_EFFECTS).is_some();
     let contents = if is_dev { LevelFilter::DEBUG } else { LevelFilter::OFF };
     let targets = Targets::new().with_default(level).with_target(effects::CONTENTS, contents);
-    // Its details have whole URLs and headers, with their secrets.
-    let targets = targets.with_target("ureq", level.min(tracing::Level::INFO));
     if level > tracing::Level::INFO {
         return targets;
     }

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, fs};
 
+use reqwest::{Client, Method};
 use serde_json::Value;
-use ureq::Agent;
-use ureq::http::Request;
 
 use crate::http_client;
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(30);
+const ANSWER_BYTES_MAX: usize = 10 * 1024 * 1024;
 
 /// A kind of object, with the path of its API.
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +25,8 @@ impl Kind {
 
 /// The objects in the pod's namespace.
 pub struct Namespace {
-    agent: Agent,
+    client: Client,
+    timeout: Duration,
     server: String,
     name: String,
     token: String,
@@ -58,50 +59,51 @@ impl Namespace {
         };
         let (name, token) = (read("namespace")?, read("token")?);
         let client = http_client::for_url(&server, Some(account.join("ca.crt")))?;
-        let client = client.proxy(None).max_redirects(0).timeout_global(Some(timeout));
-        Ok(Self { agent: client.build().new_agent(), server, name, token })
+        let client = client.no_proxy().build().map_err(http_client::cause)?;
+        Ok(Self { client, timeout, server, name, token })
     }
 
     /// `None` if there is no such object.
     pub fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, String> {
-        self.send("GET", kind, &format!("/{name}"), None)
+        self.send(Method::GET, kind, &format!("/{name}"), None)
     }
 
     pub fn create(&self, kind: Kind, object: &Value) -> Result<(), String> {
-        self.send("POST", kind, "", Some(("application/json", object))).map(drop)
+        self.send(Method::POST, kind, "", Some(("application/json", object))).map(drop)
     }
 
     pub fn merge(&self, kind: Kind, name: &str, patch: &Value) -> Result<(), String> {
         let body = Some(("application/merge-patch+json", patch));
-        self.send("PATCH", kind, &format!("/{name}"), body).map(drop)
+        self.send(Method::PATCH, kind, &format!("/{name}"), body).map(drop)
     }
 
     fn send(
         &self,
-        method: &str,
+        method: Method,
         Kind(api, kind): Kind,
         rest: &str,
         body: Option<(&str, &Value)>,
     ) -> Result<Option<Value>, String> {
         let url = format!("{}/{api}/namespaces/{}/{kind}{rest}", self.server, self.name);
-        let failed = |why: &dyn std::fmt::Display| format!("{method} {url}: {why}");
-        let request = Request::builder().method(method).uri(&url);
-        let request = request.header("authorization", format!("Bearer {}", self.token));
-        let response = match body {
-            Some((form, json)) => {
-                let request = request.header("content-type", form).body(json.to_string());
-                request.map(|it| self.agent.run(it))
-            }
-            None => request.body(()).map(|it| self.agent.run(it)),
-        };
-        let mut response = response.map_err(|why| failed(&why))?.map_err(|why| failed(&why))?;
+        let failed = |why: &str| format!("{method} {url}: {why}");
+        let mut request = self.client.request(method.clone(), &url).bearer_auth(&self.token);
+        if let Some((form, json)) = body {
+            request = request.header("content-type", form).body(json.to_string());
+        }
 
-        let text = response.body_mut().read_to_string().map_err(|why| failed(&why))?;
-        let answer: Value = serde_json::from_str(&text).unwrap_or_default();
-        match response.status() {
+        let answered = http_client::run(self.timeout, async {
+            let response = request.send().await.map_err(http_client::cause)?;
+            let status = response.status();
+            let body = http_client::body(response, ANSWER_BYTES_MAX).await;
+            Ok((status, body.map_err(http_client::cause)?.ok_or("the answer is too large")?))
+        });
+        let (status, body) = answered.map_err(|why| failed(&why))?;
+
+        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        match status {
             status if status.is_success() => Ok(Some(answer)),
-            status if status == 404 && method == "GET" => Ok(None),
-            status => Err(failed(&answer["message"].as_str().unwrap_or(status.as_str()))),
+            status if status == 404 && method == Method::GET => Ok(None),
+            status => Err(failed(answer["message"].as_str().unwrap_or(status.as_str()))),
         }
     }
 }

@@ -36,7 +36,7 @@ pub use error::Error;
 pub use identity::{Identity, Stream};
 pub use presented::Presented;
 pub use suite::Tls12Suite;
-pub use target::TargetTls;
+pub use target::{TargetTls, https_client};
 
 /// Whether a port uses TLS. The last is the strictest.
 #[derive(

@@ -77,6 +77,16 @@ impl TargetTls {
     }
 }
 
+/// For a client of HTTP/1.1 that trusts only certificates from these CAs, or else from Mozilla's.
+pub fn https_client(cas: Option<Vec<CertificateDer<'static>>>) -> ClientConfig {
+    let mozilla = || RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has TLS 1.2 and 1.3")
+        .with_root_certificates(cas.map_or_else(mozilla, roots))
+        .with_no_client_auth()
+}
+
 fn explain(error: io::Error) -> io::Error {
     io::Error::other(match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(other)))

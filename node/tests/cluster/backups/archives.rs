@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use balsa_client::Read;
 use prost::Message;
 use rustix::process::{Pid, Signal, kill_process};
-use ruzstd::decoding::StreamingDecoder;
 use serde_json::Value;
 use tokio::process::Child;
 
@@ -219,11 +217,8 @@ async fn audit_of(name: &str) -> (String, String) {
     let (dir, _turn) = (tempfile::tempdir().unwrap(), crate::harness::turn().await);
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
     for path in files(&kept).keys() {
-        let (mut bytes, name) = (Vec::new(), path.strip_prefix(&kept).unwrap().with_extension(""));
-        StreamingDecoder::new(fs::File::open(path).unwrap())
-            .unwrap()
-            .read_to_end(&mut bytes)
-            .unwrap();
+        let name = path.strip_prefix(&kept).unwrap().with_extension("");
+        let bytes = zstd::decode_all(fs::File::open(path).unwrap()).unwrap();
         let target = dir.path().join("archive").join(name);
         fs::create_dir_all(target.parent().unwrap()).unwrap();
         fs::write(target, bytes).unwrap();

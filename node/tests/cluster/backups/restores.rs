@@ -1,12 +1,10 @@
 //! A backup of a follower under load becomes the first node of a new cluster, and of only one.
 
 use std::fs;
-use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use balsa_client::Read;
-use ruzstd::decoding::StreamingDecoder;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -251,9 +249,8 @@ async fn a_backup_restored_on_every_node_is_three_clusters_and_none_is_ready() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_an_older_version_is_restored() {
     let mut new = Cluster::stopped(Setup { replicas: 1, ..Setup::default() }).await;
-    let mut backup = Vec::new();
     let compressed = &include_bytes!("older.backup.zst")[..];
-    StreamingDecoder::new(compressed).unwrap().read_to_end(&mut backup).unwrap();
+    let backup = zstd::decode_all(compressed).unwrap();
     let file = new.dir().join("older.backup");
     fs::write(&file, backup).unwrap();
     restore(&new, &file).await.ends(0);

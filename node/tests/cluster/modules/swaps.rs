@@ -69,10 +69,7 @@ async fn a_module_is_replaced_under_load_without_breaking_a_connection() {
 
     let compressed = Abacus { migrate: Migrate::Well, ..Abacus::version("0.4.0") }.wasm();
     let before = history_of(&cluster, "abacus").await.last().unwrap().index;
-    let frame = ruzstd::encoding::compress_to_vec(
-        &compressed[..],
-        ruzstd::encoding::CompressionLevel::Fastest,
-    );
+    let frame = zstd::encode_all(&compressed[..], 1).unwrap();
     cluster.put_all("abacus.wasm", &frame);
     activated(&decided(&cluster, "abacus", &compressed, before).await);
     recorders.go_on(50).await;

@@ -6,7 +6,6 @@ use balsa_engine::testing::{almanac, courier};
 use balsa_protocol::ids::{ModuleHash, hex};
 use balsa_protocol::limits::MODULE_BYTES_MAX;
 use ring::digest::{SHA256, digest};
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use crate::fixtures::abacus::{Abacus, Migrate};
 use crate::fixtures::operator::{activated, decided, push, refused, retry};
@@ -47,7 +46,7 @@ async fn status_says(cluster: &Cluster, text: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_carries_a_fetched_module() {
     let wasm = almanac::wasm("1.0.0");
-    let packed = compress_to_vec(&wasm[..], CompressionLevel::Fastest);
+    let packed = zstd::encode_all(&wasm[..], 1).unwrap();
     let server = serving(Act::answer(503, "")).await;
     let first = section(&server, &packed);
     let mut cluster = Cluster::stopped(setup(&first)).await;

@@ -4,13 +4,13 @@
 //! bytes.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Cursor, Read};
 use std::path::Path;
 
 use balsa_protocol::limits::MODULE_BYTES_MAX;
 use bytes::Bytes;
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode as Code;
+use zstd::zstd_safe::{self, ErrorCode};
 
 use super::{Inspection, Rejection};
 
@@ -57,14 +57,32 @@ pub fn module(bytes: Vec<u8>) -> Result<Bytes, Error> {
 }
 
 /// Decompresses zstd, to at most [`MODULE_BYTES_MAX`] bytes.
-pub fn expand(bytes: Vec<u8>) -> Result<Vec<u8>, Error> {
+pub fn expand(mut bytes: Vec<u8>) -> Result<Vec<u8>, Error> {
     if !is_zstd(&bytes) {
         return if bytes.len() > MODULE_BYTES_MAX { Err(Error::TooLarge) } else { Ok(bytes) };
     }
-    let (mut rest, mut expanded) = (&bytes[..], Vec::new());
+
+    // The output is the decoder's only window, so a frame cannot ask for more memory. Pages that
+    // are never written take none.
+    let mut expanded = Vec::with_capacity(MODULE_BYTES_MAX);
+    let mut rest = &mut bytes[..];
     while !rest.is_empty() {
-        expanded.extend(frame(&mut rest, MODULE_BYTES_MAX - expanded.len())?);
+        if !is_zstd(rest) {
+            return Err(Error::Damaged("other bytes follow its last frame"));
+        }
+        limit_window(rest);
+
+        // If the frame has no end, decompressing it gives the reason.
+        let length = zstd_safe::find_frame_compressed_size(rest).unwrap_or(rest.len());
+        let (frame, later_frames) = rest.split_at_mut(length);
+        let end = expanded.len() as u64;
+        let mut output = Cursor::new(&mut expanded);
+        output.set_position(end);
+        zstd_safe::decompress(&mut output, frame).map_err(explain)?;
+        rest = later_frames;
     }
+
+    expanded.shrink_to_fit();
     Ok(expanded)
 }
 
@@ -73,42 +91,32 @@ pub fn is_zstd(bytes: &[u8]) -> bool {
     matches!(bytes, [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..])
 }
 
-/// Takes a frame from `rest`, and returns its content.
-fn frame(rest: &mut &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    if !is_zstd(rest) {
-        return Err(Error::Damaged("other bytes follow its last frame"));
+/// Lowers the window that a frame declares to 2 GiB. The format allows terabytes, which the library
+/// rejects, but no module is large enough to tell the difference (RFC 8878, section 3.1.1.1).
+fn limit_window(frame: &mut [u8]) {
+    const HAS_NO_WINDOW: u8 = 0x20;
+    const TWO_GIB: u8 = (31 - 10) << 3;
+
+    if let [0x28, _, _, _, flags, window, ..] = frame
+        && *flags & HAS_NO_WINDOW == 0
+    {
+        *window = TWO_GIB.min(*window);
     }
-    let blame = |rest: &[u8]| match rest {
-        [] => Error::Truncated,
-        _ => Error::Damaged("a frame is not valid"),
-    };
-    // The buffer of a new decoder grows with the content, whatever window the frame declares.
-    let mut decoder = FrameDecoder::new();
-    decoder.set_max_window_size(u64::MAX);
-    match decoder.init(&mut *rest) {
-        Ok(()) => {}
-        Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-            length,
-            ..
-        })) => {
-            *rest = rest.get(length as usize..).ok_or(Error::Truncated)?;
-            return Ok(Vec::new());
-        }
-        Err(FrameDecoderError::DictNotProvided { .. }) => return Err(Error::Dictionary),
-        Err(_) => return Err(blame(rest)),
+}
+
+fn explain(error: ErrorCode) -> Error {
+    let is = |code| zstd_safe::is_error_kind(error, code);
+    if is(Code::ZSTD_error_dstSize_tooSmall) {
+        Error::TooLarge
+    } else if is(Code::ZSTD_error_srcSize_wrong) {
+        Error::Truncated
+    } else if is(Code::ZSTD_error_dictionary_wrong) {
+        Error::Dictionary
+    } else if is(Code::ZSTD_error_checksum_wrong) {
+        Error::Damaged("its checksum is wrong")
+    } else {
+        Error::Damaged("a frame is not valid")
     }
-    let decoded =
-        decoder.decode_blocks(&mut *rest, BlockDecodingStrategy::UptoBytes(bytes_max + 1));
-    let is_finished = decoded.map_err(|_| blame(rest))?;
-    if !is_finished || decoder.can_collect() > bytes_max {
-        return Err(Error::TooLarge);
-    }
-    let content = decoder.collect().unwrap_or_default();
-    let stated = decoder.get_checksum_from_data();
-    if stated.is_some() && stated != decoder.get_calculated_checksum() {
-        return Err(Error::Damaged("its checksum is wrong"));
-    }
-    Ok(content)
 }
 
 /// At most [`MODULE_BYTES_MAX`] bytes; `None`: there are more.
@@ -120,13 +128,13 @@ pub fn bounded(file: impl Read) -> io::Result<Option<Vec<u8>>> {
 
 #[cfg(test)]
 mod tests {
-    use ruzstd::encoding::{CompressionLevel, compress_to_vec};
-
     use super::*;
     use crate::wasm::embedded::KVSTORE;
 
     fn compressed(bytes: &[u8]) -> Vec<u8> {
-        compress_to_vec(bytes, CompressionLevel::Fastest)
+        let mut compressor = zstd::bulk::Compressor::new(1).unwrap();
+        compressor.include_checksum(true).unwrap();
+        compressor.compress(bytes).unwrap()
     }
 
     #[test]
@@ -156,6 +164,8 @@ mod tests {
         // `printf a | zstd --long=31 --no-check`
         let long = &b"\x28\xb5\x2f\xfd\0\xa8\x09\0\0a"[..];
         assert_eq!(expand([skippable, long, skippable, long, skippable].concat()).unwrap(), b"aa");
+        let largest_window = b"\x28\xb5\x2f\xfd\0\xf8\x09\0\0a";
+        assert_eq!(expand(largest_window.to_vec()).unwrap(), b"a");
         // Blocks of 128 KiB, without an end.
         let bomb = [&long[..6], &b"\x02\0\x10a".repeat(1000)].concat();
         for (file, cause) in [
@@ -176,5 +186,10 @@ mod tests {
         assert!(bomb.len() < 100_000);
         assert!(matches!(expand(bomb), Err(Error::TooLarge)));
         assert!(matches!(expand(vec![0; MODULE_BYTES_MAX + 1]), Err(Error::TooLarge)));
+
+        let half = compressed(&vec![0; MODULE_BYTES_MAX / 2]);
+        assert_eq!(expand(half.repeat(2)).unwrap().len(), MODULE_BYTES_MAX);
+        let one_more = [half.repeat(2), compressed(b"a")].concat();
+        assert!(matches!(expand(one_more), Err(Error::TooLarge)));
     }
 }

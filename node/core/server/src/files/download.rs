@@ -4,19 +4,19 @@
 //! credentials nor the query of a URL.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use balsa_engine::wasm::binary;
 use balsa_protocol::ids::hex;
+use balsa_protocol::limits::MODULE_BYTES_MAX;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, LOCATION};
-use http::{HeaderValue, Response, StatusCode, Uri};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
+use reqwest::{Client, Response};
 use ring::digest::{SHA256, digest};
-use ureq::config::RedirectAuthHeaders;
-use ureq::{Agent, Body};
 use url::Url;
 
 use super::targets;
@@ -74,77 +74,74 @@ fn get(
     token: Option<HeaderValue>,
     timeout: Duration,
 ) -> Result<Option<Vec<u8>>, String> {
-    let agent = http_client::for_url(url, None)?
-        .timeout_global(Some(timeout))
-        .timeout_connect(Some(CONNECT_TIMEOUT))
-        .max_redirects(REDIRECTS_MAX)
-        .redirect_auth_headers(RedirectAuthHeaders::SameHost);
-    let agent = agent.build().new_agent();
-    let response = match (token, basic(url)) {
-        (Some(token), _) => get_with_token(&agent, url, &token, Instant::now() + timeout),
-        (None, Some(credentials)) => agent.get(url).header(AUTHORIZATION, credentials).call(),
-        (None, None) => agent.get(url).call(),
-    };
-    let mut response = response.map_err(in_words)?;
-    if response.status() != StatusCode::OK {
-        return Err(format!("the server answers {}", response.status()));
-    }
-    binary::bounded(response.body_mut().as_reader()).map_err(|error| in_words(error.into()))
+    let client = http_client::for_url(url, None)?.connect_timeout(CONNECT_TIMEOUT);
+    let client = client.build().map_err(in_words)?;
+
+    http_client::run(timeout, async {
+        let response = follow_redirects(&client, url, token).await?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("the server answers {}", response.status()));
+        }
+        http_client::body(response, MODULE_BYTES_MAX).await.map_err(in_words)
+    })
 }
 
-/// Follows redirects itself, since the client would also give the token to other ports of the host.
-fn get_with_token(
-    agent: &Agent,
+/// The first response that is no redirect. A token stays with its origin. The credentials of a URL
+/// stay with its host, so they survive a redirect from `http` to `https`.
+async fn follow_redirects(
+    client: &Client,
     url: &str,
-    token: &HeaderValue,
-    deadline: Instant,
-) -> Result<Response<Body>, ureq::Error> {
-    let invalid = |error: url::ParseError| ureq::Error::BadUri(error.to_string());
-    let mut url = Url::parse(url).map_err(invalid)?;
-    let mut token = Some(token);
+    token: Option<HeaderValue>,
+) -> Result<Response, String> {
+    let has_token = token.is_some();
+    let mut authorization = token.or_else(|| basic(url));
+    let mut url = Url::parse(url).map_err(|error| format!("the URL is not valid: {error}"))?;
+    let is_https = url.scheme() == "https";
+
     for _ in 0..=REDIRECTS_MAX {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let request = agent.get(url.as_str()).config().max_redirects(0).timeout_global(Some(left));
-        let response = match token {
-            Some(token) => request.build().header(AUTHORIZATION, token).call()?,
-            None => request.build().call()?,
-        };
-        if token.is_none() && response.status() == StatusCode::UNAUTHORIZED {
-            let why = "it redirects to another origin, which gets no token, and answers 401";
-            return Err(std::io::Error::other(why).into());
+        let headers =
+            HeaderMap::from_iter(authorization.clone().map(|value| (AUTHORIZATION, value)));
+        let response = client.get(url.clone()).headers(headers).send().await.map_err(in_words)?;
+        if has_token && authorization.is_none() && response.status() == StatusCode::UNAUTHORIZED {
+            return Err(
+                "it redirects to another origin, which gets no token, and answers 401".into()
+            );
         }
-        let location = response.headers().get(LOCATION).and_then(|it| it.to_str().ok());
+
+        let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
         let Some(location) = location.filter(|_| response.status().is_redirection()) else {
             return Ok(response);
         };
-        let next = url.join(location).map_err(invalid)?;
-        token = token.filter(|_| next.origin() == url.origin());
+        let next = url.join(location).map_err(|_| "it redirects to no valid URL")?;
+        if is_https && next.scheme() != "https" {
+            return Err("it redirects from https to http".into());
+        }
+
+        let stays = match has_token {
+            true => next.origin() == url.origin(),
+            false => next.host() == url.host() && [url.scheme(), "https"].contains(&next.scheme()),
+        };
+        authorization = authorization.filter(|_| stays);
         url = next;
     }
-    Err(ureq::Error::TooManyRedirects)
+    Err("too many redirects".into())
 }
 
-/// The header for the credentials in a URL. The client would send them percent-encoded.
-fn basic(url: &str) -> Option<String> {
+/// The header for the credentials in a URL.
+fn basic(url: &str) -> Option<HeaderValue> {
     let url: Uri = url.parse().ok()?;
     let (credentials, _) = url.authority()?.as_str().rsplit_once('@')?;
     let colon = (!credentials.contains(':')).then_some(b':');
     let credentials: Vec<_> = percent_decode_str(credentials).chain(colon).collect();
-    Some(format!("Basic {}", BASE64_STANDARD.encode(credentials)))
+    format!("Basic {}", BASE64_STANDARD.encode(credentials)).try_into().ok()
 }
 
-/// Some errors of the client quote a URL, which may be a signed one from a redirect.
-fn in_words(error: ureq::Error) -> String {
-    match error {
-        ureq::Error::RequireHttpsOnly(_) => "it redirects from https to http".into(),
-        ureq::Error::BadUri(_) | ureq::Error::Protocol(_) => {
-            "the answer is not valid HTTP, or redirects to no valid URL".into()
-        }
-        error if error.to_string().contains("UnknownIssuer") => {
-            "no trusted CA has issued its certificate; name the CAs in SSL_CERT_FILE".into()
-        }
-        error => error.to_string(),
+fn in_words(error: reqwest::Error) -> String {
+    let cause = http_client::cause(error);
+    if cause.contains("UnknownIssuer") {
+        return "no trusted CA has issued its certificate; name the CAs in SSL_CERT_FILE".into();
     }
+    cause
 }
 
 #[cfg(test)]

@@ -10,7 +10,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use balsa_engine::clock::wall_clock_ms;
+use balsa_protocol::text;
 use balsa_replica::desired::IssuerState;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -26,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(10);
 /// How long calls wait for a request that one of them has caused.
 const WAIT: Duration = Duration::from_secs(3);
-const ANSWER_BYTES_MAX: u64 = 1024 * 1024;
+const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
 /// Where the keys of an issuer are, and how often to ask.
 #[derive(Debug, PartialEq, Eq)]
@@ -201,33 +204,45 @@ impl Remote {
 
     /// The files are read each time, because Kubernetes replaces them.
     fn get(&self, url: &str) -> Result<String, String> {
-        let agent = http_client::for_url(url, self.ca.clone())?
-            .timeout_global(Some(TIMEOUT))
-            // One could lead to plaintext, or take the bearer token elsewhere.
-            .max_redirects(0);
-        let mut request = agent.build().new_agent().get(url);
-        if let Some(path) = &self.bearer_file {
-            let token = balsa_protocol::text::read(path);
-            let token = token.map_err(|error| format!("{}: {error}", path.display()))?;
-            let token = token.trim();
-            request = request.header("authorization", format!("Bearer {token}"));
-        }
-        let failed = |error: ureq::Error| match error.to_string() {
-            why if why.contains("UnknownIssuer") => {
+        let failed = |why: String| match why.contains("UnknownIssuer") {
+            true => {
                 format!("{url}: no trusted CA has issued its certificate; set `ca` in [[issuer]]")
             }
-            why => format!("{url}: {why}"),
+            false => format!("{url}: {why}"),
         };
-        let mut response = request.call().map_err(failed)?;
-        let hint = match response.status().as_u16() {
-            200 => {
-                let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-                return body.read_to_string().map_err(failed);
+
+        let client = http_client::for_url(url, self.ca.clone())?.build();
+        let mut request = client.map_err(http_client::cause).map_err(failed)?.get(url);
+        if let Some(path) = &self.bearer_file {
+            let token = text::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let header = HeaderValue::try_from(format!("Bearer {}", token.trim()));
+            let header = header.map_err(|_| format!("{} has no valid token", path.display()))?;
+            // This replaces the header for credentials in the URL.
+            request = request.headers(HeaderMap::from_iter([(AUTHORIZATION, header)]));
+        }
+
+        let answer = http_client::run(TIMEOUT, async {
+            let response = request.send().await.map_err(http_client::cause)?;
+            if response.status() != StatusCode::OK {
+                return Ok(Err(response.status()));
             }
-            300..=399 => "; redirects are not followed, so give the final URL in `jwks_url`",
-            401 | 403 => "; it needs a valid token in `bearer_file`",
-            _ => "",
-        };
-        Err(format!("{url} answers {}{hint}", response.status()))
+            let body = http_client::body(response, ANSWER_BYTES_MAX).await;
+            body.map(Ok).map_err(http_client::cause)
+        });
+
+        let body = answer.map_err(failed)?.map_err(|status| refusal(url, status))?;
+        let body = body.ok_or_else(|| format!("{url} has more than {ANSWER_BYTES_MAX} bytes"))?;
+        Ok(text::decode(&body).map_err(|why| format!("{url}: {why}"))?.into_owned())
     }
+}
+
+/// Explains a status other than 200.
+fn refusal(url: &str, status: StatusCode) -> String {
+    let hint = match status.as_u16() {
+        // A redirect could lead to plaintext, or take the bearer token elsewhere.
+        300..=399 => "; redirects are not followed, so give the final URL in `jwks_url`",
+        401 | 403 => "; it needs a valid token in `bearer_file`",
+        _ => "",
+    };
+    format!("{url} answers {status}{hint}")
 }
