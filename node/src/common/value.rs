@@ -39,8 +39,7 @@ pub(crate) fn is_elsewhere(text: &OsStr) -> bool {
 
 /// The bytes of pairs of hexadecimal digits.
 pub(crate) fn from_hex(text: &OsStr) -> Result<Bytes, Error> {
-    let digits = text.to_str().filter(|text| text.bytes().all(|c| c.is_ascii_hexdigit()));
-    digits.and_then(unhex).map(Bytes::from).ok_or_else(|| Error::Hex(text.to_owned()))
+    text.to_str().and_then(unhex).map(Bytes::from).ok_or_else(|| Error::Hex(text.to_owned()))
 }
 
 /// Opens a value of any length. `-` takes the standard input.
@@ -62,7 +61,7 @@ pub(crate) fn as_utf8(mut input: impl Read) -> io::Result<impl Read> {
     input.by_ref().take(2).read_to_end(&mut start)?;
     let more = match start[..] {
         [0xef, 0xbb] => 1,
-        _ if text::is_utf16(&start) => u64::MAX,
+        [0xff, 0xfe] | [0xfe, 0xff] => u64::MAX,
         _ => return Ok(Cursor::new(start).chain(input)),
     };
     input.by_ref().take(more).read_to_end(&mut start)?;

@@ -79,11 +79,7 @@ impl ModuleHash {
 
 /// Lower-case hex digits of `bytes`.
 pub fn hex(bytes: &[u8]) -> String {
-    use fmt::Write;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-        text
-    })
+    hex::encode(bytes)
 }
 
 /// The first 12 hex digits of a hash: enough for a table.
@@ -93,10 +89,7 @@ pub fn short(hash: &[u8]) -> String {
 
 /// The bytes of pairs of hex digits.
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    if !text.is_ascii() || !text.len().is_multiple_of(2) {
-        return None;
-    }
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok()).collect()
+    hex::decode(text).ok()
 }
 
 macro_rules! shown_as_hex {
@@ -193,5 +186,6 @@ mod tests {
         assert_eq!(unhex(&hex(b"\x00\xffbalsa")).as_deref(), Some(&b"\x00\xffbalsa"[..]));
         assert_eq!(unhex("0"), None);
         assert_eq!(unhex("zz"), None);
+        assert_eq!(unhex("+f"), None);
     }
 }

@@ -1,11 +1,11 @@
-//! Text as editors and shells save it: UTF-8 or UTF-16, with or without a byte order mark. And text
-//! that is safe to print.
+//! Text as editors and shells save it: UTF-8, or UTF-16 with a byte order mark. And text that is
+//! safe to print.
 
 use std::borrow::Cow;
 use std::path::Path;
 use std::{ascii, fs, io};
 
-const MARK: char = '\u{feff}';
+use encoding_rs::UTF_8;
 
 /// Why bytes are not text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -16,9 +16,9 @@ pub enum Error {
     /// It is cut off, or has half of a surrogate pair.
     #[error("it starts as UTF-16, but is not valid; save it as UTF-8")]
     NotUtf16,
-    /// Hardly any program writes this.
-    #[error("it is in UTF-32; save it as UTF-8")]
-    Utf32,
+    /// UTF-16 without a byte order mark, or UTF-32.
+    #[error("it has zero bytes, so it is not text in UTF-8; save it as UTF-8")]
+    ZeroBytes,
 }
 
 impl From<Error> for io::Error {
@@ -32,35 +32,28 @@ pub fn read(path: &Path) -> io::Result<String> {
     Ok(decode(&fs::read(path)?)?.into_owned())
 }
 
-/// The text, without its byte order mark.
+/// The text, without its byte order mark. Text without that mark is UTF-8.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
-    if let [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] = bytes {
-        return Err(Error::Utf32);
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+
+    if is_malformed && encoding != UTF_8 {
+        return Err(Error::NotUtf16);
     }
-    if let Some(unit) = utf16(bytes) {
-        let (pairs, []) = bytes.as_chunks::<2>() else { return Err(Error::NotUtf16) };
-        let units: Vec<_> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).map_err(|_| Error::NotUtf16)?;
-        return Ok(text.trim_start_matches(MARK).to_owned().into());
+    // Otherwise, a token in another encoding would be read as a different token.
+    if text.contains('\0') {
+        return Err(Error::ZeroBytes);
     }
-    let text = str::from_utf8(bytes).map_err(|error| {
-        Error::NotUtf8(bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count())
-    })?;
-    Ok(text.trim_start_matches(MARK).into())
+    if is_malformed {
+        let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        return Err(Error::NotUtf8(valid.split('\n').count()));
+    }
+    Ok(text)
 }
 
-/// Whether text with these first two bytes is in UTF-16.
-pub fn is_utf16(start: &[u8]) -> bool {
-    utf16(start).is_some()
-}
-
-/// The byte order, by its mark or by a first character in ASCII.
-fn utf16(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
-    match start {
-        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    }
+/// Like [`decode`], but replaces malformed bytes. For files of other programs, whose comments may
+/// be in any code page and whose values are ASCII.
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode(bytes).0
 }
 
 /// A line with control characters escaped as in JSON: text from peers and modules must neither
@@ -101,11 +94,9 @@ pub fn escape(bytes: &[u8]) -> String {
 #[doc(hidden)]
 pub fn saved_forms(text: &str) -> Vec<Vec<u8>> {
     let plain = text.replace('\n', "\r\n");
-    let forms = [format!("{MARK}{plain}"), plain].map(|text| {
-        let wide = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect();
-        [wide(u16::to_le_bytes), wide(u16::to_be_bytes), text.as_bytes().to_vec()]
-    });
-    forms.concat()
+    let marked = format!("\u{feff}{plain}");
+    let wide = |order: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(order).collect();
+    vec![wide(u16::to_le_bytes), wide(u16::to_be_bytes), marked.into_bytes(), plain.into_bytes()]
 }
 
 #[cfg(test)]
@@ -126,7 +117,10 @@ mod tests {
         assert_eq!(decode(b"a\r\n# caf\xe9\r\n"), Err(Error::NotUtf8(2)));
         assert_eq!(decode(b"\xff\xfea\0b"), Err(Error::NotUtf16));
         assert_eq!(decode(b"\xff\xfe\0\xd8"), Err(Error::NotUtf16));
-        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(Error::Utf32));
+        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(Error::ZeroBytes));
+        assert_eq!(decode(b"\0\0\xfe\xff\0\0\0a"), Err(Error::ZeroBytes));
+        assert_eq!(decode(b"a\0b\0"), Err(Error::ZeroBytes));
+        assert_eq!(decode(b"\0a\0\xe9"), Err(Error::ZeroBytes));
     }
 
     #[test]

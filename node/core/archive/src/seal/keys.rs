@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use age::secrecy::ExposeSecret;
 use age::{Encryptor, Identity, pq, x25519};
+use balsa_protocol::text;
 
 use super::Error;
 use super::opening::AGE;
@@ -93,8 +94,7 @@ impl Keys {
     /// Finds the keys among any other text, which is safe because each has a checksum. Password
     /// managers and shells add quotes and labels, and join lines.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        // Keys are ASCII, so without zeros this also reads the UTF-16 that PowerShell writes.
-        let text: String = bytes.iter().filter(|it| **it != 0).map(|it| char::from(*it)).collect();
+        let text = text::decode_lossy(bytes);
         let mut keys = Self::default();
         for (line, number) in text.to_ascii_uppercase().lines().zip(1..) {
             for (start, _) in line.match_indices(PRIVATE) {

@@ -1,33 +1,20 @@
 //! Ranges of IP addresses.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use serde::Deserialize;
 
 /// An address, or a range in the notation of CIDR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Network {
-    first: IpAddr,
-    /// The last bits, in which its addresses differ.
-    free_bits: u32,
-}
+pub(crate) struct Network(IpNet);
 
 impl Network {
     pub(crate) fn contains(&self, address: IpAddr) -> bool {
-        first(address, self.free_bits) == self.first
-            && address.to_canonical().is_ipv4() == self.first.is_ipv4()
+        self.0.contains(&address.to_canonical())
     }
-}
-
-/// `address` with zeros in its last bits.
-fn first(address: IpAddr, free_bits: u32) -> IpAddr {
-    let address = match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped(),
-        IpAddr::V6(address) => address,
-    };
-    Ipv6Addr::from_bits(address.to_bits() >> free_bits << free_bits).to_canonical()
 }
 
 impl FromStr for Network {
@@ -37,20 +24,24 @@ impl FromStr for Network {
         let wrong = || {
             format!("{text:?} is not valid; use an IP address, or a range such as \"10.0.0.0/24\"")
         };
-        let (address, prefix) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let bits: u32 = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.map_or(Ok(bits), str::parse).map_err(|_| wrong())?;
-        let free_bits = bits.checked_sub(prefix).ok_or_else(wrong)?;
-        if prefix == 0 {
+        let range = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        let range: IpNet = range.map_err(|_| wrong())?;
+
+        if range.prefix_len() == 0 {
             return Err(format!("with {text:?}, every client could choose its address"));
         }
-        let first = first(address, free_bits);
-        if first != address.to_canonical() {
-            let range = format!("{first}/{}", if first.is_ipv4() { 32 } else { 128 } - free_bits);
-            return Err(format!("{text:?} is not valid; use \"{address}\" or \"{range}\""));
+        if range != range.trunc() {
+            let address = range.addr();
+            return Err(format!(
+                "{text:?} is not valid; use \"{address}\" or \"{}\"",
+                range.trunc()
+            ));
         }
-        Ok(Self { first, free_bits })
+
+        // A range such as ::ffff:10.0.0.0/104 has IPv4 addresses.
+        let free_bits = range.max_prefix_len() - range.prefix_len();
+        let first = IpNet::from(range.addr().to_canonical());
+        IpNet::new(first.addr(), first.max_prefix_len() - free_bits).map(Self).map_err(|_| wrong())
     }
 }
 
@@ -92,6 +83,7 @@ mod tests {
             ("10.0.0.1:80", general),
             ("10.0.0.0/33", general),
             ("10.0.0.0/", general),
+            ("010.0.0.0/8", general),
             ("", general),
             ("10.0.0.7/24", r#"use "10.0.0.7" or "10.0.0.0/24""#),
             ("0.0.0.0/0", "every client could choose its address"),

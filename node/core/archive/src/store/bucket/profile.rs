@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 
+use balsa_protocol::text;
+
 use super::Variables;
 use crate::store::{Error, Result};
 
@@ -51,9 +53,9 @@ fn read(variables: &Variables, variable: &str, usual: &str) -> Result<String> {
         // A service may have no home, or be locked out of it.
         let path = variables.get("HOME").map(|home| format!("{home}/.aws/{usual}"));
         let bytes = path.and_then(|path| fs::read(path).ok()).unwrap_or_default();
-        return Ok(String::from_utf8_lossy(&bytes).into());
+        return Ok(text::decode_lossy(&bytes).into());
     };
-    match fs::read_to_string(path) {
+    match text::read(path.as_ref()) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
         read => read.map_err(|error| Error::unusable(format!("cannot read {variable}: {error}"))),
     }
@@ -61,7 +63,7 @@ fn read(variables: &Variables, variable: &str, usual: &str) -> Result<String> {
 
 fn section(text: &str, profile: &str) -> BTreeMap<String, String> {
     let (mut settings, mut is_inside) = (BTreeMap::new(), false);
-    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+    for line in text.lines().map(str::trim) {
         if let Some((title, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
             let title = title.trim();
             let name = title.strip_prefix("profile ").unwrap_or(title);
