@@ -81,7 +81,7 @@ async fn the_release_takes_todays_store_with_its_data_and_can_roll_back() {
     let node = &cluster.nodes[0];
 
     // The old module writes keys, expiries and a history.
-    let keep = KeepHistoryRequest { changes: 100, max_bytes: 0 }.encode_to_vec();
+    let keep = KeepHistoryRequest { changes: 10_000, max_bytes: 0 }.encode_to_vec();
     let begun = client.command(KEEP_HISTORY, keep).await.unwrap().index.unwrap();
     store(&client, "kept", Duration::ZERO).await;
     store(&client, "kept", Duration::ZERO).await;
