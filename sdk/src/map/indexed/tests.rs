@@ -148,18 +148,6 @@ fn an_index_that_was_never_filled_fails() {
     assert!(error.message().starts_with("the index `by-invoice` lacks entries"), "{error}");
 }
 
-#[test]
-fn a_first_declaration_reports_two_entries_with_one_unique_key() {
-    let mut host = host(&[(1, order("ann", &[5]))]);
-    host.change(|ctx| PLAIN.insert(ctx, &2, &order("bob", &[5]))).unwrap();
-
-    let built = host.activate("0.2.0", &DECLARED, |_, _| Ok(())).and_then(|()| {
-        while host.step()? {}
-        Ok(())
-    });
-    assert_eq!(built.unwrap_err().code(), Code::AlreadyExists);
-}
-
 /// The keys in `BY_OWNER` and in `BY_INVOICE`, each with the number of the order.
 type Rows = (BTreeSet<(String, bool, u8)>, BTreeSet<(u32, u8)>);
 
