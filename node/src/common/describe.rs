@@ -70,16 +70,7 @@ pub(crate) fn module(module: &ModuleStatus) -> String {
 /// Who wants a change: `by files on balsa-0`, or `pushed by ann`.
 pub(crate) fn wanted_by(change: &Change) -> String {
     let who = &change.wanted_by;
-    let is_pushed = match change.source() {
-        Source::Unspecified => is_pushed_at_older_node(who),
-        source => source == Source::Push,
-    };
-    if is_pushed { who.clone() } else { format!("by {who}") }
-}
-
-/// Nodes before 0.5.0 do not send the source of a change.
-fn is_pushed_at_older_node(who: &str) -> bool {
-    who.starts_with("pushed by ")
+    if change.source() == Source::Push { who.clone() } else { format!("by {who}") }
 }
 
 /// What a module does by itself, in one line.
@@ -128,12 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn a_push_is_known_by_its_source_or_by_the_text_of_0_4_0() {
+    fn a_push_is_known_by_its_source() {
         for (source, who, shown) in [
             (Source::Push, "rolled back by ann", "rolled back by ann"),
             (Source::Files, "files on balsa-0", "by files on balsa-0"),
-            (Source::Unspecified, "pushed by ann", "pushed by ann"),
-            (Source::Unspecified, "files on balsa-0", "by files on balsa-0"),
         ] {
             let change =
                 Change { source: source.into(), wanted_by: who.into(), ..Change::default() };

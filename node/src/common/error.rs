@@ -131,10 +131,6 @@ pub(crate) enum Error {
     Conversion { module: String, why: String },
     #[error("the node that answered is too old to look up a key; upgrade it, or leave out the key")]
     NoLookup,
-    #[error(
-        "this node runs an older release, which keeps no previous version; push the previous file"
-    )]
-    NoRollback,
     #[error(transparent)]
     Project(#[from] balsa_project::Error),
     #[error("the build failed; the active module stays")]
@@ -275,7 +271,6 @@ impl Error {
             ) => Exit::No,
             Self::Effect { .. } => Exit::No,
             Self::LockLost { .. } => Exit::OutcomeUnknown,
-            Self::NoRollback => Exit::Rejected,
             _ => Exit::Usage,
         }
     }

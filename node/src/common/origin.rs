@@ -76,10 +76,6 @@ pub(crate) async fn copy_cluster(
         let written = blocking(move || writer.write(&chunk.data).map(|()| writer)).await;
         writer = written.map_err(failed())?;
     }
-    let cluster_id = match cluster_id {
-        Some(cluster_id) => cluster_id,
-        None => client.status().await?.cluster_id,
-    };
     on_a_deep_stack(|| {
         machine.install(writer.finish().map_err(failed())?)?;
         Ok(cluster_id)

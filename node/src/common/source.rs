@@ -112,7 +112,7 @@ impl Source for Nodes {
             let chunk = timeout(limit * 6, chunks.next()).await.map_err(silent)?.map_err(failed)?;
             Ok(chunk.map(|chunk| (chunk.data, (node, chunks))))
         });
-        Ok((cluster_id.unwrap_or_default(), chunks.boxed()))
+        Ok((cluster_id, chunks.boxed()))
     }
 }
 

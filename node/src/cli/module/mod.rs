@@ -17,7 +17,6 @@ mod rollback;
 mod rows;
 mod script_files;
 mod trial;
-mod try_on;
 mod upgrade;
 mod verdict;
 mod warnings;
@@ -58,15 +57,11 @@ pub(super) enum Command {
     Host(host::Args),
     /// Show where the fuel of one call goes, on a copy of a backup; exit code 1 if the call fails
     Profile(Box<profile::Args>),
-    /// The earlier form of dry-run, with its own report
-    #[command(hide = true)]
-    Try(try_on::Args),
     /// Deploy a module; exit code 5 if it is rejected, 3 if that is not decided in time
     Push(push::Args),
     /// Go back to the previous version of a module, if that is safe; exit codes as for push
     Rollback(rollback::Args),
     /// Show active and desired modules, and why a desired one is not active
-    #[command(alias = "status")]
     List,
     /// Show the deployment history: deployed and rejected versions
     History {
@@ -109,7 +104,6 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::DryRun(args) => dry_run::run(&args, session.terminal),
         Command::Host(args) => host::run(&args, session.terminal),
         Command::Profile(args) => profile::run(&args, session.terminal),
-        Command::Try(args) => try_on::run(&args, session.terminal),
         Command::Push(args) => push::run(&args, session).await,
         Command::Rollback(args) => rollback::run(&args, session).await,
         Command::List => list::run(session).await,

@@ -27,7 +27,7 @@ pub(crate) struct Args {
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Lang {
     Rust,
-    #[value(name = "ts", alias = "typescript")]
+    #[value(name = "ts")]
     TypeScript,
 }
 

@@ -1,4 +1,4 @@
-//! What `dry-run` and `try` share: the leader's check of a version, and parts of their reports.
+//! For `dry-run`: the leader's check of a version, and parts of the report.
 
 use std::time::Duration;
 

@@ -33,7 +33,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         rollback: Some(Rollback { name: name.clone(), ..Rollback::default() }),
         ..args.overrides.request()
     };
-    let verdict = client.module_verdict(&request).await.map_err(explain)?;
+    let verdict = client.module_verdict(&request).await?;
     if args.check {
         return answer(&verdict, session.terminal);
     }
@@ -49,22 +49,6 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         notes.iter().for_each(|note| session.terminal.note(&format!("note: {note}")));
     }
     Ok(exit)
-}
-
-fn explain(error: balsa_client::Error) -> Error {
-    match &error {
-        balsa_client::Error::Refused(refusal)
-            if is_from_node_without_rollbacks(&refusal.message) =>
-        {
-            Error::NoRollback
-        }
-        _ => error.into(),
-    }
-}
-
-/// Early nodes of 0.1.0 take a rollback for the push of an empty file, and say so only in words.
-fn is_from_node_without_rollbacks(message: &str) -> bool {
-    message.starts_with("the pushed file ")
 }
 
 fn answer(verdict: &ModuleVerdict, terminal: &mut Terminal) -> Result<Exit, Error> {

@@ -32,15 +32,14 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let hides_own = args.collection.is_none() && !terminal.is_json();
     let (mut shown, mut hidden) = (0_u64, 0_u64);
     let mut indexes = BTreeSet::new();
-    let mut lacks_defaults = false;
     let mut is_store = hides_own && !args.raw && args.name == embedded::NAME;
     let declared = loop {
         let page = client.rows(&request).await?;
+        // A node that ignores the key sends all rows, which must not pass for the row of that key.
         if !args.key.is_empty() && page.collections.is_empty() {
             return Err(Error::NoLookup);
         }
         indexes.insert(page.index);
-        lacks_defaults |= !page.collections.is_empty() && page.module_hash.is_empty();
         is_store &= page.collections.is_empty();
         for row in &page.rows {
             let is_own_of_store = is_store && !row.key.starts_with(&[store::KEY_PREFIX]);
@@ -67,9 +66,6 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
             "warning: these rows come from different states, between the log indexes {first} and \
              {last}, so they may not add up; `balsa export` reads one state"
         ));
-    }
-    if lacks_defaults && !args.raw {
-        terminal.note("warning: an older node has left out the fields that are 0, false or empty");
     }
     if is_store && hidden > 0 {
         terminal.flush()?;

@@ -45,16 +45,6 @@ fn the_help_of_commands_that_print_lines_describes_them() {
 }
 
 #[test]
-fn earlier_names_of_commands_are_not_in_the_help() {
-    let ran = Shell::new(&["module", "--help"]).run().exits(Exit::Ok);
-    assert!(ran.text().contains("\n  dry-run "), "{}", ran.text());
-    assert!(!ran.text().contains("\n  try ") && !ran.text().contains("alias"), "{}", ran.text());
-    let cluster = FakeCluster::of(1);
-    let prints = |name| Shell::on(&cluster, &["module", name]).run().exits(Exit::Ok).out;
-    assert!(prints("status").starts_with(b"kvstore ") && prints("status") == prints("list"));
-}
-
-#[test]
 fn the_help_names_the_first_step_before_any_command() {
     let help = help_of("");
     let (before, _) = help.split_once(" commands:\n").unwrap();

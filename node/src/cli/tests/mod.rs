@@ -18,7 +18,6 @@ mod module;
 mod project;
 mod recover;
 mod recover_all;
-mod rollback;
 mod store;
 mod trial;
 mod validation;

@@ -517,12 +517,11 @@ fn an_operators_command_at_the_ports_of_clients_goes_on_to_those_for_peers() {
 }
 
 #[test]
-fn rows_from_different_states_or_without_defaults_come_with_a_warning() {
-    let warnings = |second: u64, hash: &'static str| {
+fn rows_from_different_states_come_with_a_warning() {
+    let warnings = |second: u64| {
         let page = |index, more| RowsResponse {
             rows: vec![Row { key: "a".into(), ..Row::default() }],
             collections: vec![Default::default()],
-            module_hash: hash.into(),
             index,
             more,
             ..RowsResponse::default()
@@ -533,9 +532,8 @@ fn rows_from_different_states_or_without_defaults_come_with_a_warning() {
         assert_eq!(ran.text().lines().count(), 2);
         ran.exits(Exit::Ok).err
     };
-    assert_eq!(warnings(7, "hash"), "");
-    assert!(warnings(9, "hash").contains("different states, between the log indexes 7 and 9"));
-    assert!(warnings(7, "").contains("an older node has left out"));
+    assert_eq!(warnings(7), "");
+    assert!(warnings(9).contains("different states, between the log indexes 7 and 9"));
 }
 
 #[test]

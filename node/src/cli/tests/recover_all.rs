@@ -114,10 +114,3 @@ fn a_recovery_that_fails_or_takes_too_long_is_no_success() {
     let ran = recover(&slow, &["--yes", "--timeout", "2s"]).run().exits(Exit::OutcomeUnknown);
     assert!(ran.err.contains("but the recovery goes on"), "{}", ran.err);
 }
-
-#[test]
-fn an_older_node_names_the_other_way() {
-    let older = FakeCluster::answering(|_| Err(Status::unimplemented("")));
-    let ran = recover(&older, &["--yes"]).run().exits(Exit::Usage);
-    assert!(ran.err.contains("`balsa recover` without --all"), "{}", ran.err);
-}

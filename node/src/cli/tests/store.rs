@@ -155,7 +155,12 @@ impl Cluster {
             "ModulePush" | "ModuleCheck" => {
                 self.pushed.as_ref().expect("a test that pushes says how it ends")()
             }
-            "Backup" => stream(self.snapshot.iter().map(|data| BackupChunk { data: data.clone() })),
+            "Backup" => {
+                let chunks = self.snapshot.iter().map(|data| BackupChunk { data: data.clone() });
+                let mut response = stream(chunks)?;
+                response.metadata_mut().insert("balsa-cluster", "c0ffee".parse().unwrap());
+                Ok(response)
+            }
             "Rows" => self.rows(&RowsRequest::decode(message).unwrap()),
             "ConsoleToken" => {
                 let (token, client_addr) = ("7f".into(), format!("balsa-{node}:6000"));

@@ -91,7 +91,7 @@ fn with_details(row: Activation) -> ModuleTrialResponse {
     ModuleTrialResponse { activation: Some(row), details: vec![detail], ..Default::default() }
 }
 
-/// A cluster whose pushes end with `done`. Without a `last` trial, it is of 0.4.0.
+/// A cluster whose pushes end with `done`. Without a `last` trial, ModuleTrial fails.
 fn cluster(done: Activation, last: Option<ModuleTrialResponse>) -> FakeCluster {
     let done = ModulePushResponse { event: Some(Event::Done(done)), ..Default::default() };
     let cluster = FakeCluster::of(1);

@@ -90,7 +90,7 @@ mod long {
                 "without the key",
             ),
             ("balsa module dry-run $MODULE --backup $URL/b --decrypt-with key", 0, "backup of"),
-            ("balsa module try $MODULE --on f --decrypt-with key", 0, "backup of"),
+            ("balsa module dry-run $MODULE --backup f --decrypt-with key", 0, "backup of"),
         ] {
             site.shell(line, code, text).await;
         }

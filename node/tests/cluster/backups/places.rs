@@ -27,8 +27,7 @@ async fn every_command_refuses_an_unknown_url() {
         balsa(dir.path(), &line.split(' ').collect::<Vec<_>>()).await
     };
     let of_archives = ["backup --follow", "audit --archive", "module dry-run a --replay"];
-    let others =
-        ["backup", "backup verify", "restore", "module dry-run a --backup", "module try a --on"];
+    let others = ["backup", "backup verify", "restore", "module dry-run a --backup"];
     for command in of_archives.iter().chain(&others) {
         for url in ["S3:a", "new+store://127.0.0.1", "r2:a/b", "a@b:/c"] {
             let ran = ran(format!("{command} {url}")).await;

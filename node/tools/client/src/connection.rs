@@ -36,8 +36,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The timeout of a ping, for calls with this `timeout`. On a slow line a ping waits behind an
-/// upload, and a node of 0.4.0 or a proxy sends no sign of life meanwhile. If the ping fails, there
-/// must be time left for other nodes.
+/// upload, and a proxy sends no sign of life meanwhile. If the ping fails, there must be time left
+/// for other nodes.
 pub(super) fn keepalive_timeout(timeout: Duration) -> Duration {
     (timeout / 5).clamp(Duration::from_secs(2), Duration::from_secs(20))
 }

@@ -296,10 +296,12 @@ impl Service<Request<Bytes>> for Several {
                 messages.push(Ok(bytes.split_to(length)));
             }
             let messages = tokio_stream::iter(messages);
-            Ok(Response::new(match metadata.contains_key(ENDLESS) {
-                true => Box::pin(messages.chain(tokio_stream::pending())),
-                false => Box::pin(messages) as Pin<Box<dyn tokio_stream::Stream<Item = _> + Send>>,
-            }))
+            let mut response: Response<Messages> = match metadata.contains_key(ENDLESS) {
+                true => Response::new(Box::pin(messages.chain(tokio_stream::pending()))),
+                false => Response::new(Box::pin(messages)),
+            };
+            *response.metadata_mut() = metadata;
+            Ok(response)
         })
     }
 }

@@ -24,12 +24,9 @@ use super::{Attempts, Call, Client, Endpoint, Error, Read, all, attempt_timeout,
 /// A message has up to 4 MiB of entries, and its last one can have the largest request.
 const ENTRIES_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Without this note, a check that has not run the migrations would look like one that has.
 const NOT_REHEARSED: &str =
     "migrations and unique indexes were not rehearsed: the node is of a release before 0.5.0";
-
-const NO_EDITS: &str = "this node's release cannot edit rows; finish the upgrade (`balsa status`)";
-const NO_RECOVERY: &str = "this node is of a release before 0.5.0; stop all nodes, and run \
-                           `balsa recover` without --all on the one with the newest log";
 
 /// A stream from one node.
 #[derive(Debug)]
@@ -110,10 +107,7 @@ impl Client {
         let attempt = |node: Connection, timeout| {
             let mut request = Request::new(admin::RecoverRequest { plan: plan.clone() });
             request.set_timeout(timeout);
-            async move {
-                let answer = OperatorClient::new(node).recover(request).await;
-                answer.map_err(|status| explain_unknown(status, NO_RECOVERY))
-            }
+            async move { OperatorClient::new(node).recover(request).await }
         };
         self.await_contact().await?;
         Ok(self.retry(None, all, attempt).await?.into_inner())
@@ -136,25 +130,8 @@ impl Client {
         self.retry(None, all, attempt).await
     }
 
-    /// Returns the result that a push would have, without activating the module.
-    pub async fn module_check(
-        &self,
-        push: &admin::ModulePushRequest,
-    ) -> Result<command::Activation, Error> {
-        self.module_verdict(push).await.map(|checked| checked.activation)
-    }
-
-    /// Checks a module like [`Self::module_check`], and adds what the operator of a rollback should
-    /// know.
-    pub async fn module_check_with_notes(
-        &self,
-        push: &admin::ModulePushRequest,
-    ) -> Result<(command::Activation, Vec<String>), Error> {
-        self.module_verdict(push).await.map(|checked| (checked.activation, checked.notes))
-    }
-
-    /// Checks a module like [`Self::module_check`], and adds each objection. With `rehearsal_ms`,
-    /// the node rehearses the module's migrations, for half of the timeout at most.
+    /// Returns the result that a push would have, without activating the module. With
+    /// `rehearsal_ms`, the node rehearses the module's migrations, for half of the timeout at most.
     pub async fn module_verdict(
         &self,
         push: &admin::ModulePushRequest,
@@ -203,10 +180,7 @@ impl Client {
         let attempt = |node: Connection, timeout| {
             let mut request = Request::new(request.clone());
             request.set_timeout(timeout);
-            async move {
-                let answer = OperatorClient::new(node).edit_rows(request).await;
-                answer.map_err(|status| explain_unknown(status, NO_EDITS))
-            }
+            async move { OperatorClient::new(node).edit_rows(request).await }
         };
         // With a key, an edit that may have run ends in `Error::OutcomeUnknown`.
         let only_asks = request.edit.is_empty() && request.from == request.to;
@@ -251,23 +225,23 @@ impl Client {
         hand_over(chunks, &mut |chunk| take(chunk.data)).await
     }
 
-    /// Begins a backup; a stale one needs no majority. Also returns the node's cluster id, unless
-    /// its release is older.
+    /// Begins a backup; a stale one needs no majority. Also returns the node's cluster id.
     pub async fn open_backup(
         &self,
         is_stale: bool,
-    ) -> Result<(Option<String>, Messages<admin::BackupChunk>), Error> {
+    ) -> Result<(String, Messages<admin::BackupChunk>), Error> {
         let open = |node: Connection, _| async move {
             let mut request = Request::new(admin::BackupRequest {});
             if is_stale {
                 let stale = MetadataValue::from_static("stale");
                 request.metadata_mut().insert("balsa-consistency", stale);
             }
-            OperatorClient::new(node).backup(request).await
+            let response = OperatorClient::new(node).backup(request).await?;
+            let cluster_id = raw::text(response.metadata(), "balsa-cluster")
+                .ok_or_else(|| Status::unimplemented("the node does not name its cluster"))?;
+            Ok((cluster_id.to_owned(), Messages(response.into_inner())))
         };
-        let response = self.retry(None, attempt_timeout, open).await?;
-        let cluster_id = raw::text(response.metadata(), "balsa-cluster").map(String::from);
-        Ok((cluster_id, Messages(response.into_inner())))
+        self.retry(None, attempt_timeout, open).await
     }
 
     /// Follows the committed log of one node, after this place or from now on.
@@ -332,14 +306,6 @@ impl Client {
     }
 }
 
-/// Adds `text` to the bare status of a node that does not know a method.
-fn explain_unknown(status: Status, text: &str) -> Status {
-    if status.code() != tonic::Code::Unimplemented || !status.message().is_empty() {
-        return status;
-    }
-    Status::unimplemented(text)
-}
-
 async fn open_logs(
     node: Connection,
     request: admin::LogsRequest,
@@ -366,7 +332,7 @@ async fn hand_over<M>(
 pub struct ModuleVerdict {
     /// The result that a push would have.
     pub activation: command::Activation,
-    /// The objections that are not allowed. Nodes before 0.2.0 give only the text of a refusal.
+    /// The objections that are not allowed.
     pub objections: Vec<admin::Objection>,
     /// What is unchecked, and what else the operator of a rollback should know.
     pub notes: Vec<String>,

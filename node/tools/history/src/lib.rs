@@ -22,7 +22,7 @@ mod step;
 pub use self::culprit::{Culprit, Search, Span, Survey};
 pub use self::differences::Differences;
 pub use self::reach::row_changes;
-pub use self::rehearsal::{ChangedRows, ROWS_SHOWN, Ran, Rehearsal, STEPS_MAX, failure, refused};
+pub use self::rehearsal::{ChangedRows, Ran, Rehearsal, STEPS_MAX, failure, refused};
 pub use self::rule::{Verdict, judge};
 pub use self::step::Step;
 use self::step::{Rows, row_change};

@@ -30,7 +30,7 @@ use bytes::Bytes;
 /// A limit for modules that set their alarm to the present time again and again.
 pub const STEPS_MAX: usize = 100_000;
 /// Changed rows that are shown.
-pub const ROWS_SHOWN: usize = 5;
+const ROWS_SHOWN: usize = 5;
 
 /// A copy of a cluster's state.
 pub struct Rehearsal {

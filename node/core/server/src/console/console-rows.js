@@ -182,11 +182,7 @@ function tabled(page, positions) {
  * @returns {Promise<Page>}
  */
 async function ask(request) {
-  const page = { rows: [], ...await operator("Rows", request) };
-  if (request.reverse && !page.reversed) {
-    throw new Error("The node that answered is too old to list the newest rows first.");
-  }
-  return page;
+  return { rows: [], ...await operator("Rows", request) };
 }
 
 /** @type {(page: Page) => Bound} */
@@ -261,9 +257,7 @@ async function open(module) {
  * @returns {Query}
  */
 function query() {
-  const { module, group, typed, isStart, isDeclared } = state;
-  // Older nodes refuse a field that they do not know, even if it is false.
-  const reverse = state.isReversed || undefined;
+  const { module, group, typed, isStart, isDeclared, isReversed: reverse } = state;
   const all = { module, start: base64(group.start), end: base64(group.end), decode: true, reverse };
   const key = Array.from(typed.slice(0, typed.findLastIndex(Boolean) + 1), (text) => text ?? "");
   if (!key.length) return all;
@@ -279,7 +273,7 @@ function query() {
  */
 async function read(starts = [{}]) {
   state.starts = starts;
-  const withEntries = state.group.isIndex || undefined;
+  const withEntries = state.group.isIndex;
   const result = await ask({ ...query(), ...starts.at(-1), withEntries, limit: ROWS_SHOWN }).then(
     (page) => ({ page, error: undefined }),
     (error) => ({ page: undefined, error: error.message }),
