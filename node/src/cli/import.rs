@@ -1,12 +1,12 @@
-//! `balsa import MODULE PATH...`: rows from CSV or JSON lines.
+//! `balsa import MODULE PATH...`: rows from CSV or JSON.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use balsa_tables::Condition;
-use balsa_tables::import::{self, Options, Style, Target};
+use balsa_tables::import::{self, Doubt, Encoding, Options, Style, Target, WINDOWS_1252};
 
-use crate::common::import::{Report, pair};
+use crate::common::import::{Report, doubt, pair};
 use crate::common::{Error, Exit, Session, import_dry_run};
 
 /// For one batch with its retries. An import should outlast an election.
@@ -16,7 +16,7 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Args {
     /// The module; kvstore-wasm for the built-in key/value module
     module: String,
-    /// Files with CSV or JSON lines, each named like its table, or the directory of an export
+    /// Files with CSV or JSON, each named like its table, or the directory of an export
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// The table of the files; of a directory, only this table
@@ -61,12 +61,24 @@ pub(super) struct Args {
     /// invariant passes
     #[arg(long, conflicts_with = "check")]
     dry_run: bool,
-    /// Fail if a cell is ambiguous, instead of warning
-    #[arg(long)]
-    strict: bool,
+    /// Confirm a reading that an error has named; can be repeated
+    #[arg(long, value_name = "READING", value_delimiter = ',', value_parser = doubt())]
+    accept: Vec<Doubt>,
+    /// Has no effect: what is ambiguous always fails
+    #[arg(long = "strict", hide = true)]
+    _strict: bool,
     /// The files have no header, and these columns; TABLE=NAMES is for one table
     #[arg(long, value_name = "NAME,...")]
     header: Vec<String>,
+    /// The character between the cells, or tab [default: as the header shows]
+    #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
+    delimiter: Option<u8>,
+    /// Leave out so many lines at the start of each file
+    #[arg(long, value_name = "COUNT")]
+    skip_lines: Option<usize>,
+    /// Quotes enclose cells; with =false, quotes are text
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    quotes: Option<bool>,
     /// A cell with this text has no value, such as NULL or nan; can be repeated
     #[arg(long, value_name = "TEXT")]
     null: Vec<String>,
@@ -85,12 +97,28 @@ pub(super) struct Args {
     /// Numbers are written like 1.234,5; with =false, like 1,234.5
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     decimal_comma: Option<bool>,
-    /// The files are in the encoding of Excel's plain CSV in Western countries
-    #[arg(long)]
+    /// Of files without a byte order mark, such as windows-1252 or utf-16le [default: utf-8]
+    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    encoding: Option<&'static Encoding>,
+    /// Short for --encoding windows-1252
+    #[arg(long, hide = true, conflicts_with = "encoding")]
     windows_1252: bool,
     /// Remove the ' that export --spreadsheet has put before cells [default: as its manifest says]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     spreadsheet: Option<bool>,
+}
+
+fn delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        &[byte] if !matches!(byte, b'"' | b'\r' | b'\n') => Ok(byte),
+        _ => Err("write one ASCII character other than a quote, or tab"),
+    }
+}
+
+fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    let encoding = Encoding::for_label_no_replacement(name.as_bytes());
+    encoding.ok_or("write a name such as utf-8, windows-1252, utf-16le or shift_jis")
 }
 
 pub(super) async fn run(args: Args, session: &mut Session<'_>) -> Result<Exit, Error> {
@@ -107,13 +135,15 @@ pub(super) async fn run(args: Args, session: &mut Session<'_>) -> Result<Exit, E
             is_for_spreadsheets: args.spreadsheet,
             has_enum_labels: args.enum_labels,
             is_day_first: args.date_order.map(|it| it == "dmy"),
-            is_windows_1252: args.windows_1252,
-            has_decimal_comma: args.decimal_comma == Some(true),
-            has_decimal_point: args.decimal_comma == Some(false),
+            encoding: args.encoding.or(args.windows_1252.then_some(WINDOWS_1252)),
+            delimiter: args.delimiter,
+            skipped_lines: args.skip_lines.unwrap_or(0),
+            has_quotes: args.quotes,
+            has_decimal_comma: args.decimal_comma,
+            accepted: args.accept,
             is_utc: args.utc,
         },
         headers: args.header,
-        is_strict: args.strict,
         conditions: args.conditions,
         counters: args.counter,
         needs_no_counter: args.no_counter,

@@ -1,6 +1,7 @@
 //! The progress and the results of an import or an edit.
 
-use balsa_tables::import::{Imported, Observer};
+use balsa_tables::import::{Doubt, Imported, Observer};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
 
 use super::error::Error;
@@ -9,6 +10,13 @@ use super::progress::{Progress, Unit};
 
 pub(crate) fn pair(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, value)| (name.into(), value.into())).ok_or("it has no =")
+}
+
+/// Reads the value of `--accept`.
+pub(crate) fn doubt() -> impl TypedValueParser<Value = Doubt> {
+    PossibleValuesParser::new(Doubt::ALL.map(Doubt::name)).try_map(|name: String| {
+        Doubt::ALL.into_iter().find(|doubt| doubt.name() == name).ok_or("it is unknown")
+    })
 }
 
 pub(crate) struct Report<'a> {

@@ -1,9 +1,9 @@
 //! `balsa module edit NAME TABLE [KEY]...`: corrects, creates or removes one row.
 
-use balsa_tables::import::{Change, Correction, Style, Target};
+use balsa_tables::import::{Change, Correction, Doubt, Style, Target};
 use serde_json::json;
 
-use crate::common::import::{Report, pair};
+use crate::common::import::{Report, doubt, pair};
 use crate::common::{Error, Exit, Session, TIMEOUT};
 
 #[derive(Debug, clap::Args)]
@@ -40,9 +40,12 @@ pub(crate) struct Args {
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
-    /// Fail if a value is ambiguous, instead of warning
-    #[arg(long)]
-    strict: bool,
+    /// Confirm a reading that an error has named; can be repeated
+    #[arg(long, value_name = "READING", value_delimiter = ',', value_parser = doubt())]
+    accept: Vec<Doubt>,
+    /// Has no effect: what is ambiguous always fails
+    #[arg(long = "strict", hide = true)]
+    _strict: bool,
     /// Times without a zone are in UTC
     #[arg(long)]
     utc: bool,
@@ -65,11 +68,10 @@ pub(super) async fn run(args: Args, session: &mut Session<'_>) -> Result<Exit, E
         needs_no_counter: args.no_counter,
         style: Style {
             is_utc: args.utc,
-            has_decimal_comma: args.decimal_comma == Some(true),
-            has_decimal_point: args.decimal_comma == Some(false),
+            has_decimal_comma: args.decimal_comma,
+            accepted: args.accept,
             ..Style::default()
         },
-        is_strict: args.strict,
         removes: args.remove,
         is_dry_run: args.dry_run,
     };

@@ -119,7 +119,8 @@ async fn timers_need_a_flag_and_run_once(cluster: &Cluster) {
     assert_eq!(count(cluster, "jobs").await, 0);
     says(cluster, "import M jobs.csv --timers", 0, "jobs: 2 changed").await;
     until("it has run", async || (count(cluster, "done overdue").await == 1).then_some(())).await;
-    says(cluster, "import M jobs.csv --timers --overwrite", 0, "jobs: 0 changed").await;
+    says(cluster, "import M jobs.csv --timers", 0, "jobs: 0 changed").await;
+    says(cluster, "import M jobs.csv --timers --overwrite", 2, "pass --again").await;
     assert_eq!(count(cluster, "jobs").await, 1);
 }
 
@@ -148,7 +149,8 @@ async fn it_resumes_after_a_kill(cluster: &mut Cluster) {
 }
 
 async fn a_sequence_comes_with_its_table(cluster: &Cluster) {
-    let import = "import M seats.tsv last-seat.csv --header seats=number,code --column key=number";
+    let import = "import M seats.tsv last-seat.csv --header seats=number,code --column key=number \
+                  --delimiter tab";
     write(cluster, "seats.tsv", "20000\t20000\n");
     write(cluster, "last-seat.csv", "nextval\n20500\n");
     says(cluster, import, 0, "seats: 1 changed").await;
@@ -158,13 +160,51 @@ async fn a_sequence_comes_with_its_table(cluster: &Cluster) {
         .await;
 }
 
-async fn a_cell_with_two_readings_fails_by_a_flag(cluster: &Cluster) {
+async fn a_cell_with_two_readings_needs_a_flag(cluster: &Cluster) {
     let import = "import M done.csv --no-counter";
     write(cluster, "done.csv", "key,value\nNULL,1\n");
-    says(cluster, &format!("{import} --strict"), 2, "done.csv:2: column key: 'NULL'").await;
+    says(cluster, import, 2, "done.csv:2: column key: 'NULL'").await;
     assert_eq!(count(cluster, "done NULL").await, 0);
-    says(cluster, import, 0, "warning: done.csv:2: column key: 'NULL'").await;
-    says(cluster, &format!("{import} --strict --null= --again"), 0, "1 unchanged").await;
+    says(cluster, &format!("{import} --strict --null="), 0, "read as CSV with ',' in UTF-8").await;
+    assert_eq!(count(cluster, "done NULL").await, 1);
+}
+
+async fn the_ids_of_deleted_rows_move_with_a_part_of_an_export(old: &Cluster) {
+    let mut new = old.beside(single());
+    new.start_all();
+    new.ready().await;
+    write(&new, "module.wasm", module_wasm(MODULE));
+    operate(&new, "module push module.wasm").await.ends(0);
+    let import =
+        |name: &str| format!("import M {} --counter last-seat", old.dir().join(name).display());
+
+    operate(old, "export part --table M --where number=8").await.ends(0);
+    says(&new, &import("part"), 2, "lacks the counter last").await;
+    operate(old, &format!("export counted --table M --table {MODULE}.last-seat --where number=8"))
+        .await
+        .ends(0);
+    operate(&new, &format!("{} --where number=8", import("counted"))).await.ends(0);
+    says(&new, "module rows M last-seat", 0, "= 20601").await;
+}
+
+#[tokio::test]
+async fn a_file_that_comes_again_never_succeeds_with_other_rows() {
+    let cluster = &Cluster::start(single()).await;
+    let import = |file| format!("import kvstore-wasm {file} --table entries --overwrite");
+    let pear = async || cluster.balsa(&["get", "pear"]).await.ends(0).trim().to_owned();
+    write(cluster, "monday.csv", b"key,value\npear,2 \x80\n");
+    write(cluster, "tuesday.csv", "key,value\napple,10\npear,20\n");
+    let monday = import("monday.csv --windows-1252");
+
+    says(cluster, &monday, 0, "1 changed").await;
+    says(cluster, &import("tuesday.csv"), 0, "2 changed").await;
+    says(cluster, &monday, 2, "pass --again").await;
+    assert_eq!(pear().await, "20");
+    says(cluster, &format!("{monday} --again"), 0, "1 changed").await;
+    assert_eq!(pear().await, "2 €");
+
+    write(cluster, "list.jsonl", cluster.balsa(&["list", "pear", "-o", "json"]).await.ends(0));
+    says(cluster, &import("list.jsonl"), 2, "base64").await;
 }
 
 #[tokio::test]
@@ -177,7 +217,8 @@ async fn rows_of_a_module_are_imported_and_corrected() {
     timers_need_a_flag_and_run_once(&cluster).await;
     it_resumes_after_a_kill(&mut cluster).await;
     a_sequence_comes_with_its_table(&cluster).await;
-    a_cell_with_two_readings_fails_by_a_flag(&cluster).await;
+    a_cell_with_two_readings_needs_a_flag(&cluster).await;
+    the_ids_of_deleted_rows_move_with_a_part_of_an_export(&cluster).await;
 }
 
 #[tokio::test]

@@ -1,13 +1,14 @@
 //! Reads and encodes all rows of a file, before any is sent.
 
-use std::io::Read;
+use std::io::{Read, Seek};
 
 use super::cells::Cells;
 use super::doubts::Doubts;
 use super::encoder::{Encoder, is_value};
 use super::reader::Reader;
+use super::shape::Shape;
 use super::spool::Spool;
-use super::{Error, Flaw, Imported, Observer, Style, counters};
+use super::{Error, Flaw, Imported, Observer, Style, counters, survey};
 use crate::{Filter, Layout, Row, Source, Table, Type};
 
 /// Between two reports of progress.
@@ -39,8 +40,8 @@ pub(super) struct Checked<'a> {
     pub(super) missing: Vec<String>,
     /// Those with an unset cell, which their field cannot tell from its default.
     pub(super) defaulted: Vec<String>,
-    /// About cells with two readings, one for each column.
-    pub(super) doubts: Vec<Flaw>,
+    /// How the file was read, for the operator.
+    pub(super) reading: String,
     /// It has not even a header.
     pub(super) is_empty: bool,
 }
@@ -60,12 +61,34 @@ struct Encoded {
 }
 
 impl<'a> Check<'a> {
+    /// Decides how the file is written, and then reads its rows in that way.
     pub(super) fn run(
-        &self,
-        input: impl Read,
+        mut self,
+        mut input: impl Read + Seek,
         observer: &mut dyn Observer,
     ) -> Result<Checked<'a>, Error> {
-        let bad = |flaw| Error::Rows { file: self.name.clone(), flaws: vec![flaw] };
+        let shape =
+            Shape::of(&mut input, self.table, &self.style).map_err(|flaw| self.bad(flaw))?;
+
+        input.rewind()?;
+        let style = survey::style(&mut input, &shape, self.table, &self.style);
+        self.style = style.map_err(|flaw| self.bad(flaw))?;
+
+        input.rewind()?;
+        self.read(input, &shape, observer)
+    }
+
+    fn bad(&self, flaw: Flaw) -> Error {
+        Error::Rows { file: self.name.clone(), flaws: vec![flaw.in_line(1)] }
+    }
+
+    fn read(
+        &self,
+        input: impl Read,
+        shape: &Shape,
+        observer: &mut dyn Observer,
+    ) -> Result<Checked<'a>, Error> {
+        let bad = |flaw| self.bad(flaw);
         let mut checked = Checked {
             name: self.name.clone(),
             table: self.table,
@@ -75,14 +98,13 @@ impl<'a> Check<'a> {
             overdue: 0,
             missing: Vec::new(),
             defaulted: Vec::new(),
-            doubts: Vec::new(),
+            reading: survey::description(shape, &self.style),
             is_empty: false,
         };
-        let mut reader = Reader::new(input, self.table, &self.style).map_err(bad)?;
+        let mut reader = Reader::new(input, shape, self.table, &self.style).map_err(bad)?;
         let mut cells = Cells::default();
         let mut encoded = Encoded::default();
         let mut blank = None;
-        let mut guarded = 0;
         let mut flaws = Vec::new();
         let mut doubts = Doubts::new(self.table, &self.style);
         while flaws.len() < FLAWS_MAX {
@@ -100,14 +122,18 @@ impl<'a> Check<'a> {
             if self.is_item() && checked.rows_read > 1 {
                 return Err(bad(Flaw::at(line, "an item has only one row")));
             }
-            guarded += u64::from(self.looks_guarded(&cells));
-            let looked = doubts.add(line, &cells, &reader);
-            let is_wanted = match looked.and_then(|()| self.encode(&cells, &mut encoded)) {
+
+            let is_wanted = (doubts.check_values(&cells, &reader))
+                .and_then(|()| self.encode(&cells, &mut encoded))
+                .map_err(|flaw| doubts.explained(flaw, &cells, &reader));
+            let is_wanted = is_wanted.and_then(|is_wanted| {
+                doubts.check_meanings(line, &cells, &reader).map(|()| is_wanted)
+            });
+            let is_wanted = match is_wanted {
                 Ok(is_wanted) => is_wanted,
                 // Such as a missing column, which all rows would repeat.
                 Err(flaw) if flaw.column.is_none() => return Err(bad(flaw.in_line(line))),
                 Err(flaw) => {
-                    let flaw = doubts.explained(flaw, &cells, &reader);
                     flaws.push(reader.in_its_words(flaw).in_line(line));
                     false
                 }
@@ -121,33 +147,20 @@ impl<'a> Check<'a> {
                 observer.advance(ROWS_PER_STEP);
             }
         }
-        if guarded > checked.rows_read / 2 && reader.may_have_marks() {
-            return Err(Error::Usage(format!(
-                "{}: most texts begin with ', as in an export for spreadsheets; --spreadsheet \
-                 removes it, and --spreadsheet=false keeps it",
-                self.name
-            )));
+
+        if flaws.is_empty() && checked.rows_read > 0 {
+            flaws.extend(reader.unused_renamings());
+            flaws.extend(doubts.into_flaws().map(|flaw| reader.in_its_words(flaw)));
         }
         if !flaws.is_empty() {
             return Err(Error::Rows { file: self.name.clone(), flaws });
         }
-        checked.doubts.extend(reader.doubt());
-        checked.doubts.extend(reader.unused_renamings().filter(|_| checked.rows_read > 0));
-        checked.doubts.extend(doubts.into_flaws().map(|it| reader.in_its_words(it)));
         checked.is_empty = checked.rows_read == 0 && !reader.is_csv();
         Ok(checked)
     }
 
     fn is_item(&self) -> bool {
         self.table.layout == Layout::Item
-    }
-
-    /// Whether the row's first text has the mark of an export for spreadsheets.
-    fn looks_guarded(&self, cells: &Cells) -> bool {
-        let columns = self.table.columns.iter().enumerate();
-        let first =
-            columns.filter(|(_, it)| it.kind == Type::Text).find_map(|(at, _)| cells.get(at));
-        first.is_some_and(|text| text.starts_with('\''))
     }
 
     /// Returns whether the row is wanted.

@@ -28,8 +28,6 @@ pub struct Correction {
     pub counter: Option<String>,
     pub needs_no_counter: bool,
     pub style: Style,
-    /// A cell with two readings is an error.
-    pub is_strict: bool,
     pub removes: bool,
     pub is_dry_run: bool,
 }
@@ -60,7 +58,7 @@ impl Correction {
         }
         let encoder = Encoder { table, style: &self.style };
         let key = self.stored_key(encoder)?;
-        self.check_readings(table, observer)?;
+        self.check_readings(table)?;
         let stored = target.get(&key).await?;
         let old = stored.as_ref().and_then(|value| decoded(table, &key, value));
         self.check(encoder, old.as_ref())?;
@@ -126,20 +124,12 @@ impl Correction {
         encoder.key(&cells, &mut key).map(|()| key)
     }
 
-    fn check_readings(&self, table: &Table, observer: &mut dyn Observer) -> Result<(), Flaw> {
-        for (name, cell) in &self.cells {
-            let (column, mut found) = (&table.columns[find(table, name)?], Vec::new());
+    fn check_readings(&self, table: &Table) -> Result<(), Flaw> {
+        self.cells.iter().try_for_each(|(name, cell)| {
+            let column = &table.columns[find(table, name)?];
             let cell = cell.as_deref().unwrap_or_default();
-            let checked = doubts::of_value(table, column, cell, &self.style, &mut found);
-            checked.map_err(|flaw| flaw.in_column(name))?;
-            for doubt in found.into_iter().map(|it| Flaw::new(it).in_column(name)) {
-                if self.is_strict {
-                    return Err(doubt);
-                }
-                observer.note(&format!("warning: {doubt}"));
-            }
-        }
-        Ok(())
+            doubts::of_value(table, column, cell, &self.style).map_err(|flaw| flaw.in_column(name))
+        })
     }
 
     fn check(&self, encoder: Encoder<'_>, old: Option<&Row>) -> Result<(), Error> {
@@ -179,7 +169,7 @@ impl Correction {
                 && cells.get(at - 1).and_then(own_currency).is_some();
             if !sets_stored && !cells.has(at) && is_settable(column) && !is_replaced {
                 // It is read like the new cells.
-                let has_comma = self.style.has_decimal_comma
+                let has_comma = self.style.has_decimal_comma == Some(true)
                     && matches!(column.kind, Type::Float | Type::Double | Type::Decimal);
                 let respelled = cell.filter(|_| has_comma).map(|it| it.replace('.', ","));
                 cells.set(at, respelled.as_deref().or(cell));
@@ -190,9 +180,8 @@ impl Correction {
             if encoder.table.columns[at].source == Source::Currency && cells.get(at - 1).is_none() {
                 return Err(Flaw::new("a currency needs an amount").in_column(name));
             }
-            if let Some(doubt) = doubts::of_currency(encoder.table, at, &cells) {
-                return Err(Flaw::new(doubt).in_column(name));
-            }
+            let checked = doubts::of_currency(encoder.table, at, &cells, &self.style);
+            checked.map_err(|flaw| flaw.in_column(name))?;
         }
         let mut value = Vec::new();
         encoder.value(&cells, &mut value).map(|()| value)

@@ -38,6 +38,11 @@ pub(super) fn is_counter(table: &Table) -> bool {
     table.layout == Layout::Item && holds_integers(table)
 }
 
+/// Whether `[TABLE[.COLUMN]=]ITEM` names this counter.
+pub(super) fn names_item(text: &str, table: &Table) -> bool {
+    is_counter(table) && text.rsplit('=').next() == Some(&table.collection.name)
+}
+
 /// Its entries may be counters, such as one for each tenant, or else balances.
 fn is_map_of_integers(table: &Table) -> bool {
     table.layout == Layout::Map && holds_integers(table)
@@ -196,6 +201,29 @@ pub(super) async fn demand(
     Ok(())
 }
 
+/// Fails if a part of an export brings ids that this cluster has not given out, and not their
+/// counter. The highest key would not cover the ids of deleted rows.
+pub(super) async fn demand_exported(
+    target: &Target<'_>,
+    files: &[Ids<'_>],
+    counters: &[Counter<'_>],
+) -> Result<(), Error> {
+    for counter in counters {
+        let item = counter.item;
+        let is_missing = files.iter().all(|file| file.table.name != item.name);
+        if is_missing && counter.highest(files) > Some(current(target, item).await?) {
+            return Err(Error::Usage(format!(
+                "the export lacks the counter {}, so the module could give out the ids of deleted \
+                 rows again; export with --table {} as well, or add --no-counter if no deleted row \
+                 had a higher id",
+                item.name,
+                item.full_name()
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// 0 if it is not known. Reading takes another right than importing.
 async fn current(target: &Target<'_>, item: &Table) -> Result<i128, Error> {
     let value = match target.get(&item.prefix).await {
@@ -209,11 +237,14 @@ async fn current(target: &Target<'_>, item: &Table) -> Result<i128, Error> {
 }
 
 impl<'a> Counter<'a> {
+    fn highest(&self, files: &[Ids<'_>]) -> Option<i128> {
+        let files = files.iter().filter(|file| file.table.name == self.table.name);
+        files.filter_map(|file| file.highest[self.column]).max()
+    }
+
     /// To one above the highest id, since the item can hold the last id or the next.
     pub(super) fn raise(&self, files: &[Ids<'_>]) -> Result<Option<Raise<'a>>, Error> {
-        let files = files.iter().filter(|it| it.table.name == self.table.name);
-        let highest = files.filter_map(|it| it.highest[self.column]).max();
-        let Some(highest) = highest.filter(|it| *it >= 0) else { return Ok(None) };
+        let Some(highest) = self.highest(files).filter(|it| *it >= 0) else { return Ok(None) };
         let number = highest.saturating_add(1);
         let mut cells = Cells::default();
         cells.set(0, Some(&number.to_string()));

@@ -1,5 +1,9 @@
 //! The records of a CSV file. As in PostgreSQL, nothing is an unset cell, and `""` an empty one.
 
+use std::io;
+
+use encoding_rs::UTF_8;
+
 use super::cells::Cells;
 use super::escapes::{self, Escaped};
 use super::lines::Lines;
@@ -7,36 +11,38 @@ use super::{Flaw, Style};
 
 const LINE_ENDS: [char; 2] = ['\r', '\n'];
 
+pub(super) const QUOTES_REMEDY: &str =
+    "pass --quotes if quotes enclose cells, or else --quotes=false";
+const AS_TEXT: &str = "if quotes are text, pass --quotes=false";
+
+#[derive(Default)]
 pub(super) struct Csv {
-    pub(super) separator: u8,
+    pub(super) delimiter: u8,
+    /// Whether spaces around a cell are dropped.
+    is_padded: bool,
+    has_quotes_as_text: bool,
     escaped: Option<Escaped>,
-    /// Whether the operator has left it open what `\N` is.
-    refuses_null: bool,
     /// A quoted cell without its quotes.
     cell: String,
 }
 
+/// The cells of one line, up to the first that is malformed.
+pub(super) fn cells_of(line: &str, delimiter: u8) -> Cells {
+    let mut csv = Csv { delimiter, is_padded: true, ..Csv::default() };
+    let mut cells = Cells::default();
+    let _ = csv.record(&mut line.into(), &mut Lines::new(io::empty(), UTF_8), &mut cells);
+    cells
+}
+
 impl Csv {
-    /// Finds the separator in the first `line`, and leaves the first record there.
-    pub(super) fn new(
-        line: &mut String,
-        lines: &mut Lines<'_>,
-        style: &Style,
-    ) -> Result<Self, Flaw> {
-        let hint = line.trim_end_matches(LINE_ENDS).trim_matches('"').strip_prefix("sep=");
-        let separator = if let Some(&[separator]) = hint.map(str::as_bytes) {
-            lines.read(line)?;
-            separator
-        } else {
-            separator(line, style)
-        };
-        let escaped = Escaped { separator: separator.into(), has_crlf: None };
-        Ok(Self {
-            separator,
-            escaped: (style.has_escapes == Some(true)).then_some(escaped),
-            refuses_null: separator == b'\t' && style.has_escapes.is_none() && !style.names_null(),
-            cell: String::new(),
-        })
+    pub(super) fn new(delimiter: u8, is_padded: bool, style: &Style) -> Self {
+        let escaped = (style.has_escapes == Some(true)).then(|| Escaped {
+            separator: delimiter.into(),
+            has_quotes: style.has_quotes.unwrap_or(delimiter != b'\t'),
+            has_crlf: None,
+        });
+        let has_quotes_as_text = style.has_quotes == Some(false);
+        Self { delimiter, is_padded, has_quotes_as_text, escaped, cell: String::new() }
     }
 
     /// Reads the record that begins with `line`.
@@ -53,28 +59,25 @@ impl Csv {
         let mut at = 0;
         loop {
             let column = record.count();
-            let is_quoted = line[at..].starts_with('"');
+            if self.is_padded && self.delimiter != b' ' {
+                at = line.len() - line[at..].trim_start_matches(' ').len();
+            }
+            let is_quoted = !self.has_quotes_as_text && line[at..].starts_with('"');
             if is_quoted {
                 at = self.quoted(at + 1, line, lines).map_err(|flaw| flaw.in_column(column + 1))?;
             }
             let rest = &line[at..];
-            let end = rest.bytes().position(|byte| byte == self.separator);
+            let end = rest.bytes().position(|byte| byte == self.delimiter);
             let plain = end.map_or_else(|| rest.trim_end_matches(LINE_ENDS), |end| &rest[..end]);
-            let flaw = |why| Flaw::at(lines.number, why).in_column(column + 1);
+            let plain = if self.is_padded { plain.trim_end_matches(' ') } else { plain };
             match plain {
                 "" => record.push(is_quoted.then_some(&*self.cell), is_quoted)?,
                 _ if is_quoted => {
-                    let flaw =
-                        flaw("text follows the closing quote; inside quotes, write \" as \"\"");
-                    let may_be_escaped = self.separator == b'\t' || self.cell.ends_with('\\');
-                    return Err(if may_be_escaped {
-                        flaw.with_remedy(escapes::REMEDY)
-                    } else {
-                        flaw
-                    });
-                }
-                "\\N" if self.refuses_null => {
-                    return Err(flaw("\\N may be NULL").with_remedy(escapes::REMEDY));
+                    let why = "text follows the closing quote; inside quotes, write \" as \"\"";
+                    let remedy = if self.cell.ends_with('\\') { escapes::REMEDY } else { AS_TEXT };
+                    return Err(Flaw::at(lines.number, why)
+                        .in_column(column + 1)
+                        .with_remedy(remedy));
                 }
                 _ => record.push(Some(plain), false)?,
             }
@@ -97,7 +100,10 @@ impl Csv {
                 self.cell.push_str(&line[at..]);
                 at = line.len();
                 if !lines.append(line)? {
-                    return Err(Flaw::at(first_line, "the quote is never closed"));
+                    return Err(Flaw::at(
+                        first_line,
+                        format!("the quote is never closed; {AS_TEXT}"),
+                    ));
                 }
                 continue;
             };
@@ -110,22 +116,24 @@ impl Csv {
             at += 1;
         }
     }
-}
 
-/// The most frequent one. A row has others in its texts, so there it must fit the given names.
-fn separator(line: &str, style: &Style) -> u8 {
-    let unquoted = || line.split('"').step_by(2).flat_map(str::bytes);
-    let count = |it: &u8| unquoted().filter(|byte| byte == it).count();
-    let frequent = b"|\t;,".iter().copied().max_by_key(count).expect("there are four");
-    let has_escapes = style.has_escapes == Some(true);
-    let mut likely = if style.has_decimal_comma { b"\t;,|" } else { b"\t,;|" }.iter().copied();
-    match style.header.as_ref().map(Vec::len) {
-        _ if has_escapes && (count(&b'\t') > 0 || count(&frequent) == 0) => b'\t',
-        None => frequent,
-        Some(1) if !has_escapes => b',',
-        // The row may go on in the next line.
-        Some(names) => (likely.clone().find(|it| count(it) + 1 == names))
-            .or_else(|| likely.find(|it| count(it) > 0))
-            .unwrap_or(frequent),
+    /// Fails if each line of a cell would be a whole row, were the cell's quotes text. Two stray
+    /// quotes would merge those rows into one.
+    pub(super) fn check_stray_quotes(&self, record: &Cells) -> Result<(), Flaw> {
+        let last = record.count() - 1;
+        for at in (0..=last).filter(|at| self.escaped.is_none() && record.is_quoted(*at)) {
+            // A quote within the cell was doubled, which only a writer of CSV does.
+            let cell = record.get(at).filter(|cell| !cell.contains('"')).unwrap_or_default();
+            let Some((start, rest)) = cell.split_once(LINE_ENDS) else { continue };
+            let (middle, end) = rest.rsplit_once(LINE_ENDS).unwrap_or(("", rest));
+
+            let count = |text: &str| text.bytes().filter(|byte| *byte == self.delimiter).count();
+            let mut rows = middle.split(LINE_ENDS).filter(|row| !row.is_empty());
+            if count(start) == last - at && count(end) == at && rows.all(|row| count(row) == last) {
+                let flaw = Flaw::new("the quotes enclose lines that look like rows");
+                return Err(flaw.in_column(at + 1).with_remedy(QUOTES_REMEDY));
+            }
+        }
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Cells with two readings. The import goes on with one, and warns once for each column.
+//! Cells with two readings. Each is an error that names the flags which choose a reading.
 
 use balsa_protojson::Plain;
 use prost_reflect::{EnumDescriptor, Kind};
@@ -8,7 +8,8 @@ use super::nested::{self, Expected};
 use super::reader::Reader;
 use super::spelling::{self, is_not, shown};
 use super::style::ZERO_DATE;
-use super::{Flaw, Style, escapes, jsonl, numbers, plain, rounding, times};
+use super::survey::Fit;
+use super::{Doubt, Flaw, Style, escapes, numbers, plain, rounding};
 use crate::{Column, Source, Table, Type};
 
 /// What MySQL, pandas and spreadsheets write for no value.
@@ -16,31 +17,7 @@ const NULLS: [&str; 8] = ["\\N", "NULL", "nan", "NaN", "<NA>", "NaT", "#N/A", "#
 /// Bytes take twice their room in a cell, and NUL three times.
 const CELL_BYTES_MAX: usize = 4 * balsa_protocol::limits::STORED_VALUE_BYTES_MAX;
 
-const IN_QUOTES: &str = "convert the column to text before the file is written; if the text is \
-                         right, put it in quotes";
-const FROM_FLOATS: &str = "pandas writes integers so if one is missing: use astype('Int64'); if \
-                           the text is right, put it in quotes";
-
-pub(super) struct Doubt {
-    /// What becomes of the cell.
-    pub(super) reading: String,
-    /// It also tells the kinds of doubts apart.
-    pub(super) remedy: &'static str,
-}
-
-impl Doubt {
-    fn new(cell: &str, reading: impl std::fmt::Display, remedy: &'static str) -> Self {
-        Self { reading: format!("{} {reading}", shown(cell)), remedy }
-    }
-}
-
-impl std::fmt::Display for Doubt {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}; {}", self.reading, self.remedy)
-    }
-}
-
-/// The doubts about the cells of one file.
+/// Looks at the cells of one file.
 pub(super) struct Doubts<'a> {
     table: &'a Table,
     style: &'a Style,
@@ -49,9 +26,8 @@ pub(super) struct Doubts<'a> {
 
 #[derive(Default)]
 struct Seen {
-    /// The first of each kind, with its line, and the number of such cells.
-    doubts: Vec<(Doubt, u64, u64)>,
-    /// Whether a text is not like `12.0`.
+    /// The first text like `12.0`, with its line.
+    float: Option<(u64, String)>,
     has_other_text: bool,
     currency_sign: Option<char>,
 }
@@ -61,38 +37,47 @@ impl<'a> Doubts<'a> {
         Self { table, style, columns: table.columns.iter().map(|_| Seen::default()).collect() }
     }
 
-    /// Looks at a row before it is encoded.
-    pub(super) fn add(&mut self, line: u64, cells: &Cells, from: &Reader<'_>) -> Result<(), Flaw> {
-        let mut found = Vec::new();
-        for (at, (column, seen)) in self.table.columns.iter().zip(&mut self.columns).enumerate() {
-            let Some(cell) = cells.get(at) else { continue };
-            let checked = of_value(self.table, column, cell, self.style, &mut found)
-                .and_then(|()| of_point(column, cell, self.style, from));
-            found.extend(checked.map_err(|flaw| flaw.in_column(&column.name))?);
-            if column.source == Source::Info {
-                found.clear();
+    /// Looks at a row before it is encoded, which could round its numbers or take much memory.
+    pub(super) fn check_values(&self, cells: &Cells, from: &Reader<'_>) -> Result<(), Flaw> {
+        for (at, column) in self.table.columns.iter().enumerate() {
+            let Some(cell) = cells.get(at).filter(|_| column.source != Source::Info) else {
+                continue;
+            };
+            // An export has a number only for a value without a name.
+            if column.kind == Type::Enum && from.is_export() && !is_named_number(column, cell) {
                 continue;
             }
-            // Of an export, only what it never has counts: another program has saved it since.
-            if from.is_export() && !is_named_number(column, cell) {
-                found.clear();
-            }
-            if !from.is_export() || is_shortened(cell) {
-                found.extend(of_text(column, cell, cells.is_quoted(at), self.style, from));
-            }
-            found.extend(of_currency(self.table, at, cells));
-            found.extend(seen.of_column(column, cell, cells.is_quoted(at)));
-            for doubt in found.drain(..) {
-                match seen.doubts.iter_mut().find(|(it, ..)| it.remedy == doubt.remedy) {
-                    Some((.., count)) => *count += 1,
-                    None => seen.doubts.push((doubt, line, 1)),
-                }
-            }
+            of_value(self.table, column, cell, self.style)
+                .map_err(|flaw| flaw.in_column(&column.name))?;
         }
         Ok(())
     }
 
-    /// Adds the flag that would read the cell of a flaw.
+    /// Looks at a row that can be encoded, for what its writer may have meant.
+    pub(super) fn check_meanings(
+        &mut self,
+        line: u64,
+        cells: &Cells,
+        from: &Reader<'_>,
+    ) -> Result<(), Flaw> {
+        for (at, (column, seen)) in self.table.columns.iter().zip(&mut self.columns).enumerate() {
+            let Some(cell) = cells.get(at).filter(|_| column.source != Source::Info) else {
+                continue;
+            };
+            let is_quoted = cells.is_quoted(at);
+            if column.kind == Type::Text {
+                seen.add_text(line, cell, is_quoted);
+            }
+
+            of_text(column, cell, is_quoted, self.style, from)
+                .and_then(|()| of_currency(self.table, at, cells, self.style))
+                .and_then(|()| seen.check_number(column, cell, self.style, from))
+                .map_err(|flaw| flaw.in_column(&column.name))?;
+        }
+        Ok(())
+    }
+
+    /// Adds the flag that would read a cell which cannot be encoded.
     pub(super) fn explained(&self, flaw: Flaw, cells: &Cells, from: &Reader<'_>) -> Flaw {
         let at = self.table.columns.iter().position(|it| Some(&it.name) == flaw.column.as_ref());
         let remedy = match at.and_then(|at| cells.get(at)).unwrap_or_default() {
@@ -108,53 +93,71 @@ impl<'a> Doubts<'a> {
         flaw.with_remedy(&remedy)
     }
 
-    /// One for each column.
+    /// About columns whose texts are all like `12.0`, as pandas writes integers if one is missing.
     pub(super) fn into_flaws(self) -> impl Iterator<Item = Flaw> {
-        self.table.columns.iter().zip(self.columns).filter_map(|(column, mut seen)| {
-            seen.doubts.retain(|(it, ..)| it.remedy != FROM_FLOATS || !seen.has_other_text);
-            let first = seen.doubts.first()?.1;
-            let texts = seen.doubts.iter().enumerate().map(|(at, (doubt, line, count))| {
-                let place = if at == 0 { String::new() } else { format!("In line {line}, ") };
-                let more =
-                    if *count > 1 { format!(" ({count} such cells)") } else { String::new() };
-                format!("{place}{}{more}; {}", doubt.reading, doubt.remedy)
-            });
-            Some(Flaw::at(first, texts.collect::<Vec<_>>().join(". ")).in_column(&column.name))
+        self.table.columns.iter().zip(self.columns).filter_map(|(column, seen)| {
+            let (line, cell) = seen.float.filter(|_| !seen.has_other_text)?;
+            let reading = format_args!("{cell} would be text, with its .0");
+            let flaw = self.style.confirm(Doubt::NumbersAsText, reading).err()?;
+            Some(flaw.in_line(line).in_column(&column.name))
         })
     }
 }
 
 impl Seen {
-    /// What depends on the other cells of the column.
-    fn of_column(&mut self, column: &Column, cell: &str, is_quoted: bool) -> Option<Doubt> {
-        if is_number(column) {
-            let sign = numbers::currency_sign(cell).filter(|_| !is_money(column))?;
-            let first = *self.currency_sign.get_or_insert(sign);
-            let remedy = "give the currency a column of its own";
-            return (sign != first).then(|| {
-                Doubt::new(
-                    cell,
-                    format_args!("loses its sign, as do the amounts in {first}"),
-                    remedy,
-                )
-            });
+    fn add_text(&mut self, line: u64, cell: &str, is_quoted: bool) {
+        if self.has_other_text || cell.is_empty() {
+            return;
         }
-        if column.kind != Type::Text || self.has_other_text || cell.is_empty() {
-            return None;
-        }
-        let is_float = cell.strip_suffix(".0").is_some_and(|it| it.parse::<i64>().is_ok());
+        let is_float = cell.strip_suffix(".0").is_some_and(|whole| whole.parse::<i64>().is_ok());
         self.has_other_text = is_quoted || !(is_float || is_like_null(cell));
-        is_float.then(|| Doubt::new(cell, "is read as text, with its .0", FROM_FLOATS))
+        if is_float {
+            self.float.get_or_insert_with(|| (line, shown(cell)));
+        }
+    }
+
+    fn check_number(
+        &mut self,
+        column: &Column,
+        cell: &str,
+        style: &Style,
+        from: &Reader<'_>,
+    ) -> Result<(), Flaw> {
+        if !numbers::is_number(column) {
+            return Ok(());
+        }
+        // In JSON and in an export, `1.234` is never 1234.
+        let has_points = !from.is_csv() || from.is_export();
+        if has_points
+            && style.has_decimal_comma == Some(true)
+            && cell.contains('.')
+            && numbers::fit_of_comma(cell) == Some(Fit::Both)
+        {
+            return Err(is_not(cell, "a number such as 1234,5"));
+        }
+
+        let Some(sign) = numbers::currency_sign(cell).filter(|_| !is_money(column)) else {
+            return Ok(());
+        };
+        match *self.currency_sign.get_or_insert(sign) {
+            first if first == sign => Ok(()),
+            first => style.confirm(
+                Doubt::Currencies,
+                format_args!(
+                    "{} would lose its sign, as would the amounts in {first}",
+                    shown(cell)
+                ),
+            ),
+        }
     }
 }
 
-/// What the type of its column does to a cell. Fails if that is surely wrong.
+/// Fails if the type of its column would change a cell.
 pub(super) fn of_value(
     table: &Table,
     column: &Column,
     cell: &str,
     style: &Style,
-    found: &mut Vec<Doubt>,
 ) -> Result<(), Flaw> {
     let field = if let Source::Field(field) = &column.source { Some(field) } else { None };
     let is_object = cell.trim_start().starts_with('{');
@@ -162,101 +165,88 @@ pub(super) fn of_value(
     if cell.len() > CELL_BYTES_MAX && (!is_json || column.plain.is_some()) {
         return Err(spelling::too_large());
     }
+
     let whole =
         || table.message.clone().map_or(Expected::Free, |it| Expected::of(Kind::Message(it)));
     let expected = || field.map_or_else(whole, Expected::in_field);
-    if is_json && is_object && field.is_some_and(|it| it.is_list()) {
+    if is_json && is_object && field.is_some_and(|field| field.is_list()) {
         let expected = expected();
-        for element in spelling::array(cell)? {
-            match &expected {
-                Expected::Of(Kind::Message(_)) | Expected::Free => {
-                    nested::check(&element, &expected, found)?;
-                }
-                _ if found.is_empty() => found.extend(of_scalar(&expected, &element, style)?),
-                _ => drop(of_scalar(&expected, &element, style)?),
+        spelling::array(cell)?.iter().try_for_each(|element| match &expected {
+            Expected::Of(Kind::Message(_)) | Expected::Free => {
+                nested::check(element, &expected, style)
             }
-        }
+            _ => of_scalar(&expected, element, style),
+        })
     } else if is_json {
-        nested::check(cell, &expected(), found)?;
+        nested::check(cell, &expected(), style)
     } else if matches!(column.kind, Type::Float | Type::Double | Type::Enum) {
-        found.extend(of_scalar(&expected(), cell, style)?);
-    } else if style.is_day_first.is_some() && is_dated(column) {
-        let remedy = "write the years with four digits";
-        let year = times::guessed_year(&jsonl::text(cell.trim())?);
-        found.extend(year.map(|it| Doubt::new(cell, format_args!("is read as in {it}"), remedy)));
+        of_scalar(&expected(), cell, style)
+    } else {
+        Ok(())
     }
-    Ok(())
 }
 
-fn of_scalar(expected: &Expected, cell: &str, style: &Style) -> Result<Option<Doubt>, Flaw> {
+fn of_scalar(expected: &Expected, cell: &str, style: &Style) -> Result<(), Flaw> {
+    let number = || numbers::with_point(cell, style);
     match expected {
-        Expected::Of(Kind::Float) => rounding::check::<f32>(&numbers::with_point(cell, style)?),
-        Expected::Of(Kind::Double) => rounding::check::<f64>(&numbers::with_point(cell, style)?),
-        Expected::Of(Kind::Enum(of)) if style.has_enum_labels.is_none() => Ok(of_enum(of, cell)),
-        _ => Ok(None),
+        Expected::Of(Kind::Float) => rounding::check::<f32>(&number()?, style),
+        Expected::Of(Kind::Double) => rounding::check::<f64>(&number()?, style),
+        Expected::Of(Kind::Enum(of)) if style.has_enum_labels.is_none() => {
+            of_enum(of, cell).map_or(Ok(()), Err)
+        }
+        _ => Ok(()),
     }
 }
 
-fn of_enum(of: &EnumDescriptor, cell: &str) -> Option<Doubt> {
+fn of_enum(of: &EnumDescriptor, cell: &str) -> Option<Flaw> {
     let number = spelling::digits(cell).parse().ok()?;
-    let label = spelling::labelled(of, number).next().filter(|it| it.number() != number)?;
-    let read = of.get_value(number).map_or("without a name".into(), |it| it.name().to_owned());
-    Some(Doubt::new(
-        cell,
-        format_args!("is read as the value number {number}, {read}, and may mean {}", label.name()),
-        "write the name, or import with --enum-labels, or for numbers with --enum-labels=false",
-    ))
+    let label = spelling::labelled(of, number).next().filter(|value| value.number() != number)?;
+    let read =
+        of.get_value(number).map_or("without a name".into(), |value| value.name().to_owned());
+    Some(Flaw::new(format!(
+        "{} may be the value number {number}, {read}, or mean {}; write the name, or import with \
+         --enum-labels, or for numbers with --enum-labels=false",
+        shown(cell),
+        label.name()
+    )))
 }
 
 /// Whether the cell is the number of an enum's value that has a name.
 fn is_named_number(column: &Column, cell: &str) -> bool {
     let Source::Field(field) = &column.source else { return false };
-    let number = cell.parse().ok().filter(|_| column.kind == Type::Enum);
-    number.and_then(|number| field.kind().as_enum()?.get_value(number)).is_some()
+    cell.parse().ok().and_then(|number| field.kind().as_enum()?.get_value(number)).is_some()
 }
 
 /// A sign that may not be that of the amount's currency, or a currency that no amount keeps.
-pub(super) fn of_currency(table: &Table, at: usize, cells: &Cells) -> Option<Doubt> {
-    let filled = |at: usize| cells.get(at).filter(|it| !it.trim().is_empty());
-    let cell = filled(at)?;
-    if table.columns[at].source == Source::Currency {
-        let mut amounts = (0..table.columns.len()).filter(|it| table.has_currency(*it));
-        let is_kept = amounts.any(|it| filled(it).is_some() && filled(it + 1) == Some(cell));
-        let remedy = "leave it out, or hold the amount as a Decimal and the currency as a string";
-        return (!is_kept).then(|| Doubt::new(cell, "is lost, since it has no amount", remedy));
-    }
-    let sign = numbers::currency_sign(cell).filter(|_| is_money(&table.columns[at]))?;
-    let beside = || filled(at + 1).filter(|_| table.has_currency(at)).map(String::from);
-    let code = plain::own_currency(cell).or_else(beside)?;
-    let fits = matches!((sign, &*code), ('€', "EUR") | ('£', "GBP") | ('¥', "JPY" | "CNY"))
-        || (sign == '$' && code.ends_with('D'));
-    let reading = format!("is read as an amount in {}", shown(&code));
-    (!fits).then(|| Doubt::new(cell, reading, "if that is right, remove the sign"))
-}
-
-/// `1.234` may be 1234 in the files of spreadsheets that have no commas between their cells, but
-/// never in JSON or in an export.
-fn of_point(
-    column: &Column,
-    cell: &str,
+pub(super) fn of_currency(
+    table: &Table,
+    at: usize,
+    cells: &Cells,
     style: &Style,
-    from: &Reader<'_>,
-) -> Result<Option<Doubt>, Flaw> {
-    let may_be_wrong = match style.has_decimal_comma {
-        true => !from.is_csv() || from.is_export(),
-        false if style.has_decimal_point => false,
-        false if from.separator() == Some(b'\t') => style.has_escapes.is_none(),
-        false => from.separator() == Some(b';'),
-    };
-    if !(may_be_wrong && is_number(column) && numbers::has_two_readings(cell, '.')) {
-        return Ok(None);
+) -> Result<(), Flaw> {
+    let filled = |at: usize| cells.get(at).filter(|cell| !cell.trim().is_empty());
+    let Some(cell) = filled(at) else { return Ok(()) };
+    if table.columns[at].source == Source::Currency {
+        let mut amounts = (0..table.columns.len()).filter(|amount| table.has_currency(*amount));
+        if amounts.any(|amount| filled(amount).is_some() && filled(amount + 1) == Some(cell)) {
+            return Ok(());
+        }
+        let reading = format_args!("{} would be lost, since it has no amount", shown(cell));
+        return style.confirm(Doubt::Currencies, reading);
     }
-    if style.has_decimal_comma {
-        return Err(is_not(cell, "a number such as 1234,5"));
+
+    let sign = is_money(&table.columns[at]).then(|| numbers::currency_sign(cell));
+    let Some(sign) = sign.flatten() else { return Ok(()) };
+    let beside = || filled(at + 1).filter(|_| table.has_currency(at)).map(String::from);
+    let Some(code) = plain::own_currency(cell).or_else(beside) else { return Ok(()) };
+    match (sign, &*code) {
+        ('€', "EUR") | ('£', "GBP") | ('¥', "JPY" | "CNY") => Ok(()),
+        ('$', _) if code.ends_with('D') => Ok(()),
+        _ => style.confirm(
+            Doubt::Currencies,
+            format_args!("{} would be an amount in {}", shown(cell), shown(&code)),
+        ),
     }
-    let remedy = "if the point separates thousands, pass --decimal-comma, or else \
-                  --decimal-comma=false";
-    Ok(Some(Doubt::new(cell, "is read with three decimals", remedy)))
 }
 
 /// What the program that has written the file may have meant.
@@ -266,29 +256,41 @@ fn of_text(
     is_quoted: bool,
     style: &Style,
     from: &Reader<'_>,
-) -> Option<Doubt> {
+) -> Result<(), Flaw> {
     let is_text = column.kind == Type::Text;
+    let unclear = |why, remedy| Err(Flaw::new(format!("{} {why}; {remedy}", shown(cell))));
     if is_quoted {
         let needs_quotes = || cell.is_empty() || cell.contains(['\t', '\n', '\r', '"', ',', ';']);
-        return (is_text && from.may_have_quotes_as_text() && !needs_quotes())
-            .then(|| Doubt::new(cell, "is read without its quotes", escapes::REMEDY));
+        if is_text && from.may_have_quotes_as_text() && !needs_quotes() {
+            return unclear("has quotes that may be text", super::csv::QUOTES_REMEDY);
+        }
+        return Ok(());
     }
+
+    // No export has such a text. Another program has saved the file since.
+    if is_text && is_shortened(cell) {
+        let reading = format_args!("{} would be text, and may be a rounded number", shown(cell));
+        return style.confirm(Doubt::NumbersAsText, reading);
+    }
+    if from.is_export() {
+        return Ok(());
+    }
+
     let is_own = cell == "NaN" && matches!(column.kind, Type::Float | Type::Double);
     if !style.names_null() && is_like_null(cell) && !is_own {
         let remedy = match cell {
-            "\\N" => "if MySQL has written it for NULL, pass --escapes, or else --null ''",
+            "\\N" => "if MySQL or COPY has written it, pass --escapes, or else --null ''",
             _ if style.has_escapes == Some(true) => {
-                "if it stands for no value, name it with --null, or else pass --null '\\N'"
+                "name it with --null, or else pass --null '\\N'"
             }
-            _ => "if it stands for no value, name it with --null, or else pass --null ''",
+            _ => "name it with --null, or else pass --null ''",
         };
-        return Some(Doubt::new(cell, "is read as a value", remedy));
+        return unclear("may stand for no value", remedy);
     }
     if from.may_have_escapes() && escapes::may_have_one(cell) {
-        return Some(Doubt::new(cell, "is read with its backslashes", escapes::REMEDY));
+        return unclear("may have escapes", escapes::REMEDY);
     }
-    (is_text && is_shortened(cell))
-        .then(|| Doubt::new(cell, "is read as text, and may be a rounded number", IN_QUOTES))
+    Ok(())
 }
 
 fn is_like_null(cell: &str) -> bool {
@@ -301,15 +303,6 @@ fn is_shortened(cell: &str) -> bool {
         && cell.replace(',', ".").parse::<f64>().is_ok()
 }
 
-fn is_number(column: &Column) -> bool {
-    matches!(column.kind, Type::Integer { .. } | Type::Float | Type::Double)
-        || matches!(column.plain, Some((Plain::Decimal | Plain::Money, _)))
-}
-
 fn is_money(column: &Column) -> bool {
     matches!(column.plain, Some((Plain::Money, _)))
-}
-
-fn is_dated(column: &Column) -> bool {
-    matches!(column.kind, Type::Time | Type::Date) || matches!(column.plain, Some((Plain::Date, _)))
 }

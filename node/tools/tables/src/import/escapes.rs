@@ -16,13 +16,14 @@ pub(super) fn may_have_one(cell: &str) -> bool {
 
 pub(super) struct Escaped {
     pub(super) separator: char,
+    /// Whether quotes can enclose a cell.
+    pub(super) has_quotes: bool,
     /// As the first line ends. MySQL does not escape CR, so it ends no line by itself.
     pub(super) has_crlf: Option<bool>,
 }
 
 impl Escaped {
-    /// Reads the record that begins with `line`. Quotes are text, if tabs separate the cells.
-    /// An escape counts as quotes.
+    /// Reads the record that begins with `line`. An escape counts as quotes.
     pub(super) fn record(
         &mut self,
         line: &mut String,
@@ -48,7 +49,7 @@ impl Escaped {
     /// Returns the character that has ended it.
     fn cell(&mut self, rest: &mut Rest<'_, '_>, cell: &mut String) -> Result<Option<char>, Flaw> {
         cell.clear();
-        let has_quotes = self.separator != '\t' && rest.skip('"')?;
+        let has_quotes = self.has_quotes && rest.skip('"')?;
         let mut is_in_quotes = has_quotes;
         loop {
             match rest.next()? {

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::target::why_fixed;
-use super::{Error, Observer, Options, Target};
+use super::{Error, Observer, Options, Target, counters};
 use crate::manifest::{self, Exported, Manifest, Migrations};
 use crate::{Filter, Selection, Table};
 
@@ -23,6 +23,8 @@ pub(super) struct Input<'a> {
     pub(super) migrations: Option<Migrations>,
     /// Whether it was exported from the module and the collection that it is imported into.
     pub(super) is_from_same_table: bool,
+    /// Whether conditions have chosen the rows of its export.
+    pub(super) is_part_of_export: bool,
 }
 
 pub(super) fn find<'a>(
@@ -49,6 +51,10 @@ pub(super) fn find<'a>(
     let fits = selection.check(std::slice::from_ref(&target.tables));
     fits.map_err(|error| Error::Usage(error.to_string()))?;
     inputs.retain_mut(|input| {
+        // The counter also covers the ids of deleted rows.
+        if options.counters.iter().any(|text| counters::names_item(text, input.table)) {
+            return true;
+        }
         input.filter = selection.filter(input.table);
         if input.filter.is_none() && input.rows != Some(0) {
             observer
@@ -100,6 +106,7 @@ fn of_export<'a>(
             filter: None,
             migrations: manifest.migrations.get(module).cloned(),
             is_from_same_table: exported.collection == table.collection.name,
+            is_part_of_export: !manifest.conditions.is_empty(),
         });
     }
     Ok(inputs)
@@ -132,6 +139,7 @@ fn of_file<'a>(target: &'a Target<'_>, path: &Path, options: &Options) -> Result
         filter: None,
         migrations,
         is_from_same_table,
+        is_part_of_export: exported.is_some() && !manifest.conditions.is_empty(),
     })
 }
 

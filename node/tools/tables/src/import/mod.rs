@@ -5,8 +5,9 @@
 //!
 //! | module | |
 //! |---|---|
+//! | `shape`, `survey`, `style` | how a file is written |
 //! | `inputs`, `lines`, `csv`, `escapes`, `jsonl`, `reader`, `cells` | from files to cells |
-//! | `style`, `spelling`, `numbers`, `times`, `plain`, `fields`, `encoder` | from cells to rows |
+//! | `spelling`, `numbers`, `times`, `plain`, `fields`, `encoder` | from cells to rows |
 //! | `doubts`, `rounding`, `nested` | cells that would change, or that have two readings |
 //! | `check`, `spool`, `counters`, `migrations` | what happens before the first row is sent |
 //! | `target`, `send`, `position` | batches, and resuming |
@@ -33,9 +34,11 @@ mod position;
 mod reader;
 mod rounding;
 mod send;
+mod shape;
 mod spelling;
 mod spool;
 mod style;
+mod survey;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -43,8 +46,10 @@ mod times;
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::{self, Seek};
 use std::path::PathBuf;
 
+pub use encoding_rs::{Encoding, WINDOWS_1252};
 use serde::Serialize;
 
 use self::check::{Check, Checked};
@@ -54,7 +59,7 @@ pub use self::error::{Error, Flaw};
 use self::inputs::Input;
 pub(crate) use self::plain::Meaning;
 pub(crate) use self::spelling::variant;
-pub use self::style::Style;
+pub use self::style::{Doubt, Style};
 pub use self::target::{Answer, Cluster, Target};
 use crate::{Condition, Layout, Table};
 
@@ -69,8 +74,6 @@ pub struct Options {
     pub style: Style,
     /// `[TABLE=]NAME,NAME` for files without a header.
     pub headers: Vec<String>,
-    /// A cell with two readings is an error.
-    pub is_strict: bool,
     pub conditions: Vec<Condition>,
     /// `[TABLE[.COLUMN]=]ITEM`, or the name of a map of counters.
     pub counters: Vec<String>,
@@ -155,7 +158,13 @@ pub async fn run(
             counters::check_overwrite(file.table, options)?;
         }
     }
+    if !options.needs_no_counter && inputs.iter().any(|input| input.is_part_of_export) {
+        counters::demand_exported(target, &ids, &counters).await?;
+    }
     let raises = counters.iter().map(|it| it.raise(&ids)).collect::<Result<Vec<_>, _>>()?;
+    if options.overwrites && !options.starts_again {
+        send::check_repetition(target, &mut files, options, observer).await?;
+    }
     if options.only_checks {
         files.iter().for_each(|file| observer.done(&file.summary()));
         return Ok(());
@@ -208,19 +217,31 @@ fn check<'a>(
     let Input { path, table, filter, .. } = input;
     let mut style = Style { header, ..options.style.clone() };
     style.is_for_spreadsheets = style.is_for_spreadsheets.or(input.is_for_spreadsheets);
+    // Exports that record no migrations are too old to have quotes around texts such as `1.0`.
+    if input.is_for_spreadsheets.is_some() && input.migrations.is_none() {
+        style.accepted.push(Doubt::NumbersAsText);
+    }
+
     let ids = counters::id_columns(table, counters);
     let schema = &target.schema;
     let now_ms = if table.collection.running { schema.running_ms } else { target.now_ms() };
     let check = Check { name: path.display().to_string(), table, style, filter, ids, now_ms };
     let file = File::open(options.directory.join(&path));
-    let mut checked = check.run(file.map_err(|error| Error::File { path, error })?, observer)?;
+    let mut file = file.map_err(|error| Error::File { path, error })?;
+    if file.rewind().is_err() {
+        // A pipe can be read only once.
+        let mut copy = tempfile::tempfile()?;
+        io::copy(&mut file, &mut copy)?;
+        copy.rewind()?;
+        file = copy;
+    }
+    let checked = check.run(file, observer)?;
 
     let name = &checked.name;
-    let doubts = std::mem::take(&mut checked.doubts);
-    if options.is_strict && !doubts.is_empty() {
-        return Err(Error::Rows { file: name.clone(), flaws: doubts });
+    let is_exported = input.is_for_spreadsheets.is_some();
+    if !is_exported && !checked.is_empty {
+        observer.note(&format!("{name}: {}", checked.reading));
     }
-    doubts.iter().for_each(|it| observer.note(&format!("warning: {}", it.in_file(name))));
     if let Some(rows) = input.rows.filter(|rows| *rows != checked.rows_read) {
         return Err(Error::Usage(format!(
             "{name} has {} rows, and the export had {rows}; if that is right, name the files \
@@ -228,7 +249,6 @@ fn check<'a>(
             checked.rows_read
         )));
     }
-    let is_exported = input.is_for_spreadsheets.is_some();
     if checked.is_empty && !is_exported {
         return Err(Error::Usage(format!("{name} is empty")));
     }

@@ -7,9 +7,8 @@ use std::collections::HashSet;
 use balsa_protocol::limits::STORED_VALUE_BYTES_MAX;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::doubts::Doubt;
 use super::spelling::{is_not, shown, too_large};
-use super::{Flaw, jsonl, rounding};
+use super::{Doubt, Flaw, Style, jsonl, rounding};
 
 /// The parser refuses more.
 const DEPTH_MAX: usize = 128;
@@ -51,8 +50,8 @@ impl Expected {
 }
 
 /// Leaves it to the parser to say what is malformed.
-pub(super) fn check(json: &str, expected: &Expected, doubts: &mut Vec<Doubt>) -> Result<(), Flaw> {
-    match (Walk { rest: json, bytes: 0, members: 0, doubts }).value(expected, 0) {
+pub(super) fn check(json: &str, expected: &Expected, style: &Style) -> Result<(), Flaw> {
+    match (Walk { rest: json, bytes: 0, members: 0, style }).value(expected, 0) {
         Ok(()) | Err(Stop::Malformed) => Ok(()),
         Err(Stop::Refused(flaw)) => Err(flaw),
     }
@@ -74,7 +73,7 @@ struct Walk<'a> {
     /// The encoded value has at least so many.
     bytes: usize,
     members: usize,
-    doubts: &'a mut Vec<Doubt>,
+    style: &'a Style,
 }
 
 impl<'a> Walk<'a> {
@@ -122,10 +121,9 @@ impl<'a> Walk<'a> {
             };
             if let Some(name) = names.replace(name) {
                 walk.count(1)?;
-                walk.note(Some(Doubt {
-                    reading: format!("of two members {}, only the last is kept", shown(&name)),
-                    remedy: "remove one",
-                }));
+                let reading =
+                    format_args!("of two members {}, only the last would be kept", shown(&name));
+                walk.style.confirm(Doubt::LastMember, reading)?;
             }
             walk.skip(':').then_some(()).ok_or(Stop::Malformed)?;
             let start = walk.rest;
@@ -159,21 +157,20 @@ impl<'a> Walk<'a> {
             _ => false,
         };
         self.count(if is_text { text.len() / ESCAPE_BYTES } else { 0 })?;
-        let doubt = match expected {
-            Expected::Of(Kind::Float) => rounding::check::<f32>(text)?,
-            Expected::Of(Kind::Double) => rounding::check::<f64>(text)?,
-            Expected::Free if is_number => rounding::check::<f64>(text)?,
-            Expected::Of(Kind::Message(_)) | Expected::Map(_) => None,
+        match expected {
+            Expected::Of(Kind::Float) => rounding::check::<f32>(text, self.style)?,
+            Expected::Of(Kind::Double) => rounding::check::<f64>(text, self.style)?,
+            Expected::Free if is_number => rounding::check::<f64>(text, self.style)?,
+            Expected::Of(Kind::Message(_)) | Expected::Map(_) => {}
             // The parser takes an integer with a point or an exponent for a double.
-            _ if is_number && token.contains(['.', 'e', 'E']) => {
-                if token.parse().is_ok_and(|it: f64| !rounding::is_shortest(token, it)) {
-                    return Err(is_not(token, "a whole number in plain digits").into());
-                }
-                None
+            _ if is_number
+                && token.contains(['.', 'e', 'E'])
+                && token.parse().is_ok_and(|it: f64| !rounding::is_shortest(token, it)) =>
+            {
+                return Err(is_not(token, "a whole number in plain digits").into());
             }
-            _ => None,
-        };
-        self.note(doubt);
+            _ => {}
+        }
         Ok(())
     }
 
@@ -205,11 +202,6 @@ impl<'a> Walk<'a> {
     fn count(&mut self, bytes: usize) -> Result<(), Stop> {
         self.bytes += bytes;
         if self.bytes > STORED_VALUE_BYTES_MAX { Err(too_large().into()) } else { Ok(()) }
-    }
-
-    fn note(&mut self, doubt: Option<Doubt>) {
-        let is_new = |doubt: &Doubt| self.doubts.iter().all(|it| it.remedy != doubt.remedy);
-        self.doubts.extend(doubt.filter(is_new));
     }
 }
 

@@ -2,28 +2,57 @@
 
 use std::borrow::Cow;
 
+use balsa_protojson::Plain;
+
 use super::spelling::is_not;
+use super::survey::Fit;
 use super::{Flaw, Style};
 use crate::cell::has_byte;
+use crate::{Column, Type};
 
 const CURRENCY_SIGNS: [char; 4] = ['$', '€', '£', '¥'];
 
+pub(super) const UNCLEAR: &str = "clear: pass --decimal-comma if a comma begins the decimals, or \
+                                  --decimal-comma=false if a point does";
+
+pub(super) fn is_number(column: &Column) -> bool {
+    matches!(column.kind, Type::Integer { .. } | Type::Float | Type::Double)
+        || matches!(column.plain, Some((Plain::Decimal | Plain::Money, _)))
+}
+
+/// Protobuf's JSON has none: it names the currency in a field.
 pub(super) fn currency_sign(cell: &str) -> Option<char> {
-    cell.chars().find(|it| CURRENCY_SIGNS.contains(it))
+    let may_have_one =
+        has_byte(cell, |byte| matches!(byte, b'$' | 0x80..)) && !cell.starts_with('{');
+    may_have_one.then(|| cell.chars().find(|sign| CURRENCY_SIGNS.contains(sign)))?
+}
+
+/// Whether a comma begins the decimals of a number.
+pub(super) fn fit_of_comma(cell: &str) -> Option<Fit> {
+    let mark = cell.bytes().rev().find(|byte| matches!(byte, b'.' | b','))?;
+    let is_comma = mark == b',';
+    let digits = cell.trim_matches(|it: char| !(it.is_ascii_digit() || it == '.' || it == ','));
+    match digits.bytes().filter(|byte| *byte == mark).count() {
+        _ if cell.starts_with('{') => None,
+        1 if is_grouped(digits, mark.into()) => Some(Fit::Both),
+        1 => Some(Fit::Only(is_comma)),
+        _ => is_grouped(digits, mark.into()).then_some(Fit::Only(!is_comma)),
+    }
 }
 
 /// With a point before its decimals, and without separators of thousands or a currency's sign.
 pub(super) fn with_point<'a>(cell: &'a str, style: &Style) -> Result<Cow<'a, str>, Flaw> {
     let text = cell.trim();
-    if !style.has_decimal_comma && !has_byte(text, |it| matches!(it, b',' | b'$' | b'(' | 0x80..)) {
+    let has_decimal_comma = style.has_decimal_comma == Some(true);
+    if !has_decimal_comma && !has_byte(text, |it| matches!(it, b',' | b'$' | b'(' | 0x80..)) {
         return Ok(text.into());
     }
     let (minus, digits) = unframed(text).unwrap_or(("", text));
     // PostgreSQL's type `money` also prints this beside numbers of another kind.
     let has_cents = digits.rsplit_once('.').is_some_and(|(_, cents)| cents.len() == 2);
     let is_american = text.split_once('$').is_some_and(|(_, after)| after.contains(digits))
-        && (has_cents || !style.has_decimal_comma);
-    let has_comma = style.has_decimal_comma && !is_american;
+        && (has_cents || !has_decimal_comma);
+    let has_comma = has_decimal_comma && !is_american;
     let (point, separator, expected) = match has_comma {
         true => (',', '.', "a number such as 1234,5 or 1.234,5"),
         false => ('.', ',', "a number such as 1234.5; for 1234,5 pass --decimal-comma"),
@@ -33,19 +62,11 @@ pub(super) fn with_point<'a>(cell: &'a str, style: &Style) -> Result<Cow<'a, str
     {
         return Err(is_not(cell, expected));
     }
-    if has_two_readings(digits, ',') && !(has_comma || is_american || style.has_decimal_point) {
-        return Err(is_not(
-            cell,
-            "clear: pass --decimal-comma if its comma begins the decimals, or \
-             --decimal-comma=false if it separates thousands",
-        ));
+    let is_open = style.has_decimal_comma.is_none() && !is_american;
+    if is_open && digits.contains(',') && fit_of_comma(digits) == Some(Fit::Both) {
+        return Err(is_not(cell, UNCLEAR));
     }
     Ok([minus, &whole.replace(separator, ""), &fraction.replace(point, ".")].concat().into())
-}
-
-/// Whether the only `mark` of a number may begin its decimals or separate its thousands.
-pub(super) fn has_two_readings(cell: &str, mark: char) -> bool {
-    cell.matches(mark).count() == 1 && unframed(cell).is_some_and(|(_, it)| is_grouped(it, mark))
 }
 
 /// The minus and the digits. Accountants put a negative number in brackets.

@@ -97,7 +97,8 @@ fn date(cell: &str, style: &Style) -> Result<String, Flaw> {
 }
 
 fn time_of_day(cell: &str) -> Result<String, Flaw> {
-    let time = times::in_24_hours(cell.trim()).and_then(|it| Plain::TimeOfDay.respell(&it));
+    let respell = |text: &str| Plain::TimeOfDay.respell(text);
+    let time = respell(cell.trim()).or_else(|| respell(&times::only_clock(cell.trim())?));
     time.ok_or_else(|| is_not(cell, Plain::TimeOfDay.expected()))
 }
 

@@ -5,11 +5,11 @@ use std::io::Read;
 
 use super::cells::Cells;
 use super::csv::Csv;
-use super::doubts::Doubt;
 use super::lines::Lines;
+use super::shape::{Shape, Syntax};
 use super::spelling::{is_not, shown, squashed};
 use super::{Flaw, Style, counters, escapes, jsonl};
-use crate::{Source, Table, Type};
+use crate::{Layout, Source, Table, Type};
 
 const NAME_BYTES_MAX: usize = 4096;
 
@@ -18,9 +18,9 @@ pub(super) struct Reader<'a> {
     style: &'a Style,
     lines: Lines<'a>,
     line: String,
-    /// Whether `line` is yet to be parsed.
-    is_ahead: bool,
-    /// `None` for JSON lines.
+    is_array: bool,
+    is_first_row: bool,
+    /// `None` for JSON.
     csv: Option<Csv>,
     record: Cells,
     /// For each column of CSV, the table's columns that it fills. `None` if it has no name.
@@ -32,39 +32,22 @@ pub(super) struct Reader<'a> {
     /// Whether the header of CSV, or the last line of JSON, is that of an export.
     is_export: bool,
     has_quoted_header: bool,
-    marks: Marks,
-    /// The line and the cell in which a first column without a name has had a number.
-    index: Option<(u64, String)>,
-}
-
-/// The `'` before cells, which an export for spreadsheets adds.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Marks {
-    Removed,
-    Kept,
-    /// The file begins like such an export. The first row with a text or a mark tells.
-    Likely,
 }
 
 impl<'a> Reader<'a> {
-    /// The first line tells the format.
     pub(super) fn new(
         input: impl Read + 'a,
+        shape: &Shape,
         table: &'a Table,
         style: &'a Style,
     ) -> Result<Self, Flaw> {
-        let mut lines = Lines::new(input, style.is_windows_1252)?;
-        let mut line = String::new();
-        let is_filler = |it: char| it.is_whitespace() || it == ',' || it == ';';
-        while lines.read(&mut line)? && line.chars().all(is_filler) {}
-        let is_json = style.header.is_none()
-            && (line.is_empty() || line.trim_start().starts_with(['{', '[']));
         let mut reader = Self {
             table,
             style,
-            lines,
-            line,
-            is_ahead: is_json,
+            lines: Lines::new(input, shape.encoding),
+            line: String::new(),
+            is_array: shape.syntax == Syntax::JsonArray,
+            is_first_row: true,
             csv: None,
             record: Cells::default(),
             header: Vec::new(),
@@ -72,15 +55,16 @@ impl<'a> Reader<'a> {
             names: vec![None; table.columns.len()],
             is_export: false,
             has_quoted_header: false,
-            marks: if style.is_for_spreadsheets == Some(true) {
-                Marks::Removed
-            } else {
-                Marks::Kept
-            },
-            index: None,
         };
-        if !is_json {
-            reader.read_header().map_err(|flaw| flaw.in_line(reader.lines.number))?;
+
+        for _ in 0..shape.skipped_lines {
+            if !reader.lines.read(&mut reader.line)? {
+                break;
+            }
+        }
+        if let Syntax::Csv { delimiter, is_padded } = shape.syntax {
+            let read = reader.read_header(Csv::new(delimiter, is_padded, style));
+            read.map_err(|flaw| flaw.in_line(reader.lines.number))?;
         }
         Ok(reader)
     }
@@ -88,15 +72,26 @@ impl<'a> Reader<'a> {
     /// Reads the next row, and returns its first line. In a blank row, all cells are unset.
     pub(super) fn read(&mut self, cells: &mut Cells) -> Result<Option<u64>, Flaw> {
         cells.clear();
-        while std::mem::take(&mut self.is_ahead) || self.lines.read(&mut self.line)? {
-            let number = self.lines.number;
-            let read = match &mut self.csv {
-                Some(csv) => (csv.record(&mut self.line, &mut self.lines, &mut self.record))
-                    .and_then(|()| self.take_record(number, cells)),
-                None if self.line.trim().is_empty() => continue,
-                None => self.take_object(cells),
-            };
-            return read.map(|()| Some(number)).map_err(|flaw| flaw.in_line(number));
+        let Some(number) = self.next_line()? else { return Ok(None) };
+
+        let read = match &mut self.csv {
+            Some(csv) => (csv.record(&mut self.line, &mut self.lines, &mut self.record))
+                .and_then(|()| self.take_record(number, cells)),
+            None => self.take_object(cells),
+        };
+        self.is_first_row = false;
+        read.map(|()| Some(number)).map_err(|flaw| flaw.in_line(number))
+    }
+
+    /// Reads the first line of a record, or a whole object.
+    fn next_line(&mut self) -> Result<Option<u64>, Flaw> {
+        if self.is_array {
+            return jsonl::next_in_array(&mut self.lines, &mut self.line, self.is_first_row);
+        }
+        while self.lines.read(&mut self.line)? {
+            if self.is_csv() || !self.line.trim().is_empty() {
+                return Ok(Some(self.lines.number));
+            }
         }
         Ok(None)
     }
@@ -110,8 +105,13 @@ impl<'a> Reader<'a> {
         self.csv.is_some()
     }
 
-    pub(super) fn separator(&self) -> Option<u8> {
-        self.csv.as_ref().map(|it| it.separator)
+    fn delimiter(&self) -> Option<u8> {
+        self.csv.as_ref().map(|csv| csv.delimiter)
+    }
+
+    /// Whether commas separate several cells.
+    pub(super) fn has_commas(&self) -> bool {
+        self.delimiter() == Some(b',') && self.header.len() > 1
     }
 
     /// Whether Balsa has written the last row, so that its cells have one reading.
@@ -119,30 +119,19 @@ impl<'a> Reader<'a> {
         self.is_export
     }
 
-    /// Whether a `'` at the start of a cell is still there, and nothing says what it is.
-    pub(super) fn may_have_marks(&self) -> bool {
-        self.is_csv() && self.style.is_for_spreadsheets.is_none() && self.marks != Marks::Removed
-    }
-
     /// Programs that write escapes separate cells by tabs.
     pub(super) fn may_have_escapes(&self) -> bool {
-        let has_tabs = self.separator() == Some(b'\t') || self.header.len() == 1;
+        let has_tabs = self.delimiter() == Some(b'\t') || self.header.len() == 1;
         has_tabs && self.style.has_escapes.is_none()
     }
 
     /// Those programs quote no text, so its own quotes would be taken for CSV's.
     pub(super) fn may_have_quotes_as_text(&self) -> bool {
-        self.may_have_escapes() && self.header.len() > 1 && !self.has_quoted_header
+        self.may_have_escapes() && self.header.len() > 1 && self.doubts_quotes()
     }
 
-    /// About a first column without a name, which was left out.
-    pub(super) fn doubt(&self) -> Option<Flaw> {
-        let (line, cell) = self.index.as_ref()?;
-        let doubt = Doubt {
-            reading: format!("{} has no name, and is left out as the index of pandas", shown(cell)),
-            remedy: "pass --ignore '' if that is right, or else --column COLUMN=''",
-        };
-        Some(Flaw::at(*line, doubt).in_column(1))
+    fn doubts_quotes(&self) -> bool {
+        self.style.has_quotes.is_none() && !self.has_quoted_header && !self.is_export
     }
 
     /// About each `--column` whose source the file lacks.
@@ -161,35 +150,30 @@ impl<'a> Reader<'a> {
         flaw
     }
 
-    fn read_header(&mut self) -> Result<(), Flaw> {
-        let mut csv = Csv::new(&mut self.line, &mut self.lines, self.style)?;
+    fn read_header(&mut self, mut csv: Csv) -> Result<(), Flaw> {
         let mut header = Cells::default();
-        match &self.style.header {
-            Some(names) => names.iter().try_for_each(|name| header.push(Some(name), false))?,
-            None => csv.record(&mut self.line, &mut self.lines, &mut header)?,
+        if let Some(names) = &self.style.header {
+            names.iter().try_for_each(|name| header.push(Some(name), false))?;
+        } else {
+            self.lines.read(&mut self.line)?;
+            csv.record(&mut self.line, &mut self.lines, &mut header)?;
         }
-        self.is_ahead = self.style.header.is_some() && !self.line.is_empty();
         self.has_quoted_header = header.is_quoted(header.count() - 1);
+
         let names = (0..header.count()).map(|at| header.get(at).unwrap_or_default());
-        if header.count() > 1 && names.clone().skip(1).all(|name| name.starts_with(' ')) {
-            return Err(Flaw::new("spaces follow the separators, and would become part of texts"));
-        }
         // A field may have come or gone since the export.
-        self.is_export = csv.separator == b','
+        self.is_export = csv.delimiter == b','
             && (names.clone().next_back().is_some_and(|name| self.is_stored(name))
                 || names.clone().eq(self.table.columns.iter().map(|it| &*it.name)));
         self.csv = Some(csv);
-        // A spreadsheet that saves a file with this mark ends its lines with CR.
-        let is_marked = self.is_export && self.lines.has_utf8_mark && self.line.ends_with('\n');
-        if is_marked && self.style.is_for_spreadsheets.is_none() {
-            self.marks = Marks::Likely;
-        }
+
         for name in names {
-            let name = self.unmarked(name).trim();
+            let name = name.trim();
             let is_known = !name.is_empty()
                 || self.style.ignored.iter().any(String::is_empty)
                 || self.style.columns.iter().any(|(_, from)| from.is_empty());
-            let filled = match is_known.then(|| self.filled_by(name)).transpose() {
+            let filled = match is_known.then(|| filled_by(self.table, self.style, name)).transpose()
+            {
                 // Such as `last_value` of a sequence.
                 Err(_) if header.count() == 1 && self.may_name_counter(name) => Some(vec![0]),
                 filled => filled?,
@@ -212,48 +196,6 @@ impl<'a> Reader<'a> {
         self.table.columns.last().is_some_and(|it| it.source == Source::Stored && it.name == name)
     }
 
-    fn unmarked<'c>(&self, cell: &'c str) -> &'c str {
-        cell.strip_prefix('\'').filter(|_| self.marks == Marks::Removed).unwrap_or(cell)
-    }
-
-    /// Such an export marks each text.
-    fn marks_in_record(&self) -> Marks {
-        let mut marks = Marks::Likely;
-        for (at, filled) in self.header.iter().enumerate() {
-            let is_text = |&column: &usize| self.table.columns[column].kind == Type::Text;
-            match self.record.get(at) {
-                Some(cell) if cell.starts_with('\'') => marks = Marks::Removed,
-                Some(_) if filled.iter().flatten().any(is_text) => return Marks::Kept,
-                _ => {}
-            }
-        }
-        marks
-    }
-
-    /// The table's columns that one of the file fills.
-    fn filled_by(&self, name: &str) -> Result<Vec<usize>, Flaw> {
-        if name.len() > NAME_BYTES_MAX {
-            return Err(is_not(name, "the name of a column: it is too long"));
-        }
-        let renamed = &self.style.columns;
-        let chosen = renamed.iter().filter(|(_, from)| squashed(from) == squashed(name));
-        let mut filled: Vec<_> = chosen.filter_map(|(to, _)| find(self.table, to).ok()).collect();
-        if self.style.ignored.iter().any(|it| squashed(it) == squashed(name)) {
-            return Ok(filled);
-        }
-        match find(self.table, name) {
-            Ok(at) if !filled.contains(&at) => filled.push(at),
-            Err(flaw) if filled.is_empty() => {
-                return Err(Flaw::new(format!(
-                    "{flaw}. The first line must name the columns, unless --header does; see \
-                     --ignore, and --column, as in --column key=id"
-                )));
-            }
-            _ => {}
-        }
-        Ok(filled)
-    }
-
     fn take_record(&mut self, line: u64, cells: &mut Cells) -> Result<(), Flaw> {
         let count = self.record.count();
         let named = self.header.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
@@ -271,17 +213,23 @@ impl<'a> Reader<'a> {
             return Err(if may_be_escaped { flaw.with_remedy(escapes::REMEDY) } else { flaw });
         }
         let is_name = |(at, name)| self.record.get(at) == Some(String::as_str(name));
-        if line == 1
+        if self.is_first_row
             && self.style.header.as_ref().is_some_and(|it| it.iter().enumerate().all(is_name))
         {
             return Err(Flaw::new("the file has a header; leave out --header"));
         }
-        if self.marks == Marks::Likely {
-            self.marks = self.marks_in_record();
+        if let Some(csv) =
+            self.csv.as_ref().filter(|_| self.lines.number > line && self.doubts_quotes())
+        {
+            csv.check_stray_quotes(&self.record)?;
         }
+
+        let has_marks = self.style.is_for_spreadsheets == Some(true);
         for (at, filled) in self.header.iter().enumerate() {
-            let cell = self.record.get(at).map(|cell| self.unmarked(cell));
-            let is_quoted = self.record.is_quoted(at) || cell != self.record.get(at);
+            let written = self.record.get(at);
+            let unmarked = written.filter(|_| has_marks).and_then(|cell| cell.strip_prefix('\''));
+            let cell = unmarked.or(written);
+            let is_quoted = self.record.is_quoted(at) || unmarked.is_some();
             match (filled, cell.unwrap_or_default()) {
                 (Some(filled), _) => {
                     for &to in filled {
@@ -290,9 +238,6 @@ impl<'a> Reader<'a> {
                     }
                 }
                 (None, "") => {}
-                (None, cell) if at == 0 && cell.parse::<u64>().is_ok() => {
-                    self.index.get_or_insert_with(|| (line, cell.into()));
-                }
                 (None, _) => {
                     let why =
                         "it has no name in the header; see --ignore '' and --column COLUMN=''";
@@ -309,7 +254,14 @@ impl<'a> Reader<'a> {
         jsonl::members(&line, |name, json| {
             self.is_export = self.is_stored(name);
             if !self.members.contains_key(name) {
-                let filled = self.filled_by(name)?;
+                // Text in the store's columns is taken as it is, and so would be base64.
+                if self.table.layout == Layout::Store && name == "modIndex" {
+                    return Err(Flaw::new(
+                        "`balsa list -o json` has written this line, with base64 for its key and \
+                         value; save the keys with `balsa export`",
+                    ));
+                }
+                let filled = filled_by(self.table, self.style, name)?;
                 filled.iter().for_each(|&at| self.names[at] = Some(name.into()));
                 self.members.insert(name.into(), filled);
             }
@@ -330,6 +282,30 @@ impl<'a> Reader<'a> {
         self.line = line;
         Ok(())
     }
+}
+
+/// The table's columns that one of the file fills.
+pub(super) fn filled_by(table: &Table, style: &Style, name: &str) -> Result<Vec<usize>, Flaw> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(is_not(name, "the name of a column: it is too long"));
+    }
+    let renamed = &style.columns;
+    let chosen = renamed.iter().filter(|(_, from)| squashed(from) == squashed(name));
+    let mut filled: Vec<_> = chosen.filter_map(|(to, _)| find(table, to).ok()).collect();
+    if style.ignored.iter().any(|it| squashed(it) == squashed(name)) {
+        return Ok(filled);
+    }
+    match find(table, name) {
+        Ok(at) if !filled.contains(&at) => filled.push(at),
+        Err(flaw) if filled.is_empty() => {
+            return Err(Flaw::new(format!(
+                "{flaw}. The first line must name the columns, unless --header does; see \
+             --delimiter, --skip-lines, --ignore, and --column, as in --column key=id"
+            )));
+        }
+        _ => {}
+    }
+    Ok(filled)
 }
 
 /// The position of a column. `Due Date` and `dueDate` also find `due_date`.

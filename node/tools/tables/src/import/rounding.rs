@@ -3,9 +3,8 @@
 use std::fmt::LowerExp;
 use std::str::FromStr;
 
-use super::Flaw;
-use super::doubts::Doubt;
 use super::spelling::shown;
+use super::{Doubt, Flaw, Style};
 
 /// The exact value of no double has more.
 const DIGITS_MAX: usize = 767;
@@ -30,13 +29,13 @@ impl Binary for f64 {
 
 /// Refuses an integer that would be rounded, and doubts another number. `0.1` is kept, since it
 /// comes back as that. So is `0.10000000000000001`, which has more digits of the same double.
-pub(super) fn check<T: Binary>(text: &str) -> Result<Option<Doubt>, Flaw> {
+pub(super) fn check<T: Binary>(text: &str, style: &Style) -> Result<(), Flaw> {
     let has_exponent = text.contains(['e', 'E']);
     if text.len() <= T::DIGITS && !has_exponent {
-        return Ok(None);
+        return Ok(());
     }
     let is_finite = |it: &T| Into::<f64>::into(*it).is_finite();
-    let Some(number) = text.parse().ok().filter(is_finite) else { return Ok(None) };
+    let Some(number) = text.parse().ok().filter(is_finite) else { return Ok(()) };
     let begins = |written: &str| {
         (1..=DIGITS_MAX).contains(&written.len())
             && digits(&format!("{number:.*e}", written.len() - 1)) == written
@@ -47,17 +46,21 @@ pub(super) fn check<T: Binary>(text: &str) -> Result<Option<Doubt>, Flaw> {
     // The zeros at its end may be digits of an id, or fill up those of a double.
     let may_be_id = fraction.is_none() && !has_exponent && written.len() <= ID_DIGITS_MAX;
     if is_kept && (!may_be_id || written.is_empty() || begins(&written)) {
-        return Ok(None);
+        return Ok(());
     }
     let is_integer = !has_exponent && fraction.is_none_or(|it| it.bytes().all(|it| it == b'0'));
     let wide: f64 = number.into();
     let stored = if is_integer { format!("{wide:.0}") } else { format!("{number:e}") };
-    let rounded = |verb| format!("{} {verb} rounded to {stored} in a {}", shown(text), T::NAME);
-    let remedy = "to keep all digits, use a field of an integer type or Decimal, or a string \
-                  inside a Struct; or else round it first";
-    match is_integer && !is_kept {
-        true => Err(Flaw::new(format!("{}; {remedy}", rounded("would be")))),
-        false => Ok(Some(Doubt { reading: rounded("is"), remedy })),
+    let reading = format!(
+        "{} would be rounded to {stored} in a {} (an integer type, Decimal, or a string inside a \
+         Struct keeps all digits)",
+        shown(text),
+        T::NAME
+    );
+    if is_integer && !is_kept {
+        Err(Flaw::new(reading))
+    } else {
+        style.confirm(Doubt::Rounding, reading)
     }
 }
 

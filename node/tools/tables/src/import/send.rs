@@ -85,6 +85,34 @@ pub(super) async fn earlier_run(
     Ok(is_of_file.then_some(EarlierRun { is_finished, migrations }))
 }
 
+/// Fails if `--overwrite` would skip a finished file. Its rows may have changed since, and the
+/// operator may want them back, or may only be repeating a command. A file before one that has
+/// stopped halfway belongs to the run that is resumed.
+pub(super) async fn check_repetition(
+    target: &Target<'_>,
+    files: &mut [Checked<'_>],
+    options: &Options,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let mut finished = Vec::new();
+    for file in files.iter_mut().filter(|file| !counters::only_rises(file.table, options)) {
+        match earlier_run(target, file, observer).await? {
+            Some(run) if run.is_finished => finished.push(file.name.clone()),
+            Some(_) => finished.clear(),
+            None => {}
+        }
+    }
+
+    if finished.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "an earlier run has imported all rows of {}, and they may have changed since; pass \
+         --again to overwrite them once more, or else import only the other files",
+        finished.join(", ")
+    )))
+}
+
 /// Asks for the position of a file. Neither a new name nor a mended row changes its first key.
 fn question(target: &Target<'_>, first: &Spooled) -> EditRowsRequest {
     let import_id = Bytes::copy_from_slice(blake3::hash(&first.key).as_bytes());

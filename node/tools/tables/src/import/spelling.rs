@@ -7,6 +7,7 @@ use std::str::FromStr;
 use balsa_protocol::limits::STORED_VALUE_BYTES_MAX;
 use prost_reflect::{EnumDescriptor, EnumValueDescriptor};
 
+use super::survey::Fit;
 use super::{Flaw, Style, numbers};
 use crate::cell;
 
@@ -53,7 +54,8 @@ pub(super) fn plain_digits<'a>(cell: &'a str, style: &Style) -> Result<Cow<'a, s
     if numbers::currency_sign(cell).is_some() {
         return Err(is_not(cell, "a whole number; the type for an amount is Decimal"));
     }
-    if numbers::has_two_readings(cell, '.') && !style.has_decimal_comma {
+    let may_be_thousands = cell.contains('.') && numbers::fit_of_comma(cell) == Some(Fit::Both);
+    if may_be_thousands && style.has_decimal_comma != Some(true) {
         return Err(is_not(cell, "a whole number; if that is thousands, pass --decimal-comma"));
     }
     Ok(digits(&numbers::with_point(cell, style)?).to_owned().into())

@@ -1,5 +1,5 @@
-//! Checked rows, in a temporary file without a name. So a file is parsed once, can be a pipe, and
-//! cannot change between its check and its import.
+//! Checked rows, in a temporary file without a name. So the rows cannot change between their
+//! check and their import.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};

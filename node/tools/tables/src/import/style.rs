@@ -1,5 +1,10 @@
-//! What a file does not say about itself.
+//! How the cells of a file are written: the flags, which the survey of the file completes.
 
+use std::fmt::Display;
+
+use encoding_rs::Encoding;
+
+use super::Flaw;
 use crate::{Column, Source, Type};
 
 /// MySQL's date that is none. A time may follow.
@@ -15,21 +20,59 @@ pub struct Style {
     pub header: Option<Vec<String>>,
     /// Cells that stand for no value.
     pub nulls: Vec<String>,
+    /// Of a file without a byte order mark.
+    pub encoding: Option<&'static Encoding>,
+    pub delimiter: Option<u8>,
+    pub skipped_lines: usize,
+    pub accepted: Vec<Doubt>,
     /// Whether `\` escapes the next character. `None` if it is not known, as with those below.
     pub has_escapes: Option<bool>,
+    /// Whether `"` encloses cells, or else is text.
+    pub has_quotes: Option<bool>,
     pub is_for_spreadsheets: Option<bool>,
     /// Whether a number in the column of an enum is the end of a name.
     pub has_enum_labels: Option<bool>,
     pub is_day_first: Option<bool>,
-    pub is_windows_1252: bool,
-    pub has_decimal_comma: bool,
-    /// It is also assumed if neither is set, but then a comma may be either.
-    pub has_decimal_point: bool,
+    /// If it is not known, a point begins the decimals, and `1,234` is an error.
+    pub has_decimal_comma: Option<bool>,
     /// Of times without a zone.
     pub is_utc: bool,
 }
 
+/// A reading that may change what a cell means, so that `--accept` must confirm it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Doubt {
+    Rounding,
+    ShortYears,
+    Currencies,
+    NumbersAsText,
+    LastMember,
+}
+
+impl Doubt {
+    pub const ALL: [Self; 5] =
+        [Self::Rounding, Self::ShortYears, Self::Currencies, Self::NumbersAsText, Self::LastMember];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Rounding => "rounding",
+            Self::ShortYears => "short-years",
+            Self::Currencies => "currencies",
+            Self::NumbersAsText => "numbers-as-text",
+            Self::LastMember => "last-member",
+        }
+    }
+}
+
 impl Style {
+    /// Fails unless the operator has accepted such a reading.
+    pub(super) fn confirm(&self, doubt: Doubt, reading: impl Display) -> Result<(), Flaw> {
+        if self.accepted.contains(&doubt) {
+            return Ok(());
+        }
+        Err(Flaw::new(format!("{reading}; if that is right, pass --accept {}", doubt.name())))
+    }
+
     /// Whether the operator has said how the file spells NULL.
     pub(super) fn names_null(&self) -> bool {
         self.nulls.iter().any(|it| !it.starts_with(ZERO_DATE))

@@ -1,6 +1,7 @@
 //! Files as PostgreSQL, spreadsheets and people write them.
 
 use balsa_sdk::abi::Kind;
+use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use super::{Style, read, table};
 use crate::Row;
@@ -47,19 +48,57 @@ fn each_way_to_save_a_table_gives_the_same_rows() {
         plain.replace(',', "\t"),
         plain.replace("due_cents", "\"Due Cents \""),
         format!("sep=:\r\n{}", plain.replace(',', ":")),
+        plain.replace(',', ", "),
+        plain.replace(',', " , "),
+        format!("Notes of December\n\n{plain}"),
+        format!("Notes,,\nMade by,Ann\n{plain}"),
+        format!("# key, text, and cents: 3 rows\r\n{}", plain.replace(',', ";")),
         json.into(),
+        format!("// Notes\n{json}"),
+        format!("[{}]", json.replace("}\n", "},\n").replace("}\r", "},\r")),
+        r#"[
+            {
+                "key": 1, "text": "é €", "dueCents": 9007199254740993
+            }, {"key": 2},{"key": 3, "text": ""}
+        ]
+        "#
+        .into(),
     ] {
         for text in [format!("\u{feff}{text}"), text] {
             assert_eq!(notes(Style::default(), &text), expected, "{text:?}");
-            for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+            for (encoding, unit) in
+                [(UTF_16LE, u16::to_le_bytes as fn(_) -> _), (UTF_16BE, u16::to_be_bytes)]
+            {
                 let wide: Vec<_> = text.encode_utf16().flat_map(unit).collect();
-                assert_eq!(notes(Style::default(), wide), expected, "{text:?}");
+                let encoding = (!text.starts_with('\u{feff}')).then_some(encoding);
+                assert_eq!(
+                    notes(Style { encoding, ..Style::default() }, wide),
+                    expected,
+                    "{text:?}"
+                );
             }
         }
     }
-    let western = b"key,text\n1,\x80\xe9\x9f\n";
-    assert!(notes(Style::default(), western).starts_with("f:2: this is not UTF-8"));
-    assert_eq!(notes(Style { is_windows_1252: true, ..Style::default() }, western), "1|€éŸ|0");
+}
+
+#[test]
+fn a_byte_order_mark_or_a_flag_names_the_encoding_and_no_byte_is_replaced() {
+    let western = || Style { encoding: Some(WINDOWS_1252), ..Style::default() };
+    assert_eq!(notes(western(), b"key,text\n1,\x80\xe9\x9f\n"), "1|€éŸ|0");
+    assert_eq!(notes(western(), "\u{feff}key,text\n1,é\n"), "1|é|0");
+    assert_eq!(notes(Style::default(), "key,text\n1,\u{fffd}\n"), "1|\u{fffd}|0");
+
+    let wide: Vec<_> = "\u{feff}key,text\n1,a".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (file, start) in [
+        (&b"key,text\n1,\x80\n"[..], "f:2: this is not UTF-8"),
+        (b"\xef\xbb\xbfkey,text\n1,\x80\n", "f:2: this is not UTF-8"),
+        (&[&wide[..], b"\x00\xd8"].concat(), "f:2: this is not UTF-16LE"),
+        (&wide[..wide.len() - 1], "f:2: this is not UTF-16LE"),
+        (&wide[2..], "f:1: it has zero bytes"),
+    ] {
+        let error = notes(Style::default(), file);
+        assert!(error.starts_with(start) && error.contains("--encoding"), "{error}");
+    }
 }
 
 #[test]
@@ -81,16 +120,20 @@ fn a_bad_row_is_named_by_line_and_column() {
         ("key,text\n1,a,\n", "f:2: column 3: the row has 3 cells"),
         ("key,text\n1\n", "f:2: column 2: the row has 1 cells"),
         ("key,\n1,a\n", "f:2: column 2: it has no name"),
-        ("key\ttext\n1\t\\N\n", "f:2: column 2: \\N may be NULL; if MySQL or"),
-        ("key, text\n1, a\n", "f:1: spaces follow"),
-        ("key,text\n1,'a\n2,'b\n3,new\n", "f: most texts begin with '"),
+        ("key\ttext\n1\t\\N\n", "f:2: column text: '\\N' may stand for no value; if MySQL or"),
+        ("key,text\n1,'a\n2,'b\n3,new\n", "f:1: most texts begin with '"),
         ("key,txet\n", "f:1: rows has no column 'txet'"),
         ("key,text,Text\n", "f:1: column Text: it comes twice"),
         ("text\na\n", "f:2: the column key is missing"),
         ("key,text,_stored\n1,b,\\x0a0161\n", "f:2: column text: the cells lack a part"),
         ("{\"key\":1}\n{\"key\":2,}", "f:2: column 10: "),
         ("{\"key\":1,\"key\":2}", "f:1: column key: it comes twice"),
-        ("[{\"key\":1}]", "f:1: each line must be one JSON object"),
+        ("Title\nkey,txet\n", "f:2: rows has no column 'txet'"),
+        ("1,a\nkey,text\n", "f:1: rows has no column '1'"),
+        ("[{\"key\":1,\n\"text\":\"}\\\"{\"},\n\n{\"key\":\"x\"}]", "f:4: column key: 'x'"),
+        ("#\r\n[{\"key\":1},\r\n{\"key\":2}", "f:3: the array must"),
+        ("[{\"key\":1},2]", "f:1: the array must"),
+        ("[{\"key\":1}][{\"key\":2}]", "f:1: the array must"),
     ] {
         let error = notes(Style::default(), file);
         assert!(error.starts_with(start), "{file:?}: {error}");
@@ -118,6 +161,11 @@ fn cells_of_postgresql_and_of_spreadsheets_are_understood() {
         ("time", "1890-01-01 00:00:00.5-00:53:28", "1890-01-01T00:53:28.500Z"),
         ("span", "-1 days +02:00:00.5", "-79199.500s"),
         ("span", "100:00:00", "360000s"),
+        ("span", "2 days 03:00:00", "183600s"),
+        ("span", "1 day", "86400s"),
+        ("span", "-00:00:01.5", "-1.500s"),
+        ("span", "-315576000000.999999999s", "-315576000000.999999999s"),
+        ("time", "9999-12-31T23:59:59.999999999Z", "9999-12-31T23:59:59.999999999Z"),
         ("texts", r#"{a,"b, \"c\\","","NULL"}"#, r#"["a","b, \"c\\","","NULL"]"#),
         ("texts", "{}", "[]"),
         ("numbers", "{0,-9007199254740993}", r#"["0","-9007199254740993"]"#),
@@ -125,7 +173,7 @@ fn cells_of_postgresql_and_of_spreadsheets_are_understood() {
     ] {
         assert_eq!(cell(Style::default(), column, text).as_deref(), Ok(expected));
     }
-    let told = || Style { is_utc: true, has_decimal_comma: true, ..Style::default() };
+    let told = || Style { is_utc: true, has_decimal_comma: Some(true), ..Style::default() };
     assert_eq!(cell(told(), "time", "2026-01-02").unwrap(), "2026-01-02T00:00:00Z");
     assert_eq!(cell(told(), "f64", "1,234").unwrap(), "1.234");
     assert!(cell(told(), "f64", "1.23").is_err());
@@ -135,13 +183,16 @@ fn cells_of_postgresql_and_of_spreadsheets_are_understood() {
 fn a_cell_that_is_ambiguous_or_out_of_range_is_refused() {
     for (column, texts) in [
         ("u64", &["1.23E+17", "1,23E+17", "1.000", "1,000", "1.5", "-1", "9007199254740992.0"][..]),
-        ("f32", &["1,5", "1e39", "1%"]),
+        ("f32", &["1,500", "1e39", "1%"]),
         ("flag", &["2"]),
         ("state", &["unpaid"]),
         ("data", &["AAAA", "\\x0"]),
         ("time", &["2026-01-02 03:04:05", "01/02/2026", "2026-02-30 00:00:00Z", "infinity"]),
-        ("time", &["0044-03-15 00:00:00+00 BC", "2026-01-02 03:04 PM", "46023"]),
-        ("span", &["1 mon", "1:30", "5"]),
+        (
+            "time",
+            &["0044-03-15 00:00:00+00 BC", "2026-01-02 03:04 PM", "46023", "2016-12-31 23:59:60Z"],
+        ),
+        ("span", &["1 mon", "1:30", "5", "1,500s", "1 day 2 hours ago", "s"]),
         ("texts", &["{a,NULL}", "{{a},{b}}", "{a,}", "[],\"flag\":true"]),
     ] {
         for text in texts {

@@ -5,8 +5,9 @@ use std::sync::LazyLock;
 use balsa_sdk::abi::{Collection, Declaration, Kind};
 use prost_reflect::DescriptorPool;
 
-use super::{Check, Silent, Style};
+use super::{Check, Silent, Style, read};
 use crate::format::{Format, Lines};
+use crate::import::Doubt;
 use crate::{Row, Table, Tables};
 
 static ORDERS: LazyLock<Table> = LazyLock::new(|| {
@@ -37,26 +38,28 @@ fn style(flags: &str) -> Style {
             ("escapes", is) => style.has_escapes = Some(is == "true"),
             ("enum-labels", is) => style.has_enum_labels = Some(is == "true"),
             ("date-order", order) => style.is_day_first = Some(order == "dmy"),
-            ("decimal-comma", "true") => style.has_decimal_comma = true,
-            ("decimal-comma", _) => style.has_decimal_point = true,
+            ("decimal-comma", is) => style.has_decimal_comma = Some(is == "true"),
+            ("quotes", is) => style.has_quotes = Some(is == "true"),
+            ("delimiter", text) => style.delimiter = text.bytes().next(),
+            ("skip-lines", count) => style.skipped_lines = count.parse().unwrap(),
+            ("accept", name) => {
+                style.accepted.extend(Doubt::ALL.iter().find(|doubt| doubt.name() == name))
+            }
             _ => panic!("{flag}"),
         }
     }
     style
 }
 
-/// The rows and the warnings, or the error.
-fn import(flags: &str, file: &str) -> Result<(Vec<Row>, Vec<String>), String> {
-    let (table, style) = (&*ORDERS, style(flags));
-    let check = Check { name: "f".into(), table, style, filter: None, ids: Vec::new(), now_ms: 0 };
-    let mut checked = check.run(file.as_bytes(), &mut Silent).map_err(|it| it.to_string())?;
-    let warnings = checked.doubts.iter().map(|it| it.in_file("f")).collect();
-    let rows = checked.spool.rows().unwrap().map(Result::unwrap).map(|it| {
+fn import(flags: &str, file: &str) -> Result<Vec<Row>, String> {
+    let table = &*ORDERS;
+    let rows = read(table, style(flags), file.as_bytes()).map_err(|error| error.to_string())?;
+    let rows = rows.iter().map(|it| {
         let mut row = Row::default();
         assert!(table.decode(&it.key, &it.value, &mut row));
         row
     });
-    Ok((rows.collect(), warnings))
+    Ok(rows.collect())
 }
 
 /// The cells that are set, apart from empty lists and maps.
@@ -69,13 +72,16 @@ fn shown(rows: &[Row]) -> String {
 
 #[track_caller]
 fn reads(flags: &str, file: &str, expected: &str) {
-    let (rows, warnings) = import(flags, file).unwrap();
-    assert_eq!((&*shown(&rows), warnings), (expected, vec![]), "{flags}: {file:?}");
+    assert_eq!(
+        import(flags, file).map(|rows| shown(&rows)).as_deref(),
+        Ok(expected),
+        "{flags}: {file:?}"
+    );
 }
 
 #[track_caller]
 fn refuses(flags: &str, file: &str, why: &str) {
-    let error = import(flags, file).map(|(rows, _)| shown(&rows)).unwrap_err();
+    let error = import(flags, file).map(|rows| shown(&rows)).unwrap_err();
     assert!(error.contains(why) && error.len() < 2000, "{flags}: {file:.200}: {error:.2000}");
 }
 
@@ -107,7 +113,7 @@ fn an_integer_that_would_be_rounded_is_refused() {
 }
 
 #[test]
-fn a_number_that_is_kept_gets_no_warning() {
+fn a_number_that_is_kept_needs_no_flag() {
     for (column, cell) in [
         ("weight", "9007199254740992"),
         ("weight", "0.10000000000000001"),
@@ -119,45 +125,96 @@ fn a_number_that_is_kept_gets_no_warning() {
         ("parent", r#"{"count": 1234567890123456789, "parent": {"count": 1e3}}"#),
         ("packed", r#"{"count": 1234567890123456789, "@type": "x/f.Order"}"#),
     ] {
-        assert_eq!(import("", &one(column, cell)).unwrap().1, [""; 0], "{cell}");
+        assert_eq!(import("", &one(column, cell)).map(|rows| rows.len()), Ok(1), "{cell}");
     }
 }
 
 #[test]
-fn a_cell_with_two_readings_keeps_its_result_and_gets_a_warning() {
-    for (file, result, warning) in [
-        ("key,months\n1,3\n2,1\n3,3", "1|MONTHS_6 / 2|MONTHS_1 / 3|MONTHS_6", "MONTHS_3 (2 such"),
-        (r#"{"key":1,"months":12}"#, "1|12", "--enum-labels"),
-        ("key,terms\n1,{3}", r#"1|["MONTHS_6"]"#, "--enum-labels"),
-        ("key,note\n1,\\N", "1|\\N", "--escapes"),
-        ("key\tNote\n1\tNULL\n2\ta\\nb", "1|NULL / 2|a\\nb", "f:2: column Note: 'NULL' is read"),
-        ("key\tnote\n1\tNULL\n2\ta\\nb", "1|NULL / 2|a\\nb", "In line 3, 'a\\nb' is read with"),
-        ("key\tnote\n1\t\"a\"", "1|a", "without its quotes"),
-        ("key,note\n1,<NA>\n2,nan", "1|<NA> / 2|nan", "--null"),
-        ("key,weight\n1,nan", "1|NaN", "--null"),
-        ("key,note\n1,0000-00-00", "1|0000-00-00", "--null"),
-        ("key,note\n1,10115.0\n2,", "1|10115.0 / 2", "Int64"),
-        ("key,note\n1,1.23457E+17", "1|1.23457E+17", "a rounded number"),
-        (",key\n0,7\n1,8", "7 / 8", "--ignore ''"),
-        ("key;weight\n1;1.234", "1|1.234", "--decimal-comma"),
-        ("key,amount\n1,$5\n2,5 €", "1|5 / 2|5", "loses its sign"),
-        ("key,weight\n1,0.12345678901234567891", "1|0.12345678901234568", "is rounded"),
-        ("key,weight\n1,1234567890123456800", "1|1.2345678901234568e18", "is rounded"),
-        ("key,weight\n1,1e-400", "1|0.0", "is rounded"),
-        ("key,ratio\n1,1234567.89", "1|1234567.9", "in a float"),
-        (r#"{"key":1,"extra":{"a":"x","\u0061":"y"}}"#, r#"1|{"a":"y"}"#, "only the last"),
+fn a_cell_with_two_readings_is_refused_until_the_named_flag_confirms_it() {
+    for (file, flag, result) in [
+        ("key,months\n1,3\n2,1", "enum-labels=false", "1|MONTHS_6 / 2|MONTHS_1"),
+        (r#"{"key":1,"months":12}"#, "enum-labels=false", "1|12"),
+        ("key,terms\n1,{3}", "enum-labels=false", r#"1|["MONTHS_6"]"#),
+        ("key,months,_stored\n1,3,", "enum-labels=false", "1|MONTHS_6"),
+        ("key,note\n1,\\N", "null=", "1|\\N"),
+        ("key\tnote\n1\t\\N", "escapes", "1"),
+        ("key\tnote\n1\ta\\nb", "escapes=false", "1|a\\nb"),
+        ("key\tnote\n1\t\"a\"", "quotes", "1|a"),
+        ("key\tnote\n1\t\"a\"", "quotes=false", "1|\"a\""),
+        ("key,note\n1,<NA>\n2,nan\n3,NULL", "null=", "1|<NA> / 2|nan / 3|NULL"),
+        ("key,weight\n1,nan", "null=", "1|NaN"),
+        ("key,note\n1,0000-00-00", "null=", "1|0000-00-00"),
+        ("key,note\n1,10115.0\n2,", "accept=numbers-as-text", "1|10115.0 / 2"),
+        ("key,note,_stored\n1,10115.0,", "accept=numbers-as-text", "1|10115.0"),
+        ("key,note,_stored\n1,1.23457E+17,", "accept=numbers-as-text", "1|1.23457E+17"),
+        (",key\n0,7\n1,8", "ignore=", "7 / 8"),
+        ("key;weight\n1;1.234", "decimal-comma", "1|1234.0"),
+        ("key\tamount\n1\t1.234", "decimal-comma=false", "1|1.234"),
+        ("key;fee\n1;1.234 EUR", "decimal-comma", "1|1234|EUR"),
+        ("key,amount\n1,\"1,234\"", "decimal-comma=false", "1|1234"),
+        ("key,amount\n1,$5\n2,5 €", "accept=currencies", "1|5 / 2|5"),
+        ("key,fee,fee_currency\n1,£5,EUR", "accept=currencies", "1|5|EUR"),
+        ("key,fee\n1,$3 JPY", "accept=currencies", "1|3|JPY"),
+        ("key,fee,fee_currency\n1,,EUR", "accept=currencies", "1"),
+        ("key,weight\n1,0.12345678901234567891", "accept=rounding", "1|0.12345678901234568"),
+        ("key,weight\n1,1234567890123456800", "accept=rounding", "1|1.2345678901234568e18"),
+        ("key,weight\n1,1e-400", "accept=rounding", "1|0.0"),
+        ("key,ratio\n1,1234567.89", "accept=rounding", "1|1234567.9"),
+        (r#"{"key":1,"extra":{"a":"x","\u0061":"y"}}"#, "accept=last-member", r#"1|{"a":"y"}"#),
+        ("key,due\n1,01/02/2026", "date-order=dmy", "1|2026-02-01"),
+        ("key,due\n1,1/2/29\n2,1/13/30", "accept=short-years", "1|2029-01-02 / 2|1930-01-13"),
+        ("key\tnote\n1\t\"a\n2\tb\n3\t24\"", "quotes=false", "1|\"a / 2|b / 3|24\""),
+        ("key,note\r\n1,\"a\r\n2,b\r\n3,24\"", "quotes", "1|a\r\n2,b\r\n3,24"),
+        ("Made by,Ann\nkey,note\n1,a", "skip-lines=1", "1|a"),
     ] {
-        let (rows, warnings) = import("", file).unwrap();
-        assert_eq!(shown(&rows), result);
-        assert!(matches!(&warnings[..], [only] if only.contains(warning)), "{file}: {warnings:?}");
+        refuses("", file, &format!("--{}", flag.split('=').next().unwrap()));
+        reads(flag, file, result);
     }
-    let (rows, warnings) = import("date-order=mdy", "key,due\n1,1/2/29\n2,1/2/30").unwrap();
-    assert_eq!(shown(&rows), "1|2029-01-02 / 2|1930-01-02");
-    assert!(warnings[0].contains("is read as in 2029"), "{warnings:?}");
 }
 
 #[test]
-fn each_remedy_ends_its_warning() {
+fn a_file_without_a_header_needs_its_delimiter() {
+    refuses("header=note,key", "Doe, Ann|7\n", "--delimiter");
+    reads("header=note,key delimiter=|", "Doe, Ann|7\n", "7|Doe, Ann");
+}
+
+#[test]
+fn one_reading_must_fit_the_whole_file() {
+    reads("", "key;amount\n1;1.234\n2;0,5", "1|1234 / 2|0.5");
+    reads("", "key;amount\n1;1.234\n2;0.5", "1|1.234 / 2|0.5");
+    reads("", "key,amount\n1,1.234", "1|1.234");
+    refuses("", "key;amount\n1;0.5\n2;0,5", "f:3: '0,5' and '0.5' in line 2 differ");
+    reads("", "key,due\n1,01/02/2026\n2,13/02/2026", "1|2026-02-01 / 2|2026-02-13");
+    reads("", "key,due\n1,01/02/2026\n2,02/13/2026", "1|2026-01-02 / 2|2026-02-13");
+    refuses("", "key,due\n1,13/02/2026\n2,02/13/2026", "differ in the order of day and month");
+}
+
+#[test]
+fn the_operator_is_told_how_a_file_is_read() {
+    let file = "Orders\n\nkey; amount; due\n1; 0,5; 13/02/2026\n";
+    let style = Style::default();
+    let check =
+        Check { name: "f".into(), table: &ORDERS, style, filter: None, ids: vec![], now_ms: 0 };
+    assert_eq!(
+        check.run(std::io::Cursor::new(file), &mut Silent).unwrap().reading,
+        "read as CSV with ';' in UTF-8, from line 3, spaces around cells dropped, decimal comma, \
+         day before month"
+    );
+}
+
+#[test]
+fn a_month_can_have_its_name() {
+    for day in ["3 Dec 2026", "03-DEC-2026", "3 December 2026", "Dec 3, 2026", "December 3 2026"] {
+        reads("", &one("due", day), "1|2026-12-03");
+        reads("", &one("made", &format!("{day}, 8:30 PM +0100")), "1|2026-12-03T19:30:00Z");
+    }
+    for day in ["Dec 2026", "3 Dec", "3 Dec 202", "31 Nov 2026", "13/1/-2026", "2026-12-273"] {
+        refuses("accept=short-years", &one("due", day), "not a date");
+    }
+}
+
+#[test]
+fn flags_choose_the_other_reading() {
     reads("enum-labels", "key,months,terms\n1,3,{12}", r#"1|MONTHS_3|["MONTHS_12"]"#);
     refuses("enum-labels", "key,months\n1,2", "exactly one name in Months");
     reads("enum-labels=false", "key,months\n1,3", "1|MONTHS_6");
@@ -168,7 +225,7 @@ fn each_remedy_ends_its_warning() {
     reads("ignore=", ",key\na,7", "7");
     reads("key=", ",note\n7,a", "7|a");
     reads("decimal-comma=false", "key;weight\n1;1.234", "1|1.234");
-    assert_eq!(import("null=0000-00-00", "key,note\n1,NULL").unwrap().1.len(), 1);
+    refuses("null=0000-00-00", "key,note\n1,NULL", "may stand for no value");
 }
 
 #[test]
@@ -178,15 +235,16 @@ fn databases_have_a_way_in() {
     let rows = "1|a,b,c\tc\\N\r\n|\\x00ff / 2 / 3| / 4|\"a\" b";
     reads(&format!("{names} escapes"), copy, rows);
     reads(&format!("{names} escapes"), &copy.replace('\n', "\r\n"), rows);
-    reads(names, "1,\"a\nb\",\n2,a;b;c,\n", "1|a\nb / 2|a;b;c");
-    reads(names, "", "");
+    let with_commas = &format!("{names} delimiter=,");
+    reads(with_commas, "1,\"a\nb\",\n2,a;b;c,\n", "1|a\nb / 2|a;b;c");
+    reads(with_commas, "", "");
     refuses("", copy, "--header");
-    refuses(names, copy, "--escapes");
-    refuses(names, "key,note,data\n", "leave out --header");
+    refuses(with_commas, copy, "--escapes");
+    refuses(with_commas, "key,note,data\n", "leave out --header");
 
     let outfile = "1\ta,b\\\nc\\\td\r\\0\t\\N\n";
     reads(&format!("{names} escapes"), outfile, "1|a,b\nc\td\r\u{fdd0}");
-    refuses(names, outfile, "--escapes");
+    refuses(with_commas, outfile, "--escapes");
     let enclosed = "key,note,due\n1,\"a\\\",\\\\\",\"0000-00-00\"\n2,\\N,\"2026-12-27\"\n";
     reads("escapes null=0000-00-00", enclosed, "1|a\",\\ / 2|2026-12-27");
     refuses("escapes", enclosed, "--null '0000-00-00'");
@@ -205,24 +263,23 @@ fn spreadsheets_and_pandas_have_a_way_in() {
     let german = "1.000;WAHR;-1.234,50 €;12,50\u{a0}€;27.12.2026;20:30;01.02.2026 00:30";
     let german = format!("{}\r\n{german}\r\n", header.replace(',', ";"));
     reads("decimal-comma", &german, rows);
-    refuses("", &german, "--decimal-comma");
+    reads("", &german, rows);
     let american = r#""1,000",TRUE,"($1,234.50)",€12.50,12/27/2026,8:30 PM,2/1/2026 12:30 AM"#;
     let american = format!("{header}\n{american}\n");
     reads("decimal-comma=false date-order=mdy", &american, rows);
-    refuses("date-order=mdy", &american, "--decimal-comma=false");
-    refuses("decimal-comma=false", &american, "--date-order");
+    reads("", &american, rows);
     let pandas = "1000.0,1.0,-1234.50,12.5 EUR,2026-12-27 00:00:00,20:30:00,2026-02-01 00:30:00";
     reads("", &format!("{header}\n{pandas}\n"), rows);
     reads("", "key,amount,fee,fee_currency\n1,\"1,234.50\",$ 5.00,USD", "1|1234.50|5|USD");
 
     for (flags, column, cell, why) in [
         ("", "amount", "12,34.50", "not a number"),
-        ("", "amount", "1.234,50", "--decimal-comma"),
+        ("decimal-comma=false", "amount", "1.234,50", "--decimal-comma"),
         ("decimal-comma", "amount", "1,234.50", "not a number"),
         ("", "amount", "-($5)", "not a decimal number"),
         ("", "count", "$12.00", "not a whole number"),
         ("", "fee", "$5", "has no currency"),
-        ("", "due", "27.12.26", "--date-order"),
+        ("", "due", "27.12.26", "--accept short-years"),
         ("date-order=dmy", "due", "12/27/2026", "not a date"),
         ("", "due", "2026-12-27 08:30", "not a date"),
         ("", "cutoff", "13:00 PM", "not a time of day"),
@@ -237,7 +294,7 @@ fn an_export_has_one_reading_without_its_manifest() {
     let file = "key,note,months,weight,ratio,fee,fee_currency,extra\n\
                 1,,12,NaN,1.2345679e11,5,€,\"{\"\"a\"\":1.2345678901234568e18}\"\n\
                 2,NULL,,1.234,,,,\n3,1.23457E+17,,,,,,\n4,'a,,,,,,\n1234567890123456789,\\N,,,,,,";
-    let (rows, _) = import("", file).unwrap();
+    let rows = import("null= enum-labels=false accept=numbers-as-text", file).unwrap();
     for rows in [&rows[..], &rows[4..]] {
         for (format, is_marked) in
             [(Format::Csv, false), (Format::Csv, true), (Format::Jsonl, false)]
@@ -263,27 +320,13 @@ fn a_huge_line_is_refused_before_it_is_parsed() {
 }
 
 #[test]
-fn a_currency_or_an_edited_export_changes_nothing_in_silence() {
-    for (file, why) in [
-        ("key,fee,fee_currency\n1,£12.50,EUR", "is read as an amount in 'EUR'"),
-        ("key,fee\n1,$3 JPY", "is read as an amount in 'JPY'"),
-        ("key,fee,fee_currency\n1,,EUR", "is lost, since it has no amount"),
-        ("key\tamount\n1\t1.234", "three decimals"),
-        ("key,months,_stored\n1,3,", "may mean MONTHS_3"),
-        ("key,note,_stored\n1,1.23457E+17,", "may be a rounded number"),
-        ("key,note,_stored\n1,10115.0,", "with its .0"),
-    ] {
-        let (_, warnings) = import("", file).unwrap();
-        assert!(matches!(&warnings[..], [one] if one.contains(why)), "{file}: {warnings:?}");
-    }
+fn a_sign_that_fits_its_currency_needs_no_flag() {
     reads("", "key,fee,fee_currency\n1,$3.00,USD\n2,5 EUR ,", "1|3|USD / 2|5|EUR");
 }
 
 #[test]
-fn a_renaming_from_a_missing_column_gets_a_warning() {
+fn a_renaming_from_a_missing_column_is_refused() {
     let style = Style { columns: vec![("note".into(), "nosuch".into())], ..Style::default() };
-    let check =
-        Check { name: "f".into(), table: &ORDERS, style, filter: None, ids: vec![], now_ms: 0 };
-    let checked = check.run(&b"key,count\n1,2"[..], &mut Silent).unwrap();
-    assert!(checked.doubts[0].to_string().contains("no column 'nosuch'"));
+    let error = read(&ORDERS, style, b"key,count\n1,2").err().unwrap();
+    assert!(error.to_string().contains("no column 'nosuch'"), "{error}");
 }

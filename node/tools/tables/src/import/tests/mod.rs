@@ -42,6 +42,6 @@ fn table(kind: Kind, key: &str, value: &str, version: u32) -> Table {
 /// The rows that an import of `file` would send.
 fn read(table: &Table, style: Style, file: &[u8]) -> Result<Vec<Spooled>, Error> {
     let check = Check { name: "f".into(), table, style, filter: None, ids: Vec::new(), now_ms: 0 };
-    let mut checked = check.run(file, &mut Silent)?;
+    let mut checked = check.run(std::io::Cursor::new(file), &mut Silent)?;
     Ok(checked.spool.rows()?.collect::<Result<_, _>>()?)
 }
