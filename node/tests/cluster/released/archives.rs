@@ -5,18 +5,12 @@ use balsa_protocol::kvstore::{GetRequest, GetResponse};
 use prost::Message;
 
 use super::traffic::{GET, PUT, put};
-use super::{Release, balsa_at, current, lines};
+use super::{Release, balsa_at, current};
 use crate::harness::{Setup, until};
-
-/// The first release that reads added heads.
-const FIRST: &str = "0.3.0";
 
 #[tokio::test]
 async fn both_versions_continue_verify_and_restore_what_the_other_has_archived() {
-    let archives = |release: &Release| {
-        lines().skip_while(|it| !it.ends_with(FIRST)).any(|it| it.starts_with(release.commit))
-    };
-    let Some(release) = Release::newest().filter(archives) else { return };
+    let Some(release) = Release::newest() else { return };
     let setup =
         Setup { replicas: 1, security: "[archive]\nurl = \"archive\"\n", ..Setup::default() };
     let mut cluster = release.cluster(setup).await;

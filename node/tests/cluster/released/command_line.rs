@@ -39,10 +39,6 @@ fn bracket(entry: &str, label: &str) -> Option<String> {
 fn surface(command: &str, help: &str) -> Surface {
     let mut surface = Surface::from([command.to_owned()]);
     let mut add = |name: String, entry: &str| {
-        // Some releases list `--dir` twice. Only the first entry had an effect.
-        if surface.contains(&name) {
-            return;
-        }
         surface.extend(bracket(entry, "env").map(|variable| format!("{name} from {variable}")));
         let values = bracket(entry, "possible values");
         let values = values.iter().flat_map(|values| values.split(", "));

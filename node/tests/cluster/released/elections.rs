@@ -10,8 +10,7 @@ const NO_TIMEOUT: &str = "heartbeat_interval_ms = 100\n\
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hand_overs_and_quick_failovers_work_in_both_directions() {
-    // Earlier releases have no quick failover.
-    let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
+    let Some(release) = Release::newest() else { return };
     let [new, old, third] = [0, 1, 2];
     for (winner, voter) in [(new, old), (old, new)] {
         let setup = Setup { raft: Some(NO_TIMEOUT), ..Setup::default() };
@@ -22,7 +21,6 @@ async fn hand_overs_and_quick_failovers_work_in_both_directions() {
         let traffic = Traffic::start(&cluster).await;
         // After its restart, a leader that was killed votes, but does not stand for a long time.
         cluster.lead(voter).await;
-        // A node of 0.2.0 stands early only if it has an entry of that leader.
         traffic.goes_on().await;
         cluster.nodes[voter].kill().await;
         traffic.goes_on().await;

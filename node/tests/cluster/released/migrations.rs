@@ -25,8 +25,7 @@ const WARNING: &str = "warning: `migrate` has written without a new version numb
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_is_converted_once_across_sdks_and_rollbacks() {
-    // Earlier releases declare no collections.
-    let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
+    let Some(release) = Release::newest() else { return };
     let building = turn().await;
     let projects = target_dir().with_file_name("module-new-projects");
     let project = projects.join("till");

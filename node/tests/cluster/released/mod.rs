@@ -1,17 +1,19 @@
 //! What worked with the newest release still works.
 //!
-//! `$BALSA_PREVIOUS_BINARY` names the release's binary, which `.ci/previous` builds: that of the
-//! last commit in `.ci/releases`, or in `make test-long` an older one. All that these tests know of
-//! it comes from that binary and from git, so a new release needs only its line in that file.
+//! `$BALSA_PREVIOUS_BINARY` names the binary of the last commit in `.ci/releases`, which
+//! `.ci/previous` builds. All that these tests know of the release comes from that binary and from
+//! git. [`crate::frozen`] has the tests of older releases' data.
 
 mod answers;
 mod archives;
 mod command_line;
+mod default_module;
 mod elections;
 mod migrations;
 mod modules;
-mod moved;
+mod older_nodes;
 mod quoted_keys;
+mod removals;
 mod served;
 mod settings;
 mod stored;
@@ -24,7 +26,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use self::removals::assert_none_is_gone;
 use crate::harness::{Cluster, Ran, Setup, program_at, run};
+
+/// The folder that has the source of `balsa-server` in the release's commit.
+const SERVER_SOURCE: &str = "node/core/server/src";
 
 /// The root of this checkout.
 fn root() -> &'static Path {
@@ -43,19 +49,8 @@ async fn balsa_at(binary: &Path, dir: &Path, arguments: &[&str]) -> Ran {
     run(command).await
 }
 
-/// The lines of `.ci/releases`, oldest first.
-fn lines() -> impl Iterator<Item = &'static str> {
-    include_str!("../../../../.ci/releases").lines().filter(|line| !line.starts_with('#'))
-}
-
-fn commits() -> Vec<&'static str> {
-    lines().map(|line| line.split(' ').next().unwrap()).collect()
-}
-
 struct Release {
     commit: &'static str,
-    /// `version` in its `node.meta`.
-    data_format: i64,
     binary: PathBuf,
 }
 
@@ -67,13 +62,10 @@ impl Release {
             balsa_skip::skipped("the binary of a release");
             return None;
         };
-        let mut releases = lines().map(|line| {
-            let fields: Vec<_> = line.split(' ').collect();
-            let data_format = fields[1].parse().unwrap();
-            Self { commit: fields[0], data_format, binary: PathBuf::from(&binary) }
-        });
-        let release = releases.find(|release| binary.to_string_lossy().contains(release.commit));
-        Some(release.expect("the path in BALSA_PREVIOUS_BINARY has a commit of .ci/releases"))
+        let commit = &include_str!("../../../../.ci/releases").lines().last().unwrap()[..40];
+        let is_newest = binary.to_string_lossy().contains(commit);
+        assert!(is_newest, "the path in BALSA_PREVIOUS_BINARY lacks the commit {commit}");
+        Some(Self { commit, binary: binary.into() })
     }
 
     /// What git prints.
@@ -90,13 +82,6 @@ impl Release {
 
     fn text(&self, path: &str) -> String {
         String::from_utf8(self.file(path)).unwrap()
-    }
-
-    /// The folder that has the source of `balsa-server` in the release's commit.
-    fn server_source(&self) -> &'static str {
-        let grouped = "node/core/server/src";
-        let is_grouped = !Self::git(&["ls-tree", self.commit, grouped]).is_empty();
-        if is_grouped { grouped } else { "node/server/src" }
     }
 
     /// Its command line, against all nodes of `cluster`.
@@ -116,12 +101,3 @@ impl Release {
 
 /// The names that programs can use, such as flags, one to a line.
 type Surface = BTreeSet<String>;
-
-/// Fails if a name of the release is missing, or if `example` is none of them: then they were not
-/// read properly.
-#[track_caller]
-fn assert_none_is_gone(released: &Surface, current: &Surface, example: &str) {
-    assert!(released.contains(example), "{example:?} is not among {released:#?}");
-    let gone: Vec<_> = released.difference(current).collect();
-    assert!(gone.is_empty(), "the release has these, and this version does not: {gone:#?}");
-}

@@ -34,17 +34,24 @@ async fn a_compiled_module_runs() {
     traffic.stop().await;
 }
 
+/// A new base's modules reach a cluster before any of its nodes is upgraded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rebuilt_module_with_an_index_runs_once_the_upgrade_is_finished() {
-    let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
-    let (store, ledger) = (release.file("k8s/base/kvstore.wasm"), module_wasm("ledger"));
+async fn todays_modules_run_on_the_release_and_after_its_upgrade() {
+    let Some(release) = Release::newest() else { return };
+    let old_store = release.file("k8s/base/kvstore.wasm");
+    let store = fs::read(root().join("k8s/base/kvstore.wasm")).unwrap();
+    let ledger = module_wasm("ledger");
+    let old_modules = [file("kvstore-wasm", &old_store)];
     let modules = [file("kvstore-wasm", &store), file("ledger", &ledger)];
     let with = |modules| Setup { modules: Some(modules), ..Setup::default() };
-    let mut cluster = release.cluster(with(&modules[..1])).await;
+    let mut cluster = release.cluster(with(&old_modules)).await;
     cluster.start_all();
     cluster.ready().await;
+    let traffic = Traffic::start(&cluster).await;
     cluster.give_all(with(&modules));
+    activated(&decided(&cluster, "kvstore-wasm", &store, 0).await);
     decided(&cluster, "ledger", &ledger, 0).await;
+    traffic.goes_on().await;
 
     for at in 0..3 {
         assert!(cluster.nodes[at].terminate().await.success());
@@ -57,6 +64,7 @@ async fn a_rebuilt_module_with_an_index_runs_once_the_upgrade_is_finished() {
         nodes.iter().all(|node| node.modules.iter().any(|it| it.name == "ledger")).then_some(())
     })
     .await;
+    traffic.stop().await;
     cluster.assert_same_state().await;
 }
 

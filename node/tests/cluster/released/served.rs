@@ -5,7 +5,7 @@ use std::fs;
 use prost_reflect::{DescriptorPool, Kind};
 
 use super::traffic::Round;
-use super::{Release, Surface, assert_none_is_gone, root};
+use super::{Release, SERVER_SOURCE, Surface, assert_none_is_gone, root};
 use crate::harness::{Node, Setup, get, until};
 
 /// What a new node of the release offers, and what one of this version does.
@@ -78,7 +78,7 @@ async fn no_http_route_is_gone() {
     let Some(release) = Release::newest() else { return };
     // Strings in the server's source that look like a path. The release tells which are routes.
     let pattern = r#""/[a-z0-9._/-]*""#;
-    let search = ["grep", "-ohIE", pattern, release.commit, "--", release.server_source()];
+    let search = ["grep", "-ohIE", pattern, release.commit, "--", SERVER_SOURCE];
     let found = String::from_utf8(Release::git(&search)).unwrap();
     let paths: Surface = found.lines().map(|path| path.trim_matches('"').to_owned()).collect();
 
@@ -150,11 +150,8 @@ async fn no_metric_is_gone() {
         scraped(&node.tells("/metrics").await)
     })
     .await;
-    // Its place depends on the release.
     const METRICS_PAGE: &str = "docs/reference/metrics.md";
-    let pages = ["ls-tree", "--name-only", release.commit, "docs/metrics.md", METRICS_PAGE];
-    let page = String::from_utf8(Release::git(&pages)).unwrap();
-    released.extend(documented(&release.text(page.trim())));
+    released.extend(documented(&release.text(METRICS_PAGE)));
     present.extend(documented(&fs::read_to_string(root().join(METRICS_PAGE)).unwrap()));
     for example in ["balsa_commands_total{code}", "gauge balsa_peer_reachable{peer}"] {
         assert_none_is_gone(&released, &present, example);

@@ -6,12 +6,12 @@ use std::path::Path;
 use balsa_archive::seal::Keys;
 use serde_json::Value;
 
-use super::{Release, Surface, assert_none_is_gone, current};
+use super::{Release, SERVER_SOURCE, Surface, assert_none_is_gone, current};
 use crate::harness::{program_at, run};
 
 const PASSWORD_HASH: &str = "pbkdf2-sha256:600000:852ccf01edf7c1c2dde99e927d86035e:0db74d65f6ae78348370b28b098d1761abc6bc758e5b43502daec6c161284164";
 /// Some keys exclude each other. Each of these lists is left out of one file, and no key of all.
-const LEFT_OUT: [&str; 3] = [
+const LEFT_OUT: [&str; 4] = [
     "allow.issuer allow.subjects allow.claim allow.values allow.roles_from issuer.discovery \
      issuer.jwks_url issuer.ca issuer.bearer_file issuer.refresh_ms issuer.keep_ms \
      target.url_file target.oauth2 module.url module.sha256 module.bearer_file allow.scopes",
@@ -19,10 +19,9 @@ const LEFT_OUT: [&str; 3] = [
      module.sha256 module.bearer_file target.bearer_file allow.scopes",
     "allow.who allow.subjects issuer.jwks issuer.discovery target.url target.oauth2 module.path \
      allow.scopes",
+    "allow.who allow.subjects allow.claim allow.values issuer.jwks issuer.discovery target.url \
+     target.oauth2 module.path",
 ];
-/// One more such list, for releases that have `allow.scopes`.
-const BESIDE_SCOPES: &str = "allow.who allow.subjects allow.claim allow.values issuer.jwks \
-    issuer.discovery target.url target.oauth2 module.path";
 
 /// The reference as a file that sets every key, including those that it shows in comments.
 fn every_key(release: &Release) -> toml::Table {
@@ -30,7 +29,7 @@ fn every_key(release: &Release) -> toml::Table {
         let key = line.split_once(" = ").map(|(key, _)| key);
         line.starts_with('[') && line.ends_with(']') || key.is_some_and(|key| !key.contains(' '))
     };
-    let reference = release.text(&format!("{}/config/defaults.toml", release.server_source()));
+    let reference = release.text(&format!("{SERVER_SOURCE}/config/defaults.toml"));
     // A long list continues on an indented line.
     let reference = reference.replace(",\n#  ", ",");
     let lines = reference.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
@@ -41,15 +40,13 @@ fn every_key(release: &Release) -> toml::Table {
     text.replace("...\"", &format!("{}\"", "0".repeat(60))).parse().unwrap()
 }
 
-/// The file without these keys, except those that have no alternative in this release.
+/// The file without these keys.
 fn without(left_out: &str, all: &toml::Table) -> String {
     let has = |list: &str, name: &str| list.split(' ').any(|listed| listed == name);
     let mut file = all.clone();
     for (section, tables) in &mut file {
         let Some(table) = tables.get_mut(0).and_then(toml::Value::as_table_mut) else { continue };
-        if table.keys().any(|key| has(LEFT_OUT[0], &format!("{section}.{key}"))) {
-            table.retain(|key, _| !has(left_out, &format!("{section}.{key}")));
-        }
+        table.retain(|key, _| !has(left_out, &format!("{section}.{key}")));
     }
     file.to_string()
 }
@@ -74,8 +71,7 @@ async fn shown(binary: &Path, dir: &Path, file: &str, variables: &[(String, Stri
 async fn no_setting_is_gone() {
     let Some(release) = Release::newest() else { return };
     let (dir, all) = (tempfile::tempdir().unwrap(), every_key(&release));
-    let for_scopes = all["allow"][0].get("scopes").map(|_| BESIDE_SCOPES);
-    for file in LEFT_OUT.into_iter().chain(for_scopes).map(|keys| without(keys, &all)) {
+    for file in LEFT_OUT.map(|keys| without(keys, &all)) {
         let released = shown(&release.binary, dir.path(), &file, &[]).await;
         let present = shown(current(), dir.path(), &file, &[]).await;
         assert_none_is_gone(&released, &present, "module.allow_breaking = false");

@@ -1,8 +1,6 @@
 //! Data directories and backups of the release open, whole.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use balsa_client::Read;
 use balsa_engine::command::APPLY_VERSION;
@@ -79,20 +77,6 @@ async fn stop(cluster: &mut Cluster) {
     assert!(cluster.nodes[0].terminate().await.success());
 }
 
-/// The size and checksum of each file below `dir`, except for the lock.
-fn files(dir: &Path) -> BTreeMap<PathBuf, (usize, u32)> {
-    let mut found = BTreeMap::new();
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() {
-            found.extend(files(&path));
-        } else if path.is_file() && !path.ends_with("lock") {
-            let bytes = fs::read(&path).unwrap();
-            found.insert(path, (bytes.len(), crc32c::crc32c(&bytes)));
-        }
-    }
-    found
-}
-
 #[tokio::test]
 async fn a_data_directory_opens_after_a_clean_stop_and_a_downgrade_does_no_harm() {
     let Some(release) = Release::newest() else { return };
@@ -112,29 +96,18 @@ async fn a_data_directory_opens_after_a_clean_stop_and_a_downgrade_does_no_harm(
     stop(&mut cluster).await;
 
     let node = &mut cluster.nodes[0];
-    let meta: toml::Table =
-        fs::read_to_string(node.data_dir.join("node.meta")).unwrap().parse().unwrap();
-    let has_same_format = meta["version"].as_integer() == Some(release.data_format);
-    if has_same_format && known == APPLY_VERSION {
+    if known == APPLY_VERSION {
         start(&mut cluster, Some(&release.binary)).await;
         stored.assert_whole(&cluster).await;
         stop(&mut cluster).await;
     } else {
-        let (before, said) = (files(&node.data_dir), node.log().len());
+        let said = node.log().len();
         node.program = Some(release.binary.clone());
         node.start();
         assert_eq!(node.exited().await.code(), Some(1));
         let said = node.log().split_off(said);
         assert!(!said.contains("panicked"), "{said}");
-        if has_same_format {
-            assert!(said.contains(&format!("needs apply version {APPLY_VERSION}")), "{said}");
-        } else {
-            assert!(
-                said.contains("was written by a version of balsa with other formats"),
-                "{said}"
-            );
-            assert_eq!(files(&node.data_dir), before, "the release has changed files");
-        }
+        assert!(said.contains(&format!("needs apply version {APPLY_VERSION}")), "{said}");
     }
     start(&mut cluster, None).await;
     stored.assert_whole(&cluster).await;

@@ -7,8 +7,7 @@ use crate::harness::{Setup, until};
 
 #[tokio::test]
 async fn nodes_with_at_most_once_become_ready_under_a_leader_of_the_release() {
-    // Earlier ones have no targets.
-    let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
+    let Some(release) = Release::newest() else { return };
     let mut cluster = release.cluster(Setup::default()).await;
     cluster.start_all();
     cluster.ready().await;

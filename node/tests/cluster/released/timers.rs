@@ -33,7 +33,7 @@ fn keys(host: &mut Host) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn effects_of_old_timers_keep_their_keys_over_a_restore_and_share_none() {
-    let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
+    let Some(release) = Release::newest() else { return };
     let _turn = turn().await;
     let projects = target_dir().with_file_name("module-new-projects");
     let project = projects.join("dues");
@@ -63,8 +63,6 @@ async fn effects_of_old_timers_keep_their_keys_over_a_restore_and_share_none() {
         let [old, new] = [old, new].map(|wasm| Code::load(&engine, wasm).unwrap());
         let of_cluster = |seed| {
             let host = &mut Host::new(engine.clone(), seed).unwrap();
-            // Older SDKs do not declare their targets, so the host would not know this one.
-            host.set_target(balsa_host::target("bank")).unwrap();
             host.activate(&old, &Activation::default()).unwrap();
             renew(host, "a");
             let waiting = keys(host);

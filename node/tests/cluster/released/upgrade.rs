@@ -3,11 +3,9 @@
 use std::fs;
 
 use balsa_client::{Error, Read};
-use balsa_engine::command::{APPLY_VERSION, EDITS_APPLY_VERSION};
-use balsa_protocol::admin::EditRowsRequest;
+use balsa_engine::command::APPLY_VERSION;
 use balsa_protocol::kvstore::put_request::Condition;
 use balsa_protocol::kvstore::{GetRequest, PutRequest};
-use balsa_protocol::limits::REQUEST_BYTES_MAX;
 use prost::Message;
 
 use super::traffic::{Change, GET, PUT, Round, Traffic, put};
@@ -145,14 +143,6 @@ impl Upgrade {
             assert_eq!(round.send(&client).await, *first, "a retry at {}", node.name);
             round.assert_kept(&client).await;
         }
-        // Old nodes replicate and apply a request that they would refuse from a client.
-        if let Some(new) = cluster.nodes.iter().find(|node| node.program.is_none()) {
-            // Of two joined messages, the fields of the last one count.
-            let padding = put("large", vec![0; REQUEST_BYTES_MAX - 100]);
-            let request = [padding, put("large", "a")].map(|it| it.encode_to_vec()).concat();
-            new.client().command(PUT, request).await.unwrap();
-        }
-        assert_edits_wait_for_all(cluster).await;
         let round = Round::new(&format!("stage/{}", sent.len()), 0);
         let changes = round.send(&cluster.client()).await;
         sent.push((round, changes));
@@ -182,28 +172,6 @@ impl Upgrade {
             cluster.nodes[at].metric(received).await.filter(|count| *count > 0)
         })
         .await;
-    }
-}
-
-/// No edit of rows enters the log before all members can apply it, and none of a client ever does.
-async fn assert_edits_wait_for_all(cluster: &Cluster) {
-    let edit = EditRowsRequest {
-        module: "kvstore-wasm".into(),
-        module_hash: vec![0; 32].into(),
-        edit: "rows".into(),
-        ..EditRowsRequest::default()
-    };
-    let is_known = cluster.status().await.apply_version >= EDITS_APPLY_VERSION;
-    for node in cluster.running() {
-        let of_client = node.client().edit_rows(&edit).await;
-        assert!(matches!(of_client, Err(Error::Refused(_))), "{of_client:?}");
-        let result = node.socket_client().edit_rows(&edit).await;
-        if is_known {
-            assert!(result.unwrap().failure.is_some(), "it is for other code");
-        } else {
-            let error = result.unwrap_err().to_string();
-            assert!(error.contains("finish the upgrade"), "{}: {error}", node.name);
-        }
     }
 }
 
@@ -262,8 +230,7 @@ async fn an_upgrade_from_the_release_fails_no_call_and_fences_no_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_release_returns_while_an_upgrade_is_held() {
-    // An older format cannot be held.
-    let Some(release) = Release::newest().filter(|it| it.data_format >= 3) else { return };
+    let Some(release) = Release::newest() else { return };
     let mut upgrade = Upgrade::begin(&release).await;
     let held = upgrade.cluster.nodes[0].tells_own_status().await.known_apply_version;
     for node in &mut upgrade.cluster.nodes {
@@ -305,22 +272,17 @@ async fn the_release_returns_while_an_upgrade_is_held() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hold_that_cannot_be_kept_is_refused_before_anything_is_converted() {
+async fn a_wrong_hold_is_rejected_before_anything_is_converted() {
     let mut cluster = Cluster::stopped(Setup::default()).await;
     let node = &mut cluster.nodes[0];
     let meta = "version = 2\nname = \"balsa-0\"\nnode_id = \"c7419cd70bfa362e\"\n";
     fs::create_dir_all(&node.data_dir).unwrap();
     fs::write(node.data_dir.join("node.meta"), meta).unwrap();
-    for (value, code, why) in [
-        ("true", 2, "is \"true\"; leave it out"),
-        ("", 2, "is \"\"; leave it out"),
-        ("99", 2, "is \"99\"; leave it out"),
-        ("3", 1, "has data format 2"),
-    ] {
+    for value in ["true", "", "99", "12"] {
         node.environment = vec![(HOLD, value.into())];
         node.start();
-        assert_eq!(node.exited().await.code(), Some(code));
-        assert!(node.log().contains(why), "{why}");
+        assert_eq!(node.exited().await.code(), Some(2));
+        assert!(node.log().contains(&format!("{HOLD} is {value:?}")), "{value:?}");
     }
     assert_eq!(fs::read_to_string(node.data_dir.join("node.meta")).unwrap(), meta);
     assert!(!node.data_dir.join("log").exists());

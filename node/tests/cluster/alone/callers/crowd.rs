@@ -18,7 +18,7 @@ const PACE: Duration = Duration::from_millis(250);
 /// The slowest client notices a frozen node after 22 s. Without the page's options, it takes 48 s.
 const NOTICED_WITHIN: Duration = Duration::from_secs(35);
 
-/// A client from the manual of an earlier release.
+/// A client from the manual of the newest release.
 pub(super) struct ReleasedClient {
     pub(super) commit: String,
     pub(super) language: Language,
@@ -28,10 +28,7 @@ pub(super) struct ReleasedClient {
 /// Which clients may report a failed call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MayFail {
-    /// Only clients without a loop, when their deadline is used up. That happens to a call that a
-    /// node has forwarded just before the node was cut off.
-    WithoutLoopAtTheDeadline,
-    WithoutLoop,
+    None,
     /// Any client, when its deadline is used up.
     AtTheDeadline,
     All,
@@ -64,7 +61,7 @@ impl Crowd {
     pub(super) fn of_clients(recipes: &Recipes, languages: &[Language], row: u32) -> Self {
         let client = |&language| {
             let caller = recipes.caller(language, &format!("{row}-{language:?}"));
-            Puts::new(caller, retries_of(recipes, language))
+            Puts::new(caller, retries_of(language))
         };
         let clients = languages.iter().map(client).collect();
         Self { clients, locks: Vec::new(), queues: Vec::new(), dir: recipes.dir.clone() }
@@ -74,7 +71,7 @@ impl Crowd {
     pub(super) async fn gather(
         recipes: &Recipes,
         languages: &[Language],
-        released: &[&ReleasedClient],
+        released: &[ReleasedClient],
         row: u32,
         cluster: &Cluster,
     ) -> Self {
@@ -82,7 +79,7 @@ impl Crowd {
         let mut crowd = Self::of_clients(recipes, languages, row);
         for ReleasedClient { commit, language, recipes } in released {
             let caller = recipes.caller(*language, &format!("{row}-{language:?}-of-{commit}"));
-            crowd.clients.push(Puts::new(caller, retries_of(recipes, *language)));
+            crowd.clients.push(Puts::new(caller, retries_of(*language)));
         }
         for language in [Python, TypeScript].into_iter().filter(|it| languages.contains(it)) {
             let name = format!("{row}-{language:?}");
@@ -198,11 +195,9 @@ impl Crowd {
             })
             .await;
             let failures = client.failures();
-            let has_no_loop = client.retries == Retries::Library;
             let is_late = |failure: &Failure| failure.after >= client.retries.last_for();
             let is_allowed = |failure| match may_fail {
-                MayFail::WithoutLoopAtTheDeadline => has_no_loop && is_late(failure),
-                MayFail::WithoutLoop => has_no_loop,
+                MayFail::None => false,
                 MayFail::AtTheDeadline => is_late(failure),
                 MayFail::All => true,
             };
@@ -296,11 +291,10 @@ impl Queue {
     }
 }
 
-fn retries_of(recipes: &Recipes, language: Language) -> Retries {
+fn retries_of(language: Language) -> Retries {
     match language {
         Language::CommandLine => Retries::CommandLine,
-        _ if recipes.has_loops() => Retries::Loop,
-        _ => Retries::Library,
+        _ => Retries::Loop,
     }
 }
 

@@ -49,17 +49,9 @@ impl Fault {
     fn may_fail(self) -> MayFail {
         match self {
             Self::Outage(_) | Self::Migration => MayFail::All,
-            // Libraries repeat no call whose reply has begun.
-            Self::LostReplies => MayFail::WithoutLoop,
             Self::LostMajority(_) => MayFail::AtTheDeadline,
-            _ => MayFail::WithoutLoopAtTheDeadline,
+            _ => MayFail::None,
         }
-    }
-
-    /// Whether the clients without a loop can outlast this fault. They also lack the options with
-    /// which a library pings on a quiet stream, and soon looks up names and connects again.
-    fn suits_clients_without_loop(self) -> bool {
-        !matches!(self, Self::FrozenWhileQuiet | Self::Outage(_) | Self::RestartWithNewAddresses)
     }
 }
 
@@ -217,7 +209,7 @@ struct Programs {
     released: Vec<ReleasedClient>,
 }
 
-/// Builds the clients of earlier manuals that differ from today's. They get a list of addresses.
+/// Builds the clients of the release's manual that differ from today's. They get a list of addresses.
 async fn released_clients(
     today: &Recipes,
     way: Way,
@@ -225,7 +217,7 @@ async fn released_clients(
 ) -> Vec<ReleasedClient> {
     let mut clients = Vec::new();
     for &language in languages.iter().filter(|_| way == Way::List) {
-        for page in ReleasedPage::all(language) {
+        if let Some(page) = ReleasedPage::with_other_client(language) {
             let commit = page.commit.clone();
             let recipes = today.released(page, language).await;
             clients.push(ReleasedClient { commit, language, recipes });
@@ -308,9 +300,6 @@ impl Stage {
     async fn meet(&mut self, fault: Fault, programs: &Programs, languages: &[Language]) -> u64 {
         use Fault::{CutOff, Frozen, Killed, LostMajority};
         let Programs { recipes, released, .. } = programs;
-        let takes_part =
-            |it: &&ReleasedClient| it.recipes.has_loops() || fault.suits_clients_without_loop();
-        let released: Vec<_> = released.iter().filter(takes_part).collect();
 
         self.rows += 1;
         let hits_leader = matches!(
@@ -320,7 +309,7 @@ impl Stage {
         self.cluster.lead(if hits_leader { 0 } else { 1 }).await;
         self.publish(recipes, None);
         self.doors.open(0).await;
-        let crowd = Crowd::gather(recipes, languages, &released, self.rows, &self.cluster).await;
+        let crowd = Crowd::gather(recipes, languages, released, self.rows, &self.cluster).await;
         for at in 1..3 {
             self.doors.open(at).await;
         }

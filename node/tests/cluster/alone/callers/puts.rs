@@ -23,8 +23,6 @@ pub(super) struct Puts {
 pub(super) enum Retries {
     /// For 10 s.
     CommandLine,
-    /// The client has no loop. Its gRPC library makes five attempts within 20 s.
-    Library,
     /// For 30 s.
     Loop,
 }
@@ -34,7 +32,6 @@ impl Retries {
     pub(super) fn last_for(self) -> Duration {
         Duration::from_secs(match self {
             Self::CommandLine => 8,
-            Self::Library => 17,
             Self::Loop => 27,
         })
     }
