@@ -21,7 +21,7 @@ elif [ -e $tls/ca.crt ]; then
 fi
 
 # From a run that was killed.
-rm -f "$directory"/balsa-*.partial-*
+rm -rf "$directory"/balsa-*.partial-*
 balsa backup "$directory/$name" "$@"
 ln -sfn "$name" "$directory/latest"
 if [ -e $tls/tls.crt ] && [ ! -e $tls/own.crt ]; then

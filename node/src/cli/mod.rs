@@ -13,7 +13,6 @@ mod bench;
 mod call;
 mod cert;
 mod check;
-mod cleanup_guard;
 mod config;
 mod console;
 mod dev;
@@ -141,9 +140,6 @@ enum Command {
     /// Started by `balsa lock`, to end its command if it is killed
     #[command(hide = true)]
     LockGuard,
-    /// Started by other commands, to delete their temporary files if they are killed
-    #[command(hide = true, name = cleanup_guard::NAME)]
-    CleanupGuard,
     /// Write values, read them back through every node, and compare the nodes' state
     Check(check::Args),
     /// Measure throughput and latency of the key/value module
@@ -172,7 +168,6 @@ enum Command {
 
 /// Runs this process's command.
 pub(crate) fn main() -> ExitCode {
-    balsa_archive::temporary::enable_guards(cleanup_guard::NAME);
     run(std::env::args_os(), &mut Terminal::of_process())
 }
 
@@ -239,7 +234,6 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::NewKey => call::new_key(session.terminal),
         Command::Lock(args) => lock::run(&args, session).await,
         Command::LockGuard => lock::guard::run(session.terminal).await,
-        Command::CleanupGuard => cleanup_guard::run(),
         Command::Check(args) => check::run(args, session).await,
         Command::Bench(args) => bench::run(&args, session).await,
         Command::Backup(args) => backup::run(&args, session).await,

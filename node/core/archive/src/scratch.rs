@@ -5,23 +5,19 @@ use std::sync::Arc;
 
 use balsa_engine::guest_log::GuestLog;
 use balsa_engine::state_machine::{Options, StateMachine};
+use balsa_engine::storage::UnnamedFiles;
 use balsa_engine::wasm::Engine;
 
 use crate::Error;
-use crate::error::file_error;
-use crate::temporary::TemporaryDir;
 
 /// Memory for the database's pages.
 const CACHE_BYTES: usize = 64 * 1024 * 1024;
 const SMALL_CACHE_BYTES: usize = 4 * 1024 * 1024;
-const PREFIX: &str = "balsa-state-";
 
-/// A state in a temporary directory.
+/// A state in temporary files without a name.
 #[derive(Debug)]
 pub struct Scratch {
     pub machine: StateMachine,
-    /// Deleted when this is dropped.
-    _directory: TemporaryDir,
 }
 
 impl Scratch {
@@ -35,10 +31,12 @@ impl Scratch {
     }
 
     fn with_cache(engine: Engine, cache_bytes: usize) -> Result<Self, Error> {
-        let directory = TemporaryDir::create(&temp_dir(), PREFIX);
-        let directory = directory.map_err(file_error("create", temp_dir()))?;
-        let guest_log = Arc::new(GuestLog::new("dry-run"));
-        let options = Options { cache_bytes, guest_log, ..Options::new(directory.path()) };
-        Ok(Self { machine: StateMachine::open(engine, options)?, _directory: directory })
+        let options = Options {
+            cache_bytes,
+            disk: Arc::new(UnnamedFiles::new(temp_dir())),
+            guest_log: Arc::new(GuestLog::new("dry-run")),
+            ..Options::new(temp_dir())
+        };
+        Ok(Self { machine: StateMachine::open(engine, options)? })
     }
 }

@@ -1,36 +1,26 @@
-//! Temporary files and directories with users' rows, which must not outlive their process.
+//! Files with users' rows, which must not be left behind unfinished.
 //!
 //! A destructor does not run after Ctrl-C, SIGTERM or `kill -9`. So a [`DraftFile`] has no name
-//! until it is whole, where the file system allows that. Whatever needs a name gets a guard: a
-//! second process, which deletes it when this one has ended. If the guard dies too, as in a power
-//! cut, the next command [sweeps](TemporaryDir::sweep) the directories away.
+//! until it is whole. On its way to its place it passes through a [`TemporaryDir`], which the next
+//! command [sweeps](TemporaryDir::sweep) away if this one dies just then.
 
-use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
-use std::io::{self, Read, Write};
-use std::os::unix::ffi::OsStrExt;
+use std::io::{self, Seek};
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 
 use balsa_engine::platform;
-use tempfile::{NamedTempFile, TempDir, TempPath};
+use tempfile::TempDir;
 
 use crate::Lock;
 
 /// The file that marks a directory as temporary. It is created once the directory is locked.
 const MARK: &str = "temporary-copy";
 
-/// The argument with which this program calls [`guard`].
-static GUARD_ARGUMENT: OnceLock<&str> = OnceLock::new();
-
-/// A private directory, which is deleted when this is dropped, or when the process ends.
+/// A private directory, which is deleted when this is dropped.
 #[derive(Debug)]
 pub struct TemporaryDir {
     directory: TempDir,
-    _guard: Option<Guard>,
     _lock: Option<Lock>,
 }
 
@@ -42,12 +32,11 @@ impl TemporaryDir {
         let private = Permissions::from_mode(0o700);
         let directory =
             tempfile::Builder::new().prefix(prefix).permissions(private).tempdir_in(parent)?;
-        let guard = Guard::start(directory.path());
         let lock = Lock::shared(directory.path());
         if lock.is_some() {
             fs::write(directory.path().join(MARK), "")?;
         }
-        Ok(Self { directory, _guard: guard, _lock: lock })
+        Ok(Self { directory, _lock: lock })
     }
 
     pub fn path(&self) -> &Path {
@@ -68,104 +57,42 @@ impl TemporaryDir {
     }
 }
 
-/// A file that nobody sees, or that is deleted, unless it is [finished](Self::finish).
+/// A file without a name. The system deletes it, unless it is [saved](Self::save_as).
 #[derive(Debug)]
-pub struct DraftFile {
-    file: File,
-    folder: PathBuf,
-    prefix: String,
-    /// Only if the file system has no files without a name.
-    name: Option<TempPath>,
-    _guard: Option<Guard>,
-}
+pub struct DraftFile(File);
 
 impl DraftFile {
-    /// If the file needs a name in `folder`, that begins with `prefix`.
-    pub fn create(folder: &Path, prefix: &str) -> io::Result<Self> {
-        // An empty file shows now whether the whole one can get a name later.
-        let unnamed = || platform::current().create_unnamed(folder);
-        let probe = unnamed().and_then(|probe| link(&probe, folder, prefix));
-        let (file, name) = if probe.is_ok() {
-            (unnamed()?, None)
-        } else {
-            let (file, name) = NamedTempFile::with_prefix_in(prefix, folder)?.into_parts();
-            (file, Some(name))
-        };
-
-        let guard = name.as_deref().and_then(Guard::start);
-        Ok(Self { file, folder: folder.into(), prefix: prefix.into(), name, _guard: guard })
+    /// Creates it on the file system of `folder`.
+    pub fn create(folder: &Path) -> io::Result<Self> {
+        tempfile::tempfile_in(folder).map(Self)
     }
 
     pub fn file(&self) -> &File {
-        &self.file
+        &self.0
     }
 
-    /// Replaces `path`, which is in the same folder. The caller syncs the file and the folder.
-    pub fn finish(self, path: &Path) -> io::Result<()> {
-        // A link cannot replace a file, so the whole file has another name for a moment.
-        let name = match self.name {
-            Some(name) => name,
-            None => link(&self.file, &self.folder, &self.prefix)?,
-        };
-        Ok(name.persist(path)?)
+    /// Saves the file in a temporary directory, and syncs it. The caller renames it from there.
+    pub fn save_as(&self, directory: &TemporaryDir, name: &str) -> io::Result<PathBuf> {
+        let path = directory.path().join(name);
+        let mut draft = &self.0;
+
+        // Syncing takes long, so it precedes the name.
+        draft.sync_all()?;
+        if platform::current().link_unnamed(draft, &path).is_err() {
+            // NFS, macOS and some others cannot give an open file a name.
+            let mut copy = File::create_new(&path)?;
+            draft.rewind()?;
+            io::copy(&mut draft, &mut copy)?;
+            copy.sync_all()?;
+        }
+        Ok(path)
     }
-}
-
-/// Gives a file without a name a temporary one.
-fn link(file: &File, folder: &Path, prefix: &str) -> io::Result<TempPath> {
-    let link_at = |path: &Path| platform::current().link_unnamed(file, path);
-    Ok(tempfile::Builder::new().prefix(prefix).make_in(folder, link_at)?.into_temp_path())
-}
-
-/// A process that runs [`guard`]. Dropping this ends it, and deletes nothing.
-#[derive(Debug)]
-struct Guard(Child);
-
-impl Guard {
-    /// A command also works without a guard, as where it may start no process.
-    fn start(path: &Path) -> Option<Self> {
-        let argument = GUARD_ARGUMENT.get()?;
-        // In a group of its own, it survives signals to the group of this process.
-        let child = Command::new(std::env::current_exe().ok()?)
-            .arg(argument)
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        let mut guard = Self(child.ok()?);
-
-        let message = [path.as_os_str().as_bytes(), b"\0"].concat();
-        guard.0.stdin.as_mut()?.write_all(&message).ok()?;
-        Some(guard)
-    }
-}
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Promises that this program, when started with `argument`, calls [`guard`] on its standard input.
-pub fn enable_guards(argument: &'static str) {
-    GUARD_ARGUMENT.get_or_init(|| argument);
-}
-
-/// Reads a path and a zero byte, waits for the end of `input`, and deletes what is at that path.
-pub fn guard(mut input: impl Read) -> io::Result<()> {
-    let mut message = Vec::new();
-    input.read_to_end(&mut message)?;
-
-    // The start of a path would be a folder with other files.
-    let Some(path) = message.strip_suffix(b"\0") else { return Ok(()) };
-    let path = Path::new(OsStr::from_bytes(path));
-    if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
 
     #[test]
@@ -182,30 +109,24 @@ mod tests {
     }
 
     #[test]
-    fn a_draft_replaces_a_file_only_when_it_is_finished() {
+    fn a_draft_has_no_name_until_it_is_saved() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a");
-        fs::write(&path, "old").unwrap();
-        let draft = || {
-            let draft = DraftFile::create(folder.path(), "a.partial-").unwrap();
-            draft.file().write_all(b"new").unwrap();
-            draft
-        };
+        let draft = DraftFile::create(folder.path()).unwrap();
+        draft.file().write_all(b"rows").unwrap();
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 
-        drop(draft());
-        assert_eq!(fs::read(&path).unwrap(), b"old");
-        draft().finish(&path).unwrap();
-        assert_eq!(fs::read(&path).unwrap(), b"new");
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        let directory = TemporaryDir::create(folder.path(), "a-").unwrap();
+        assert_eq!(fs::read(draft.save_as(&directory, "b").unwrap()).unwrap(), b"rows");
     }
 
     #[test]
-    fn a_guard_deletes_nothing_unless_it_has_the_whole_path() {
+    fn a_draft_that_cannot_get_a_name_is_copied() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().as_os_str().as_bytes();
-        guard(path).unwrap();
-        assert!(folder.path().exists());
-        guard(path.chain(&b"\0"[..])).unwrap();
-        assert!(!folder.path().exists());
+        // As on a file system without `O_TMPFILE`, this file has lost its name.
+        let draft = DraftFile(tempfile::NamedTempFile::new_in(folder.path()).unwrap().into_file());
+        draft.file().write_all(b"rows").unwrap();
+
+        let directory = TemporaryDir::create(folder.path(), "a-").unwrap();
+        assert_eq!(fs::read(draft.save_as(&directory, "b").unwrap()).unwrap(), b"rows");
     }
 }

@@ -174,7 +174,6 @@ async fn of_running(
         session.terminal.note("if there is no majority, --stale takes what one node has");
     }
     let (cluster_id, mut chunks) = opened?;
-    let cluster_id = cluster_id.unwrap_or(status.cluster_id);
     let required = Mode::Required.to_string();
     let requires_peer_tls = status.nodes.iter().any(|node| node.tls_peers == required);
     let mut writer = target.begin(cluster_id, is_stale, requires_peer_tls)?;
@@ -204,22 +203,18 @@ fn of_stopped(
     target: &mut Target,
     terminal: &mut Terminal,
 ) -> Result<Writer<Sink>, Error> {
-    let copy = target.scratch()?;
     let refused = |why: String| Error::Unusable { path: dir.into(), why };
-    // What is wrong with the copy is wrong with the original.
-    let of_original =
-        |why: String| why.replace(&*copy.path().to_string_lossy(), &dir.to_string_lossy());
     let waiting = Progress::waiting("copying the directory and applying its log");
-    let read = Committed::read(dir, copy.path(), engine()?).map_err(|error| match error {
+    let read = Committed::read(dir, &target.folder(), engine()?).map_err(|error| match error {
         offline::Error::Meta(meta::Error::InUse(_)) => {
             "its node runs; stop it, or use --stale instead of --data-dir".into()
         }
         offline::Error::NoCluster(_) => "it is not the data directory of a member".into(),
-        error => of_original(error.to_string()),
+        error => error.to_string(),
     });
     drop(waiting);
     let Committed { cluster_id, machine, left_out, lost, doubts } = read.map_err(refused)?;
-    for doubt in doubts.into_iter().map(of_original) {
+    for doubt in doubts {
         terminal.note(&format!("the last commands may be missing: {doubt}"));
     }
     if let Some(lost) = lost {

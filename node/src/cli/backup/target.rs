@@ -1,7 +1,7 @@
 //! Where `balsa backup` writes: a plain file, which is replaced once the new one is whole, a
 //! stream, or a new object in a bucket.
 
-use std::fs::{File, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -91,21 +91,11 @@ impl Target {
     }
 
     /// For temporary files.
-    fn folder(&self) -> PathBuf {
+    pub(super) fn folder(&self) -> PathBuf {
         match self.stream {
             Some(_) => std::env::temp_dir(),
             None => self.path.parent().unwrap_or(Path::new("/")).into(),
         }
-    }
-
-    fn prefix(&self) -> String {
-        format!("{}.partial-", self.path.file_name().unwrap_or_default().display())
-    }
-
-    /// A directory for the copy of a stopped node.
-    pub(super) fn scratch(&self) -> Result<TemporaryDir, Error> {
-        let dir = TemporaryDir::create(&self.folder(), &self.prefix());
-        dir.map_err(file_error("create a directory in", self.folder()))
     }
 
     pub(super) fn begin(
@@ -118,7 +108,7 @@ impl Target {
             Some(stream) => stream,
             None => {
                 let failed = || file_error("create a file in", self.folder());
-                let draft = DraftFile::create(&self.folder(), &self.prefix()).map_err(failed())?;
+                let draft = DraftFile::create(&self.folder()).map_err(failed())?;
                 let file = draft.file().try_clone().map_err(failed())?;
                 self.draft = Some(draft);
                 Output::File(file)
@@ -136,7 +126,14 @@ impl Target {
             error.downcast().map_or_else(file_error("write", &self.path), Error::Store)
         })?;
         let Some(draft) = self.draft.take() else { return Ok(hash) };
-        draft.finish(&self.path).map_err(file_error("rename", &self.path))?;
+
+        // A link cannot replace a file, so the whole backup has another name for a moment.
+        let prefix = format!("{}.partial-", self.path.file_name().unwrap_or_default().display());
+        let directory = TemporaryDir::create(&self.folder(), &prefix);
+        let directory = directory.map_err(file_error("create a directory in", self.folder()))?;
+        let saved = draft.save_as(&directory, "backup").map_err(file_error("write", &self.path))?;
+        fs::rename(saved, &self.path).map_err(file_error("rename", &self.path))?;
+
         let synced = File::open(self.folder()).and_then(|folder| folder.sync_all());
         synced.map(|()| hash).map_err(file_error("sync", self.folder()))
     }

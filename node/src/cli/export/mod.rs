@@ -11,6 +11,7 @@ use balsa_archive::{Point, Scratch};
 use balsa_engine::state_machine::StateMachine;
 use balsa_history::Rehearsal;
 use balsa_host::Code;
+use balsa_server::transport::descriptors;
 use balsa_tables::export::{self, Options};
 use balsa_tables::format::Format;
 use balsa_tables::manifest::Manifest;
@@ -115,6 +116,8 @@ impl Args {
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     keep_private();
+    // Each table stays open until all are whole.
+    descriptors::raise_limit();
     if args.follow {
         return follow::run(args, session).await;
     }

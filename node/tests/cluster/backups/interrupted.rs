@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-use crate::harness::{Cluster, Setup, program, run, until, until_at_once};
+use crate::harness::{Cluster, Setup, program, run, until_at_once};
 
 const SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::KILL];
 
@@ -57,16 +57,14 @@ async fn interrupt(mut child: Child, signal: Signal, folder: &Path) {
     let _input = child.stdin.take();
     kill_process_group(group, signal).unwrap();
     assert_eq!(child.wait().await.unwrap().signal(), Some(signal.as_raw()));
-    until("no file is left", async || files(folder).is_empty().then_some(())).await;
+    assert_eq!(files(folder), [] as [PathBuf; 0]);
 }
 
 #[tokio::test]
 async fn an_interrupted_backup_leaves_no_file() {
     let (mut cluster, folder) = filled().await;
-    for (signal, is_portable) in SIGNALS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
-        let mut backup = command(&cluster, &folder, &["backup", "state"]);
-        let backup = backup.envs(is_portable.then_some(("BALSA_TEST_PORTABLE", "1"))).spawn();
-        let backup = backup.unwrap();
+    for signal in SIGNALS {
+        let backup = command(&cluster, &folder, &["backup", "state"]).spawn().unwrap();
         writes_in(&backup, &folder).await;
         interrupt(backup, signal, &folder).await;
     }
@@ -86,6 +84,13 @@ async fn an_interrupted_backup_leaves_no_file() {
     }
     run(command(&cluster, &folder, &arguments)).await.ends(0);
     assert_eq!(files(&folder), [folder.join("state")]);
+
+    // Where an open file cannot get a name, a copy replaces the older backup.
+    let mut copying = command(&cluster, &folder, &arguments);
+    copying.env("BALSA_TEST_PORTABLE", "1");
+    run(copying).await.ends(0);
+    assert_eq!(files(&folder), [folder.join("state")]);
+    run(command(&cluster, &folder, &["backup", "verify", "state"])).await.ends(0);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use balsa_archive::temporary::TemporaryDir;
+use balsa_archive::temporary::{DraftFile, TemporaryDir};
 use balsa_archive::{Observer, Work};
 use balsa_engine::inspect::Conversions;
 use balsa_engine::state_machine::View;
@@ -21,7 +21,7 @@ use crate::{Filter, Layout, Row, SelectError, Selection, Source, Table, Tables, 
 
 /// Written at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
-/// Of the folder, inside the export's directory, that has the files until all are whole.
+/// Of the folder, inside the export's directory, through which the whole files get their names.
 const DRAFT_PREFIX: &str = "partial-";
 
 #[derive(Debug, Clone, Default)]
@@ -72,7 +72,6 @@ pub fn write(
     options.selection.check(&all)?;
     check_directory(directory)?;
     fs::create_dir_all(directory).map_err(at(directory))?;
-    let draft = TemporaryDir::create(directory, DRAFT_PREFIX).map_err(at(directory))?;
     let manifest = Manifest {
         cluster_id: options.cluster_id.clone(),
         index: view.index(),
@@ -85,7 +84,7 @@ pub fn write(
         warnings: warnings::of_state(view, &all, &options.selection)?,
     };
     observer.begin(Work::Export);
-    let mut export = Export { view, draft, manifest, files: Vec::new() };
+    let mut export = Export { view, directory, manifest, files: Vec::new(), drafts: Vec::new() };
     for tables in &all {
         for (position, table) in tables.tables.iter().enumerate() {
             match options.selection.filter(table) {
@@ -98,14 +97,19 @@ pub fn write(
     if export.has_no_match() {
         export.manifest.warnings.push("no row meets the conditions".into());
     }
-    export.finish(directory).map_err(at(directory))
+
+    // Another export may have ended there meanwhile.
+    check_directory(directory)?;
+    export.finish().map_err(at(directory))
 }
 
 struct Export<'a> {
     view: &'a View,
-    draft: TemporaryDir,
+    directory: &'a Path,
     manifest: Manifest,
     files: Vec<(&'a Table, sql::File)>,
+    /// The contents of `files`, in the same order.
+    drafts: Vec<DraftFile>,
 }
 
 impl<'a> Export<'a> {
@@ -117,7 +121,7 @@ impl<'a> Export<'a> {
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
         let table = &tables.tables[position];
-        let mut writer = Writer::create(table, &self.manifest, self.draft.path())?;
+        let mut writer = Writer::create(table, &self.manifest, self.directory)?;
         let mut problems = Problems::default();
         let expires = table.columns.iter().position(|it| it.source == Source::Expires);
         let end_ms = |row: &Row| row.get(expires?)?.parse::<u64>().ok();
@@ -149,6 +153,7 @@ impl<'a> Export<'a> {
             undecoded: problems.undecoded(),
         });
         self.files.push((table, writer.seen));
+        self.drafts.push(writer.draft);
 
         let Conversions { finished, half_done, unnamed_by, .. } =
             self.view.conversions(&table.module)?;
@@ -179,9 +184,18 @@ impl<'a> Export<'a> {
     }
 
     /// Adds scripts and manifest, and moves all files to their place: the manifest last.
-    fn finish(self, directory: &Path) -> io::Result<Manifest> {
-        let draft = self.draft.path();
+    fn finish(self) -> io::Result<Manifest> {
+        let staging = TemporaryDir::create(self.directory, DRAFT_PREFIX)?;
         let mut names: Vec<_> = self.files.iter().map(|(_, file)| &*file.name).collect();
+        // No file gets a name while another one still has to be synced, which takes long.
+        for draft in &self.drafts {
+            draft.file().sync_all()?;
+        }
+        for (draft, name) in self.drafts.into_iter().zip(&names) {
+            draft.save_as(&staging, name)?;
+        }
+
+        let draft = staging.path();
         for dialect in Dialect::ALL.into_iter().filter(|_| !self.manifest.spreadsheet) {
             let script = sql::script(dialect, self.manifest.index, &self.files);
             fs::write(draft.join(dialect.file()), script)?;
@@ -194,16 +208,16 @@ impl<'a> Export<'a> {
             File::open(draft.join(name))?.sync_all()?;
         }
         for name in &names {
-            fs::rename(draft.join(name), directory.join(name))?;
+            fs::rename(draft.join(name), self.directory.join(name))?;
         }
-        File::open(directory)?.sync_all()?;
+        File::open(self.directory)?.sync_all()?;
         Ok(self.manifest)
     }
 }
 
 /// The file of one table.
 struct Writer {
-    file: File,
+    draft: DraftFile,
     path: PathBuf,
     lines: Lines,
     key_columns: usize,
@@ -219,7 +233,7 @@ impl Writer {
     fn create(table: &Table, manifest: &Manifest, directory: &Path) -> Result<Self, Error> {
         let name = format!("{}.{}", table.full_name(), manifest.format.extension());
         let path = directory.join(&name);
-        let file = File::create_new(&path).map_err(at(&path))?;
+        let draft = DraftFile::create(directory).map_err(at(&path))?;
         let lines = Lines::new(table, manifest.format, manifest.spreadsheet);
         let mut buffer = String::new();
         lines.header(&mut buffer);
@@ -228,7 +242,7 @@ impl Writer {
         let seen = sql::File { name, format: manifest.format, digits, ..sql::File::default() };
         let key_columns = table.key_columns().len();
         let (exact_times, warnings) = (sql::ExactTimes::of(table), Vec::new());
-        Ok(Self { file, path, lines, key_columns, buffer, rows: 0, seen, exact_times, warnings })
+        Ok(Self { draft, path, lines, key_columns, buffer, rows: 0, seen, exact_times, warnings })
     }
 
     fn push(&mut self, row: &Row, observer: &mut dyn Observer) -> Result<(), Error> {
@@ -247,7 +261,7 @@ impl Writer {
 
     fn flush(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
         self.seen.has_end_marker |= self.buffer.contains("\n\\.");
-        self.file.write_all(self.buffer.as_bytes()).map_err(at(&self.path))?;
+        self.draft.file().write_all(self.buffer.as_bytes()).map_err(at(&self.path))?;
         observer.advance(self.buffer.len());
         self.buffer.clear();
         Ok(())

@@ -1,21 +1,24 @@
 //! The committed state of a stopped node, for a backup.
 //!
 //! Opening a data directory changes it: an older format is converted, and the end of the log is
-//! written again. This one may be the last of its cluster, so a copy is opened instead.
+//! written again. This one may be the last of its cluster, so a copy is opened instead. The
+//! copy has the same paths, on a disk of [`UnnamedFiles`], so no row outlives the process.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use balsa_engine::state_machine::{Options, StateMachine};
+use balsa_engine::storage::{Disk, UnnamedFiles};
 use balsa_engine::wasm::Engine;
 use balsa_protocol::ids::ClusterId;
 use openraft::EntryPayload;
 
 use super::{CACHE_BYTES, Error, Stopped};
-use crate::log_store::{self, LogStore, Lost, is_unreadable};
-use crate::meta::{self, io_error};
+use crate::log_store::{self, Lost, is_unreadable};
+use crate::meta::{self, Meta, io_error};
 use crate::raft::codec::ToPb;
 use crate::raft::types::Membership;
 
@@ -35,9 +38,9 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Copies the data directory `dir` into the empty directory `copy`, and applies the log there.
-    /// Needs a thread that can run modules.
-    pub fn read(dir: &Path, copy: &Path, engine: Engine) -> Result<Self, Error> {
+    /// Copies the data directory `dir` to the file system of `folder`, and applies the log to that
+    /// copy. Needs a thread that can run modules.
+    pub fn read(dir: &Path, folder: &Path, engine: Engine) -> Result<Self, Error> {
         let lock = File::open(dir.join("lock"));
         if let Ok(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
             return Err(meta::Error::InUse(dir.into()).into());
@@ -45,13 +48,22 @@ impl Committed {
         if !meta::has_cluster(dir) {
             return Err(Error::NoCluster(dir.into()));
         }
+
+        let copy = UnnamedFiles::new(folder.into());
         let mut doubts = Vec::new();
-        for name in [meta::FILE, "fenced", "log", "state"] {
-            copy_all(&dir.join(name), &copy.join(name), &mut doubts)?;
+        copy_all(&dir.join("fenced"), &copy, &mut doubts)?;
+        if meta::has_log(dir) {
+            copy_all(&dir.join("log"), &copy, &mut doubts)?;
+        } else {
+            doubts.push(format!("{} has no segment", dir.join("log").display()));
         }
+        copy_all(&dir.join("state"), &copy, &mut doubts)?;
+
+        let disk: Arc<dyn Disk> = Arc::new(copy);
+        let node = open(dir, &disk, &mut doubts)?;
         drop(lock);
-        let node = open(copy, &mut doubts)?;
-        let options = Options { cache_bytes: CACHE_BYTES, ..Options::new(copy) };
+
+        let options = Options { cache_bytes: CACHE_BYTES, disk, ..Options::new(dir) };
         let (mut machine, log) = (StateMachine::open(engine, options)?, node.log.handle());
         let end = committed_end(&node)?;
         loop {
@@ -76,18 +88,15 @@ impl Committed {
 }
 
 /// Opens a copy, also if its node would refuse to start without the rest of its log.
-fn open(copy: &Path, doubts: &mut Vec<String>) -> Result<Stopped, Error> {
-    let dir = copy.join("log");
-    match Stopped::open(copy, "copy") {
+fn open(dir: &Path, copy: &Arc<dyn Disk>, doubts: &mut Vec<String>) -> Result<Stopped, Error> {
+    let options =
+        |is_copy| log_store::Options { is_copy, disk: Arc::clone(copy), ..<_>::default() };
+
+    match Stopped::open_with(dir, Meta::for_copy(dir)?, options(false)) {
         Err(Error::Log(log_store::Error::Unrepaired(why))) => doubts.push(why.to_string()),
-        Err(Error::Meta(meta::Error::LostLog(_))) => {
-            doubts.push(format!("{} has no segment", dir.display()));
-            let _ = fs::remove_dir_all(&dir);
-            LogStore::open(&dir, log_store::Options::default())?;
-        }
         opened => return opened,
     }
-    Stopped::open_with(copy, "copy", log_store::Options { is_copy: true, ..Default::default() })
+    Stopped::open_with(dir, Meta::for_copy(dir)?, options(true))
 }
 
 /// The index after the last committed entry. A sole voter is its own majority, so an entry is
@@ -114,18 +123,16 @@ fn committed_end(node: &Stopped) -> Result<u64, Error> {
 }
 
 /// Copies a file or a directory, if it exists. The copy can be written even if it cannot.
-fn copy_all(from: &Path, to: &Path, doubts: &mut Vec<String>) -> Result<(), meta::Error> {
+fn copy_all(from: &Path, to: &UnnamedFiles, doubts: &mut Vec<String>) -> Result<(), meta::Error> {
     if from.is_dir() {
-        fs::create_dir(to).map_err(io_error("create", to))?;
         return fs::read_dir(from).map_err(io_error("list", from))?.try_for_each(|entry| {
-            let name = entry.map_err(io_error("list", from))?.file_name();
-            copy_all(&from.join(&name), &to.join(&name), doubts)
+            copy_all(&entry.map_err(io_error("list", from))?.path(), to, doubts)
         });
     }
     match File::open(from) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         file => file
-            .and_then(|file| copy_readable(&file, &File::create(to)?))
+            .and_then(|file| copy_readable(&file, &to.create_file(from)?))
             .map(|is_whole| {
                 doubts
                     .extend((!is_whole).then(|| format!("{} has unreadable pages", from.display())))

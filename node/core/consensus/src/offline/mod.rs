@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::state_machine::{Options, Progress, StateMachine, load_membership};
-use balsa_engine::storage::{self, Database, Fence, Files};
+use balsa_engine::storage::{self, Database, Fence};
 use balsa_engine::wasm::{Engine, HostFault};
 use balsa_protocol::ids::{ClusterId, NodeId};
 use openraft::storage::RaftLogStorage;
@@ -162,26 +162,29 @@ impl Stopped {
     /// Opens the data directory `dir` of the node called `name`. This converts an older format,
     /// verifies the whole state, and repairs the log as a start would.
     pub fn open(dir: &Path, name: &str) -> Result<Self, Error> {
-        Self::open_with(dir, name, log_store::Options::default())
-    }
-
-    fn open_with(dir: &Path, name: &str, options: log_store::Options) -> Result<Self, Error> {
         if !meta::has_cluster(dir) {
             return Err(Error::NoCluster(dir.into()));
         }
-        let mut meta = Meta::open(dir, name)?;
+        Self::open_with(dir, Meta::open(dir, name)?, log_store::Options::default())
+    }
+
+    /// The log and the state are both on the disk of `options`.
+    fn open_with(dir: &Path, mut meta: Meta, options: log_store::Options) -> Result<Self, Error> {
+        let disk = Arc::clone(&options.disk);
         let cluster_id = meta.cluster_id.ok_or_else(|| Error::NoCluster(dir.into()))?;
-        if let Some(why) = Fence::new(Arc::new(Files), dir).reason()? {
+        if let Some(why) = Fence::new(Arc::clone(&disk), dir).reason()? {
             return Err(Error::Fenced(why));
         }
         let options = log_store::Options { skipped: meta.skipped.clone(), ..options };
         let mut log = LogStore::open(&dir.join("log"), options)?;
         meta.raise_version()?;
         let state = crate::heal::state_file(dir);
-        if log.handle().range().start > 0 && !state.exists() {
+        let is_missing =
+            disk.open(&state).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        if log.handle().range().start > 0 && is_missing {
             return Err(Error::Damaged(format!("{} is missing", state.display())));
         }
-        let database = Database::open(Arc::new(Files), dir, CACHE_BYTES)?;
+        let database = Database::open(disk, dir, CACHE_BYTES)?;
         let view = database.view()?;
         // Under a new cluster id, the node could not heal any more.
         view.each(&[], None, |_, _| ControlFlow::Continue(()))?;

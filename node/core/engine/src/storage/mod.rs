@@ -39,6 +39,7 @@ mod stamp;
 mod sums;
 mod trail;
 mod txn;
+mod unnamed;
 mod unsynced;
 mod usage;
 mod view;
@@ -58,6 +59,7 @@ pub(crate) use saved::SavedRows;
 pub use scrub::{SCRUB_BYTES_PER_SECOND, Scrubbed};
 pub(crate) use trail::{Stretch, Trail};
 pub use txn::{ModuleState, Txn};
+pub use unnamed::UnnamedFiles;
 pub use view::{ReadView, Visit};
 
 use std::io;
