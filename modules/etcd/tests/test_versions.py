@@ -49,9 +49,9 @@ class Versioned(Balsa):
     def command(self, node):
         return self.binaries[node], *super().command(node)[1:]
 
-    def upgrade_node(self, node):
-        self.kill(node)
-        self.binaries[node] = BALSA
+    def upgrade_nodes(self):
+        self.kill()
+        self.binaries = dict.fromkeys(self.nodes, BALSA)
         self.start()
 
     def upgrade_file(self):
@@ -139,20 +139,6 @@ def test_no_keys_return_if_a_large_delete_begins_during_a_rollback(start):
 
 
 @pytest.mark.long
-def test_a_held_upgrade_refuses_the_rollback_that_it_cannot_guard(start):
-    class Held(Versioned):
-        def command(self, node):
-            return "env", "BALSA_HOLD_APPLY_VERSION=6", *super().command(node)
-
-    store = start(Held, module=old_module())
-    store.operate("module", "push", MODULE)
-    assert "upgrade is finished [undeclared:unfinished_delete]" in store.try_rollback()
-    empty = "unfinished_delete", "small_restore_jump"
-    store.operate(*ROLLBACK, *(f"--allow=undeclared:{name}" for name in empty))
-    assert not store.is_new()
-
-
-@pytest.mark.long
 def test_a_store_with_the_small_jump_refuses_the_module_with_the_large_one(start):
     store = start(Versioned, module=MODULE)
     push, reason = ["module", "push", old_module()], "undeclared:small_restore_jump"
@@ -182,15 +168,14 @@ def test_a_store_keeps_its_clock_for_restores_over_a_rollback(start, tmp_path):
 
 
 @pytest.mark.long
-def test_the_data_outlasts_an_upgrade_in_which_the_file_changes_under_an_old_leader(start):
+def test_the_data_outlasts_an_upgrade_of_stopped_nodes_whose_file_has_changed(start):
     store = start(Versioned, module=old_module(), binary=old_binary(), size=3)
     with Client(store) as client:
         fill(client, 300, 1000, lease=client.LeaseGrant(ID=1, TTL=3600).ID)
         kept, events = client.Range(**ALL).kvs, events_of(client, 2)
     store.upgrade_file()
     until(lambda: "Authenticate" in store.operate("module", "history", "etcd"), "it is refused")
-    for node in store.nodes:
-        store.upgrade_node(node)
+    store.upgrade_nodes()
     until(store.is_new, "the new module serves")
     with Client(store) as client:
         assert (client.Range(**ALL).kvs, events_of(client, 2)[:128]) == (kept, events[:128])

@@ -20,7 +20,7 @@ pub(crate) fn verdict(trial: &Trial) -> &'static str {
         TrialVerdict::Passed => "trial passed",
         TrialVerdict::Inconclusive => "trial inconclusive",
         TrialVerdict::Rejected => "trial failed",
-        TrialVerdict::Warned => "trial failed, which only warns before edition 4",
+        TrialVerdict::Warned => "trial failed, but 0.5.0 activated the version",
         TrialVerdict::Accepted => "trial failed, and an operator accepted that",
         TrialVerdict::Skipped => "trial skipped",
         TrialVerdict::Unchecked => "trial checked nothing",

@@ -109,7 +109,7 @@ fn node_info(status: &Status) -> Option<ErrorInfo> {
 fn refuses_anonymous_caller(status: &Status) -> bool {
     node_info(status).is_some_and(|info| {
         let has_fact = info.metadata.contains_key(anonymous::FACT);
-        anonymous::is_refused(&info.reason, has_fact, status.message())
+        anonymous::is_refused(&info.reason, has_fact)
     })
 }
 

@@ -24,6 +24,7 @@ pub mod holds;
 pub mod log_store;
 pub mod meta;
 pub mod offline;
+pub mod older;
 pub mod origin;
 pub mod raft;
 pub mod start;

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use balsa_protocol::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::config::HOLD;
 use crate::log_store::{RECEIPT, Skipped};
 
 /// The name of the file.
@@ -120,14 +119,6 @@ pub enum Error {
         .0.display()
     )]
     OtherFormats(PathBuf),
-    /// It needs a conversion, and the upgrade is held.
-    #[error(
-        "{HOLD} is set, but the data directory {} has data format 2, which this release cannot \
-         keep. Nothing was converted. Start the earlier release again, or take a backup and remove \
-         the variable (docs/operating/upgrades.md, Keep a way back)",
-        .0.display()
-    )]
-    CannotHold(PathBuf),
     /// There is an identity, but no log.
     #[error(
         "the data directory {} belongs to a cluster, and its log (log/) is missing. Restore the \
@@ -252,14 +243,26 @@ impl Meta {
         Ok(Self { dir: dir.into(), ..meta })
     }
 
+    /// Reads the file in `dir` for a copy of the log and the state, without locking or changing
+    /// anything. The result needs no conversion, and must not be stored.
+    pub(crate) fn for_copy(dir: &Path) -> Result<Self, Error> {
+        let path = dir.join(FILE);
+        let meta = Self::parse(dir, &fs::read(&path).map_err(io_error("read", &path))?)?;
+        if meta.version < VERSION_WITHOUT_CHECKSUMS {
+            return Err(Error::OtherFormats(dir.into()));
+        }
+        Ok(Self { version: VERSION, ..meta })
+    }
+
     /// What is wrong with the file in `dir`, if its content is damaged.
     pub fn damage(dir: &Path) -> Option<Error> {
         Self::parse(dir, &fs::read(dir.join(FILE)).ok()?).err()
     }
 
-    /// Refuses a directory that opening would convert.
-    pub fn expect_no_conversion(&self) -> Result<(), Error> {
-        if self.version == VERSION { Ok(()) } else { Err(Error::CannotHold(self.dir.clone())) }
+    /// Whether opening `dir` would convert it, after which its release could not open it again.
+    pub(crate) fn needs_conversion(dir: &Path) -> bool {
+        let Ok(bytes) = fs::read(dir.join(FILE)) else { return false };
+        Self::parse(dir, &bytes).is_ok_and(|meta| meta.version != VERSION)
     }
 
     /// Durably marks the directory as one of this version, which older ones refuse. This must
@@ -336,7 +339,7 @@ pub fn replace(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
 }
 
 /// Whether `dir` has a log with a segment, or with the receipt for one.
-fn has_log(dir: &Path) -> bool {
+pub(crate) fn has_log(dir: &Path) -> bool {
     let files = fs::read_dir(dir.join("log")).into_iter().flatten().flatten();
     let is_segment = |path: &Path| path.extension().is_some_and(|end| end == "log");
     files.map(|file| file.path()).any(|path| is_segment(&path) || path.ends_with(RECEIPT))

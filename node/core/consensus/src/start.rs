@@ -8,6 +8,7 @@ use balsa_engine::wasm::HostFault;
 use crate::config::{Config, LogSizes};
 use crate::log_store::LogStore;
 use crate::meta::Meta;
+use crate::older::OlderNodes;
 use crate::{heal, log_store, meta};
 
 /// Why a node could not start, or had to stop.
@@ -34,6 +35,9 @@ pub enum Error {
     /// openraft refused its configuration or its storage.
     #[error("Raft cannot start: {0}")]
     Raft(String),
+    /// The data directory needs a conversion, and other nodes still run its release.
+    #[error("{0}. Nothing was converted")]
+    OlderNodes(#[from] OlderNodes),
     /// The exporter of traces.
     #[error("traces cannot be sent: {0}; check `endpoint` in [otlp]")]
     Traces(String),
@@ -58,9 +62,6 @@ pub fn open_log(config: &Config, disk: Arc<dyn Disk>) -> Result<(Meta, LogStore)
     let meta = Meta::open(data_dir, &config.name)?;
     if let Some(why) = meta.member_state.retired() {
         return Err(Error::Retired(why.to_owned()));
-    }
-    if config.held_apply_version.is_some() {
-        meta.expect_no_conversion()?;
     }
     tracing::info!(
         name = config.name,

@@ -85,9 +85,6 @@ pub fn uploads(wasm: &[u8]) -> impl Iterator<Item = Kind> {
     upload_parts(ModuleHash::of(wasm), wasm.to_vec().into()).map(Kind::Upload)
 }
 
-/// The number of the edition in the section `balsa.module`.
-const EDITION_FIELD: u32 = 15;
-
 /// Methods of [`tape`], in the order of its method table.
 const TAPE_METHODS: [(&str, u32); 9] = [
     ("Put", COMMAND),
@@ -138,7 +135,6 @@ pub struct Tape<'a> {
     pub declaration: Option<&'a [u8]>,
     /// An encoded `FileDescriptorSet` with more messages.
     pub files: &'a [u8],
-    pub edition: u32,
 }
 
 impl Default for Tape<'_> {
@@ -155,7 +151,6 @@ impl Default for Tape<'_> {
             padding: 0,
             declaration: None,
             files: &[],
-            edition: 0,
         }
     }
 }
@@ -192,10 +187,7 @@ impl Tape<'_> {
             ..ModuleSection::of_service("tape", self.service, &TAPE_METHODS, false)
         };
         section.file_descriptor_set.extend(self.files);
-        let mut section = prost::Message::encode_to_vec(&section);
-        if self.edition > 0 {
-            prost::encoding::uint32::encode(EDITION_FIELD, &self.edition, &mut section);
-        }
+        let section = prost::Message::encode_to_vec(&section);
         append_section(&mut wasm, "balsa.module", &section);
         append_section(&mut wasm, "salt", self.salt.as_bytes());
         append_section(&mut wasm, "padding", &vec![b'.'; self.padding]);

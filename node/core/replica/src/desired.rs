@@ -13,10 +13,6 @@ use std::time::Duration;
 
 use balsa_archive::seal::Recipient;
 use balsa_archive::store::Place;
-use balsa_engine::command::{
-    CLAIMS_APPLY_VERSION, EFFECTS_APPLY_VERSION, ONCE_APPLY_VERSION, SCOPES_APPLY_VERSION,
-};
-use balsa_engine::policy::has_scopes;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command::{Decided, Limits, Policy, Rule};
 use balsa_protocol::ids::ModuleHash;
@@ -215,12 +211,7 @@ pub fn agreed_limits<'a>(
 
 /// The policy after `in_force`, given the policies in the `files` of some of the voters. `None` if
 /// too few of them are known.
-pub fn next_policy(
-    in_force: &Policy,
-    files: &[Policy],
-    voters: usize,
-    version: u32,
-) -> Option<Policy> {
+pub fn next_policy(in_force: &Policy, files: &[Policy], voters: usize) -> Option<Policy> {
     if files.len() <= voters / 2 {
         return None;
     }
@@ -238,14 +229,10 @@ pub fn next_policy(
     });
     let has_rules = |policy: &&Policy| !policy.rules.is_empty();
     let is_closed = has_rules(&in_force) || files.iter().filter(has_rules).count() > voters / 2;
-    next.rules.retain(|rule| rule.people.is_none() || version >= CLAIMS_APPLY_VERSION);
-    next.rules.retain(|rule| !has_scopes(rule) || version >= SCOPES_APPLY_VERSION);
     if is_closed && next.rules.is_empty() {
         next.rules.push(Rule::default());
     }
     next.targets = targets::next(in_force, files, voters);
-    next.targets.retain(|_| version >= EFFECTS_APPLY_VERSION);
-    next.targets.retain(|target| !target.at_most_once || version >= ONCE_APPLY_VERSION);
     Some(next)
 }
 
@@ -261,7 +248,7 @@ fn majority<T, K: Ord>(
 
 #[cfg(test)]
 mod tests {
-    use balsa_protocol::command::{People, Token};
+    use balsa_protocol::command::Token;
 
     use super::*;
 
@@ -313,17 +300,7 @@ mod tests {
             (policy("a"), &["b", "c"], Some(closed())),
         ] {
             let policies: Vec<_> = files.iter().copied().map(policy).collect();
-            assert_eq!(next_policy(&in_force, &policies, 3, 4), expected, "{files:?}");
-        }
-    }
-
-    #[test]
-    fn rules_for_people_wait_for_their_apply_version_and_revocations_do_not() {
-        let people = Rule { people: Some(People::default()), ..Rule::default() };
-        let file = [Policy { rules: vec![people], ..Policy::default() }];
-        for in_force in [policy(""), policy("a")] {
-            assert_eq!(next_policy(&in_force, &file, 1, 3), Some(closed()));
-            assert_eq!(next_policy(&in_force, &file, 1, 4).as_ref(), file.first());
+            assert_eq!(next_policy(&in_force, &policies, 3), expected, "{files:?}");
         }
     }
 }

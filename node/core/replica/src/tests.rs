@@ -16,7 +16,7 @@ use balsa_consensus::fatal::Fatal;
 use balsa_consensus::origin::Origin;
 use balsa_consensus::raft::codec::ToPb;
 use balsa_consensus::raft::types::{Member, Vote};
-use balsa_engine::command::TURNS_APPLY_VERSION;
+use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::testing::{PUT, Text, board, install, tape};
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::admin::module_push_response::Event;
@@ -125,7 +125,7 @@ pub(crate) async fn with_module() -> (Replica, TempDir) {
     }
     let served = async {
         while !node.0.base.applied.has_module()
-            || node.0.base.applied.apply_version() < TURNS_APPLY_VERSION
+            || node.0.base.applied.apply_version() < APPLY_VERSION
         {
             tokio::task::yield_now().await;
         }
@@ -302,8 +302,7 @@ async fn a_module_is_checked_without_being_activated() {
 async fn a_node_ends_when_a_background_task_ends() {
     let (node, _dir) = leader().await;
     // Without a module, no entry follows that of the version, so Raft notices nothing.
-    let upgraded =
-        |_: &u64| node.0.base.applied.apply_version() == balsa_engine::command::APPLY_VERSION;
+    let upgraded = |_: &u64| node.0.base.applied.apply_version() == APPLY_VERSION;
     node.0.base.applied.indexes().wait_for(upgraded).await.unwrap();
     // The next checkpoint is refused, which ends the task that asks for it.
     node.0.base.volume.applier().stop().await.unwrap();

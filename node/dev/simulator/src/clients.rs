@@ -209,8 +209,7 @@ pub(crate) async fn write_streams(world: Rc<World>, book: u64) {
         let client = World::client_of(world.nodes_shuffled(), CLIENT_PORT, TIMEOUT / 2);
         let has_key: bool = random();
         // Only a key keeps commands from running after a refused one.
-        let has_turns = has_key && observer::apply_version() > 0;
-        let may_have_gaps = !has_turns && world.scenario.has(faults::Kind::FullDisk);
+        let may_have_gaps = !has_key && world.scenario.has(faults::Kind::FullDisk);
         let (count, now_ms) = (random_range(2..12), true_time_ms());
         let tokens = world.history.borrow_mut().send_stream(book, now_ms, count, may_have_gaps);
         let kind = if has_key { new_key(&world, tokens.start) } else { no_key() };

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-use balsa_engine::command::{APPLY_VERSION, EFFECTS_APPLY_VERSION, TURNS_APPLY_VERSION};
+use balsa_engine::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use balsa_protocol::command::Command;
 use balsa_protocol::raft::Entry;
 use balsa_protocol::raft::entry::Payload;
@@ -35,12 +35,14 @@ pub(crate) fn applied() -> u32 {
     APPLIED.load(Relaxed)
 }
 
-/// No entry has a version before all members allow it.
+/// No entry has a version before all members allow it, or one that is only replayed.
 pub(crate) fn check(entry: &Entry) -> Checked {
     let Some(Payload::Command(bytes)) = &entry.payload else { return Ok(()) };
-    let version = Command::decode(bytes.clone()).map_err(|error| error.to_string())?.apply_version;
+    let command = Command::decode(bytes.clone()).map_err(|error| error.to_string())?;
+    let version = command.apply_version;
     let allowed = (0..HELD.len()).filter_map(held).fold(APPLY_VERSION, u32::min);
     ensure!(version <= allowed, "apply version {version} is used while a member holds {allowed}");
+    ensure!(version >= OLDEST_APPLY_VERSION, "an entry has apply version {version}");
     APPLIED.fetch_max(version, Relaxed);
     Ok(())
 }
@@ -54,19 +56,19 @@ impl World {
         hold(node, 0);
     }
 
-    /// In some runs, nodes hold versions from now on. The result releases them during the storm.
+    /// In some runs, nodes hold the previous release's version from now on. The result releases them
+    /// during the storm.
     pub(crate) fn hold_some(&self, dice: &mut Dice) -> impl Future<Output = ()> + use<'_> {
-        let has_more = self.scenario.has_effects || self.scenario.has_etcd;
-        let oldest = if has_more { EFFECTS_APPLY_VERSION } else { TURNS_APPLY_VERSION };
         let nodes = if dice.random_bool(0.3) { self.replicas().min(HELD.len()) } else { 0 };
-        let releases = join_all((0..nodes).filter_map(|node| {
-            let version = dice.random_range(oldest..=APPLY_VERSION);
+        let releases = join_all((0..nodes).map(|node| {
             let after = self.scenario.storm.mul_f64(dice.random_range(0.2..1.0));
-            hold(node, Some(version).filter(|it| *it < APPLY_VERSION)?);
-            Some(async move {
+            hold(node, OLDEST_APPLY_VERSION);
+            async move {
                 sleep(after).await;
-                self.release(node);
-            })
+                // A cluster that has not begun does not wait for the pins of silent members.
+                let released = if applied() == 0 { 0..nodes } else { node..node + 1 };
+                released.filter(|node| held(*node).is_some()).for_each(|node| self.release(node));
+            }
         }));
         async { drop(releases.await) }
     }

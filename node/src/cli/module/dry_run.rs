@@ -23,10 +23,6 @@ use crate::common::output::time;
 use crate::common::progress::Reading;
 use crate::common::{Error, Exit, Terminal, place};
 
-/// From this edition on, a version's own invariant can show that the rows were sound before.
-/// Earlier releases ended such a dry run with exit code 0, and scripts rely on that.
-const OWN_INVARIANT_EDITION: u32 = 4;
-
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// A .wasm file, or a .wasm.zst
@@ -160,9 +156,7 @@ fn change(
     if matches!(check, Some(Verdict::Broken(_))) && ran.rows_changed > 0 {
         let old = view.registry().get(module.name());
         let before = old.map(|old| judge(&old.module, &view)).transpose()?;
-        if !before.as_ref().is_some_and(Verdict::excuses_activation)
-            || module.edition() >= OWN_INVARIANT_EDITION && has_held(module, &view)?
-        {
+        if !before.as_ref().is_some_and(Verdict::excuses_activation) || has_held(module, &view)? {
             let why = "the activation changes rows, and leaves the invariant broken";
             ran.failure = Some(why.into());
         }

@@ -190,10 +190,8 @@ fn a_dry_run_fails_if_its_migration_leaves_the_rule_broken() {
 }
 
 #[test]
-fn from_edition_4_on_a_rule_that_held_counts_whatever_the_active_version_says() {
-    /// Its number in `balsa.module.v1.Module`.
-    const EDITION_FIELD: u32 = 15;
-    let version = |code: &str, edition: u32| {
+fn a_rule_that_held_counts_whatever_the_active_version_says() {
+    let version = |code: &str| {
         let text = format!(
             r#"(module
               (import "balsa_v1" "get" (func $get (param i32 i32 i32 i32) (result i64)))
@@ -205,23 +203,19 @@ fn from_edition_4_on_a_rule_that_held_counts_whatever_the_active_version_says() 
         );
         let mut wasm = wat::parse_str(text).unwrap();
         let section = ModuleSection::of_service("a", "A", &[("Put", COMMAND)], false);
-        let mut section = section.encode_to_vec();
-        prost::encoding::uint32::encode(EDITION_FIELD, &edition, &mut section);
-        append_section(&mut wasm, "balsa.module", &section);
+        append_section(&mut wasm, "balsa.module", &section.encode_to_vec());
         wasm
     };
 
     let dir = tempfile::tempdir().unwrap();
     let mut recorder = Recorder::begin(dir.path(), "a");
     let wrong = r#"(func (export "balsa_check") (result i32) (i32.const 13))"#;
-    recorder.file(install("a", &version(wrong, 3), 0));
+    recorder.file(install("a", &version(wrong), 0));
     let backup = recorder.back_up();
 
-    for (edition, exit) in [(3, Exit::Ok), (4, Exit::No)] {
-        let wasm = version(&[RULE, BAD_MIGRATION].concat(), edition);
-        let words = ["module", "dry-run", "a.wasm", "--backup", backup.to_str().unwrap()];
-        prints(Shell::new(&words).file("a.wasm", &wasm).run(), exit, &["check: broken"]);
-    }
+    let wasm = version(&[RULE, BAD_MIGRATION].concat());
+    let words = ["module", "dry-run", "a.wasm", "--backup", backup.to_str().unwrap()];
+    prints(Shell::new(&words).file("a.wasm", &wasm).run(), Exit::No, &["check: broken"]);
 }
 
 #[test]

@@ -218,19 +218,11 @@ async fn expect(node: &Node, provider: &Provider, claims: Value, why: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rule_asks_for_one_of_the_scopes_once_the_upgrade_is_finished() {
+async fn a_rule_asks_for_one_of_the_scopes() {
     let mut cluster = Cluster::stopped(one("")).await;
     let provider = Provider::start(cluster.dir(), None).await;
     let rule = |who: &str| format!("[[allow]]\nissuer = {:?}\n{who}\ncall = ['*']\n", provider.url);
     let security = provider.issuer("discovery = true") + &rule("scopes = ['write', 'all']");
-    cluster.nodes[0].environment.push(("BALSA_HOLD_APPLY_VERSION", "6".into()));
-    start(&mut cluster, one(&security)).await;
-    let node = &mut cluster.nodes[0];
-    expect(node, &provider, json!({"scope": "write"}), "may not call").await;
-    assert!(node.tells_status().await.warnings.concat().contains("`scopes` has no effect"));
-
-    node.kill().await;
-    node.environment.clear();
     start(&mut cluster, one(&(security + &rule("claim = 'scope'\nvalues = ['whole']")))).await;
     let (node, user) = (&cluster.nodes[0], provider.sign(1, Value::Null, json!({"scope": "all"})));
     until("the rule is in force", async || list(node, &user).await.ok()).await;

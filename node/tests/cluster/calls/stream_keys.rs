@@ -1,7 +1,6 @@
-//! A stream of commands is refused and sent again with its key. With the apply version that keeps
-//! its order, it succeeds. While a member is too old for that version, it fails and says so.
+//! A stream of commands is refused, and succeeds when it is sent again with its key.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use balsa_client::{Call, Client, Error, Kind, Read};
 use balsa_protocol::kvstore::{DeleteRequest, GetRequest, GetResponse, PutRequest};
@@ -63,29 +62,20 @@ async fn delete(client: &Client, key: &'static str) {
 }
 
 /// Has the quota refuse the first command of a stream, makes room, and sends the stream again.
-/// With `overtakes`, that is repeated until the second command has run in spite of the refusal.
-async fn refuse_and_resend(node: &Node, overtakes: bool) -> Result<(), Error> {
+async fn refuse_and_resend(node: &Node) -> Result<(), Error> {
     let client = node.client();
     delete(&client, "x").await;
     client.command(&format!("{SERVICE}/Put"), put("filler", vec![0; 1_020_000])).await.unwrap();
-    let key = until("the stream is refused", async || {
-        let key = Uuid::now_v7().to_string();
-        let error = load(&client, &key).await.unwrap_err();
-        assert_eq!(reason(&error), Some("QUOTA_EXCEEDED"), "{error}");
-        let has_run = value(&client).await == "last";
-        assert!(overtakes || !has_run, "a command ran after a refused one");
-        (has_run == overtakes).then_some(key)
-    })
-    .await;
+
+    let key = Uuid::now_v7().to_string();
+    let error = load(&client, &key).await.unwrap_err();
+    assert_eq!(reason(&error), Some("QUOTA_EXCEEDED"), "{error}");
+    assert_ne!(value(&client).await, "last", "a command ran after a refused one");
+
     delete(&client, "filler").await;
     load(&client, &key).await?;
     assert_eq!(value(&client).await, "last");
     Ok(())
-}
-
-async fn uses_turns(node: &Node) {
-    until("version 4 is in use", async || (node.status().await?.apply_version >= 4).then_some(()))
-        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,9 +84,8 @@ async fn a_refused_stream_succeeds_when_it_is_sent_again() {
     cluster.start_all();
     cluster.ready().await;
     let leader = cluster.leader().await;
-    uses_turns(&cluster.nodes[leader]).await;
     for at in [leader, cluster.follower().await] {
-        refuse_and_resend(&cluster.nodes[at], false).await.unwrap();
+        refuse_and_resend(&cluster.nodes[at]).await.unwrap();
     }
 
     // This leader has never heard from the member that is down.
@@ -108,15 +97,13 @@ async fn a_refused_stream_succeeds_when_it_is_sent_again() {
         cluster.nodes[at].start();
     }
     cluster.ready().await;
-    refuse_and_resend(&cluster.nodes[one], false).await.unwrap();
+    refuse_and_resend(&cluster.nodes[one]).await.unwrap();
     cluster.assert_same_state().await;
 }
 
 #[tokio::test]
 async fn the_command_line_names_the_failed_line_and_runs_no_later_command() {
     let cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
-    let is_current = async || (cluster.status().await.apply_version >= 11).then_some(());
-    until("version 11 is in use", is_current).await;
     // Each takes three lines. Four digits are base64, and an empty key fails.
     let message = |number| match number {
         300 => "{\n}\n\n".to_owned(),
@@ -130,54 +117,4 @@ async fn the_command_line_names_the_failed_line_and_runs_no_later_command() {
     }
     let keys = cluster.balsa(&["list", "--keys-only", "--hex"]).await.ends(0);
     assert_eq!(keys.lines().count(), 300);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the release of data format 2: make test-format-2"]
-async fn a_new_apply_version_is_used_only_when_the_last_member_knows_it() {
-    let Some(older) = std::env::var_os("BALSA_PREVIOUS_BINARY").filter(|path| !path.is_empty())
-    else {
-        return balsa_skip::skipped("the binary of a release");
-    };
-    let older = PathBuf::from(older);
-    let mut cluster = with_quota().await;
-    cluster.nodes[2].program = Some(older.clone());
-    cluster.start_all();
-    cluster.ready().await;
-    let known = until("all nodes are heard", async || {
-        let status = cluster.nodes[0].status().await?;
-        Some(status.nodes[2].known_apply_version).filter(|known| *known > 0)
-    })
-    .await;
-    assert_eq!(known, 3);
-
-    // With an older leader, and with a new one while the older member is down.
-    cluster.lead(2).await;
-    for is_down in [false, true] {
-        if is_down {
-            assert!(cluster.nodes[2].terminate().await.success());
-        }
-        let error = refuse_and_resend(&cluster.nodes[0], true).await.unwrap_err();
-        assert_eq!(reason(&error), Some("OUT_OF_ORDER"), "{error}");
-    }
-    let status = cluster.nodes[0].tells_status().await;
-    assert_eq!(status.apply_version, 3);
-    let upgrade = |warning: &String| warning.ends_with("upgrade balsa-2 (knows 3)");
-    assert!(status.warnings.iter().any(upgrade), "{:?}", status.warnings);
-
-    cluster.nodes[2].program = None;
-    cluster.nodes[2].start();
-    cluster.ready().await;
-    uses_turns(&cluster.nodes[cluster.leader().await]).await;
-    refuse_and_resend(&cluster.nodes[2], false).await.unwrap();
-    cluster.assert_same_state().await;
-
-    // The older release cannot come back: neither with the member's data, nor without.
-    assert!(cluster.nodes[2].terminate().await.success());
-    cluster.nodes[2].program = Some(older);
-    cluster.nodes[2].start();
-    assert_eq!(cluster.nodes[2].exited().await.code(), Some(1));
-    cluster.nodes[2].lose_volume();
-    cluster.nodes[2].start();
-    cluster.nodes[2].says(0, "balsa-2 knows apply version 3, and this cluster uses").await;
 }

@@ -1,6 +1,5 @@
 //! Migrations that convert many rows in one call, compared with the same ones in single rows.
 
-use balsa_engine::command::BATCHES_APPLY_VERSION;
 use balsa_engine::state_machine::{Options, StateMachine};
 use balsa_engine::testing::{engine, install};
 use balsa_engine::wasm::on_a_deep_stack;
@@ -153,19 +152,23 @@ fn batches_do_what_single_rows_do(language: &str, percent: u32) {
     on_a_deep_stack(compare).unwrap();
 }
 
+/// The first apply version that converts many rows in one call.
+const FIRST_WITH_BATCHES: u32 = 13;
+
 /// The fuel of each call in the first entry of the migration.
 fn first_entry(first: &[u8], second: &[u8], apply_version: u32) -> Vec<u64> {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = StateMachine::open(engine(), Options::new(dir.path())).unwrap();
     machine.runs().keep(true);
     let log = |machine: &mut StateMachine, kind| {
-        let entry = entries::next(machine, entries::command(kind, START_MS, [0; 32]));
+        let command = pb::Command::decode(entries::command(kind, START_MS, [0; 32])).unwrap();
+        let command = pb::Command { apply_version, ..command };
+        let entry = entries::next(machine, command.encode_to_vec().into());
         let reply = entries::apply(machine, &entry).unwrap();
         assert!(matches!(entries::outcome(&reply).0, Outcome::Ok(_)), "{reply:?}");
         reply.index
     };
 
-    log(&mut machine, Kind::UseVersion(pb::UseVersion { apply_version }));
     let generation = install("club", first, 0).map(|kind| log(&mut machine, kind)).max().unwrap();
     let request = fills("").next().unwrap();
     log(
@@ -189,12 +192,12 @@ fn earlier_apply_versions_and_modules_convert_one_row_in_a_call() {
     let [first, second] = club::order_lines("rust");
     let compare = || {
         let earlier_module = without_batches(&second);
-        let as_released = first_entry(&first, &earlier_module, BATCHES_APPLY_VERSION - 1);
+        let as_released = first_entry(&first, &earlier_module, FIRST_WITH_BATCHES - 1);
         assert!(as_released.len() > 100, "{as_released:?}");
 
-        assert_eq!(first_entry(&first, &second, BATCHES_APPLY_VERSION - 1), as_released);
-        assert_eq!(first_entry(&first, &earlier_module, BATCHES_APPLY_VERSION), as_released);
-        assert_eq!(first_entry(&first, &second, BATCHES_APPLY_VERSION).len(), 3);
+        assert_eq!(first_entry(&first, &second, FIRST_WITH_BATCHES - 1), as_released);
+        assert_eq!(first_entry(&first, &earlier_module, FIRST_WITH_BATCHES), as_released);
+        assert_eq!(first_entry(&first, &second, FIRST_WITH_BATCHES).len(), 3);
     };
     on_a_deep_stack(compare).unwrap();
 }

@@ -5,7 +5,6 @@ use std::fs;
 
 use balsa_client::{Call, Read};
 use balsa_consensus::config::HOLD;
-use balsa_engine::command::{POSITIONS_APPLY_VERSION, REPEATS_APPLY_VERSION};
 use prost::Message;
 
 use super::club::{self, FOUNDERS, Member, Members, path};
@@ -21,13 +20,36 @@ pub(super) fn setup<'a>(files: &'a [File<'a>], security: &'a str) -> Setup<'a> {
     Setup { replicas: 1, security, modules: Some(files), ..Setup::default() }
 }
 
-/// Starts a node that stays at this apply version.
-async fn start_held(setup: Setup<'_>, held: Option<u32>) -> Cluster {
+/// The last apply version whose modules make idempotency keys from positions, and whose imports
+/// record no migrations.
+const OLD_VERSION: &str = "11";
+
+/// Starts nodes that write data of [`OLD_VERSION`], which only a released binary still can. `None`:
+/// the test is skipped.
+pub(super) async fn start_old(setup: Setup<'_>) -> Option<Cluster> {
+    let release = std::env::var_os("BALSA_PREVIOUS_BINARY").filter(|path| !path.is_empty());
+    let Some(release) = release else {
+        balsa_skip::skipped("the binary of a release");
+        return None;
+    };
+
     let mut cluster = Cluster::stopped(setup).await;
-    cluster.nodes[0].environment.extend(held.map(|version| (HOLD, version.to_string())));
+    for node in &mut cluster.nodes {
+        node.program = Some(release.clone().into());
+        node.environment.push((HOLD, OLD_VERSION.into()));
+    }
     cluster.start_all();
     cluster.ready().await;
-    cluster
+    Some(cluster)
+}
+
+/// Stops all nodes. Their next start is with today's binary, and without a pin.
+pub(super) async fn stop_for_upgrade(cluster: &mut Cluster) {
+    for node in &mut cluster.nodes {
+        node.kill().await;
+        node.program = None;
+        node.environment.retain(|(name, _)| *name != HOLD);
+    }
 }
 
 pub(super) async fn on_socket(cluster: &Cluster, line: &str) -> Ran {
@@ -128,8 +150,9 @@ async fn old_rows_come_back_converted(cluster: &Cluster) {
 async fn a_position_without_migrations_is_refused_once_the_active_version_has_migrated() {
     let [_, euros, in_cents] = club::versions(club::FOR_HELD);
     let files = files(&euros);
-    let cluster = &start_held(setup(&files, ""), Some(POSITIONS_APPLY_VERSION - 1)).await;
-    let write = |name, text: &[u8]| fs::write(cluster.dir().join(name), text).unwrap();
+    let Some(cluster) = &mut start_old(setup(&files, "")).await else { return };
+    let dir = cluster.dir().to_owned();
+    let write = |name, text: &[u8]| fs::write(dir.join(name), text).unwrap();
     let import = "import club members.csv --no-counter";
 
     write("members.csv", csv(1..=50, 0).replace("m50", "m49").as_bytes());
@@ -138,6 +161,9 @@ async fn a_position_without_migrations_is_refused_once_the_active_version_has_mi
     says(cluster, "module push v3.wasm", 0, "").await;
     assert_eq!(until("it serves", async || cents(cluster, "m1").await).await, 1200);
 
+    stop_for_upgrade(cluster).await;
+    cluster.start_all();
+    cluster.ready().await;
     write("members.csv", csv(1..=50, 0).as_bytes());
     says(cluster, import, 2, "before the migration `cents`").await;
 }
@@ -173,18 +199,21 @@ async fn without_room_for_a_rehearsal_the_odd_row_is_corrected_later() {
 
 #[tokio::test]
 async fn after_a_restore_an_operator_decides_about_the_effects_of_overdue_timers() {
-    let pushed = restore_and_push(None).await;
+    let [wasm, ..] = club::versions(club::FOR_HELD);
+    let pushed = restore_and_push(Cluster::start(setup(&files(&wasm), "")).await).await;
     assert!(!pushed.contains("name each key"), "{pushed}");
 }
 
 #[tokio::test]
 async fn an_operator_decides_about_overdue_timers_of_a_backup_with_the_old_scheme_of_keys() {
-    let pushed = restore_and_push(Some(REPEATS_APPLY_VERSION - 1)).await;
+    let [wasm, ..] = club::versions(club::FOR_HELD);
+    let Some(cluster) = start_old(setup(&files(&wasm), "")).await else { return };
+    let pushed = restore_and_push(cluster).await;
     assert!(pushed.contains("name each key"), "{pushed}");
 }
 
-/// Restores the backup of a cluster that holds this apply version. Returns what a push then prints.
-async fn restore_and_push(held: Option<u32>) -> String {
+/// Restores a backup of the cluster. Returns what a push then prints.
+async fn restore_and_push(mut cluster: Cluster) -> String {
     let [wasm, next, _] = club::versions(club::FOR_HELD);
     let (files, pay) = (files(&wasm), Target::start(|_| Act::answer(200, "")).await);
     let join = async |cluster: &Cluster, mail: &str| {
@@ -195,12 +224,10 @@ async fn restore_and_push(held: Option<u32>) -> String {
     };
 
     // Without their target, the timers fail, and so are still in the backup.
-    let mut cluster = start_held(setup(&files, ""), held).await;
     let (sent, dropped) = (join(&cluster, "ann").await, join(&cluster, "bob").await);
     says(&cluster, "backup night.backup", 0, "").await;
-    cluster.nodes[0].kill().await;
+    stop_for_upgrade(&mut cluster).await;
     cluster.nodes[0].lose_volume();
-    cluster.nodes[0].environment.retain(|(name, _)| *name != HOLD);
 
     let target = format!(
         "[[target]]\nname = 'pay'\nmodules = ['club']\nurl = {:?}\nat_most_once = true\n",

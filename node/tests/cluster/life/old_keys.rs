@@ -4,13 +4,11 @@
 use std::collections::BTreeSet;
 
 use balsa_client::Call;
-use balsa_consensus::config::HOLD;
-use balsa_engine::command::REPEATS_APPLY_VERSION;
 use prost::Message;
 use serde_json::Value;
 
 use super::club::{self, Member, Members, path};
-use super::nodes::{files, on_socket, says, setup};
+use super::nodes::{files, on_socket, says, setup, start_old, stop_for_upgrade};
 use crate::harness::{Act, Cluster, Setup, Target, balsa, program, until};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -72,24 +70,18 @@ async fn held(cluster: &Cluster, body: &str) -> String {
     .await
 }
 
-/// The new cluster is pinned to the apply version `pinned`, if there is one.
-async fn only_unnamed_effects_of_overdue_timers_await_approval(way: Way, pinned: Option<u32>) {
+async fn only_unnamed_effects_of_overdue_timers_await_approval(way: Way) {
     let [wasm, ..] = club::versions(club::FOR_HELD);
     let files = files(&wasm);
     let replicas = if way == Way::Recovery { 2 } else { 1 };
-    let mut cluster = Cluster::stopped(Setup { replicas, ..setup(&files, "") }).await;
-    for node in &mut cluster.nodes {
-        node.environment.push((HOLD, (REPEATS_APPLY_VERSION - 1).to_string()));
-    }
-    cluster.start_all();
-    cluster.ready().await;
+    let Some(mut cluster) = start_old(Setup { replicas, ..setup(&files, "") }).await else {
+        return;
+    };
 
     // Without their target the timers fail, and so stay overdue.
     let member = join(&cluster).await;
     let command = prepare(&cluster, way).await;
-    for node in &mut cluster.nodes {
-        node.kill().await;
-    }
+    stop_for_upgrade(&mut cluster).await;
     if way != Way::Recovery {
         cluster.nodes[0].lose_volume();
     }
@@ -98,10 +90,7 @@ async fn only_unnamed_effects_of_overdue_timers_await_approval(way: Way, pinned:
     let pay = Target::start(|_| Act::answer(200, "")).await;
     let target = format!("[[target]]\nname = 'pay'\nmodules = ['club']\nurl = {:?}\n", pay.url());
     cluster.give_all(Setup { replicas, ..setup(&files, &target) });
-    let node = &mut cluster.nodes[0];
-    node.environment.retain(|(name, _)| *name != HOLD);
-    node.environment.extend(pinned.map(|version| (HOLD, version.to_string())));
-    let config = node.config().display().to_string();
+    let config = cluster.nodes[0].config().display().to_string();
     let words = command.split(' ').chain(["--config", &config, "--name", "balsa-0"]);
     balsa(cluster.dir(), &Vec::from_iter(words)).await.ends(0);
     cluster.nodes[0].start();
@@ -132,21 +121,15 @@ async fn only_unnamed_effects_of_overdue_timers_await_approval(way: Way, pinned:
 
 #[tokio::test]
 async fn unstable_keys_await_approval_after_the_restore_of_a_backup() {
-    only_unnamed_effects_of_overdue_timers_await_approval(Way::Backup, None).await;
+    only_unnamed_effects_of_overdue_timers_await_approval(Way::Backup).await;
 }
 
 #[tokio::test]
 async fn unstable_keys_await_approval_after_a_restore_to_a_point_in_time() {
-    only_unnamed_effects_of_overdue_timers_await_approval(Way::PointInTime, None).await;
+    only_unnamed_effects_of_overdue_timers_await_approval(Way::PointInTime).await;
 }
 
 #[tokio::test]
 async fn unstable_keys_await_approval_after_a_recovery() {
-    only_unnamed_effects_of_overdue_timers_await_approval(Way::Recovery, None).await;
-}
-
-#[tokio::test]
-async fn unstable_keys_await_approval_in_a_cluster_that_is_pinned_to_version_12() {
-    let pinned = Some(REPEATS_APPLY_VERSION);
-    only_unnamed_effects_of_overdue_timers_await_approval(Way::Backup, pinned).await;
+    only_unnamed_effects_of_overdue_timers_await_approval(Way::Recovery).await;
 }

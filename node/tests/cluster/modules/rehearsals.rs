@@ -70,18 +70,13 @@ async fn a_migration_that_cannot_finish_is_refused_by_a_check_a_dry_run_and_a_pu
 const LONG: u32 = 5200;
 
 #[tokio::test]
-async fn a_long_pause_is_an_objection_in_the_new_edition_and_a_warning_before_it() {
+async fn a_long_pause_is_an_objection() {
     let cluster = &start().await;
     run(cluster, "owner", "backup DIR/b", 0).await;
     let dry_run = "module dry-run DIR/next.wasm --backup DIR/b";
     let push = "module push DIR/next.wasm";
 
     write_next(cluster, "", LONG);
-    let printed = run(cluster, "deployer", CHECK, 0).await;
-    assert!(printed.contains("warning: its migration would stop calls for about"), "{printed}");
-
-    let strict = Tape { version: "0.2.0", backfill: LONG, edition: 4, ..Tape::default() };
-    fs::write(cluster.dir().join("next.wasm"), strict.wasm()).unwrap();
     let as_json = format!("{CHECK} -o json");
     for (line, code, own_part) in
         [(&*as_json, 1, r#""id":"pause:0.2.0""#), (dry_run, 1, "NOT OK"), (push, 5, ": refused")]

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use balsa_engine::command::ROLLBACK_APPLY_VERSION;
 use serde_json::Value;
 
 use crate::fixtures::operator::{activated, decided, history_of};
@@ -71,10 +70,6 @@ async fn going_back_and_forth_loses_nothing_or_says_what_it_would_lose() {
     let modules = [File { name: "billing", wasm: &first, allow_breaking: false }];
     let setup = Setup { replicas: 1, ..files(&modules) };
     let cluster = Cluster::start(setup).await;
-    until("the cluster keeps replaced code", async || {
-        (cluster.status().await.apply_version >= ROLLBACK_APPLY_VERSION).then_some(())
-    })
-    .await;
     let run = async |line: &str, exit| {
         cluster.balsa(&line.split(' ').collect::<Vec<_>>()).await.ends(exit)
     };

@@ -1,21 +1,16 @@
 //! A module goes back to its previous version if that is safe, and only once for each request.
 
-use balsa_engine::command::ROLLBACK_APPLY_VERSION;
 use balsa_protocol::admin::{ModulePushRequest, Rollback};
 
 use crate::fixtures::abacus::{Abacus, Migrate, hash, total};
 use crate::fixtures::operator::{Push, activated, decided, history_of, push};
-use crate::harness::{Cluster, until};
+use crate::harness::{Cluster};
 use crate::modules::swaps::{file, files};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_module_goes_back_unless_it_has_migrated_the_state() {
     let first = Abacus::default().wasm();
     let cluster = Cluster::start(files(&[file(&first)])).await;
-    until("the cluster keeps replaced code", async || {
-        (cluster.status().await.apply_version >= ROLLBACK_APPLY_VERSION).then_some(())
-    })
-    .await;
     let rollback = async |arguments: &[&str]| {
         cluster.balsa(&[&["module", "rollback"], arguments].concat()).await
     };

@@ -1,6 +1,5 @@
 //! A change of settings alone changes no code.
 
-use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::testing::almanac::{self, NOTE, told};
 use balsa_engine::testing::courier;
 
@@ -22,25 +21,10 @@ async fn set(cluster: &Cluster, setup: Setup<'_>, name: char) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_undo_neither_a_push_nor_a_rollback() {
-    change_settings_and_files(APPLY_VERSION).await;
-}
-
-/// Its decisions are those of earlier releases, which do not record the file's code.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_change_no_code_in_a_cluster_whose_upgrade_is_held() {
-    change_settings_and_files(6).await;
-}
-
-async fn change_settings_and_files(apply_version: u32) {
     let [first, second, third] = ["1", "2", "3"].map(almanac::wasm);
     let modules = [file("almanac", &first)];
     let setup = Setup { modules: Some(&modules), ..Setup::default() };
-    let mut cluster = Cluster::stopped(setup).await;
-    for node in &mut cluster.nodes {
-        node.environment.push(("BALSA_HOLD_APPLY_VERSION", apply_version.to_string()));
-    }
-    cluster.start_all();
-    cluster.ready().await;
+    let mut cluster = Cluster::start(setup).await;
     activated(&push(&cluster.nodes[0], &second).await);
     assert_eq!(set(&cluster, setup, 'a').await, "2");
 

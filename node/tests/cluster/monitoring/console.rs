@@ -40,7 +40,6 @@ async fn the_console_shows_a_trial_to_all_and_its_details_to_an_operator() {
     push(node, &Abacus::default().wasm()).await;
     abacus::add(&client, "abacus", 1).await.unwrap();
 
-    // The module has no edition, so it is activated with a warning, and then fails all calls.
     let faulty = Abacus { add_traps: true, ..Abacus::version("0.2.0") }.wasm();
     let load = async {
         loop {
@@ -56,7 +55,7 @@ async fn the_console_shows_a_trial_to_all_and_its_details_to_an_operator() {
         if (report) report.open = true;
         return Boolean(report);";
     browser.open(&format!("http://{}/#modules", node.address())).await;
-    browser.shows("Version 0.2.0: trial failed, which only warns").await;
+    browser.shows("Version 0.2.0: trial failed").await;
     browser.waits("the report opens", open_report, &[]).await;
     browser.shows("abacus.v1.Abacus/Add traps at log index").await;
     browser.shows("No calls to try: ").await;

@@ -254,7 +254,7 @@ fn rejection(status: &Status, info: Option<ErrorInfo>) -> Box<Rejection> {
         message => message,
     };
     let is_anonymous = info.as_ref().is_some_and(|info| {
-        anonymous::is_refused(&info.reason, info.metadata.contains_key(anonymous::FACT), message)
+        anonymous::is_refused(&info.reason, info.metadata.contains_key(anonymous::FACT))
     });
     Box::new(Rejection {
         code: status.code(),

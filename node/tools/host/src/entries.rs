@@ -1,6 +1,6 @@
 //! The entries that a leader would log, and what their replies mean. Dry runs use this too.
 
-use balsa_engine::command::{Outcome, Reply, apply_version};
+use balsa_engine::command::{APPLY_VERSION, Outcome, Reply};
 use balsa_engine::inspect::{add_warnings, why_refused};
 use balsa_engine::state_machine::{StateMachine, View};
 use balsa_engine::wasm::{HostFault, Module};
@@ -11,11 +11,15 @@ use balsa_protocol::{code_name, command as pb};
 use bytes::Bytes;
 use prost::Message;
 
-/// An encoded command.
+/// An encoded command of the newest apply version.
 pub fn command(kind: Kind, time_ms: u64, random: [u8; 32]) -> Bytes {
-    let (apply_version, random) = (apply_version(&kind), random.to_vec().into());
-    let command =
-        pb::Command { apply_version, time_ms, random, kind: Some(kind), ..<_>::default() };
+    let command = pb::Command {
+        apply_version: APPLY_VERSION,
+        time_ms,
+        random: random.to_vec().into(),
+        kind: Some(kind),
+        ..pb::Command::default()
+    };
     command.encode_to_vec().into()
 }
 
@@ -63,7 +67,6 @@ pub fn activation(view: &View, module: &Module, config: Option<&str>) -> pb::Act
         hash: module.hash().0.to_vec().into(),
         limits: row.limits,
         config: config.map_or(row.config, str::to_owned),
-        apply_version: module.apply_version(),
         ..pb::Activate::default()
     }
 }

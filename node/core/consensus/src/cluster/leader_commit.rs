@@ -21,8 +21,7 @@
 //!
 //! So the higher of the log store's and the network's commit index is a read index. A restart may
 //! lose both, but a node that restarts never leads in the same term again. The argument needs no
-//! lease and no synchronized clocks. It asks of followers only what Raft does, so it also holds if
-//! they run an earlier release.
+//! lease and no synchronized clocks. It asks of followers only what Raft does.
 
 use super::Cluster;
 use crate::raft::types::LogId;

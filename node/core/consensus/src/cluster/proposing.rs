@@ -194,8 +194,8 @@ impl Cluster {
     }
 }
 
-/// The step towards other voters. openraft would add or remove a single one without it, which stops
-/// nodes of 0.2.0: they check that voters change only through a joint membership.
+/// The step towards other voters. openraft would add or remove a single voter without this step,
+/// but every node [asserts](crate::raft::invariants) that voters change through a joint membership.
 fn joint(present: &Membership, voters: BTreeSet<NodeId>) -> Result<Membership> {
     let sets = present.get_joint_config().last().cloned().into_iter().chain([voters]);
     let nodes: BTreeMap<_, _> = present.nodes().map(|(id, member)| (*id, member.clone())).collect();

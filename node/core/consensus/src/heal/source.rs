@@ -12,7 +12,7 @@ use balsa_protocol::peer::peer_client::PeerClient;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{Obstacle, members, state_file};
 use crate::cluster::copy;
@@ -140,11 +140,7 @@ impl Sources<'_> {
                         status
                     }
                 };
-                reasons.push(match status.code() {
-                    // It cannot tell whether its own state is damaged.
-                    Code::Unimplemented => format!("{name} runs an older version: upgrade it"),
-                    _ => format!("{name}: {}", status.message()),
-                });
+                reasons.push(format!("{name}: {}", status.message()));
             }
             let reasons = reasons.join("; ");
             if self.has_state || Instant::now() >= deadline || broken >= BROKEN_MAX {

@@ -4,9 +4,7 @@
 //! log reads as if its leader had proposed a `Skip` instead. The node applies the `Skip` and
 //! replicates it to others. The entry on disk does not change.
 
-use balsa_engine::command::apply_version;
-use balsa_protocol::command as pb;
-use balsa_protocol::command::command::Kind;
+use balsa_engine::state_machine::skip_command;
 use balsa_protocol::ids::EntryHash;
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
@@ -43,16 +41,9 @@ impl Skipped {
         if let Some(entry) = entry.filter(|entry| Self::new(entry) == Some(*self))
             && let EntryPayload::Normal(command) = &mut entry.payload
         {
-            *command = skip(command);
+            *command = Command::new(&skip_command(command.bytes.clone()));
         }
     }
-}
-
-/// The command that replaces `command`.
-fn skip(command: &Command) -> Command {
-    let kind = Kind::Skip(pb::Skip { command: command.bytes.clone() });
-    let apply_version = apply_version(&kind);
-    Command::new(&pb::Command { apply_version, kind: Some(kind), ..pb::Command::default() })
 }
 
 #[cfg(test)]

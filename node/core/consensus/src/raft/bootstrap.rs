@@ -33,6 +33,7 @@ use super::Raft;
 use super::peers::Peers;
 use super::types::Member;
 use crate::meta::{self, MemberState, Meta};
+use crate::older::{self, OlderNodes};
 
 /// For a peer to identify itself. Bootstrap is retried until it succeeds.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -98,6 +99,9 @@ pub enum NotYet {
     /// A condition that a later attempt, or an operator, may change.
     #[error("{0}")]
     Waiting(String),
+    /// Only nodes answer that are too old.
+    #[error(transparent)]
+    Older(#[from] OlderNodes),
     /// The data directory.
     #[error(transparent)]
     Meta(#[from] meta::Error),
@@ -180,7 +184,8 @@ impl Identity {
             format!("{name}, which bootstraps the cluster, does not answer it at {addr}: {why}")
         })?;
         if found.id == from.0 {
-            return Ok(());
+            let is_recent = older::expect_none(&self.cluster_name, [&found]);
+            return is_recent.map_err(|older| older.to_string());
         }
         // The address may have changed since the connection was made.
         peers.forget(addr);
@@ -234,7 +239,10 @@ impl Identity {
         let met: Vec<_> = (places.iter().zip(&answers))
             .filter_map(|(place, it)| as_member(it.as_ref().ok()?, &self.cluster_name, place))
             .collect();
-        let Some(first) = met.first() else { return Err(self.why_no_cluster(&answers)) };
+        let Some(first) = met.first() else {
+            older::expect_none(&self.cluster_name, answers.iter().flatten())?;
+            return Err(self.why_no_cluster(&answers));
+        };
         let (cluster, name) = (first.cluster, &first.place.name);
         if let Some(other) = met.iter().find(|other| other.cluster != cluster) {
             return waiting(format!(
@@ -349,13 +357,15 @@ async fn meet_at<'a>(peers: &Peers, cluster: &str, place: &'a Member) -> Option<
     as_member(&identify_at(peers, &place.peer_addr).await.ok()?, cluster, place)
 }
 
-/// `None` if the node that was `found` at `place` is no member of a cluster of that name.
+/// `None` if the node that was `found` at `place` is no member of a cluster of that name, or is
+/// too old.
 fn as_member<'a>(
     found: &pb::IdentifyResponse,
     cluster: &str,
     place: &'a Member,
 ) -> Option<Met<'a>> {
-    let matches = found.member && found.cluster_name == cluster && found.name == place.name;
+    let is_usable = found.member && !older::is_older(found);
+    let matches = is_usable && found.cluster_name == cluster && found.name == place.name;
     let cluster = ClusterId::try_from(&found.cluster_id[..]).ok().filter(|_| matches);
     let leader = found.leader.clone().map(|leader| (NodeId(leader.id), leader.addr));
     cluster.map(|cluster| Met { place, cluster, voters: found.voters, leader })

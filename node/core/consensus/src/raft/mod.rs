@@ -75,9 +75,7 @@ impl From<pb::Failure> for ServiceError {
         use pb::failure::Kind;
         match failure.kind() {
             Kind::NotLeader => Self::NotLeader { leader: None },
-            Kind::NotReady if failure.is_cut_off || is_older_node_cut_off(&failure.text) => {
-                Self::CutOff
-            }
+            Kind::NotReady if failure.is_cut_off => Self::CutOff,
             Kind::NotReady => Self::NotReady(failure.text),
             Kind::Overloaded if failure.retry_ms > 0 => {
                 Self::RateExceeded { why: failure.text, retry_ms: failure.retry_ms }
@@ -92,25 +90,14 @@ impl From<pb::Failure> for ServiceError {
     }
 }
 
-/// Nodes before 0.5.0 say only in words that they are cut off.
-fn is_older_node_cut_off(text: &str) -> bool {
-    text == "it has had no leader for several election timeouts"
-}
-
 #[cfg(test)]
 mod failure_tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_cut_off_is_known_by_its_flag_or_by_the_text_of_0_4_0() {
-        let sent = pb::Failure::from(&ServiceError::CutOff);
-        let received = |text: &str, is_cut_off| {
-            ServiceError::from(pb::Failure { text: text.into(), is_cut_off, ..sent.clone() })
-        };
-        let released = "it has had no leader for several election timeouts";
-
-        assert_eq!(received("other words", sent.is_cut_off), ServiceError::CutOff);
-        assert_eq!(received(released, false), ServiceError::CutOff);
-        assert_eq!(received("it starts", false), ServiceError::NotReady("it starts".into()));
+    fn a_node_that_is_cut_off_is_known_by_its_flag() {
+        for error in [ServiceError::CutOff, ServiceError::NotReady(CUT_OFF.into())] {
+            assert_eq!(ServiceError::from(pb::Failure::from(&error)), error);
+        }
     }
 }

@@ -25,7 +25,7 @@ use crate::meta;
 
 /// After a checksum, it has a line for each member: id, number of moves, and address.
 pub const FILE: &str = "addresses";
-/// Has the same lines. Earlier releases neither send nor read it.
+/// Has the same lines.
 const KEY: &str = "balsa-moves-bin";
 
 #[derive(Debug, Clone)]

@@ -469,7 +469,6 @@ impl ToPb<pb::AppendResponse> for AppendResult<TypeConfig> {
 /// A conflict at `log_id`, with a hint if the samples can be of a log that ends before it.
 fn conflict(log_id: LogId, samples: Vec<LogId>) -> AppendError<TypeConfig> {
     let are_in_order = samples.is_sorted_by(|a, b| a < b && a.index() < b.index());
-    // No samples would mean an empty log to openraft, but may come from an earlier release.
     let ends_before = samples.last().is_some_and(|last| last.index() < log_id.index());
     let hint = (are_in_order && ends_before).then(|| ConflictHint::new(samples));
     AppendError::Conflict { log_id, hint }

@@ -61,7 +61,8 @@ fn take_over(module: &Module, from: Option<&str>) -> CallResult {
 }
 
 const CONTEXT: Context = Context {
-    apply_version: crate::command::APPLY_VERSION,
+    has_seeds: true,
+    has_own_stack: true,
     index: 7,
     time_ms: 1_700_000_000_123,
     running_ms: 1_700_000_000_000,

@@ -8,7 +8,6 @@ use prost::Message;
 
 use super::rows::Rows;
 use super::{Change, Kind, Verdict};
-use crate::command::STEPS_APPLY_VERSION;
 use crate::state_machine::View;
 use crate::storage::keys;
 use crate::wasm::{HostFault, Module};
@@ -143,8 +142,7 @@ pub(super) fn excuse_untouched(
     let is_earlier = Version::read(change.new.version()) < Version::read(old.version());
     // The host would begin that one anew.
     let has_unnamed_backfill = change.new.has_backfill() && declaration.migrations.is_empty();
-    let can_rely_on_rows = view.progress().apply_version() >= STEPS_APPLY_VERSION;
-    if !(is_previous || is_earlier) || has_unnamed_backfill || !can_rely_on_rows {
+    if !(is_previous || is_earlier) || has_unnamed_backfill {
         return Ok(());
     }
     let record = Rows { view, module: change.name }.record()?;

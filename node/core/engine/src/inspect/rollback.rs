@@ -6,7 +6,6 @@ use balsa_protocol::command as pb;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::short;
 
-use crate::command::ROLLBACK_APPLY_VERSION;
 use crate::state_machine::View;
 use crate::wasm::{HostFault, Module};
 
@@ -32,13 +31,9 @@ impl View {
         let Some(replaced) = replaced.filter(|replaced| !replaced.from_hash.is_empty()) else {
             return Ok(Err(format!("{name} {} has no previous version", row.version)));
         };
-        let upgrade = match self.progress().apply_version() {
-            ROLLBACK_APPLY_VERSION.. => "",
-            _ => ", as it does once all members are upgraded",
-        };
         Ok(Err(format!(
-            "the code of {name} {} ({}) was not kept, because it was replaced before the cluster \
-             used apply version {ROLLBACK_APPLY_VERSION}{upgrade}; push its file",
+            "the code of {name} {} ({}) was not kept, because an earlier release has replaced it; \
+             push its file",
             replaced.from_version,
             short(&replaced.from_hash)
         )))

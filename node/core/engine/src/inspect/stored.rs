@@ -8,7 +8,6 @@ use balsa_sdk::abi::{self, Collection, Concern, Finding, Record, Successor, titl
 use super::messages::{self, Difference};
 use super::rows::{Rows, prefix, retries_prefix};
 use super::{Change, Kind, Verdict};
-use crate::command::CHECKED_APPLY_VERSION;
 use crate::wasm::{HostFault, Module};
 
 struct Comparison<'a> {
@@ -127,12 +126,8 @@ impl Comparison<'_> {
         if let Some((lost, rows)) = lost.zip(self.rows) {
             let count = rows.count(lost)? + rows.retries(name)?;
             if count == 0 && self.goes_back() {
-                if rows.view.progress().apply_version() >= CHECKED_APPLY_VERSION {
-                    self.rely_on_no_rows(kind, lost);
-                    return Ok(());
-                }
-                text += ": it is empty, but nodes cannot check that it stays so until their \
-                         upgrade is finished";
+                self.rely_on_no_rows(kind, lost);
+                return Ok(());
             }
             text += &match (kind, has_times(lost)) {
                 _ if count == 0 => String::new(),

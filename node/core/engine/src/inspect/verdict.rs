@@ -208,13 +208,6 @@ impl Verdict {
     }
 }
 
-/// The log has a long pause as a failed rehearsal, because release 0.4.0 acts on those words.
-/// People would look for a row that has failed.
-fn without_marker(reason: &str) -> &str {
-    let rest = reason.strip_prefix("its rehearsal has failed: ");
-    rest.filter(|rest| rest.starts_with("its migration would stop calls")).unwrap_or(reason)
-}
-
 /// Why a module was refused: the text in the history, if there is one.
 pub fn why_refused(refused: &command::Refused) -> String {
     let call = match refused {
@@ -240,7 +233,7 @@ pub fn why_refused(refused: &command::Refused) -> String {
     let status =
         refused.status.as_ref().map(|status| format!("its {call} refused: {}", status.message));
     let refusal = Refusal::from_number(refused.refusal).map(|refusal| refusal.to_string());
-    let words = Some(without_marker(&refused.reason).to_owned()).filter(|it| !it.is_empty());
+    let words = Some(refused.reason.clone()).filter(|it| !it.is_empty());
     words
         .or(trap)
         .or(status)

@@ -13,12 +13,8 @@ pub(super) const WITHHELD: &str = "only operators with the right \"backup\" see 
 
 /// Whether the refusal in a row of the history is by a rehearsal.
 pub fn has_refused(refused: &pb::Refused) -> bool {
-    refused.by_rehearsal || has_refused_before_version_13(&refused.reason)
-}
-
-/// Up to apply version 12, the log has only the words of a refusal.
-fn has_refused_before_version_13(reason: &str) -> bool {
-    reason.starts_with("its rehearsal has failed")
+    // Rows that were stored before 0.5.0 have only the words.
+    refused.by_rehearsal || refused.reason.starts_with("its rehearsal has failed")
 }
 
 /// What a rehearsal has found.
@@ -27,7 +23,7 @@ pub struct Findings {
     /// Why a migration in steps would stop.
     pub failure: Option<String>,
     /// Why the activation itself would be refused. A leader logs it anyway, which records why.
-    pub(super) refused: Option<Refused>,
+    pub(super) refused: Option<String>,
     /// Why a unique index that differs cannot be repaired. It would never take a new key again.
     pub(super) beyond_repair: Option<String>,
     /// For [`pb::Activate::changed_indexes`].
@@ -42,25 +38,16 @@ pub struct Findings {
     pub pause: Option<Pause>,
 }
 
-/// A refusal by the entry of the activation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refused {
-    pub(super) why: String,
-    /// Otherwise `init` or `configure` has failed, or the module cannot serve here.
-    pub(super) is_by_migration: bool,
-}
-
 /// The findings for someone who only asks what an activation would do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Forecast {
-    /// Why a migration cannot finish, or would take too long.
+    /// Why the leader would reject the version.
     pub refusal: Option<String>,
     /// The same as an objection, if an operator can accept it.
     pub objection: Option<Objection>,
     /// See [`Pause::ms`].
     pub pause_ms: u64,
-    /// These include all other reasons for a refusal. Earlier releases did not find those, and
-    /// scripts rely on the exit code.
+    /// What an author should know, although it is no reason to reject the version.
     pub warnings: Vec<String>,
     /// What was not rehearsed.
     pub unchecked: Option<String>,
@@ -85,21 +72,13 @@ impl Findings {
 
     /// What a check or a dry run reports.
     pub fn forecast(self, allowed: &Allowed) -> Forecast {
-        let (by_migration, by_other) = match self.refused {
-            Some(Refused { why, is_by_migration: true }) => (Some(why), None),
-            other => (None, other.map(|refused| refused.why)),
-        };
-        let others = by_other.into_iter().chain(self.beyond_repair);
-        let others = others.map(|why| format!("a push would be refused: {why}"));
-
-        let failure = self.failure.or(by_migration);
-        let pause = self.pause.as_ref().filter(|_| failure.is_none());
-        let of_pause = pause.and_then(|pause| pause.warning(allowed));
+        let refused = self.failure.or(self.refused).or(self.beyond_repair);
+        let pause = self.pause.as_ref().filter(|_| refused.is_none());
         Forecast {
-            refusal: failure.or_else(|| pause?.reason(allowed)),
+            refusal: refused.or_else(|| pause?.refusal(allowed)),
             objection: pause.and_then(|pause| pause.objection(allowed)),
             pause_ms: pause.map_or(0, Pause::ms),
-            warnings: others.chain(self.warnings).chain(of_pause).collect(),
+            warnings: self.warnings,
             unchecked: self.unfinished,
         }
     }
@@ -165,13 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_by_a_rehearsal_is_known_by_its_flag_or_by_the_text_of_0_4_0() {
+    fn a_refusal_by_a_rehearsal_is_known_by_its_flag_or_by_its_stored_text() {
         let by_text = |reason: &str| {
             has_refused(&pb::Refused { reason: reason.into(), ..pb::Refused::default() })
         };
         assert!(has_refused(&pb::Refused { by_rehearsal: true, ..pb::Refused::default() }));
         assert!(by_text("its rehearsal has failed: the index `a` cannot be checked: no"));
-        assert!(by_text(FAILED), "a cluster that holds version 12 logs only the text");
+        assert!(by_text(FAILED), "older rows have only the text");
         assert!(!by_text("it would break clients"));
     }
 }

@@ -19,7 +19,7 @@ use balsa_protocol::command::activation::Outcome as Recorded;
 use balsa_sdk::abi::{self, Collection, Phase, Work};
 use prost::Message;
 
-use self::findings::{FAILED, Refused, WITHHELD};
+use self::findings::{FAILED, WITHHELD};
 pub use self::findings::{Findings, Forecast, has_refused};
 pub use self::pause::Pause;
 use crate::command::{Outcome, Refusal, Reply};
@@ -164,7 +164,7 @@ impl Rehearsal {
             findings.unfinished = Some(format!("{what}: {why}"));
             None
         });
-        if is_takeover && let Some(Refused { why, .. }) = findings.refused.take() {
+        if is_takeover && let Some(why) = findings.refused.take() {
             findings.failure.get_or_insert(format!("{FAILED}: {why}"));
         }
         (findings, fork)
@@ -224,14 +224,10 @@ impl Running<'_, '_> {
             status.message = WITHHELD.into();
         }
 
-        let (why, is_by_migration) = match (refusal, reply.trap_detail) {
-            (Refusal::QuotaExceeded, Some(detail)) => {
-                (format!("{refusal}: {detail}"), self.module.has_migrate())
-            }
-            (Refusal::MigrationFailed, _) => (why_refused(&refused), !refused.by_configure),
-            _ => (why_refused(&refused), false),
-        };
-        self.findings.refused = Some(Refused { why, is_by_migration: replaces && is_by_migration });
+        self.findings.refused = Some(match (refusal, reply.trap_detail) {
+            (Refusal::QuotaExceeded, Some(detail)) => format!("{refusal}: {detail}"),
+            _ => why_refused(&refused),
+        });
 
         // The activation undoes the steps that it tries, so it cannot name the row that fails.
         Ok(replaces && refused.by_step && has_succeeded(&self.fork.activate_untried(activate)?))

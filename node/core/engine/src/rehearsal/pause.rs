@@ -6,14 +6,11 @@
 
 use std::time::Duration;
 
-use super::findings::FAILED;
 use crate::inspect::{Allowed, Kind, Objection};
 use crate::wasm::Module;
 
 /// A longer pause is an objection. Clients that retry for 30 s have time to spare.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// Earlier releases activated a version however long it migrated, so older modules get a warning.
-const OBJECTING_EDITION: u32 = 4;
 /// What the log adds to each entry: the leader proposes a step when the last one is committed.
 const COMMIT_TIME: Duration = Duration::from_millis(2);
 /// The limits of a module end an entry sooner. So more time means that this machine has stalled,
@@ -27,13 +24,12 @@ pub struct Pause {
     /// Otherwise the rehearsal has ended early, and the real pause is longer.
     pub(super) is_complete: bool,
     version: String,
-    edition: u32,
 }
 
 impl Pause {
     pub(super) fn of(module: &Module) -> Self {
         let version = module.version().to_owned();
-        Self { time: Duration::ZERO, is_complete: false, version, edition: module.edition() }
+        Self { time: Duration::ZERO, is_complete: false, version }
     }
 
     /// Counts an entry that took so long on the copy.
@@ -46,19 +42,8 @@ impl Pause {
         if self.is_complete { self.time.as_millis() as u64 } else { 0 }
     }
 
-    /// The objection that rejects the version, if there is one.
-    pub fn objection(&self, allowed: &Allowed) -> Option<Objection> {
-        self.excess(allowed).filter(|_| self.edition >= OBJECTING_EDITION)
-    }
-
-    /// The [reason](Self::reason) for the log. Release 0.4.0 knows by the first words that it must
-    /// not decide the version again.
-    pub fn refusal(&self, allowed: &Allowed) -> Option<String> {
-        Some(format!("{FAILED}: {}", self.reason(allowed)?))
-    }
-
     /// Why the version is rejected, if it is.
-    pub(super) fn reason(&self, allowed: &Allowed) -> Option<String> {
+    pub fn refusal(&self, allowed: &Allowed) -> Option<String> {
         let objection = self.objection(allowed)?;
         let id = objection.id();
         Some(format!(
@@ -68,14 +53,8 @@ impl Pause {
         ))
     }
 
-    /// What a module of an older edition gets in place of the objection.
-    pub fn warning(&self, allowed: &Allowed) -> Option<String> {
-        let text = self.excess(allowed).filter(|_| self.edition < OBJECTING_EDITION)?.text;
-        Some(format!("{text}. From edition {OBJECTING_EDITION} on, such a version is rejected"))
-    }
-
     /// `None` if the pause is short, or an operator accepts it.
-    fn excess(&self, allowed: &Allowed) -> Option<Objection> {
+    pub fn objection(&self, allowed: &Allowed) -> Option<Objection> {
         let text = format!(
             "its migration would stop calls for {} {} s; change values with `versioned`, or keys \
              with a copy, which need no pause (docs/modules/migrations.md)",
@@ -89,55 +68,41 @@ impl Pause {
 
 #[cfg(test)]
 mod tests {
-    use balsa_protocol::command::Refused;
-
     use super::*;
-    use crate::inspect::why_refused;
 
-    fn after(entries: u32, each: Duration, edition: u32) -> Pause {
+    fn after(entries: u32, each: Duration) -> Pause {
         let version = "0.2.0".into();
-        let mut pause = Pause { time: Duration::ZERO, is_complete: true, version, edition };
+        let mut pause = Pause { time: Duration::ZERO, is_complete: true, version };
         (0..entries).for_each(|_| pause.add_entry(each));
         pause
     }
 
     #[test]
-    fn a_pause_above_ten_seconds_rejects_the_new_edition_and_warns_older_ones() {
-        for (entries, edition, all, id, expected) in [
-            (5000, 4, false, "", (false, false)),
-            (5000, 3, false, "", (false, false)),
-            (5001, 4, false, "", (true, false)),
-            (5001, 3, false, "", (false, true)),
-            (5001, 4, false, "pause:0.1.0", (true, false)),
-            (5001, 4, false, "pause:0.2.0", (false, false)),
-            (5001, 3, false, "pause:0.2.0", (false, false)),
-            (5001, 4, true, "", (false, false)),
+    fn a_pause_above_ten_seconds_rejects_a_version_unless_an_operator_accepts_it() {
+        for (entries, all, id, is_rejected) in [
+            (5000, false, "", false),
+            (5001, false, "", true),
+            (5001, false, "pause:0.1.0", true),
+            (5001, false, "pause:0.2.0", false),
+            (5001, true, "", false),
         ] {
-            let pause = after(entries, Duration::ZERO, edition);
-            let allowed = &Allowed { all, ids: vec![id.into()] };
-            let found = (pause.refusal(allowed).is_some(), pause.warning(allowed).is_some());
-            assert_eq!(found, expected, "{entries} {edition} {all} {id}");
+            let refusal =
+                after(entries, Duration::ZERO).refusal(&Allowed { all, ids: vec![id.into()] });
+            assert_eq!(refusal.is_some(), is_rejected, "{entries} {all} {id}");
         }
     }
 
     #[test]
     fn a_stall_of_the_machine_rejects_nothing() {
-        let pause = after(1, Duration::from_secs(600), 4);
+        let pause = after(1, Duration::from_secs(600));
         assert_eq!((pause.ms(), pause.objection(&Allowed::default())), (2002, None));
     }
 
     #[test]
     fn an_unfinished_rehearsal_gives_no_estimate_but_can_object() {
-        let pause = Pause { is_complete: false, ..after(12, Duration::from_secs(1), 4) };
+        let pause = Pause { is_complete: false, ..after(12, Duration::from_secs(1)) };
         let why = pause.refusal(&Allowed::default()).unwrap();
-        assert!(why.starts_with(FAILED) && why.contains("for at least 12 s"), "{why}");
+        assert!(why.contains("for at least 12 s"), "{why}");
         assert_eq!(pause.ms(), 0);
-    }
-
-    #[test]
-    fn people_are_not_told_that_the_rehearsal_of_a_long_pause_has_failed() {
-        let (pause, allowed) = (after(12, Duration::from_secs(1), 4), &Allowed::default());
-        let logged = Refused { reason: pause.refusal(allowed).unwrap(), ..Refused::default() };
-        assert_eq!(Some(why_refused(&logged)), pause.reason(allowed));
     }
 }

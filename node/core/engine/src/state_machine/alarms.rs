@@ -25,8 +25,9 @@ use prost::Message;
 
 use super::digest::Fold;
 use super::execute::Job;
-use super::{ActiveModule, StateMachine, View, batches, rows};
-use crate::command::{Outcome, Reply, STEPS_APPLY_VERSION, TASKS_APPLY_VERSION};
+use super::versions::Feature;
+use super::{ActiveModule, StateMachine, View, rows};
+use crate::command::{Outcome, Reply};
 use crate::storage::keys::{self, Key};
 use crate::storage::{ReadView, Txn};
 use crate::wasm::{Call, CallResult, Context, HostFault, Module};
@@ -184,16 +185,14 @@ impl StateMachine {
         let ringing = Ringing { active, row, may_grow: !alarm.bounded };
         let limits = self.view.limits_of(active);
         let (method, call) = match &ringing.row.backfill {
-            Some(token) if token == SMALL_STEP && batches::are_taken(&active.module, context) => {
+            Some(token) if token == SMALL_STEP && self.takes_batches(&active.module) => {
                 return self.run_batches(ringing, context, fold);
             }
-            Some(token) if token == SMALL_STEP && context.apply_version >= STEPS_APPLY_VERSION => {
+            Some(token) if token == SMALL_STEP && self.view.progress.has(Feature::Steps) => {
                 return self.run_small_steps(ringing, context, fold);
             }
             Some(token) => ("backfill", Call::backfill(token.clone(), context, &limits)),
-            None if active.module.has_tasks()
-                && self.view.progress.apply_version() >= TASKS_APPLY_VERSION =>
-            {
+            None if active.module.has_tasks() && self.view.progress.has(Feature::Tasks) => {
                 return self.run_tasks(ringing, context, fold);
             }
             None => ("alarm", Call::alarm(context, &limits)),

@@ -27,10 +27,9 @@ use super::digest::Fold;
 use super::execute::Job;
 use super::sequences::{self, SequenceKey};
 use super::sessions::{self, Attempt, Slot, Verdict};
+use super::versions::Feature;
 use super::{StateMachine, View, alarms, effects, footprints, settings, tap};
-use crate::command::{
-    APPLY_VERSION, Outcome, Refusal, Reply, SEQUENCES_APPLY_VERSION, TASKS_APPLY_VERSION, TrapClass,
-};
+use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, TrapClass};
 use crate::fail_point::FailPoint;
 use crate::guest_log;
 use crate::marks::Mark;
@@ -293,7 +292,7 @@ impl StateMachine {
         if !self.view.admits(caller, method) {
             return Ok(Reply::refused(Refusal::NotAllowed, None));
         }
-        let has_sequences = self.view.progress.apply_version() >= SEQUENCES_APPLY_VERSION;
+        let has_sequences = self.view.progress.has(Feature::Sequences);
         let verdict = match SequenceKey::parse(&call.key).filter(|_| has_sequences) {
             Some(SequenceKey { id, place: None }) => return self.open_sequence(index, caller, id),
             Some(SequenceKey { id, place: Some(place) }) => {
@@ -382,11 +381,11 @@ impl StateMachine {
         mut call: Call,
     ) -> Result<CallResult, HostFault> {
         let Context { index, time_ms, .. } = call.context;
-        if module.takes_alarms() && self.view.progress.apply_version() >= TASKS_APPLY_VERSION {
+        if module.takes_alarms() && self.view.progress.has(Feature::Tasks) {
             call.situation.alarm_ms = Some(self.view.alarm_ms(&self.txn, name)?);
         }
         let mut state = self.txn.lend(name);
-        state.trail = footprints::trail_for(module, &call);
+        state.trail = footprints::trail_for(&self.view.progress, module, &call);
         let Call { export, is_batch, .. } = call;
         let mut result = module.call(call, state)?;
         let call = guest_log::Call { module: name, method, index, time_ms, is_replicated: true };

@@ -14,20 +14,21 @@ use super::StateMachine;
 use super::alarms::{Ringing, reply_of};
 use super::digest::Fold;
 use super::tasks::{FUEL_DIVISOR, TASKS_MAX, nth};
-use crate::command::{BATCHES_APPLY_VERSION, Outcome, Reply};
+use super::versions::Feature;
+use crate::command::{Outcome, Reply};
 use crate::wasm::{Call, Context, HostFault, Module};
 
 /// A batch has at most so many times the rows of the one before.
 const GROWTH_MAX: u32 = 16;
 const ROWS_MAX: u32 = 4096;
 
-/// Whether the small steps of `module` run in batches, in the entry with this context.
-pub(super) fn are_taken(module: &Module, entry: Context) -> bool {
-    entry.apply_version >= BATCHES_APPLY_VERSION
-        && module.declaration().is_some_and(|it| it.takes_batches)
-}
-
 impl StateMachine {
+    /// Whether the small steps of `module` run in batches.
+    pub(super) fn takes_batches(&self, module: &Module) -> bool {
+        self.view.progress.has(Feature::Batches)
+            && module.declaration().is_some_and(|declaration| declaration.takes_batches)
+    }
+
     /// Runs steps while they have the token [`SMALL_STEP`], until the entry has used its fuel.
     pub(super) fn run_batches(
         &mut self,

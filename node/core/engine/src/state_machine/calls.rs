@@ -16,8 +16,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::versions::Feature;
 use super::{ActiveModule, View, tasks};
-use crate::command::{EFFECTS_APPLY_VERSION, Nested, Outcome, Refusal, TrapClass};
+use crate::command::{Nested, Outcome, Refusal, TrapClass};
 use crate::fail_point::FailPoint;
 use crate::guest_log;
 use crate::policy::{Caller, MODULE_PREFIX};
@@ -84,8 +85,8 @@ impl View {
     /// Whether a client may call `method`. A node of an earlier release can have taken the name of
     /// a module from a certificate.
     pub(super) fn admits(&self, client: Caller<'_>, method: &Method) -> bool {
-        let poses_as_module = client.name.starts_with(MODULE_PREFIX)
-            && self.progress.apply_version() >= EFFECTS_APPLY_VERSION;
+        let poses_as_module =
+            client.name.starts_with(MODULE_PREFIX) && self.progress.has(Feature::ReservedCallers);
         !poses_as_module && self.policy.may_call(client, &method.path, method.kind)
     }
 }

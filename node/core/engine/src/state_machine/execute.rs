@@ -3,8 +3,9 @@
 use balsa_protocol::command as pb;
 
 use super::calls::Calls;
+use super::versions::Feature;
 use super::{ActiveModule, StateMachine, tasks};
-use crate::command::{Outcome, Refusal, TASKS_APPLY_VERSION};
+use crate::command::{Outcome, Refusal};
 use crate::fail_point::FailPoint;
 use crate::guest_log;
 use crate::storage::keys;
@@ -120,7 +121,7 @@ impl StateMachine {
     ) -> Result<Refused, HostFault> {
         if !matches!(result.outcome, Outcome::Ok(_)) && !FailPoint::EffectOfFailure.is_on() {
             let can_wait = matches!(export, Export::Call(_) | Export::Answer | Export::Edit)
-                && self.view.progress.apply_version() >= TASKS_APPLY_VERSION;
+                && self.view.progress.has(Feature::Tasks);
             let why = tasks::waits_for_index(&result.outcome).filter(|_| can_wait);
             return Ok(why.map(|why| (Refusal::Backfilling, Some(why))));
         }

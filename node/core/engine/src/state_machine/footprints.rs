@@ -21,8 +21,9 @@ use balsa_protocol::command as pb;
 use balsa_sdk::abi::{self, Collection, Declaration, Kind};
 use prost::Message;
 
+use super::Progress;
+use super::versions::Feature;
 use super::{StateMachine, View, rows, sdk_rows};
-use crate::command::FOOTPRINTS_APPLY_VERSION;
 use crate::storage::keys::Key;
 use crate::storage::{ModuleState, Stretch, Trail, Txn};
 use crate::wasm::{Call, CallResult, Export, HostFault, Module};
@@ -31,9 +32,9 @@ use crate::wasm::{Call, CallResult, Export, HostFault, Module};
 const FOOTPRINTS_MAX: usize = 100;
 
 /// An empty trail, if the call can run migrations.
-pub(super) fn trail_for(module: &Module, call: &Call) -> Option<Box<Trail>> {
+pub(super) fn trail_for(progress: &Progress, module: &Module, call: &Call) -> Option<Box<Trail>> {
     let is_watched = matches!(call.export, Export::Migrate | Export::Backfill)
-        && call.context.apply_version >= FOOTPRINTS_APPLY_VERSION
+        && progress.has(Feature::Footprints)
         && module.declaration().is_some_and(|it| !it.migrations.is_empty());
     is_watched.then(Box::default)
 }

@@ -16,7 +16,7 @@ use prost::Message;
 use super::digest::Fold;
 use super::fork_file::{Backing, ScratchFiles};
 use super::{StateMachine, View, sdk_rows};
-use crate::command::{Reply, apply_version};
+use crate::command::Reply;
 use crate::guest_log::{GuestLog, Tally};
 use crate::rehearsal::replay::is_about_versions;
 use crate::storage::keys;
@@ -149,7 +149,7 @@ impl Fork {
         let is_waiting = self.tally.steps > 0 && self.tally.written_bytes == 0;
         let passed_ms = u64::from(is_waiting || !self.keeps_index);
         let command = pb::Command {
-            apply_version: apply_version(&kind).max(progress.apply_version()),
+            apply_version: progress.next_entry_version(),
             time_ms: progress.time_ms + passed_ms,
             random: progress.digest().0.to_vec().into(),
             kind: Some(kind),

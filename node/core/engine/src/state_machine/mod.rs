@@ -39,6 +39,7 @@
 //! | `changes` | which keys each batch changes, for streams that wait for them |
 //! | `settings` | the replicated limits and the policy |
 //! | `progress` | the row that changes with every batch |
+//! | `versions` | what entries of older apply versions lack |
 //! | `gaps` | log indexes that restores have skipped |
 //! | `repeats` | timers that run again after a restore |
 //! | `large_replies` | the memory that large replies of commands hold |
@@ -97,6 +98,7 @@ mod tasks;
 mod test_host;
 mod throttle;
 mod uploads;
+mod versions;
 
 #[cfg(test)]
 mod tests;
@@ -123,3 +125,4 @@ pub(crate) use tap::{Tap, Tapped};
 pub(crate) use test_host::CheckBounds;
 pub use test_host::Saved;
 pub use uploads::upload_parts;
+pub use versions::skip_command;

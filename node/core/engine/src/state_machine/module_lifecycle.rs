@@ -33,10 +33,9 @@ use prost::Message;
 use super::fork::Deviation;
 use super::modules::kept_code;
 use super::rows::corrupt;
+use super::versions::Feature;
 use super::{ActiveModule, Registry, StateMachine, history, sdk_rows, uploads};
-use crate::command::{
-    Outcome, REPEATS_APPLY_VERSION, ROLLBACK_APPLY_VERSION, Refusal, Reply, STEPS_APPLY_VERSION,
-};
+use crate::command::{Outcome, Refusal, Reply};
 use crate::storage::keys::{self, Key};
 use crate::wasm::{Call, CallResult, Context, Export, HostFault, Module, Rejection};
 
@@ -140,10 +139,10 @@ impl StateMachine {
         let limits = change.activate.limits.unwrap_or_default();
         let counts_equal_effects = match &change.row {
             Some(old) => old.counts_equal_effects,
-            None => change.context.apply_version >= REPEATS_APPLY_VERSION,
+            None => self.view.progress.has(Feature::Repeats),
         };
         let tries_steps = is_new_code && self.deviation != Some(Deviation::UntriedSteps);
-        if tries_steps && change.context.apply_version >= STEPS_APPLY_VERSION {
+        if tries_steps && self.view.progress.has(Feature::Steps) {
             let active = ActiveModule {
                 generation: change.context.index,
                 module: module.clone(),
@@ -294,7 +293,7 @@ impl StateMachine {
         let Some(CallResult { written, .. }) = migrated else { return old.previous.clone() };
         // An alarm is how a long migration continues while the module serves.
         let schedules = written.backfill.is_some() || written.alarm.is_some_and(|time| time > 0);
-        let keeps = self.view.progress.apply_version() >= ROLLBACK_APPLY_VERSION;
+        let keeps = self.view.progress.has(Feature::Rollback);
         keeps.then(|| pb::PreviousModule {
             hash: old.hash.clone(),
             version: old.version.clone(),

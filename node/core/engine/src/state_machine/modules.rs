@@ -18,8 +18,8 @@ use bytes::Bytes;
 
 use super::module_lifecycle::cannot_load;
 use super::rows::{self, corrupt, hash_of};
+use super::versions::Feature;
 use super::{View, settings, uploads};
-use crate::command::CONFIG_APPLY_VERSION;
 use crate::storage::ReadView;
 use crate::storage::keys::{self, MODULE_NAME_BYTES_MAX};
 use crate::wasm::{Engine, HostFault, Method, Module};
@@ -61,11 +61,11 @@ impl ActiveModule {
 }
 
 impl View {
-    /// The cluster's limits, raised to those that `module` declares. An older leader can have
-    /// activated it without knowing of them, so they hold only once all members do.
+    /// The cluster's limits, raised to those that `module` declares.
     pub fn limits_for(&self, module: &Module) -> Replicated {
-        let (all, are_known) = (self.limits, self.progress.apply_version() >= CONFIG_APPLY_VERSION);
-        let Some(own) = module.limits().filter(|_| are_known) else { return all };
+        let all = self.limits;
+        let own = module.limits().filter(|_| self.progress.has(Feature::OwnLimits));
+        let Some(own) = own else { return all };
         settings::clamp(Replicated {
             command_fuel: all.command_fuel.max(own.command_fuel),
             query_fuel: all.query_fuel.max(own.query_fuel),

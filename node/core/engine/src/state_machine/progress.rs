@@ -9,7 +9,8 @@ use balsa_protocol::raft::LogId;
 use prost::Message;
 
 use super::rows;
-use crate::command::{APPLY_VERSION, BASE_APPLY_VERSION, PACKS_APPLY_VERSION};
+use super::versions::{BASE_VERSION, Feature};
+use crate::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use crate::storage::ReadView;
 use crate::storage::keys::Key;
 use crate::wasm::HostFault;
@@ -99,7 +100,17 @@ impl Progress {
 
     /// The apply version in use: all members know it, and it never goes back.
     pub fn apply_version(&self) -> u32 {
-        self.agreed_version.max(BASE_APPLY_VERSION)
+        self.agreed_version.max(BASE_VERSION)
+    }
+
+    /// The apply version that a new entry gets. The first new entry raises an older state to it.
+    pub fn next_entry_version(&self) -> u32 {
+        self.agreed_version.max(OLDEST_APPLY_VERSION)
+    }
+
+    /// Whether the apply version in use has `feature`.
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.apply_version() >= feature.since()
     }
 
     /// Notes the apply version of an entry.
@@ -113,7 +124,7 @@ impl Progress {
     pub fn keys_max(&self, limits: &Replicated) -> u64 {
         let keys = limits.idempotency_keys;
         let is_set = self.has_fixed_keys || keys != Replicated::default().idempotency_keys;
-        if is_set || self.apply_version() < PACKS_APPLY_VERSION {
+        if is_set || !self.has(Feature::Packs) {
             return keys;
         }
         let fitting = (KEY_BYTES_MAX * self.session_rows).checked_div(self.small_bytes);

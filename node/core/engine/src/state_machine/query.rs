@@ -30,6 +30,7 @@ use super::effects::Outboxes;
 use super::scouts::Scouts;
 use super::snapshot_at::{Requests, SnapshotAt};
 use super::tap::Taps;
+use super::versions::Feature;
 use super::{Progress, Registry, Snapshot, history, sessions, tasks, uploads};
 use crate::command::{Executed, Outcome, Refusal};
 use crate::guest_log::{self, GuestLog};
@@ -256,7 +257,8 @@ impl View {
             elected_ms: self.progress.elected_ms(),
             restored_at: self.gaps.last().map_or(0, |gap| gap.end),
             random,
-            apply_version: self.progress.apply_version(),
+            has_seeds: self.progress.has(Feature::Seeds),
+            has_own_stack: self.progress.has(Feature::OwnStack),
         }
     }
 

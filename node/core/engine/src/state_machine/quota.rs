@@ -11,8 +11,8 @@ use balsa_protocol::command::Usage;
 use balsa_protocol::limits::{DROP_BYTES_MAX, DROP_ROWS_MAX};
 use prost::Message;
 
+use super::versions::Feature;
 use super::{StateMachine, View, rows};
-use crate::command::SITUATION_APPLY_VERSION;
 use crate::storage::Txn;
 use crate::storage::keys::{self, Key};
 use crate::wasm::{HostFault, Situation};
@@ -26,7 +26,7 @@ impl View {
         max_bytes: Option<u64>,
         may_grow: bool,
     ) -> Result<Situation, HostFault> {
-        if self.progress.apply_version() < SITUATION_APPLY_VERSION {
+        if !self.progress.has(Feature::Situation) {
             return Ok(Situation::default());
         }
         let room = match max_bytes {

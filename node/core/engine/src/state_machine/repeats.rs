@@ -20,8 +20,8 @@ use balsa_sdk::abi::{self, Kind};
 use prost::Message;
 
 use super::execute::Job;
+use super::versions::Feature;
 use super::{StateMachine, View, gaps, rows};
-use crate::command::{REPEATS_APPLY_VERSION, STABLE_KEYS_APPLY_VERSION};
 use crate::fail_point::FailPoint;
 use crate::storage::keys::{self, Key};
 use crate::wasm::{HostFault, Module, Written};
@@ -191,7 +191,7 @@ impl StateMachine {
         job: Job<'_>,
         written: &Written,
     ) -> Result<Option<u64>, HostFault> {
-        let is_known = self.view.progress.apply_version() >= REPEATS_APPLY_VERSION;
+        let is_known = self.view.progress.has(Feature::Repeats);
         if self.view.gaps.is_empty() || !is_known || FailPoint::AgeFromRestore.is_on() {
             return Ok(None);
         }
@@ -220,8 +220,7 @@ impl StateMachine {
         repeats_ms: Option<u64>,
         effects: &mut [pb::Effect],
     ) {
-        let stores_stability =
-            repeats_ms.is_some() && self.view.progress.apply_version() >= STABLE_KEYS_APPLY_VERSION;
+        let stores_stability = repeats_ms.is_some() && self.view.progress.has(Feature::StableKeys);
         for effect in effects {
             // Until an effect is stored, only a named key makes it withdrawable.
             let is_named = effect.is_withdrawable;

@@ -67,7 +67,8 @@ use self::uuid7::{minted_ms, uuid_v7};
 use super::Progress;
 use super::budget::Room;
 use super::rows::{corrupt, decode};
-use crate::command::{PACKS_APPLY_VERSION, QUOTED_APPLY_VERSION, Refusal};
+use super::versions::Feature;
+use crate::command::Refusal;
 use crate::fail_point::FailPoint;
 use crate::marks::Mark;
 use crate::policy::Caller;
@@ -424,7 +425,7 @@ impl Sessions {
             add(progress, self.packs.add(txn, place, &session)?, true);
             return Ok(true);
         }
-        row.is_small = is_small && progress.apply_version() >= PACKS_APPLY_VERSION;
+        row.is_small = is_small && progress.has(Feature::Packs);
         add(progress, cost(&row), row.is_small);
         if let Some(place) = slot.at.packed {
             self.packs.note_row(place);
@@ -479,8 +480,7 @@ impl Slot {
             earlier_hash,
             canonical_hash,
             has_turn,
-            quoted_ms: quoted_key_ms(key)
-                .filter(|_| progress.apply_version() >= QUOTED_APPLY_VERSION),
+            quoted_ms: quoted_key_ms(key).filter(|_| progress.has(Feature::QuotedKeys)),
             received_ms: 0,
             room: Room::UNLIMITED,
         }
@@ -503,7 +503,7 @@ impl Address {
             return Self { key, minted_ms: None, packed: None };
         };
         let (key, minted) = (Key::TimedSession { id, module, method }.encode(), minted_ms(&id));
-        let has_packs = progress.apply_version() >= PACKS_APPLY_VERSION;
+        let has_packs = progress.has(Feature::Packs);
         Self { packed: has_packs.then(|| Place::of(&key, minted)), minted_ms: Some(minted), key }
     }
 }

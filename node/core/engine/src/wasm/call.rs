@@ -76,8 +76,10 @@ pub struct Context {
     pub restored_at: u64,
     /// Seeds everything random. Not secret.
     pub random: [u8; 32],
-    /// The apply version in use. The module does not see it.
-    pub apply_version: u32,
+    /// Whether timers get seeds. Old log entries have none.
+    pub has_seeds: bool,
+    /// Whether the module gets the stack that it declares. In old log entries, it does not.
+    pub has_own_stack: bool,
 }
 
 /// What to run, and what it may use.

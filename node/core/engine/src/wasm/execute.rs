@@ -17,7 +17,7 @@ use super::reuse::{Entry, Faults, Idle};
 use super::run::Run;
 use super::stack;
 use super::thread::on_a_deep_stack;
-use crate::command::{GuestStatus, Outcome, SEEDS_APPLY_VERSION, TrapClass};
+use crate::command::{GuestStatus, Outcome, TrapClass};
 use crate::measure::Stopwatch;
 
 /// gRPC's code for a call that ended early.
@@ -35,7 +35,7 @@ impl Module {
         if call.is_scout {
             super::scout::limit(&mut call, self.compiled.initial_memory.size);
         }
-        call.situation.has_seeds = call.context.apply_version >= SEEDS_APPLY_VERSION
+        call.situation.has_seeds = call.context.has_seeds
             && call.situation.alarm_ms.is_some()
             && (self.sends() || self.invokes());
         match call.export {

@@ -52,9 +52,6 @@ pub struct Metadata {
     /// An encoded `balsa.module.v1.Declaration` of the answers of its gRPC handlers.
     #[prost(bytes = "vec", tag = "14")]
     pub answers: Vec<u8>,
-    /// Of its project, or 0. No outcome of an entry depends on it.
-    #[prost(uint32, tag = "15")]
-    pub edition: u32,
 }
 
 impl Metadata {

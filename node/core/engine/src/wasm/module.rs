@@ -28,42 +28,7 @@ use super::reuse::InitialMemory;
 use super::run::Run;
 use super::stack;
 use super::thread::on_a_deep_stack;
-use crate::command::{
-    CONFIG_APPLY_VERSION, EFFECTS_APPLY_VERSION, GET_MANY_APPLY_VERSION, METADATA_APPLY_VERSION,
-    ONCE_APPLY_VERSION, PACKAGES_APPLY_VERSION, STACK_APPLY_VERSION, TASKS_APPLY_VERSION,
-};
 use crate::measure::RunMeter;
-
-/// Imports that came after version 1 of the host's semantics, with their version. New ones need a
-/// new version.
-const LATER_IMPORTS: [(&str, u32); 26] = [
-    ("caller", 2),
-    ("alarm", 2),
-    ("running", 2),
-    ("wait_range", 2),
-    ("wait_until", 2),
-    ("keep", 2),
-    ("kept", 2),
-    ("seen", 2),
-    ("backfill", 3),
-    ("has_input", 3),
-    ("claims", 4),
-    ("metadata", METADATA_APPLY_VERSION),
-    ("set_metadata", METADATA_APPLY_VERSION),
-    ("append", CONFIG_APPLY_VERSION),
-    ("count", CONFIG_APPLY_VERSION),
-    ("config", CONFIG_APPLY_VERSION),
-    ("node", CONFIG_APPLY_VERSION),
-    ("members", CONFIG_APPLY_VERSION),
-    ("elected", CONFIG_APPLY_VERSION),
-    ("restored", CONFIG_APPLY_VERSION),
-    ("invoke", EFFECTS_APPLY_VERSION),
-    ("origin", EFFECTS_APPLY_VERSION),
-    ("send", EFFECTS_APPLY_VERSION),
-    ("send_keyed", ONCE_APPLY_VERSION),
-    ("withdraw", ONCE_APPLY_VERSION),
-    ("get_many", GET_MANY_APPLY_VERSION),
-];
 
 /// A checked, instrumented and compiled module. Cheap to clone.
 #[derive(Clone)]
@@ -156,7 +121,6 @@ pub(super) struct Compiled {
     request_metadata: Vec<String>,
     /// Its `balsa_check` only compares indexes.
     lacks_invariant: bool,
-    apply_version: u32,
     /// The fuel that the log last warned of, by export.
     pub(super) warned_fuel: Mutex<BTreeMap<Export, u64>>,
 }
@@ -279,11 +243,6 @@ impl Module {
         self.compiled.metadata.shares_index
     }
 
-    /// The edition of the module's project, or 0.
-    pub fn edition(&self) -> u32 {
-        self.compiled.metadata.edition
-    }
-
     /// What it declares of its calls and effects.
     pub fn needs(&self) -> &Needs {
         &self.compiled.needs
@@ -372,11 +331,6 @@ impl Module {
         self.compiled.imports.set_metadata
     }
 
-    /// The first version of the host's semantics that accepts it.
-    pub fn apply_version(&self) -> u32 {
-        self.compiled.apply_version
-    }
-
     fn exports(&self, name: &str) -> bool {
         self.compiled.instance.module().get_export_index(name).is_some()
     }
@@ -441,26 +395,10 @@ impl Compiled {
             ["alarm", "running", "elected", "backfill", "set_metadata", "config"].map(does_import);
         let [invoke, withdraw] = ["invoke", "withdraw"].map(does_import);
         let send = does_import("send") || does_import("send_keyed");
-        // Older nodes accept any names in a module that cannot read them.
+        // A stored module that cannot read metadata may declare any names.
         let request_metadata =
             if does_import("metadata") { declared(&metadata)? } else { Vec::new() };
-        let version = |method: &Method| match method.client_streaming {
-            true if method.collects() => METADATA_APPLY_VERSION,
-            true => 3,
-            false => 1,
-        };
-        let declared = if metadata.declaration.is_some() { TASKS_APPLY_VERSION } else { 1 };
-        let declared = if metadata.limits.is_some() { CONFIG_APPLY_VERSION } else { declared };
-        // Older nodes would answer a command that is to wait at once.
         let has_options = descriptors.get_extension_by_name("balsa_v1.method").is_some();
-        let declared = if has_options { CONFIG_APPLY_VERSION } else { declared };
-        let is_deep = stack::declared(metadata.limits.as_ref()) > stack::SLOTS;
-        let declared = if is_deep { STACK_APPLY_VERSION } else { declared };
-        let has_grpc_files = super::services::file_below(&descriptors, "grpc").is_some();
-        let declared = if has_grpc_files { PACKAGES_APPLY_VERSION } else { declared };
-        let oldest = methods.iter().map(version).fold(declared, u32::max);
-        let later = LATER_IMPORTS.into_iter().filter(|(name, _)| does_import(name));
-        let apply_version = later.map(|(_, version)| version).fold(oldest, u32::max);
         if is_new {
             compile_cost.check(wasm)?;
         }
@@ -508,7 +446,6 @@ impl Compiled {
                 withdraw,
             },
             request_metadata,
-            apply_version,
             warned_fuel: Mutex::default(),
         })
     }

@@ -57,7 +57,6 @@ use super::compile_memory::function_names;
 use super::engine::FEATURES;
 use super::metadata::Limits;
 use super::run::Run;
-use crate::command::STACK_APPLY_VERSION;
 
 /// The usual budget, in slots of 8 bytes: half a megabyte, or some 2 000 frames of small
 /// functions. Guests compiled by Rust also have a stack in linear memory (64 KiB by our build
@@ -87,9 +86,9 @@ pub(super) fn declared(limits: Option<&Limits>) -> u32 {
 }
 
 /// The slots that it gets for `call`. Modules that call each other are on one thread, so they share
-/// the maximum. An older leader can have activated it without knowing of its stack.
+/// the maximum.
 pub(super) fn budget(limits: Option<&Limits>, call: &Call) -> u32 {
-    if call.context.apply_version < STACK_APPLY_VERSION {
+    if !call.context.has_own_stack {
         return SLOTS;
     }
     declared(limits).min(SLOTS_MAX.saturating_sub(call.callers_slots())).max(SLOTS)

@@ -40,7 +40,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::base::{Applied, Base, Lifecycle, Quorum, Volume, acquire};
 use crate::checks::Checks;
 use crate::health::{Health, PeerStatus};
-use crate::leader::{SEND_TIMEOUT, Seat, Stages, expect_edits};
+use crate::leader::{SEND_TIMEOUT, Seat, Stages};
 use crate::read::Reads;
 use crate::service::{Events, PushPermit, Result, ServiceError, why_refused};
 use crate::write::{less_certain, unanswered};
@@ -199,9 +199,6 @@ impl Admin {
         let (this, call) = (self.clone(), Call::PushModule(push));
         let events = run_call(|stages| async move {
             let _permit = permit;
-            if matches!(&call, Call::PushModule(push) if push.rollback.is_some()) {
-                this.checks.expect_rollbacks().await?;
-            }
             this.ask_leader(call, &stages).await
         });
         events.map(pushed).boxed()
@@ -239,8 +236,6 @@ impl Admin {
         }
         if let Call::EditRows(request) = &mut call {
             self.lifecycle.serving()?;
-            // A leader of an earlier release could not say what is missing.
-            expect_edits(&self.applied, &self.quorum).await?;
             if request.request_id == 0 {
                 request.request_id = rand::random();
             }

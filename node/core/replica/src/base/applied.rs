@@ -109,16 +109,4 @@ impl Applied {
     pub(crate) fn apply_version(&self) -> u32 {
         self.view().progress().apply_version()
     }
-
-    /// Says why an entry that needs this version cannot be logged yet.
-    pub(crate) fn expect_apply_version(&self, needed: u32) -> Result<(), String> {
-        let in_use = self.apply_version();
-        if needed <= in_use {
-            return Ok(());
-        }
-        Err(format!(
-            "this needs apply version {needed}, and the cluster uses {in_use} until all members \
-             allow a newer one; finish the upgrade, or remove the others (`balsa status`)"
-        ))
-    }
 }

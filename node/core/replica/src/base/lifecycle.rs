@@ -37,6 +37,8 @@ enum Stage {
     Restored(String),
     /// It cannot keep up with the others: its disk hangs.
     Stuck(String),
+    /// Other members are too old for the entries of this release.
+    BesideOlder(String),
     /// It is not a member yet.
     Joining(String),
     /// It has not applied yet what its log had at the start.
@@ -52,6 +54,7 @@ struct Facts {
     fenced: Option<String>,
     restored: Option<String>,
     stuck: Option<String>,
+    beside_older: Option<String>,
     joining: Option<String>,
     /// It has found no cluster to join, but nodes that wait for a recovery.
     has_restored_peers: bool,
@@ -69,6 +72,7 @@ impl Facts {
             Self { draining: true, .. } => Stage::Draining,
             Self { restored: Some(why), .. } => Stage::Restored(why.clone()),
             Self { stuck: Some(why), .. } => Stage::Stuck(why.clone()),
+            Self { beside_older: Some(why), .. } => Stage::BesideOlder(why.clone()),
             Self { joining: Some(why), .. } => Stage::Joining(why.clone()),
             Self { recovered: false, .. } => Stage::Recovering,
             Self { undecided: Some(why), .. } => Stage::Undecided(why.clone()),
@@ -83,9 +87,10 @@ impl Stage {
             Self::Serving => return Ok(()),
             Self::Fenced(why) => ServiceError::Fenced(why),
             Self::Draining => ServiceError::ShuttingDown,
-            Self::Restored(why) | Self::Stuck(why) | Self::Undecided(why) => {
-                ServiceError::NotReady(why)
-            }
+            Self::Restored(why)
+            | Self::Stuck(why)
+            | Self::BesideOlder(why)
+            | Self::Undecided(why) => ServiceError::NotReady(why),
             Self::Joining(why) => {
                 ServiceError::NotReady(format!("it is not a member of its cluster yet: {why}"))
             }
@@ -153,6 +158,15 @@ impl Lifecycle {
 
     pub(crate) fn set_stuck(&self, why: Option<String>) {
         self.facts.lock().stuck = why;
+    }
+
+    /// Returns the previous reason.
+    pub(crate) fn set_beside_older(&self, why: Option<String>) -> Option<String> {
+        std::mem::replace(&mut self.facts.lock().beside_older, why)
+    }
+
+    pub(crate) fn beside_older(&self) -> Option<String> {
+        self.facts.lock().beside_older.clone()
     }
 
     pub(crate) fn set_joining(&self, why: Option<String>) {

@@ -9,6 +9,7 @@ use balsa_consensus::fatal::Fatal;
 use balsa_consensus::heal;
 use balsa_consensus::log_store::{LogHandle, LogStore};
 use balsa_consensus::meta::Meta;
+use balsa_consensus::older;
 use balsa_consensus::raft::apply::Applier;
 use balsa_consensus::raft::codec::{ToPb, ToRaft};
 use balsa_consensus::start::{Error, blocking, open_log};
@@ -110,6 +111,8 @@ impl Opened {
     /// Reads the whole log and compiles the modules, which can take minutes. A node that was
     /// removed from its cluster opens nothing but its identity.
     pub(crate) async fn open(config: Config, fatal: &Fatal) -> Result<Self, Error> {
+        older::expect_none_before_conversion(&config).await?;
+
         let fatal = fatal.clone();
         blocking(move || Self::read(&config, &fatal)).await
     }

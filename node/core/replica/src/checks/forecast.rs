@@ -71,7 +71,6 @@ fn activation(view: &View, module: &Module) -> pb::Activate {
         hash: module.hash().0.to_vec().into(),
         limits: row.limits,
         config: row.config,
-        apply_version: module.apply_version(),
         ..pb::Activate::default()
     }
 }

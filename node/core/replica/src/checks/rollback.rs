@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use balsa_engine::command::ROLLBACK_APPLY_VERSION;
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Module, embedded};
 use balsa_protocol::admin::{ModulePushRequest, ModuleSpec, Rollback};
@@ -22,14 +21,6 @@ pub(crate) fn target(rollback: &Rollback) -> Result<ModuleHash> {
 }
 
 impl Checks {
-    /// Refuses a rollback that the leader may not know: an older one would see an empty file.
-    pub(crate) async fn expect_rollbacks(&self) -> Result<()> {
-        if self.applied.apply_version() < ROLLBACK_APPLY_VERSION {
-            self.quorum.read_index().await?;
-        }
-        self.applied.expect_apply_version(ROLLBACK_APPLY_VERSION).map_err(ServiceError::Module)
-    }
-
     /// Loads the code that a rollback activates. Returns it with the state in which that is so.
     pub(crate) async fn load_previous(&self, rollback: &Rollback) -> Result<(Module, Arc<View>)> {
         self.quorum.read_index().await?;

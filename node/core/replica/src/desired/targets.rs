@@ -49,25 +49,16 @@ mod tests {
     }
 
     #[test]
-    fn a_target_for_at_most_once_waits_for_its_apply_version() {
-        let mut files = [policy("Aa Bb")];
-        files[0].targets[1].at_most_once = true;
-        let next = |version| next_policy(&policy("Aa Bb"), &files, 1, version).unwrap();
-        assert_eq!([next(8), next(9)], [policy("Aa"), files[0].clone()]);
-    }
-
-    #[test]
-    fn targets_need_a_majority_and_their_apply_version_and_change_no_rule() {
-        for (in_force, files, version, expected) in [
-            ("", ["Aa", "Aa", "Aa"], 5, ""),
-            ("", ["Aa Bb", "Aa Cc", ""], 6, "Aa"),
-            ("Aa", ["Aa", "", ""], 6, ""),
-            ("A*", ["Aa", "Aab", "Aac"], 6, "Aa"),
-            ("Aab", ["Aab", "Aac", ""], 6, "Aa"),
+    fn targets_need_a_majority_and_change_no_rule() {
+        for (in_force, files, expected) in [
+            ("", ["Aa Bb", "Aa Cc", ""], "Aa"),
+            ("Aa", ["Aa", "", ""], ""),
+            ("A*", ["Aa", "Aab", "Aac"], "Aa"),
+            ("Aab", ["Aab", "Aac", ""], "Aa"),
         ] {
             for rules in [vec![], vec![Rule { who: vec!["*".into()], ..Rule::default() }]] {
                 let ruled = |words| Policy { rules: rules.clone(), ..policy(words) };
-                let next = next_policy(&policy(in_force), &files.map(ruled), 3, version);
+                let next = next_policy(&policy(in_force), &files.map(ruled), 3);
                 assert_eq!(next, Some(ruled(expected)), "{files:?}");
             }
         }

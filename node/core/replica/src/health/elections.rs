@@ -46,8 +46,8 @@ impl Elections {
         })
     }
 
-    /// Whether this node may lead: its clock is right, its log has lost nothing, and it is neither
-    /// fenced nor removed.
+    /// Whether this node may lead: its clock is right, its log has lost nothing, no member is too
+    /// old, and it is neither fenced nor removed.
     pub(crate) fn may_lead(&self) -> bool {
         decide(&self.own_health()).stands
     }
@@ -153,6 +153,7 @@ impl Elections {
             is_retired: self.base.lifecycle.is_retired(),
             has_lost_entries: self.base.cluster.lost().is_some(),
             has_wrong_clock: self.clock.is_off(),
+            has_older_member: self.base.lifecycle.beside_older().is_some(),
             ..Seen::default()
         }
     }

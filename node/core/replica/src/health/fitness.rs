@@ -80,6 +80,7 @@ impl Fitness {
             (Self::DISK_ANSWERS, self.volume.disks().check_log()),
             ("states_agree", none(lifecycle.undecided())),
             ("one_cluster", self.other_clusters.prevails()),
+            ("no_older_member", none(lifecycle.beside_older())),
             ("recovered", recovered),
             ("voter", expect(cluster.is_committed_voter(), &no_voter)),
             ("leader_known", self.quorum.expect_led()),

@@ -26,13 +26,14 @@ pub(crate) enum Reason {
     LateAnswers,
     Unreachable,
     Clock,
+    OlderMember,
     Removed,
     Operator,
 }
 
 impl Reason {
     /// With their labels and texts. Of several that have a successor, the first one counts.
-    pub(super) const ALL: [(Self, &str, &str); 11] = [
+    pub(super) const ALL: [(Self, &str, &str); 12] = [
         (Self::Fenced, "fenced", "its state differs from the majority's"),
         (Self::Stopping, "stopping", "it stops"),
         (Self::DiskHangs, "disk_hangs", "its disk does not answer"),
@@ -42,6 +43,7 @@ impl Reason {
         (Self::LateAnswers, "late_answers", "a majority answers too late"),
         (Self::Unreachable, "unreachable", "a majority of the voters cannot connect to it"),
         (Self::Clock, "clock", "its clock is off the majority's"),
+        (Self::OlderMember, "older_member", "a member is too old for its entries"),
         (Self::Removed, "removed", "it is to be removed"),
         (Self::Operator, "operator", "an operator has asked for it"),
     ];
@@ -58,6 +60,7 @@ pub(super) struct Seen {
     pub(super) is_retired: bool,
     pub(super) has_lost_entries: bool,
     pub(super) has_wrong_clock: bool,
+    pub(super) has_older_member: bool,
     /// It has led, and has just restarted. It would always stand before the others, who wait for
     /// its lease, and so a leader that keeps crashing would keep winning.
     pub(super) yields: bool,
@@ -112,7 +115,8 @@ pub(super) struct Decision {
 }
 
 pub(super) fn decide(seen: &Seen) -> Decision {
-    let is_barred = seen.is_fenced || seen.is_retired || seen.has_lost_entries;
+    let is_barred =
+        seen.is_fenced || seen.is_retired || seen.has_lost_entries || seen.has_older_member;
     let leaves = (seen.is_stopping || seen.yields) && seen.voters > 1;
     // A node with a wrong clock may be the only one with all committed entries.
     let stands = !is_barred && !leaves && (!seen.has_wrong_clock || seen.misses_leader);
@@ -161,6 +165,7 @@ impl Seen {
             // They still get its heartbeats, so they would elect no other, and yet could not serve.
             Reason::Unreachable => self.is_settled && majority(|it| it.excludes),
             Reason::Clock => self.has_wrong_clock,
+            Reason::OlderMember => self.has_older_member,
             // These come with a change of the members, which names the successor.
             Reason::Removed | Reason::Operator => false,
         }

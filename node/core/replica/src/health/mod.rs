@@ -6,6 +6,7 @@ mod elections;
 mod fencing;
 mod fitness;
 mod leadership;
+mod older_members;
 mod other_clusters;
 mod peers;
 mod progress;
@@ -19,9 +20,10 @@ pub(crate) use self::clock::Clock;
 pub(crate) use self::elections::Elections;
 pub(crate) use self::fitness::Fitness;
 pub(crate) use self::leadership::Reason;
+pub(crate) use self::older_members::OlderMembers;
 pub(crate) use self::other_clusters::OtherClusters;
 pub use self::peers::MembersTls;
-pub(crate) use self::peers::PeerStatus;
+pub(crate) use self::peers::{PeerStatus, allowed_version};
 pub(crate) use self::rules::Rules;
 pub(crate) use self::shrunk::Shrunk;
 pub(crate) use self::tasks::Tasks;
@@ -47,6 +49,7 @@ pub(crate) struct Health {
     pub(crate) clock: Arc<Clock>,
     pub(crate) elections: Arc<Elections>,
     pub(crate) rules: Arc<Rules>,
+    pub(crate) older_members: Arc<OlderMembers>,
     pub(crate) other_clusters: Arc<OtherClusters>,
     pub(crate) shrunk: Arc<Shrunk>,
     pub(crate) tasks: Arc<Tasks>,
@@ -57,13 +60,25 @@ impl Health {
     pub(crate) fn new(base: &Base) -> Self {
         let peers = PeerStatus::new(base);
         let clock = Clock::new(base);
+        let older_members = OlderMembers::new(base, &peers);
         let other_clusters = OtherClusters::new(base);
         let agreement = Agreement::new(base, &peers);
         let elections = Elections::new(base, &peers, &clock);
         let rules = Rules::new(base, &agreement);
         let fitness = Fitness::new(base, &clock, &rules, &other_clusters);
         let (shrunk, tasks) = (Shrunk::new(base), Tasks::new(base));
-        Self { peers, agreement, clock, elections, rules, other_clusters, shrunk, tasks, fitness }
+        Self {
+            peers,
+            agreement,
+            clock,
+            elections,
+            rules,
+            older_members,
+            other_clusters,
+            shrunk,
+            tasks,
+            fitness,
+        }
     }
 
     pub(crate) fn start(&self, base: &Base) {
@@ -74,6 +89,7 @@ impl Health {
         );
         let compare = compare_with_peers(
             self.peers.clone(),
+            self.older_members.clone(),
             Fencing::new(base, self),
             base.cluster.clone(),
             self.clock.clone(),
@@ -110,6 +126,7 @@ async fn follow_leaders(cluster: Arc<Cluster>, clock: Arc<Clock>, fatal: Fatal) 
 
 async fn compare_with_peers(
     peers: Arc<PeerStatus>,
+    older_members: Arc<OlderMembers>,
     fencing: Arc<Fencing>,
     cluster: Arc<Cluster>,
     clock: Arc<Clock>,
@@ -120,6 +137,7 @@ async fn compare_with_peers(
         ticks.tick().await;
         peers.exchange_status().await;
         peers.note_silence(started);
+        older_members.check();
         fencing.check_digests(&mut odd).await;
         let (voters, now) = (cluster.voters(), Instant::now());
         let clocks: Vec<_> = peers.fresh(&voters).map(|(_, view)| view.clock_at(now)).collect();

@@ -46,24 +46,16 @@ pub(crate) struct PeerView {
     pub(crate) excludes: bool,
     /// How long a sync of its log has taken lately.
     pub(super) sync: Duration,
-    /// Its [last index](Cluster::reach). Nodes before 0.5.0 do not say.
-    pub(crate) reach: Option<u64>,
+    /// Its [last index](Cluster::reach).
+    pub(crate) reach: u64,
     /// Its wall clock then.
     clock_ms: u64,
 }
 
-/// Nodes before 0.5.0 send only the texts of their problems.
-fn causes_from_older_node(status: &admin::NodeStatus) -> peer::Causes {
-    const PUBLIC: [&str; 2] =
-        ["a certificate in tls.crt or ca.crt", "the disk has lost the end of the log"];
-    let is_public = |problem: &&String| PUBLIC.iter().any(|start| problem.starts_with(start));
-    let first_reason = status.not_ready.first();
-    peer::Causes {
-        public_problems: status.problems.iter().filter(is_public).cloned().collect(),
-        has_silent_disk: first_reason
-            .is_some_and(|why| why.starts_with("its disk has not answered")),
-        is_tls_raised: false,
-    }
+/// The newest apply version that a node lets the cluster switch to; `held` is 0 without a pin. A
+/// node that pins its own newest version by mistake must not close the way back.
+pub(crate) fn allowed_version(known: u32, held: u32) -> u32 {
+    if held == 0 { known } else { held.min(known.saturating_sub(1)) }
 }
 
 /// A peer's refusal, for this node's log. Peers of all releases call themselves "this node".
@@ -85,6 +77,11 @@ pub enum MembersTls {
 impl PeerView {
     pub(crate) fn is_fresh(&self) -> bool {
         self.at.elapsed() < FRESH
+    }
+
+    /// See [`allowed_version`].
+    pub(crate) fn allowed_version(&self) -> u32 {
+        allowed_version(self.status.known_apply_version, self.status.held_apply_version)
     }
 
     /// Its wall clock now. This machine's own has no part in it: it may have been set since.
@@ -260,7 +257,7 @@ impl PeerStatus {
         let at = sent + sent.elapsed() / 2;
         let (status, clock_ms) = (response.status.unwrap_or_default(), response.clock_ms);
         let sync = Duration::from_millis(response.sync_ms.into());
-        let causes = response.causes.unwrap_or_else(|| causes_from_older_node(&status));
+        let causes = response.causes.unwrap_or_default();
         let (excludes, reach) = (response.excludes, response.reach);
         Ok(PeerView { status, causes, at, excludes, sync, reach, clock_ms })
     }
@@ -360,7 +357,7 @@ mod tests {
                     at,
                     excludes: false,
                     sync: Duration::ZERO,
-                    reach: None,
+                    reach: 0,
                     clock_ms: 0,
                 },
             );
@@ -369,18 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn the_causes_of_0_4_0_are_known_by_their_texts() {
-        let expiry = "a certificate in tls.crt or ca.crt has expired; renew it";
-        let loss = "the disk has lost the end of the log, up to entry 9 of term 2, from entry 7 on";
-        let status = admin::NodeStatus {
-            problems: [expiry, "balsa.toml:3: secret", loss].map(String::from).into(),
-            not_ready: vec!["its disk has not answered for 4 s".into()],
-            ..admin::NodeStatus::default()
-        };
-
-        let causes = causes_from_older_node(&status);
-        assert_eq!(causes.public_problems, [expiry, loss]);
-        assert!(causes.has_silent_disk);
-        assert_eq!(causes_from_older_node(&admin::NodeStatus::default()), peer::Causes::default());
+    fn no_pin_allows_the_newest_version() {
+        assert_eq!([0, 5, 6, 7].map(|held| allowed_version(7, held)), [7, 5, 6, 6]);
     }
 }

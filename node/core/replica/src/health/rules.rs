@@ -7,10 +7,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use balsa_engine::command::{
-    CLAIMS_APPLY_VERSION, EFFECTS_APPLY_VERSION, ONCE_APPLY_VERSION, SCOPES_APPLY_VERSION,
-};
-use balsa_engine::policy::has_scopes;
 use balsa_protocol::command::{People, Policy, Rule};
 
 use crate::base::{Applied, Base, Files, Lifecycle};
@@ -22,8 +18,7 @@ use crate::service::{Result, ServiceError};
 /// Why a node that has started does not serve yet.
 pub(super) const NO_RULES: &str = "the access rules of balsa.toml are not in force yet";
 
-/// A policy without its rules for nobody, and whether it has any. A leader of an older release logs
-/// rules for people, or for scopes, as such.
+/// A policy without its rules for nobody, and whether it has any.
 fn effect(mut policy: Policy) -> (Policy, bool) {
     let has_rules = !policy.rules.is_empty();
     let are_any =
@@ -64,7 +59,7 @@ impl Rules {
         let (states, voters) = self.agreement.desired_states();
         let files: Vec<_> =
             states.values().map(|it| it.policy.clone().unwrap_or_default()).collect();
-        let mut next = next_policy(in_force, &files, voters, self.applied.apply_version())?;
+        let mut next = next_policy(in_force, &files, voters)?;
         if next.rules == in_force.rules {
             return Some((next, Vec::new()));
         }
@@ -114,17 +109,11 @@ impl Rules {
         let has_caught_up = lifecycle.is_recovered();
         let policy = self.applied.reader().policy();
         let own = [self.files.get().desired.policy.clone().unwrap_or_default()];
-        // A leader of an older release logs such a target as an ordinary one.
-        let is_early = self.applied.apply_version() < ONCE_APPLY_VERSION;
-        let compared = |mut policy: Policy| {
-            policy.targets.retain(|it| !(is_early && self.wants_at_most_once(&it.name)));
-            effect(policy)
-        };
         let holds =
-            |wanted: Option<Policy>| wanted.map(compared) == Some(compared(policy.pb().clone()));
-        let is_own = holds(next_policy(policy.pb(), &own, 1, self.applied.apply_version()));
+            |wanted: Option<Policy>| wanted.map(effect) == Some(effect(policy.pb().clone()));
+        let is_own = holds(next_policy(policy.pb(), &own, 1));
         let is_planned = |(wanted, awaited): (Policy, Vec<String>)| {
-            // A leader of an earlier release holds back fewer grants, and in another form.
+            // While grants wait for a module, it is enough that no rule allows more than the file.
             let Policy { tokens, rules, .. } = policy.pb();
             let grants_less =
                 *tokens == wanted.tokens && rules.iter().all(|it| grants::is_within(it, &own[0]));
@@ -148,27 +137,11 @@ impl Rules {
     pub(crate) fn rules_warning(&self) -> Option<String> {
         let (in_force, files) = (self.applied.reader().policy(), self.files.get());
         let rules = files.desired.policy.as_ref().map_or(&[][..], |policy| &policy.rules);
-        let warning = if rules.is_empty() && in_force.pb().rules == [Rule::default()] {
+        let is_closed = rules.is_empty() && in_force.pb().rules == [Rule::default()];
+        is_closed.then(|| {
             "balsa.toml has no [[allow]] any more, so nobody may call modules; to open the cluster \
              to anyone, add one with who = [\"*\"] and call = [\"*\"]"
-        } else if rules.iter().any(|rule| rule.people.is_some())
-            && self.applied.apply_version() < CLAIMS_APPLY_VERSION
-        {
-            "an [[allow]] with `issuer` has no effect until all nodes are upgraded"
-        } else if rules.iter().any(has_scopes)
-            && self.applied.apply_version() < SCOPES_APPLY_VERSION
-        {
-            "an [[allow]] with `scopes` has no effect until all nodes are upgraded"
-        } else if !files.targets.is_empty() && self.applied.apply_version() < EFFECTS_APPLY_VERSION
-        {
-            "a [[target]] cannot be used until all nodes are upgraded"
-        } else if files.desired.policy.iter().flat_map(|it| &it.targets).any(|it| it.at_most_once)
-            && self.applied.apply_version() < ONCE_APPLY_VERSION
-        {
-            "a [[target]] with `at_most_once` cannot be used until all nodes are upgraded"
-        } else {
-            return None;
-        };
-        Some(warning.to_owned())
+                .to_owned()
+        })
     }
 }

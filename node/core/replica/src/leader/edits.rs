@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::EDITS_APPLY_VERSION;
 use balsa_engine::inspect::collections::kind::BACKFILL;
 use balsa_engine::state_machine::edit_result;
 use balsa_protocol::admin::edit_failure::Kind as Failure;
@@ -41,7 +40,6 @@ impl Edits {
     }
 
     pub(super) async fn carry_out(&self, request: EditRowsRequest) -> Result<EditRowsResponse> {
-        expect_edits(&self.applied, &self.quorum).await?;
         if request.edit.is_empty() && request.from == request.to {
             self.quorum.read_index().await?;
             let described = self.applied.view().describe_import(&request)?;
@@ -125,15 +123,6 @@ impl Edits {
         let position = view.import_position(&request.module, &request.import_id)?;
         Ok(EditRowsResponse { index: view.index(), position, ..EditRowsResponse::default() })
     }
-}
-
-/// Fails until all members can apply an edit.
-pub(crate) async fn expect_edits(applied: &Applied, quorum: &Quorum) -> Result<()> {
-    if applied.apply_version() < EDITS_APPLY_VERSION {
-        quorum.read_index().await?;
-    }
-    let refuse = |why| ServiceError::Module(format!("rows cannot be edited yet: {why}"));
-    applied.expect_apply_version(EDITS_APPLY_VERSION).map_err(refuse)
 }
 
 fn entry(request: EditRowsRequest) -> Kind {

@@ -72,21 +72,8 @@ impl Leading {
         let alarms = Alarms::new(base, health, &self.writes, &self.term);
         start!(base.fatal, spawn, self => lead);
         start!(base.fatal, spawn, self.members => reconcile_members);
-        let leading = self.clone();
-        base.fatal.spawn("run_alarms", async move {
-            leading.await_restored_version().await;
-            drop(leading);
-            alarms.run_alarms().await;
-        });
+        base.fatal.spawn("run_alarms", async move { alarms.run_alarms().await });
         start!(base.fatal, spawn, self.effects => send_effects);
-    }
-
-    /// A backup of an earlier release has an apply version under which timers would not be known as
-    /// repeats. The restored node is alone at first, so it can switch before the first one runs.
-    async fn await_restored_version(&self) {
-        while !self.term.has_ended() && self.members.is_raising_restored_version() {
-            tokio::time::sleep(GENESIS_INTERVAL).await;
-        }
     }
 
     pub(super) fn term(&self) -> &Arc<Term> {
@@ -147,7 +134,13 @@ impl Leading {
                 }
                 continue;
             }
-            self.members.raise_apply_version().await;
+            if let Err(error) = self.members.raise_apply_version().await {
+                tracing::debug!(%error, "the new apply version was not logged");
+                // A new cluster begins with the entry of its version.
+                if !begun {
+                    continue;
+                }
+            }
             self.modules.reconcile_modules().await;
             if begun && idle {
                 let deadline = Instant::now() + TICK_TIMEOUT;

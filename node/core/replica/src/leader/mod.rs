@@ -8,7 +8,6 @@ mod members;
 mod modules;
 mod outbox;
 
-pub(crate) use self::edits::expect_edits;
 pub(crate) use self::members::versions;
 pub(crate) use self::modules::SEND_TIMEOUT;
 pub use self::outbox::queues;

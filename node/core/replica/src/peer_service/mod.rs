@@ -213,11 +213,6 @@ impl Peer for PeerService {
         Ok(Response::new(answers.buffer_unordered(FORWARDED_MAX).boxed()))
     }
 
-    async fn execute(&self, request: Request<pb::ExecuteRequest>) -> Answer<pb::ExecuteResponse> {
-        let (_, message) = self.admit(request)?;
-        Ok(Response::new(outcome(self.writes.execute_for_peer(message).await)))
-    }
-
     async fn execute_many(
         &self,
         request: Request<Streaming<pb::ExecuteRequest>>,
@@ -247,7 +242,7 @@ impl Peer for PeerService {
             stranger,
             excludes: self.peers.excludes(from),
             synced_index: self.cluster.synced_index(),
-            reach: Some(self.cluster.reach()),
+            reach: self.cluster.reach(),
             sync_ms: sync.as_millis().try_into().unwrap_or(u32::MAX),
         }))
     }

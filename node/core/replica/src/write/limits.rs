@@ -54,7 +54,7 @@ impl Writes {
         let (mut budget, mut room) = (own.is_full().then(|| own.budget()), own.room());
         for (_, view) in others {
             if !view.status.disk_full.is_empty() {
-                // An earlier release reports none, and then no entry has one.
+                // A budget of 0 would mean that no disk is full.
                 budget = Some(view.status.disk_budget.max(1).min(budget.unwrap_or(u64::MAX)));
             }
             room = room.min(view.status.disk_room.unwrap_or(u64::MAX));

@@ -124,9 +124,7 @@ impl From<peer::ExecuteRequest> for Execute {
 /// The error of a call to the leader that was not answered. A peer that refused the connection or
 /// the call has surely not run it.
 pub(crate) fn unanswered(status: &tonic::Status) -> ServiceError {
-    use tonic::Code::{FailedPrecondition, Unimplemented};
-    let refused =
-        matches!(status.code(), FailedPrecondition | Unimplemented) || is_connect_error(status);
+    let refused = status.code() == tonic::Code::FailedPrecondition || is_connect_error(status);
     if refused { ServiceError::NotLeader { leader: None } } else { ServiceError::OutcomeUnknown }
 }
 

@@ -20,10 +20,7 @@ use std::time::{Duration, Instant};
 use balsa_consensus::cluster::{Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::types::Command;
-use balsa_engine::command::{
-    BASE_APPLY_VERSION, BUDGET_APPLY_VERSION, CLAIMS_APPLY_VERSION, Executed,
-    METADATA_APPLY_VERSION, OVERDUE_APPLY_VERSION, Outcome, Refusal, Reply, apply_version,
-};
+use balsa_engine::command::{Executed, OLDEST_APPLY_VERSION, Outcome, Refusal, Reply};
 use balsa_engine::marks::Mark;
 use balsa_engine::measure::Stopwatch;
 use balsa_engine::state_machine::{SequenceKey, quoted_key_ms};
@@ -48,7 +45,7 @@ use crate::base::{
     Applied, Base, Files, Lifecycle, Patience, Quorum, Traffic, Volume, Waiter, Waiting,
     is_held_up, start,
 };
-use crate::health::{Clock, Health, PeerStatus, Rules};
+use crate::health::{Clock, Health, OlderMembers, PeerStatus, Rules};
 use crate::service::{Execute, Result, ServiceError};
 
 /// How long a command without a deadline is tried.
@@ -72,6 +69,7 @@ pub(crate) struct Writes {
     peers: Arc<PeerStatus>,
     clock: Arc<Clock>,
     rules: Arc<Rules>,
+    older_members: Arc<OlderMembers>,
     files: Files,
     rates: Rates,
     openings: Openings,
@@ -98,6 +96,7 @@ impl Writes {
             peers: health.peers.clone(),
             clock: health.clock.clone(),
             rules: health.rules.clone(),
+            older_members: health.older_members.clone(),
             files: base.files.clone(),
             rates: Rates::default(),
             openings: Openings::new(&base.meters),
@@ -127,34 +126,32 @@ impl Writes {
         self.admission.turns.runs()
     }
 
-    /// Adds the log's time and random bytes to an entry, and whether the state may grow. `in_use`
-    /// is the cluster's apply version.
-    fn stamp(&self, mut kind: Kind, in_use: u32) -> Command {
+    /// Adds the apply version, the log's time and random bytes to an entry, and whether the state
+    /// may grow.
+    fn stamp(&self, kind: Kind) -> Result<Command> {
+        let in_use = self.applied.apply_version();
+        if in_use < OLDEST_APPLY_VERSION {
+            self.older_members.expect_none()?;
+        }
+        let apply_version = match &kind {
+            Kind::UseVersion(new) => new.apply_version,
+            _ => in_use,
+        };
         if let Kind::Call(call) = &kind {
             self.traffic.note_command(&call.method);
         }
-        if let (Kind::Call(call), ..CLAIMS_APPLY_VERSION) = (&mut kind, in_use) {
-            // No rule and no module can read them yet.
-            call.claims.clear();
-        }
-        if let (Kind::Call(call), ..METADATA_APPLY_VERSION) = (&mut kind, in_use) {
-            call.metadata.clear();
-            call.canonical_hash.clear();
-        }
-        if let (Kind::Call(call), ..OVERDUE_APPLY_VERSION) = (&mut kind, in_use) {
-            call.received_ms = 0;
-        }
+
         let budget_bytes = self.budget_bytes.load(Ordering::Relaxed);
         let kind = if budget_bytes > 0 { bounded(kind) } else { kind };
         let stamp = self.clock.stamp();
-        Command::new(&pb::Command {
-            apply_version: entry_version(&kind, in_use),
+        Ok(Command::new(&pb::Command {
+            apply_version: apply_version.max(OLDEST_APPLY_VERSION),
             time_ms: stamp.time_ms,
             clock_ms: stamp.clock_ms,
-            budget_bytes: if in_use >= BUDGET_APPLY_VERSION { budget_bytes } else { 0 },
+            budget_bytes,
             random: Bytes::copy_from_slice(&rand::random::<[u8; 32]>()),
             kind: Some(kind),
-        })
+        }))
     }
 
     /// Creates a key like a client with a correct clock. This node's clock may be wrong, and log
@@ -184,15 +181,6 @@ impl Writes {
         command
     }
 
-    /// Whether another attempt could outlast the opaque key of a call that began at `begun`, in a
-    /// cluster whose apply version would not refuse it.
-    fn may_outlast_key(&self, command: &Execute, begun: Instant) -> bool {
-        let window = Duration::from_millis(self.applied.view().limits().idempotency_window_ms);
-        command.received_ms != 0
-            && self.applied.apply_version() < OVERDUE_APPLY_VERSION
-            && begun.elapsed() > window / 2
-    }
-
     /// Refuses a key from far in the future: it would be kept until its own time has come.
     fn check_key(&self, key: Option<&str>) -> Result<()> {
         let plain_ms = time_of(key).map(|stamp| stamp.to_unix().0.saturating_mul(1000));
@@ -208,20 +196,14 @@ impl Writes {
 
     /// Refuses a call whose client tells a time that would not keep it from running twice.
     fn check_first_sent(&self, first_ms: u64) -> Result<()> {
-        let window_ms = || self.applied.view().limits().idempotency_window_ms;
-        if first_ms == 0 {
-            Ok(())
-        } else if first_ms > self.clock.clients_latest_ms().saturating_add(KEY_AHEAD_MAX_MS) {
-            Err(ServiceError::KeyInvalid(format!(
-                "{FIRST_SENT_HEADER} is more than ten minutes in the future; set the client's clock"
-            )))
-        } else if self.applied.apply_version() < OVERDUE_APPLY_VERSION
-            && self.clock.clients_latest_ms().saturating_sub(first_ms) > window_ms() / 2
+        if first_ms == 0
+            || first_ms <= self.clock.clients_latest_ms().saturating_add(KEY_AHEAD_MAX_MS)
         {
-            Err(ServiceError::OutcomeUnknown)
-        } else {
-            Ok(())
+            return Ok(());
         }
+        Err(ServiceError::KeyInvalid(format!(
+            "{FIRST_SENT_HEADER} is more than ten minutes in the future; set the client's clock"
+        )))
     }
 
     /// Checks that this node accepts commands of clients, with this idempotency key.
@@ -243,19 +225,16 @@ impl Writes {
         self.accepts(command.key.as_deref())?;
         self.check_first_sent(command.received_ms)?;
         if let Some(key) = command.key.as_deref().and_then(SequenceKey::parse) {
-            Box::pin(self.wait_for_turn(key, &command)).await?;
+            Box::pin(self.wait_for_turn(key, &command)).await;
         }
-        let (mut command, begun) = (self.receive(command), Instant::now());
-        let deadline = command.deadline.unwrap_or(begun + COMMAND_TIMEOUT);
+        let mut command = self.receive(command);
+        let deadline = command.deadline.unwrap_or_else(|| Instant::now() + COMMAND_TIMEOUT);
         let mut last = ServiceError::NoLeader;
         let mut own_key = OwnKey::Unused;
         let mut patience = Patience::default();
         loop {
             if let Err(error) = self.lifecycle.serving() {
                 return Err(less_certain(last, error));
-            }
-            if last == ServiceError::OutcomeUnknown && self.may_outlast_key(&command, begun) {
-                return Err(last);
             }
             if last == ServiceError::OutcomeUnknown {
                 assert!(command.key.is_some(), "only a key keeps a retry from running twice");
@@ -335,10 +314,10 @@ impl Writes {
         }
 
         // The earlier commands of its sequence have waited too.
-        match command.key.as_deref().and_then(SequenceKey::parse) {
-            Some(key) => self.wait_for_turn(key, command).await.is_ok(),
-            None => true,
+        if let Some(key) = command.key.as_deref().and_then(SequenceKey::parse) {
+            self.wait_for_turn(key, command).await;
         }
+        true
     }
 
     /// Runs a command that another node forwarded, if this node leads.
@@ -359,7 +338,6 @@ impl Writes {
         let may_send = |_: &&Parent| {
             let registry = self.applied.reader().registry();
             let found = registry.resolve(&command.method);
-            // Such a module is active only from the apply version on that has this field.
             found.is_some_and(|(_, active, _)| active.module.invokes() || active.module.sends())
         };
         let traceparent = command.trace.as_ref().filter(may_send).map(Parent::header);
@@ -396,7 +374,6 @@ impl Writes {
             return Ok(rejection);
         }
 
-        let begun = Instant::now();
         // A forwarded command keeps its place in the queue for as long as its client waits.
         let latest = command.deadline.map_or(deadline, |client| client.max(deadline));
         let permits = tokio::select! {
@@ -405,9 +382,6 @@ impl Writes {
             // If its disk hangs, no permits are released.
             () = self.until_deposed() => return Err(ServiceError::NotLeader { leader: None }),
         };
-        if command.received_ms != 0 && self.may_outlast_key(command, begun) {
-            return Err(ServiceError::Overloaded("the command has waited too long for its turn"));
-        }
         let deadline = (Instant::now() + COMMAND_TIMEOUT).clamp(deadline, latest);
         let kind = Kind::Call(self.call_of(command.clone()));
         let reply = self.propose_with(Some(permits), trace, kind, deadline).await?;
@@ -443,7 +417,7 @@ impl Writes {
             Box::pin(self.learn_time(deadline)).await?;
         }
         let watch = Stopwatch::start();
-        let mut command = self.stamp(kind, self.applied.apply_version());
+        let mut command = self.stamp(kind)?;
         command.trace = trace.map(Box::new);
         let mut answered = self.cluster.propose(command).await?;
         let Ok(answer) = timeout_at(deadline.into(), &mut answered).await else {
@@ -587,12 +561,6 @@ fn is_repeatable(error: &ServiceError, command: &Execute) -> bool {
 /// Returns the less certain of two errors: "outcome unknown" wins over "not applied".
 pub(crate) fn less_certain(earlier: ServiceError, now: ServiceError) -> ServiceError {
     if earlier == ServiceError::OutcomeUnknown { earlier } else { now }
-}
-
-/// The version of a new entry. Up to the base version, that is the oldest one that can apply it.
-fn entry_version(kind: &Kind, in_use: u32) -> u32 {
-    let needed = apply_version(kind);
-    if in_use > BASE_APPLY_VERSION { needed.max(in_use) } else { needed }
 }
 
 #[cfg(test)]

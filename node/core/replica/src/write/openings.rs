@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::{EVICTION_APPLY_VERSION, Outcome, Refusal, Reply};
+use balsa_engine::command::{Outcome, Refusal, Reply};
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::SequenceKey;
 use balsa_protocol::command as pb;
@@ -146,9 +146,8 @@ impl Writes {
 
         let view = self.applied.view();
         let anonymous = Caller { name: "", claims: "", metadata: "" };
-        let is_exempt = view.progress().apply_version() < EVICTION_APPLY_VERSION
-            // Keeping an open sequence for another day takes no more room.
-            || view.has_sequence(anonymous, id).unwrap_or(false);
+        // Keeping an open sequence for another day takes no more room.
+        let is_exempt = view.has_sequence(anonymous, id).unwrap_or(false);
         if is_exempt || self.openings.addresses.lock().admit(command.host, Instant::now()) {
             return None;
         }
@@ -198,13 +197,12 @@ impl Writes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{put, until, with_module};
+    use crate::tests::{put, with_module};
 
     #[tokio::test]
     async fn openings_above_the_limit_of_an_address_are_counted_and_not_logged() {
         let (node, _dir) = with_module().await;
         let writes = &node.0.writes;
-        until(|| writes.applied.apply_version() >= EVICTION_APPLY_VERSION).await;
         let opens = async |caller: &str, host: u64, id: u128| {
             let key = Some(SequenceKey { id: id.to_be_bytes(), place: None }.to_string());
             let opening = Execute { key, host, caller: caller.into(), ..put("") };

@@ -21,9 +21,7 @@ use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::{Leader, LeaderTerm, Proposal};
 use balsa_consensus::raft::peers::Purpose;
-use balsa_engine::command::{
-    Executed, Outcome, Refusal, Reply, STREAMS_APPLY_VERSION, TURNS_APPLY_VERSION,
-};
+use balsa_engine::command::{Executed, Outcome, Refusal, Reply};
 use balsa_protocol::command::Turn;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::NodeId;
@@ -180,7 +178,7 @@ impl Writes {
         };
         let mut responses = responses.map_err(|status| match status.code() {
             // The leader has refused the call itself.
-            Code::FailedPrecondition | Code::Unimplemented => unanswered(&status),
+            Code::FailedPrecondition => unanswered(&status),
             _ => broken(ahead.is_pending()),
         })?;
         // The first error ends the stream, so `silence` is not polled after its end.
@@ -193,7 +191,7 @@ impl Writes {
             ahead.answered(Instant::now());
             answered(response)
         });
-        // An older leader does not check the order.
+        // Ends the stream at its first error.
         Ok(in_order(outcomes))
     }
 }
@@ -298,7 +296,7 @@ impl Pipeline {
             |last: &Proposed| last.result.has_result() || last.at.elapsed() > FOLLOWS_WITHIN;
         let may_follow = |_: &mut Admitted| !self.proposed.back().is_some_and(waits);
         let Some((command, permits)) = self.next.take_if(may_follow) else { return };
-        let (writes, version) = (&self.writes, self.writes.applied.apply_version());
+        let writes = &self.writes;
         if let Err(error) = writes.lifecycle.accepting() {
             self.error = Some(error);
             return;
@@ -308,11 +306,14 @@ impl Pipeline {
             let before = std::mem::replace(&mut self.last_key, call.key.clone());
             // If none is under way, all have succeeded, and their keys may have expired since.
             let after = if self.proposed.is_empty() { String::new() } else { before };
-            call.turn = (version >= TURNS_APPLY_VERSION).then_some(Turn { after, stream: 0 });
-        } else if version >= STREAMS_APPLY_VERSION {
+            call.turn = Some(Turn { after, stream: 0 });
+        } else {
             call.turn = Some(Turn { after: String::new(), stream: self.id });
         }
-        let entry = writes.stamp(Kind::Call(call), version);
+        let entry = match writes.stamp(Kind::Call(call)) {
+            Ok(entry) => entry,
+            Err(error) => return self.error = Some(error),
+        };
         // openraft runs on the same thread. `unconstrained` keeps this task from yielding to it
         // between the check above and the proposal.
         match unconstrained(writes.cluster.propose_in(self.term, entry)).await {

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::SEQUENCES_APPLY_VERSION;
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::SequenceKey;
 
 use super::Writes;
-use crate::service::{Execute, Result, ServiceError};
+use crate::service::Execute;
 
 /// How long a command waits for those before it. Then the log refuses it, and its client retries.
 const TURN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,14 +16,7 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(5
 impl Writes {
     /// Waits until this node has applied the earlier commands of the sequence. That only saves a
     /// retry: the state machine keeps the order.
-    pub(super) async fn wait_for_turn(&self, key: SequenceKey, command: &Execute) -> Result<()> {
-        if self.applied.apply_version() < SEQUENCES_APPLY_VERSION {
-            return Err(ServiceError::KeyInvalid(format!(
-                "sequences need apply version {SEQUENCES_APPLY_VERSION}; finish the upgrade of \
-                 all members"
-            )));
-        }
-
+    pub(super) async fn wait_for_turn(&self, key: SequenceKey, command: &Execute) {
         let caller = Caller { name: &command.caller, claims: &command.claims, metadata: "" };
         let begun = Instant::now();
         while begun.elapsed() < TURN_TIMEOUT
@@ -32,6 +24,5 @@ impl Writes {
         {
             tokio::time::sleep((begun.elapsed() / 8).clamp(PAUSES[0], PAUSES[1])).await;
         }
-        Ok(())
     }
 }

@@ -15,8 +15,8 @@ async fn only_a_connection_that_was_never_made_proves_that_nothing_was_sent() {
 
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let peers = balsa_consensus::raft::peers::Peers::new(NodeId(1), None, Default::default());
-    let (addr, request) = (closed.to_string(), peer::ExecuteRequest::default());
-    let call = peers.call(NodeId(2), &addr, COMMAND_TIMEOUT, request, PeerClient::execute);
+    let (addr, request) = (closed.to_string(), peer::ReadIndexRequest::default());
+    let call = peers.call(NodeId(2), &addr, COMMAND_TIMEOUT, request, PeerClient::read_index);
     assert_eq!(unanswered(&call.await.unwrap_err()), ServiceError::NotLeader { leader: None });
 }
 
@@ -86,9 +86,17 @@ async fn a_node_that_drains_logs_no_command() {
     assert_eq!(base.cluster.last_index(), last);
 }
 
-#[test]
-fn entries_have_the_version_in_use_once_it_was_raised() {
-    let tick = Kind::Tick(Tick {});
-    assert_eq!([3, 4].map(|in_use| entry_version(&tick, in_use)), [1, 4]);
-    assert_eq!(entry_version(&Kind::UseVersion(pb::UseVersion { apply_version: 5 }), 4), 5);
+#[tokio::test]
+async fn no_entry_has_a_version_below_the_oldest_one() {
+    let Rig { base, writes, .. } = &Rig::open().await;
+    assert!(base.applied.apply_version() < OLDEST_APPLY_VERSION);
+    let version_of = |kind| {
+        let command = writes.stamp(kind).unwrap();
+        <pb::Command as prost::Message>::decode(command.bytes).unwrap().apply_version
+    };
+    let switch_to = |apply_version| Kind::UseVersion(pb::UseVersion { apply_version });
+
+    assert_eq!(version_of(Kind::Tick(Tick {})), OLDEST_APPLY_VERSION);
+    assert_eq!(version_of(switch_to(5)), OLDEST_APPLY_VERSION);
+    assert_eq!(version_of(switch_to(OLDEST_APPLY_VERSION + 1)), OLDEST_APPLY_VERSION + 1);
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use balsa_consensus::config::HOLD;
-use balsa_engine::command::{APPLY_VERSION, BASE_APPLY_VERSION};
+use balsa_engine::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use balsa_engine::wasm::binary;
 use balsa_protocol::limits::{SMALL_CHECKPOINT_BYTES, STATE_CACHE_BYTES};
 use balsa_protocol::text;
@@ -196,10 +196,11 @@ impl Source {
             return Ok(None);
         };
         match value.parse() {
-            Ok(version @ BASE_APPLY_VERSION..=APPLY_VERSION) => Ok(Some(version)),
+            Ok(version @ OLDEST_APPLY_VERSION..=APPLY_VERSION) => Ok(Some(version)),
             _ => Err(format!(
                 "{HOLD} is {value:?}; leave it out, or set it to the `apply_version` that `balsa \
-                 status -o json` shows, from {BASE_APPLY_VERSION} to {APPLY_VERSION}"
+                 status -o json` shows, from {OLDEST_APPLY_VERSION} to {APPLY_VERSION}. An older \
+                 cluster cannot be pinned (docs/operating/upgrades.md)"
             )),
         }
     }

@@ -21,7 +21,7 @@ import { count, plural } from "./console-text.js";
 const VERDICTS = {
   TRIAL_VERDICT_PASSED: "passed",
   TRIAL_VERDICT_REJECTED: "failed",
-  TRIAL_VERDICT_WARNED: "failed, which only warns before edition 4",
+  TRIAL_VERDICT_WARNED: "failed, but 0.5.0 activated the version",
   TRIAL_VERDICT_ACCEPTED: "failed, and an operator accepted that",
   TRIAL_VERDICT_SKIPPED: "skipped",
   TRIAL_VERDICT_UNCHECKED: "checked nothing",

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::policy::{Caller, Policy};
 use balsa_engine::wasm::MethodKind;
 use balsa_replica::desired::next_policy;
@@ -140,7 +139,7 @@ impl Node {
         watcher.seen.clear();
         while watcher.poll() | watcher.poll() {}
         let file = [watcher.state.desired.policy.clone().unwrap_or_default()];
-        self.in_force = next_policy(self.in_force.pb(), &file, 1, APPLY_VERSION).unwrap().into();
+        self.in_force = next_policy(self.in_force.pb(), &file, 1).unwrap().into();
     }
 
     /// What is possible at this node.

@@ -285,7 +285,7 @@ fn specs(config: &Config, files: &[Held]) -> Vec<ModuleSpec> {
         let file = module.file().and_then(|_| files.next());
         ModuleSpec {
             name: module.name.clone(),
-            // Never empty: a leader of an older release would take that for the built-in module.
+            // Never empty, which stands for the built-in module.
             hash: file.map_or_else(|| sha256.clone(), |file| file.hash.0.to_vec().into()),
             size: file.map_or(0, |file| file.wasm.len() as u64),
             sha256,

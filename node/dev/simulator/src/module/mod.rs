@@ -30,11 +30,6 @@ pub(crate) const BOOKS: u64 = 7;
 /// An append to this book fails after it has written. Only the shop uses it, and those above.
 pub(crate) const CLOSED: u64 = BOOKS;
 
-/// A trial rejects modules of this edition, so a false finding keeps the newest one from serving.
-const EDITION: u32 = 4;
-/// Its number in `balsa.module.v1.Module`.
-const EDITION_FIELD: u32 = 15;
-
 #[derive(Clone, Message)]
 struct Request {
     #[prost(fixed64, required, tag = "1")]
@@ -150,9 +145,7 @@ impl Source {
             request_metadata: Vec::new(),
             shares_index: true,
         };
-        let mut section = section.encode_to_vec();
-        prost::encoding::uint32::encode(EDITION_FIELD, &EDITION, &mut section);
-        append_section(&mut wasm, METADATA_SECTION, &section);
+        append_section(&mut wasm, METADATA_SECTION, &section.encode_to_vec());
         wasm
     }
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use balsa_engine::command::APPLY_VERSION;
+use balsa_engine::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use balsa_engine::marks::Mark;
 use balsa_protocol::admin::{MemberChange, member_change};
 
@@ -86,16 +86,18 @@ async fn a_member_that_moves_is_found_by_one_that_it_does_not_know() -> Rc<World
 }
 
 async fn each_version_waits_for_the_last_member_that_holds_it_back() -> Rc<World> {
-    versions::hold(0, 4);
-    versions::hold(2, 5);
+    versions::hold(0, OLDEST_APPLY_VERSION);
+    versions::hold(2, OLDEST_APPLY_VERSION);
     let world = World::serving(Scenario::plain(3)).await;
     let _clients = clients::start(&world);
-    assert_eq!(versions::applied(), 4);
-    for (node, next) in [(0, 5), (2, APPLY_VERSION)] {
+    for node in [0, 2] {
+        assert_eq!(versions::applied(), OLDEST_APPLY_VERSION);
         world.release(node);
-        world.within(RECOVERY, "the version rises", async || versions::applied() == next).await;
         world.serves(node).await;
     }
+    world
+        .within(RECOVERY, "the version rises", async || versions::applied() == APPLY_VERSION)
+        .await;
     world
 }
 

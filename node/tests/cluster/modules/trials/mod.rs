@@ -22,8 +22,6 @@ const PANIC: &str = "no discount for customer-49";
 async fn a_version_in_rust_that_fails_for_one_request_in_fifty_is_rejected() {
     let project = till::project_in_rust().await;
     let sound = till::build(&project).await;
-    till::edit(&project, "Cargo.toml", "edition = 4", "edition = 3");
-    let faulty_in_edition_3 = variant(&till::build(&project).await, "adds");
     let faulty = variant(&sound, "adds");
     let corrected = salted(&sound, "corrected");
 
@@ -44,7 +42,6 @@ async fn a_version_in_rust_that_fails_for_one_request_in_fifty_is_rejected() {
         let (_, row) = rig.push(&faulty, &format!("--allow {}", id_of(&faulty)), 0).await;
         assert_activated(&row, TrialVerdict::Accepted);
         a_rollback_gets_no_trial(rig, &faulty, &corrected).await;
-        an_older_edition_gets_a_warning(rig, &faulty_in_edition_3, &corrected).await;
         a_trial_can_be_skipped(rig, &faulty, &corrected).await;
     })
     .await;
@@ -214,14 +211,6 @@ async fn a_rollback_gets_no_trial(rig: &Rig, faulty: &[u8], corrected: &[u8]) {
         activated(&row);
         assert_eq!(row.trial, None);
     }
-}
-
-async fn an_older_edition_gets_a_warning(rig: &Rig, faulty: &[u8], corrected: &[u8]) {
-    let (printed, row) = rig.push(faulty, "", 0).await;
-    assert_activated(&row, TrialVerdict::Warned);
-    assert!(printed.contains("warning") && printed.contains("Till/Add"), "{printed}");
-    assert!(rig.run("owner", "module trial till", 0).await.contains(PANIC));
-    rig.roll_back_to(corrected).await;
 }
 
 async fn a_trial_can_be_skipped(rig: &Rig, faulty: &[u8], corrected: &[u8]) {

@@ -23,8 +23,8 @@ const TEXT_BYTES_MAX: usize = 4 * 1024;
 /// The end of a trial.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Report {
-    /// It has no users' data. Its verdict is `Rejected` if there are findings. The leader softens
-    /// that for an older edition, or if an operator accepts them.
+    /// It has no users' data. Its verdict is `Rejected` if there are findings. The leader changes
+    /// that verdict if an operator accepts the findings.
     pub trial: pb::Trial,
     /// One for each finding, and then for each warning. These are users' data.
     pub details: Vec<TrialDetail>,

@@ -20,12 +20,17 @@ use prost::Message;
 
 use super::alarms::reply_of;
 use super::execute::Job;
+use super::versions::Feature;
 use super::{ActiveModule, StateMachine, View, rows, sdk_rows};
-use crate::command::{Outcome, POSITIONS_APPLY_VERSION, REHEARSAL_APPLY_VERSION, Refusal, Reply};
+use crate::command::{Outcome, Refusal, Reply};
 use crate::inspect::Conversions;
 use crate::storage::Txn;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, Context, HostFault};
+
+/// A live copy of 0.5.0 may follow a node that was just upgraded. With a lower number, that copy
+/// would replace its typed columns by JSON.
+const SQL_TYPES_EDITION: u32 = 4;
 
 impl StateMachine {
     /// The outcome of a success is a [`pb::RecentEdit`].
@@ -74,7 +79,7 @@ impl StateMachine {
         // The counts are only shown, so a module need not give them.
         let Edited { changed, unchanged } = Edited::decode(&output[..]).unwrap_or_default();
         let records_migrations =
-            !edit.import_id.is_empty() && context.apply_version >= POSITIONS_APPLY_VERSION;
+            !edit.import_id.is_empty() && self.view.progress.has(Feature::Positions);
         let done = pb::RecentEdit {
             request_id: edit.request_id,
             index: context.index,
@@ -96,7 +101,7 @@ impl StateMachine {
     /// operator could not tell whether it is converted.
     fn corrects_failing_row(&self, edit: &pb::EditRows) -> Result<bool, HostFault> {
         let has_failed = self.view.alarms.get(&edit.module).is_some_and(|step| step.failures > 0);
-        let is_known = self.view.progress.apply_version() >= REHEARSAL_APPLY_VERSION;
+        let is_known = self.view.progress.has(Feature::Corrections);
         if !has_failed || !is_known || !edit.import_id.is_empty() {
             return Ok(false);
         }
@@ -206,7 +211,7 @@ impl View {
             running_ms: self.progress.running_ms(),
             migrations: None,
             footprints: Vec::new(),
-            edition: module.edition(),
+            edition: SQL_TYPES_EDITION,
         })
     }
 }

@@ -9,10 +9,11 @@ use balsa_sdk::abi;
 use prost::Message;
 
 use super::{EffectEvent, Fate, without_request};
-use crate::command::{EXCERPT_APPLY_VERSION, Outcome, Reply};
+use crate::command::{Outcome, Reply};
 use crate::fail_point::FailPoint;
 use crate::state_machine::digest::Fold;
 use crate::state_machine::execute::Job;
+use crate::state_machine::versions::Feature;
 use crate::state_machine::{StateMachine, tasks};
 use crate::wasm::{Call, CallResult, Context, HostFault};
 
@@ -71,7 +72,7 @@ impl StateMachine {
             let (response, reason) = (answer.response, shortened(answer.reason));
             let mut row = pb::Effect { response, reason, ..stored.clone() };
             row.is_certain = answer.is_certain;
-            if self.view.progress.apply_version() >= EXCERPT_APPLY_VERSION {
+            if self.view.progress.has(Feature::Excerpts) {
                 row.excerpt = shortened(answer.excerpt);
             }
             if self.view.is_dropped(&row.module) {

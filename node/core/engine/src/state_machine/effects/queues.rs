@@ -11,8 +11,9 @@ use prost::Message;
 
 use super::outbox::{Outbox, paused_ms};
 use super::withdrawal::indexed;
-use crate::command::{EXCERPT_APPLY_VERSION, Refusal};
+use crate::command::Refusal;
 use crate::state_machine::execute::Job;
+use crate::state_machine::versions::Feature;
 use crate::state_machine::{StateMachine, rows};
 use crate::storage::keys::{self, Key};
 use crate::wasm::HostFault;
@@ -159,7 +160,7 @@ impl StateMachine {
     pub(super) fn list_unknown(&mut self, row: &mut pb::Effect) -> Result<(), HostFault> {
         /// These rows count in no limit of bytes.
         const TAG_BYTES_MAX: usize = 1024;
-        let keeps_tags = self.view.progress.apply_version() >= EXCERPT_APPLY_VERSION;
+        let keeps_tags = self.view.progress.has(Feature::Excerpts);
         if !keeps_tags || row.tag.len() > TAG_BYTES_MAX {
             row.tag.clear();
         }

@@ -13,9 +13,9 @@ use std::ops::ControlFlow;
 use prost::Message;
 
 use super::{ANONYMOUS, HOUR_MS, KEPT_HOURS, Owner};
-use crate::command::EVICTION_APPLY_VERSION;
 use crate::state_machine::StateMachine;
 use crate::state_machine::rows::{corrupt, decode};
+use crate::state_machine::versions::Feature;
 use crate::storage::keys::{self, Key};
 use crate::wasm::HostFault;
 
@@ -81,7 +81,7 @@ impl Summary {
 
 impl StateMachine {
     pub(in crate::state_machine) fn evicts_sequences(&self) -> bool {
-        self.view.progress.apply_version() >= EVICTION_APPLY_VERSION
+        self.view.progress.has(Feature::Eviction)
     }
 
     /// Evicts one sequence of `scope`, which is a caller or [`EVERYONE`]. Returns whether there was

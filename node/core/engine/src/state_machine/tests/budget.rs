@@ -6,7 +6,7 @@ use prost::Message;
 
 use super::harness::{entry, key_at, tape_call};
 use super::outbox::{Shop, answers, message, with_shop};
-use crate::command::{BUDGET_APPLY_VERSION, Outcome, Refusal};
+use crate::command::{APPLY_VERSION, Outcome, Refusal};
 use crate::testing::{Tape, install};
 
 const BUDGET_BYTES: u64 = 24_000;
@@ -14,7 +14,7 @@ const BUDGET_BYTES: u64 = 24_000;
 impl Shop {
     fn enter_within(&mut self, budget_bytes: u64, kind: Kind) -> Outcome {
         let command = pb::Command {
-            apply_version: BUDGET_APPLY_VERSION,
+            apply_version: APPLY_VERSION,
             time_ms: self.now_ms,
             random: vec![0; 32].into(),
             kind: Some(kind),

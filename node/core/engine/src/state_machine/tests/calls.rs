@@ -11,11 +11,15 @@ use bytes::Bytes;
 
 use super::super::{Changes, QueryError, StateMachine};
 use super::harness::{self, alarm, allow, apply, called_by, command, fingerprint, open, outcome};
-use crate::command::{EFFECTS_APPLY_VERSION, Outcome, Reply, STACK_APPLY_VERSION};
+use crate::command::{Outcome, Reply};
+use crate::state_machine::versions::Feature;
 use crate::storage::keys::Key;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, relay};
 use crate::wasm::{Resumed, Waits, spawn};
+
+/// The first apply version with calls between modules, and with effects.
+const EFFECTS_VERSION: u32 = 6;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -88,7 +92,7 @@ impl Modules {
         let mut last = String::new();
         for mut kind in install(name, wasm, self.generation(name)) {
             if let Kind::Activate(activate) = &mut kind {
-                activate.apply_version = EFFECTS_APPLY_VERSION;
+                activate.apply_version = EFFECTS_VERSION;
                 change(activate);
             }
             last = match outcome(&self.enter(kind)) {
@@ -160,11 +164,11 @@ fn a_declared_stack_holds_once_all_members_know_it_and_is_shared_with_callees() 
             }
         }
         let version = |apply_version| Kind::UseVersion(pb::UseVersion { apply_version });
-        modules.enter(version(STACK_APPLY_VERSION - 1));
+        modules.enter(version(Feature::OwnStack.since() - 1));
         for script in ["AC^^*", "AQ^^*", "DC(AC^^*)"] {
             assert_eq!(modules.run(script), "stack_overflow", "{script}");
         }
-        modules.enter(version(STACK_APPLY_VERSION));
+        modules.enter(version(Feature::OwnStack.since()));
         for (script, ends) in [
             ("CC^^*", "0"),
             ("CC^^^^*", "stack_overflow"),
@@ -410,8 +414,6 @@ fn fuel_and_digest_of_calls_are_golden() {
         let digest = modules.machine.progress().digest().0;
         assert_eq!(fuel, [359, 15_038, 15_038, 15_817, 17_159, 433_186, 24_658]);
         assert_eq!(digest[..4], [71, 153, 150, 163]);
-        let registry = modules.machine.reader().registry();
-        assert!(registry.modules().all(|module| module.apply_version() == 6));
     });
 }
 

@@ -14,10 +14,13 @@ use prost::Message;
 use super::super::Fate;
 use super::harness::{TERM, checkpoint, open};
 use super::outbox::{MAIL, SHOP, Shop, message, request, to_mail, with_shop};
-use crate::command::{EFFECTS_APPLY_VERSION, Outcome, Refusal, TrapClass};
+use crate::command::{Outcome, Refusal, TrapClass};
 use crate::testing::courier::{self, Effect, effect, invocation, path};
 use crate::testing::on_a_wasm_thread;
 use crate::testing::sim_disk::SimDisk;
+
+/// The first apply version with calls between modules, and with effects.
+const EFFECTS_VERSION: u32 = 6;
 
 fn with_body(bytes: usize) -> Effect {
     Effect { body: vec![0; bytes].into(), ..effect(MAIL, "") }
@@ -247,7 +250,7 @@ fn a_restored_state_from_before_effects_is_paused_when_it_gets_them() {
     on_a_wasm_thread(|| {
         let mut machine = open(&SimDisk::default());
         machine.begin_anew(LogId { term: TERM, index: 1_000 }, Membership::default()).unwrap();
-        assert!(machine.progress().apply_version() < EFFECTS_APPLY_VERSION);
+        assert!(machine.progress().apply_version() < EFFECTS_VERSION);
         let mut shop = Shop::on(machine);
         shop.send("store");
         assert!(shop.view().outbox(MAIL).is_paused());

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::super::{Options, SnapshotError, StateMachine};
-use crate::command::{Outcome, Reply, apply_version};
+use crate::command::{Outcome, Reply};
+use crate::state_machine::versions::first_version;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{self, Text, install, tape, uploads};
 use crate::wasm::HostFault;
@@ -41,7 +42,7 @@ pub(super) fn command(index: u64, time_ms: u64, kind: Kind) -> Entry {
 pub(super) fn command_of_version(version: u32, index: u64, time_ms: u64, kind: Kind) -> Entry {
     let random = [index as u8; 32].to_vec().into();
     let command = pb::Command {
-        apply_version: apply_version(&kind).max(version),
+        apply_version: first_version(&kind).max(version),
         time_ms,
         random,
         kind: Some(kind),

@@ -7,8 +7,9 @@ use prost::Message;
 use super::alarms::Replica;
 use super::harness::{call, outcome};
 use super::succession::{descriptors, load};
-use crate::command::{CHECKED_APPLY_VERSION, Outcome, Refusal, STEPS_APPLY_VERSION};
+use crate::command::{Outcome, Refusal};
 use crate::inspect::{Allowed, Change, add_late_losses, compare};
+use crate::state_machine::versions::Feature;
 use crate::testing::{install, on_a_wasm_thread, shelf};
 
 /// A shelf whose collection `rows` holds the `Row` of `proto`.
@@ -218,9 +219,6 @@ fn the_entries_of_a_schedule_are_counted_with_their_retries() {
         let deleting = Declaration { deleting: vec!["rows".into()], ..Declaration::default() };
         let later = shelf::version("0.3.0", &deleting, &[]);
         shelf.put(b"balsa.failed\x01rows-2\x00a", b"");
-        shelf.refuses(&earlier, &[], "until their upgrade is finished [undeclared:rows]");
-        let apply_version = CHECKED_APPLY_VERSION;
-        shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version }));
         assert_eq!([shelf.refusal(&earlier, &[]), shelf.refusal(&later, &[])], ["", ""]);
         shelf.put(b"balsa.failed\x01rows\x00a", b"");
         shelf.put(b"rows\x01b", b"");
@@ -242,8 +240,6 @@ fn a_timer_that_is_set_after_the_check_stops_the_deletion_of_its_schedule() {
             (b"rows2\x01a", false),
         ] {
             let (mut shelf, old, new) = (Shelf::new(&old), load(&old), load(&wasm));
-            let apply_version = CHECKED_APPLY_VERSION;
-            shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version }));
             let view = shelf.0.machine.reader().view();
             let change = Change { view: Some(&view), ..Change::between(&old, &new) };
             let empty = compare(&change).unwrap().empty;
@@ -262,8 +258,6 @@ fn a_timer_that_is_set_after_the_check_stops_the_deletion_of_its_schedule() {
 /// Has gone back from `SECOND` to `first`, with a row that has the field `f`.
 fn rolled_back(first: &[u8]) -> Shelf {
     let mut shelf = Shelf::new(&storing("0.2.0", Kind::Map, SECOND));
-    let apply_version = CHECKED_APPLY_VERSION;
-    shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version }));
     shelf.put(b"rows\x01a", b"\x18\x01");
     let generation = shelf.0.machine.reader().view().registry().row("shelf").unwrap().generation;
     for kind in install("shelf", first, generation) {
@@ -374,7 +368,7 @@ fn a_rollback_is_allowed_until_a_step_has_run_even_after_the_check() {
         let declaration = Declaration { migrations: migrations.clone(), ..Declaration::default() };
         let second = shelf::version("0.2.0", &declaration, &[]);
         let mut shelf = Shelf::new(&first);
-        let apply_version = STEPS_APPLY_VERSION;
+        let apply_version = Feature::Steps.since();
         shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version }));
         shelf.activate(&second, None);
         let record = Record {

@@ -6,10 +6,13 @@ use prost::Message;
 
 use super::super::{StateMachine, View};
 use super::harness::{apply, call, checkpoint, command, fingerprint, open, outcome, transfer};
-use crate::command::{EFFECTS_APPLY_VERSION, Outcome, Reply};
+use crate::command::{Outcome, Reply};
 use crate::testing::courier::{self, Answer, Count, Effect};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Text, install, on_a_wasm_thread};
+
+/// The first apply version with calls between modules, and with effects.
+const EFFECTS_VERSION: u32 = 6;
 
 pub(super) const SHOP: &str = "shop";
 pub(super) const MAIL: &str = "mail";
@@ -88,7 +91,7 @@ impl Shop {
     pub(super) fn on(machine: StateMachine) -> Self {
         let mut shop = Self { machine, now_ms: 1_000_000, log: Vec::new() };
         shop.set_targets([courier::target(MAIL)]);
-        assert_eq!(shop.machine.progress().apply_version(), EFFECTS_APPLY_VERSION);
+        assert_eq!(shop.machine.progress().apply_version(), EFFECTS_VERSION);
         shop.courier(SHOP, "0.1.0");
         shop
     }

@@ -7,7 +7,7 @@ use prost::Message;
 
 use super::super::StateMachine;
 use super::harness::{apply, call, command, open};
-use crate::command::CONFIG_APPLY_VERSION;
+use crate::state_machine::versions::Feature;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, module_wasm, on_a_wasm_thread};
 use crate::wasm::{Member, Node, Reserved, Surroundings};
@@ -30,7 +30,7 @@ fn declared_limits_raise_the_clusters_once_all_members_know_them_and_yield_to_th
     on_a_wasm_thread(|| {
         let mut machine = open(&SimDisk::default());
         assert_eq!(after(&mut machine, install(NAME, &module_wasm(NAME), 0)), [50, 200, 16]);
-        let upgrade = pb::UseVersion { apply_version: CONFIG_APPLY_VERSION };
+        let upgrade = pb::UseVersion { apply_version: Feature::OwnLimits.since() };
         assert_eq!(after(&mut machine, [Kind::UseVersion(upgrade)]), [300, 200, 32]);
         let row = machine.reader().registry().row(NAME).cloned().unwrap();
         let lower = pb::Activate {
@@ -66,7 +66,8 @@ fn a_large_reply_without_memory_is_left_for_a_retry() {
     on_a_wasm_thread(|| {
         let (mut machine, node) = (open(&SimDisk::default()), Arc::new(Tight(Arc::default())));
         machine.reader().set_surroundings(Arc::<Tight>::downgrade(&node));
-        let upgrade = Kind::UseVersion(pb::UseVersion { apply_version: CONFIG_APPLY_VERSION });
+        let upgrade =
+            Kind::UseVersion(pb::UseVersion { apply_version: Feature::OwnLimits.since() });
         after(&mut machine, install(NAME, &module_wasm(NAME), 0).chain([upgrade]));
         let mut write = |mib: u32, key: &str| {
             let kind = call("/large.v1.Large/Write", mib.encode_to_vec().into(), key);

@@ -12,8 +12,9 @@ use proptest::prelude::*;
 use super::super::Progress;
 use super::super::sessions::{Attempt, Sessions, Verdict};
 use super::harness::{self, apply, checkpoint, fingerprint, key_at, open, tape_call};
-use crate::command::{Outcome, PACKS_APPLY_VERSION, Refusal};
+use crate::command::{Outcome, Refusal};
 use crate::measure::Stopwatch;
+use crate::state_machine::versions::Feature;
 use crate::storage::{Database, Txn};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, tape};
@@ -21,7 +22,7 @@ use crate::testing::{install, on_a_wasm_thread, tape};
 const BASE_MS: u64 = 1_000_000;
 const WINDOW_MS: u64 = 20_000;
 const TICK: Kind = Kind::Tick(pb::Tick {});
-const PACKED: Kind = Kind::UseVersion(pb::UseVersion { apply_version: PACKS_APPLY_VERSION });
+const PACKED: Kind = Kind::UseVersion(pb::UseVersion { apply_version: Feature::Packs.since() });
 
 /// Each entry has the milliseconds since the one before.
 fn log(limits: Replicated, kinds: impl IntoIterator<Item = (u64, Kind)>) -> Vec<Entry> {
@@ -169,7 +170,7 @@ fn a_set_limit_counts_keys_and_small_replies_leave_room_for_large_ones() {
 fn a_key_whose_reply_is_not_kept_takes_no_room_of_large_replies() {
     let database = Database::open(Arc::new(SimDisk::default()), "d".as_ref(), 0).unwrap();
     let (txn, mut sessions) = (&mut Txn::new(database.view().unwrap()), Sessions::default());
-    let progress = &mut Progress { agreed_version: PACKS_APPLY_VERSION, ..<_>::default() };
+    let progress = &mut Progress { agreed_version: Feature::Packs.since(), ..<_>::default() };
     let limits = &Replicated { idempotency_bytes: 1, ..<_>::default() };
     for key in ["opaque", &key_at(1, 0)] {
         let (module, method, caller) = ("m", "/s/M", "".into());

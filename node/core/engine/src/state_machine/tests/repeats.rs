@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::harness::TERM;
 use super::outbox::{MAIL, SHOP, Shop, request, to_mail};
-use crate::command::{REPEATS_APPLY_VERSION, STABLE_KEYS_APPLY_VERSION};
+use crate::state_machine::versions::Feature;
 use crate::testing::courier::{Effect, effect, invocation, path};
 use crate::testing::on_a_wasm_thread;
 
@@ -50,10 +50,11 @@ fn sent_by_handler(
 fn a_repeated_run_has_stable_keys_only_if_neither_its_module_nor_the_sender_is_old() {
     on_a_wasm_thread(|| {
         let runs = [(SHOP, None), (NEW, None), (NEW, Some(SHOP)), (SHOP, Some(NEW))];
-        let after_restore = runs.map(|run| sent_by_handler(STABLE_KEYS_APPLY_VERSION, true, run).1);
+        let after_restore =
+            runs.map(|run| sent_by_handler(Feature::StableKeys.since(), true, run).1);
         assert_eq!(after_restore, [true, false, true, true]);
 
-        let (usual, is_in_doubt) = sent_by_handler(STABLE_KEYS_APPLY_VERSION, false, runs[0]);
+        let (usual, is_in_doubt) = sent_by_handler(Feature::StableKeys.since(), false, runs[0]);
         assert_eq!((usual.has_stable_key, is_in_doubt), (None, false));
     });
 }
@@ -64,7 +65,7 @@ fn a_row_of_version_12_stays_as_it_was_and_is_judged_by_its_module() {
         for (run, expected) in
             [((SHOP, None), true), ((NEW, None), false), ((NEW, Some(SHOP)), true)]
         {
-            let (sent, is_in_doubt) = sent_by_handler(REPEATS_APPLY_VERSION, true, run);
+            let (sent, is_in_doubt) = sent_by_handler(Feature::Repeats.since(), true, run);
             assert_eq!((sent.has_stable_key, is_in_doubt), (None, expected), "{run:?}");
         }
     });

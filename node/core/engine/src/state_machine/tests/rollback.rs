@@ -7,7 +7,8 @@ use balsa_protocol::limits::UPLOAD_EXPIRES_MS;
 
 use super::super::StateMachine;
 use super::harness::{alarm, apply, command, open, outcome, transfer};
-use crate::command::{Outcome, ROLLBACK_APPLY_VERSION};
+use crate::command::Outcome;
+use crate::state_machine::versions::Feature;
 use crate::storage::keys::Key;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, engine, on_a_wasm_thread, uploads};
@@ -23,7 +24,7 @@ impl Log {
     }
 
     fn new() -> Self {
-        Self::of_version(ROLLBACK_APPLY_VERSION)
+        Self::of_version(Feature::Rollback.since())
     }
 
     fn enter_at(&mut self, time_ms: u64, kind: Kind) -> bool {
@@ -141,15 +142,14 @@ fn code_stays_while_any_module_keeps_it() {
 #[test]
 fn earlier_apply_versions_delete_the_code_that_they_replace() {
     on_a_wasm_thread(|| {
-        let (mut log, [one, two, _]) = (Log::of_version(ROLLBACK_APPLY_VERSION - 1), tapes());
+        let (mut log, [one, two, _]) = (Log::of_version(Feature::Rollback.since() - 1), tapes());
         assert!(log.install("tape", &one) && log.install("tape", &two));
         assert_eq!(log.stored(), [false, true, false]);
-        assert!(log.previous().contains("once all members are upgraded"), "{}", log.previous());
-        log.enter(Kind::UseVersion(pb::UseVersion { apply_version: ROLLBACK_APPLY_VERSION }));
+        log.enter(Kind::UseVersion(pb::UseVersion { apply_version: Feature::Rollback.since() }));
         assert!(log.activate("tape", &two, Some(1 << 20)));
         let why = log.previous();
         assert!(why.starts_with("the code of tape 0.1.0 ("), "{why}");
-        assert!(why.ends_with("used apply version 4; push its file"), "{why}");
+        assert!(why.ends_with("an earlier release has replaced it; push its file"), "{why}");
     });
 }
 

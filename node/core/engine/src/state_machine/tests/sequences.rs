@@ -7,8 +7,9 @@ use prost::Message;
 
 use super::super::{Place, SequenceKey, StateMachine};
 use super::harness::{self, TERM, called_by, outcome};
-use crate::command::{EVICTION_APPLY_VERSION, Outcome, Refusal, Reply, SEQUENCES_APPLY_VERSION};
+use crate::command::{Outcome, Refusal, Reply};
 use crate::policy::Caller;
+use crate::state_machine::versions::Feature;
 use crate::storage::keys::Key;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread};
@@ -34,8 +35,8 @@ struct Page {
 
 /// Runs a test before and after the cluster has begun to evict.
 fn with_store(test: fn(&mut Store)) {
-    with_store_of(SEQUENCES_APPLY_VERSION, test);
-    with_store_of(EVICTION_APPLY_VERSION, test);
+    with_store_of(Feature::Sequences.since(), test);
+    with_store_of(Feature::Eviction.since(), test);
 }
 
 fn with_store_of(apply_version: u32, test: fn(&mut Store)) {
@@ -251,9 +252,9 @@ fn a_large_reply_is_kept_for_the_window_and_never_runs_again() {
         assert_eq!(store.send(page, 1, 1, large.clone()), first);
 
         store.pass(3 * MINUTE_MS);
-        let expected = match store.apply_version {
-            SEQUENCES_APPLY_VERSION => Refusal::KeyForgotten,
-            _ => Refusal::ResponseForgotten,
+        let expected = match store.apply_version < Feature::Eviction.since() {
+            true => Refusal::KeyForgotten,
+            false => Refusal::ResponseForgotten,
         };
         assert_eq!(store.send(page, 1, 1, large), Outcome::Refused(expected));
         assert_eq!(store.count(page, 2, 2), Ok(3));
@@ -262,7 +263,7 @@ fn a_large_reply_is_kept_for_the_window_and_never_runs_again() {
 
 #[test]
 fn a_caller_without_room_loses_its_unused_sequences_and_then_those_idle_for_an_hour() {
-    with_store_of(EVICTION_APPLY_VERSION, |store| {
+    with_store_of(Feature::Eviction.since(), |store| {
         let of_bob = store.open("token:bob", 0).unwrap();
         let pages: Vec<_> = (0..255).map(|id| store.open_and_use("token:ann", id)).collect();
         let unused = store.open("token:ann", 255).unwrap();
@@ -285,7 +286,7 @@ fn a_caller_without_room_loses_its_unused_sequences_and_then_those_idle_for_an_h
 
 #[test]
 fn a_command_of_an_evicted_sequence_never_runs_again() {
-    with_store_of(EVICTION_APPLY_VERSION, |store| {
+    with_store_of(Feature::Eviction.since(), |store| {
         let pages: Vec<_> = (0..256).map(|id| store.open_and_use("token:ann", id)).collect();
         store.pass(62 * MINUTE_MS);
         store.open("token:ann", 256).unwrap();
@@ -302,7 +303,7 @@ fn a_command_of_an_evicted_sequence_never_runs_again() {
 
 #[test]
 fn a_flood_of_anonymous_openings_pushes_out_neither_active_nor_new_visitors() {
-    with_store_of(EVICTION_APPLY_VERSION, |store| {
+    with_store_of(Feature::Eviction.since(), |store| {
         let named = store.open("token:ann", 0).unwrap();
         let active = store.open_and_use("", 0);
         assert_eq!(store.flood("", 1..32_770), 32_767);
@@ -319,7 +320,7 @@ fn a_flood_of_anonymous_openings_pushes_out_neither_active_nor_new_visitors() {
 
 #[test]
 fn a_cluster_without_room_evicts_the_oldest_unused_sequence_of_any_caller() {
-    with_store_of(EVICTION_APPLY_VERSION, |store| {
+    with_store_of(Feature::Eviction.since(), |store| {
         let active = store.open_and_use("token:ann", 0);
         let oldest = store.open("token:ann", 1).unwrap();
         store.now_ms += 1;
@@ -335,7 +336,7 @@ fn a_cluster_without_room_evicts_the_oldest_unused_sequence_of_any_caller() {
 
 #[test]
 fn sequences_from_before_an_upgrade_are_evicted_only_after_it() {
-    with_store_of(SEQUENCES_APPLY_VERSION, |store| {
+    with_store_of(Feature::Sequences.since(), |store| {
         let restored = store.open_and_use("token:bob", 0);
         store.restore();
         let pages: Vec<_> = (0..255).map(|id| store.open_and_use("token:ann", id)).collect();
@@ -344,7 +345,7 @@ fn sequences_from_before_an_upgrade_are_evicted_only_after_it() {
         assert_eq!(store.open("token:ann", 256).err(), NO_ROOM);
         assert!(store.has(restored));
 
-        store.apply_version = EVICTION_APPLY_VERSION;
+        store.apply_version = Feature::Eviction.since();
         store.open_and_use("token:ann", 256);
         assert!(!store.has(unused) && !store.has(restored));
         assert_eq!(store.open("token:ann", 257).err(), NO_ROOM);
@@ -362,7 +363,7 @@ fn sequences_from_before_an_upgrade_are_evicted_only_after_it() {
 
 #[test]
 fn a_restore_frees_the_room_of_all_sequences() {
-    with_store_of(EVICTION_APPLY_VERSION, |store| {
+    with_store_of(Feature::Eviction.since(), |store| {
         for id in 0..256 {
             store.open_and_use("token:ann", id);
         }

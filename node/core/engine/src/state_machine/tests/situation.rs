@@ -7,7 +7,8 @@ use prost::Message;
 
 use super::super::StateMachine;
 use super::harness::{TERM, apply, call, checkpoint, command, open, outcome};
-use crate::command::{Outcome, Refusal, SITUATION_APPLY_VERSION};
+use crate::command::{Outcome, Refusal};
+use crate::state_machine::versions::Feature;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread};
 use crate::wasm::embedded;
@@ -40,7 +41,7 @@ fn store(max_bytes: Option<u64>) -> StateMachine {
 }
 
 fn use_version(machine: &mut StateMachine) {
-    run(machine, Kind::UseVersion(pb::UseVersion { apply_version: SITUATION_APPLY_VERSION }));
+    run(machine, Kind::UseVersion(pb::UseVersion { apply_version: Feature::Situation.since() }));
 }
 
 fn succeeds(machine: &mut StateMachine, kind: Kind) {

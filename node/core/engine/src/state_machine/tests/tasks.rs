@@ -9,7 +9,8 @@ use prost::Message;
 
 use super::alarms::{NOW_MS, Replica};
 use super::harness::{alarm, call, outcome};
-use crate::command::{Outcome, Refusal, TASKS_APPLY_VERSION, TrapClass};
+use crate::command::{Outcome, Refusal, TrapClass};
+use crate::state_machine::versions::Feature;
 use crate::storage::keys::{self, Key};
 use crate::testing::{append_section, install, module_wasm, on_a_wasm_thread};
 
@@ -51,7 +52,7 @@ impl Replica {
         let generation = self.machine.reader().registry().row(NAME).map_or(0, |row| row.generation);
         for mut kind in install(NAME, &wasm, generation) {
             if let Kind::Activate(activate) = &mut kind {
-                activate.apply_version = TASKS_APPLY_VERSION;
+                activate.apply_version = Feature::Tasks.since();
                 activate.limits.get_or_insert_default().max_bytes = max_bytes;
             }
             assert!(matches!(outcome(&self.enter(kind)), Outcome::Ok(_)));

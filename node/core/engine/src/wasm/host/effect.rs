@@ -106,7 +106,7 @@ fn withdraw(guest: &mut Guest<'_>, target: Span, key: Span) -> Result<(), HostEr
 
 /// The import `keep` in an alarm: names the timer from which the keys of effects are derived.
 ///
-/// Seeds use the imports of streams, so that a module which has them still loads on older nodes.
+/// Seeds have no imports of their own: they use the imports of streams.
 pub(super) fn name_cause(guest: &mut Guest<'_>, from: Span) -> Result<(), HostError> {
     guest.begun()?;
     guest.meter.charge(cost::RANDOM.call + cost::RANDOM.byte * from.bytes())?;

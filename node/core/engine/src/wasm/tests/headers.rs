@@ -29,7 +29,7 @@ fn set(place: u32, name: &str, value: &str, times: usize, end: &str) -> CallResu
     let body = format!("{} (call $output (i32.const 0) (i32.const 0)) {end}", set.repeat(times));
     let items = format!("{import} {START} {data} {}", function(&body));
     let module = load(&with_metadata(&items, &metadata()));
-    assert!(module.sets_metadata() && module.apply_version() == 4);
+    assert!(module.sets_metadata());
     module.call(call(&module, DO, "".into()), map(Rows::new())).unwrap()
 }
 
@@ -37,7 +37,6 @@ fn set(place: u32, name: &str, value: &str, times: usize, end: &str) -> CallResu
 fn a_module_reads_the_metadata_that_it_declares() {
     let module = load(&reading(&["x-tenant", "a", "a"]));
     assert_eq!(module.request_metadata(), ["a", "x-tenant"]);
-    assert_eq!(module.apply_version(), 4);
     let call = Call { metadata: "a\t1".into(), ..call(&module, DO, "".into()) };
     assert_eq!(module.call(call, map(Rows::new())).unwrap().output(), b"a\t1");
     for (names, why) in [

@@ -2,7 +2,7 @@
 
 use super::fixture::{Rows, Try, call, function, load, map, metadata, sink, with_metadata};
 use super::stream::{WATCH, described};
-use crate::command::{CONFIG_APPLY_VERSION, Outcome, TrapClass};
+use crate::command::{Outcome, TrapClass};
 use crate::wasm::metadata::{Limits, Metadata};
 use crate::wasm::{Call, CallResult, Module};
 
@@ -36,7 +36,6 @@ fn parts_come_before_their_output_and_need_one() {
     for body in [&[A][..], &[B, A]] {
         assert_eq!(run(Try::query(), body).trap(), TrapClass::BadResult);
     }
-    assert_eq!(module(&[], 0, &metadata()).apply_version(), CONFIG_APPLY_VERSION);
 }
 
 #[test]

@@ -115,8 +115,6 @@ fn a_stream_knows_whether_its_input_is_a_new_message() {
         let resumed = Resumed { has_input, ..Resumed::default() };
         assert_eq!(run(body, Some(resumed)).0, [u8::from(has_input)]);
     }
-    // Older nodes do not have the import, so they must stop at the module's activation.
-    assert_eq!(module(body).apply_version(), 3);
 }
 
 #[test]

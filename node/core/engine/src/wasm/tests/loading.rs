@@ -194,8 +194,6 @@ fn a_module_that_sets_alarms_must_take_them() {
     let export = |result| format!(r#"(func (export "balsa_alarm") (result {result}) unreachable)"#);
     let module = load(&bare(&format!("{import} {MINIMAL} {}", export("i32"))));
     assert!(module.takes_alarms());
-    // Older nodes would refuse it, so they must stop at its activation.
-    assert_eq!((module.apply_version(), load(&bare(MINIMAL)).apply_version()), (2, 1));
     for items in [format!("{import} {MINIMAL}"), format!("{import} {MINIMAL} {}", export("i64"))] {
         refused(
             &bare(&items),
@@ -212,7 +210,7 @@ fn a_module_that_begins_backfills_must_have_the_steps() {
     let import = r#"(import "balsa_v1" "backfill" (func (param i32 i32)))"#;
     let export = r#"(func (export "balsa_backfill") (param i32) (result i32) unreachable)"#;
     let module = load(&bare(&format!("{import} {MINIMAL} {export}")));
-    assert_eq!((module.has_backfill(), module.apply_version()), (true, 3));
+    assert!(module.has_backfill());
     refused(
         &bare(&format!("{import} {MINIMAL}")),
         "the module does not export a function `balsa_backfill` of the type (type (func (param \
@@ -408,7 +406,7 @@ fn only_packages_of_the_node_are_refused() {
         metadata.methods.iter_mut().for_each(|it| it.path = it.path.replace("test.v1", package));
         let wasm = with_metadata(MINIMAL, &metadata);
         if package == "grpc.echo" {
-            assert_eq!(load(&wasm).apply_version(), crate::command::PACKAGES_APPLY_VERSION);
+            assert!(load(&wasm).methods().iter().all(|method| method.path.contains(package)));
             continue;
         }
         let why = "`balsa`, `grpc.health` and `grpc.reflection` are served by the node itself";

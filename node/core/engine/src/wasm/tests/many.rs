@@ -5,7 +5,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::fixture::{Rows, Try, bare, function, load};
-use crate::command::{GET_MANY_APPLY_VERSION, TrapClass};
+use crate::command::TrapClass;
 use crate::wasm::{CallResult, Module};
 
 /// Its input has the budget, and then the keys. It outputs the result.
@@ -96,9 +96,4 @@ fn a_key_that_is_cut_off_is_a_bad_host_call() {
         let finished = Try { input, ..Try::default() }.run(&module()).unwrap();
         assert_eq!(finished.trap(), TrapClass::BadHostCall);
     }
-}
-
-#[test]
-fn a_module_that_imports_get_many_waits_for_its_apply_version() {
-    assert_eq!(module().apply_version(), GET_MANY_APPLY_VERSION);
 }

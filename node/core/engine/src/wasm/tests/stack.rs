@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use proptest::prelude::*;
 
 use super::fixture::{DO, call, function, load, metadata, with_items, with_metadata};
-use crate::command::{STACK_APPLY_VERSION, TrapClass};
+use crate::command::TrapClass;
 use crate::fuzz;
 use crate::wasm::engine::Engine;
 use crate::wasm::metadata::{Limits, Metadata};
@@ -48,7 +48,7 @@ impl State for Plumb {
 
 fn run(module: &Module) -> CallResult {
     let mut call = Call { fuel: u64::from(u32::MAX), ..call(module, DO, Default::default()) };
-    call.context.apply_version = STACK_APPLY_VERSION;
+    call.context.has_own_stack = true;
     module
         .call(call, Box::<Plumb>::default())
         .expect("nothing a module does is a fault of the host")
@@ -186,7 +186,6 @@ fn the_largest_frames_fit_the_largest_stack() {
         function("(call $start) (i32.const 0)")
     );
     let module = load(&with_metadata(&items, &Metadata { limits, ..metadata() }));
-    assert_eq!(module.apply_version(), STACK_APPLY_VERSION);
     let finished = run(&module);
     assert!(finished.detail().starts_with("the limit is 1048576 slots"), "{}", finished.detail());
     let plumb = (finished.state as Box<dyn Any>).downcast::<Plumb>().unwrap();

@@ -196,8 +196,6 @@ fn a_command_with_a_stream_of_requests_answers_each_with_one_message() {
     let module = load(&wasm(body, &described(true, true, false)));
     let method = module.method(WATCH).unwrap();
     assert_eq!((method.client_streaming, method.streaming), (true, false));
-    // Older nodes would refuse it, so they must stop at its activation.
-    assert_eq!(module.apply_version(), 3);
     let finished = module.call(call(&module, WATCH, vec![0; 3].into()), map(Rows::new())).unwrap();
     assert_eq!(finished.output(), b"abc");
 }
@@ -208,7 +206,6 @@ fn a_method_that_collects_its_requests_needs_version_4() {
         let module = load(&wasm("(i32.const 0)", &described(true, false, reads_only)));
         let method = module.method(WATCH).unwrap();
         assert!(method.collects() && !method.streaming && !method.is_unary());
-        assert_eq!(module.apply_version(), 4);
     }
 }
 
@@ -217,7 +214,6 @@ fn a_query_with_a_stream_of_requests_streams() {
     let module = load(&wasm("(i32.const 0)", &described(true, true, true)));
     let method = module.method(WATCH).unwrap();
     assert_eq!((method.client_streaming, method.streaming), (true, true));
-    assert_eq!(module.apply_version(), 3);
 }
 
 #[test]

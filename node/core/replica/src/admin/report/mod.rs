@@ -34,7 +34,7 @@ use crate::desired::urls;
 use crate::health::{
     Agreement, Clock, Elections, Fitness, Health, OtherClusters, PeerStatus, Rules, Shrunk, Tasks,
 };
-use crate::leader::{Seat, target_status, versions};
+use crate::leader::{Seat, target_status};
 use crate::read::Reads;
 use crate::service::Audience;
 use crate::write::Writes;
@@ -163,7 +163,6 @@ impl Report {
             causes.insert(id.0, view.as_ref().map(|view| view.causes.clone()).unwrap_or_default());
             let known = view.map(|view| admin::NodeStatus {
                 reachable: view.at.elapsed() < UNREACHABLE_AFTER && !self.has_missed_election(id),
-                known_apply_version: versions::known(view.status.known_apply_version),
                 ..view.status.clone()
             });
             admin::NodeStatus {

@@ -2,7 +2,6 @@
 
 use std::future::ready;
 
-use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::testing::{Tape, Text, install, relay};
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::limits::Replicated;
@@ -129,7 +128,6 @@ async fn calls_wait_for_the_end_of_a_migration_while_another_module_serves() {
 #[tokio::test]
 async fn a_caller_waits_for_its_callee_and_a_stream_of_responses_for_its_own_module() {
     let rig = &Rig::leading().await;
-    rig.log(Kind::UseVersion(pb::UseVersion { apply_version: APPLY_VERSION })).await;
     rig.install("a", &relay::wasm("a", "A", "")).await;
     rig.install("b", &relay::wasm("b", "B", "")).await;
     rig.install("b", &relay::wasm("b", "B", relay::BACKFILLS)).await;
@@ -159,7 +157,6 @@ async fn a_caller_waits_for_its_callee_and_a_stream_of_responses_for_its_own_mod
 #[tokio::test]
 async fn the_commands_of_a_sequence_wait_and_keep_their_order() {
     let rig = &Rig::leading().await;
-    rig.log(Kind::UseVersion(pb::UseVersion { apply_version: APPLY_VERSION })).await;
     let run = async |place: String, text| {
         let key = Some(format!("sequence {}{place}", "ab".repeat(16)));
         rig.writes.run_command(Execute { key, ..write(text) }).await.unwrap()

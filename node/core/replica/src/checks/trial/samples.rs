@@ -70,7 +70,7 @@ impl Samples {
     }
 }
 
-/// Empty if the peer is down, or of a release that samples nothing.
+/// Empty if the peer is down.
 fn of_peer(peers: Peers, id: NodeId, addr: String, request: SampleQueriesRequest) -> Responses {
     let open = async move {
         let opened = peers.call(id, &addr, OPEN_TIMEOUT, request, PeerClient::sample_queries).await;

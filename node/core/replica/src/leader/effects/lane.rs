@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::{EXCERPT_APPLY_VERSION, ONCE_APPLY_VERSION};
 use balsa_engine::fail_point::FailPoint;
 use balsa_engine::sending::{NotAgain, WITHDRAWN, doubt, given_up, is_conclusive, why_not_again};
 use balsa_engine::state_machine::{Outbox, View};
@@ -399,16 +398,13 @@ impl Lane {
             self.effects.base.meters.effects.given_up(&self.name);
         }
         self.schedule().finish(effect.number);
-        let is_kept = self.effects.base.applied.apply_version() >= EXCERPT_APPLY_VERSION;
-        let tried = self.schedule().attempts(effect.number).filter(|_| is_kept);
-        let excerpt = tried.unwrap_or_default().excerpt;
+        let excerpt = self.schedule().attempts(effect.number).unwrap_or_default().excerpt;
         self.answers.push(pb::Answer { reason: why, excerpt, ..self.answer_to(effect) });
     }
 
     fn answer_to(&self, effect: &pb::Effect) -> pb::Answer {
         let (target, key) = (effect.target.clone(), effect.key.clone());
-        let is_certain = self.effects.base.applied.apply_version() >= ONCE_APPLY_VERSION
-            && self.first_ms(effect).is_none();
+        let is_certain = self.first_ms(effect).is_none();
         pb::Answer { target, number: effect.number, key, is_certain, ..pb::Answer::default() }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use balsa_engine::command::{EFFECTS_APPLY_VERSION, ONCE_APPLY_VERSION, Outcome};
+use balsa_engine::command::Outcome;
 use balsa_engine::testing::{courier, install};
 use balsa_protocol::command as pb;
 use balsa_protocol::command::EffectState::{Held, Unknown, Waiting};
@@ -43,7 +43,6 @@ impl World {
         let effects = Effects::new(&rig.base, &rig.health, &rig.writes, &term);
         tokio::spawn(effects.clone().send_effects());
         let world = Self { rig, effects };
-        world.log(Kind::UseVersion(pb::UseVersion { apply_version: EFFECTS_APPLY_VERSION })).await;
         for kind in install("courier", &courier::wasm("courier", "0.1.0"), 0) {
             world.log(kind).await;
         }
@@ -211,7 +210,6 @@ async fn nothing_is_sent_until_at_most_once_of_the_leaders_file_is_in_force() {
     until(|| world.count("works", Waiting) == 0).await;
     assert!(world.effects.target("t").problem.unwrap().contains("not in force"));
     assert_eq!(mock.requests(), 0);
-    world.log(Kind::UseVersion(pb::UseVersion { apply_version: ONCE_APPLY_VERSION })).await;
     world.set(&all).await;
     until(|| world.count("t", Waiting) == 0).await;
     assert_eq!(mock.requests(), 1);
@@ -220,7 +218,6 @@ async fn nothing_is_sent_until_at_most_once_of_the_leaders_file_is_in_force() {
 #[tokio::test]
 async fn a_busy_target_with_at_most_once_gets_nothing_for_the_time_that_it_asks_for() {
     let world = World::new(&[]).await;
-    world.log(Kind::UseVersion(pb::UseVersion { apply_version: ONCE_APPLY_VERSION })).await;
     let once = pb::Target { at_most_once: true, retry_on: Vec::new(), ..courier::target("t") };
     world.set(&[pb::Target { max_in_flight: 1, ..once }]).await;
     let mock = world.serve("t", 0).await;

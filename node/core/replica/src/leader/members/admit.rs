@@ -73,10 +73,6 @@ impl Members {
         if cluster.peers().cluster().is_none_or(|own| own.0[..] != them.cluster_id[..]) {
             return Err(Busy(format!("{name} has not found this cluster yet")));
         }
-        if self.is_raising_restored_version() {
-            // A new member would delay that, and overdue timers would run under the old version.
-            return Err(Busy("the restored cluster is about to raise its apply version".into()));
-        }
         self.expect_knows_version(name, them.known_apply_version).await?;
         let stale = self.stale_namesakes(&membership, id, name, addr).await?;
         let member = Member {

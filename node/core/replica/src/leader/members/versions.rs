@@ -8,11 +8,12 @@
 //! A member can [hold](HOLD) the switch back, so that the earlier release can take its place again.
 //! So whatever that release cannot read, in the log or in a file, must wait for a new version.
 //!
-//! To change what entries do, raise [`APPLY_VERSION`], and then either
+//! A new cluster has no earlier release to go back to, so it does not wait for silent members.
 //!
-//! - in the engine, act on the `apply_version` of the entry, or
-//! - on the leader, log the new kind or field only if the apply version in use is new enough,
-//!   and add it to [`apply_version`](balsa_engine::command::apply_version).
+//! To change what entries do, use the [`APPLY_VERSION`] that is not released yet, and either
+//!
+//! - let the leader write its decision into the entry, once that version is in use, or
+//! - add a `Feature` in the state machine's `versions.rs`, which then stays for ever.
 
 #[cfg(test)]
 mod tests;
@@ -21,20 +22,17 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use balsa_consensus::config::HOLD;
-use balsa_engine::command::{APPLY_VERSION, BASE_APPLY_VERSION};
+use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::marks::Event;
 use balsa_protocol::admin::NodeStatus;
 use balsa_protocol::command::UseVersion;
 use balsa_protocol::command::command::Kind;
 
 use super::Members;
+use super::admit::BUSY;
+use crate::health::allowed_version;
 use crate::service::{Result, ServiceError};
 use crate::write::COMMAND_TIMEOUT;
-
-/// The version that a node knows, given what it reports. Older releases report nothing.
-pub(crate) fn known(reported: u32) -> u32 {
-    reported.max(BASE_APPLY_VERSION)
-}
 
 /// A warning if the members know different versions.
 pub(crate) fn outdated(nodes: &[NodeStatus], in_use: u32) -> Option<String> {
@@ -47,12 +45,6 @@ pub(crate) fn outdated(nodes: &[NodeStatus], in_use: u32) -> Option<String> {
         let older = older.join(", ");
         format!("apply version {in_use} is in use, and some nodes know {newest}; upgrade {older}")
     })
-}
-
-/// The newest version that a node lets the cluster switch to; `held` is 0 without a hold. Holding
-/// its own newest one by mistake must not close the way back.
-fn allowed(known: u32, held: u32) -> u32 {
-    if held == 0 { known } else { held.min(known - 1) }
 }
 
 /// A warning for each version that members hold.
@@ -79,62 +71,56 @@ pub(crate) fn held(nodes: &[NodeStatus], in_use: u32) -> Vec<String> {
 
 impl Members {
     /// Logs the newest version that all members know, unless it is in use.
-    pub(crate) async fn raise_apply_version(&self) {
-        if self.common_version(None) <= self.applied.apply_version() {
-            return;
+    pub(crate) async fn raise_apply_version(&self) -> Result<()> {
+        let deadline = Instant::now() + COMMAND_TIMEOUT;
+        if !self.applied.has_module() {
+            // The log may have modules that are not applied yet.
+            self.applied.wait_published(self.cluster.last_index(), deadline).await?;
         }
+        if self.common_version(None) <= self.applied.apply_version() {
+            return Ok(());
+        }
+
         // No node is admitted meanwhile.
-        let Ok(_changing) = self.change_lock.try_lock() else { return };
+        let busy = || ServiceError::NotReady(BUSY.into());
+        let _changing = self.change_lock.try_lock().map_err(|_| busy())?;
         // A member may have been downgraded since its last answer.
         let asked = Instant::now();
         self.peers.exchange_status().await;
         let apply_version = self.common_version(Some(asked));
-        if apply_version <= self.applied.apply_version()
-            || self.cluster.settled_membership().is_none()
-        {
-            return;
+        if apply_version <= self.applied.apply_version() {
+            return Ok(());
         }
-        let deadline = Instant::now() + COMMAND_TIMEOUT;
-        let logged = async {
-            let entry = Kind::UseVersion(UseVersion { apply_version });
-            let index = self.writes.propose(None, entry, deadline).await?.index;
-            self.applied.wait_published(index, deadline).await.map(|()| index)
-        };
-        match logged.await {
-            Ok(index) => {
-                Event::UsesVersion(apply_version).note();
-                tracing::info!(index, apply_version, "all members know a new version");
-            }
-            Err(error) => tracing::debug!(%error, "the new apply version was not logged"),
-        }
-    }
+        self.cluster.settled_membership().ok_or_else(busy)?;
 
-    /// Whether a restored cluster is about to log a newer version, and needs no other voter for it.
-    pub(crate) fn is_raising_restored_version(&self) -> bool {
-        !self.applied.view().gaps().is_empty()
-            && self.cluster.voters().len() == 1
-            && self.common_version(None) > self.applied.apply_version()
+        let entry = Kind::UseVersion(UseVersion { apply_version });
+        let index = self.writes.propose(None, entry, deadline).await?.index;
+        self.applied.wait_published(index, deadline).await?;
+        Event::UsesVersion(apply_version).note();
+        tracing::info!(index, apply_version, "all members know a new version");
+        Ok(())
     }
 
     /// The newest version that all members are known to allow, by recent answers from `since` on.
     fn common_version(&self, since: Option<Instant>) -> u32 {
-        let of = |(id, _)| {
-            let said = self.peers.of(id);
-            let said = said.filter(|said| said.is_fresh() && Some(said.at) >= since);
-            said.map_or(BASE_APPLY_VERSION, |said| {
-                allowed(known(said.status.known_apply_version), said.status.held_apply_version)
-            })
+        let is_new_cluster = !self.applied.has_module();
+        let allowed_by = |(id, _)| match self.peers.of(id) {
+            Some(view) if is_new_cluster || view.is_fresh() && Some(view.at) >= since => {
+                view.allowed_version()
+            }
+            None if is_new_cluster => APPLY_VERSION,
+            _ => 0,
         };
-        let own = allowed(APPLY_VERSION, self.held_apply_version.unwrap_or(0));
-        self.cluster.others().into_iter().map(of).fold(own, u32::min)
+        let own = allowed_version(APPLY_VERSION, self.held_apply_version.unwrap_or(0));
+        self.cluster.others().into_iter().map(allowed_by).fold(own, u32::min)
     }
 
     /// Refuses to admit a node that could not apply the log. The caller holds `change_lock`.
-    pub(super) async fn expect_knows_version(&self, name: &str, reported: u32) -> Result<()> {
+    pub(super) async fn expect_knows_version(&self, name: &str, known: u32) -> Result<()> {
         // A new version may be in the log, and not applied yet.
         let deadline = Instant::now() + COMMAND_TIMEOUT;
         self.applied.wait_published(self.cluster.last_index(), deadline).await?;
-        let (known, in_use) = (known(reported), self.applied.apply_version());
+        let in_use = self.applied.view().progress().next_entry_version();
         if known >= in_use {
             return Ok(());
         }

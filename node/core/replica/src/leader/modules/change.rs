@@ -17,11 +17,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::{
-    BY_REHEARSAL_APPLY_VERSION, CHECKED_APPLY_VERSION, Outcome, PAUSE_APPLY_VERSION,
-    REHEARSAL_APPLY_VERSION, Refusal, TRIAL_APPLY_VERSION, UNCHANGED_INDEXES_APPLY_VERSION,
-    apply_version,
-};
+use balsa_engine::command::{Outcome, Refusal};
 use balsa_engine::inspect::{self, Allowed, Verdict, add_warning, add_warnings};
 use balsa_engine::rehearsal::Pause;
 use balsa_engine::rehearsal::trial::Report;
@@ -263,7 +259,7 @@ impl Change {
         // Voters may take long to compile, and an old view costs memory and disk.
         drop(view);
 
-        let activate = self.activation(&row, module.apply_version());
+        let activate = self.activation(&row);
         if let Some(pb::Activation { outcome: Some(Recorded::Refused(refused)), trial, .. }) =
             self.standing_rejection(&activate)?
         {
@@ -281,11 +277,9 @@ impl Change {
             return self.refuse_by_rehearsal(&row, why, Some(trial)).await;
         }
         // A rollback is urgent, however long it takes.
-        if let Some(pause) = rehearsed.findings.pause.as_ref().filter(|_| !self.is_rollback()) {
-            if let Some(why) = pause.refusal(&self.allowed()) {
-                return self.refuse_by_rehearsal(&row, why, None).await;
-            }
-            rehearsed.findings.warnings.extend(pause.warning(&self.allowed()));
+        let pause = rehearsed.findings.pause.as_ref().filter(|_| !self.is_rollback());
+        if let Some(why) = pause.and_then(|pause| pause.refusal(&self.allowed())) {
+            return self.refuse_by_rehearsal(&row, why, None).await;
         }
 
         if active.as_ref().map(Module::hash) != Some(self.hash) {
@@ -383,7 +377,7 @@ impl Change {
         Ok(index)
     }
 
-    fn activation(&self, row: &pb::ActiveModule, apply_version: u32) -> pb::Activate {
+    fn activation(&self, row: &pb::ActiveModule) -> pb::Activate {
         pb::Activate {
             name: row.name.clone(),
             expected_generation: row.generation,
@@ -394,7 +388,6 @@ impl Change {
             // An operator sends neither limits nor settings.
             limits: if self.operator.is_some() { row.limits } else { self.spec.limits },
             config: if self.operator.is_some() { &row.config } else { &self.spec.config }.clone(),
-            apply_version,
             ..pb::Activate::default()
         }
     }
@@ -405,20 +398,12 @@ impl Change {
         checked: pb::Checked,
         Rehearsed { findings, report }: Rehearsed,
     ) -> Result<pb::Activation, Undecided> {
-        let (name, in_use) = (activate.name.clone(), self.modules.applied.apply_version());
-        activate.checked = (in_use >= CHECKED_APPLY_VERSION).then_some(checked);
-        if in_use >= REHEARSAL_APPLY_VERSION {
-            activate.changed_indexes = findings.changed_indexes;
-        }
-        if in_use >= UNCHANGED_INDEXES_APPLY_VERSION {
-            activate.unchanged_indexes = findings.unchanged_indexes;
-        }
-        let pause_ms = findings.pause.as_ref().map_or(0, Pause::ms);
-        if in_use >= PAUSE_APPLY_VERSION {
-            activate.pause_ms = pause_ms;
-        }
-        let trial = report.map(|report| self.keep_details(&name, report));
-        activate.trial = trial.clone().filter(|_| in_use >= TRIAL_APPLY_VERSION);
+        let name = activate.name.clone();
+        activate.checked = Some(checked);
+        activate.changed_indexes = findings.changed_indexes;
+        activate.unchanged_indexes = findings.unchanged_indexes;
+        activate.pause_ms = findings.pause.as_ref().map_or(0, Pause::ms);
+        activate.trial = report.map(|report| self.keep_details(&name, report));
 
         let index = match self.modules.log_change(Kind::Activate(activate)).await {
             Ok((index, _)) => index,
@@ -433,10 +418,10 @@ impl Change {
             Err(error) => return Err(error),
         };
 
-        let mut recorded = self.with_trial(self.recorded(&name, index)?, trial);
+        let mut recorded = self.recorded(&name, index)?;
+        self.modules.checks.last_trials().note_decision(&recorded);
         if let Some(Recorded::Activated(done)) = &mut recorded.outcome {
             findings.warnings.into_iter().for_each(|warning| add_warning(done, warning));
-            recorded.pause_ms = pause_ms;
         }
         add_warnings(&self.modules.applied.view(), &mut recorded).map_err(ServiceError::from)?;
         Ok(recorded)
@@ -458,13 +443,10 @@ impl Change {
         why: String,
         trial: Option<pb::Trial>,
     ) -> Result<pb::Activation, Undecided> {
-        let in_use = self.modules.applied.apply_version();
-        let refuse = pb::Refuse {
-            by_rehearsal: in_use >= BY_REHEARSAL_APPLY_VERSION,
-            trial: trial.clone().filter(|_| in_use >= TRIAL_APPLY_VERSION),
-            ..self.refusal(row, why)
-        };
-        Ok(self.with_trial(self.log_refusal(refuse).await?, trial))
+        let refuse = pb::Refuse { by_rehearsal: true, trial, ..self.refusal(row, why) };
+        let recorded = self.log_refusal(refuse).await?;
+        self.modules.checks.last_trials().note_decision(&recorded);
+        Ok(recorded)
     }
 
     /// Keeps the users' data of a report in this node's memory, and returns the rest.
@@ -478,13 +460,6 @@ impl Change {
         let registry = self.modules.applied.reader().registry();
         self.modules.checks.last_trials().keep(undecided, details, &registry);
         trial
-    }
-
-    /// Adds the trial to a row of the history, which has none before apply version 13.
-    fn with_trial(&self, mut row: pb::Activation, trial: Option<pb::Trial>) -> pb::Activation {
-        row.trial = row.trial.or(trial);
-        self.modules.checks.last_trials().note_decision(&row);
-        row
     }
 
     fn refusal(&self, row: &pb::ActiveModule, mut why: String) -> pb::Refuse {
@@ -526,7 +501,7 @@ impl Change {
 
 impl Modules {
     /// Logs an entry about modules; returns its index, as of which the state can be read here, and
-    /// its result. An entry of an apply version that is not in use yet is refused.
+    /// its result.
     pub(in crate::leader) async fn log_change(
         &self,
         kind: Kind,
@@ -535,7 +510,6 @@ impl Modules {
         if !self.term.holds() {
             return Err(ServiceError::NotLeader { leader: None }.into());
         }
-        self.applied.expect_apply_version(apply_version(&kind)).map_err(ServiceError::Module)?;
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         let reply = self.writes.propose(None, kind, deadline).await?;
         self.applied.wait_published(reply.index, deadline).await?;

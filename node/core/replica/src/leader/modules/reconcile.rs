@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use balsa_engine::command::PACKS_APPLY_VERSION;
 use balsa_engine::rehearsal;
 use balsa_engine::state_machine::{View, clamp};
 use balsa_engine::wasm::{Engine, Module, embedded};
@@ -21,7 +20,7 @@ use bytes::Bytes;
 
 use super::Modules;
 use super::change::{Change, Undecided};
-use super::settled::{self, Past, RECORD_APPLY_VERSION};
+use super::settled::{self, Past};
 use crate::desired::{self, urls};
 use crate::leader::SEND_TIMEOUT;
 use crate::service::{Result, ServiceError};
@@ -126,10 +125,9 @@ impl Modules {
         let (view, (states, voters)) = (self.applied.view(), self.agreement.desired_states());
         let policy =
             self.rules.wanted_policy(view.policy().pb()).filter(|new| new != view.policy().pb());
-        let has_packs = view.progress().apply_version() >= PACKS_APPLY_VERSION;
         let was_fixed = view.progress().has_fixed_keys;
         let limits = desired::agreed_limits(states.values(), voters)
-            .map(|(new, is_fixed)| (clamp(new.into()), is_fixed.unwrap_or(was_fixed) && has_packs))
+            .map(|(new, is_fixed)| (clamp(new.into()), is_fixed.unwrap_or(was_fixed)))
             .filter(|new| *new != (*view.limits(), was_fixed));
         drop(view);
         if let Some(policy) = policy {
@@ -294,10 +292,8 @@ impl Change {
         } else if !is_settled(&self.spec, self.hash) {
             self.find_code().await?;
         }
-        if self.modules.applied.apply_version() >= RECORD_APPLY_VERSION {
-            let record = settled::record(self.hash, past.settled(&self.spec, self.hash));
-            self.decides = [&self.decides[..], &record].concat().into();
-        }
+        let record = settled::record(self.hash, past.settled(&self.spec, self.hash));
+        self.decides = [&self.decides[..], &record].concat().into();
         self.keeps_code = is_settled(&self.spec, self.hash);
         if let Some(active) = active.filter(|active| self.keeps_code && *active != self.hash) {
             // The source is that of the code.

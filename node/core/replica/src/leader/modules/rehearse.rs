@@ -65,7 +65,7 @@ impl Change {
         let Rehearsed { findings, report } = &mut rehearsed;
         findings.warnings.extend(findings.unfinished.take());
         if let Some(Report { trial, .. }) = report {
-            verdict::soften(trial, self.hash, module.edition(), &self.allowed());
+            verdict::accept_if_allowed(trial, self.hash, &self.allowed());
             if trial.verdict() == TrialVerdict::Rejected {
                 trial.settings_checksum = checksum;
             }

@@ -14,9 +14,6 @@ use crate::desired::{spec_hash, urls};
 const IF_ACCEPTED: [u8; 32] = [0; 32];
 const IF_REFUSED: [u8; 32] = [1; 32];
 
-/// Before it, a leader may be of a release that takes a decision with a [`record`] for none.
-pub(super) const RECORD_APPLY_VERSION: u32 = 7;
-
 /// What to append to the decision about a file with the code `file`.
 pub(super) fn record(file: ModuleHash, settled: Option<ModuleHash>) -> Vec<u8> {
     let if_refused = settled.into_iter().flat_map(|code| [IF_REFUSED, code.0]);

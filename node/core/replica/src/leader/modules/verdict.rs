@@ -11,8 +11,6 @@ use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::Replicated;
 use prost::Message;
 
-/// Earlier releases activated a version whatever it did with calls, so older modules get a warning.
-const REJECTING_EDITION: u32 = 4;
 /// Findings in a text. The trial in the history has more.
 const NAMED_MAX: usize = 5;
 
@@ -21,20 +19,15 @@ pub(super) fn objection_id(hash: ModuleHash) -> String {
     format!("trial:{}", hash.short())
 }
 
-/// Lets a version with findings pass if an operator accepts them, or if its edition is older.
-pub(super) fn soften(trial: &mut Trial, hash: ModuleHash, edition: u32, allowed: &Allowed) {
-    if trial.verdict() != TrialVerdict::Rejected {
-        return;
-    }
-    if allowed.covers(&objection_id(hash)) {
+/// Lets a version with findings pass if an operator accepts them.
+pub(super) fn accept_if_allowed(trial: &mut Trial, hash: ModuleHash, allowed: &Allowed) {
+    if trial.verdict() == TrialVerdict::Rejected && allowed.covers(&objection_id(hash)) {
         trial.set_verdict(TrialVerdict::Accepted);
-    } else if edition < REJECTING_EDITION {
-        trial.set_verdict(TrialVerdict::Warned);
     }
 }
 
-/// Why the version is refused, if it is. Release 0.4.0 knows by the first words that it must not
-/// decide the version again. `push` prints only the first line, and then the whole report.
+/// Why the version is refused, if it is. `push` prints only the first line, and then the whole
+/// report.
 pub(super) fn refusal(name: &str, hash: ModuleHash, trial: &Trial) -> Option<String> {
     (trial.verdict() == TrialVerdict::Rejected).then(|| {
         let id = objection_id(hash);
@@ -57,11 +50,6 @@ pub(super) fn warning(name: &str, trial: &Trial, is_pushed: bool) -> Option<Stri
 
     let mut facts = Vec::new();
     match trial.verdict() {
-        TrialVerdict::Warned => facts.push(format!(
-            "its trial has failed: {}. From edition {REJECTING_EDITION} on, such a version is \
-             rejected",
-            findings(&trial.findings)
-        )),
         TrialVerdict::Inconclusive if !excused.is_empty() => {
             facts.push(format!("its trial is inconclusive: {}", findings(&excused)));
         }
@@ -101,8 +89,8 @@ pub(super) fn is_tried_again(rejection: &Activation, generation: u64, has_asked:
 }
 
 /// The row in which a trial has rejected this code with these settings, unless the code was
-/// activated since. A second trial could fall into a quiet moment, and miss the bug. Before apply
-/// version 13, the history has only the words of a refusal, so all settings count as the same.
+/// activated since. A second trial could fall into a quiet moment, and miss the bug. A row that
+/// was stored without its trial counts for all settings.
 pub(super) fn earlier_rejection(
     history: &[Activation],
     hash: ModuleHash,
@@ -196,21 +184,19 @@ mod tests {
     }
 
     #[test]
-    fn findings_reject_only_the_new_edition_and_only_without_an_id_for_this_code() {
-        use TrialVerdict::{Accepted, Rejected, Warned};
-        for (edition, all, id, expected) in [
-            (4, false, "", Rejected),
-            (4, false, "trial:cdcdcdcdcdcd", Rejected),
-            (4, false, "trial:abababababab", Accepted),
-            (4, true, "", Accepted),
-            (3, false, "", Warned),
-            (0, false, "trial:abababababab", Accepted),
+    fn findings_reject_a_version_unless_an_operator_accepts_them_for_this_code() {
+        use TrialVerdict::{Accepted, Rejected};
+        for (all, id, expected) in [
+            (false, "", Rejected),
+            (false, "trial:cdcdcdcdcdcd", Rejected),
+            (false, "trial:abababababab", Accepted),
+            (true, "", Accepted),
         ] {
             let mut trial = trapping(&["a.B/C"]);
-            soften(&mut trial, CODE, edition, &Allowed { all, ids: vec![id.into()] });
-            assert_eq!(trial.verdict(), expected, "{edition} {all} {id}");
+            accept_if_allowed(&mut trial, CODE, &Allowed { all, ids: vec![id.into()] });
+            assert_eq!(trial.verdict(), expected, "{all} {id}");
             assert_eq!(refusal("shop", CODE, &trial).is_some(), expected == Rejected);
-            assert_eq!(warning("shop", &trial, true).is_some(), expected == Warned);
+            assert_eq!(warning("shop", &trial, true), None);
         }
     }
 

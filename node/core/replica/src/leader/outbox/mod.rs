@@ -8,7 +8,7 @@ pub(crate) use self::page::target_status;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::{EFFECTS_APPLY_VERSION, Outcome};
+use balsa_engine::command::Outcome;
 use balsa_engine::policy::OPERATOR;
 use balsa_engine::state_machine::View;
 use balsa_protocol::admin::effects_change::Kind as Asked;
@@ -72,9 +72,6 @@ impl Outbox {
         sender: &Effects,
     ) -> Result<EffectsChangeResponse> {
         self.quorum.read_index().await?;
-        if self.applied.apply_version() < EFFECTS_APPLY_VERSION {
-            return Err(refuse("this cluster has no effects until all its nodes are upgraded"));
-        }
         let asked = change.kind();
         let EffectsChange { target, queue, first, last, module, changed_by, .. } = change;
         let kind = match (asked, EffectState::try_from(queue)) {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use balsa_consensus::holds::{Holds, Reading};
-use balsa_engine::command::apply_version;
+use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::state_machine::{Options, StateMachine};
 use balsa_engine::testing::{FOLLOW, HEAR, PUT, Text, board, install};
 use balsa_engine::wasm::{Engine, KeyRange};
@@ -54,7 +54,7 @@ impl Rig {
     fn apply(&mut self, kind: Kind) {
         let index = self.machine.progress().index() + 1;
         let command = pb::Command {
-            apply_version: apply_version(&kind),
+            apply_version: APPLY_VERSION,
             time_ms: index * 1000,
             random: vec![0; 32].into(),
             kind: Some(kind),

@@ -460,7 +460,6 @@ async fn options_that_cannot_work_are_named_and_no_wait_is_skipped() {
         "desk.N.term: only a plain uint64 can be filled in",
     ];
     assert_eq!(problems, expected);
-    assert_eq!(module.apply_version(), 5, "older nodes would not wait");
     let server = Server::start(Fake::serving(&[&module])).await;
     assert_eq!(begin(&server, "D", &[], b"").await.await.unwrap().code(), Code::Unimplemented);
     assert!(commands(&server).is_empty());

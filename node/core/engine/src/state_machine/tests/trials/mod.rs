@@ -149,7 +149,6 @@ impl Shop {
             name: module.name().into(),
             expected_generation: self.view().registry().row(module.name())?.generation,
             hash: module.hash().0.to_vec().into(),
-            apply_version: module.apply_version(),
             // It is outdated, which must not keep a trial from running.
             checked: Some(pb::Checked { rows: vec![<_>::default()], ..<_>::default() }),
             ..pb::Activate::default()

@@ -1,10 +1,9 @@
-//! Apply versions on one node. `tests/cluster/calls/stream_keys.rs` has a cluster with an older release.
+//! Apply versions on one node. `tests/cluster/released` has clusters with older releases.
 
-use balsa_protocol::command::Activate;
 use balsa_protocol::ids::NodeId;
 
 use super::*;
-use crate::tests::with_module;
+use crate::tests::{leader, with_module};
 use balsa_consensus::cluster::MemberChange;
 use balsa_consensus::raft::types::Member;
 
@@ -29,21 +28,9 @@ async fn a_silent_learner_prevents_a_new_version_and_does_not_end_the_one_in_use
     let leading = node.0.seat.leading().unwrap();
     let members = leading.members();
     assert_eq!(members.common_version(None), APPLY_VERSION);
-    // Holds its port, and never answers.
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let peer_addr = silent.local_addr().unwrap().to_string();
-    let learner = Member { name: "b".into(), peer_addr, pinned: true, ..Member::default() };
-    let changing = members.change_lock.lock().await;
-    let (cluster, admit) = (&members.cluster, MemberChange::Admit(NodeId(7), learner, [].into()));
-    cluster.change_members(admit, &cluster.membership()).await.unwrap();
-    members
-        .applied
-        .wait_published(cluster.last_index(), Instant::now() + COMMAND_TIMEOUT)
-        .await
-        .unwrap();
-    assert_eq!(members.common_version(None), BASE_APPLY_VERSION);
-    drop(changing);
-    members.raise_apply_version().await;
+    let _silent = add_silent_learner(members).await;
+    assert_eq!(members.common_version(None), 0);
+    members.raise_apply_version().await.unwrap();
     assert_eq!(
         node.0.report.cluster_status(crate::service::Audience::Operators).apply_version,
         APPLY_VERSION
@@ -51,22 +38,35 @@ async fn a_silent_learner_prevents_a_new_version_and_does_not_end_the_one_in_use
 }
 
 #[tokio::test]
-async fn an_older_node_and_a_newer_module_are_refused() {
+async fn an_older_node_is_refused() {
     let (node, _dir) = with_module().await;
     let leading = node.0.seat.leading().unwrap();
     let members = leading.members();
     members.expect_knows_version("b", APPLY_VERSION).await.unwrap();
-    let why = members.expect_knows_version("b", 0).await.unwrap_err().to_string();
+    let why = members.expect_knows_version("b", 3).await.unwrap_err().to_string();
     let expected = format!("b knows apply version 3, and this cluster uses {APPLY_VERSION}");
     assert!(why.starts_with(&expected), "{why}");
-    assert_eq!(members.applied.expect_apply_version(APPLY_VERSION), Ok(()));
-
-    let newer = Activate { apply_version: APPLY_VERSION + 1, ..Activate::default() };
-    let why = leading.modules().log_change(Kind::Activate(newer)).await.unwrap_err().to_string();
-    assert!(why.contains(&format!("needs apply version {}", APPLY_VERSION + 1)), "{why}");
 }
 
-#[test]
-fn no_hold_allows_the_newest_version() {
-    assert_eq!([0, 5, 6, 7].map(|held| allowed(7, held)), [7, 5, 6, 6]);
+#[tokio::test]
+async fn a_silent_member_does_not_keep_a_new_cluster_from_the_newest_version() {
+    let (node, _dir) = leader().await;
+    let leading = node.0.seat.leading().unwrap();
+    let members = leading.members();
+    let _silent = add_silent_learner(members).await;
+    assert_eq!(members.common_version(Some(Instant::now())), APPLY_VERSION);
+}
+
+/// The learner holds its port, and never answers.
+async fn add_silent_learner(members: &Members) -> std::net::TcpListener {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let peer_addr = silent.local_addr().unwrap().to_string();
+    let learner = Member { name: "b".into(), peer_addr, pinned: true, ..Member::default() };
+    let _changing = members.change_lock.lock().await;
+
+    let (cluster, admit) = (&members.cluster, MemberChange::Admit(NodeId(7), learner, [].into()));
+    cluster.change_members(admit, &cluster.membership()).await.unwrap();
+    let deadline = Instant::now() + COMMAND_TIMEOUT;
+    members.applied.wait_published(cluster.last_index(), deadline).await.unwrap();
+    silent
 }
