@@ -26,6 +26,7 @@ mod alone;
 mod backups;
 mod calls;
 mod effects;
+mod frozen;
 mod life;
 mod manual;
 mod members;

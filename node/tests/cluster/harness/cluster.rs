@@ -234,7 +234,12 @@ impl Cluster {
 
     /// Gives all nodes new addresses, for their next start.
     pub(crate) fn move_all(&mut self, setup: Setup<'_>) {
-        self.base = free_ports(3 * (setup.replicas + setup.spare));
+        self.move_to(free_ports(3 * (setup.replicas + setup.spare)), setup);
+    }
+
+    /// The same with the ports from `base` on, which the test has reserved.
+    pub(crate) fn move_to(&mut self, base: u16, setup: Setup<'_>) {
+        self.base = base;
         for (ordinal, node) in (0..).zip(&mut self.nodes) {
             node.exchange_addresses(&mut Node::new(
                 self.dir.path(),
