@@ -4,7 +4,7 @@ use balsa_protocol::admin::{ModulePushRequest, Rollback};
 
 use crate::fixtures::abacus::{Abacus, Migrate, hash, total};
 use crate::fixtures::operator::{Push, activated, decided, history_of, push};
-use crate::harness::{Cluster};
+use crate::harness::Cluster;
 use crate::modules::swaps::{file, files};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
