@@ -27,6 +27,4 @@ export function mendLegacy(): void {
   nameZone("toString");
   nameZone("toTimeString");
   LAST_MATCH.split(" ").forEach(refuseLastMatch);
-  // See quickjs.patch.
-  Object.defineProperty(globalThis, "__balsaSortsLikeV8", { value: true });
 }
