@@ -119,7 +119,7 @@ impl Kind {
             Self::Repeated => (
                 "may convert data twice",
                 "if `migrate` has done the same, add `.performed_by(..)`, or `.performedBy(..)` in \
-                 TypeScript, with the first version that did; see docs/reference/conversions.md",
+                 TypeScript, with the first version that did; see docs/reference/low-level.md",
             ),
             Self::Pending => (
                 "would delete timers that have not run",
