@@ -100,7 +100,9 @@ impl Frozen {
         let packed = File::open(fixture(name, "tar.zst")).unwrap();
         zstd::stream::copy_decode(packed, File::create(&tar).unwrap()).unwrap();
         let mut unpack = Command::new("tar");
-        unpack.arg("-xmf").arg(tar).current_dir(cluster.dir());
+        // By the creation time of `origin`, a node would see that its directory is a copy, and wait
+        // for `balsa recover`. These tests are about the original directory.
+        unpack.arg("--exclude=origin").arg("-xmf").arg(tar).current_dir(cluster.dir());
         run(unpack).await.ends(0);
         Self { facts, cluster, bank }
     }

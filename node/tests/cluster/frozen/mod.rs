@@ -123,8 +123,10 @@ async fn each_export_is_imported() {
         for module in ["shop", "basket"] {
             cluster.balsa(&["module", "push", &format!("{module}.wasm")]).await.ends(0);
         }
+        let socket = cluster.nodes[0].socket().display().to_string();
         for module in ["shop", "basket", "kvstore-wasm"] {
-            cluster.balsa(&["import", module, "export", "--timers"]).await.ends(0);
+            let import = ["--socket", &socket, "import", module, "export", "--timers"];
+            balsa(cluster.dir(), &import).await.ends(0);
         }
 
         // An export has the timers, but neither the effects nor the later migration.
