@@ -18,7 +18,7 @@ use crate::kernel::{self, NODES_MAX};
 use crate::module::{APPEND, APPEND_MANY, BOOKS, FOLLOW, LAST, Line, SINGLE, STREAMED, request};
 use crate::report::{count, fail};
 use crate::world::{World, true_time_ms};
-use crate::{faults, observer, scraps, sequences};
+use crate::{faults, scraps, sequences};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Far longer than a node without faults takes to send a change that it has applied.

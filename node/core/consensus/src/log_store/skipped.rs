@@ -48,6 +48,8 @@ impl Skipped {
 
 #[cfg(test)]
 mod tests {
+    use balsa_protocol::command as pb;
+    use balsa_protocol::command::command::Kind;
     use openraft::entry::RaftEntry;
 
     use super::*;
