@@ -254,8 +254,10 @@ impl<'a> Reader<'a> {
         jsonl::members(&line, |name, json| {
             self.is_export = self.is_stored(name);
             if !self.members.contains_key(name) {
-                // Text in the store's columns is taken as it is, and so would be base64.
-                if self.table.layout == Layout::Store && name == "modIndex" {
+                // Text in the store's columns is taken as it is, and so would be base64. The lines
+                // of an export have the same members, but begin with the key.
+                let is_listed = self.members.is_empty() && name == "create_index";
+                if self.table.layout == Layout::Store && is_listed {
                     return Err(Flaw::new(
                         "`balsa list -o json` has written this line, with base64 for its key and \
                          value; save the keys with `balsa export`",

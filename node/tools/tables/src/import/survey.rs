@@ -60,6 +60,7 @@ pub(super) fn style(
     let asks_order = flags.is_day_first.is_none() && table.columns.iter().any(is_dated);
     let mut commas = Evidence::default();
     let mut days_first = Evidence::default();
+    let mut dotted_days = Evidence::default();
     let mut rows_with_text = 0;
     let mut marked_rows = 0;
 
@@ -73,7 +74,9 @@ pub(super) fn style(
             } else if asks_comma && numbers::is_number(column) {
                 commas.add(numbers::fit_of_comma(cell), line, &column.name, cell);
             } else if asks_order && is_dated(column) {
-                days_first.add(times::fit_of_day_first(cell), line, &column.name, cell);
+                let evidence =
+                    if times::is_dotted(cell) { &mut dotted_days } else { &mut days_first };
+                evidence.add(times::fit_of_day_first(cell), line, &column.name, cell);
             }
         }
         rows_with_text += u64::from(first_text.is_some());
@@ -89,12 +92,19 @@ pub(super) fn style(
     let mut style = flags.clone();
     let comma = commas.answer("their decimal mark", "--decimal-comma or --decimal-comma=false")?;
     style.has_decimal_comma = flags.has_decimal_comma.or(comma);
+
+    // `01.02.2026` begins with the day. That rules out the other order, but proves none for `3/4`.
+    if days_first.no.is_some() {
+        days_first.yes = days_first.yes.or(dotted_days.yes);
+    }
     let day_first = days_first.answer("the order of day and month", "--date-order dmy or mdy")?;
     style.is_day_first = flags.is_day_first.or(day_first);
 
-    // Databases, and programs that put commas between cells, write decimal points.
+    // Databases, and programs that put commas between cells, write decimal points. A comma in such
+    // a file may belong to one column of formatted money, so it decides nothing for other cells.
     let has_points = reader.is_export() || reader.has_commas() || flags.has_escapes == Some(true);
-    if let Some((line, column, cell)) = commas.both.filter(|_| comma.is_none() && !has_points) {
+    let is_unclear = if has_points { comma == Some(true) } else { comma.is_none() };
+    if let Some((line, column, cell)) = commas.both.filter(|_| is_unclear) {
         let flaw = Flaw::at(line, format!("{cell} is not {}", numbers::UNCLEAR));
         return Err(reader.in_its_words(flaw.in_column(column)));
     }

@@ -77,10 +77,9 @@ impl<'a> Target<'a> {
         Ok(Self { client, schema, tables, json_tables, declared_migrations, index: answer.index })
     }
 
-    /// What has converted the module's rows by the time of an edit. Nodes of 0.3.0 do not say.
+    /// What has converted the module's rows by the time of an edit.
     pub(super) fn migrations(&self) -> Migrations {
-        let declared = || Migrations { names: self.declared_migrations.clone(), ..<_>::default() };
-        self.schema.migrations.clone().unwrap_or_else(declared)
+        self.schema.migrations.clone().unwrap_or_default()
     }
 
     /// Whether a finished migration is known to have left a collection alone.

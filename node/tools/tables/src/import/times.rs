@@ -79,10 +79,19 @@ pub(super) fn only_clock(cell: &str) -> Option<String> {
     (rest.is_empty() && !cell.is_empty()).then(|| clock.to_string())
 }
 
+/// Whether the cell begins with a number and a point, as `01.02.2026` does.
+pub(super) fn is_dotted(cell: &str) -> bool {
+    first_mark(cell) == Some(b'.')
+}
+
+fn first_mark(cell: &str) -> Option<u8> {
+    cell.trim().bytes().take(3).find(|byte| b"./-".contains(byte))
+}
+
 /// Whether the day comes before the month. With points, as in `01.02.2026`, it does.
 pub(super) fn fit_of_day_first(cell: &str) -> Option<Fit> {
     let cell = cell.trim();
-    let mark = cell.bytes().take(3).find(|byte| b"./-".contains(byte))?;
+    let mark = first_mark(cell)?;
     let read = |formats| day(formats, cell).map(|day| day.date);
     match (read(&DAY_FIRST), read(&MONTH_FIRST)) {
         (day_first, _) if mark == b'.' => day_first.map(|_| Fit::Only(true)),

@@ -190,6 +190,13 @@ fn one_reading_must_fit_the_whole_file() {
 }
 
 #[test]
+fn a_cell_of_another_style_decides_nothing_for_an_unclear_one() {
+    refuses("", "key,fee,weight\n1,\"1.234,50 EUR\",2.500", "--decimal-comma");
+    refuses("", "key,due\n1,01.02.2026\n2,03/04/2026", "--date-order");
+    refuses("", "key,due\n1,01.02.2026\n2,03/14/2026", "differ in the order of day and month");
+}
+
+#[test]
 fn the_operator_is_told_how_a_file_is_read() {
     let file = "Orders\n\nkey; amount; due\n1; 0,5; 13/02/2026\n";
     let style = Style::default();
