@@ -6,7 +6,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Seek};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use balsa_engine::platform;
@@ -16,6 +16,7 @@ use crate::Lock;
 
 /// The file that marks a directory as temporary. It is created once the directory is locked.
 const MARK: &str = "temporary-copy";
+const OWNER_ONLY: u32 = 0o600;
 
 /// A private directory, which is deleted when this is dropped.
 #[derive(Debug)]
@@ -64,7 +65,10 @@ pub struct DraftFile(File);
 impl DraftFile {
     /// Creates it on the file system of `folder`.
     pub fn create(folder: &Path) -> io::Result<Self> {
-        tempfile::tempfile_in(folder).map(Self)
+        let file = tempfile::tempfile_in(folder)?;
+        // The umask has no effect in a folder with a default ACL.
+        file.set_permissions(Permissions::from_mode(OWNER_ONLY))?;
+        Ok(Self(file))
     }
 
     pub fn file(&self) -> &File {
@@ -80,7 +84,8 @@ impl DraftFile {
         draft.sync_all()?;
         if platform::current().link_unnamed(draft, &path).is_err() {
             // NFS, macOS and some others cannot give an open file a name.
-            let mut copy = File::create_new(&path)?;
+            let mut copy =
+                File::options().write(true).create_new(true).mode(OWNER_ONLY).open(&path)?;
             draft.rewind()?;
             io::copy(&mut draft, &mut copy)?;
             copy.sync_all()?;
@@ -108,6 +113,11 @@ mod tests {
         assert!(used.path().exists() && foreign.path().exists());
     }
 
+    fn assert_private_rows(saved: &Path) {
+        assert_eq!(fs::read(saved).unwrap(), b"rows");
+        assert_eq!(fs::metadata(saved).unwrap().permissions().mode() & 0o777, OWNER_ONLY);
+    }
+
     #[test]
     fn a_draft_has_no_name_until_it_is_saved() {
         let folder = tempfile::tempdir().unwrap();
@@ -116,7 +126,7 @@ mod tests {
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 
         let directory = TemporaryDir::create(folder.path(), "a-").unwrap();
-        assert_eq!(fs::read(draft.save_as(&directory, "b").unwrap()).unwrap(), b"rows");
+        assert_private_rows(&draft.save_as(&directory, "b").unwrap());
     }
 
     #[test]
@@ -127,6 +137,6 @@ mod tests {
         draft.file().write_all(b"rows").unwrap();
 
         let directory = TemporaryDir::create(folder.path(), "a-").unwrap();
-        assert_eq!(fs::read(draft.save_as(&directory, "b").unwrap()).unwrap(), b"rows");
+        assert_private_rows(&draft.save_as(&directory, "b").unwrap());
     }
 }

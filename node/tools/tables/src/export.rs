@@ -98,8 +98,11 @@ pub fn write(
         export.manifest.warnings.push("no row meets the conditions".into());
     }
 
-    // Another export may have ended there meanwhile.
-    check_directory(directory)?;
+    // Another export may have ended there meanwhile. The directory need not look empty: NFS shows
+    // this export's open files under hidden names.
+    if directory.join(manifest::FILE).exists() {
+        return Err(Error::NotEmpty(directory.into()));
+    }
     export.finish().map_err(at(directory))
 }
 
