@@ -129,8 +129,6 @@ pub(crate) enum Error {
     Undecided { stage: String, last: String },
     #[error("this version of {module} cannot convert the copy: {why}")]
     Conversion { module: String, why: String },
-    #[error("the node that answered is too old to look up a key; upgrade it, or leave out the key")]
-    NoLookup,
     #[error(transparent)]
     Project(#[from] balsa_project::Error),
     #[error("the build failed; the active module stays")]

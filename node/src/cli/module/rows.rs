@@ -35,10 +35,6 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let mut is_store = hides_own && !args.raw && args.name == embedded::NAME;
     let declared = loop {
         let page = client.rows(&request).await?;
-        // A node that ignores the key sends all rows, which must not pass for the row of that key.
-        if !args.key.is_empty() && page.collections.is_empty() {
-            return Err(Error::NoLookup);
-        }
         indexes.insert(page.index);
         is_store &= page.collections.is_empty();
         for row in &page.rows {

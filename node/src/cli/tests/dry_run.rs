@@ -215,53 +215,6 @@ fn nothing_runs_for_the_code_that_is_there_or_has_nothing_to_do() {
     }
 }
 
-fn try_on(backup: &[u8], tape: Tape<'_>, arguments: &[&str]) -> Ran {
-    let arguments = [&["module", "try", "t.wasm", "--on", "b"], arguments].concat();
-    Shell::new(&arguments).file("t.wasm", &tape.wasm()).file("b", backup).run()
-}
-
-#[test]
-fn a_try_has_the_report_of_its_release() {
-    let backup = backup();
-    let ran = try_on(&backup, next("ok"), &[]).exits(Exit::Ok);
-    insta::assert_snapshot!(without_figures(ran.text()), @"
-    backup
-    tape 0.2.0 HASH in place of 0.1.0 HASH
-    migrate: ok
-      writes  1 of 100000 (0.0 %)
-      bytes   6 of 67108864 (0.0 %)
-    fuel
-    time
-    rows: 1 added, 0 changed, 0 deleted
-      + m = 0.1.0
-    OK
-    ");
-    let json = try_on(&backup, next("ok"), &["-o", "json"]).exits(Exit::Ok).json();
-    assert_eq!((&json["from_version"], &json["index"]), (&"0.1.0".into(), &3.into()));
-    let rows = serde_json::json!({ "added": 1, "changed": 0, "deleted": 0, "same": 0 });
-    assert_eq!(json["transition"]["rows"], rows);
-    let key = serde_json::json!({ "base64": "bQ==", "utf8": "m" });
-    assert_eq!(json["transition"]["examples"][0]["key"], key);
-    assert!(json["transition"]["fuel"].as_u64() > Some(0) && json["objection"].is_null(), "{json}");
-    let ran = try_on(&backup, Tape::default(), &[]).exits(Exit::Ok);
-    assert!(ran.text().ends_with("no code would run on the state\nOK\n"), "{}", ran.text());
-}
-
-#[test]
-fn a_try_that_would_be_refused_is_exit_code_1() {
-    let backup = backup();
-    let ran = try_on(&backup, next("refuse"), &[]).exits(Exit::No);
-    let why = "\nmigrate fails, so it would be refused: FAILED_PRECONDITION: no\n";
-    assert!(ran.text().contains(why), "{}", ran.text());
-    assert!(ran.text().ends_with("rows: 0 added, 0 changed, 0 deleted\nNOT OK\n"));
-    let json = try_on(&backup, next("trap"), &["-o", "json"]).exits(Exit::No).json();
-    assert!(json["ok"] == false && json["transition"]["trap_detail"].is_string(), "{json}");
-    let other = Tape { service: "Disc", ..next("ok") };
-    let ran = try_on(&backup, other, &[]).exits(Exit::No);
-    assert!(ran.text().contains("\nit would be refused: tape 0.2.0 would break clients of 0.1.0"));
-    try_on(&backup, other, &["--allow-breaking"]).exits(Exit::Ok);
-}
-
 #[test]
 fn a_module_that_no_node_takes_is_refused_before_the_backup_is_read() {
     let ran = Shell::new(&["module", "dry-run", "t.wasm", "--backup", "b"])

@@ -156,18 +156,6 @@ fn an_audit_goes_on_past_a_breach_that_healed_and_names_the_one_that_lasts() {
 }
 
 #[test]
-fn a_try_warns_if_the_rule_is_broken_afterwards() {
-    let dir = tempfile::tempdir().unwrap();
-    let backup = recorder(dir.path()).back_up();
-    for more in ["", BAD_MIGRATION] {
-        let shell = Shell::new(&["module", "try", "a.wasm", "--on", backup.to_str().unwrap()]);
-        let ran = shell.file("a.wasm", &relay::wasm("a", "A", &[RULE, more].concat())).run();
-        let ran = ran.exits(Exit::Ok);
-        assert_eq!(ran.text().contains("warning: check: broken"), more == BAD_MIGRATION);
-    }
-}
-
-#[test]
 fn the_fuel_of_a_rule_grows_with_the_state_and_still_ends() {
     let dir = tempfile::tempdir().unwrap();
     recorder(dir.path()).file(["K", "+a1", "+a2"].map(command));

@@ -555,9 +555,6 @@ fn the_rows_of_a_module_are_printed_all_or_those_of_one_map() {
     let ran = rows(&["tape", "b"]).exits(Exit::No);
     assert_eq!((ran.text(), ran.err.lines().next()), ("", Some("tape has no rows in b")));
     assert!(rows(&["other"]).exits(Exit::No).err.starts_with("other has no rows\n"));
-    // This node ignores the key, as older ones do.
-    let ran = rows(&["tape", "a", "b"]).exits(Exit::Usage);
-    assert!(ran.text().is_empty() && ran.err.contains("too old to look up a key"), "{}", ran.err);
 }
 
 #[test]

@@ -5,12 +5,10 @@
 //! long operation may take all of the timeout.
 
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use balsa_protocol::admin::module_push_response::Event;
 use balsa_protocol::admin::operator_client::OperatorClient;
-use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::{Stage, admin, command};
 use bytes::Bytes;
 use prost::Message;
@@ -23,10 +21,6 @@ use super::{Attempts, Call, Client, Endpoint, Error, Read, all, attempt_timeout,
 
 /// A message has up to 4 MiB of entries, and its last one can have the largest request.
 const ENTRIES_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// Without this note, a check that has not run the migrations would look like one that has.
-const NOT_REHEARSED: &str =
-    "migrations and unique indexes were not rehearsed: the node is of a release before 0.5.0";
 
 /// A stream from one node.
 #[derive(Debug)]
@@ -143,20 +137,7 @@ impl Client {
                 Request::new(admin::ModulePushRequest { rehearsal_ms, ..push.clone() });
             request.set_timeout(timeout);
             let mut events = OperatorClient::new(node).module_check(request).await?.into_inner();
-
-            let has_rehearsed = AtomicBool::new(false);
-            let on_stage = |stage: &Stage| {
-                has_rehearsed
-                    .fetch_or(stage.kind == admin::StageKind::Rehearsing, Ordering::Relaxed);
-            };
-            let mut verdict = decided(&mut events, &on_stage).await?;
-
-            let is_accepted = matches!(verdict.activation.outcome, Some(Outcome::Activated(_)));
-            let was_asked = rehearsal_ms.is_some() && push.rollback.is_none();
-            if was_asked && is_accepted && !has_rehearsed.load(Ordering::Relaxed) {
-                verdict.notes.push(NOT_REHEARSED.into());
-            }
-            Ok(verdict)
+            decided(&mut events, &|_| ()).await
         };
         self.await_contact().await?;
         self.retry(None, all, attempt).await

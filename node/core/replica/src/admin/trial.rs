@@ -7,7 +7,7 @@ use balsa_protocol::command::Activation;
 use balsa_protocol::peer::peer_client::PeerClient;
 use futures::future::join_all;
 
-use super::{Admin, in_words};
+use super::Admin;
 use crate::checks::is_about;
 use crate::service::Result;
 
@@ -21,11 +21,12 @@ impl Admin {
     /// The response has data of users.
     pub(crate) async fn module_trial(&self, name: String) -> Result<ModuleTrialResponse> {
         let history = self.module_history(Some(name.clone())).await?;
-        let recorded = history.into_iter().rfind(|row| row.trial.is_some());
+        let Some(recorded) = history.into_iter().rfind(|row| row.trial.is_some()) else {
+            return Ok(ModuleTrialResponse::default());
+        };
 
         let mut kept = vec![self.checks.last_trials().of(&name)];
-        let is_complete = |row: &Activation| !has_findings(row) || is_about(&kept[0], row);
-        if !recorded.as_ref().is_some_and(is_complete) {
+        if has_findings(&recorded) && !is_about(&kept[0], &recorded) {
             kept.extend(self.last_trials_of_peers(&name).await);
         }
         Ok(combined(recorded, kept))
@@ -41,17 +42,16 @@ impl Admin {
     }
 }
 
-/// Before apply version 13, no trial is `recorded`, and the newest `kept` one counts.
-fn combined(recorded: Option<Activation>, kept: Vec<ModuleTrialResponse>) -> ModuleTrialResponse {
-    let rows = kept.iter().filter_map(|it| it.activation.as_ref());
-    let newest = rows.filter(|row| row.outcome.is_some()).max_by_key(|row| row.index);
-    let Some(row) = recorded.or_else(|| newest.cloned().map(in_words)) else {
-        return ModuleTrialResponse::default();
-    };
-
-    let details = kept.into_iter().find(|it| is_about(it, &row)).unwrap_or_default().details;
-    let details_missing = if details.is_empty() && has_findings(&row) { LOST } else { "" };
-    ModuleTrialResponse { activation: Some(row), details, details_missing: details_missing.into() }
+/// Adds the details to the `recorded` trial, if a node has `kept` them.
+fn combined(recorded: Activation, kept: Vec<ModuleTrialResponse>) -> ModuleTrialResponse {
+    let details =
+        kept.into_iter().find(|kept| is_about(kept, &recorded)).unwrap_or_default().details;
+    let details_missing = if details.is_empty() && has_findings(&recorded) { LOST } else { "" };
+    ModuleTrialResponse {
+        activation: Some(recorded),
+        details,
+        details_missing: details_missing.into(),
+    }
 }
 
 /// Warnings count too, since they have details.
@@ -89,19 +89,12 @@ mod tests {
     #[test]
     fn the_details_are_those_of_the_recorded_trial_even_if_its_leader_missed_the_decision() {
         let nodes = vec![kept(row(5), "old"), kept(undecided(9), "new")];
-        assert_eq!(combined(Some(row(9)), nodes), kept(row(9), "new"));
+        assert_eq!(combined(row(9), nodes), kept(row(9), "new"));
     }
 
     #[test]
     fn the_details_of_an_earlier_trial_do_not_stand_in_for_lost_ones() {
-        let response = combined(Some(row(9)), vec![kept(row(5), "old")]);
+        let response = combined(row(9), vec![kept(row(5), "old")]);
         assert_eq!((response.details, &*response.details_missing), (Vec::new(), LOST));
-    }
-
-    #[test]
-    fn without_a_trial_in_the_history_the_newest_decided_one_of_any_node_counts() {
-        let nodes = vec![kept(row(5), "old"), kept(row(7), "new"), kept(undecided(9), "open")];
-        assert_eq!(combined(None, nodes), kept(row(7), "new"));
-        assert_eq!(combined(None, vec![<_>::default()]), ModuleTrialResponse::default());
     }
 }

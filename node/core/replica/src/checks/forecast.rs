@@ -48,7 +48,7 @@ impl Checks {
         let is_accepted = matches!(outcome, Some(Outcome::Activated(_)));
         let Some(deadline) = deadline.filter(|_| is_accepted) else { return Ok(done) };
 
-        // By this stage, a client knows that the node is not of a release that skips the rehearsal.
+        // By this stage, a client of 0.5.0 knows that the version is rehearsed.
         let _ = stages.try_send(Stage { kind: StageKind::Rehearsing, text: "rehearsing".into() });
         let findings = tokio::select! {
             findings = self.rehearsals.for_check(&module, &activate, shows_data, deadline) => {

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use balsa_engine::state_machine::Registry;
 use balsa_protocol::admin::{ModuleTrialResponse, TrialDetail};
 use balsa_protocol::command::Activation;
-use balsa_protocol::command::activation::Outcome;
 use parking_lot::Mutex;
 
 /// By name of the module.
@@ -23,19 +22,6 @@ impl LastTrials {
         let name = undecided.name.clone();
         let activation = Some(undecided);
         all.insert(name, ModuleTrialResponse { activation, details, ..Default::default() });
-    }
-
-    /// Adds the decision. Before apply version 13, the history has it without the trial.
-    pub(crate) fn note_decision(&self, row: &Activation) {
-        let mut all = self.0.lock();
-        let Some(last) = all.get_mut(&row.name).filter(|last| is_about(last, row)) else { return };
-
-        let mut row = row.clone();
-        // The warnings of a rehearsal can quote rows.
-        if let Some(Outcome::Activated(done)) = &mut row.outcome {
-            done.warning = None;
-        }
-        last.activation = Some(row);
     }
 
     /// Empty if this node has run none since its start.

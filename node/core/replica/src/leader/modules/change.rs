@@ -419,7 +419,6 @@ impl Change {
         };
 
         let mut recorded = self.recorded(&name, index)?;
-        self.modules.checks.last_trials().note_decision(&recorded);
         if let Some(Recorded::Activated(done)) = &mut recorded.outcome {
             findings.warnings.into_iter().for_each(|warning| add_warning(done, warning));
         }
@@ -444,9 +443,7 @@ impl Change {
         trial: Option<pb::Trial>,
     ) -> Result<pb::Activation, Undecided> {
         let refuse = pb::Refuse { by_rehearsal: true, trial, ..self.refusal(row, why) };
-        let recorded = self.log_refusal(refuse).await?;
-        self.modules.checks.last_trials().note_decision(&recorded);
-        Ok(recorded)
+        self.log_refusal(refuse).await
     }
 
     /// Keeps the users' data of a report in this node's memory, and returns the rest.
