@@ -18,9 +18,9 @@ use crate::raft::peers::Peers;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this release cannot run beside {}, whose release is older than 0.5.0, or pinned below apply \
-     version {OLDEST_APPLY_VERSION}. Either start the earlier release on this node again, or stop \
+     version {OLDEST_APPLY_VERSION}. Either run their release on this node too, or stop \
      all nodes and then start them with this release (docs/operating/upgrades.md)",
-    .0.join(" and ")
+    .0.join(", ")
 )]
 pub struct OlderNodes(pub Vec<String>);
 

@@ -93,7 +93,7 @@ impl Rejoin {
     /// The loss in words, if this node and others that lack the `archived` entry are a majority.
     fn loss_before(&self, archived: u64) -> Option<String> {
         let voters = self.cluster.voters();
-        let others = self.peers.fresh(&voters).map(|(_, view)| view.reach);
+        let others = self.peers.fresh(&voters).filter_map(|(_, view)| view.reach);
         let is_voter = voters.iter().any(|(id, _)| *id == self.cluster.own_id());
         let lacking = others.filter(|reach| *reach < archived).count() + usize::from(is_voter);
         (lacking > voters.len() / 2).then(|| {

@@ -217,7 +217,7 @@ async fn only_nodes_of_the_cluster_are_peers(cluster: &Cluster, ca: &Ca, other: 
             request: number(1).into(),
             ..ExecuteRequest::default()
         };
-        let message = if method == "Execute" { add.encode_to_vec() } else { Vec::new() };
+        let message = if method == "Forward" { add.encode_to_vec() } else { Vec::new() };
         let mut request = Request::new(Bytes::from(message));
         let metadata = [("balsa-cluster", &cluster_id), ("balsa-from", &id), ("balsa-to", &id)];
         for (key, value) in metadata {
@@ -231,19 +231,19 @@ async fn only_nodes_of_the_cluster_are_peers(cluster: &Cluster, ca: &Ca, other: 
         ("a client", Some(ca.client("alice")), Code::PermissionDenied),
         ("a node of another cluster", Some(ca.node("other")), Code::PermissionDenied),
     ] {
-        for method in ["Identify", "Adopt", "Execute", "Append"] {
+        for method in ["Identify", "Adopt", "Forward", "Append"] {
             let refused = ask(tls.as_ref(), method).await.expect_err(who);
             assert_eq!(refused.code(), code, "{who}, {method}: {refused:?}");
         }
     }
     // The CA decides in the handshake, and the name afterwards.
     let unknown = ClientTls { ca: ca.anonymous().ca, ..other.node("balsa") };
-    ask(Some(&unknown), "Execute").await.expect_err("a node with another CA");
+    ask(Some(&unknown), "Forward").await.expect_err("a node with another CA");
     let client = node.client();
     assert_eq!(total(&client, Read::Linearizable).await.unwrap(), 0);
     let peer = ca.node("balsa");
     ask(Some(&peer), "Identify").await.unwrap();
-    ask(Some(&peer), "Execute").await.unwrap();
+    ask(Some(&peer), "Forward").await.unwrap();
     assert_eq!(total(&client, Read::Linearizable).await.unwrap(), 1);
 }
 

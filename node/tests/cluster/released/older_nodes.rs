@@ -29,6 +29,7 @@ async fn start_beside_old_nodes(node: &mut Node) {
     })
     .await;
     node.says(0, WARNING).await;
+    assert!(node.tells_status().await.warnings.concat().contains(WARNING));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -118,16 +118,15 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_cannot_be_repaired_refuses_a_new_version_but_no_rollback_and_no_check() {
+    fn an_index_that_cannot_be_repaired_refuses_a_new_version_and_its_check_but_no_rollback() {
         let check = Work { repaired: 1, failures: 1, error: "no mail".into(), ..Work::default() };
         let mut findings = Findings::default();
         findings.note_check(&by_mail(true), &check, true);
 
         let why = "the index `by-mail` cannot be checked: no mail";
-        let warnings = vec![format!("a push would be refused: {why}")];
         assert_eq!(
             findings.clone().forecast(&Allowed::default()),
-            Forecast { warnings, ..Forecast::default() }
+            Forecast { refusal: Some(why.into()), ..Forecast::default() }
         );
         assert_eq!(findings.clone().refusal(false), Some(format!("{FAILED}: {why}")));
         assert_eq!(findings.refusal(true), None);

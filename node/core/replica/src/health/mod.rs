@@ -23,7 +23,7 @@ pub(crate) use self::leadership::Reason;
 pub(crate) use self::older_members::OlderMembers;
 pub(crate) use self::other_clusters::OtherClusters;
 pub use self::peers::MembersTls;
-pub(crate) use self::peers::{PeerStatus, allowed_version};
+pub(crate) use self::peers::PeerStatus;
 pub(crate) use self::rules::Rules;
 pub(crate) use self::shrunk::Shrunk;
 pub(crate) use self::tasks::Tasks;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::older::OlderNodes;
 use balsa_engine::command::OLDEST_APPLY_VERSION;
+use balsa_protocol::admin::NodeStatus;
 
 use super::PeerStatus;
 use crate::base::{Applied, Base, Lifecycle};
@@ -65,8 +66,29 @@ impl OlderMembers {
         }
 
         let statuses = self.peers.fresh(&self.cluster.others());
-        let older = statuses.filter(|(_, view)| view.allowed_version() < OLDEST_APPLY_VERSION);
+        let older = statuses.filter(|(_, view)| is_older(&view.status));
         let names: Vec<_> = older.map(|(_, view)| view.status.name.clone()).collect();
         (!names.is_empty()).then_some(OlderNodes(names))
+    }
+}
+
+/// Whether a member lacks [`OLDEST_APPLY_VERSION`], or is pinned below that version.
+fn is_older(status: &NodeStatus) -> bool {
+    status.known_apply_version < OLDEST_APPLY_VERSION
+        || (1..OLDEST_APPLY_VERSION).contains(&status.held_apply_version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_previous_release_is_too_old_only_with_a_pin_below_its_own_version() {
+        let is_too_old = |(known_apply_version, held_apply_version)| {
+            is_older(&NodeStatus { known_apply_version, held_apply_version, ..<_>::default() })
+        };
+        let (own, before) = (OLDEST_APPLY_VERSION, OLDEST_APPLY_VERSION - 1);
+        assert_eq!([(own, 0), (own, own)].map(is_too_old), [false; 2]);
+        assert_eq!([(own, before), (before, 0), (0, 0)].map(is_too_old), [true; 3]);
     }
 }

@@ -46,16 +46,10 @@ pub(crate) struct PeerView {
     pub(crate) excludes: bool,
     /// How long a sync of its log has taken lately.
     pub(super) sync: Duration,
-    /// Its [last index](Cluster::reach).
-    pub(crate) reach: u64,
+    /// Its [last index](Cluster::reach). A member that is too old does not say.
+    pub(crate) reach: Option<u64>,
     /// Its wall clock then.
     clock_ms: u64,
-}
-
-/// The newest apply version that a node lets the cluster switch to; `held` is 0 without a pin. A
-/// node that pins its own newest version by mistake must not close the way back.
-pub(crate) fn allowed_version(known: u32, held: u32) -> u32 {
-    if held == 0 { known } else { held.min(known.saturating_sub(1)) }
 }
 
 /// A peer's refusal, for this node's log. Peers of all releases call themselves "this node".
@@ -77,11 +71,6 @@ pub enum MembersTls {
 impl PeerView {
     pub(crate) fn is_fresh(&self) -> bool {
         self.at.elapsed() < FRESH
-    }
-
-    /// See [`allowed_version`].
-    pub(crate) fn allowed_version(&self) -> u32 {
-        allowed_version(self.status.known_apply_version, self.status.held_apply_version)
     }
 
     /// Its wall clock now. This machine's own has no part in it: it may have been set since.
@@ -357,16 +346,11 @@ mod tests {
                     at,
                     excludes: false,
                     sync: Duration::ZERO,
-                    reach: 0,
+                    reach: None,
                     clock_ms: 0,
                 },
             );
             assert_eq!(peers.0.lock()[&id].status.term, known);
         }
-    }
-
-    #[test]
-    fn no_pin_allows_the_newest_version() {
-        assert_eq!([0, 5, 6, 7].map(|held| allowed_version(7, held)), [7, 5, 6, 6]);
     }
 }

@@ -242,7 +242,7 @@ impl Peer for PeerService {
             stranger,
             excludes: self.peers.excludes(from),
             synced_index: self.cluster.synced_index(),
-            reach: self.cluster.reach(),
+            reach: Some(self.cluster.reach()),
             sync_ms: sync.as_millis().try_into().unwrap_or(u32::MAX),
         }))
     }

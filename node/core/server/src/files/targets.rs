@@ -259,7 +259,8 @@ mod tests {
             ("MAIL_TOKEN=secret", "only the token"),
             ("{\"token\":\"secret\"}", "only the token"),
             ("“secret”", "not printable ASCII"),
-            ("secret\0", "not printable ASCII"),
+            ("secret\x01", "not printable ASCII"),
+            ("secret\0", "it has zero bytes"),
             (&"secret".repeat(10_000), "at most 32 KiB"),
         ] {
             let error = token(text).unwrap_err();

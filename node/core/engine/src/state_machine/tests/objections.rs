@@ -7,7 +7,7 @@ use prost::Message;
 use super::alarms::Replica;
 use super::harness::{call, outcome};
 use super::succession::{descriptors, load};
-use crate::command::{Outcome, Refusal};
+use crate::command::{APPLY_VERSION, Outcome, Refusal};
 use crate::inspect::{Allowed, Change, add_late_losses, compare};
 use crate::state_machine::versions::Feature;
 use crate::testing::{install, on_a_wasm_thread, shelf};
@@ -258,6 +258,7 @@ fn a_timer_that_is_set_after_the_check_stops_the_deletion_of_its_schedule() {
 /// Has gone back from `SECOND` to `first`, with a row that has the field `f`.
 fn rolled_back(first: &[u8]) -> Shelf {
     let mut shelf = Shelf::new(&storing("0.2.0", Kind::Map, SECOND));
+    shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version: APPLY_VERSION }));
     shelf.put(b"rows\x01a", b"\x18\x01");
     let generation = shelf.0.machine.reader().view().registry().row("shelf").unwrap().generation;
     for kind in install("shelf", first, generation) {

@@ -105,7 +105,7 @@ fn a_check_is_refused_by_migrate_whose_words_can_be_withheld() {
 }
 
 #[test]
-fn a_check_only_warns_of_an_init_that_fails() {
+fn a_check_fails_for_an_init_that_fails() {
     on_a_wasm_thread(|| {
         let view = super::harness::open(&<_>::default()).reader().view();
         let wasm = Tape { migrate: "refuse", ..Tape::default() }.wasm();
@@ -114,10 +114,10 @@ fn a_check_only_warns_of_an_init_that_fails() {
         let activate = pb::Activate { name: "tape".into(), hash, ..pb::Activate::default() };
 
         let findings = to_the_end(Rehearsal::for_check(&view, &module, &activate, None).unwrap());
-        let warnings = vec!["a push would be refused: its init or migrate refused: no".into()];
+        let refusal = Some("its init or migrate refused: no".into());
         assert_eq!(
             findings.forecast(&Allowed::default()),
-            Forecast { warnings, ..Forecast::default() }
+            Forecast { refusal, ..Forecast::default() }
         );
     });
 }

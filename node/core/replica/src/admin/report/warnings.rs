@@ -61,7 +61,9 @@ impl Report {
         warnings.extend(open_in_words(nodes));
         warnings.extend(open_peers_in_words(nodes));
         warnings.extend(versions::held(nodes, self.applied.apply_version()));
-        warnings.extend(versions::outdated(nodes, self.applied.apply_version()));
+        // Beside members that are too old, an upgrade must not go on node by node.
+        let outdated = || versions::outdated(nodes, self.applied.apply_version());
+        warnings.extend(self.lifecycle.beside_older().or_else(outdated));
         warnings
     }
 

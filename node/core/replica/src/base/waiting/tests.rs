@@ -217,13 +217,14 @@ async fn a_wait_has_five_seconds_half_of_the_deadline_and_half_of_the_window_of_
 #[tokio::test]
 async fn no_call_waits_for_a_migration_that_fails() {
     let rig = &Rig::leading().await;
-    // With this row, each step traps.
-    rig.writes.run_command(write("t=1")).await.unwrap();
     rig.begin_migration().await;
     let refused = Executed::new(0, REFUSED);
     assert_eq!(rig.retries_at_once(&refused, &mut Patience::default()), None);
 
-    rig.step().await;
+    // A step that an operator has skipped counts as failed.
+    let kind = Some(Kind::Alarm(pb::Alarm { module: "tape".into(), bounded: false }));
+    let step = pb::Command { kind, ..pb::Command::default() };
+    rig.log(Kind::Skip(pb::Skip { command: step.encode_to_vec().into() })).await;
     assert_eq!(rig.retries_at_once(&refused, &mut Patience::default()), Some(false));
 }
 

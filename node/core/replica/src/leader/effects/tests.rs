@@ -201,6 +201,8 @@ async fn an_answer_that_was_not_logged_or_is_held_is_not_asked_for_again() {
 async fn nothing_is_sent_until_at_most_once_of_the_leaders_file_is_in_force() {
     let mut all = ["t", "works"].map(courier::target);
     let world = World::new(&all).await;
+    // The file changes while the node serves. At its start, the node would wait for all of it.
+    until(|| world.rig.health.rules.expect_rules().is_ok()).await;
     all[0].at_most_once = true;
     let policy = Some(pb::Policy { targets: all.to_vec(), ..pb::Policy::default() });
     world.rig.files.send_modify(|files| Arc::make_mut(files).desired.policy = policy);

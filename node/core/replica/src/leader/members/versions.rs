@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use balsa_consensus::config::HOLD;
-use balsa_engine::command::APPLY_VERSION;
+use balsa_engine::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use balsa_engine::marks::Event;
 use balsa_protocol::admin::NodeStatus;
 use balsa_protocol::command::UseVersion;
@@ -30,7 +30,6 @@ use balsa_protocol::command::command::Kind;
 
 use super::Members;
 use super::admit::BUSY;
-use crate::health::allowed_version;
 use crate::service::{Result, ServiceError};
 use crate::write::COMMAND_TIMEOUT;
 
@@ -45,6 +44,12 @@ pub(crate) fn outdated(nodes: &[NodeStatus], in_use: u32) -> Option<String> {
         let older = older.join(", ");
         format!("apply version {in_use} is in use, and some nodes know {newest}; upgrade {older}")
     })
+}
+
+/// The newest version that a node lets the cluster switch to; `held` is 0 without a pin. A node
+/// that pins its own newest version by mistake must not close the way back.
+fn allowed(known: u32, held: u32) -> u32 {
+    if held == 0 { known } else { held.min(known.saturating_sub(1)) }
 }
 
 /// A warning for each version that members hold.
@@ -73,8 +78,8 @@ impl Members {
     /// Logs the newest version that all members know, unless it is in use.
     pub(crate) async fn raise_apply_version(&self) -> Result<()> {
         let deadline = Instant::now() + COMMAND_TIMEOUT;
-        if !self.applied.has_module() {
-            // The log may have modules that are not applied yet.
+        if self.is_new_cluster() {
+            // The log may have entries that are not applied yet.
             self.applied.wait_published(self.cluster.last_index(), deadline).await?;
         }
         if self.common_version(None) <= self.applied.apply_version() {
@@ -101,17 +106,22 @@ impl Members {
         Ok(())
     }
 
+    /// Whether the cluster has neither chosen a version nor had a module.
+    fn is_new_cluster(&self) -> bool {
+        self.applied.apply_version() < OLDEST_APPLY_VERSION && !self.applied.has_module()
+    }
+
     /// The newest version that all members are known to allow, by recent answers from `since` on.
     fn common_version(&self, since: Option<Instant>) -> u32 {
-        let is_new_cluster = !self.applied.has_module();
+        let is_new_cluster = self.is_new_cluster();
         let allowed_by = |(id, _)| match self.peers.of(id) {
             Some(view) if is_new_cluster || view.is_fresh() && Some(view.at) >= since => {
-                view.allowed_version()
+                allowed(view.status.known_apply_version, view.status.held_apply_version)
             }
             None if is_new_cluster => APPLY_VERSION,
             _ => 0,
         };
-        let own = allowed_version(APPLY_VERSION, self.held_apply_version.unwrap_or(0));
+        let own = allowed(APPLY_VERSION, self.held_apply_version.unwrap_or(0));
         self.cluster.others().into_iter().map(allowed_by).fold(own, u32::min)
     }
 

@@ -1,9 +1,13 @@
 //! Apply versions on one node. `tests/cluster/released` has clusters with older releases.
 
+use std::sync::Arc;
+
 use balsa_protocol::ids::NodeId;
 
 use super::*;
-use crate::tests::{leader, with_module};
+use crate::leader::Term;
+use crate::leader::effects::Effects;
+use crate::tests::{Rig, leader, until, with_module};
 use balsa_consensus::cluster::MemberChange;
 use balsa_consensus::raft::types::Member;
 
@@ -49,12 +53,37 @@ async fn an_older_node_is_refused() {
 }
 
 #[tokio::test]
-async fn a_silent_member_does_not_keep_a_new_cluster_from_the_newest_version() {
+async fn a_new_cluster_begins_with_the_newest_version_although_a_member_is_silent() {
+    let Rig { base, health, writes, .. } = &Rig::open().await;
+    let cluster = &base.cluster;
+    cluster.bootstrap().await.unwrap();
+    until(|| cluster.is_leader() && cluster.settled_membership().is_some()).await;
+    let term = Arc::new(Term {
+        number: cluster.term(),
+        cluster: cluster.clone(),
+        has_ended: false.into(),
+    });
+    let effects = Effects::new(base, health, writes, &term);
+    let members = Members::new(base, health, writes, &term, &effects, Arc::default());
+
+    let _silent = add_silent_learner(&members).await;
+    members.raise_apply_version().await.unwrap();
+    assert_eq!(base.applied.apply_version(), APPLY_VERSION);
+}
+
+#[tokio::test]
+async fn a_cluster_without_a_module_waits_for_a_silent_member_once_it_has_a_version() {
     let (node, _dir) = leader().await;
     let leading = node.0.seat.leading().unwrap();
     let members = leading.members();
+    until(|| members.applied.apply_version() == APPLY_VERSION).await;
     let _silent = add_silent_learner(members).await;
-    assert_eq!(members.common_version(Some(Instant::now())), APPLY_VERSION);
+    assert_eq!(members.common_version(None), 0);
+}
+
+#[test]
+fn no_pin_allows_the_newest_version() {
+    assert_eq!([0, 5, 6, 7].map(|held| allowed(7, held)), [7, 5, 6, 6]);
 }
 
 /// The learner holds its port, and never answers.
