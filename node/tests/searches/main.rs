@@ -65,7 +65,7 @@ fn is_sound(module: &str, report: &Value) {
 }
 
 fn survives_a_short_search(module: &str) -> Value {
-    let report = search(module, &built(module), None, 1, 4000);
+    let report = search(module, &built(module), None, 1, 8000);
     is_sound(module, &report);
     report
 }

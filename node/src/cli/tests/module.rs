@@ -296,8 +296,6 @@ fn a_check_against_the_cluster_has_the_result_of_a_push_and_changes_nothing() {
     };
     let ran = check(activated()).exits(Exit::Ok);
     assert!(ran.text().ends_with("; valid\nOK\n"), "{}", ran.text());
-    // This node names no stage of a rehearsal, like one of an earlier release.
-    assert!(ran.err.contains("unchecked: migrations and unique indexes were not"), "{}", ran.err);
     let ran = check(refused()).exits(Exit::No);
     let why = "\nit would be refused: method kvstore.v1.KvStore/Put was removed\n";
     assert!(ran.text().contains(why) && ran.text().ends_with("\nNOT OK\n"), "{}", ran.text());

@@ -151,7 +151,8 @@ async fn a_check_quotes_the_module_only_to_an_operator_who_may_take_a_backup() {
 async fn a_check_of_an_endless_migration_ends_in_its_timeout_and_frees_the_node() {
     let cluster = &start().await;
     write_next(cluster, "", u32::MAX);
-    let printed = run(cluster, "deployer", &format!("{CHECK} --timeout 8s"), 0).await;
+    let printed =
+        run(cluster, "deployer", &format!("{CHECK} --timeout 8s --allow pause:0.2.0"), 0).await;
     assert!(printed.contains("unchecked: migrations and unique indexes were not"), "{printed}");
 
     let copies = || fs::read_dir(cluster.nodes[0].data_dir.join("tmp")).unwrap().count();
@@ -173,8 +174,9 @@ async fn a_check_gives_way_to_a_push() {
             run(cluster, "deployer", "module push DIR/refused.wasm", 5).await;
         }
     };
+    let check = format!("{CHECK} --allow pause:0.2.0");
     let printed = tokio::select! {
-        printed = run(cluster, "deployer", CHECK, 0) => printed,
+        printed = run(cluster, "deployer", &check, 0) => printed,
         never = pushes => never,
     };
     assert!(printed.contains("this node is rehearsing another version"), "{printed}");

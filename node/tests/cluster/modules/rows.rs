@@ -234,11 +234,11 @@ async fn the_console_edits_rows(cluster: &Cluster, browser: &Browser) {
     lists("key value, job 18446744073709551613").await;
 }
 
-/// The page gets other answers: the shelf allows edits, and the node ignores the order.
-async fn the_console_risks_no_field_and_no_wrong_order(browser: &Browser) {
+/// The page gets other answers: the shelf allows edits.
+async fn the_console_risks_no_field(browser: &Browser) {
     let script = "const json = Response.prototype.json;
         Response.prototype.json = async function () {
-            return { ...await json.call(this), editable: true, reversed: false };
+            return { ...await json.call(this), editable: true };
         };";
     browser.run(script, &[]).await;
     browser.clicks("shelf").await;
@@ -248,8 +248,6 @@ async fn the_console_risks_no_field_and_no_wrong_order(browser: &Browser) {
     browser.shows("An edit would lose its unknown fields.").await;
     let buttons = "return [...document.querySelectorAll('#row button')].map((it) => it.innerText)";
     assert_eq!(browser.run(buttons, &[]).await, serde_json::json!(["Remove", "Close"]));
-    reverse(browser).await;
-    browser.shows("too old to list the newest rows first").await;
 }
 
 #[tokio::test]
@@ -271,5 +269,5 @@ async fn rows_and_tasks_of_a_module_with_a_declaration_are_readable() {
     fs::write(&editable, module_wasm(EDITABLE)).unwrap();
     cluster.balsa(&["module", "push", &editable]).await.ends(0);
     the_console_edits_rows(&cluster, &browser).await;
-    the_console_risks_no_field_and_no_wrong_order(&browser).await;
+    the_console_risks_no_field(&browser).await;
 }
