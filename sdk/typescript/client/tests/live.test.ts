@@ -100,13 +100,13 @@ test("a query beyond the limit has an error until there is room", async () => {
   expect(codes()).toEqual([Code.NotFound, Code.NotFound]);
 });
 
-test("a node without live queries is named, and tried again", async () => {
+test("the error of a node that rejects the stream is shown, and the node is tried again", async () => {
   const { balsa, faults } = user(nodes.urls);
   const init = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
   faults.push(() => fetch(`${nodes.urls[0]}/unknown.Live/Watch`, init));
   const { seen } = watch(balsa.live(get, { name: "none" }));
   await balsa.synced();
-  expect(seen[0]?.error?.message).toContain("has no live queries");
+  expect(seen[0]?.error?.message).toContain("no active module serves");
   expect(seen.map((it) => it.isStale)).toEqual([true, false]);
 });
 
