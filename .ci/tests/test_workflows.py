@@ -48,7 +48,7 @@ def test_the_jobs_have_each_phase_of_ci():
 
 def test_the_nightly_jobs_have_each_long_test():
     parts = re.search(r"^LONG='([^']*)'", PHASES, re.M)[1].split()
-    assert targets("nightly.yml") == {"audit", "test-tools", *parts}
+    assert targets("nightly.yml") == {"audit", *parts}
 
 
 def test_the_jobs_build_with_the_image_of_the_dockerfile():
