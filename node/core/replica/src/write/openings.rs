@@ -206,7 +206,11 @@ mod tests {
         let opens = async |caller: &str, host: u64, id: u128| {
             let key = Some(SequenceKey { id: id.to_be_bytes(), place: None }.to_string());
             let opening = Execute { key, host, caller: caller.into(), ..put("") };
-            match writes.run_command(opening).await.unwrap().outcome {
+            let executed = writes.run_command(opening).await.unwrap();
+            // The reply can arrive before the state is published, and this test reads the state.
+            let deadline = Instant::now() + Duration::from_secs(20);
+            writes.applied.wait_published(executed.index, deadline).await.unwrap();
+            match executed.outcome {
                 Outcome::Ok(_) => true,
                 Outcome::Refused(Refusal::KeysFull) => false,
                 other => panic!("{other:?}"),
