@@ -6,7 +6,8 @@
 //! - [`expiry`]: keys with a time to live
 //! - [`history`]: the history of changes, and streams of them
 //! - [`usage`]: the rows of the history, and their size
-//! - [`range`]: list, count and delete of ranges, and page tokens
+//! - [`range`]: list, count and delete of ranges
+//! - [`token`]: their page tokens
 //! - [`txn`]: comparisons and operations in one step
 //! - [`edit`]: an operator's import or correction
 //! - [`limits`]: limits of requests and responses
@@ -27,6 +28,7 @@ mod range;
 #[cfg(feature = "rewrite")]
 mod rewrite;
 mod row;
+mod token;
 mod txn;
 mod usage;
 

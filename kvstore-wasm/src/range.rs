@@ -1,7 +1,6 @@
 //! List, count and delete of ranges.
 //!
-//! The work of each call is bounded. A page token continues a list or count: it is a byte for the
-//! direction, and the last key that was read. Clients treat it as opaque.
+//! The work of each call is bounded. A [page token](crate::token) continues a list or count.
 
 use balsa_sdk::prost::Message;
 use balsa_sdk::{Bytes, Context, Page, Range, Status, View, page_limit};
@@ -12,15 +11,12 @@ use crate::limits::{
     COUNT_PAGE_BYTES, COUNT_PAGES_MAX, DELETE_BYTES_KEPT_MAX, DELETE_ITEMS_KEPT_MAX,
     DELETE_ITEMS_MAX, LIST_ITEMS_MAX, SKIPPED_BYTES_MAX, SKIPPED_ITEMS_MAX,
 };
+use crate::token::Query;
 use crate::{
     CountRequest, CountResponse, DeleteRangeRequest, DeleteRangeResponse, KeyValue, ListRequest,
     ListResponse,
 };
 use crate::{key, limits, row};
-
-/// First byte of a page token.
-const FORWARD: u8 = 1;
-const REVERSE: u8 = 2;
 
 /// Bytes of keys that one call deletes: one page of a scan.
 const DELETE_BYTES_MAX: usize = balsa_sdk::limits::SCAN_BYTES_MAX;
@@ -38,13 +34,13 @@ pub(crate) fn list(
     if request.keys_only {
         range = range.keys_only().page_bytes(bytes_max);
     }
-    let direction = if request.reverse { REVERSE } else { FORWARD };
-    let range = after_token(range, &request.page_token, direction)?;
+    let query = Query::new([&request.prefix, &request.start, &request.end], request.reverse);
+    let range = query.behind(range, &request.page_token)?;
     let limit = page_limit(request.limit, LIST_ITEMS_MAX);
 
     let mut kvs = Vec::new();
     let last = fill(ctx, range, request.keys_only, limit, bytes_max, &mut kvs)?;
-    let next_page_token = last.map_or_else(Bytes::new, |last| token(direction, key::client(&last)));
+    let next_page_token = last.map_or_else(Bytes::new, |last| query.token(&last));
     Ok(ListResponse { kvs, next_page_token })
 }
 
@@ -111,11 +107,13 @@ pub(crate) fn count(ctx: &View, request: CountRequest) -> Result<CountResponse, 
     let range = bounds(&request.prefix, &request.start, &request.end)?.page_bytes(COUNT_PAGE_BYTES);
     let backlog = Backlog::read(ctx);
     let range = if backlog.is_long() { range } else { range.keys_only() };
-    let range = after_token(range, &request.page_token, FORWARD)?;
+    let query = Query::new([&request.prefix, &request.start, &request.end], false);
+    let range = query.behind(range, &request.page_token)?;
     let mut response = CountResponse::default();
     for page in ctx.pages(range).take(COUNT_PAGES_MAX) {
         response.count += backlog.count_live(ctx, &page)?;
-        response.next_page_token = if page.has_more() { page_token(&page) } else { Bytes::new() };
+        let last = page.last_key().filter(|_| page.has_more());
+        response.next_page_token = last.map_or_else(Bytes::new, |last| query.token(last));
     }
     Ok(response)
 }
@@ -177,22 +175,4 @@ pub(crate) fn delete_page(
 fn bounds(prefix: &[u8], start: &[u8], end: &[u8]) -> Result<Range, Status> {
     let range = Range::prefix(key::bound(prefix)?).starting_at(&key::bound(start)?);
     Ok(if end.is_empty() { range } else { range.ending_before(&key::bound(end)?) })
-}
-
-fn page_token(page: &Page) -> Bytes {
-    page.last_key().map_or_else(Bytes::new, |stored| token(FORWARD, key::client(stored)))
-}
-
-fn token(direction: u8, key: &[u8]) -> Bytes {
-    [&[direction], key].concat().into()
-}
-
-/// The rest of `range` after the page that returned `token`.
-fn after_token(range: Range, token: &[u8], direction: u8) -> Result<Range, Status> {
-    let Some((given, key)) = token.split_first() else { return Ok(range) };
-    let last = key::bound(key)?;
-    if *given != direction || !range.contains(&last) {
-        return Err(Status::invalid_argument("page_token is for another range or direction"));
-    }
-    Ok(range.behind(&last))
 }

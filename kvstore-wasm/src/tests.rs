@@ -394,9 +394,28 @@ fn a_token_of_another_range_or_direction_is_refused() {
     let mut store = Store::default();
     store.put_all(&["a1", "a2", "b1"], "v");
     let page_token = store.list(ListRequest { limit: 1, ..prefix("a") }).next_page_token;
-    for other in [prefix("b"), ListRequest { reverse: true, ..prefix("a") }] {
+    for other in [
+        prefix("b"),
+        prefix(""),
+        ListRequest { reverse: true, ..prefix("a") },
+        ListRequest { start: bytes("a"), ..prefix("") },
+        ListRequest { end: bytes("a3"), ..prefix("a") },
+    ] {
         let request = ListRequest { page_token: page_token.clone(), ..other };
         assert_eq!(store.0.query(Kv::list, request).unwrap_err().code(), Code::InvalidArgument);
+    }
+
+    let count = CountRequest { page_token, ..Default::default() };
+    assert_eq!(store.0.query(Kv::count, count).unwrap_err().code(), Code::InvalidArgument);
+}
+
+#[test]
+fn a_list_continues_with_a_token_without_a_checksum() {
+    let mut store = Store::default();
+    store.put_all(&["a1", "a2", "a3"], "v");
+    for (reverse, token, rest) in [(false, "\x01a2", "a3"), (true, "\x02a2", "a1")] {
+        let page = store.list(ListRequest { reverse, page_token: bytes(token), ..prefix("a") });
+        assert_eq!(page.kvs.iter().map(|kv| &kv.key).collect::<Vec<_>>(), [rest]);
     }
 }
 

@@ -198,9 +198,37 @@ static int compare(struct bytes a, struct bytes b) {
     return order ? order : (a.length > b.length) - (a.length < b.length);
 }
 
-// Moves the start of a range behind the last key of the previous page. The token is that key
-// without the map's prefix. Returns false if the key is outside the range.
-static bool skip_page(struct range *range, struct bytes token) {
+// A page token is the last key without the map's prefix, and then this trailer, as in the Rust SDK.
+struct trailer {
+    uint8_t zeros[3], mark[4], checksum[4];
+};
+
+// The checksum is FNV-1a of the list's prefix and a zero byte.
+static struct trailer trailer_of(struct bytes prefix) {
+    uint32_t hash = 0x811c9dc5;
+    for (size_t i = 0; i <= prefix.length; i++) {
+        hash = (hash ^ (i < prefix.length ? prefix.at[i] : 0)) * 0x01000193;
+    }
+    struct trailer trailer = {.mark = {0xb5, 0x9e, 0xf7, 0x01}};
+    memcpy(trailer.checksum, &hash, sizeof hash);
+    return trailer;
+}
+
+// Removes the trailer from a token. A token without the mark is a key alone. Returns false if the
+// token is for another list.
+static bool take_trailer(struct bytes *token, const struct trailer *own) {
+    const uint8_t *end = token->at + token->length;
+    size_t marked = sizeof own->mark + sizeof own->checksum;
+    if (token->length < marked || memcmp(end - marked, own->mark, sizeof own->mark)) return true;
+    if (token->length < sizeof *own || memcmp(end - sizeof *own, own, sizeof *own)) return false;
+    token->length -= sizeof *own;
+    return true;
+}
+
+// Moves the start of a range behind the last key of the previous page. Returns false if the token
+// is for another range.
+static bool skip_page(struct range *range, struct bytes token, const struct trailer *trailer) {
+    if (!take_trailer(&token, trailer)) return false;
     uint8_t *start = malloc(sizeof MAP + token.length + 1);
     memcpy(start, MAP, sizeof MAP);
     memcpy(start + sizeof MAP, token.at, token.length);
@@ -249,8 +277,9 @@ static void put_entry(struct pb_writer *response, struct bytes name, int64_t val
     pb_put_message(response, 1, &entry);
 }
 
-static int32_t list_range(const struct range *range, uint32_t limit) {
-    static uint8_t room[LIST_MAX * ITEM_MAX], token[KEY_MAX];
+static int32_t list_range(const struct range *range, uint32_t limit,
+                          const struct trailer *trailer) {
+    static uint8_t room[LIST_MAX * ITEM_MAX], token[KEY_MAX + sizeof *trailer];
     struct page page = scan(range, 0, limit);
     uint32_t left = take_u32(&page);
     bool more = *page.at++;
@@ -258,8 +287,11 @@ static int32_t list_range(const struct range *range, uint32_t limit) {
     struct pb_writer response = PB_WRITER(room);
     while (left-- > 0) {
         struct bytes key = take_bytes(&page);
-        struct bytes next = {token, key.length - sizeof MAP};
-        if (left == 0) memcpy(token, key.at + sizeof MAP, next.length);
+        struct bytes next = {token, key.length - sizeof MAP + sizeof *trailer};
+        if (left == 0) {
+            memcpy(token, key.at + sizeof MAP, key.length - sizeof MAP);
+            memcpy(token + next.length - sizeof *trailer, trailer, sizeof *trailer);
+        }
         struct bytes name = name_in((uint8_t *)key.at, key.length);
         put_entry(&response, name, number_in(take_bytes(&page)));
         if (left == 0 && more) pb_put_bytes(&response, 2, next);
@@ -283,10 +315,11 @@ static int32_t list(struct pb_reader request) {
     struct key start = key_prefix(prefix), end = start;
     end.at[end.length - 1]++;
     struct range range = {{start.at, start.length}, {end.at, end.length}};
-    if (token.length != 0 && !skip_page(&range, token)) {
+    struct trailer trailer = trailer_of(range.start);
+    if (token.length != 0 && !skip_page(&range, token, &trailer)) {
         return refuse(BALSA_INVALID_ARGUMENT, "the page token is for another range");
     }
-    return list_range(&range, limit == 0 || limit > LIST_MAX ? LIST_MAX : limit);
+    return list_range(&range, limit == 0 || limit > LIST_MAX ? LIST_MAX : limit, &trailer);
 }
 
 // --- Exports -------------------------------------------------------------------------------------

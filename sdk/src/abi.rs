@@ -198,6 +198,9 @@ pub struct Migrated {
     /// Of a migration of each row: the map of which the token is a key.
     #[prost(string, tag = "6")]
     pub map: String,
+    /// Other code has taken over since the step that has returned the token.
+    #[prost(bool, tag = "7")]
+    pub is_inherited: bool,
 }
 
 /// A backfill whose last step has not run.
@@ -224,7 +227,7 @@ pub struct Unfinished {
 pub struct Work {
     #[prost(enumeration = "Phase", tag = "1")]
     pub phase: i32,
-    /// The last state key that this phase has read; empty: none.
+    /// The last state key that this phase has read in ascending order; empty: none.
     #[prost(bytes = "bytes", tag = "2")]
     pub after: Bytes,
     /// How many rows it has read.
@@ -257,6 +260,15 @@ pub struct Work {
     /// Of a check: the version of its map's values has changed.
     #[prost(bool, tag = "12")]
     pub follows_conversion: bool,
+    /// The phase reads no state key from this one on. Empty: the next step fixes the end.
+    #[prost(bytes = "bytes", tag = "13")]
+    pub end: Bytes,
+    /// The next step reads the rows before `end`, and lowers that, instead of raising `after`.
+    #[prost(bool, tag = "14")]
+    pub is_descending: bool,
+    /// The log index of the last step, if that has succeeded.
+    #[prost(uint64, tag = "15")]
+    pub index: u64,
 }
 
 /// An index is built in the first three phases, and only a unique one needs the third.

@@ -41,11 +41,13 @@ mod audit;
 mod backfill;
 mod building;
 pub(crate) mod copying;
+mod cursor;
 mod describe;
 pub(crate) mod each_row;
 mod edit;
 mod editor;
 mod feed;
+mod incomplete;
 mod job;
 mod migration;
 #[cfg(test)]
@@ -305,6 +307,14 @@ impl Declared for Collections {
     fn expect_index(&self, name: &str, is_write: bool) -> Result<Listing, Status> {
         self.get(name.as_bytes()).ok_or_else(|| unlisted(name.as_bytes()))?;
         building::expect_index(name, is_write)
+    }
+
+    fn admit_read(&self, stored_key: &[u8]) -> Result<(), Status> {
+        self.copier.map_or(Ok(()), |copier| copier.admit_read(self, stored_key))
+    }
+
+    fn is_incomplete_copy(&self, name: &str) -> bool {
+        self.copier.is_some_and(|copier| copier.is_incomplete(self, name))
     }
 
     fn note_difference(&self, ctx: &mut Context, index: &str) -> Result<(), Status> {

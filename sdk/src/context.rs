@@ -27,6 +27,7 @@ impl View {
     /// Returns the value stored under `key`.
     pub fn get(&self, key: &[u8]) -> Option<Bytes> {
         local::note(Migration::Inspected);
+        _ = local::admit_read(key);
         imports::get(key).map(Bytes::from)
     }
 
@@ -34,11 +35,18 @@ impl View {
     /// copies less than [`get`](Self::get), for example to read the header of a large value.
     pub fn get_head(&self, key: &[u8], len: usize) -> Option<Vec<u8>> {
         local::note(Migration::Inspected);
+        _ = local::admit_read(key);
         imports::get_head(key, len)
     }
 
     /// Reads one page of `range`. Later writes do not change it.
     pub fn scan(&self, range: &Range) -> Page {
+        _ = local::admit_read(&range.start);
+        self.scan_unguarded(range)
+    }
+
+    /// The same for the SDK, which also reads copies that are not complete.
+    pub(crate) fn scan_unguarded(&self, range: &Range) -> Page {
         local::note(Migration::Inspected);
         if range.limit == 0 { Page::empty() } else { imports::scan(range) }
     }
@@ -53,6 +61,7 @@ impl View {
     /// nothing.
     pub fn count(&self, range: &Range) -> u64 {
         local::note(Migration::Inspected);
+        _ = local::admit_read(&range.start);
         let is_empty = range.end.as_ref().is_some_and(|end| *end <= range.start);
         if is_empty { 0 } else { imports::count(range).into() }
     }

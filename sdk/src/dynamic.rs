@@ -224,6 +224,7 @@ forward! {
     send_keyed(effect: Effect, key: &str) -> Result<String, Status> = imports::send_keyed;
     withdraw(target: &str, key: &str) = imports::withdraw;
     percent_encode(out: &mut String, text: &str) = request::encode;
+    admit_read(name: &[u8]) -> Result<(), Status> = local::admit_read;
     check_name(text: &str) = name::check;
     code(number: u32) -> crate::Code = crate::Code::from_number;
     status_at(status: Status, place: &str) -> Status = Status::at;

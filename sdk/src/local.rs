@@ -23,6 +23,10 @@ pub(crate) trait Declared {
     fn written(&self, ctx: &mut Context, stored_key: &[u8], value: Option<&[u8]>);
     /// Fails while this index cannot be read, or cannot tell whether a new key is unique.
     fn expect_index(&self, name: &str, is_write: bool) -> Result<Listing, Status>;
+    /// Fails the whole call if this state key is one of an incomplete copy, or of its indexes.
+    fn admit_read(&self, stored_key: &[u8]) -> Result<(), Status>;
+    /// Whether this is the name of an incomplete copy, or of one of its indexes.
+    fn is_incomplete_copy(&self, name: &str) -> bool;
     /// A write has found that an entry lacks its row in this index.
     fn note_difference(&self, ctx: &mut Context, index: &str) -> Result<(), Status>;
     /// Sets the host's alarm for the first timer, entry of a schedule, or step of work.
@@ -61,6 +65,25 @@ pub(crate) enum Backfill {
     Begun,
 }
 
+/// Whose reads are checked for copies that are not complete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Guard {
+    /// The module has no copies, or the SDK itself reads.
+    Off,
+    Call,
+    Invariant,
+    /// An invariant has read such a copy, so its result does not count.
+    VoidInvariant,
+}
+
+/// A step of a [migration in steps](crate::collections::Migration::in_steps).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    Own,
+    /// Its token comes from other code, which may have read another range.
+    Inherited,
+}
+
 /// Gets the key of a put with its value, or that of a delete.
 type Watcher = fn(&[u8], Option<&[u8]>);
 
@@ -82,10 +105,12 @@ thread_local! {
     pub(crate) static BATCH_ROWS: Cell<u32> = const { Cell::new(1) };
     /// The SDK is writing to the copy of a map, which the module itself must not do.
     pub(crate) static IS_COPYING: Cell<bool> = const { Cell::new(false) };
+    pub(crate) static GUARD: Cell<Guard> = const { Cell::new(Guard::Off) };
+    pub(crate) static STEP: Cell<Option<Step>> = const { Cell::new(None) };
     /// The last index without a declaration that was seen to have its first rows.
     pub(crate) static FILLED_INDEX: Cell<&'static str> = const { Cell::new("") };
-    /// Why an iterator had no entries, or a copy could not follow a write. The call fails with it,
-    /// because `count` or `flatten` would turn that into a wrong answer, and `put` has no result.
+    /// Why a read had no rows, or a copy could not follow a write. The call fails with it, because
+    /// `count` or `flatten` would turn that into a wrong answer, and `put` has no result.
     pub(crate) static UNREAD: Cell<Option<Status>> = const { Cell::new(None) };
     /// Bytes that removals have added to feeds.
     pub(crate) static REMOVAL_BYTES: Cell<u64> = const { Cell::new(0) };
@@ -107,7 +132,7 @@ thread_local! {
     pub(crate) static SCHEDULED: Cell<Scheduled> = const { Cell::new(Scheduled::NONE) };
 }
 
-/// The result of a call, unless it rests on an index that could not be read.
+/// The result of a call, unless it rests on an index or a copy that could not be read.
 pub(crate) fn checked<T>(result: Result<T, Status>) -> Result<T, Status> {
     UNREAD.take().map_or(result, Err)
 }
@@ -115,6 +140,19 @@ pub(crate) fn checked<T>(result: Result<T, Status>) -> Result<T, Status> {
 /// Whether [`checked`] will fail the call.
 pub(crate) fn has_unread() -> bool {
     UNREAD.take().map(|error| UNREAD.set(Some(error))).is_some()
+}
+
+/// The declaration, if reads must be checked. In a module without copies, this is no code.
+#[inline(always)]
+pub(crate) fn guarding() -> Option<&'static dyn Declared> {
+    if GUARD.get() == Guard::Off { None } else { DECLARED.get() }
+}
+
+/// Must be called before each read, with its state key or the start of its range. Fails the whole
+/// call if that is in a copy that is not complete.
+#[inline(always)]
+pub(crate) fn admit_read(stored_key: &[u8]) -> Result<(), Status> {
+    guarding().map_or(Ok(()), |declared| declared.admit_read(stored_key))
 }
 
 /// Must be called before each put, and without a value before each delete. Not inlined, which
@@ -148,6 +186,8 @@ pub(crate) fn reset(declared: Option<&'static dyn Declared>, handlers: Handlers)
     HAS_WRITTEN_AHEAD.set(false);
     BATCH_ROWS.set(1);
     IS_COPYING.set(false);
+    GUARD.set(Guard::Call);
+    STEP.set(None);
     FILLED_INDEX.set("");
     UNREAD.set(None);
     REMOVAL_BYTES.set(0);
@@ -175,6 +215,8 @@ pub(crate) fn save() -> impl FnOnce() {
         saved(&IS_MIGRATING),
         saved(&MIGRATION),
         saved(&BACKFILL),
+        saved(&GUARD),
+        saved(&STEP),
         saved(&FILLED_INDEX),
         Box::new(move || UNREAD.set(unread)),
         saved(&REMOVAL_BYTES),

@@ -7,6 +7,7 @@ mod journal;
 mod schedule;
 #[cfg(test)]
 mod tests;
+mod token;
 mod versioning;
 mod versions;
 
@@ -143,6 +144,7 @@ impl<K, V: Value> Map<K, V> {
 
     /// Returns the value of a state key, if it exists.
     fn get_stored(&self, view: &View, key: &[u8]) -> Result<Option<V>, Status> {
+        local::admit_read(key)?;
         let Some(stored) = view.get(key) else { return Ok(None) };
         self.decode(stored).map(Some).map_err(|error| name::located(error, key))
     }
@@ -193,7 +195,7 @@ impl<K: Key, V: Value> Map<K, V> {
     pub fn prefix(&self, view: &View, prefix: &impl Prefix<K>) -> Entries<K, V> {
         let mut start = name::map_prefix(self.name);
         prefix.write_prefix(&mut start);
-        self.entries(view, Range::prefix(clip(&start)))
+        self.entries(view, Range::prefix(clip(&start))).of_prefix()
     }
 
     /// Returns the entry with the lowest key.

@@ -11,7 +11,7 @@ use super::{
 use crate::abi::{self, Kind, Phase, Record};
 use crate::context::Context;
 use crate::item::Item;
-use crate::local::{self, Migration};
+use crate::local::{self, Guard, Migration};
 use crate::private::{Backfill, Init, Invariant, Migrate};
 use crate::service::with_frame;
 use crate::status::Status;
@@ -121,6 +121,7 @@ impl Module {
     /// Begins any call.
     pub fn enter(&self) {
         local::DECLARED.set(Some(self.exported.collections));
+        self.exported.collections.guard_copies(Guard::Call);
     }
 
     pub fn run_init(&self, ctx: &mut Context) -> Result<(), Status> {
@@ -183,7 +184,8 @@ impl Module {
         invariant: impl FnOnce() -> Result<(), Status>,
     ) -> Result<(), Status> {
         self.enter();
-        if self.exported.collections.is_built(view)? { invariant() } else { Ok(()) }
+        let collections = self.exported.collections;
+        if collections.is_built(view)? { collections.run_invariant(invariant) } else { Ok(()) }
     }
 
     pub fn run_alarm(&self, ctx: &mut Context) -> Result<(), Status> {
@@ -218,6 +220,7 @@ impl Exported<'_> {
         let collections = self.collections;
         local::DECLARED.set(Some(collections));
         local::IS_MIGRATING.set(true);
+        local::GUARD.set(Guard::Off);
         let mut record = RECORD.get_or_default(ctx)?;
         // Otherwise, a module without a declaration has run since, and may have written anything.
         let is_current = from == Some(&*record.version) && !imports::situation().follows_undeclared;
@@ -289,6 +292,7 @@ impl Exported<'_> {
         let goes_back = Version::read(self.version) < data;
         let counts = if goes_back { Migration::Converted } else { Migration::Inspected };
         local::MIGRATION.set(Some(Migration::Idle));
+        collections.guard_copies(Guard::Call);
         own(ctx, data.clone())?;
         let done = local::MIGRATION.take();
         let has_converted = done >= Some(counts);

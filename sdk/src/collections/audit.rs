@@ -5,6 +5,7 @@ use super::building::{WORK, check_of, expect_index};
 use super::{Code, Collection, Collections, pending, times};
 use crate::abi::Phase;
 use crate::context::View;
+use crate::local::{self, Guard};
 use crate::map::Rebuild;
 use crate::name;
 use crate::private::Invariant;
@@ -16,6 +17,7 @@ impl Collections {
     /// An index that is being built or checked is left out. So is the invariant during a build.
     #[cold]
     pub(crate) fn audit(&self, view: &View, invariant: Option<Invariant>) -> Result<(), Status> {
+        local::GUARD.set(Guard::Off);
         let mut is_complete = true;
         for collection in self.listed {
             match collection.code {
@@ -34,7 +36,8 @@ impl Collections {
             }
         }
         self.copier.map_or(Ok(()), |copier| copier.audit(self, view))?;
-        invariant.filter(|_| is_complete).map_or(Ok(()), |invariant| with_frame(invariant)(view))
+        let Some(invariant) = invariant.filter(|_| is_complete) else { return Ok(()) };
+        self.run_invariant(|| with_frame(invariant)(view))
     }
 
     /// Whether no index is being built.

@@ -1,7 +1,7 @@
 //! Work in steps, between clients' commands: builds indexes, rewrites values, deletes rows.
 //!
 //! Commands keep an index up to date from the activation on. So a row that a phase has passed stays
-//! right, and the index is complete after the last phase.
+//! right, as does one beyond its [end](cursor), and the index is complete after the last phase.
 //!
 //! The function of an index can change without any sign. So each activation begins a *check*, which
 //! lets lookups serve. It fills before it sweeps, so that an entry always has its old or its new key.
@@ -18,7 +18,7 @@ use prost::bytes::Bytes;
 use prost_types::Any;
 
 use super::activation::RECORD;
-use super::{Code, Collection, Collections, pending, tasks, times};
+use super::{Code, Collection, Collections, cursor, pending, tasks, times};
 use crate::abi::{self, Kind, Phase, Work};
 use crate::context::{Context, View};
 use crate::item::check_size;
@@ -35,8 +35,6 @@ pub(super) const WORK: Map<String, Work> = Map::new(abi::WORK);
 const STEP_ROWS: u32 = if cfg!(test) { 2 } else { 400 };
 /// The same for a check. It follows each activation, so its steps should not run out of fuel.
 pub(super) const CHECK_ROWS: u32 = if cfg!(test) { 2 } else { 32 };
-/// Bytes of these rows.
-const STEP_BYTES: usize = 256 * 1024;
 
 /// Begins work on a collection, in place of any other.
 #[cold]
@@ -140,7 +138,7 @@ pub(super) fn step(
         (Phase::Fill, Some(index)) => name::map_range(index.map),
         _ => name::map_range(name),
     };
-    let page = next_page(ctx, range, &work);
+    let page = cursor::next_page(ctx, range.clone(), &work);
     match (phase, collection.map(|collection| (collection, collection.code))) {
         (Phase::Delete, _) => page.iter().for_each(|(key, _)| _ = imports::delete(key)),
         (Phase::Rewrite, Some((map, _))) => rewrite(map, &page)?,
@@ -156,21 +154,26 @@ pub(super) fn step(
     if work.repaired > 0 {
         report(ctx, name, work.repaired)?;
     }
-    work.rows += page.len() as u64;
-    let next = next_phase(&work, collection.is_some_and(|it| it.unique));
-    match (page.last_key().filter(|_| page.has_more()), next) {
-        (Some(last), _) => work.after = page.slice(last),
-        (None, Some(next)) => (work.phase, work.after, work.rows) = (next.into(), Bytes::new(), 0),
-        (None, None) if phase == Phase::Delete => return free_name(collections, ctx, name),
-        (None, None) => {
+    if cursor::advance(ctx, range, &page, &mut work) {
+        return go_on(ctx, key, work);
+    }
+
+    match next_phase(&work, collection.is_some_and(|it| it.unique)) {
+        Some(next) => {
+            cursor::restart(&mut work, Bytes::new());
+            work.phase = next.into();
+            work.rows = 0;
+            go_on(ctx, key, work)
+        }
+        None if phase == Phase::Delete => free_name(collections, ctx, name),
+        None => {
             if work.repaired == 0 {
                 // The report of a difference that commands have mended.
                 WORK.remove(ctx, name);
             }
-            return finish(ctx, key);
+            finish(ctx, key)
         }
     }
-    go_on(ctx, key, work)
 }
 
 fn next_phase(work: &Work, is_unique: bool) -> Option<Phase> {
@@ -182,21 +185,15 @@ fn next_phase(work: &Work, is_unique: bool) -> Option<Phase> {
     }
 }
 
-/// The rows of a step.
-pub(super) fn next_page(view: &View, mut range: Range, work: &Work) -> Page {
-    if !work.after.is_empty() {
-        range = range.behind(&work.after);
-    }
-    view.scan(&range.limit(work.step.max(1) as usize).page_bytes(STEP_BYTES))
-}
-
 /// Plans the next step after one that has succeeded.
-pub(super) fn go_on(ctx: &mut Context, name: &str, work: Work) -> Result<(), Status> {
-    let now_ms = ctx.now_ms();
-    let Work { phase, after, rows, step, is_check, repaired, follows_conversion, .. } = work;
-    let step = (step * 2).min(if is_check { CHECK_ROWS } else { STEP_ROWS });
-    let work = Work { phase, after, rows, step, is_check, repaired, ..Work::default() };
-    let work = Work { follows_conversion, time_ms: now_ms, progress_ms: now_ms, ..work };
+pub(super) fn go_on(ctx: &mut Context, name: &str, mut work: Work) -> Result<(), Status> {
+    work.step = (work.step * 2).min(if work.is_check { CHECK_ROWS } else { STEP_ROWS });
+    work.time_ms = ctx.now_ms();
+    work.progress_ms = work.time_ms;
+
+    work.failures = 0;
+    work.error.clear();
+    work.duplicates.clear();
     WORK.insert(ctx, name, &work)
 }
 
@@ -219,7 +216,7 @@ fn free_name(collections: &Collections, ctx: &mut Context, name: &str) -> Result
 pub(super) fn fail(ctx: &mut Context, name: &str, work: Work, error: String) -> Result<(), Status> {
     match work.step {
         0 | 1 => postpone(ctx, name, Work { error, duplicates: Vec::new(), ..work }),
-        step => WORK.insert(ctx, name, &Work { step: step.div_ceil(4), ..work }),
+        step => WORK.insert(ctx, name, &Work { step: step.div_ceil(4), index: 0, ..work }),
     }
 }
 
@@ -228,7 +225,7 @@ fn postpone(ctx: &mut Context, name: &str, work: Work) -> Result<(), Status> {
     // Someone may be removing duplicates, one after the other.
     let waits = if work.duplicates.is_empty() { work.failures } else { work.failures.min(1) };
     let (time_ms, failures) = (tasks::retry_ms(ctx, waits), work.failures.saturating_add(1));
-    WORK.insert(ctx, name, &Work { time_ms, failures, ..work })
+    WORK.insert(ctx, name, &Work { time_ms, failures, index: 0, ..work })
 }
 
 /// Rewrites the values that have an earlier version. To feeds, that is no change.
@@ -252,9 +249,10 @@ pub(super) fn rewrite(collection: &Collection, page: &Page) -> Result<(), Status
     Ok(())
 }
 
+/// Also of a copy that is not complete.
 #[inline(never)]
 pub(super) fn has_rows(view: &View, range: Range) -> bool {
-    !view.scan(&range.keys_only().limit(1)).is_empty()
+    !view.scan_unguarded(&range.keys_only().limit(1)).is_empty()
 }
 
 /// Whether an earlier collection has left any rows, also in the SDK's own maps.

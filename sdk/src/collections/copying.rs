@@ -1,8 +1,9 @@
 //! Keeps one map a copy of another while the module serves, so that a later version can switch.
 //!
-//! One rule holds at all times: the copy has exactly the rows of the source's entries up to a
-//! cursor. The copy's row in [`WORK`] has that cursor. The phase `Sweep` deletes what an earlier
-//! attempt has left, `Fill` moves the cursor, and without that row the copy is complete.
+//! One rule holds at all times: the copy has exactly the rows of the source's entries that its
+//! [`cursor`] has passed. The copy's row in [`WORK`] has that cursor. The phase `Sweep` deletes
+//! what an earlier attempt has left, and `Fill` moves the cursor. Without that row, the copy is
+//! complete.
 //!
 //! Another version may have changed the source alone, or may have had another function. So each
 //! activation of other code begins anew. New settings or limits run no activation in the module.
@@ -15,11 +16,12 @@ use prost::bytes::Bytes;
 use super::activation::RECORD;
 use super::building::{self, WORK};
 use super::editor::Rows;
-use super::{Collection, Collections, Migration, audit, mistake};
+use super::{Collection, Collections, Migration, audit, cursor, incomplete, mistake};
 use crate::abi::{self, Kind, Phase, Work};
 use crate::context::{Context, View};
 use crate::item::check_size;
 use crate::key::Key;
+use crate::local::Guard;
 use crate::map::{AnyMap, IndexedMap, Map, MapOf, read_key};
 use crate::service::equal;
 use crate::status::Status;
@@ -37,6 +39,7 @@ type Convert<K, V, L, W> = fn(&K, &V) -> Vec<(L, W)>;
 /// The first one lists the copy. Its methods use only the old map. The SDK copies the existing
 /// entries in the background, and applies each write to both maps. The second version
 /// [switches](Migration::switch_to) to the new map, once `balsa status` no longer shows the copy.
+/// Until then, a call that reads the new map or its indexes fails with FAILED_PRECONDITION.
 ///
 /// ```
 /// use balsa_sdk::collections::{Collections, MapCopy, Migration};
@@ -184,6 +187,11 @@ impl MapCopy {
         Ok(convert(&key, &value).into_iter().map(row).collect())
     }
 
+    /// The names of the source and of the copy.
+    pub(super) fn names(&self) -> (&'static str, &'static str) {
+        (self.from.name, self.to.name)
+    }
+
     /// The rows of the copy for an entry of the source, which may be absent.
     fn rows(&self, stored_key: &[u8], stored: Option<Bytes>) -> Result<Vec<Row>, Status> {
         #[cfg(all(feature = "dynamic", target_arch = "wasm32"))]
@@ -277,12 +285,12 @@ impl MapCopy {
     }
 
     /// Deletes some rows of the indexes, or then of the copy. It decodes none, since an earlier
-    /// attempt may have had other types.
+    /// attempt may have had other types. It needs no end, since nothing adds rows meanwhile.
     fn sweep(&self, all: &Collections, ctx: &mut Context, mut work: Work) -> Result<(), Status> {
         let last = work.after.clone();
         let is_done = |it: &&str| !last.is_empty() && it.as_bytes() != name::of(&last);
         for part in self.indexes(all).chain([self.to.name]).skip_while(is_done) {
-            let page = building::next_page(ctx, name::map_range(part).keys_only(), &work);
+            let page = cursor::next_page(ctx, name::map_range(part).keys_only(), &work);
             if let Some(key) = page.last_key() {
                 page.iter().for_each(|(key, _)| _ = imports::delete(key));
                 work.after = page.slice(key);
@@ -295,22 +303,21 @@ impl MapCopy {
     }
 
     /// Copies the next entries of the source.
-    fn fill(&self, all: &Collections, ctx: &mut Context, work: Work) -> Result<(), Status> {
-        let page = building::next_page(ctx, name::map_range(self.from.name), &work);
+    fn fill(&self, all: &Collections, ctx: &mut Context, mut work: Work) -> Result<(), Status> {
+        let page = cursor::next_page(ctx, name::map_range(self.from.name), &work);
         for (key, stored) in &page {
             let rows = self.rows(key, Some(page.slice(stored)));
             let copied = rows.and_then(|rows| self.replace(all, ctx, Vec::new(), rows));
             copied.map_err(|error| name::located(error, key))?;
         }
 
-        let Some(last) = page.last_key().filter(|_| page.has_more()) else {
-            return building::finish(ctx, self.to.name);
-        };
-        let rows = work.rows + page.len() as u64;
-        building::go_on(ctx, self.to.name, Work { after: page.slice(last), rows, ..work })
+        match cursor::advance(ctx, name::map_range(self.from.name), &page, &mut work) {
+            true => building::go_on(ctx, self.to.name, work),
+            false => building::finish(ctx, self.to.name),
+        }
     }
 
-    /// Fails unless the copy has exactly the rows of the entries up to its cursor.
+    /// Fails unless the copy has exactly the rows of the entries that its cursor has passed.
     #[cold]
     fn audit(&self, view: &View) -> Result<(), Status> {
         let Self { from: Listed { name: from, .. }, to: Listed { name: to, .. }, .. } = *self;
@@ -346,14 +353,14 @@ impl MapCopy {
 
 /// Whether an entry of the source has its rows in the copy, which has this work left.
 fn has_reached(work: Option<&Work>, stored_key: &[u8]) -> bool {
-    work.is_none_or(|work| work.phase() == Phase::Fill && stored_key <= &work.after[..])
+    work.is_none_or(|work| work.phase() == Phase::Fill && cursor::has_passed(work, stored_key))
 }
 
 fn has_rows(view: &View, map: &str) -> bool {
     building::has_rows(view, name::map_range(map))
 }
 
-fn is_copy(collections: &[abi::Collection], map: &str) -> bool {
+pub(super) fn is_copy(collections: &[abi::Collection], map: &str) -> bool {
     collections.iter().any(|it| it.name == map && !it.copy_of.is_empty())
 }
 
@@ -395,6 +402,12 @@ pub(super) trait Copier: Sync {
     ) -> Result<(), Status>;
     /// Before each put and delete. If the copy cannot follow, the whole call fails.
     fn writing(&self, all: &Collections, ctx: &mut Context, key: &[u8], value: Option<&[u8]>);
+    /// Has the following reads of this call go through [`admit_read`](Self::admit_read).
+    fn guard(&self, guard: Guard);
+    /// Fails the whole call if this state key is one of an incomplete copy, or of its indexes.
+    fn admit_read(&self, all: &Collections, key: &[u8]) -> Result<(), Status>;
+    /// Whether this is the name of an incomplete copy, or of one of its indexes.
+    fn is_incomplete(&self, all: &Collections, name: &str) -> bool;
     /// Does one step of a copy, and plans the next one.
     fn step(
         &self,
@@ -446,6 +459,18 @@ impl Copier for AllCopies {
         if let Err(error) = followed {
             local::UNREAD.set(Some(error));
         }
+    }
+
+    fn guard(&self, guard: Guard) {
+        local::GUARD.set(guard);
+    }
+
+    fn admit_read(&self, all: &Collections, key: &[u8]) -> Result<(), Status> {
+        incomplete::find(all, key).map_or(Ok(()), |copy| Err(incomplete::reject(copy)))
+    }
+
+    fn is_incomplete(&self, all: &Collections, name: &str) -> bool {
+        incomplete::find(all, name.as_bytes()).is_some()
     }
 
     #[cold]

@@ -183,6 +183,10 @@ impl Migration {
     /// A step has the limits of a command. If it fails, its writes are undone, and it runs again
     /// later. A version that takes over before the end continues with the same token. Nodes refuse
     /// a version if a step fails in its rehearsal.
+    ///
+    /// If the token is that of a [page](crate::Entries::page), a version that takes over must read
+    /// the same range in the same direction. Its step fails with INVALID_ARGUMENT if it would
+    /// repeat or skip entries.
     pub const fn in_steps(
         name: &'static str,
         step: fn(&mut Context, Bytes) -> Result<Bytes, Status>,
@@ -305,7 +309,11 @@ impl Migration {
         let _scope = crate::dynamic::Scope::of(self.owner);
         let ran = match self.action {
             Action::Once(convert) => with_frame(convert)(ctx).map(|()| Bytes::new()),
-            Action::Steps(Step::Own(step), _) => with_frame(step)(ctx, row.token),
+            Action::Steps(Step::Own(step), _) => {
+                let kind = if row.is_inherited { local::Step::Inherited } else { local::Step::Own };
+                local::STEP.set(Some(kind));
+                with_frame(step)(ctx, row.token)
+            }
             Action::Steps(Step::Row(each), _) => each.step(ctx, row.token),
             Action::Retired | Action::Abandoned => return Ok(false),
         };
@@ -316,7 +324,8 @@ impl Migration {
         }
         let is_pending = !token.is_empty();
         let is_untouched = is_pending && !had_begun && !local::HAS_CHANGED.get();
-        MIGRATED.insert(ctx, self.name, &Migrated { is_pending, token, is_untouched, ..row })?;
+        let row = Migrated { is_pending, token, is_untouched, is_inherited: false, ..row };
+        MIGRATED.insert(ctx, self.name, &row)?;
         Ok(!had_begun && !is_untouched)
     }
 }
@@ -393,6 +402,9 @@ impl Runner for InOrder {
                 if is_later && !row.is_pending {
                     record.migrated_by.clone_from(&row.performed_by);
                 }
+                MIGRATED.insert(ctx, migration.name, &row)?;
+            } else if row.is_pending && matches!(migration.action, Action::Steps(Step::Own(_), _)) {
+                row.is_inherited = true;
                 MIGRATED.insert(ctx, migration.name, &row)?;
             }
             if row.is_pending && !is_abandoned {

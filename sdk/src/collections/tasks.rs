@@ -124,6 +124,7 @@ pub(super) fn run(
         None => {}
         Some(Task::Work(name, work)) => {
             local::IS_MIGRATING.set(true);
+            local::GUARD.set(local::Guard::Off);
             building::step(collections, ctx, &name, work)?;
         }
         Some(Task::Entry(key)) => {

@@ -1,7 +1,9 @@
 mod audits;
 mod batches;
 mod copies;
+mod cursors;
 mod edits;
+mod ends;
 mod going_back;
 mod jobs;
 mod migrations;

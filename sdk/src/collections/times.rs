@@ -6,8 +6,8 @@
 use prost::bytes::Bytes;
 
 use super::building::{self, WORK};
-use super::pending;
 use super::tasks::{self, TIME_BYTES};
+use super::{cursor, pending};
 use crate::abi::{self, Phase, Work};
 use crate::context::{Context, View};
 use crate::item::check_size;
@@ -108,7 +108,7 @@ pub(super) fn step(ctx: &mut Context, schedule: &str, mut work: Work) -> Result<
         (false, false) => name::map_range(schedule),
         (false, true) => retries.clone(),
     };
-    let page = building::next_page(ctx, rows.keys_only(), &work);
+    let page = cursor::next_page(ctx, rows.clone().keys_only(), &work);
     for (row, _) in &page {
         if !is_sweep {
             let row = row_of(&pending::entry_of(row));
@@ -118,14 +118,15 @@ pub(super) fn step(ctx: &mut Context, schedule: &str, mut work: Work) -> Result<
             imports::delete(row);
         }
     }
-    work.rows += page.len() as u64;
-    match page.last_key().filter(|_| page.has_more()) {
-        Some(last) => work.after = page.slice(last),
-        None if is_sweep => {
-            (work.phase, work.after, work.rows) = (Phase::Fill.into(), Bytes::new(), 0);
+    match cursor::advance(ctx, rows, &page, &mut work) {
+        true => {}
+        false if is_sweep => {
+            cursor::restart(&mut work, Bytes::new());
+            work.phase = Phase::Fill.into();
+            work.rows = 0;
         }
-        None if is_last => return building::finish(ctx, schedule),
-        None => work.after = retries.start.into(),
+        false if is_last => return building::finish(ctx, schedule),
+        false => cursor::restart(&mut work, retries.start.into()),
     }
     building::go_on(ctx, schedule, work)
 }

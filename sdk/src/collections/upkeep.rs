@@ -114,7 +114,7 @@ fn step(
     let changed = match work.phase() {
         Phase::Sweep => sweep(view, index, page)?,
         Phase::Fill => fill(view, index, page)?,
-        _ => return Ok(duplicates(view, index, &work.after, page)),
+        _ => return Ok(duplicates(view, index, work, page)),
     };
 
     if work.is_check {
@@ -150,17 +150,24 @@ fn fill(view: &View, index: &dyn Rebuild, entries: &Page) -> Result<u64, Status>
     Ok(added)
 }
 
-/// The first two neighbours with the same key in a unique index. `before` precedes the page.
+/// The first two neighbours with the same key in a unique index, in ascending order.
 #[cold]
-fn duplicates(view: &View, index: &dyn Rebuild, before: &[u8], page: &Page) -> Option<Vec<Bytes>> {
-    // A command may have removed it since.
-    let before = Some(before).filter(|row| !row.is_empty() && view.get_head(row, 0).is_some());
-    let mut rows = before.into_iter().chain(page.iter().map(|(row, _)| row));
+fn duplicates(view: &View, index: &dyn Rebuild, work: &Work, page: &Page) -> Option<Vec<Bytes>> {
+    // Earlier steps have stopped at these rows. A command may have removed them since.
+    let mut borders = [&work.after[..], &work.end[..]]
+        .map(|row| Some(row).filter(|row| !row.is_empty() && view.get_head(row, 0).is_some()));
+    if work.is_descending {
+        borders.reverse();
+    }
+    let [before, behind] = borders;
+
+    let rows = before.into_iter().chain(page.iter().map(|(row, _)| row));
+    let mut rows = rows.chain(behind.filter(|_| !page.has_more()));
     let mut last = rows.next()?;
     for row in rows {
         if index.key_of(row) == index.key_of(last) {
             let reported = |row: &[u8]| row[..row.len().min(DUPLICATE_BYTES)].to_vec().into();
-            return Some(vec![reported(last), reported(row)]);
+            return Some(vec![reported(last.min(row)), reported(last.max(row))]);
         }
         last = row;
     }

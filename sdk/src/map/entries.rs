@@ -5,10 +5,10 @@ use std::marker::PhantomData;
 
 use prost::bytes::{Buf, Bytes};
 
+use super::token::Query;
 use super::versioning::{Versioning, decode};
 use crate::context::View;
 use crate::key::Key;
-use crate::limits::STORED_KEY_BYTES_MAX;
 use crate::scan::{Batches, Items, Page, Range};
 use crate::status::Status;
 use crate::value::Value;
@@ -30,6 +30,8 @@ use crate::{local, name};
 pub struct Entries<K, V> {
     items: RowsOf,
     versioning: Option<Versioning>,
+    /// Whether the range is that of a prefix, and not one with bounds.
+    is_prefix: bool,
     entry: PhantomData<fn() -> (K, V)>,
 }
 
@@ -56,7 +58,14 @@ const LATE_REVERSE: &str = "reverse() after limit() or reverse() does not turn t
 
 impl<K, V> Entries<K, V> {
     pub(super) fn new(range: Range, prefix_len: usize) -> Self {
-        Self { items: RowsOf::new(range, prefix_len), versioning: None, entry: PhantomData }
+        let items = RowsOf::new(range, prefix_len);
+        Self { items, versioning: None, is_prefix: false, entry: PhantomData }
+    }
+
+    /// Says that the range is that of a prefix, to which its page tokens then belong.
+    pub(super) fn of_prefix(mut self) -> Self {
+        self.is_prefix = true;
+        self
     }
 
     /// Converts the values as their map does.
@@ -133,7 +142,11 @@ impl<K, V> From<Entries<K, V>> for Range {
 impl<K: Key, V: Value> Entries<K, V> {
     /// Reads a page of at most `entries` entries and about 1 MiB. `token` is empty for the first
     /// page, and [`next`](EntryPage::next) of the previous page for the others. It can be passed to
-    /// clients. Fails with INVALID_ARGUMENT if the token is for another range.
+    /// clients.
+    ///
+    /// Fails with INVALID_ARGUMENT if the token is for another map, index, direction or prefix, or
+    /// for a range with bounds at other ends. The values of the bounds can move between pages, for
+    /// example with the time, as long as the previous page's last entry stays within them.
     ///
     /// Only the last page has no `next`. Earlier pages can also have fewer entries, and those of
     /// [`Versions`](crate::Versions) none. A [`limit`](Self::limit) bounds each page.
@@ -163,16 +176,30 @@ impl<K: Key, V: Value> Entries<K, V> {
         entries: usize,
         token: &[u8],
     ) -> Result<EntryPage<K, V>, Status> {
-        let RowsOf { range, rows, mut find, error, .. } = self.items;
+        self.read_page(view, entries, token, &[])
+    }
+
+    /// Reads the first page between two tokens, each of which can be empty.
+    fn read_page(
+        self,
+        view: &View,
+        entries: usize,
+        token: &[u8],
+        end: &[u8],
+    ) -> Result<EntryPage<K, V>, Status> {
+        let RowsOf { range, rows: Rows { prefix_len, .. }, mut find, error, .. } = self.items;
         error.map_or(Ok(()), Err)?;
-        let prefix_len = rows.prefix_len;
+        local::admit_read(&range.start)?;
+
         let entries = entries.min(range.limit as usize);
-        let mut range = range.page_bytes(PAGE_BYTES).limit(entries);
-        if !token.is_empty() {
-            range = behind_token(range, prefix_len, token)?;
-        }
-        let page = view.scan(&range);
-        let mut next = next_token(&page, prefix_len);
+        let range = range.page_bytes(PAGE_BYTES).limit(entries);
+        let query = Query::new(&range, prefix_len, self.is_prefix);
+        let page = match (token, end) {
+            ([], []) => view.scan(&range),
+            _ => view.scan(&query.between(view, token, end)?),
+        };
+
+        let mut last_key = page.last_key().filter(|_| page.has_more());
         let (mut entries, mut bytes) = (Vec::with_capacity(page.len()), 0);
         let mut rows = Rows::new(&page, prefix_len);
         while let Some(mut row) = rows.next() {
@@ -184,13 +211,12 @@ impl<K: Key, V: Value> Entries<K, V> {
             // The host has limited the rows of the range, but not what `find` has read.
             if bytes > PAGE_BYTES && !entries.is_empty() {
                 let before = page.iter().nth(page.len() - rows.left - 2);
-                let (last, _) = before.expect("there is an entry before it");
-                next = page.slice(&last[prefix_len..]);
+                last_key = Some(before.expect("there is an entry before it").0);
                 break;
             }
             entries.push(row.entry(self.versioning.as_ref())?);
         }
-        Ok(EntryPage { entries, next })
+        Ok(EntryPage { entries, next: last_key.map_or_else(Bytes::new, |key| query.token(key)) })
     }
 
     /// Reads a [`page`](Self::page) that ends where the one with the token `end` begins, so that
@@ -199,25 +225,23 @@ impl<K: Key, V: Value> Entries<K, V> {
     /// It can grow to twice `entries`, and its `next` is `end`. A larger one is cut to a size that
     /// can grow again, and `next` is the token for its rest.
     pub fn page_until(
-        mut self,
+        self,
         view: &View,
         entries: usize,
         token: &[u8],
         end: &[u8],
     ) -> Result<EntryPage<K, V>, Status> {
-        if end.is_empty() || self.items.error.is_some() {
+        if end.is_empty() {
             return self.page(view, entries, token);
         }
-        let prefix_len = self.items.rows.prefix_len;
-        let mut range = until_token(self.items.range, prefix_len, end)?;
-        if !token.is_empty() {
-            range = behind_token(range, prefix_len, token)?;
-        }
+        self.items.error.clone().map_or(Ok(()), Err)?;
+        let query = Query::new(&self.items.range, self.items.rows.prefix_len, self.is_prefix);
+        let range = query.between(view, token, end)?;
+
         let most = entries.saturating_mul(2).min(range.limit as usize);
-        let keys = view.scan(&range.clone().keys_only().page_bytes(PAGE_BYTES).limit(most));
+        let keys = view.scan(&range.keys_only().page_bytes(PAGE_BYTES).limit(most));
         let entries = if keys.has_more() { keys.len().div_ceil(2) } else { most };
-        self.items.range = range;
-        let mut page = self.page(view, entries, &[])?;
+        let mut page = self.read_page(view, entries, token, end)?;
         if page.next.is_empty() {
             page.next = Bytes::copy_from_slice(end);
         }
@@ -228,38 +252,6 @@ impl<K: Key, V: Value> Entries<K, V> {
 /// Returns the size of a page for the `limit` in a request: at most `most`, and `most` for 0.
 pub fn page_limit(asked: u32, most: usize) -> usize {
     if asked == 0 { most } else { most.min(asked as usize) }
-}
-
-/// The token for the next page: the last key without the map's prefix.
-fn next_token(page: &Page, prefix_len: usize) -> Bytes {
-    match page.last_key() {
-        Some(key) if page.has_more() => page.slice(&key[prefix_len..]),
-        _ => Bytes::new(),
-    }
-}
-
-/// The rest of `range` after the page that returned `token`.
-fn behind_token(range: Range, prefix_len: usize, token: &[u8]) -> Result<Range, Status> {
-    let key = key_of_token(&range, prefix_len, token)?;
-    Ok(range.behind(&key))
-}
-
-/// The part of `range` that [`behind_token`] leaves out.
-fn until_token(range: Range, prefix_len: usize, token: &[u8]) -> Result<Range, Status> {
-    let mut key = key_of_token(&range, prefix_len, token)?;
-    if range.reverse {
-        return Ok(range.starting_at(&key));
-    }
-    key.push(0);
-    Ok(range.ending_before(&key))
-}
-
-fn key_of_token(range: &Range, prefix_len: usize, token: &[u8]) -> Result<Vec<u8>, Status> {
-    let key = [&range.start[..prefix_len], token].concat();
-    if key.len() > STORED_KEY_BYTES_MAX || !range.contains(&key) {
-        return Err(Status::invalid_argument("the page token is for another range"));
-    }
-    Ok(key)
 }
 
 impl<K: Key, V: Value> Iterator for Entries<K, V> {
@@ -383,6 +375,9 @@ impl RowsOf {
     }
 
     fn next(&mut self) -> Option<Result<Row, Status>> {
+        if local::guarding().is_some() && self.pages.is_none() && self.range.limit > 0 {
+            self.error = self.error.take().or_else(|| local::admit_read(&self.range.start).err());
+        }
         if let Some(error) = self.error.take() {
             self.range.limit = 0;
             local::UNREAD.set(Some(error.clone()));

@@ -19,7 +19,7 @@ use crate::collections::{Code, Collection, Feed};
 use crate::context::{Context, View};
 use crate::item::{admit, check_size};
 use crate::key::{AsKey, Key, Prefix};
-use crate::local::Listing;
+use crate::local::{Declared, Listing};
 use crate::scan::{Listed, Range, prefix_end};
 use crate::status::Status;
 use crate::value::{Value, take_version};
@@ -396,12 +396,13 @@ impl<I, K, V> Index<I, K, V> {
 impl<I: Key, K: Key, V: Value> Index<I, K, V> {
     /// Returns whether the index can be read, for calls that can do without it.
     pub fn is_ready(&self, view: &View) -> bool {
-        self.expect_ready(view).is_ok()
+        let is_of_copy = |declared: &dyn Declared| declared.is_incomplete_copy(self.keys.name);
+        self.expect_ready(view).is_ok() && !local::guarding().is_some_and(is_of_copy)
     }
 
     /// Returns the entries with this key in the index.
     pub fn of<Q: AsKey<I> + ?Sized>(&self, _: &View, key: &Q) -> Entries<K, V> {
-        self.entries(Range::prefix(clip(&self.keys.stored_key(key))))
+        self.entries(Range::prefix(clip(&self.keys.stored_key(key)))).of_prefix()
     }
 
     /// Returns the first entry with this key in the index. In a unique index, it is the only one.
@@ -420,7 +421,7 @@ impl<I: Key, K: Key, V: Value> Index<I, K, V> {
 
     /// Returns the entries whose keys in the index begin with `prefix`, as [`Map::prefix`].
     pub fn prefix(&self, view: &View, prefix: &impl Prefix<I>) -> Entries<K, V> {
-        self.entries(self.keys.prefix(view, prefix).into_range())
+        self.entries(self.keys.prefix(view, prefix).into_range()).of_prefix()
     }
 
     #[doc(hidden)]

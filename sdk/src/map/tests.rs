@@ -155,6 +155,100 @@ fn pages_join_in_both_directions_and_their_tokens_are_checked() {
 }
 
 #[test]
+fn a_token_is_rejected_by_each_other_query_that_contains_its_key() {
+    const OTHER: Map<Pair, u64> = Map::new("other");
+    fn key(number: u8) -> Pair {
+        ("a".into(), number)
+    }
+    type Query = fn(&View) -> Entries<Pair, u64>;
+    let queries: [Query; 8] = [
+        |ctx| PAIRS.range(ctx, ..),
+        |ctx| PAIRS.range(ctx, ..).reverse(),
+        |ctx| PAIRS.range(ctx, key(1)..),
+        |ctx| PAIRS.range(ctx, ..key(9)),
+        |ctx| PAIRS.range(ctx, key(1)..key(9)),
+        |ctx| PAIRS.prefix(ctx, &("a",)),
+        |ctx| PAIRS.prefix(ctx, &("a",)).reverse(),
+        |ctx| OTHER.range(ctx, ..),
+    ];
+    let mut host = host(&[("a", 1), ("a", 2), ("a", 3)]);
+    host.change(|ctx| (1..4).try_for_each(|number| OTHER.insert(ctx, &key(number), &0))).unwrap();
+
+    for (source, first) in queries.iter().enumerate() {
+        let token = read(&mut host, |ctx| first(ctx).page(ctx, 2, &[])).next;
+        for (user, second) in queries.iter().enumerate() {
+            let as_start = host.read(|ctx| second(ctx).page(ctx, 5, &token));
+            let as_end = host.read(|ctx| second(ctx).page_until(ctx, 5, &[], &token));
+            let found = [as_start, as_end]
+                .map(|page| page.map(|page| page.entries.len()).map_err(|error| error.code()));
+            let expected =
+                if source == user { [Ok(1), Ok(2)] } else { [Err(Code::InvalidArgument); 2] };
+            assert_eq!(found, expected, "the token of query {source} in query {user}");
+        }
+    }
+}
+
+#[test]
+fn tokens_keep_their_bytes_because_modules_store_them() {
+    let mut host = host(&[("a", 1), ("b", 0)]);
+    let down = |ctx: &View| PAIRS.range(ctx, ("a".to_owned(), 0)..).reverse().page(ctx, 1, &[]);
+    assert_eq!(
+        read(&mut host, down).next,
+        &b"a\xff\xff\xff\xff\0\xb5\x9e\xf7\x01\xac\xb5\xca\xde"[..]
+    );
+}
+
+#[test]
+fn a_token_is_rejected_by_a_shorter_prefix() {
+    const NAMES: Map<String, ()> = Map::new("names");
+    let mut host = Host::new();
+    host.change(|ctx| ["ab1", "ab2"].iter().try_for_each(|name| NAMES.insert(ctx, *name, &())))
+        .unwrap();
+    let token = read(&mut host, |ctx| NAMES.prefix(ctx, &Start("ab")).page(ctx, 1, &[])).next;
+    let shorter = host.read(|ctx| NAMES.prefix(ctx, &Start("a")).page(ctx, 1, &token));
+    assert_eq!(shorter.unwrap_err().code(), Code::InvalidArgument);
+}
+
+#[test]
+fn bounds_and_limit_can_change_between_pages() {
+    let mut host = host(&[("a", 1), ("a", 2), ("a", 3), ("a", 4), ("a", 5)]);
+    let mut newest = |since: u8, now: u8, limit, token: &[u8]| {
+        let window = ("a".to_owned(), since)..=("a".to_owned(), now);
+        let page =
+            read(&mut host, |ctx| PAIRS.range(ctx, window).reverse().page(ctx, limit, token));
+        (page.entries.iter().map(|(key, _)| key.1).collect::<Vec<_>>(), page.next)
+    };
+    let (first, token) = newest(1, 4, 1, &[]);
+    assert_eq!((first, newest(2, 5, 9, &token).0), (vec![4], vec![3, 2]));
+}
+
+#[test]
+fn tokens_continue_across_an_upgrade_and_a_rollback_of_the_sdk() {
+    // An earlier SDK returns the last key as the token, and reads each token as a key.
+    let keys = [("", 0), ("", 255), ("a", 0), ("a", 1), ("a", 255), ("a\0", 0), ("b", 0)];
+    let mut host = host(&keys);
+    for reverse in [false, true] {
+        let all = |ctx: &View| {
+            let entries = PAIRS.range(ctx, ..);
+            if reverse { entries.reverse() } else { entries }
+        };
+        for size in 1..keys.len() {
+            let page = read(&mut host, |ctx| all(ctx).page(ctx, size, &[]));
+            let rest = read(&mut host, |ctx| all(ctx).skip(size).collect::<Result<Vec<_>, _>>());
+
+            let old_token = &PAIRS.stored_key(&page.entries[size - 1].0)[b"pairs\x01".len()..];
+            assert_eq!(read(&mut host, |ctx| all(ctx).page(ctx, 9, old_token)).entries, rest);
+
+            let as_key = [b"pairs\x01", &page.next[..]].concat();
+            let old_page =
+                read(&mut host, |ctx| Ok(ctx.scan(&all(ctx).into_range().behind(&as_key))));
+            let rest_keys = rest.iter().map(|(key, _)| PAIRS.stored_key(key));
+            assert!(old_page.iter().map(|(key, _)| key).eq(rest_keys), "{reverse} {size}");
+        }
+    }
+}
+
+#[test]
 fn a_page_with_an_end_shrinks_and_grows_until_it_is_cut() {
     for reverse in [false, true] {
         let key = |place: u8| ("a", if reverse { 100 - place } else { place });

@@ -67,7 +67,7 @@ impl Host {
         let retries = [abi::FAILED.as_bytes(), &[1], name, &[0]].concat();
         [[name, &[end]].concat(), retries].into_iter().any(|prefix| {
             let first = Range::prefix(prefix).limit(1);
-            self.read(|view| Ok(view.scan(&first).last_key().is_some())).unwrap_or(true)
+            self.read(|view| Ok(view.scan_unguarded(&first).last_key().is_some())).unwrap_or(true)
         })
     }
 

@@ -176,7 +176,8 @@ impl Host {
         self.without_caller(|host| {
             host.run(CHECK, |view| match collections {
                 Some(collections) if !collections.is_built(view)? => Ok(()),
-                _ => check(view, sent, invariant),
+                Some(collections) => collections.run_invariant(|| check(view, sent, invariant)),
+                None => check(view, sent, invariant),
             })
         })
     }

@@ -74,6 +74,94 @@ fn writes_after_any_step_reach_the_copies() {
 }
 
 #[test]
+fn each_read_of_an_incomplete_copy_fails_its_call() {
+    let reads: [fn(&View); 13] = [
+        |ctx| _ = KEYS.get(ctx, &70),
+        |ctx| _ = KEYS.contains(ctx, &70),
+        |ctx| _ = KEYS.range(ctx, ..).flatten().count(),
+        |ctx| _ = KEYS.range(ctx, 60..).reverse().keys().count(),
+        |ctx| _ = KEYS.range(ctx, ..).page(ctx, 9, &[]),
+        |ctx| _ = Map::<u64, u32>::new("keys").is_empty(ctx),
+        |ctx| _ = Map::<u64, u32>::new("keys").last(ctx),
+        |ctx| _ = BY_KEY.get(ctx, &4),
+        |ctx| _ = BY_KEY.range(ctx, ..).count(),
+        |ctx| _ = BY_KEY.range(ctx, ..).page(ctx, 9, &[]),
+        |ctx| _ = ctx.get(&KEYS.stored_key(&70)),
+        |ctx| _ = ctx.count(&KEYS.range(ctx, ..).into()),
+        |ctx| _ = ctx.pages(BY_KEY.range(ctx, ..).into()).count(),
+    ];
+    let incomplete = Status::failed_precondition(
+        "`keys` is a copy of `prices` that is not complete: use `prices` in this version",
+    );
+    let try_all = |host: &mut Host| {
+        reads.map(|read| {
+            host.read(|ctx| {
+                read(ctx);
+                Ok(())
+            })
+        })
+    };
+
+    // The second version sweeps first.
+    let mut host = host(&FIVE);
+    for version in ["0.2.0", "0.2.1"] {
+        host.activate(version, &COPYING, nothing).unwrap();
+        while work(&mut host, "keys").is_some() {
+            assert_eq!(try_all(&mut host), reads.map(|_| Err(incomplete.clone())));
+            assert_eq!(host.read(|ctx| Ok(BY_KEY.is_ready(ctx))), Ok(false));
+            assert_eq!(host.read(|ctx| PRICES.get(ctx, &4)), Ok(Some(70)));
+            host.step().unwrap();
+        }
+        assert_eq!(try_all(&mut host), reads.map(|_| Ok(())));
+        assert_eq!(host.read(|ctx| BY_KEY.get(ctx, &4)), Ok(Some((70, 4))));
+    }
+}
+
+#[test]
+fn a_read_of_an_incomplete_copy_returns_its_error_at_once() {
+    let mut errors = Vec::new();
+    let call = copying(&FIVE).read(|ctx| {
+        let mut entries = KEYS.range(ctx, ..);
+        errors.extend([KEYS.get(ctx, &70).err(), entries.next().unwrap().err()]);
+        errors.push(KEYS.range(ctx, ..).page(ctx, 9, &[]).err());
+        assert!(entries.next().is_none());
+        Ok(())
+    });
+    assert_eq!(errors, vec![call.err(); 3]);
+}
+
+#[test]
+fn a_migration_cannot_read_the_copy_that_its_version_begins() {
+    let read = |ctx: &mut Context, _| DEAR.get(ctx, &4).map(drop);
+    let error = host(&FIVE).activate("0.2.0", &COPYING, read).unwrap_err();
+    assert!(error.message().contains("`dear` is a copy of `prices` that is not"), "{error}");
+}
+
+#[test]
+fn an_invariant_counts_unless_it_needs_an_incomplete_copy() {
+    fn needs_copy(ctx: &View) -> Result<(), Status> {
+        let has_two = DEAR.range(ctx, ..).flatten().count() == 2;
+        if has_two { Ok(()) } else { Err(Status::data_loss("not two")) }
+    }
+    let broken = |_: &View| Err(Status::data_loss("broken"));
+    let check = |host: &mut Host, invariant| host.read(|ctx| COPYING.audit(ctx, Some(invariant)));
+
+    let mut host = copying(&FIVE);
+    assert_eq!(check(&mut host, needs_copy as fn(&View) -> _), Ok(()));
+    assert_eq!(check(&mut host, broken), Err(Status::data_loss("broken")));
+
+    host.advance(SECOND);
+    assert_eq!(check(&mut host, needs_copy), Ok(()));
+    set(&mut host, 0, 99).unwrap();
+    assert_eq!(check(&mut host, needs_copy), Err(Status::data_loss("not two")));
+
+    // A trial also runs the new invariant on the state of a version that makes no copy.
+    host.activate("0.1.0", &PLAIN, nothing).unwrap();
+    let module = super::super::private::Module::new(&COPYING, "0.2.0").invariant(needs_copy);
+    assert_eq!(host.change(|ctx| module.run_check(ctx)), Ok(()));
+}
+
+#[test]
 fn the_switch_deletes_the_source_and_frees_the_copy() {
     let mut host = copied(&FIVE);
     switch(&mut host);

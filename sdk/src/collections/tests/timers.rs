@@ -121,6 +121,20 @@ fn timers_take_over_a_schedule_of_any_size_and_give_it_back() {
 }
 
 #[test]
+fn the_index_gets_no_new_timers_and_is_complete_after_steps_between_commands() {
+    let mut host = scheduled(50);
+    host.activate("0.2.0", &KEYED, nothing).unwrap();
+    while work(&mut host, "jobs").is_some() {
+        let set = host.change(|ctx| BY_KEY.set(ctx, "new", 9_000));
+        assert_eq!(set.unwrap_err().code(), Code::Unavailable);
+        assert_eq!(host.step(), Ok(true));
+    }
+
+    assert_eq!(host.check(), Ok(()));
+    assert_eq!([time_of(&mut host, "49"), time_of(&mut host, "bad")], [Some(5_049), Some(1_000)]);
+}
+
+#[test]
 fn entries_wait_for_the_index_that_their_handler_needs() {
     static AGAIN: Timers<String> = Timers::new("jobs", |ctx, key| AGAIN.set(ctx, &key, 99_000));
     static ALL: Collections = collections![BROKEN, DONE, AGAIN];

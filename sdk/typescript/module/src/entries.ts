@@ -72,6 +72,8 @@ export class Entries<K, V> extends Rows<[K, V]> {
 
   /**
    * Up to `size` entries from `token` on, and the next token, which is empty after the last.
+   * Throws INVALID_ARGUMENT for the token of another map, index, direction, prefix or kind of
+   * range.
    *
    * With a token as `end`, the page ends where that one begins, and can grow to twice its size.
    * Its `next` is `end`, unless it has grown beyond that and is cut.

@@ -53,6 +53,7 @@ export class StoredMap<K, V> extends Ordered<K, K, V> {
   /**
    * Keeps `target` a copy of this map while the module serves, until a later version has
    * `migration.switchTo`. `rows` returns the entries of `target` for one entry: none, one or more.
+   * A call that reads `target` before the copy is complete fails with FAILED_PRECONDITION.
    */
   copyTo<L, W>(
     target: StoredMap<L, W>,

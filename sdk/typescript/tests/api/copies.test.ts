@@ -47,6 +47,40 @@ test("a copy follows each write, and the switch waits for its end", async () => 
   ]);
 });
 
+test("a call that reads an incomplete copy fails, even if it catches the error", async () => {
+  const reading = variant(`${MAPS} ${COPY}
+    const byCount = byShop.index("by-count", key.u32, (count) => [count]);
+    const reads = {
+      get: (ctx) => byShop.get(ctx, [0, "tea"]),
+      has: (ctx) => Number(byShop.has(ctx, [0, "tea"])) * 3,
+      loop: (ctx) => [...byShop.range(ctx).values()][0],
+      page: (ctx) => byShop.prefix(ctx, [0]).page(9).entries[0][1],
+      index: (ctx) => byCount.get(ctx, 3)[1],
+    };
+    defineModule(usual({
+      read: (ctx, name) => reads[name](ctx),
+      readAndCatch(ctx, name) {
+        try { return reads[name](ctx) } catch { return "caught" }
+      },
+    }))`);
+  await host.activate(before(""));
+  await run("add", "Tea");
+  await host.activate(reading, { wait: false });
+
+  const names = ["get", "has", "loop", "page", "index"];
+  for (const method of ["read", "readAndCatch"]) {
+    for (const name of names) {
+      await expect(peek(method, name)).rejects.toMatchObject({
+        code: Code.FailedPrecondition,
+        message: expect.stringContaining("is a copy of `stock` that is not complete"),
+      });
+    }
+  }
+
+  await host.advance(1000);
+  for (const name of names) expect(await peek("read", name)).toBe(3);
+});
+
 test("a wrong copy is reported with its cause", async () => {
   const withoutMap = before("stock.copyTo(undefined, () => []);");
   await expect(host.activate(withoutMap)).rejects.toThrow("copyTo() needs a map");

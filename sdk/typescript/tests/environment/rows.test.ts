@@ -15,13 +15,13 @@ test.each(ranges)("%s keys are stored as the ABI says, from end to end", async (
   const { keys, values, tokens } = await inside<Record<string, never[][]>>(`({ ctx, ${name} }) => {
     for (const key of [${ends.map(source).join()}]) ${name}.set(ctx, key, key[3]);
     const all = ${name}.range(ctx);
-    const tokens = [all, all.reverse()].map((it) => [...it.page(1).next]);
+    const tokens = [all, all.reverse()].map((it) => [...it.page(1).next.slice(0, 31)]);
     return { keys: [...all.keys()], values: [...all.values()], tokens };
   }`);
   expect(keys?.map((parts) => parts.map(BigInt))).toEqual(ends);
   expect(values).toEqual(ends.map((parts) => parts[3]));
-  // The token of a page is its last key.
-  expect(tokens).toEqual([Array(31).fill(0), Array(31).fill(255)]);
+  // The token of a page begins with its last key, or in descending order with that key minus 1.
+  expect(tokens).toEqual([Array(31).fill(0), [...Array(30).fill(255), 254]]);
 });
 
 test.each(ranges)("%s keys beyond their ends are refused", async (name, least, most) => {
@@ -47,6 +47,24 @@ test("a page of an index keeps its end, and is cut at twice its size", async () 
     return pages.map(({ entries, next }) => [...entries.map(([id]) => id), `${next}` === `${end}`]);
   });
   expect(pages).toEqual([[903, 902, true], [904, false], [903, 902, true]]);
+});
+
+test("a page token is rejected by each other query that has its row", async () => {
+  const errors = await inside(({ ctx, errorOf, posts, byFirstTag }) => {
+    const ids = [911, 912, 913];
+    for (const id of ids) posts.set(ctx, id, { title: `owned ${id}`, tags: ["owned"] });
+    const [owned, latest] = [byFirstTag.of(ctx, "owned"), posts.range(ctx, { gte: 911 })];
+    const pairs = [
+      [owned, owned.reverse()],
+      [owned, byFirstTag.range(ctx)],
+      [latest, latest.reverse()],
+      [latest, posts.range(ctx)],
+    ] as const;
+    const errors = pairs.map(([own, other]) => errorOf(() => other.page(2, own.page(2).next)));
+    for (const id of ids) posts.delete(ctx, id);
+    return errors;
+  });
+  expect(errors).toEqual(Array(4).fill(expect.stringContaining("token is for another range")));
 });
 
 test("the node reads the other parts of keys by their declaration", async () => {

@@ -38,6 +38,8 @@ pub struct Cursor {
     pub pass: Pass,
     /// The last key that the pass has read, without the collection's prefix. Empty: none yet.
     after: Vec<u8>,
+    /// The key before which the pass ends, in the same form. `None`: it reads to the last row.
+    end: Option<Vec<u8>>,
     /// How many rows the pass has read. A migration does not record that.
     rows: Option<u64>,
 }
@@ -48,6 +50,8 @@ pub struct Extent {
     pass: Pass,
     /// The last key that was counted, like [`Cursor::after`].
     after: Vec<u8>,
+    /// [`Cursor::end`] when the count began.
+    end: Option<Vec<u8>>,
     rows: u64,
     /// Only of a migration.
     marks: Option<Marks>,
@@ -86,12 +90,12 @@ impl Marks {
 
 impl Extent {
     /// Begins to count the rows that a pass has left. For a migration, that is its whole map.
-    pub fn new(Cursor { pass, after, rows }: Cursor) -> Self {
+    pub fn new(Cursor { pass, after, end, rows }: Cursor) -> Self {
         match rows {
-            Some(rows) => Self { pass, after, rows, marks: None },
+            Some(rows) => Self { pass, after, end, rows, marks: None },
             None => {
                 let marks = Marks { keys: Vec::new(), distance: 1, bytes: 0 };
-                Self { pass, after: Vec::new(), rows: 0, marks: Some(marks) }
+                Self { pass, after: Vec::new(), end, rows: 0, marks: Some(marks) }
             }
         }
     }
@@ -129,6 +133,7 @@ impl View {
                 return Ok(running.filter(|(_, it)| !it.map.is_empty()).map(|(name, it)| Cursor {
                     pass: pass(&name, Phase::Unspecified.into(), &it.map),
                     after: it.token.into(),
+                    end: None,
                     rows: None,
                 }));
             }
@@ -150,13 +155,15 @@ impl View {
             Some(index) if !index.map.is_empty() => &index.map,
             _ => &task.collection,
         };
+        let prefix = [source.as_bytes(), &[1]].concat();
         let after = match &work.after[..] {
             [] => Some(&[][..]),
-            key => key.strip_prefix(&[source.as_bytes(), &[1]].concat()[..]),
+            key => key.strip_prefix(&prefix[..]),
         };
         Ok(after.map(|after| Cursor {
             pass: pass(&name, work.phase, source),
             after: after.into(),
+            end: work.end.strip_prefix(&prefix[..]).map(<[u8]>::to_vec),
             rows: Some(work.rows),
         }))
     }
@@ -170,7 +177,10 @@ impl View {
             [] => prefix.clone(),
             after => [&prefix, after, &[0]].concat(),
         };
-        let end = keys::after_prefix(&prefix);
+        let end = match &extent.end {
+            Some(end) => Some([&prefix[..], &end[..]].concat()),
+            None => keys::after_prefix(&prefix),
+        };
 
         let mut bytes = 0;
         let mut is_complete = true;

@@ -26,7 +26,10 @@ pub(super) fn has(arguments @ [id, key, ..]: &Arguments) -> Result {
     let (view, of) = (&reading()?, declared::find(id)?);
     Ok(Js::from(match &of.kind {
         Kind::Item(item) => item.is_set(view),
-        Kind::Map(map, _) => map.contains(view, &of.key.encode(key)?),
+        Kind::Map(map, _) => {
+            balsa_sdk::dynamic::admit_read(map.name().as_bytes())?;
+            map.contains(view, &of.key.encode(key)?)
+        }
         _ => get(arguments)?.defined().is_some(),
     }))
 }

@@ -1,0 +1,58 @@
+//! Page tokens. Clients treat them as opaque.
+//!
+//! A token is a byte for the direction, a checksum of the request's range, and the last key that
+//! was read. The module of Balsa 0.5.0 returns tokens without a checksum, and with other first
+//! bytes. These stay valid, so that a list continues across an upgrade.
+
+use balsa_sdk::{Bytes, Range, Status};
+
+use crate::key;
+
+/// First bytes of a token, in ascending and in descending order.
+const CHECKED: [u8; 2] = [3, 4];
+const UNCHECKED: [u8; 2] = [1, 2];
+
+/// What a token belongs to.
+pub(crate) struct Query<'a> {
+    /// The fields `prefix`, `start` and `end`.
+    bounds: [&'a [u8]; 3],
+    reverse: bool,
+}
+
+impl<'a> Query<'a> {
+    pub(crate) fn new(bounds: [&'a [u8]; 3], reverse: bool) -> Self {
+        Self { bounds, reverse }
+    }
+
+    /// The token for the keys after this state key.
+    pub(crate) fn token(&self, last: &[u8]) -> Bytes {
+        [&self.head(), key::client(last)].concat().into()
+    }
+
+    /// The rest of `range` after the page that returned `token`.
+    pub(crate) fn behind(&self, range: Range, token: &[u8]) -> Result<Range, Status> {
+        let key = match token {
+            [] => return Ok(range),
+            [first, key @ ..] if *first == UNCHECKED[usize::from(self.reverse)] => Some(key),
+            _ => token.strip_prefix(&self.head()),
+        };
+        match key.map(key::bound).transpose()? {
+            Some(last) if range.contains(&last) => Ok(range.behind(&last)),
+            _ => Err(Status::invalid_argument("page_token is for another range or direction")),
+        }
+    }
+
+    /// The direction, and FNV-1a of the bounds and their lengths.
+    fn head(&self) -> [u8; 5] {
+        let mix = |hash: u32, part: u32| (hash ^ part).wrapping_mul(0x0100_0193);
+        let mut hash = 0x811c_9dc5;
+        for bound in self.bounds {
+            hash =
+                bound.iter().map(|byte| u32::from(*byte)).fold(mix(hash, bound.len() as u32), mix);
+        }
+
+        let mut head = [CHECKED[usize::from(self.reverse)]; 5];
+        head[1..].copy_from_slice(&hash.to_le_bytes());
+        head
+    }
+}
