@@ -121,7 +121,7 @@ fn check(config: &Config) -> Result<Vec<String>, Error> {
         if let Some(taken) = others.find(|other| own().any(|own| own == *other)) {
             return Err(invalid(format!("{path} serves {taken}, and so does another [[module]]")));
         }
-        match settings::objection(engine, &module, wasm, settings) {
+        match settings::objection(engine, &module, settings) {
             Ok(None) => {}
             Ok(Some(why)) => return Err(invalid(format!("module {name}: {why}"))),
             // A container may have no temporary directory.

@@ -226,7 +226,7 @@ async fn update(
     }
     let client = session.operator(push::TIMEOUT).await?;
     let request = ModulePushRequest { wasm: wasm.clone().into(), ..ModulePushRequest::default() };
-    let mut of_this_state = client.module_verdict(&request).await?.objections;
+    let mut of_this_state = client.module_verdict(&request, &|_| ()).await?.objections;
     if !active.is_empty() {
         // Also without the state, since that of a cluster has other rows.
         let engine = engine_in(Some(project.join(DEV_DIRECTORY).join(COMPILED)))?;

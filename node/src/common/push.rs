@@ -22,7 +22,7 @@ use super::{session, trial};
 
 /// Voters may have to compile the largest module.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-/// Without `--timeout`, a rehearsal takes as long as it needs, and all else has [`TIMEOUT`].
+/// Without `--timeout`, a review takes as long as it needs, and all else has [`TIMEOUT`].
 pub(crate) const UNLIMITED: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Each activation writes the SDK's record of the module's collections, even without an `init` or a
 /// migration. Only the JSON output reports so few writes.
@@ -34,11 +34,10 @@ pub(crate) async fn report(
     request: &ModulePushRequest,
     terminal: &mut Terminal,
 ) -> Result<Exit, Error> {
-    let (terminal, progress) = (Mutex::new(terminal), Progress::waiting("changing the module"));
-    let on_stage = |stage: &Stage| progress.above(|| terminal.lock().note(&stage.text));
-    let pushed = push(client, request, &on_stage).await?;
-    progress.end();
-    let terminal = terminal.into_inner();
+    let pushed = with_stages("changing the module", terminal, async |on_stage| {
+        push(client, request, on_stage).await
+    })
+    .await?;
     let refused = is_refused(&pushed);
     match terminal.is_json() {
         true => terminal.line(to_json(&pushed).to_string())?,
@@ -54,8 +53,21 @@ pub(crate) async fn report(
     Ok(if refused { Exit::Rejected } else { Exit::Ok })
 }
 
+/// Prints the stages that `work` reports, above a spinner with the words `what`.
+pub(crate) async fn with_stages<T>(
+    what: &'static str,
+    terminal: &mut Terminal,
+    work: impl AsyncFnOnce(&(dyn Fn(&Stage) + Sync)) -> T,
+) -> T {
+    let terminal = Mutex::new(terminal);
+    let progress = Progress::waiting(what);
+    let result = work(&|stage: &Stage| progress.above(|| terminal.lock().note(&stage.text))).await;
+    progress.end();
+    result
+}
+
 /// After its first line, a rejection by a trial has advice that the report gives too.
-fn without_advice(pushed: &Activation) -> Activation {
+pub(crate) fn without_advice(pushed: &Activation) -> Activation {
     let mut pushed = pushed.clone();
     if pushed.trial.as_ref().is_some_and(|it| it.verdict() == TrialVerdict::Rejected)
         && let Some(Outcome::Refused(refused)) = &mut pushed.outcome
@@ -76,28 +88,20 @@ pub(crate) fn note_pause(pause_ms: u64, terminal: &mut Terminal) {
     terminal.note(&format!("migration: calls of the module wait for about {time}"));
 }
 
-/// Prints one line about the trial, or its whole report if that is alarming. They go to standard
-/// error, because scripts read the result of a push from standard output.
+/// Prints the verdict of the review. It goes to standard error, because scripts read the result of
+/// a push from standard output.
 async fn report_trial(
     client: &Client,
     pushed: &Activation,
     terminal: &mut Terminal,
 ) -> Result<(), Error> {
-    let Some(tried) = pushed.trial.as_ref().filter(|it| !trial::is_uneventful(it)) else {
-        return Ok(());
-    };
-    terminal.flush()?;
-    terminal.note(&trial::summary(tried));
-    if !trial::is_alarming(tried) {
-        tried.unchecked.iter().for_each(|what| terminal.note(&format!("unchecked: {what}")));
-        return Ok(());
-    }
-
+    let Some(tried) = &pushed.trial else { return Ok(()) };
     let known = match trial::has_details(tried) {
         true => trial_details(client, pushed).await,
         false => ModuleTrialResponse::default(),
     };
-    trial::report(pushed, tried, &known).iter().for_each(|line| terminal.note(line));
+    terminal.flush()?;
+    trial::outline(pushed, tried, &known).iter().for_each(|line| terminal.note(line));
     Ok(())
 }
 
@@ -121,6 +125,16 @@ pub(crate) async fn push(
     request: &ModulePushRequest,
     on_stage: &(dyn Fn(&Stage) + Sync),
 ) -> Result<Activation, Error> {
+    follow(request, on_stage, async |on_stage| client.module_push(request, on_stage).await).await
+}
+
+/// Waits for the result of a push or a check. Without a limit for its review, that is for as long
+/// as the review reports progress.
+pub(crate) async fn follow<T>(
+    request: &ModulePushRequest,
+    on_stage: &(dyn Fn(&Stage) + Sync),
+    call: impl AsyncFnOnce(&(dyn Fn(&Stage) + Sync)) -> Result<T, balsa_client::Error>,
+) -> Result<T, Error> {
     let (last, rehearses) = (Mutex::new(String::new()), Notify::new());
     let on_stage = |stage: &Stage| {
         on_stage(stage);
@@ -134,7 +148,7 @@ pub(crate) async fn push(
     let stalls =
         async { while tokio::time::timeout(TIMEOUT, rehearses.notified()).await.is_ok() {} };
     let pushed = tokio::select! {
-        pushed = client.module_push(request, &on_stage) => pushed,
+        pushed = call(&on_stage) => pushed,
         () = stalls, if is_unlimited => return Err(stalled(&last.lock())),
     };
 
@@ -150,6 +164,11 @@ pub(crate) async fn push(
 fn stalled(stage: &str) -> Error {
     let stage = if stage.is_empty() { "waiting for a leader" } else { stage };
     Error::Undecided { stage: stage.into(), last: format!("no answer within {TIMEOUT:?}") }
+}
+
+/// For [`ModulePushRequest::rehearsal_ms`].
+pub(crate) fn review_ms(timeout: Option<Duration>) -> Option<u64> {
+    Some(timeout.map_or(UNLIMITED, |timeout| timeout / 2).as_millis() as u64)
 }
 
 /// `user@host`, as far as known: for the history, not for trust.

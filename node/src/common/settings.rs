@@ -1,9 +1,9 @@
 //! A module's settings without a cluster: as an argument, and as the `config` of a `[[module]]`.
 
-use balsa_engine::inspect::Allowed;
+use balsa_archive::Scratch;
 use balsa_engine::wasm::{Engine, Module};
-use balsa_history::Rehearsal;
-use bytes::Bytes;
+use balsa_history::refused;
+use balsa_review::{Bounds, Candidate, Evidence, Review};
 use serde_json::{Map, Value};
 
 use super::code::on_a_deep_stack;
@@ -28,7 +28,6 @@ pub(crate) fn parse(text: &str) -> Result<Settings, String> {
 pub(crate) fn objection(
     engine: Engine,
     module: &Module,
-    wasm: Bytes,
     config: &str,
 ) -> Result<Option<String>, Error> {
     if !config.is_empty() && !module.reads_config() {
@@ -38,7 +37,13 @@ pub(crate) fn objection(
         return Ok(None);
     }
     on_a_deep_stack(|| {
-        let mut rehearsal = Rehearsal::empty(engine)?;
-        Ok(rehearsal.activate(module, wasm, Some(config), &Allowed::default())?.failure)
+        let empty = Scratch::new(engine)?;
+        let mut candidate = Candidate::pushed(module, None);
+        candidate.activate.config = config.into();
+
+        let mut review = Review::new(&candidate);
+        let evidence = Evidence::of_state(&empty.machine.reader());
+        review.rehearse(&candidate, evidence, &Bounds::offline(None));
+        Ok(review.rejection().as_deref().map(refused))
     })
 }

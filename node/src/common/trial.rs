@@ -1,4 +1,4 @@
-//! The report of a trial, in words: how a new version of a module has done on the cluster's calls.
+//! The report of a review, in words: how a new version of a module has done on a copy of the state.
 //!
 //! Requests, messages and backtraces come from users. Each of their lines is indented, so that it
 //! cannot pass for a line of the report. [`Terminal`](super::Terminal) escapes control characters.
@@ -9,22 +9,22 @@ use balsa_protocol::command::{
     Activation, InvariantResult, Trial, TrialFinding, TrialFindingKind, TrialMethod, TrialVerdict,
 };
 use balsa_protocol::ids::short;
+use balsa_review::{is_of_a_call, words};
 
 use super::output::{printable, table_lines};
 
-/// Such as `trial passed`.
+/// Such as `review passed`.
 pub(crate) fn verdict(trial: &Trial) -> &'static str {
     match trial.verdict() {
-        TrialVerdict::Passed if total(trial, calls) == 0 => "trial had no calls to try",
-        TrialVerdict::Passed if has_new_errors(trial) => "trial passed with new errors",
-        TrialVerdict::Passed => "trial passed",
-        TrialVerdict::Inconclusive => "trial inconclusive",
-        TrialVerdict::Rejected => "trial failed",
-        TrialVerdict::Warned => "trial failed, but 0.5.0 activated the version",
-        TrialVerdict::Accepted => "trial failed, and an operator accepted that",
-        TrialVerdict::Skipped => "trial skipped",
-        TrialVerdict::Unchecked => "trial checked nothing",
-        TrialVerdict::Unspecified => "trial with a verdict that only a newer balsa knows",
+        TrialVerdict::Passed if has_new_errors(trial) => "review passed with new errors",
+        TrialVerdict::Passed => "review passed",
+        TrialVerdict::Inconclusive => "review incomplete",
+        TrialVerdict::Rejected => "review failed",
+        TrialVerdict::Warned => "review failed, but 0.5.0 activated the version",
+        TrialVerdict::Accepted => "review failed, and an operator accepted that",
+        TrialVerdict::Skipped => "review without a trial",
+        TrialVerdict::Unchecked => "review had nothing to try",
+        TrialVerdict::Unspecified => "review with a verdict that only a newer balsa knows",
     }
 }
 
@@ -60,9 +60,6 @@ pub(crate) fn summary(trial: &Trial) -> String {
     } else if facts.is_empty() && trial.invariant_after() == InvariantResult::Passes {
         facts.push("the invariant passes".into());
     }
-    if !trial.unchecked.is_empty() && trial.verdict() != TrialVerdict::Unchecked {
-        facts.push("partly unchecked".into());
-    }
 
     if facts.is_empty() {
         return verdict(trial).into();
@@ -70,9 +67,17 @@ pub(crate) fn summary(trial: &Trial) -> String {
     format!("{}: {}", verdict(trial), facts.join(", "))
 }
 
-/// Whether the trial had no call to try and has nothing else to report, as on an idle cluster.
-pub(crate) fn is_uneventful(trial: &Trial) -> bool {
-    total(trial, calls) == 0 && trial.unchecked.is_empty() && !is_alarming(trial)
+/// What no verdict may be shown without: what was not checked, and what an operator has accepted.
+pub(crate) fn reservations(trial: &Trial) -> Vec<String> {
+    let unchecked = trial.unchecked.iter().map(|what| format!("unchecked: {}", printable(what)));
+    let accepted = trial.accepted.iter().map(|id| format!("accepted: {}", printable(id)));
+    unchecked.chain(accepted).collect()
+}
+
+/// The [`summary`] with its reservations, or with the whole [`report`] if that is alarming.
+pub(crate) fn outline(row: &Activation, trial: &Trial, known: &ModuleTrialResponse) -> Vec<String> {
+    let rest = if is_alarming(trial) { report(row, trial, known) } else { reservations(trial) };
+    [summary(trial)].into_iter().chain(rest).collect()
 }
 
 /// Whether an operator should read the whole report.
@@ -100,19 +105,20 @@ fn total(trial: &Trial, count: fn(&TrialMethod) -> u64) -> u64 {
 /// What follows the [`summary`] of the trial of `row`. `known` has the details of its findings.
 pub(crate) fn report(row: &Activation, trial: &Trial, known: &ModuleTrialResponse) -> Vec<String> {
     let mut lines = Vec::new();
-    if trial.verdict() == TrialVerdict::Skipped {
-        return lines;
+    if trial.verdict() != TrialVerdict::Skipped {
+        lines.extend(methods(&trial.methods));
+        lines.push(invariant(trial));
     }
-
-    lines.extend(methods(&trial.methods));
-    lines.push(invariant(trial));
-    lines.extend(trial.unchecked.iter().map(|what| format!("unchecked: {}", printable(what))));
+    lines.extend(reservations(trial));
 
     // Two queries can have equal findings, so each detail is used once.
     let mut details: Vec<_> = known.details.iter().collect();
-    for finding in trial.findings.iter().chain(&trial.warnings) {
+    let findings = trial.findings.iter().map(|finding| ("", finding));
+    for (lead, finding) in
+        findings.chain(trial.warnings.iter().map(|warning| ("warning: ", warning)))
+    {
         lines.push(String::new());
-        lines.push(describe_finding(finding));
+        lines.push(format!("{lead}{}", describe_finding(finding)));
         if let Some(at) = details.iter().position(|it| it.finding.as_ref() == Some(finding)) {
             lines.extend(detail(details.remove(at)));
         }
@@ -123,7 +129,7 @@ pub(crate) fn report(row: &Activation, trial: &Trial, known: &ModuleTrialRespons
 
     if trial.verdict() == TrialVerdict::Rejected {
         lines.push(String::new());
-        lines.extend(remedies(row));
+        lines.extend(remedies(row, trial));
     }
     lines
 }
@@ -142,9 +148,9 @@ fn method_name(path: &str) -> String {
     printable(path.trim_start_matches('/')).into_owned()
 }
 
-/// A table of the methods that were tried, and a line with the others.
+/// A table of the methods that were tried.
 fn methods(methods: &[TrialMethod]) -> Vec<String> {
-    let (tried, untried): (Vec<_>, Vec<_>) = methods.iter().partition(|method| calls(method) > 0);
+    let tried: Vec<_> = methods.iter().filter(|method| calls(method) > 0).collect();
     let row = |method: &&TrialMethod| {
         vec![
             method_name(&method.method),
@@ -156,16 +162,8 @@ fn methods(methods: &[TrialMethod]) -> Vec<String> {
         ]
     };
 
-    let mut lines = Vec::new();
-    if !tried.is_empty() {
-        let header = ["METHOD", "EQUAL", "DIFFERENT", "NEW ERRORS", "TRAPPED", "FUEL"];
-        lines = table_lines(&header, tried.iter().map(row));
-    }
-    if !untried.is_empty() {
-        let names: Vec<_> = untried.iter().map(|method| method_name(&method.method)).collect();
-        lines.push(format!("no calls to try: {}", names.join(", ")));
-    }
-    lines
+    let header = ["METHOD", "EQUAL", "DIFFERENT", "NEW ERRORS", "TRAPPED", "FUEL"];
+    if tried.is_empty() { Vec::new() } else { table_lines(&header, tried.iter().map(row)) }
 }
 
 fn invariant(trial: &Trial) -> String {
@@ -183,40 +181,13 @@ fn invariant(trial: &Trial) -> String {
 }
 
 fn describe_finding(finding: &TrialFinding) -> String {
-    let index = finding.index;
-    let method = match method_name(&finding.method) {
-        name if name.is_empty() => "a call".into(),
-        name => name,
-    };
     let class = match TrapClass::from_number(finding.trap) {
         // A module in TypeScript ends a `throw` in this way too.
         Some(TrapClass::Unreachable) => ": a panic or an uncaught exception".into(),
         Some(class) => format!(": {class}"),
         None => String::new(),
     };
-    match finding.kind() {
-        TrialFindingKind::Trap => {
-            format!("{method} traps at log index {index}, where the active version did not{class}")
-        }
-        TrialFindingKind::ExcusedTrap => {
-            format!("warning: {method} traps at log index {index}, perhaps only on the copy{class}")
-        }
-        TrialFindingKind::InvariantFailedBefore => {
-            format!("warning: the data already broke the invariant at log index {index}")
-        }
-        TrialFindingKind::InvariantUnexplained => {
-            format!("warning: the invariant fails at log index {index}, and the cause is not known")
-        }
-        TrialFindingKind::InvariantByMigration => {
-            format!("the migration breaks the invariant, on the state at log index {index}")
-        }
-        TrialFindingKind::InvariantByCall => {
-            format!("{method} breaks the invariant at log index {index}")
-        }
-        TrialFindingKind::Unspecified => {
-            format!("{method} fails at log index {index}, in a way that only a newer balsa knows")
-        }
-    }
+    format!("{}{class}", printable(&words::finding(finding)))
 }
 
 fn detail(detail: &TrialDetail) -> Vec<String> {
@@ -234,12 +205,14 @@ fn detail(detail: &TrialDetail) -> Vec<String> {
 }
 
 /// How to activate a rejected version nevertheless.
-fn remedies(row: &Activation) -> [String; 3] {
+fn remedies(row: &Activation, trial: &Trial) -> [String; 3] {
     let id = format!("trial:{}", short(&row.hash));
+    let outlook = match trial.findings.iter().any(|finding| is_of_a_call(finding.kind())) {
+        true => "This code stays rejected.",
+        false => "Correct the code or the rows, and deploy again.",
+    };
     [
-        "This code stays rejected. To activate it anyway, use a flag of push or a setting in \
-         [[module]]:"
-            .into(),
+        format!("{outlook} To activate it anyway, use a flag of push or a setting in [[module]]:"),
         format!("  accept these findings:  --allow {id}  or  allow = [\"{id}\"]"),
         "  skip the trial:         --skip-trial  or  skip_trial = true".into(),
     ]

@@ -16,6 +16,7 @@ mod runs;
 mod tally;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use balsa_protocol::admin::logs_line::{self, Kind};
@@ -26,7 +27,7 @@ use tracing::Level;
 
 use self::recent::Recent;
 pub use self::runs::{Run, Runs};
-pub(crate) use self::tally::Tally;
+pub use self::tally::Tally;
 use crate::clock::wall_clock_ms;
 use crate::command::Outcome;
 use crate::state_machine::{EffectEvent, Fate, effect_problem};
@@ -49,6 +50,8 @@ pub struct GuestLog {
     pub(crate) runs: Runs,
     /// Only for a copy of the state, whose calls are not logged.
     tally: Option<Mutex<Tally>>,
+    /// Such a copy logs its calls nevertheless.
+    is_unmuted: AtomicBool,
     /// The begin of each module's window, and its lines since.
     windows: Mutex<BTreeMap<String, (Instant, u64)>>,
 }
@@ -79,6 +82,10 @@ impl GuestLog {
         Self { tally: Some(Mutex::default()), ..Self::default() }
     }
 
+    pub(crate) fn unmute(&self, is_unmuted: bool) {
+        self.is_unmuted.store(is_unmuted, Ordering::Relaxed);
+    }
+
     pub(crate) fn take_tally(&self) -> Tally {
         self.tally.as_ref().map(|tally| std::mem::take(&mut *tally.lock())).unwrap_or_default()
     }
@@ -86,7 +93,10 @@ impl GuestLog {
     /// Logs the lines of `call`, a warning if it used much of its fuel, and its trap.
     pub fn finished(&self, call: Call<'_>, result: &CallResult) {
         if let Some(tally) = &self.tally {
-            return tally.lock().add(result);
+            tally.lock().add(result);
+            if !self.is_unmuted.load(Ordering::Relaxed) {
+                return;
+            }
         }
         if self.runs.are_kept() {
             return self.runs.push(call, result);

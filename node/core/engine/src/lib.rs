@@ -32,7 +32,6 @@ pub mod measure;
 pub mod platform;
 pub mod policy;
 pub mod read_ahead;
-pub mod rehearsal;
 pub mod sending;
 pub mod state_machine;
 pub mod storage;

@@ -7,10 +7,12 @@ mod built;
 pub mod clerk;
 pub mod cold_disk;
 pub mod courier;
+pub mod harness;
 pub mod relay;
 mod rows;
 mod section;
 pub mod shelf;
+pub mod shop;
 pub mod sim_disk;
 
 use std::fs;

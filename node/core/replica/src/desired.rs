@@ -14,7 +14,7 @@ use std::time::Duration;
 use balsa_archive::seal::Recipient;
 use balsa_archive::store::Place;
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
-use balsa_protocol::command::{Decided, Limits, Policy, Rule};
+use balsa_protocol::command::{ActiveModule, Decided, Limits, Policy, Rule};
 use balsa_protocol::ids::ModuleHash;
 use balsa_tls::Mode;
 use bytes::Bytes;
@@ -244,6 +244,20 @@ fn majority<T, K: Ord>(
 ) -> Option<T> {
     let mut counts = BTreeMap::new();
     votes.find(|vote| *counts.entry(key(vote)).and_modify(|n| *n += 1).or_insert(1) > voters / 2)
+}
+
+/// The code in the file of `spec`, if that entry was accepted and other code serves nevertheless.
+pub(crate) fn unused_code(
+    spec: &ModuleSpec,
+    last: &Decided,
+    active: &ActiveModule,
+) -> Option<ModuleHash> {
+    let is_accepted = !last.refused && last.spec_hash.starts_with(&spec.spec_hash);
+    let code = match spec.sha256.is_empty() {
+        true => ModuleHash::try_from(&spec.hash[..]).ok(),
+        false => urls::code_of(spec, last),
+    };
+    code.filter(|code| is_accepted && active.hash != code.0[..])
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use balsa_archive::store::Place;
 use balsa_archive::{Point, Scratch};
 use balsa_engine::state_machine::StateMachine;
-use balsa_history::Rehearsal;
+use balsa_history::StateCopy;
 use balsa_host::Code;
 use balsa_server::transport::descriptors;
 use balsa_tables::export::{self, Options};
@@ -187,7 +187,7 @@ fn copy_archive(
 
 /// Lets a version take over the copy, and convert its rows.
 fn convert_copy(scratch: Scratch, code: Code, config: Option<&str>) -> Result<Scratch, Error> {
-    let mut copy = Rehearsal::in_place(scratch);
+    let mut copy = StateCopy::of(scratch);
     match logged(|| copy.convert(&code.module, code.wasm, config))? {
         Some(why) => Err(Error::Conversion { module: code.module.name().into(), why }),
         None => Ok(copy.into_scratch()),

@@ -4,22 +4,22 @@
 //! descriptors, sizes, the features of WebAssembly that make a module deterministic, compiling it,
 //! and starting it once. It reports the first problem with its remedy.
 //!
-//! `check` can also compare it with an older file, or have a node check it against the cluster. The
-//! node then also rehearses its migrations, as the leader would.
+//! `check` can also compare it with an older file, or have a node review it as the leader would.
 
 use std::path::{Path, PathBuf};
 
-use balsa_engine::inspect::Change;
 use balsa_engine::wasm::{Method, MethodKind, Needs};
-use balsa_history::refused;
 use balsa_project::overflow_warning_around;
-use balsa_protocol::admin::ModulePushRequest;
+use balsa_protocol::Stage;
+use balsa_protocol::admin::{ModulePushRequest, StageKind};
 use balsa_protocol::ids::ModuleHash;
+use balsa_review::{Candidate, Review};
 use balsa_server::api::RestPaths;
+use bytes::Bytes;
 use serde_json::json;
 
 use super::collections;
-use super::verdict::{Compared, Overrides};
+use super::verdict::{Overrides, Reviewed};
 use super::warnings::warnings;
 use crate::common::code::{self, engine, load, older, read};
 use crate::common::output::BAD;
@@ -33,9 +33,12 @@ pub(crate) struct Args {
     /// Also compare it with an older version in this file
     #[arg(long, value_name = "FILE", conflicts_with = "against_cluster")]
     against: Option<PathBuf>,
-    /// Also check whether the cluster would reject it
+    /// Also have a node review it, as the leader would before a push
     #[arg(long)]
     against_cluster: bool,
+    /// Review it as a push with this flag would
+    #[arg(long, requires = "against_cluster")]
+    skip_trial: bool,
     #[command(flatten)]
     overrides: Overrides,
 }
@@ -117,27 +120,22 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let module = load(&engine, &args.file.display().to_string(), &wasm)?;
     let (name, version, hash) = (module.name(), module.version(), module.hash().short());
     let (methods, size) = (module.methods().len(), wasm.len());
-    let compared = match &args.against {
+    let candidate =
+        Candidate { allowed: args.overrides.allowed(), ..Candidate::pushed(&module, None) };
+    let reviewed = match &args.against {
         Some(path) => {
             let old = older(&engine, &read(path, session.terminal)?)?;
-            let allowed = &args.overrides.allowed();
-            Compared::of(&Change { allowed, ..Change::between(&old, &module) })?
+            Reviewed::of(&candidate, &Review::compare(&candidate, Some(&old), None)?)
         }
-        None if args.against_cluster => {
-            let rehearsal = session.global.timeout.unwrap_or(push::TIMEOUT) / 2;
-            let push = ModulePushRequest {
-                wasm: wasm.into(),
-                rehearsal_ms: Some(rehearsal.as_millis() as u64),
-                ..args.overrides.request()
-            };
-            session.operator(push::TIMEOUT).await?.module_verdict(&push).await?.into()
-        }
-        None => Compared::default(),
+        None if args.against_cluster => review_on_a_node(args, wasm.into(), session).await?,
+        None => Reviewed::of(&candidate, &Review::new(&candidate)),
     };
-    let (terminal, failure) = (&mut *session.terminal, compared.refusal.as_deref().map(refused));
+
+    let terminal = &mut *session.terminal;
+    let failure = reviewed.failure();
     let (ok, mut warnings) = (failure.is_none(), warnings(&module));
     warnings.extend(overflow_warning_around(&terminal.directory, name));
-    warnings.extend(compared.warning.clone());
+    warnings.extend(reviewed.warning());
     let paths = RestPaths::of(&module).served;
     if terminal.is_json() {
         let json = json!({
@@ -145,7 +143,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
             "failure": failure, "warnings": warnings, "rest_paths": paths,
             "calls_modules": module.invokes(), "sends_effects": module.sends(),
         });
-        terminal.line(compared.add_to(json).to_string())?;
+        terminal.line(reviewed.add_to(json).to_string())?;
     } else {
         terminal
             .line(format!("{name} {version} {hash}: {methods} methods, {size} bytes; valid"))?;
@@ -159,11 +157,37 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         }
         failure.iter().try_for_each(|failure| terminal.styled(BAD, failure))?;
         warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
-        compared.print_notes(terminal);
-        if ok && args.against_cluster && module.has_invariant() {
-            terminal.note("note: real calls and the invariant are tried only at the swap");
-        }
+        terminal.flush()?;
+        reviewed.print_notes(terminal);
         terminal.verdict(ok)?;
     }
     Ok(if ok { Exit::Ok } else { Exit::No })
+}
+
+async fn review_on_a_node(
+    args: &Args,
+    wasm: Bytes,
+    session: &mut Session<'_>,
+) -> Result<Reviewed, Error> {
+    let client = session.operator(push::UNLIMITED).await?;
+    let request = ModulePushRequest {
+        wasm,
+        rehearsal_ms: push::review_ms(session.global.timeout),
+        skip_trial: args.skip_trial,
+        ..args.overrides.request()
+    };
+
+    let review = async |on_stage: &(dyn Fn(&Stage) + Sync)| {
+        // A check that ends at once has nothing to tell meanwhile.
+        let on_review = |stage: &Stage| {
+            if stage.kind != StageKind::Other {
+                on_stage(stage);
+            }
+        };
+        push::follow(&request, &on_review, async |on_stage| {
+            client.module_verdict(&request, on_stage).await
+        })
+        .await
+    };
+    Ok(Reviewed(push::with_stages("reviewing the module", session.terminal, review).await?))
 }

@@ -1,4 +1,4 @@
-//! `balsa module dry-run FILE --backup BACKUP`: the change to a module, on a copy of a real state.
+//! `balsa module dry-run FILE --backup BACKUP`: the review of a version, on a backup.
 //!
 //! What the module logs goes to standard error. With an archive, a replay of its commands follows.
 
@@ -9,15 +9,18 @@ use std::path::PathBuf;
 
 use balsa_archive::store::Place;
 use balsa_archive::{Point, Replay, Scratch};
-use balsa_engine::rehearsal::invariant::has_held;
-use balsa_engine::wasm::Engine;
-use balsa_history::{Differences, Ran, Rehearsal, Verdict, judge, refused};
+use balsa_engine::inspect::predecessors;
+use balsa_engine::state_machine::{StateMachine, View};
+use balsa_engine::wasm::{Engine, Module};
+use balsa_history::{Differences, StateCopy, Verdict, changed_rows, judge};
 use balsa_host::Code;
+use balsa_protocol::ids::ModuleHash;
+use balsa_review::{Bounds, Candidate, Evidence, Review};
 
 use self::report::Report;
-use super::rehearsal::{compare, origin};
-use super::verdict::Overrides;
-use crate::common::code::{engine, load_code, on_a_deep_stack};
+use super::rehearsal::origin;
+use super::verdict::{Overrides, Reviewed};
+use crate::common::code::{engine, load_code, older, on_a_deep_stack};
 use crate::common::log::logged;
 use crate::common::output::time;
 use crate::common::progress::Reading;
@@ -66,7 +69,7 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
             Some(_) => on_archive(&code, &engine, args, terminal)?,
         };
         let doubt = report.doubt();
-        let ok = report.ran.failure.is_none()
+        let ok = report.failure.is_none()
             && report.differences.as_ref().is_none_or(Differences::is_same)
             && (doubt.is_none() || !args.require_invariant);
 
@@ -93,8 +96,9 @@ fn on_backup(
 ) -> Result<Report, Error> {
     let backup = args.decrypt.backup(args.place(), terminal)?;
     let origin = origin(&backup.header);
-    let mut rehearsal = Rehearsal::open(backup, engine.clone(), &mut Reading::on(terminal))?;
-    change(&mut rehearsal, origin, code, engine, args)
+    let mut scratch = Scratch::new(engine.clone())?;
+    backup.install(&mut scratch.machine, &mut Reading::on(terminal))?;
+    review(&scratch.machine, origin, code, engine, args)
 }
 
 fn on_archive(
@@ -116,62 +120,90 @@ fn on_archive(
     let (cluster, time) = (&history.folder.cluster_id, time(real.progress().time_ms));
     let origin = format!("archive of cluster {cluster}, at {time}");
 
-    let mut rehearsal = Rehearsal::beside(real, engine.clone())?;
-    let mut report = reading.above(|_| change(&mut rehearsal, origin, code, engine, args))?;
-    if report.ran.failure.is_some() {
+    let mut copy = StateCopy::beside(real, engine.clone())?;
+    let mut report = reading.above(|_| review(copy.machine(), origin, code, engine, args))?;
+    if report.failure.is_none() {
+        report.failure = copy.activate(&code.module, code.wasm.clone())?;
+    }
+    if report.failure.is_some() {
         return Ok(report);
     }
 
     let name = code.module.name();
-    let found = Differences::find(name, args.limit, (replay, real), &mut rehearsal, &mut reading)?;
+    let found = Differences::find(name, args.limit, (replay, real), &mut copy, &mut reading)?;
     drop(reading);
     report.differences = Some(found);
     if !matches!(report.check, None | Some(Verdict::Exhausted(_))) {
-        report.last_check = Some(judge(&code.module, &rehearsal.machine().reader().view())?);
+        report.last_check = Some(judge(&code.module, &copy.machine().reader().view())?);
     }
     Ok(report)
 }
 
-/// Makes the leader's checks, activates the version, and checks the state afterwards.
-fn change(
-    rehearsal: &mut Rehearsal,
+/// Reviews the version as a leader would, but without clients' calls.
+fn review(
+    machine: &StateMachine,
     origin: String,
     code: &Code,
     engine: &Engine,
     args: &Args,
 ) -> Result<Report, Error> {
-    let (module, view) = (&code.module, rehearsal.machine().reader().view());
-    let mut compared = compare(&view, module, &args.overrides, engine, args.place())?;
-    let allowed = &args.overrides.allowed();
-    let mut ran = match &compared.refusal {
-        Some(why) => Ran { failure: Some(refused(why)), ..Ran::default() },
-        None => logged(|| rehearsal.activate(module, code.wasm.clone(), None, allowed))?,
-    };
-    compared.add_pause(&ran);
+    let module = &code.module;
+    let before = machine.reader().view();
+    let allowed = args.overrides.allowed();
+    let stopped = predecessors(&before, module.name(), module, &Default::default(), &allowed);
+    let old = if allowed.all { None } else { replaced(&before, module, engine, args.place())? };
 
-    let mut check = None;
-    if ran.failure.is_none() && module.has_check() {
-        check = Some(judge(module, &rehearsal.machine().reader().view())?);
+    let candidate = Candidate { allowed, ..Candidate::pushed(module, Some(&before)) };
+    let mut review =
+        Review::compare(&candidate, old.as_ref(), Some(&before.after_stopping(&stopped)))?;
+    let mut after = Some(before.clone()).filter(|_| review.rejection().is_none());
+    if after.is_some() && candidate.needs_rehearsal(&before) {
+        let bounds = Bounds { shows_logs: true, ..Bounds::offline(Some(machine.scratch_files())) };
+        let evidence = Evidence::of_state(&machine.reader());
+        after = logged(|| review.rehearse(&candidate, evidence, &bounds)).map(|copy| copy.view);
     }
-    if matches!(check, Some(Verdict::Broken(_))) && ran.rows_changed > 0 {
-        let old = view.registry().get(module.name());
-        let before = old.map(|old| judge(&old.module, &view)).transpose()?;
-        if !before.as_ref().is_some_and(Verdict::excuses_activation) || has_held(module, &view)? {
-            let why = "the activation changes rows, and leaves the invariant broken";
-            ran.failure = Some(why.into());
+    if let Some(warning) = review.figures.activated.warning.take() {
+        review.warn(warning);
+    }
+
+    // The review runs no check that only compares indexes, and none of a first version.
+    let mut check = review.invariant.take();
+    let mut rows = Default::default();
+    if let Some(after) = &after {
+        rows = changed_rows(&before, after, module.name())?;
+        if check.is_none() && module.has_check() {
+            check = Some(judge(module, after)?);
         }
     }
 
+    let reviewed = Reviewed::of(&candidate, &review);
     Ok(Report {
         origin,
-        index: view.index(),
-        registry: view.registry().clone(),
-        limits: *view.limits(),
-        compared,
-        ran,
+        index: before.index(),
+        registry: before.registry().clone(),
+        limits: *before.limits(),
+        failure: reviewed.failure(),
+        reviewed,
+        figures: review.figures,
+        rows_changed: rows.0,
+        first_rows: rows.1,
         check,
         has_invariant: code.has_invariant(),
         differences: None,
         last_check: None,
     })
+}
+
+/// The version that has the name of `new` in a backup, also if it is stopped.
+fn replaced(
+    view: &View,
+    new: &Module,
+    engine: &Engine,
+    backup: &Place,
+) -> Result<Option<Module>, Error> {
+    let Some(row) = view.registry().row(new.name()) else { return Ok(None) };
+    let hash = ModuleHash::try_from(&row.hash[..]).ok();
+    let wasm = hash.map(|hash| view.wasm(hash)).transpose()?.flatten();
+    let wasm = wasm.ok_or_else(|| balsa_archive::Error::NotABackup(backup.to_string()))?;
+    older(engine, &wasm).map(Some)
 }

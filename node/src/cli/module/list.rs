@@ -9,6 +9,7 @@ use balsa_protocol::admin::{Change, ModuleStatus, StatusResponse, Task};
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activation, Source, Trial, TrialVerdict};
 use balsa_protocol::ids::short;
+use balsa_review::words;
 use serde_json::{Value, json};
 
 use crate::common::hints::note_unknown_module;
@@ -106,6 +107,9 @@ impl<'a> Module<'a> {
         if let Some(tried) = self.trial {
             let style = if trial::is_alarming(tried) { WARNING } else { PLAIN };
             terminal.styled(style, format!("  {}", trial::summary(tried)))?;
+            trial::reservations(tried)
+                .iter()
+                .try_for_each(|line| terminal.line(format!("    {line}")))?;
         }
         for task in &self.tasks {
             let style = if task.stalled { BAD } else { PLAIN };
@@ -172,6 +176,11 @@ fn row(row: &Activation) -> Vec<String> {
     if let Some(tried) = &row.trial {
         let end_of_line = outcome.find('\n').unwrap_or(outcome.len());
         outcome.insert_str(end_of_line, &format!("; {}", trial::verdict(tried)));
+        if !is_refused(row) {
+            let findings = tried.findings.iter().map(|it| format!("found: {}", words::finding(it)));
+            let lines: BTreeSet<_> = findings.chain(trial::reservations(tried)).collect();
+            outcome.extend(lines.iter().map(|line| format!("\n{line}")));
+        }
     }
     vec![row.index.to_string(), time(row.time_ms), title(row), by, outcome]
 }

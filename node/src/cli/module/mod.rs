@@ -45,13 +45,13 @@ pub(super) enum Command {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Check a module as a node does; exit code 1 if it would be rejected
+    /// Review a module without deploying it; exit code 1 if it would be rejected
     Check(check::Args),
     /// Fuzz a module with random calls, times and responses; exit code 1 if it finds a bug, or
     /// makes no progress
     Fuzz(Box<fuzz::Args>),
-    /// Deploy a module on a copy of a backup, or replay an archive with it; exit code 1 if that
-    /// would fail
+    /// Review a module on a backup, or replay an archive with it; exit code 1 if it would be
+    /// rejected
     DryRun(dry_run::Args),
     /// Run a script of calls, time and responses in the test harness; exit code 1 if it shows a bug
     Host(host::Args),
@@ -68,11 +68,11 @@ pub(super) enum Command {
         #[arg(default_value = "")]
         name: String,
     },
-    /// Show how the last new version did on the cluster's own calls; exit code 1 if none was tried
+    /// Show the review of the last new version; exit code 1 if there is none
     Trial { name: String },
-    /// Retry module changes that were rejected or are waiting for a node
+    /// Deploy the version in the files again, if it was rejected, waits for a node, or was replaced
     Retry {
-        /// Only this module
+        /// Only this module, also if a push or a rollback is newer than its file
         #[arg(default_value = "")]
         name: String,
         /// Do not wait for this node; a majority must be ready

@@ -8,7 +8,7 @@ use balsa_protocol::admin::ModulePushRequest;
 
 use super::verdict::Overrides;
 use crate::common::code::read_file;
-use crate::common::push::{UNLIMITED, pushed_by, report};
+use crate::common::push::{UNLIMITED, pushed_by, report, review_ms};
 use crate::common::{Error, Exit, Session};
 
 #[derive(Debug, clap::Args)]
@@ -18,7 +18,7 @@ pub(crate) struct Args {
     file: PathBuf,
     #[command(flatten)]
     overrides: Overrides,
-    /// Do not try the module on the cluster's own calls, or run its invariant
+    /// For a hotfix: review only the module's compatibility and migrations
     #[arg(long)]
     skip_trial: bool,
     /// Do not wait for this node; a majority must be ready
@@ -29,9 +29,8 @@ pub(crate) struct Args {
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let file = read_file(&args.file, session.terminal)?;
     let client = session.operator(UNLIMITED).await?;
-    let rehearsal = session.global.timeout.map_or(UNLIMITED, |timeout| timeout / 2);
     let request = ModulePushRequest {
-        rehearsal_ms: Some(rehearsal.as_millis() as u64),
+        rehearsal_ms: review_ms(session.global.timeout),
         skip_trial: args.skip_trial,
         without: args.without.clone(),
         pushed_by: pushed_by(),

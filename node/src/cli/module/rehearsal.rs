@@ -1,43 +1,15 @@
-//! For `dry-run`: the leader's check of a version, and parts of the report.
+//! Parts of the reports of `dry-run` and `profile`.
 
 use std::time::Duration;
 
 use balsa_archive::BackupHeader;
-use balsa_archive::store::Place;
-use balsa_engine::inspect::Change;
-use balsa_engine::state_machine::View;
-use balsa_engine::wasm::{Engine, Module};
 use balsa_history::ChangedRows;
-use balsa_protocol::command as pb;
-use balsa_protocol::ids::ModuleHash;
 
-use super::verdict::{Compared, Overrides};
-use crate::common::code::older;
 use crate::common::output::{escape, time};
 use crate::common::{Error, Terminal};
 
 /// Characters of a value that are shown.
 const VALUE_SHOWN: usize = 60;
-
-/// Makes the leader's check on the state of a backup.
-pub(super) fn compare(
-    view: &View,
-    new: &Module,
-    overrides: &Overrides,
-    engine: &Engine,
-    backup: &Place,
-) -> Result<Compared, Error> {
-    let (name, allowed) = (new.name(), &overrides.allowed());
-    let load = |row: &pb::ActiveModule| {
-        let hash = ModuleHash::try_from(&row.hash[..]).ok();
-        let wasm = hash.map(|hash| view.wasm(hash)).transpose()?.flatten();
-        let wasm = wasm.ok_or_else(|| balsa_archive::Error::NotABackup(backup.to_string()))?;
-        older(engine, &wasm)
-    };
-    let old = view.registry().row(name).filter(|_| !allowed.all).map(load).transpose()?;
-    let (old, view) = (old.as_ref(), Some(view));
-    Compared::of(&Change { name, old, new, view, is_rollback: false, allowed })
-}
 
 pub(super) fn print_rows(rows: &ChangedRows, terminal: &mut Terminal) -> Result<(), Error> {
     for (key, (before, after)) in rows {

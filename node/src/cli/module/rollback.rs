@@ -33,7 +33,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         rollback: Some(Rollback { name: name.clone(), ..Rollback::default() }),
         ..args.overrides.request()
     };
-    let verdict = client.module_verdict(&request).await?;
+    let verdict = client.module_verdict(&request, &|_| ()).await?;
     if args.check {
         return answer(&verdict, session.terminal);
     }

@@ -1,4 +1,4 @@
-//! `balsa module trial NAME`: the report of the last trial of a new version.
+//! `balsa module trial NAME`: the report of the last review of a new version.
 
 use balsa_protocol::command::TrialVerdict;
 
@@ -14,7 +14,7 @@ pub(super) async fn run(name: &str, session: &mut Session<'_>) -> Result<Exit, E
     let terminal = &mut *session.terminal;
     let tried = last.activation.as_ref().and_then(|row| Some((row, row.trial.as_ref()?)));
     let Some((row, tried)) = tried else {
-        terminal.note(&format!("no trial of {name} is known; only a change of its code gets one"));
+        terminal.note(&format!("no review of {name} is known; only a change of its code gets one"));
         note_unknown_module(name, &client, terminal).await;
         return Ok(Exit::No);
     };

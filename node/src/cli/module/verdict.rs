@@ -1,22 +1,24 @@
-//! Objections to a version on the command line: the flags that accept them, and their output.
+//! The review of a version on the command line: the flags that accept its objections, and its output.
 
 use balsa_client::ModuleVerdict;
-use balsa_engine::inspect::{self, Allowed, Change};
-use balsa_history::Ran;
-use balsa_protocol::admin::{ModulePushRequest, Objection};
+use balsa_engine::inspect::Allowed;
+use balsa_history::refused;
+use balsa_protocol::admin::{ModulePushRequest, ModuleTrialResponse, Objection};
 use balsa_protocol::command::activation::Outcome;
+use balsa_review::{Candidate, Review};
 use serde_json::{Value, json};
 
-use crate::common::push::note_pause;
-use crate::common::{Error, Terminal};
+use crate::common::push::{note_pause, without_advice};
+use crate::common::{Terminal, json, trial};
+
+const WITHHELD: &str = "only operators with the right \"backup\" see requests and messages";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Overrides {
-    /// Accept the compatibility error (objection) with this id, which a rejection shows in
-    /// brackets. Can be repeated
+    /// Accept the objection with this id, which a rejection shows. Can be repeated
     #[arg(long, value_name = "ID")]
     allow: Vec<String>,
-    /// Accept all compatibility errors, even if clients break or data is misread or lost
+    /// Accept all objections, even if clients break or data is misread or lost
     #[arg(long)]
     allow_breaking: bool,
 }
@@ -33,65 +35,65 @@ impl Overrides {
     }
 }
 
-/// The result of a comparison, by this program or by a node.
-#[derive(Default)]
-pub(super) struct Compared {
-    pub(super) refusal: Option<String>,
-    pub(super) warning: Option<String>,
-    objections: Vec<Objection>,
-    unchecked: Vec<String>,
-    /// 0: there is no estimate.
-    pause_ms: u64,
-}
+/// The result of a review, by this program or by a node.
+pub(super) struct Reviewed(pub(super) ModuleVerdict);
 
-impl From<ModuleVerdict> for Compared {
-    fn from(verdict: ModuleVerdict) -> Self {
-        let (refusal, warning) = match verdict.activation.outcome {
-            Some(Outcome::Refused(refused)) => (Some(refused.reason), None),
-            Some(Outcome::Activated(activated)) => (None, activated.warning),
-            _ => (None, None),
-        };
-        Self {
-            refusal,
-            warning,
-            objections: verdict.objections,
-            unchecked: verdict.notes,
-            pause_ms: verdict.activation.pause_ms,
-        }
-    }
-}
-
-impl Compared {
-    pub(super) fn of(change: &Change<'_>) -> Result<Self, Error> {
-        let verdict = inspect::compare(change)?;
-        let objections = verdict.standing(change.allowed).map(Into::into).collect();
-        Ok(Self {
-            refusal: verdict.refusal(change),
-            warning: None,
-            objections,
-            unchecked: verdict.unchecked,
-            pause_ms: 0,
+impl Reviewed {
+    /// In the form in which a node returns its review.
+    pub(super) fn of(candidate: &Candidate, review: &Review) -> Self {
+        let done = review.forecast(candidate, Default::default());
+        Self(ModuleVerdict {
+            activation: done.activation.unwrap_or_default(),
+            objections: done.objections,
+            notes: done.names,
+            details: done.details,
         })
     }
 
-    /// Adds what only a run of the migrations can find.
-    pub(super) fn add_pause(&mut self, ran: &Ran) {
-        self.objections.extend(ran.objection.as_ref().map(Into::into));
-        self.pause_ms = ran.pause_ms;
+    /// Why the version would be rejected.
+    pub(super) fn failure(&self) -> Option<String> {
+        match without_advice(&self.0.activation).outcome? {
+            Outcome::Refused(why) => Some(refused(&why.reason)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        match self.0.activation.outcome.as_ref()? {
+            Outcome::Activated(activated) => activated.warning.clone(),
+            _ => None,
+        }
     }
 
     pub(super) fn add_to(&self, mut report: Value) -> Value {
-        report["objections"] = to_json(&self.objections);
-        report["unchecked"] = json!(self.unchecked);
-        if self.pause_ms > 0 {
-            report["pause_ms"] = self.pause_ms.into();
+        let ModuleVerdict { activation, objections, notes, details } = &self.0;
+        report["objections"] = to_json(objections);
+        report["unchecked"] = json!(notes);
+        if activation.pause_ms > 0 {
+            report["pause_ms"] = activation.pause_ms.into();
+        }
+        if let Some(tried) = &activation.trial {
+            report["trial"] = json::to_json(tried);
+            report["details"] = details.iter().map(json::to_json).collect();
         }
         report
     }
 
+    /// Prints the verdict, and what was not checked, to standard error.
     pub(super) fn print_notes(&self, terminal: &mut Terminal) {
-        note_pause(self.pause_ms, terminal);
-        self.unchecked.iter().for_each(|what| terminal.note(&format!("unchecked: {what}")));
+        let ModuleVerdict { activation, notes, details, .. } = &self.0;
+        note_pause(activation.pause_ms, terminal);
+        let Some(tried) = &activation.trial else {
+            return notes.iter().for_each(|what| terminal.note(&format!("unchecked: {what}")));
+        };
+
+        let is_withheld = details.is_empty() && trial::has_details(tried);
+        let known = ModuleTrialResponse {
+            details: details.clone(),
+            details_missing: if is_withheld { WITHHELD } else { "" }.into(),
+            ..ModuleTrialResponse::default()
+        };
+        trial::outline(activation, tried, &known).iter().for_each(|line| terminal.note(line));
     }
 }
 

@@ -220,7 +220,7 @@ impl<'a> World<'a> {
         let module = &self.versions[2].module;
         let limits = quota(stored_bytes(host) + TIGHT_ROOM_BYTES);
         let activate = Activate { limits, ..entries::activation(&host.view(), module, None) };
-        let failure = host.rehearse(module, &activate).failure;
+        let failure = host.rehearse(module, &activate).rejection();
         ensure!(
             failure.as_ref().is_some_and(|why| why.contains("above its quota")),
             "a migration would stop: at the quota, but the rehearsal has found {failure:?}"
@@ -264,7 +264,7 @@ impl<'a> World<'a> {
     fn passes_rehearsal(&mut self, host: &Host, version: usize) -> Verdict<bool> {
         let module = &self.versions[version - 1].module;
         let failure =
-            host.rehearse(module, &entries::activation(&host.view(), module, None)).failure;
+            host.rehearse(module, &entries::activation(&host.view(), module, None)).rejection();
 
         let unlucky = self.club.unlucky().filter(|_| version >= 3 && self.club.version < 3);
         let Some(why) = failure else {

@@ -125,10 +125,11 @@ impl Client {
     }
 
     /// Returns the result that a push would have, without activating the module. With
-    /// `rehearsal_ms`, the node rehearses the module's migrations, for half of the timeout at most.
+    /// `rehearsal_ms`, the node also rehearses the module, for half of the timeout at most.
     pub async fn module_verdict(
         &self,
         push: &admin::ModulePushRequest,
+        on_stage: &(dyn Fn(&Stage) + Sync),
     ) -> Result<ModuleVerdict, Error> {
         let attempt = |node: Connection, timeout: Duration| async move {
             let half_ms = u64::try_from(timeout.as_millis() / 2).unwrap_or(u64::MAX);
@@ -137,7 +138,7 @@ impl Client {
                 Request::new(admin::ModulePushRequest { rehearsal_ms, ..push.clone() });
             request.set_timeout(timeout);
             let mut events = OperatorClient::new(node).module_check(request).await?.into_inner();
-            decided(&mut events, &|_| ()).await
+            decided(&mut events, on_stage).await
         };
         self.await_contact().await?;
         self.retry(None, all, attempt).await
@@ -317,20 +318,25 @@ pub struct ModuleVerdict {
     pub objections: Vec<admin::Objection>,
     /// What is unchecked, and what else the operator of a rollback should know.
     pub notes: Vec<String>,
+    /// Of the findings and the warnings, if the caller may see users' data.
+    pub details: Vec<admin::TrialDetail>,
 }
 
 async fn decided(
     events: &mut Streaming<admin::ModulePushResponse>,
     on_stage: &(dyn Fn(&Stage) + Sync),
 ) -> Result<ModuleVerdict, Status> {
-    let (mut notes, mut objections) = (Vec::new(), Vec::new());
+    let mut notes = Vec::new();
+    let mut objections = Vec::new();
+    let mut details = Vec::new();
     while let Some(response) = events.message().await? {
         match response.event {
             Some(Event::Stage(text)) => on_stage(&Stage::received(response.stage_kind, text)),
             Some(Event::Note(note)) => notes.push(note),
             Some(Event::Objection(objection)) => objections.push(objection),
+            Some(Event::Detail(detail)) => details.push(detail),
             Some(Event::Done(activation)) => {
-                return Ok(ModuleVerdict { activation, objections, notes });
+                return Ok(ModuleVerdict { activation, objections, notes, details });
             }
             None => {}
         }

@@ -400,7 +400,7 @@ async fn first_contact_does_not_cut_off_a_push_or_a_check() {
     };
     let push = admin::ModulePushRequest::default();
     Client::new(options.clone()).module_push(&push, &|_| {}).await.unwrap_err();
-    Client::new(options).module_verdict(&push).await.unwrap_err();
+    Client::new(options).module_verdict(&push, &|_| ()).await.unwrap_err();
 
     let asked = node.asked();
     assert_eq!(asked.len(), 2);

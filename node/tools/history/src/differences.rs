@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use balsa_archive::{Error, Observer, Point, Replay};
-use balsa_engine::rehearsal::replay::{self, EffectNumbers, is_about_versions};
 use balsa_engine::state_machine::{SequenceKey, StateMachine, View};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::admin::AuditEntry;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::Entry;
+use balsa_review::replay::{self, EffectNumbers, is_about_versions};
 use serde_json::{Value, json};
 
 use crate::reach::effect_changes;
-use crate::{Rehearsal, Rows, Step, failure, row_change, row_changes};
+use crate::{Rows, StateCopy, Step, failure, row_change, row_changes};
 
 /// Runs of the new version's own timers after one entry. A timer can be due for ever.
 const TIMERS_MAX: usize = 16;
@@ -29,8 +29,8 @@ pub struct Differences {
     /// How many of each kind are listed.
     limit: usize,
     pub last_index: u64,
-    /// By method, or `timer`: its runs, those with another answer, and those with other rows.
-    pub counts: BTreeMap<String, [usize; 3]>,
+    /// By method, or `timer`.
+    pub counts: BTreeMap<String, Counts>,
     /// The first of them, each with its request, rows and outcomes.
     pub listed: Vec<(AuditEntry, Value)>,
     /// Changes of the module in the archive, which the new version did not get.
@@ -40,21 +40,29 @@ pub struct Differences {
     pub first_rows: Vec<Value>,
 }
 
+/// The runs of one method.
+#[derive(Default)]
+pub struct Counts {
+    pub runs: usize,
+    pub other_answers: usize,
+    pub other_rows: usize,
+}
+
 impl Differences {
     /// Replays the rest on both states.
     pub fn find(
         module: &str,
         limit: usize,
         (mut replay, real): (Replay<'_>, &mut StateMachine),
-        rehearsal: &mut Rehearsal,
+        copy: &mut StateCopy,
         observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
         let mut found = Self { limit, ..Self::default() };
         let mut numbers = EffectNumbers::default();
         while let Some(old) = replay.step(real, observer, Step::apply)? {
-            rehearsal.machine().checkpoint_if_due()?;
-            let entry = adapted(&old, module, &numbers, &rehearsal.machine().reader().view());
-            let new = Step::apply(entry, rehearsal.machine())?;
+            copy.machine().checkpoint_if_due()?;
+            let entry = adapted(&old, module, &numbers, &copy.machine().reader().view());
+            let new = Step::apply(entry, copy.machine())?;
             numbers.note(&new.reply.effects, &new.after);
             let [before, after] = [&old.before, &old.after]
                 .map(|view| view.registry().row(module).map(|row| (&row.hash, row.serving)));
@@ -64,18 +72,18 @@ impl Differences {
             }
             // If the real alarm is due too, the log has an entry for it.
             for _ in 0..TIMERS_MAX {
-                if old.after.is_due(module) || !rehearsal.machine().reader().view().is_due(module) {
+                if old.after.is_due(module) || !copy.machine().reader().view().is_due(module) {
                     break;
                 }
                 let alarm = pb::Alarm { module: module.into(), bounded: false };
-                if failure(&rehearsal.apply(Kind::Alarm(alarm))?.0).is_some() {
-                    let [runs, answers, _] =
-                        found.counts.entry("failed new timer".into()).or_default();
-                    (*runs, *answers) = (*runs + 1, *answers + 1);
+                if failure(&copy.apply(Kind::Alarm(alarm))?).is_some() {
+                    let counts = found.counts.entry("failed new timer".into()).or_default();
+                    counts.runs += 1;
+                    counts.other_answers += 1;
                 }
             }
         }
-        found.compare_all(module, &real.reader().view(), &rehearsal.machine().reader().view())?;
+        found.compare_all(module, &real.reader().view(), &copy.machine().reader().view())?;
         Ok(found)
     }
 
@@ -96,16 +104,20 @@ impl Differences {
         // A map can be encoded in any order.
         let is_same = old.reply.outcome == new.reply.outcome
             || old.outcome().get("ok").is_some() && old.outcome() == new.outcome();
-        let differs = [has_both && !is_same, !rows.is_empty()];
+        let answer_differs = has_both && !is_same;
+
         let name =
             if head.method.is_empty() { &head.kind } else { head.method.trim_start_matches('/') };
-        let [runs, answers, with_rows] = self.counts.entry(name.into()).or_default();
-        *runs += 1;
-        *answers += usize::from(differs[0]);
-        *with_rows += usize::from(differs[1]);
-        if differs[0] && *answers <= self.limit || differs[1] && *with_rows <= self.limit {
+        let counts = self.counts.entry(name.into()).or_default();
+        counts.runs += 1;
+        counts.other_answers += usize::from(answer_differs);
+        counts.other_rows += usize::from(!rows.is_empty());
+
+        if answer_differs && counts.other_answers <= self.limit
+            || !rows.is_empty() && counts.other_rows <= self.limit
+        {
             let mut json = json!({ "request": old.request(), "rows": rows });
-            if differs[0] {
+            if answer_differs {
                 json["outcome"] = json!({ "before": old.outcome(), "after": new.outcome() });
             }
             self.listed.push((head, json));
@@ -148,7 +160,8 @@ impl Differences {
 
     /// Whether nothing differs.
     pub fn is_empty(&self) -> bool {
-        self.rows == 0 && self.counts.values().all(|counts| counts[1..] == [0, 0])
+        self.rows == 0
+            && self.counts.values().all(|counts| counts.other_answers + counts.other_rows == 0)
     }
 }
 

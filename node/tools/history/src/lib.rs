@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `step`, `reach` | what one entry did: its request, outcome, rows, calls and effects |
 //! | `rule`, `culprit` | whether an invariant holds, and which entry has broken it |
-//! | `rehearsal` | the activation of a version on a copy |
+//! | `state_copy` | a state on which another version takes over |
 //! | `differences` | the commands of an archive with that version, beside what has happened |
 //!
 //! All of it needs a thread that [can run modules](balsa_engine::wasm::on_a_deep_stack).
@@ -15,14 +15,15 @@
 mod culprit;
 mod differences;
 mod reach;
-mod rehearsal;
 mod rule;
+mod state_copy;
 mod step;
 
 pub use self::culprit::{Culprit, Search, Span, Survey};
-pub use self::differences::Differences;
+pub use self::differences::{Counts, Differences};
 pub use self::reach::row_changes;
-pub use self::rehearsal::{ChangedRows, Ran, Rehearsal, STEPS_MAX, failure, refused};
 pub use self::rule::{Verdict, judge};
+use self::state_copy::failure;
+pub use self::state_copy::{ChangedRows, StateCopy, changed_rows, refused};
 pub use self::step::Step;
 use self::step::{Rows, row_change};

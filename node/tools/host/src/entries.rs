@@ -8,6 +8,7 @@ use balsa_protocol::command::activation::Outcome as Recorded;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::raft::{Entry, entry::Payload};
 use balsa_protocol::{code_name, command as pb};
+use balsa_review::Candidate;
 use bytes::Bytes;
 use prost::Message;
 
@@ -60,15 +61,8 @@ pub fn why(outcome: &Outcome, detail: Option<&str>) -> Option<String> {
 
 /// Activates an uploaded module, which keeps its limits. Without `config`, it keeps its settings.
 pub fn activation(view: &View, module: &Module, config: Option<&str>) -> pb::Activate {
-    let row = view.registry().row(module.name()).cloned().unwrap_or_default();
-    pb::Activate {
-        name: module.name().into(),
-        expected_generation: row.generation,
-        hash: module.hash().0.to_vec().into(),
-        limits: row.limits,
-        config: config.map_or(row.config, str::to_owned),
-        ..pb::Activate::default()
-    }
+    let kept = Candidate::pushed(module, Some(view)).activate;
+    pb::Activate { config: config.map_or_else(|| kept.config.clone(), str::to_owned), ..kept }
 }
 
 /// What the activation in the last entry of `view` has done, or why it was refused.

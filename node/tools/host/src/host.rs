@@ -28,7 +28,7 @@ const INDEX_MAX: u64 = 1 << 62;
 #[derive(Debug)]
 pub struct Host {
     engine: Engine,
-    reader: Reader,
+    pub(crate) reader: Reader,
     store: Store,
     pub(crate) leader: Leader,
     /// After a mark, all changes stay in memory.

@@ -1,16 +1,13 @@
 //! Activations and rollbacks, with a leader's guards.
 
 use balsa_engine::inspect::{Allowed, Change, compare};
-use balsa_engine::rehearsal::{Findings, Rehearsal, compares_indexes};
 use balsa_engine::state_machine::upload_parts;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::ModuleHash;
+use balsa_review::{Bounds, Candidate, Evidence, Review, Urgency, compares_indexes};
 
 use crate::{Activation, Code, Error, Host, entries, lines, target};
-
-/// Ends the rehearsal of a migration that would never end.
-const REHEARSED_STEPS_MAX: usize = 100_000;
 
 impl Host {
     /// The active modules, by name.
@@ -53,15 +50,19 @@ impl Host {
         compare(&change)?.refusal(&change).map_or(Ok(()), |why| Err(Error::Refused(why)))
     }
 
-    /// Rehearses an activation as a leader does. [`activate`](Self::activate) only takes the
-    /// findings about indexes from that, so that a test can see what a failing step does.
-    pub fn rehearse(&self, module: &Module, activate: &pb::Activate) -> Findings {
-        let Some(rehearsal) = Rehearsal::of(&self.view(), module, activate, None) else {
-            return Findings::default();
+    /// Compares the indexes as a leader's review does. The review rejects nothing here, so that a
+    /// test can see what a failing step does.
+    pub fn rehearse(&self, module: &Module, activate: &pb::Activate) -> Review {
+        let candidate = Candidate {
+            activate: activate.clone(),
+            urgency: Urgency::Rollback,
+            ..Candidate::pushed(module, None)
         };
-        let mut steps = 0..REHEARSED_STEPS_MAX;
-        rehearsal
-            .run(&mut |_, _| steps.next().map(drop).ok_or_else(|| "it has too many steps".into()))
+        let mut review = Review::new(&candidate);
+        if candidate.needs_rehearsal(&self.view()) {
+            review.rehearse(&candidate, Evidence::of_state(&self.reader), &Bounds::offline(None));
+        }
+        review
     }
 
     fn switch(
@@ -70,9 +71,9 @@ impl Host {
         mut activate: pb::Activate,
     ) -> Result<pb::Activated, Error> {
         if !self.skips_checks && compares_indexes(&self.view(), module) {
-            let findings = self.rehearse(module, &activate);
-            activate.changed_indexes = findings.changed_indexes;
-            activate.unchanged_indexes = findings.unchanged_indexes;
+            let review = self.rehearse(module, &activate);
+            activate.changed_indexes = review.changed_indexes;
+            activate.unchanged_indexes = review.unchanged_indexes;
         }
         let reply = self.log(Kind::Activate(activate))?;
         let view = self.view();

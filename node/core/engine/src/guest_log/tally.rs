@@ -8,16 +8,17 @@ const ROW_BYTES: u64 = 64;
 
 /// The calls since the tally was last taken.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     /// Steps of a backfill, including one that has failed.
-    pub(crate) steps: u64,
-    pub(crate) fuel: u64,
+    pub steps: u64,
+    /// Of all calls.
+    pub fuel: u64,
     /// The memory of all writes, also if they have replaced each other.
-    pub(crate) written_bytes: u64,
+    pub written_bytes: u64,
     /// The message of the last call, if that has panicked. A reply has it only with the backtrace.
-    pub(crate) panic: Option<String>,
-    /// The first trap, with the row of its timer.
-    pub(crate) trap: Option<(TrapClass, Option<Box<[u8]>>)>,
+    pub panic: Option<String>,
+    /// The first trap.
+    pub trap: Option<TrapClass>,
 }
 
 impl Tally {
@@ -31,7 +32,7 @@ impl Tally {
         self.written_bytes += result.written.bytes + ROW_BYTES * result.written.count;
         self.panic.clone_from(&result.panic);
         if let Outcome::Trap(class) = result.outcome {
-            self.trap.get_or_insert_with(|| (class, result.written.first_deleted.clone()));
+            self.trap.get_or_insert(class);
         }
     }
 }

@@ -241,20 +241,23 @@ impl Declared<'_> {
 }
 
 /// The migration whose step is next, and its row. Empty if it has no name.
-pub(crate) fn describe_next_step(txn: &Txn, module: &str) -> Result<String, HostFault> {
+pub fn describe_next_step(txn: &Txn, module: &str) -> Result<String, HostFault> {
     let Some(step) = sdk_rows::next_step(txn, module)? else { return Ok(String::new()) };
     let migration = format!("migration `{}`", line(&step.migration));
     let Some(row) = step.row else { return Ok(migration) };
+    Ok(format!("{migration} at row {}", describe_row(txn, module, &row)?))
+}
 
+/// A key in the state of a module, such as ``7 of `orders` ``.
+pub fn describe_row(txn: &Txn, module: &str, row: &[u8]) -> Result<String, HostFault> {
     // The record also has the earlier maps that a migration copies.
     let collections = sdk_rows::record(txn, module)?.collections;
     let declaration = Declaration { collections, ..Declaration::default() };
-    let typed = typed_keys::read(&declaration, &row).ok();
-    let row = match typed.as_ref().and_then(|it| Some((it.name, it.parts.first()?))) {
+    let typed = typed_keys::read(&declaration, row).ok();
+    Ok(match typed.as_ref().and_then(|it| Some((it.name, it.parts.first()?))) {
         Some((map, (_, key))) => format!("{} of `{}`", line(&key.to_string()), line(map)),
-        None => raw(&row),
-    };
-    Ok(format!("{migration} at row {row}"))
+        None => raw(row),
+    })
 }
 
 fn raw(key: &[u8]) -> String {

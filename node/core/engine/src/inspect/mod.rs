@@ -1,8 +1,7 @@
 //! What the declarations of modules tell about a state, and about a change of a module.
 //!
 //! No outcome of an entry depends on anything here, so it may change from release to release.
-//! [`compare`] is the one check of a new version. The leader makes it before it logs an activation,
-//! and the command line makes it on files and backups.
+//! [`compare`] tells whether a new version is compatible. It is the first step of each review.
 //!
 //! | file | |
 //! |---|---|

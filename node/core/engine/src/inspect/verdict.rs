@@ -41,6 +41,8 @@ pub enum Kind {
     Takeover,
     /// A migration would stop calls for long. Only a rehearsal finds this.
     Pause,
+    /// The version fails on a copy of the state: in a call, its invariant or its background work.
+    Trial,
 }
 
 /// One reason to refuse a change.
@@ -101,6 +103,7 @@ impl Kind {
             Self::Call => "call",
             Self::Takeover => "takeover",
             Self::Pause => "pause",
+            Self::Trial => "trial",
         };
         // A module chooses its names, and operators paste ids into shells.
         let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"._-+/".contains(&byte) {

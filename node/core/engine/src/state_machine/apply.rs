@@ -15,6 +15,7 @@
 //!
 //! At the end of a batch, the new state is published, with its progress row.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use balsa_protocol::command as pb;
@@ -28,7 +29,7 @@ use super::execute::Job;
 use super::sequences::{self, SequenceKey};
 use super::sessions::{self, Attempt, Slot, Verdict};
 use super::versions::Feature;
-use super::{StateMachine, View, alarms, effects, footprints, settings, tap};
+use super::{StateMachine, View, alarms, effects, footprints, settings};
 use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, TrapClass};
 use crate::fail_point::FailPoint;
 use crate::guest_log;
@@ -70,11 +71,14 @@ impl StateMachine {
         let mut applied = 0;
         let reader = self.reader();
         let mut taps = reader.shared.taps.lock();
+        if taps.wants_keys() {
+            self.feed.written = Some(BTreeSet::new());
+        }
         let mut scouts = reader.shared.scouts.commands.window(entries);
         for (position, entry) in entries.iter().enumerate() {
             scouts.advance(|later| reader.scout_of(later));
             let made = self.apply_entry(entry)?;
-            tap::feed(&mut taps, entry, &made, &self.view);
+            taps.feed(entry, &made, &self.view);
             reply(position, self.view.charged(made));
             applied = position + 1;
             let ends = applied == entries.len() || self.is_full();
@@ -86,6 +90,9 @@ impl StateMachine {
             }
         }
         debug_assert!(self.digests.is_empty(), "the batch has ended with unpublished entries");
+        if let Some(written) = self.feed.written.take_if(|_| taps.wants_keys()) {
+            taps.feed_keys(&written);
+        }
         drop(taps);
         self.end_change();
         self.hurry_if_nearly_full();
@@ -341,6 +348,9 @@ impl StateMachine {
         let job = Job { name, active, method, may_grow, ran_before, traceparent, answered };
         debug_assert!(!self.txn.has_written(), "a failed call would undo writes of the host");
         let result = self.execute(job, run)?;
+        if let Some(observe) = &self.feed.call_observer {
+            observe(call);
+        }
         let timing = result.timing();
         let reply = match result.outcome {
             // Its key is not used up, so that a retry runs again.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use balsa_protocol::limits::CHANGES_BYTES_MAX;
 
-use super::{StateMachine, View};
+use super::{CallObserver, StateMachine, View};
 use crate::storage::keys::Key;
 use crate::wasm::KeyRange;
 
@@ -89,13 +89,14 @@ impl Changes {
 pub(super) struct ChangeFeed {
     listener: Option<Arc<dyn Listener>>,
     pub(super) changes: Changes,
-    /// Every key that is written, during [`StateMachine::with_written`].
+    /// Every key that is written, during [`StateMachine::with_written`] or for a review.
     pub(super) written: Option<BTreeSet<Vec<u8>>>,
+    pub(super) call_observer: Option<CallObserver>,
 }
 
 impl Default for ChangeFeed {
     fn default() -> Self {
-        Self { listener: None, changes: Changes::all(), written: None }
+        Self { listener: None, changes: Changes::all(), written: None, call_observer: None }
     }
 }
 

@@ -4,11 +4,11 @@
 //! Making one takes no time, and the real state goes on changing meanwhile. A fork leaves no trace:
 //! it has its own rows, nobody sends its effects, and no log or metric sees its calls.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use balsa_protocol::command::{self as pb, command::Kind};
-use balsa_protocol::ids::Digest;
 use balsa_protocol::raft::{Entry, entry::Payload};
 use balsa_sdk::abi::Work;
 use prost::Message;
@@ -18,8 +18,7 @@ use super::fork_file::{Backing, ScratchFiles};
 use super::{StateMachine, View, sdk_rows};
 use crate::command::Reply;
 use crate::guest_log::{GuestLog, Tally};
-use crate::rehearsal::replay::is_about_versions;
-use crate::storage::keys;
+use crate::storage::Txn;
 use crate::wasm::{Engine, HostFault, Module};
 
 /// How an entry of a fork differs from that of a log, so that a rehearsal learns more from it.
@@ -37,21 +36,23 @@ pub struct Fork {
     pub(super) candidate: Module,
     pub(super) backing: Backing,
     /// The calls of the last entry.
-    pub(crate) tally: Tally,
+    pub tally: Tally,
+    /// The stored keys that the last entry has written or deleted.
+    pub written: BTreeSet<Vec<u8>>,
     /// Its own commands run at the index and the time of the last entry, and its effects wait. So
     /// it can [replay](Self::replay) the real entries that follow, with the answers to effects.
-    pub(crate) keeps_index: bool,
+    pub keeps_index: bool,
 }
 
 impl Fork {
-    /// Without `files`, all changes stay in memory.
+    /// Without `files`, all changes stay in memory. The calls of an urgent fork wait for no other.
     pub fn of(
         real: &View,
         candidate: &Module,
-        is_rollback: bool,
+        is_urgent: bool,
         files: Option<ScratchFiles>,
     ) -> Result<Self, HostFault> {
-        let engine = candidate.rehearsal_engine(is_rollback);
+        let engine = candidate.rehearsal_engine(is_urgent);
         let view = View {
             state: real.state.fork(),
             surroundings: Arc::default(),
@@ -62,37 +63,47 @@ impl Fork {
             candidate: candidate.clone(),
             backing: Backing::new(files),
             tally: Tally::default(),
+            written: BTreeSet::new(),
             keeps_index: false,
         })
     }
 
     /// Another fork, which continues from an earlier state of this one, in memory.
-    pub(crate) fn at(&self, earlier: &View) -> Result<Self, HostFault> {
+    pub fn at(&self, earlier: &View) -> Result<Self, HostFault> {
         let (engine, on_publish) = (self.machine.engine.clone(), Arc::new(|_: &View| ()));
         Ok(Self {
             machine: StateMachine::without_directory(engine, earlier.clone(), on_publish)?,
             candidate: self.candidate.clone(),
             backing: Backing::default(),
             tally: Tally::default(),
+            written: BTreeSet::new(),
             keeps_index: self.keeps_index,
         })
     }
 
     /// The name of the candidate.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.candidate.name()
     }
 
     /// Gives all further calls the caps of a trial.
-    pub(crate) fn cap_calls(&self) {
+    pub fn cap_calls(&self) {
         self.machine.engine.cap_calls();
     }
 
-    /// Whether the candidate has changed its data, and not only the rows about its versions.
-    pub(crate) fn has_changed_rows(&self) -> bool {
-        let prefix = keys::state_prefix(self.name());
-        let is_data = |key: &[u8]| key.starts_with(&prefix) && !is_about_versions(key);
-        self.is_on_disk() || self.machine.txn.view().has_recent_change(is_data)
+    /// Whether the lines that modules log go to this program's log, as in a dry run.
+    pub fn show_logs(&self, shows: bool) {
+        self.machine.view.guest_log.unmute(shows);
+    }
+
+    /// The rows after the last entry.
+    pub fn rows(&self) -> Txn {
+        Txn::new(self.view().state().clone())
+    }
+
+    /// Lets log time pass as on an idle cluster, so that the next entry sees no outage.
+    pub fn idle_until(&mut self, time_ms: u64) {
+        self.machine.idle_until(0, time_ms);
     }
 
     /// The state after the last entry, for queries.
@@ -113,7 +124,7 @@ impl Fork {
     }
 
     /// Applies the next entry.
-    pub(crate) fn replay(&mut self, entry: &Entry) -> Result<Reply, HostFault> {
+    pub fn replay(&mut self, entry: &Entry) -> Result<Reply, HostFault> {
         let keeps_effects = self.keeps_index;
         self.tallied(|machine| {
             machine.begin_change()?;
@@ -135,11 +146,12 @@ impl Fork {
     ) -> Result<Reply, HostFault> {
         // Queries may have run since the last entry.
         self.machine.view.take_tally();
-        let reply = apply(&mut self.machine)?;
+        let (reply, written) = self.machine.with_written(apply);
+        self.written = written;
 
         self.tally = self.machine.view.take_tally();
         self.backing.note(&self.tally);
-        Ok(reply)
+        reply
     }
 
     /// Applies the command that a leader would log next.
@@ -177,31 +189,55 @@ impl Fork {
 
     /// Activates the candidate without trying the first steps. If one of those fails later, the
     /// state shows at which row.
-    pub(crate) fn activate_untried(&mut self, activate: &pb::Activate) -> Result<Reply, HostFault> {
+    pub fn activate_untried(&mut self, activate: &pb::Activate) -> Result<Reply, HostFault> {
         self.deviating(Deviation::UntriedSteps, |fork| fork.activate(activate))
     }
 
     /// Runs the candidate's alarm, or the next steps of its backfill.
-    pub(crate) fn ring(&mut self) -> Result<Reply, HostFault> {
+    pub fn ring(&mut self) -> Result<Reply, HostFault> {
         self.log(Kind::Alarm(pb::Alarm { module: self.candidate.name().into(), bounded: false }))
     }
 
-    /// Runs one step of the check of an index, before all timers and other work.
-    pub(crate) fn step_check(&mut self, index: &str, check: Work) -> Result<Reply, HostFault> {
+    /// Replaces the row `name` of `balsa.work`, and runs one step of it before all other tasks.
+    pub fn step_work(&mut self, name: &str, work: Work) -> Result<Reply, HostFault> {
         let StateMachine { view, txn, .. } = &mut self.machine;
-        let name = self.candidate.name();
+        let module = self.candidate.name();
         // The earliest task runs first.
-        sdk_rows::set_check(txn, name, index, &Work { time_ms: 0, ..check });
+        sdk_rows::set_work(txn, module, name, &Work { time_ms: 0, ..work });
         // Cancelling the alarm also forgets its earlier failures, and their delay.
-        view.set_alarm(txn, name, 0)?;
-        view.set_alarm(txn, name, 1)?;
+        view.set_alarm(txn, module, 0)?;
+        view.set_alarm(txn, module, 1)?;
         self.machine.merge_unlogged()?;
 
         self.deviating(Deviation::OneTask, Self::ring)
     }
 
+    /// Replaces that row by one whose next step is never due.
+    pub fn suspend_work(&mut self, name: &str, work: Work) -> Result<(), HostFault> {
+        let work = Work { time_ms: u64::MAX, ..work };
+        sdk_rows::set_work(&mut self.machine.txn, self.candidate.name(), name, &work);
+        self.publish_unlogged()
+    }
+
+    /// Gives each of these stored keys the value that it has in `real`, or deletes it.
+    pub fn copy_rows(&mut self, real: &View, keys: &[Vec<u8>]) -> Result<(), HostFault> {
+        for key in keys {
+            match real.state.get(key)? {
+                Some(value) => self.machine.txn.put(key.clone(), value),
+                None => self.machine.txn.delete(key.clone()),
+            }
+        }
+        self.publish_unlogged()
+    }
+
+    fn publish_unlogged(&mut self) -> Result<(), HostFault> {
+        self.machine.merge_unlogged()?;
+        self.machine.publish();
+        Ok(())
+    }
+
     /// Changes the quota of the candidate, which must be active.
-    pub(crate) fn set_quota(&mut self, max_bytes: u64) {
+    pub fn set_quota(&mut self, max_bytes: u64) {
         Arc::make_mut(&mut self.machine.view.registry).set_quota(self.candidate.name(), max_bytes);
         self.machine.publish();
     }
@@ -216,7 +252,7 @@ impl Fork {
 
 impl View {
     /// The same state, whose calls belong to the rehearsal with this engine, and leave no trace.
-    pub(crate) fn without_trace(&self, engine: &Engine) -> Self {
+    fn without_trace(&self, engine: &Engine) -> Self {
         Self {
             registry: Arc::new(self.registry.in_rehearsal(engine)),
             guest_log: Arc::new(GuestLog::muted()),
@@ -224,15 +260,15 @@ impl View {
         }
     }
 
-    /// The state of a fork, whose queries get the node of `real`, and `digest` as random bytes.
-    pub(crate) fn in_place_of(&self, real: &Self, digest: Digest) -> Self {
+    /// The state of a fork, whose queries get the node of `real`, and all the same random bytes.
+    pub fn in_place_of(&self, real: &Self) -> Self {
         let mut view = Self { surroundings: real.surroundings.clone(), ..self.clone() };
-        view.progress.digest = digest.0.to_vec();
+        view.progress.digest.fill(0);
         view
     }
 
     /// The calls that have left no trace, since this was last called.
-    pub(crate) fn take_tally(&self) -> Tally {
+    pub fn take_tally(&self) -> Tally {
         self.guest_log.take_tally()
     }
 }

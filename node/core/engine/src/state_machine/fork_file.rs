@@ -3,8 +3,9 @@
 //! At first, the changes of a fork lie in memory over a view of the real state. That view keeps the
 //! state's file from reusing pages, so a fork that runs for long, or writes much, lets go of it.
 //!
-//! The file gets only the rows of one module and the small rows about all modules. It lacks code,
-//! idempotency keys, sequences and effects, which can be large and which no migration reads.
+//! The file gets the candidate's rows, and the small rows about all modules. It gets the rows of
+//! other modules only if modules call each other. It lacks code, idempotency keys, sequences and
+//! effects, which can be large and which no migration reads.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -13,17 +14,17 @@ use super::fork::Fork;
 use super::sessions::Sessions;
 use crate::guest_log::Tally;
 use crate::storage::{self, Incoming, Overlay, ReadView, Row, Txn, keys};
-use crate::wasm::HostFault;
+use crate::wasm::{HostFault, Module};
 
 /// Makes a temporary file, which is removed when it is dropped.
 pub type ScratchFiles = Arc<dyn Fn() -> Result<Incoming, storage::Error> + Send + Sync>;
 
 /// Memory for rows that are not in the file. One entry can exceed it by what it writes.
-const UNWRITTEN_BYTES_MAX: u64 = if cfg!(test) { 4096 } else { 8 * 1024 * 1024 };
+const UNWRITTEN_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// What a row takes in memory besides its key and value.
 const ROW_BYTES: u64 = 64;
-/// The fuel of all calls before the move: about a second.
-const FUEL_IN_MEMORY: u64 = 2_000_000_000;
+/// The fuel of all calls before the move: about ten seconds.
+const FUEL_IN_MEMORY: u64 = 20_000_000_000;
 
 /// Where the rows of a fork are, and what it has used.
 #[derive(Default)]
@@ -48,7 +49,7 @@ impl Backing {
 }
 
 impl Fork {
-    /// Whether it has moved to a file. Only the candidate's module serves then.
+    /// Whether it has moved to a file.
     pub fn is_on_disk(&self) -> bool {
         self.backing.file.is_some()
     }
@@ -74,9 +75,15 @@ impl Fork {
         let state = file.finish().map_err(HostFault::from)?;
         self.backing.file = Some(file);
         self.machine.sessions = Sessions::default();
-        Arc::make_mut(&mut self.machine.view.registry).stop_all_but(self.candidate.name());
+        if !self.needs_other_modules() {
+            Arc::make_mut(&mut self.machine.view.registry).stop_all_but(self.candidate.name());
+        }
         self.continue_on(state);
         Ok(())
+    }
+
+    fn needs_other_modules(&self) -> bool {
+        self.machine.view.registry.modules().any(Module::invokes)
     }
 
     fn copy_to<E: From<HostFault>>(
@@ -92,13 +99,16 @@ impl Fork {
             }
         }
 
-        let prefix = keys::state_prefix(self.candidate.name());
-        let end = keys::after_prefix(&prefix);
-        let mut next = Some(prefix);
+        let is_needed = |name: &&str| *name == self.candidate.name() || self.needs_other_modules();
         let mut rows = 0;
-        while let Some(start) = next {
-            report(rows)?;
-            next = copy_page(&state, &start, end.as_deref(), file, &mut rows)?;
+        for name in self.machine.view.registry.iter().map(|(name, _)| name).filter(is_needed) {
+            let prefix = keys::state_prefix(name);
+            let end = keys::after_prefix(&prefix);
+            let mut next = Some(prefix);
+            while let Some(start) = next {
+                report(rows)?;
+                next = copy_page(&state, &start, end.as_deref(), file, &mut rows)?;
+            }
         }
         Ok(())
     }

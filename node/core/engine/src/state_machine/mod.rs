@@ -48,9 +48,9 @@
 //! | `digest` | the rolling digest and the deep hash |
 //! | `query` | reading: views, queries |
 //! | `snapshot_at` | the state right after one entry |
-//! | `fork` | a second state machine on a copy of the state, for rehearsals |
+//! | `fork` | a second state machine on a copy of the state, for the review of a new version |
 //! | `fork_file` | the rows of a fork move to a file |
-//! | `tap` | the entries that follow a state, for a trial |
+//! | `tap` | what a review learns of the real state: entries, commands and written keys |
 //! | `replay` | for copies of a state: what an entry writes, and commands that no log has |
 //! | `test_host` | for tests of modules: going back to a state, idle time, invariants |
 //! | `snapshot` | the state as a stream |
@@ -86,7 +86,7 @@ mod repeats;
 mod replay;
 mod rows;
 mod scouts;
-pub(crate) mod sdk_rows;
+pub mod sdk_rows;
 mod sequences;
 mod sessions;
 mod settings;
@@ -121,8 +121,9 @@ pub use snapshot::{
     SnapshotReader, SnapshotWriter,
 };
 pub use snapshot_at::SnapshotAt;
-pub(crate) use tap::{Tap, Tapped};
-pub(crate) use test_host::CheckBounds;
-pub use test_host::Saved;
+pub use tap::{CallObserver, Tap, Tapped, WrittenKeys};
+pub use test_host::{CheckBounds, Saved};
 pub use uploads::upload_parts;
+#[cfg(any(test, feature = "testing"))]
+pub(crate) use versions::first_version;
 pub use versions::skip_command;

@@ -191,8 +191,9 @@ impl StateMachine {
             configured,
             warning: None,
         };
-        // A desired state that was refused may have needed this module.
-        history::reconsider(&mut self.txn, name)?;
+        if !self.view.progress.has(Feature::LastingRejections) {
+            history::reconsider(&mut self.txn, name)?;
+        }
         let decides = &change.activate.decides;
         history::decide(&mut self.txn, name, decides, change.context.index, false);
         let recorded = change.recorded(version, Event::Activated(activated));

@@ -75,7 +75,7 @@ pub(super) struct Shared {
     pub(super) on_publish: Arc<dyn Fn(&View) + Send + Sync>,
     pub(super) requests: Requests,
     pub(super) scouts: Scouts,
-    pub(super) taps: Taps,
+    pub(super) taps: Mutex<Taps>,
 }
 
 /// Why a query has no outcome.

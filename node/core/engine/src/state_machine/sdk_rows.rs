@@ -42,7 +42,7 @@ pub(crate) fn running_migration(
 }
 
 /// The key in the module's state of a collection's first row after a page's `token`.
-pub(crate) fn row_after(
+pub fn row_after(
     txn: &Txn,
     module: &str,
     collection: &str,
@@ -71,20 +71,29 @@ pub(crate) fn record(txn: &Txn, module: &str) -> Result<Record, HostFault> {
 }
 
 /// The row of `balsa.work` with this name.
-pub(crate) fn work(txn: &Txn, module: &str, name: &str) -> Result<Option<Work>, HostFault> {
+pub fn work(txn: &Txn, module: &str, name: &str) -> Result<Option<Work>, HostFault> {
     read(txn, module, &work_key(name, ""))
 }
 
 /// The check of an index, until it has ended.
-pub(crate) fn check(txn: &Txn, module: &str, index: &str) -> Result<Option<Work>, HostFault> {
+fn check(txn: &Txn, module: &str, index: &str) -> Result<Option<Work>, HostFault> {
     read(txn, module, &work_key(index, abi::CHECK))
 }
 
-pub(crate) fn set_check(txn: &mut Txn, module: &str, index: &str, check: &Work) {
-    txn.put(
-        Key::State { module, key: &work_key(index, abi::CHECK) }.encode(),
-        check.encode_to_vec(),
-    );
+/// The rows of `balsa.work`, each with its name.
+pub fn all_work(txn: &Txn, module: &str) -> Result<Vec<(String, Work)>, HostFault> {
+    let prefix = [&keys::state_prefix(module), abi::WORK.as_bytes(), &[1]].concat();
+    let mut all = Vec::new();
+    txn.scan(&prefix, keys::after_prefix(&prefix).as_deref(), false, &mut |key, value| {
+        let name = <String as balsa_sdk::Key>::read(&mut &key[prefix.len()..]);
+        all.extend(name.zip(Work::decode(value).ok()));
+        ControlFlow::Continue(())
+    })?;
+    Ok(all)
+}
+
+pub(super) fn set_work(txn: &mut Txn, module: &str, name: &str, work: &Work) {
+    txn.put(Key::State { module, key: &work_key(name, "") }.encode(), work.encode_to_vec());
 }
 
 /// Tells the SDK that an index differs from its map, if it is checking that one.

@@ -1,7 +1,6 @@
-//! What a host for tests of modules needs. Of this, nodes only run invariants, in a trial.
+//! What a host for tests of modules needs. Of this, nodes only run invariants, in a review.
 
 use std::ops::ControlFlow;
-use std::time::Instant;
 
 use balsa_protocol::limits::{MEMORY_BYTES_MAX, Replicated};
 use bytes::Bytes;
@@ -13,17 +12,21 @@ use super::{ActiveModule, StateMachine, View, tasks};
 use crate::command::{Executed, Outcome, Refusal, TrapClass};
 use crate::guest_log::Runs;
 use crate::storage::{SavedRows, Txn, keys};
-use crate::wasm::{Access, Call, Export, HostFault, TRIAL_MEMORY_BYTES};
+use crate::wasm::{Access, Call, Export, HostFault, Pace};
 
 /// What a check of a large state gets. An endless one ends in a time that grows with the state.
 const CHECK_FUEL_PER_ROW: u64 = 250_000;
 const CHECK_FUEL_PER_BYTE: u64 = 500;
 
-/// What an invariant may use on a node.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct CheckBounds {
-    pub(crate) fuel: u64,
-    pub(crate) deadline: Instant,
+/// What an invariant may use in a review.
+#[derive(Debug, Clone)]
+pub struct CheckBounds {
+    /// From one call of the host to the next.
+    pub fuel: u64,
+    /// Of its instance.
+    pub memory_bytes: u64,
+    /// Slows the invariant down, and ends it.
+    pub pace: Pace,
 }
 
 /// A state that its state machine can [return to](StateMachine::return_to).
@@ -85,19 +88,18 @@ impl View {
         self.run_check(name, active, Export::Check, &Bytes::new())
     }
 
-    /// The same in one attempt, for a module with a check. At the deadline it runs out of fuel.
-    pub(crate) fn check_bounded(
+    /// The same in one attempt, for a module with a check. If its pace ends it, it is out of fuel.
+    pub fn check_bounded(
         &self,
         name: &str,
         active: &ActiveModule,
-        CheckBounds { fuel, deadline }: CheckBounds,
+        CheckBounds { fuel, memory_bytes, pace }: CheckBounds,
     ) -> Result<Option<Executed>, HostFault> {
         if self.is_backfilling(name) {
             return Ok(None);
         }
-        let limits =
-            Replicated { migrate_fuel: fuel, memory_bytes: TRIAL_MEMORY_BYTES, ..self.limits };
-        self.check_within(name, active, Export::Check, &Bytes::new(), &limits, Some(deadline))
+        let limits = Replicated { migrate_fuel: fuel, memory_bytes, ..self.limits };
+        self.check_within(name, active, Export::Check, &Bytes::new(), &limits, Some(pace))
     }
 
     /// The same for `balsa_check_effects`, which the module must have, with its input.
@@ -134,7 +136,8 @@ impl View {
         self.check_within(name, active, export, input, &limits, None)
     }
 
-    fn fuel_for_all_rows(&self) -> Result<u64, HostFault> {
+    /// What an invariant may need to read each row of each module. This scans those rows.
+    pub fn fuel_for_all_rows(&self) -> Result<u64, HostFault> {
         let mut fuel = 0;
         for (name, _) in self.registry().iter() {
             let prefix = keys::state_prefix(name);
@@ -153,14 +156,15 @@ impl View {
         export: Export,
         input: &Bytes,
         limits: &Replicated,
-        deadline: Option<Instant>,
+        pace: Option<Pace>,
     ) -> Result<Option<Executed>, HostFault> {
         let context = self.context(self.index(), self.progress.digest().0);
         let mut call = Call {
             export,
             input: input.clone(),
             config: active.config.clone(),
-            access: Access::Read { deadline },
+            access: Access::Read { deadline: None },
+            pace,
             situation: self.query_situation(),
             ..Call::transition(None, context, limits)
         };

@@ -57,6 +57,8 @@ pub(super) enum Feature {
     StableKeys,
     /// A migration of each row can convert many rows in one call of its module.
     Batches,
+    /// A file that was rejected stays so when another version is pushed.
+    LastingRejections,
 }
 
 impl Feature {
@@ -71,6 +73,7 @@ impl Feature {
             Self::Seeds | Self::Steps => 11,
             Self::Positions | Self::Repeats | Self::Corrections | Self::Sequences => 12,
             Self::Eviction | Self::Footprints | Self::StableKeys | Self::Batches => 13,
+            Self::LastingRejections => 14,
         }
     }
 }
@@ -92,7 +95,7 @@ pub fn skip_command(skipped: Bytes) -> pb::Command {
 
 /// The first version in which `kind` had its meaning. Never change this function: its result is in
 /// the digests of skipped entries.
-pub(super) fn first_version(kind: &Kind) -> u32 {
+pub(crate) fn first_version(kind: &Kind) -> u32 {
     match kind {
         Kind::SetPolicy(pb::SetPolicy { policy: Some(policy) })
             if policy.rules.iter().any(has_scopes) =>

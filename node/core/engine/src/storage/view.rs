@@ -125,11 +125,6 @@ impl ReadView {
         changes
     }
 
-    /// Whether one of those changes has a key that `matters`.
-    pub(crate) fn has_recent_change(&self, matters: impl Fn(&[u8]) -> bool) -> bool {
-        self.recent.iter().any(|row| matters(row.key()))
-    }
-
     /// The same rows, for a scan of all of them: see [`bypass`]. May wait for the disk.
     pub fn for_full_scan(&self) -> Result<Self, Error> {
         Ok(Self { base: self.base.for_full_scan()?, ..self.clone() })

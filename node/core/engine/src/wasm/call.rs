@@ -119,6 +119,8 @@ pub struct Call {
     pub memory_bytes: u64,
     /// What it may do with the state.
     pub access: Access,
+    /// Only for an invariant in a review.
+    pub pace: Option<Pace>,
     /// Takes the messages of a method that answers with a stream.
     pub sink: Option<Sink>,
     /// For a stream that has waited: what is known from the calls before.
@@ -228,6 +230,18 @@ pub enum Access {
 /// Takes the messages of a stream, one after the other. It may wait before it takes one, which
 /// slows the query down. Break ends the call.
 pub type Sink = Box<dyn FnMut(Bytes) -> ControlFlow<()> + Send>;
+
+/// Runs whenever an invariant calls the host, with the fuel that the invariant has used so far. It
+/// may wait, which slows the invariant down. Break ends the invariant. Otherwise the invariant gets
+/// all of its fuel again.
+#[derive(Clone)]
+pub struct Pace(pub Arc<dyn Fn(u64) -> ControlFlow<()> + Send + Sync>);
+
+impl std::fmt::Debug for Pace {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Pace").finish_non_exhaustive()
+    }
+}
 
 /// How a call went.
 #[derive(Debug)]
@@ -403,6 +417,7 @@ impl Call {
             fuel: START_UP_FUEL,
             memory_bytes: MEMORY_BYTES_MAX,
             access: Access::Read { deadline: None },
+            pace: None,
             sink: None,
             resumed: None,
             is_live: false,

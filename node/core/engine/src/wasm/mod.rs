@@ -79,8 +79,8 @@ mod tests;
 
 pub use cache::Cache;
 pub use call::{
-    Access, Call, CallResult, Context, Export, KeyRange, LogLine, Resumed, ScanRange, Sink, State,
-    Visit, Waits, Written,
+    Access, Call, CallResult, Context, Export, KeyRange, LogLine, Pace, Resumed, ScanRange, Sink,
+    State, Visit, Waits, Written,
 };
 pub use cause::Cause;
 pub use check::{Inspection, Rejection};
@@ -92,7 +92,7 @@ pub use needs::Needs;
 pub use nested::{Callees, Nesting};
 pub use outcome::{HostError, HostFault, Interrupted, is_frame};
 pub use profile::{HOST_FRAME, Stacks};
-pub(crate) use rehearsed::{TRIAL_MEMORY_BYTES, exceeds_caps};
+pub use rehearsed::exceeds_caps;
 pub use services::is_reserved;
 pub(crate) use services::reads_only;
 pub use situation::Situation;

@@ -1,8 +1,8 @@
-//! The engine as a [rehearsal](crate::rehearsal) uses it.
+//! The engine as the rehearsal of a new version uses it, on a [fork](crate::state_machine::Fork).
 //!
 //! A rehearsal runs the real state machine, which does not know that it works on a copy. So the
 //! modules themselves know: their calls take slots that no client's call uses, and no metric counts
-//! them. Rollbacks have slots apart from other rehearsals, since a rollback is urgent.
+//! them. Rollbacks and hotfixes are urgent, so they have slots apart from other rehearsals.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,17 +15,17 @@ use super::module::{Compiled, Module};
 use super::nested::MODULES_MAX;
 use crate::command::TrapClass;
 
-/// Instances at each depth, for rollbacks and again for all other rehearsals.
+/// Instances at each depth, for urgent rehearsals and again for all others.
 pub(super) const SLOTS: [u32; MODULES_MAX] = [2, 1, 1, 1];
 
 /// The most that one call of a trial gets, whatever its module declares. A trial runs beside the
-/// real calls, and must end within seconds.
-pub(crate) const TRIAL_MEMORY_BYTES: u64 = 64 * 1024 * 1024;
+/// real calls. An invariant has bounds of its own.
+const TRIAL_MEMORY_BYTES: u64 = 64 * 1024 * 1024;
 const TRIAL_FUEL: u64 = 2_000_000_000;
 const TRIAL_WRITE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Whether a trap of this class can be due to a trial's caps, since `limits` allow more.
-pub(crate) fn exceeds_caps(limits: &Replicated, class: TrapClass) -> bool {
+pub fn exceeds_caps(limits: &Replicated, class: TrapClass) -> bool {
     match class {
         TrapClass::OutOfFuel => limits.command_fuel.max(limits.query_fuel) > TRIAL_FUEL,
         TrapClass::OutOfMemory => limits.memory_bytes > TRIAL_MEMORY_BYTES,
@@ -36,7 +36,7 @@ pub(crate) fn exceeds_caps(limits: &Replicated, class: TrapClass) -> bool {
 
 /// What one rehearsal adds to an [`Engine`].
 pub(super) struct Rehearsed {
-    is_rollback: bool,
+    is_urgent: bool,
     /// Set for a trial. The migrations before it have their real limits.
     is_capped: AtomicBool,
     /// The copy of the state lacks this module's bytes, so its code must stay in memory.
@@ -46,7 +46,7 @@ pub(super) struct Rehearsed {
 impl Engine {
     /// The slots for calls at this depth, if they belong to a rehearsal.
     pub(super) fn rehearsal_slots(&self, depth: usize) -> Option<&Slots> {
-        Some(match self.rehearsed.as_ref()?.is_rollback {
+        Some(match self.rehearsed.as_ref()?.is_urgent {
             true => &self.shared.rollbacks[depth],
             false => &self.shared.rehearsals[depth],
         })
@@ -59,7 +59,8 @@ impl Engine {
 
     /// Lowers the limits of `call`, if it belongs to a trial.
     pub(super) fn cap(&self, call: &mut Call) {
-        if self.rehearsed.as_ref().is_some_and(|it| it.is_capped.load(Ordering::Relaxed)) {
+        let is_capped = |rehearsed: &Arc<Rehearsed>| rehearsed.is_capped.load(Ordering::Relaxed);
+        if self.rehearsed.as_ref().is_some_and(is_capped) && call.pace.is_none() {
             call.fuel = call.fuel.min(TRIAL_FUEL);
             call.memory_bytes = call.memory_bytes.min(TRIAL_MEMORY_BYTES);
             if let Access::Write { bytes_max, .. } = &mut call.access {
@@ -76,9 +77,9 @@ impl Engine {
 
 impl Module {
     /// The engine for a rehearsal of this module.
-    pub(crate) fn rehearsal_engine(&self, is_rollback: bool) -> Engine {
+    pub(crate) fn rehearsal_engine(&self, is_urgent: bool) -> Engine {
         let candidate = self.compiled.clone();
-        let rehearsed = Rehearsed { is_rollback, is_capped: AtomicBool::new(false), candidate };
+        let rehearsed = Rehearsed { is_urgent, is_capped: AtomicBool::new(false), candidate };
         Engine { shared: self.engine.shared.clone(), rehearsed: Some(Arc::new(rehearsed)) }
     }
 

@@ -277,13 +277,14 @@ fn pushed(update: Result<Update>) -> Result<admin::ModulePushResponse> {
     })
 }
 
-/// Converts an update of a check, whose result follows its notes and objections.
+/// Converts an update of a check, whose result follows its notes, objections and details.
 fn checked(update: Result<Update>) -> Vec<Result<admin::ModulePushResponse>> {
-    use admin::module_push_response::Event::{Note, Objection};
+    use admin::module_push_response::Event::{Detail, Note, Objection};
     let done =
         if let Ok(Update::Done(done)) = &update { Done::clone(done) } else { Done::default() };
     let first = done.names.into_iter().map(Note).chain(done.objections.into_iter().map(Objection));
     let first = first
+        .chain(done.details.into_iter().map(Detail))
         .map(|event| Ok(admin::ModulePushResponse { event: Some(event), ..Default::default() }));
     first.chain([pushed(update)]).collect()
 }

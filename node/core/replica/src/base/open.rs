@@ -103,6 +103,7 @@ pub(crate) struct Opened {
     engine: Engine,
     machine: StateMachine,
     announced: Announced,
+    traffic: Arc<Traffic>,
     /// Those that exist before Raft starts.
     pub(crate) meters: Meters,
 }
@@ -133,8 +134,18 @@ impl Opened {
 
     /// Starts the apply thread and Raft.
     pub(crate) async fn start(self, files: watch::Receiver<Arc<FileState>>) -> Result<Base, Error> {
-        let Self { config, fatal, meta, disks, mut log_store, machine, announced, meters, .. } =
-            self;
+        let Self {
+            config,
+            fatal,
+            meta,
+            disks,
+            mut log_store,
+            machine,
+            announced,
+            traffic,
+            meters,
+            ..
+        } = self;
         let applied = machine.last_applied().map(ToRaft::raft);
         if let Some(applied) = applied {
             let prepared = heal::log::prepare(&mut log_store, meta.node_id, applied).await;
@@ -206,7 +217,7 @@ impl Opened {
             quorum,
             restored,
             volume,
-            traffic: Traffic::new(),
+            traffic,
             waiting,
             files: Files(files),
             fatal,
@@ -221,8 +232,9 @@ impl Opened {
         let query_slots = u32::try_from(config.query_threads).unwrap_or(u32::MAX);
         let engine = Engine::with_cache(query_slots, code_cache(config))?;
         meta.raise_version()?;
-        let (machine, announced) =
+        let (mut machine, announced) =
             open_state(config, engine.clone(), &disks, &log_store.handle(), fatal)?;
+        let traffic = Traffic::of(&mut machine);
         let (config, fatal) = (config.clone(), fatal.clone());
         Ok(Self {
             config,
@@ -233,6 +245,7 @@ impl Opened {
             engine,
             machine,
             announced,
+            traffic,
             meters: Meters::default(),
         })
     }

@@ -31,7 +31,7 @@ use balsa_consensus::log_store::LogHandle;
 use balsa_consensus::raft::apply::Applier;
 use balsa_consensus::raft::snapshot;
 use balsa_consensus::raft::snapshot::TooLittle;
-use balsa_engine::rehearsal::ScratchFiles;
+use balsa_engine::state_machine::ScratchFiles;
 use balsa_engine::state_machine::{Received, Receiver};
 use balsa_engine::storage::Files;
 use balsa_engine::wasm::Cache;

@@ -1,22 +1,22 @@
-//! The check of a push that an operator asks for, with a rehearsal if the request has time for one.
+//! The review that an operator asks for, without an activation.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::inspect::{Allowed, add_warning};
-use balsa_engine::rehearsal::Forecast;
+use balsa_engine::inspect::{self, Allowed};
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Engine, Module};
-use balsa_protocol::admin::{ModulePushRequest, StageKind};
-use balsa_protocol::command::activation::Outcome;
+use balsa_protocol::Stage;
+use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::peer::operate_response::Done;
-use balsa_protocol::{Stage, command as pb};
+use balsa_review::{Candidate, Review, Urgency};
 use tokio::sync::mpsc;
 
-use super::Checks;
+use super::{Checks, Purpose, foresee_repetition};
 use crate::service::{PushPermit, Result, ServiceError};
 
-/// A check that asks for more time gets this much.
-const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+const NO_TIME: &str = "the rehearsal, which this request has not asked for";
+const BUSY: &str = "too many checks wait for their turn";
 
 impl Checks {
     /// Returns the expected outcome of a push. Without `shows_data`, the result has no row and no
@@ -29,8 +29,8 @@ impl Checks {
         stages: &mpsc::Sender<Stage>,
     ) -> Result<Done> {
         // The caller's timeout includes the compilation.
-        let time = push.rehearsal_ms.map(|ms| Duration::from_millis(ms).min(TIME_MAX));
-        let deadline = time.map(|time| Instant::now() + time);
+        let time = push.rehearsal_ms.map(Duration::from_millis);
+        let deadline = time.and_then(|time| Instant::now().checked_add(time));
 
         let wasm = std::mem::take(&mut push.wasm);
         let load = move |engine: &Engine| Module::load_new(engine, &wasm);
@@ -39,52 +39,54 @@ impl Checks {
 
         self.quorum.read_index().await?;
         let view = self.applied.view();
-        let mut done = self.check(&module, &push, &view).await?;
-        let activate = activation(&view, &module);
+        let candidate = Arc::new(Candidate { shows_data, ..pushed(&module, &push, &view) });
+        let mut review = self.compare_push(&candidate, &view).await?;
+        let active = view.registry().row(module.name()).cloned().unwrap_or_default();
+        let goes_on = review.rejection().is_none() && candidate.needs_rehearsal(&view);
         // An old view costs memory and disk, and a rollback may need the permit.
         drop((view, permit));
 
-        let outcome = done.activation.as_ref().and_then(|row| row.outcome.as_ref());
-        let is_accepted = matches!(outcome, Some(Outcome::Activated(_)));
-        let Some(deadline) = deadline.filter(|_| is_accepted) else { return Ok(done) };
+        if goes_on && time.is_none() {
+            review.leave_unchecked(NO_TIME.into());
+        } else if goes_on {
+            let _place =
+                self.waiting_checks.try_acquire().map_err(|_| ServiceError::Overloaded(BUSY))?;
+            let look = |stage: Option<Stage>| {
+                // A slow reader misses a stage, not the result.
+                stage.into_iter().for_each(|stage| drop(stages.try_send(stage)));
+                if stages.is_closed() { Err(ServiceError::ShuttingDown) } else { Ok(()) }
+            };
+            let reviewed =
+                self.reviews.rehearse(review, &candidate, Purpose::Check, deadline, look);
+            review = reviewed.await?.review;
+        }
+        Ok(review.forecast(&candidate, active))
+    }
 
-        // By this stage, a client of 0.5.0 knows that the version is rehearsed.
-        let _ = stages.try_send(Stage { kind: StageKind::Rehearsing, text: "rehearsing".into() });
-        let findings = tokio::select! {
-            findings = self.rehearsals.for_check(&module, &activate, shows_data, deadline) => {
-                findings?
-            }
-            () = stages.closed() => return Ok(done),
-        };
-        let allowed = Allowed { all: push.allow_breaking, ids: push.allow };
-        add(findings.forecast(&allowed), &mut done);
-        Ok(done)
+    /// The first step of the review, in the state that a push would find.
+    pub(super) async fn compare_push(
+        &self,
+        candidate: &Arc<Candidate>,
+        view: &View,
+    ) -> Result<Review> {
+        let Candidate { module, allowed, .. } = &**candidate;
+        let stopped =
+            inspect::predecessors(view, module.name(), module, &self.removed(view)?, allowed);
+        let view = view.after_stopping(&stopped);
+
+        let mut review = self.compare(candidate, &view).await?;
+        if let Some(warning) = foresee_repetition(module, &view).await? {
+            review.warn(warning);
+        }
+        Ok(review)
     }
 }
 
-/// The entry that a push would log. It keeps the module's limits and settings.
-fn activation(view: &View, module: &Module) -> pb::Activate {
-    let row = view.registry().row(module.name()).cloned().unwrap_or_default();
-    pb::Activate {
-        name: module.name().into(),
-        expected_generation: row.generation,
-        hash: module.hash().0.to_vec().into(),
-        limits: row.limits,
-        config: row.config,
-        ..pb::Activate::default()
-    }
-}
-
-fn add(forecast: Forecast, done: &mut Done) {
-    done.names.extend(forecast.unchecked);
-    done.objections.extend(forecast.objection.as_ref().map(Into::into));
-
-    let Some(row) = &mut done.activation else { return };
-    row.pause_ms = forecast.pause_ms;
-    if let Some(reason) = forecast.refusal {
-        let refused = pb::Refused { reason, by_rehearsal: true, ..pb::Refused::default() };
-        row.outcome = Some(Outcome::Refused(refused));
-    } else if let Some(Outcome::Activated(activated)) = &mut row.outcome {
-        forecast.warnings.into_iter().for_each(|warning| add_warning(activated, warning));
+/// The version in `push`, which keeps the module's limits and settings.
+pub(super) fn pushed(module: &Module, push: &ModulePushRequest, view: &View) -> Candidate {
+    Candidate {
+        allowed: Allowed { all: push.allow_breaking, ids: push.allow.clone() },
+        urgency: Urgency::of(push.rollback.is_some(), push.skip_trial),
+        ..Candidate::pushed(module, Some(view))
     }
 }

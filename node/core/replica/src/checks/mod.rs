@@ -1,35 +1,39 @@
 //! Whether a module can be activated. Any node can tell, and nothing is logged.
 
 mod compiler;
+mod evidence;
 mod forecast;
-mod rehearsals;
+mod last_trials;
+mod reviews;
 pub(crate) mod rollback;
-mod trial;
+mod watch;
 
-pub(crate) use self::rehearsals::{Purpose, Rehearsed};
-pub(crate) use self::trial::is_about;
+pub(crate) use self::evidence::sample_responses;
+pub(crate) use self::last_trials::is_about;
+pub(crate) use self::reviews::{Purpose, Reviewed};
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::inspect::{self, Allowed, Change};
+use balsa_engine::inspect;
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Engine, HostFault, Module};
-use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::peer::PreflightRequest;
-use balsa_protocol::peer::operate_response::Done;
 use balsa_protocol::peer::preflight_response::Verdict;
-use balsa_protocol::{admin, command as pb};
+use balsa_review::{Candidate, Review};
+use tokio::sync::Semaphore;
 
 use self::compiler::Compiler;
-use self::rehearsals::Rehearsals;
-use self::trial::LastTrials;
+use self::last_trials::LastTrials;
+use self::reviews::Reviews;
 use crate::base::{Applied, Base, Quorum};
 use crate::desired;
 use crate::health::{Agreement, Health};
 use crate::service::{Result, ServiceError};
 
+/// Checks that run or wait for their turn. Each keeps a compiled module in memory.
+const CHECKS_MAX: usize = 4;
 /// How long a voter may take to apply the upload.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,7 +43,8 @@ pub(crate) struct Checks {
     quorum: Arc<Quorum>,
     agreement: Arc<Agreement>,
     compiler: Compiler,
-    rehearsals: Rehearsals,
+    reviews: Reviews,
+    waiting_checks: Semaphore,
     last_trials: LastTrials,
 }
 
@@ -50,7 +55,8 @@ impl Checks {
             quorum: base.quorum.clone(),
             agreement: health.agreement.clone(),
             compiler: Compiler::new(engine),
-            rehearsals: Rehearsals::new(base),
+            reviews: Reviews::new(base),
+            waiting_checks: Semaphore::new(CHECKS_MAX),
             last_trials: LastTrials::default(),
         })
     }
@@ -59,35 +65,23 @@ impl Checks {
         &self.compiler
     }
 
-    pub(crate) fn rehearsals(&self) -> &Rehearsals {
-        &self.rehearsals
+    pub(crate) fn reviews(&self) -> &Reviews {
+        &self.reviews
     }
 
     pub(crate) fn last_trials(&self) -> &LastTrials {
         &self.last_trials
     }
 
-    /// Compares `module` with the one called `name`. Also returns why it is refused, if it is.
-    pub(crate) async fn compare(
-        &self,
-        name: &str,
-        module: &Module,
-        is_rollback: bool,
-        allowed: &Allowed,
-        view: &View,
-    ) -> Result<(inspect::Verdict, Option<String>)> {
-        let old = if allowed.all { None } else { self.replaced(name, view).await? };
-        let (name, new) = (name.to_owned(), module.clone());
-        let (view, allowed) = (view.clone(), allowed.clone());
-        let compare = move || {
-            let (old, view) = (old.as_ref(), Some(&view));
-            let change =
-                Change { name: &name, old, new: &new, view, is_rollback, allowed: &allowed };
-            let verdict = inspect::compare(&change)?;
-            let refusal = verdict.refusal(&change);
-            Ok((verdict, refusal))
+    /// The first step of a review: whether the candidate is compatible with what it replaces.
+    pub(crate) async fn compare(&self, candidate: &Arc<Candidate>, view: &View) -> Result<Review> {
+        let old = match candidate.allowed.all {
+            true => None,
+            false => self.replaced(candidate.name(), view).await?,
         };
-        blocking(compare).await
+        let candidate = candidate.clone();
+        let view = view.clone();
+        blocking(move || Review::compare(&candidate, old.as_ref(), Some(&view))).await
     }
 
     /// The modules that the files have removed, and that may still serve.
@@ -106,25 +100,6 @@ impl Checks {
         let stored = stored.map_err(|why| ServiceError::Module(why.to_string()))?;
         let missing = || format!("the code of {name} {} is missing", row.version);
         stored.map(Some).ok_or_else(|| ServiceError::Module(missing()))
-    }
-
-    /// The result of a check: the expected outcome, the objections, and what is unchecked.
-    async fn check(
-        &self,
-        module: &Module,
-        push: &admin::ModulePushRequest,
-        view: &View,
-    ) -> Result<Done> {
-        let allowed = Allowed { all: push.allow_breaking, ids: push.allow.clone() };
-        let removed = self.removed(view)?;
-        let stopped = inspect::predecessors(view, module.name(), module, &removed, &allowed);
-        let view = &view.after_stopping(&stopped);
-        let (verdict, refusal) =
-            self.compare(module.name(), module, push.rollback.is_some(), &allowed, view).await?;
-        let objections = verdict.standing(&allowed).map(Into::into).collect();
-        let warning = foresee_repetition(module, view).await?;
-        let activation = Some(expected(module, refusal, warning, view));
-        Ok(Done { activation, objections, names: verdict.unchecked, ..Done::default() })
     }
 
     /// Checks and compiles an uploaded module, so that its activation finds compiled code here.
@@ -155,30 +130,4 @@ pub(crate) async fn foresee_repetition(module: &Module, view: &View) -> Result<O
     let module = module.clone();
     let view = view.clone();
     blocking(move || inspect::foresee_repetition(&view, &module)).await
-}
-
-/// The row of the history that a change to `module` would leave.
-fn expected(
-    module: &Module,
-    objection: Option<String>,
-    warning: Option<String>,
-    view: &View,
-) -> pb::Activation {
-    let active = view.registry().row(module.name()).cloned().unwrap_or_default();
-    let outcome = match objection {
-        Some(reason) => Outcome::Refused(pb::Refused { reason, ..Default::default() }),
-        None => Outcome::Activated(pb::Activated {
-            from_version: active.version,
-            from_hash: active.hash,
-            warning,
-            ..Default::default()
-        }),
-    };
-    pb::Activation {
-        name: module.name().to_owned(),
-        version: module.version().to_owned(),
-        hash: module.hash().0.to_vec().into(),
-        outcome: Some(outcome),
-        ..Default::default()
-    }
 }

@@ -11,7 +11,7 @@ use balsa_protocol::admin::{ModulePushRequest, ModuleSpec, Rollback};
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::peer::operate_response::Done;
 
-use crate::checks::Checks;
+use crate::checks::{Checks, forecast};
 use crate::service::{Result, ServiceError};
 
 /// The code that a rollback is to activate.
@@ -53,7 +53,10 @@ impl Checks {
         push: &ModulePushRequest,
     ) -> Result<Done> {
         let (module, view) = self.load_previous(rollback).await?;
-        let mut done = self.check(&module, push, &view).await?;
+        let candidate = Arc::new(forecast::pushed(&module, push, &view));
+        let review = self.compare_push(&candidate, &view).await?;
+        let active = view.registry().row(module.name()).cloned().unwrap_or_default();
+        let mut done = review.forecast(&candidate, active);
         let (name, version, notes) = (module.name(), module.version(), &mut done.names);
         if view.rollback_config(&module).is_some() {
             notes.push(format!(

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::pulls::Pulls;
 use crate::admin::{Admin, Report};
 use crate::base::{Applied, Base, Files, Quorum, Traffic, Volume};
-use crate::checks::Checks;
+use crate::checks::{Checks, blocking, sample_responses};
 use crate::health::{Health, PeerStatus};
 use crate::leader::Seat;
 use crate::read::Reads;
@@ -283,8 +283,12 @@ impl Peer for PeerService {
         request: Request<pb::SampleQueriesRequest>,
     ) -> Answer<Self::SampleQueriesStream> {
         let (_, message) = self.admit(request)?;
-        let samples = self.traffic.sample(&self.applied.view(), &message.module);
-        Ok(Response::new(samples.map(Ok).boxed()))
+        let traffic = self.traffic.clone();
+        let view = self.applied.view();
+        let select = move || Ok(sample_responses(traffic.remembered(&view, &message.module)));
+        let responses =
+            blocking(select).await.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(futures::stream::iter(responses).map(Ok).boxed()))
     }
 
     async fn last_trial(

@@ -2,6 +2,7 @@
 
 mod admission;
 mod forwarding;
+mod gate;
 mod limits;
 mod messages;
 mod openings;
@@ -38,12 +39,13 @@ use tokio::time::timeout_at;
 
 use self::admission::{Admission, Permits};
 use self::forwarding::Forwarding;
+use self::gate::Gate;
+pub(crate) use self::gate::HeldCommands;
 use self::messages::{answered, executed};
 use self::openings::Openings;
 use self::rates::Rates;
 use crate::base::{
-    Applied, Base, Files, Lifecycle, Patience, Quorum, Traffic, Volume, Waiter, Waiting,
-    is_held_up, start,
+    Applied, Base, Files, Lifecycle, Patience, Quorum, Volume, Waiter, Waiting, is_held_up, start,
 };
 use crate::health::{Clock, Health, OlderMembers, PeerStatus, Rules};
 use crate::service::{Execute, Result, ServiceError};
@@ -62,7 +64,7 @@ pub(crate) struct Writes {
     lifecycle: Arc<Lifecycle>,
     quorum: Arc<Quorum>,
     volume: Arc<Volume>,
-    traffic: Arc<Traffic>,
+    gate: Gate,
     waiting: Arc<Waiting>,
     meters: Meters,
     traces: Traces,
@@ -89,7 +91,6 @@ impl Writes {
             lifecycle: base.lifecycle.clone(),
             quorum: base.quorum.clone(),
             volume: base.volume.clone(),
-            traffic: base.traffic.clone(),
             waiting: base.waiting.clone(),
             meters: base.meters.clone(),
             traces: base.traces.clone(),
@@ -104,11 +105,17 @@ impl Writes {
             forwarding: Forwarding::default(),
             learning_time: Mutex::default(),
             budget_bytes: AtomicU64::new(0),
+            gate: Gate::default(),
         })
     }
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
         start!(fatal, keep, self => adapt_limits, renew_time);
+    }
+
+    /// Keeps entries that run a module out of the log, until the result is dropped.
+    pub(crate) async fn hold_commands(&self) -> HeldCommands {
+        self.gate.close().await
     }
 
     /// The number of commands that are not applied yet.
@@ -137,9 +144,6 @@ impl Writes {
             Kind::UseVersion(new) => new.apply_version,
             _ => in_use,
         };
-        if let Kind::Call(call) = &kind {
-            self.traffic.note_command(&call.method);
-        }
 
         let budget_bytes = self.budget_bytes.load(Ordering::Relaxed);
         let kind = if budget_bytes > 0 { bounded(kind) } else { kind };
@@ -417,9 +421,11 @@ impl Writes {
             Box::pin(self.learn_time(deadline)).await?;
         }
         let watch = Stopwatch::start();
+        let passage = if gate::runs_a_module(&kind) { Some(self.gate.pass().await) } else { None };
         let mut command = self.stamp(kind)?;
         command.trace = trace.map(Box::new);
         let mut answered = self.cluster.propose(command).await?;
+        drop(passage);
         let Ok(answer) = timeout_at(deadline.into(), &mut answered).await else {
             // The entry stays under way, and with it its permits.
             tokio::spawn(async move {

@@ -292,11 +292,16 @@ impl Pipeline {
     /// openraft refuses commands while the leader's lease has expired, and could then accept the
     /// next one, which would leave a gap. A refused command has its result at once.
     async fn propose_next(&mut self) {
+        if self.next.is_none() {
+            return;
+        }
+        let writes = &self.writes;
+        let _passage = writes.gate.pass().await;
+
         let waits =
             |last: &Proposed| last.result.has_result() || last.at.elapsed() > FOLLOWS_WITHIN;
         let may_follow = |_: &mut Admitted| !self.proposed.back().is_some_and(waits);
         let Some((command, permits)) = self.next.take_if(may_follow) else { return };
-        let writes = &self.writes;
         if let Err(error) = writes.lifecycle.accepting() {
             self.error = Some(error);
             return;

@@ -1,6 +1,6 @@
 //! The report of `--replay`.
 
-use balsa_history::Differences;
+use balsa_history::{Counts, Differences};
 use serde_json::{Value, json};
 
 use crate::common::json;
@@ -8,8 +8,8 @@ use crate::common::output::PLAIN;
 use crate::common::{Error, Terminal, describe};
 
 pub(super) fn to_json(found: &Differences) -> Value {
-    let methods = found.counts.iter().map(|(name, [runs, answers, rows])| {
-        json!({ "method": name, "runs": runs, "other_answers": answers, "other_rows": rows })
+    let methods = found.counts.iter().map(|(name, Counts { runs, other_answers, other_rows })| {
+        json!({ "method": name, "runs": runs, "other_answers": other_answers, "other_rows": other_rows })
     });
     let listed = found.listed.iter().map(|(head, details)| {
         let mut json = json::to_json(head);
@@ -46,7 +46,8 @@ pub(super) fn print(found: &Differences, terminal: &mut Terminal) -> Result<(), 
         terminal.warn("this part of the archive has no command for the module")?;
     } else {
         let rows = found.counts.iter().map(|(name, counts)| {
-            [name.clone()].into_iter().chain(counts.map(|it| it.to_string())).collect()
+            let figures = [counts.runs, counts.other_answers, counts.other_rows];
+            [name.clone()].into_iter().chain(figures.map(|figure| figure.to_string())).collect()
         });
         let header = ["METHOD", "RUNS", "OTHER ANSWERS", "OTHER ROWS"];
         terminal.table(&header, rows, |_| PLAIN)?;

@@ -3,15 +3,16 @@
 use balsa_engine::inspect::row_json::RowDecoder;
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::Module;
-use balsa_history::{Differences, Ran, STEPS_MAX, Verdict};
+use balsa_history::{ChangedRows, Differences, Verdict};
 use balsa_protocol::command::Activated;
 use balsa_protocol::ids::short;
 use balsa_protocol::limits::Replicated;
+use balsa_review::Figures;
 use serde_json::{Value, json};
 
 use super::differences;
 use crate::cli::module::rehearsal::{ms, print_rows};
-use crate::cli::module::verdict::Compared;
+use crate::cli::module::verdict::Reviewed;
 use crate::cli::module::warnings::warnings;
 use crate::common::output::{BAD, WARNING};
 use crate::common::{Error, Terminal, describe};
@@ -26,8 +27,12 @@ pub(super) struct Report {
     pub(super) index: u64,
     pub(super) registry: Registry,
     pub(super) limits: Replicated,
-    pub(super) compared: Compared,
-    pub(super) ran: Ran,
+    pub(super) reviewed: Reviewed,
+    /// Why the review rejects the version, or why the replay cannot begin.
+    pub(super) failure: Option<String>,
+    pub(super) figures: Figures,
+    pub(super) rows_changed: usize,
+    pub(super) first_rows: ChangedRows,
     /// Of the invariant and the indexes, after the activation.
     pub(super) check: Option<Verdict>,
     /// Otherwise, a check only compares indexes.
@@ -38,6 +43,12 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Whether code of the module ran, in `init`, `migrate`, `configure` or a later step.
+    fn has_run_code(&self) -> bool {
+        let Figures { activated, entries, effects, .. } = &self.figures;
+        activated.fuel > 0 || activated.configured.is_some() || *entries > 1 || !effects.is_empty()
+    }
+
     /// The worst result of the checks, unless they hold.
     pub(super) fn doubt(&self) -> Option<&'static str> {
         let mut checks = self.check.iter().chain(&self.last_check);
@@ -48,21 +59,22 @@ impl Report {
     }
 
     pub(super) fn to_json(&self, module: &Module, ok: bool) -> Value {
-        let (ran, before) = (&self.ran, self.registry.row(module.name()));
-        let figures = ran.has_run_code().then(|| {
+        let ran = &self.figures;
+        let before = self.registry.row(module.name());
+        let figures = self.has_run_code().then(|| {
             json!({
                 "fuel": ran.activated.fuel, "writes": ran.activated.writes,
-                "bytes": ran.activated.bytes, "rows": ran.rows_changed, "steps": ran.steps,
+                "bytes": ran.activated.bytes, "rows": self.rows_changed, "steps": ran.entries,
                 "longest_ms": ms(ran.longest), "ms": ms(ran.total), "effects": ran.effects,
             })
         });
         let mut json = json!({
             "ok": ok, "index": self.index, "name": module.name(),
             "version": module.version(), "from_version": before.map(|row| &row.version),
-            "failure": ran.failure, "ran": figures,
+            "failure": self.failure, "ran": figures,
         });
 
-        if let Some(warning) = &ran.activated.warning {
+        if let Some(warning) = self.reviewed.warning() {
             json["warning"] = json!(warning);
         }
         if let Some(check) = &self.check {
@@ -78,7 +90,7 @@ impl Report {
         if let Some(check) = &self.last_check {
             json["replay"]["check"] = check.to_json();
         }
-        self.compared.add_to(json)
+        self.reviewed.add_to(json)
     }
 
     pub(super) fn print(
@@ -93,13 +105,13 @@ impl Report {
             format!(", in place of {} {}", row.version, short(&row.hash))
         });
         terminal.line(format!("{name} {version} {hash}{place}"))?;
-        if self.ran.has_run_code() {
+        if self.has_run_code() {
             self.print_figures(module, terminal)?;
             self.print_first_rows(module, terminal)?;
         }
 
         self.print_check("check", self.check.as_ref(), ok, terminal)?;
-        if let Some(failure) = &self.ran.failure {
+        if let Some(failure) = &self.failure {
             terminal.styled(BAD, failure)?;
         }
         if let Some(found) = &self.differences {
@@ -107,12 +119,13 @@ impl Report {
         }
         self.print_check("check after the replay", self.last_check.as_ref(), ok, terminal)?;
 
-        self.ran.activated.warning.iter().try_for_each(|warning| terminal.warn(warning))?;
+        self.reviewed.warning().iter().try_for_each(|warning| terminal.warn(warning))?;
         warnings(module).iter().try_for_each(|warning| terminal.warn(warning))?;
         if module.checks_effects() {
             terminal.warn(balsa_host::EFFECTS_UNCHECKED)?;
         }
-        self.compared.print_notes(terminal);
+        terminal.flush()?;
+        self.reviewed.print_notes(terminal);
 
         match self.doubt().filter(|_| ok) {
             Some(doubt) => terminal.styled(WARNING, format!("OK, but {doubt}")),
@@ -141,38 +154,38 @@ impl Report {
 
     fn print_figures(&self, module: &Module, terminal: &mut Terminal) -> Result<(), Error> {
         let migrated = self.registry.row(module.name()).is_some();
-        let (Activated { fuel, writes, bytes, .. }, limits) = (&self.ran.activated, &self.limits);
+        let (Activated { fuel, writes, bytes, .. }, limits) =
+            (&self.figures.activated, &self.limits);
         terminal.line(format!(
             "{}:\n  writes  {writes} of {}\n  bytes   {bytes} of {}\n  fuel    {fuel} of {}\n  \
-             steps   {}{}\n  time    {:.1} ms here; {} wait for {:.1} ms at most",
+             steps   {}\n  time    {:.1} ms here; {} wait for {:.1} ms at most",
             if migrated { "migrate" } else { "init" },
             limits.migrate_writes,
             limits.migrate_bytes,
             limits.migrate_fuel,
-            self.ran.steps,
-            if self.ran.steps == STEPS_MAX { " or more" } else { "" },
-            ms(self.ran.total),
+            self.figures.entries,
+            ms(self.figures.total),
             // The module's own calls wait for all steps.
-            if self.ran.steps == 0 { "all commands" } else { "commands of other modules" },
-            ms(self.ran.longest),
+            if self.figures.entries == 0 { "all commands" } else { "commands of other modules" },
+            ms(self.figures.longest),
         ))?;
-        if let Some(it) = self.ran.activated.configured {
+        if let Some(it) = self.figures.activated.configured {
             let (writes, bytes, fuel) = (it.writes, it.bytes, it.fuel);
             terminal.line(format!("configure: {writes} writes, {bytes} bytes, {fuel} fuel"))?;
         }
-        for (target, count) in &self.ran.effects {
+        for (target, count) in &self.figures.effects {
             terminal.line(format!("effects for {target}: {count}, not sent"))?;
         }
         Ok(())
     }
 
     fn print_first_rows(&self, module: &Module, terminal: &mut Terminal) -> Result<(), Error> {
-        terminal.line(format!("rows changed: {}", self.ran.rows_changed))?;
+        terminal.line(format!("rows changed: {}", self.rows_changed))?;
         let Some(new) = RowDecoder::new(module) else {
-            return print_rows(&self.ran.first_rows, terminal);
+            return print_rows(&self.first_rows, terminal);
         };
         let old = self.registry.get(module.name()).and_then(|old| RowDecoder::new(&old.module));
-        for (key, (before, after)) in &self.ran.first_rows {
+        for (key, (before, after)) in &self.first_rows {
             let sides = [('-', old.as_ref().unwrap_or(&new), before), ('+', &new, after)];
             for (sign, decoder, value) in sides {
                 let Some(value) = value else { continue };

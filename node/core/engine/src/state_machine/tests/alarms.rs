@@ -5,9 +5,9 @@ use balsa_protocol::command as pb;
 use balsa_protocol::command::command::Kind;
 
 use super::super::StateMachine;
-use super::harness::{self, alarm, apply, command, open, outcome, set_alarm, tape_call};
 use crate::command::{Outcome, Refusal, Reply, TrapClass};
 use crate::storage::keys::Key;
+use crate::testing::harness::{self, alarm, apply, command, open, outcome, set_alarm, tape_call};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, install, on_a_wasm_thread};
 

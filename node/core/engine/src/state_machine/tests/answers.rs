@@ -11,10 +11,10 @@ use balsa_sdk::abi::{GRPC, Response};
 use prost::Message;
 
 use super::super::effect_problem;
-use super::harness::{TERM, alarm, open, transfer};
-use super::outbox::{MAIL, SHOP, Shop, answer, answers, request, to_mail, with_shop};
 use crate::command::{Outcome, TrapClass};
 use crate::testing::courier::{self, Answer, Effect, effect, invocation, path};
+use crate::testing::harness::{TERM, alarm, open, transfer};
+use crate::testing::shop::{MAIL, SHOP, Shop, answer, answers, request, to_mail, with_shop};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, on_a_wasm_thread, relay};
 

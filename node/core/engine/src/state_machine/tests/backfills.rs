@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::alarms::{NOW_MS, Replica, ran_well, with_alarm};
-use super::harness::{outcome, tape_call};
 use crate::command::{Outcome, Refusal, TrapClass};
 use crate::storage::keys::Key;
+use crate::testing::harness::{outcome, tape_call};
 use crate::testing::{Tape, on_a_wasm_thread};
 
 const REFUSED: Outcome = Outcome::Refused(Refusal::Backfilling);

@@ -4,9 +4,9 @@ use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::entry::Payload;
 use prost::Message;
 
-use super::harness::{entry, key_at, tape_call};
-use super::outbox::{Shop, answers, message, with_shop};
 use crate::command::{APPLY_VERSION, Outcome, Refusal};
+use crate::testing::harness::{entry, key_at, tape_call};
+use crate::testing::shop::{Shop, answers, message, with_shop};
 use crate::testing::{Tape, install};
 
 const BUDGET_BYTES: u64 = 24_000;

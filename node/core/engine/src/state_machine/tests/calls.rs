@@ -10,10 +10,12 @@ use balsa_protocol::raft::Entry;
 use bytes::Bytes;
 
 use super::super::{Changes, QueryError, StateMachine};
-use super::harness::{self, alarm, allow, apply, called_by, command, fingerprint, open, outcome};
 use crate::command::{Outcome, Reply};
 use crate::state_machine::versions::Feature;
 use crate::storage::keys::Key;
+use crate::testing::harness::{
+    self, alarm, allow, apply, called_by, command, fingerprint, open, outcome,
+};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, relay};
 use crate::wasm::{Resumed, Waits, spawn};

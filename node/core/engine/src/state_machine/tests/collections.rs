@@ -5,9 +5,9 @@ use balsa_protocol::command::command::Kind;
 use balsa_sdk::abi::{self, Failure, Phase, Work};
 use prost::Message;
 
-use super::harness::{apply, call, command, open, set_alarm};
 use crate::inspect::extent::Extent;
 use crate::state_machine::View;
+use crate::testing::harness::{apply, call, command, open, set_alarm};
 use crate::testing::shelf::{self, stored};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, install, on_a_wasm_thread};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use balsa_protocol::raft::{Entry, LogId};
 
 use super::super::{Checkpoint, StateMachine};
-use super::harness::{self, apply, eventful_log, fingerprint, open, try_open};
 use crate::storage::keys::state_prefix;
 use crate::storage::{Database, Txn};
+use crate::testing::harness::{self, apply, eventful_log, fingerprint, open, try_open};
 use crate::testing::on_a_wasm_thread;
 use crate::testing::sim_disk::{Fault, SimDisk};
 use crate::wasm::HostFault;

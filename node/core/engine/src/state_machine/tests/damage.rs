@@ -3,8 +3,8 @@
 use std::sync::{Arc, mpsc};
 
 use super::super::{Options, Receiver, StateMachine};
-use super::harness::{self, apply, command, eventful_log, fingerprint, open, tape_call};
 use crate::storage::damage;
+use crate::testing::harness::{self, apply, command, eventful_log, fingerprint, open, tape_call};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, engine, install, on_a_wasm_thread};
 

@@ -6,8 +6,8 @@ use balsa_protocol::limits::RECENT_EDITS_MAX;
 
 use super::super::edit_result;
 use super::calls::{Modules, with_modules};
-use super::harness::{self, outcome};
 use crate::command::{Outcome, Refusal};
+use crate::testing::harness::{self, outcome};
 use crate::testing::relay;
 
 fn with_editable(test: impl FnOnce(&mut Modules) + Send) {

@@ -12,11 +12,11 @@ use balsa_sdk::limits::EFFECT_BODY_BYTES_MAX;
 use prost::Message;
 
 use super::super::Fate;
-use super::harness::{TERM, checkpoint, open};
-use super::outbox::{MAIL, SHOP, Shop, message, request, to_mail, with_shop};
 use crate::command::{Outcome, Refusal, TrapClass};
 use crate::testing::courier::{self, Effect, effect, invocation, path};
+use crate::testing::harness::{TERM, checkpoint, open};
 use crate::testing::on_a_wasm_thread;
+use crate::testing::shop::{MAIL, SHOP, Shop, message, request, to_mail, with_shop};
 use crate::testing::sim_disk::SimDisk;
 
 /// The first apply version with calls between modules, and with effects.

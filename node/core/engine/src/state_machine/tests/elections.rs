@@ -5,8 +5,8 @@ use balsa_protocol::raft::{Entry, LogId, Membership};
 use bytes::Bytes;
 
 use super::super::StateMachine;
-use super::harness::{TERM, apply, blank, call, command, open, outcome, transfer};
 use crate::command::Outcome;
+use crate::testing::harness::{TERM, apply, blank, call, command, open, outcome, transfer};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{almanac, install, on_a_wasm_thread};
 

@@ -4,8 +4,8 @@ use balsa_protocol::command::EffectState::Waiting;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::{LogId, Membership};
 
-use super::outbox::{MAIL, Shop, message, with_shop};
 use crate::state_machine::Departure;
+use crate::testing::shop::{MAIL, Shop, message, with_shop};
 use crate::testing::{courier, on_a_wasm_thread};
 
 fn send_at_most_once(shop: &mut Shop) -> pb::Effect {

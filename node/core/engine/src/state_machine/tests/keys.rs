@@ -17,10 +17,10 @@ use prost::Message;
 
 use super::super::sessions::{Attempt, EVICTED_PER_ENTRY, EVICTED_PER_TICK, Sessions, Verdict};
 use super::super::{Progress, StateMachine};
-use super::harness;
 use crate::clock::LogClock;
 use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply};
 use crate::storage::{Database, Txn};
+use crate::testing::harness;
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread};
 use crate::wasm::embedded;

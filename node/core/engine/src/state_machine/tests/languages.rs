@@ -5,10 +5,10 @@ use std::process::Command;
 use balsa_protocol::command as pb;
 use wasmparser::{Parser, Payload};
 
-use super::harness::{call, called_by};
-use super::outbox::{SHOP, Shop, answer, message, request};
 use crate::command::Outcome;
 use crate::testing::courier::invocation;
+use crate::testing::harness::{call, called_by};
+use crate::testing::shop::{SHOP, Shop, answer, message, request};
 use crate::testing::{append_section, counter_in_c, module_wasm, on_a_wasm_thread};
 
 const ADD: &str = "/mirror.v1.Mirror/Add";

@@ -1,8 +1,8 @@
 //! New versions against the tags of effects in flight, and against callers and callees.
 
-use super::outbox::{SHOP, Shop, with_shop};
 use crate::inspect::{self, Allowed, Change, Verdict, unmet_needs};
 use crate::testing::courier::{self, Declaring, Fields, Type};
+use crate::testing::shop::{SHOP, Shop, with_shop};
 
 const NUMBER: &str = "google.protobuf.UInt32Value";
 const OWN: &str = "shop.v1.CourierText";

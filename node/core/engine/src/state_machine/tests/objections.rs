@@ -5,11 +5,11 @@ use balsa_sdk::abi::{Collection, Declaration, Kind, Migrated, Record};
 use prost::Message;
 
 use super::alarms::Replica;
-use super::harness::{call, outcome};
 use super::succession::{descriptors, load};
 use crate::command::{APPLY_VERSION, Outcome, Refusal};
 use crate::inspect::{Allowed, Change, add_late_losses, compare};
 use crate::state_machine::versions::Feature;
+use crate::testing::harness::{call, outcome};
 use crate::testing::{install, on_a_wasm_thread, shelf};
 
 /// A shelf whose collection `rows` holds the `Row` of `proto`.

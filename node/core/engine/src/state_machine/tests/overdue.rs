@@ -2,8 +2,8 @@
 
 use balsa_protocol::command::{self as pb, command::Kind};
 
-use super::outbox::{SHOP, request, to_mail, with_shop};
 use crate::command::{Outcome, Refusal};
+use crate::testing::shop::{SHOP, request, to_mail, with_shop};
 
 #[test]
 fn a_call_runs_once_whatever_the_clock_of_its_node_says() {

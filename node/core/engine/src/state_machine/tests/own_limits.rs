@@ -6,8 +6,8 @@ use balsa_protocol::command::{self as pb, command::Kind};
 use prost::Message;
 
 use super::super::StateMachine;
-use super::harness::{apply, call, command, open};
 use crate::state_machine::versions::Feature;
+use crate::testing::harness::{apply, call, command, open};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, module_wasm, on_a_wasm_thread};
 use crate::wasm::{Member, Node, Reserved, Surroundings};

@@ -11,11 +11,11 @@ use proptest::prelude::*;
 
 use super::super::Progress;
 use super::super::sessions::{Attempt, Sessions, Verdict};
-use super::harness::{self, apply, checkpoint, fingerprint, key_at, open, tape_call};
 use crate::command::{Outcome, Refusal};
 use crate::measure::Stopwatch;
 use crate::state_machine::versions::Feature;
 use crate::storage::{Database, Txn};
+use crate::testing::harness::{self, apply, checkpoint, fingerprint, key_at, open, tape_call};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, tape};
 

@@ -4,8 +4,8 @@ use balsa_protocol::command::command::Kind;
 use bytes::Bytes;
 
 use super::super::{QueryError, StateMachine, View};
-use super::harness::{allow, apply, called_by, command, key_at, open, outcome, tape_call};
 use crate::command::{Outcome, Refusal, Reply};
+use crate::testing::harness::{allow, apply, called_by, command, key_at, open, outcome, tape_call};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, install, on_a_wasm_thread};
 

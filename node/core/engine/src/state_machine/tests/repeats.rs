@@ -6,11 +6,11 @@ use balsa_protocol::command::command::Kind;
 use balsa_protocol::raft::{LogId, Membership};
 use prost::Message;
 
-use super::harness::TERM;
-use super::outbox::{MAIL, SHOP, Shop, request, to_mail};
 use crate::state_machine::versions::Feature;
 use crate::testing::courier::{Effect, effect, invocation, path};
+use crate::testing::harness::TERM;
 use crate::testing::on_a_wasm_thread;
+use crate::testing::shop::{MAIL, SHOP, Shop, request, to_mail};
 
 /// [`SHOP`] is installed before apply version 12, and this module afterwards.
 const NEW: &str = "bank";

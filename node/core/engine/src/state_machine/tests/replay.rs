@@ -2,8 +2,10 @@
 //! stops.
 
 use super::super::{Options, StateMachine, View};
-use super::harness::{self, Fingerprint, apply, checkpoint, eventful_log, fingerprint, open};
 use crate::command::{Outcome, Refusal, Reply, TrapClass};
+use crate::testing::harness::{
+    self, Fingerprint, apply, checkpoint, eventful_log, fingerprint, open,
+};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread};
 

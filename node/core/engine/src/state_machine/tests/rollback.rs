@@ -6,10 +6,10 @@ use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::UPLOAD_EXPIRES_MS;
 
 use super::super::StateMachine;
-use super::harness::{alarm, apply, command, open, outcome, transfer};
 use crate::command::Outcome;
 use crate::state_machine::versions::Feature;
 use crate::storage::keys::Key;
+use crate::testing::harness::{alarm, apply, command, open, outcome, transfer};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, engine, on_a_wasm_thread, uploads};
 use crate::wasm::Module;

@@ -3,7 +3,7 @@
 use balsa_protocol::admin::RowsRequest;
 use prost::Message;
 
-use super::harness::{apply, call, command, open, tape_call};
+use crate::testing::harness::{apply, call, command, open, tape_call};
 use crate::testing::shelf::{self, stored};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{hostile_wasm, install, on_a_wasm_thread, tape};

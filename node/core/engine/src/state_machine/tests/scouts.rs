@@ -8,9 +8,11 @@ use balsa_protocol::raft::Entry;
 use prost::Message;
 
 use super::super::{Options, StateMachine};
-use super::harness::{self, apply, call, checkpoint, command_of_version, fingerprint, open};
 use crate::command::APPLY_VERSION;
 use crate::guest_log::GuestLog;
+use crate::testing::harness::{
+    self, apply, call, checkpoint, command_of_version, fingerprint, open,
+};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, module_wasm, on_a_wasm_thread, relay};
 use crate::wasm::Engine;

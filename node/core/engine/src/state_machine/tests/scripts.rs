@@ -19,10 +19,10 @@ use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 
 use super::super::{QueryError, StateMachine};
-use super::harness;
-use super::outbox::{self, MAIL};
 use crate::command::{APPLY_VERSION, Outcome, Reply};
 use crate::storage::keys::Key;
+use crate::testing::harness;
+use crate::testing::shop::{self, MAIL};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{Tape, Text, clerk, courier};
 use crate::{testing, wasm};
@@ -271,12 +271,12 @@ impl Runner {
                 let policy = pb::Policy { targets: vec![courier::target(MAIL)], ..<_>::default() };
                 Kind::SetPolicy(pb::SetPolicy { policy: Some(policy) })
             }
-            "send" => outbox::request(line.word(), "Send", outbox::to_mail(line.word()), ""),
+            "send" => shop::request(line.word(), "Send", shop::to_mail(line.word()), ""),
             "answer" => {
                 let view = self.machine().reader().view();
                 let rows = view.effects(MAIL, pb::EffectState::Waiting, 0, usize::MAX)?;
                 let status = line.number("status")?.unwrap_or(200);
-                let mut all = outbox::answers(&rows, (status != 0).then_some(status));
+                let mut all = shop::answers(&rows, (status != 0).then_some(status));
                 let is_certain = line.word() == "certain";
                 all.answers.iter_mut().for_each(|answer| answer.is_certain = is_certain);
                 Kind::Answers(all)

@@ -6,11 +6,11 @@ use balsa_protocol::raft::{LogId, Membership};
 use prost::Message;
 
 use super::super::{Place, SequenceKey, StateMachine};
-use super::harness::{self, TERM, called_by, outcome};
 use crate::command::{Outcome, Refusal, Reply};
 use crate::policy::Caller;
 use crate::state_machine::versions::Feature;
 use crate::storage::keys::Key;
+use crate::testing::harness::{self, TERM, called_by, outcome};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread};
 use crate::wasm::embedded;

@@ -6,9 +6,9 @@ use balsa_protocol::raft::{LogId, Membership};
 use prost::Message;
 
 use super::super::StateMachine;
-use super::harness::{TERM, apply, call, checkpoint, command, open, outcome};
 use crate::command::{Outcome, Refusal};
 use crate::state_machine::versions::Feature;
+use crate::testing::harness::{TERM, apply, call, checkpoint, command, open, outcome};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread};
 use crate::wasm::embedded;

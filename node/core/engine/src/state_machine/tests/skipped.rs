@@ -5,8 +5,8 @@ use balsa_protocol::command::command::Kind;
 use balsa_protocol::raft::{Entry, entry::Payload};
 use prost::Message;
 
-use super::harness::{apply, command, fingerprint, open, outcome, tape_call};
 use crate::command::{Outcome, TrapClass};
+use crate::testing::harness::{apply, command, fingerprint, open, outcome, tape_call};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, tape};
 

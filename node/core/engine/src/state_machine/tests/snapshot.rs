@@ -5,8 +5,10 @@ use std::path::Path;
 use balsa_protocol::command as pb;
 
 use super::super::{SnapshotError, StateMachine};
-use super::harness::{self, apply, command, eventful_log, fingerprint, open, tape_call, transfer};
 use crate::storage::Disk;
+use crate::testing::harness::{
+    self, apply, command, eventful_log, fingerprint, open, tape_call, transfer,
+};
 use crate::testing::on_a_wasm_thread;
 use crate::testing::sim_disk::SimDisk;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 
 use super::super::{SnapshotAt, StateMachine, View};
-use super::harness::{Fingerprint, apply, eventful_log, fingerprint, open};
+use crate::testing::harness::{Fingerprint, apply, eventful_log, fingerprint, open};
 use crate::testing::on_a_wasm_thread;
 use crate::testing::sim_disk::SimDisk;
 

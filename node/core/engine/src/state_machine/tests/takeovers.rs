@@ -7,13 +7,12 @@ use balsa_protocol::kvstore::PutRequest;
 use prost::Message;
 
 use super::super::View;
-use super::harness::{call, tape_call};
-use super::outbox::Shop;
 use super::succession::load;
 use crate::command::Outcome;
 use crate::inspect::{Allowed, Change, compare, predecessors};
-use crate::rehearsal::Rehearsal;
-use crate::testing::{COMMAND, ModuleSection, Tape, on_a_wasm_thread, tape};
+use crate::testing::harness::{call, tape_call};
+use crate::testing::shop::Shop;
+use crate::testing::{COMMAND, ModuleSection, on_a_wasm_thread, tape};
 use crate::wasm::embedded;
 
 /// A module that serves `<package>.v1.<service>`, and stores nothing.
@@ -137,44 +136,5 @@ fn a_module_is_stopped_only_if_it_is_in_the_way_and_was_removed_or_named() {
         assert_eq!(stopped(&[], allowing("takeover:tape")), ["tape"]);
         assert_eq!(stopped(&[], allowing("takeover:shop")), [""; 0]);
         assert_eq!(stopped(&[], Allowed { all: true, ids: Vec::new() }), [""; 0]);
-    });
-}
-
-#[test]
-fn a_failing_init_is_found_while_the_old_module_still_serves() {
-    on_a_wasm_thread(|| {
-        let mut shop = Shop::new();
-        shop.activate("reel", &renamed(), None);
-        let refusal = |migrate| {
-            let module = load(&Tape { migrate, ..Tape::default() }.wasm());
-            let hash = module.hash().0.to_vec().into();
-            let activate = pb::Activate { name: "tape".into(), hash, ..Default::default() };
-            let rehearsal = Rehearsal::of(&shop.view(), &module, &activate, None).unwrap();
-            rehearsal.run(&mut |_, _| Ok(())).refusal(false)
-        };
-
-        assert_eq!(refusal("ok"), None);
-        assert!(refusal("refuse").unwrap().contains("its init or migrate refused"));
-    });
-}
-
-#[test]
-fn a_module_that_returns_with_its_own_code_is_rehearsed_before_its_successor_stops() {
-    on_a_wasm_thread(|| {
-        let mut shop = Shop::new();
-        let wasm = Tape { migrate: "ok", ..Tape::default() }.wasm();
-        shop.activate("tape", &wasm, None);
-        stop(&mut shop, "tape");
-        shop.activate("reel", &renamed(), None);
-
-        let module = load(&wasm);
-        let activate = pb::Activate {
-            name: "tape".into(),
-            hash: module.hash().0.to_vec().into(),
-            expected_generation: shop.view().registry().row("tape").unwrap().generation,
-            ..Default::default()
-        };
-        let rehearsal = Rehearsal::of(&shop.view(), &module, &activate, None).unwrap();
-        assert_eq!(rehearsal.run(&mut |_, _| Ok(())).refusal(false), None);
     });
 }

@@ -8,10 +8,10 @@ use balsa_sdk::abi::Failure;
 use prost::Message;
 
 use super::alarms::{NOW_MS, Replica};
-use super::harness::{alarm, call, outcome};
 use crate::command::{Outcome, Refusal, TrapClass};
 use crate::state_machine::versions::Feature;
 use crate::storage::keys::{self, Key};
+use crate::testing::harness::{alarm, call, outcome};
 use crate::testing::{append_section, install, module_wasm, on_a_wasm_thread};
 
 const NAME: &str = "balsa-sdk-declared";

@@ -9,9 +9,9 @@ use prost::Message;
 
 use super::super::sessions::{Attempt, Sessions, Verdict};
 use super::super::{Progress, StateMachine, key_in_stream};
-use super::harness::{self, allow, key_at, outcome, tape_call};
 use crate::command::{Outcome, Refusal, Reply};
 use crate::storage::{Database, Txn};
+use crate::testing::harness::{self, allow, key_at, outcome, tape_call};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{install, on_a_wasm_thread, tape};
 use crate::wasm::embedded;

@@ -10,8 +10,8 @@ use balsa_protocol::limits::{
 use bytes::Bytes;
 
 use super::super::StateMachine;
-use super::harness::{self, apply, command, fingerprint, open, transfer};
 use crate::command::{Outcome, Refusal};
+use crate::testing::harness::{self, apply, command, fingerprint, open, transfer};
 use crate::testing::sim_disk::SimDisk;
 use crate::testing::{on_a_wasm_thread, uploads};
 

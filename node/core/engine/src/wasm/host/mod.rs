@@ -22,7 +22,7 @@ use std::time::Instant;
 
 use wasmtime::{AsContextMut, Caller, Linker};
 
-use super::call::{Access, Export};
+use super::call::{Access, Export, Pace};
 use super::outcome::{HostError, Interrupted};
 use super::run::Run;
 use crate::command::TrapClass;
@@ -224,6 +224,12 @@ pub(super) fn host<R>(
     let (memory, run) = memory.data_and_store_mut(caller.as_context_mut());
     let used_before = run.sampler.is_some().then(|| run.fuel_used(meter.0));
     let mut guest = Guest { memory, run, meter };
+    if let Some(Pace(pace)) = &guest.run.call.pace {
+        if pace(guest.run.fuel_used(guest.meter.0)).is_break() {
+            return Err(wasmtime::Error::new(HostError::from(Interrupted::Deadline)));
+        }
+        guest.refuel();
+    }
     let result = act(&mut guest);
     let left = guest.meter.0;
     if let Some(before) = used_before {

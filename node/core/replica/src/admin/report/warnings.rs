@@ -58,6 +58,10 @@ impl Report {
         warnings.extend(self.rules.waiting_callers());
         let specs = self.agreement.agreed_state().map(|state| state.modules).unwrap_or_default();
         warnings.extend(specs.iter().filter_map(unchecked_in_words));
+        let decided = view.decisions().unwrap_or_default();
+        warnings.extend(specs.iter().filter_map(|spec| {
+            unused_in_words(spec, decided.get(&spec.name)?, view.registry().row(&spec.name)?)
+        }));
         warnings.extend(open_in_words(nodes));
         warnings.extend(open_peers_in_words(nodes));
         warnings.extend(versions::held(nodes, self.applied.apply_version()));
@@ -138,6 +142,21 @@ fn unchecked_in_words(spec: &admin::ModuleSpec) -> Option<String> {
             spec.name
         )
     })
+}
+
+/// A warning if an operator has replaced the version that the files have.
+fn unused_in_words(
+    spec: &admin::ModuleSpec,
+    last: &command::Decided,
+    active: &command::ActiveModule,
+) -> Option<String> {
+    let file = crate::desired::unused_code(spec, last, active)?.short();
+    let command::ActiveModule { name, version, hash, .. } = active;
+    Some(format!(
+        "module {name}: the files have {file}, but a push or a rollback has activated {version} \
+         {}; put that version into the files, or deploy the file with `balsa module retry {name}`",
+        short(hash)
+    ))
 }
 
 /// A warning if this version of the built-in store is older than the one in the binary.

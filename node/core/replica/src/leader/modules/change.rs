@@ -1,16 +1,16 @@
 //! One change of a module, conducted by the leader.
 //!
 //! ```text
-//! bytes ─▶ check ─▶ rehearse ─▶ trial ─▶ upload ─▶ voters compile ─▶ Activate ─▶ recorded outcome
-//!            └─────────┴──────────┴─▶ Refuse
+//! bytes ─▶ review ─▶ upload ─▶ voters compile ─▶ late rows ─▶ Activate ─▶ recorded outcome
+//!            └───────────────────────────────────────┴─▶ Refuse
 //! ```
 //!
 //! Everything before `Activate` can be repeated, by this leader or the next one: parts that are
-//! there already change nothing, and a voter that has compiled answers at once. The check is made
+//! there already change nothing, and a voter that has compiled answers at once. The review is made
 //! against one generation of the module; if another change comes first, the log refuses the
-//! activation, and the check is repeated. The same holds for new effects, callers and callees.
+//! activation, and the change begins anew. The same holds for new effects, callers and callees.
 //!
-//! If the check finds the module invalid, the log records the refusal. If a voter does not answer,
+//! If the review rejects the version, the log records the refusal. If a voter does not answer,
 //! is behind, lacks memory, or needs an upgrade, the change waits for it, and `status` says so. An
 //! operator can skip that voter if a majority is ready.
 
@@ -18,9 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{Outcome, Refusal};
-use balsa_engine::inspect::{self, Allowed, Verdict, add_warning, add_warnings};
-use balsa_engine::rehearsal::Pause;
-use balsa_engine::rehearsal::trial::Report;
+use balsa_engine::inspect::{self, Allowed, add_warning, add_warnings};
 use balsa_engine::state_machine::{View, upload_parts};
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::admin::StageKind;
@@ -29,15 +27,19 @@ use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::REASON_BYTES_MAX;
 use balsa_protocol::{Stage, admin, command as pb};
+use balsa_review::{Candidate, Review, Urgency};
 use bytes::Bytes;
-use parking_lot::Mutex;
 
-use super::{Modules, log_decision, verdict};
-use crate::checks::{Rehearsed, blocking, foresee_repetition};
+use super::reconcile::is_undecided;
+use super::review::Memo;
+use super::{Modules, log_decision, settled};
+use crate::checks::{blocking, foresee_repetition};
 use crate::leader::Stages;
 use crate::service::{Result, ServiceError};
 use crate::write::decode;
 
+/// The first apply version with [`pb::Trial::accepted`].
+const ACCEPTED_IDS_VERSION: u32 = 14;
 /// How long one proposal may take.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a waiting change checks whether it is still requested.
@@ -63,8 +65,8 @@ pub(super) struct Change {
     pub(super) wanted_by: String,
     /// The operator that pushed the module, unless it is from the files.
     pub(super) operator: Option<Operator>,
-    /// The generation that the version was rehearsed on, and the result.
-    pub(super) rehearsed: Mutex<Option<(u64, Rehearsed)>>,
+    /// The file's code was rejected, and an operator has pushed or rolled back since.
+    pub(super) is_overruled: bool,
 }
 
 /// An operator that waits for the change.
@@ -74,7 +76,10 @@ pub(super) struct Operator {
     pub(super) without: Vec<String>,
     /// The code that the state has kept, if the operator has not sent any.
     pub(super) rollback: Option<admin::Rollback>,
-    pub(super) rehearsal_time: Duration,
+    /// `None`: the review takes as long as it needs.
+    pub(super) review_time: Option<Duration>,
+    /// The entries of the files when the push came, if they were known.
+    pub(super) files: Option<Vec<admin::ModuleSpec>>,
 }
 
 /// Why a change was not decided.
@@ -86,6 +91,9 @@ pub(in crate::leader) enum Undecided {
     /// The desired state has changed, or the operator has disconnected.
     #[error("the change was withdrawn")]
     Withdrawn,
+    /// A later push or file has other code.
+    #[error("the push was cancelled, because {0} has brought another version")]
+    Cancelled(&'static str),
     /// The upload has expired, or there are other voters or modules: the change begins anew.
     #[error("the cluster has changed meanwhile")]
     Outdated,
@@ -109,10 +117,14 @@ fn row(view: &View, name: &str, version: &str) -> pb::ActiveModule {
     pb::ActiveModule { name: name.to_owned(), version: version.to_owned(), ..row }
 }
 
+/// If only the activation itself would fail, the leader logs it anyway. The history and the log of
+/// the module then have the module's own error.
+fn is_rejected(review: &Review) -> bool {
+    review.rejection().is_some() && !review.fails_in_activation
+}
+
 impl Drop for Change {
     fn drop(&mut self) {
-        self.modules.notes.problems.lock().remove(&self.number);
-        self.modules.notes.rollbacks.lock().remove(&self.number);
         self.modules.notes.running.lock().remove(&self.number);
     }
 }
@@ -120,8 +132,9 @@ impl Drop for Change {
 impl Change {
     /// Conducts the change to its end: a row of the history, of an activation or a refusal.
     pub(super) async fn conduct(&self) -> Result<pb::Activation, Undecided> {
+        let mut memo = Memo::default();
         loop {
-            match self.attempt().await {
+            match self.attempt(&mut memo).await {
                 Err(Undecided::Outdated) => {}
                 // Another change came first, the upload has expired, or an older version began it
                 // with parts of another size.
@@ -186,10 +199,32 @@ impl Change {
                 .is_some_and(|state| state.modules.contains(&self.spec)),
             Some(operator) => !operator.stages.is_closed(),
         };
-        if requested { Ok(()) } else { Err(Undecided::Withdrawn) }
+        if !requested {
+            return Err(Undecided::Withdrawn);
+        }
+        if self.modules.notes.is_superseded(self.number) {
+            return Err(Undecided::Cancelled("a later push"));
+        }
+        if self.has_newer_file() { Err(Undecided::Cancelled("a later file")) } else { Ok(()) }
     }
 
-    async fn attempt(&self) -> Result<pb::Activation, Undecided> {
+    /// For a push: whether the module's file has got other code since the push came.
+    fn has_newer_file(&self) -> bool {
+        let known = self.operator.as_ref().filter(|_| !self.is_rollback());
+        let Some(known) = known.and_then(|operator| operator.files.as_ref()) else { return false };
+        let Some(name) = self.modules.notes.name_of(self.number) else { return false };
+        let is_other_code = |spec: &admin::ModuleSpec| {
+            spec.name == name
+                && spec.hash != self.hash.0[..]
+                && !known.iter().any(|old| old.name == name && old.hash == spec.hash)
+        };
+        self.modules
+            .agreement
+            .agreed_state()
+            .is_some_and(|now| now.modules.iter().any(is_other_code))
+    }
+
+    async fn attempt(&self, memo: &mut Memo) -> Result<pb::Activation, Undecided> {
         self.stage("checking");
         if let Some(rollback) = self.operator.as_ref().and_then(|it| it.rollback.as_ref()) {
             let (module, view) = self.modules.checks.load_previous(rollback).await?;
@@ -197,14 +232,16 @@ impl Change {
             if let Some(config) = view.rollback_config(&module) {
                 config.clone_into(&mut row.config);
             }
-            return self.decide(row, module, view).await;
+            return self.decide(row, module, view, memo).await;
         }
         let view = self.modules.applied.view();
         if self.keeps_code {
             // If a push has come first, the next round begins with its code.
             let active = view.registry().get(&self.spec.name).map(|it| it.module.clone());
             let module = active.filter(|it| it.hash() == self.hash).ok_or(Undecided::Withdrawn)?;
-            return self.decide(row(&view, &self.spec.name, module.version()), module, view).await;
+            return self
+                .decide(row(&view, &self.spec.name, module.version()), module, view, memo)
+                .await;
         }
         let name = Some(&*self.spec.name).filter(|name| !name.is_empty());
         let wasm = self.wasm.clone();
@@ -221,92 +258,105 @@ impl Change {
         };
         let row = row(&view, name.unwrap_or(module.name()), module.version());
         self.modules.notes.set_name(self.number, &row.name);
-        self.decide(row, module, view).await
+        self.decide(row, module, view, memo).await
     }
 
-    /// Activates or refuses a module that has loaded.
+    /// Reviews a version that has loaded, brings its code to every voter, and logs the decision.
     async fn decide(
         &self,
         row: pb::ActiveModule,
         module: Module,
         view: Arc<View>,
+        memo: &mut Memo,
     ) -> Result<pb::Activation, Undecided> {
-        let (verdict, refusal) = self.compare(&row.name, &module, &view).await?;
-        if let Some(why) = refusal {
-            let is_call = |it: &inspect::Objection| it.kind == inspect::Kind::Call;
-            if self.operator.is_none() && verdict.standing(&self.allowed()).all(is_call) {
+        let candidate = self.candidate(&row, module);
+        let active = view.registry().get(&row.name).map(|active| active.module.clone());
+        let is_active = active.as_ref().map(Module::hash) == Some(self.hash);
+        if !is_active && self.is_overruled(&view) {
+            return self.refuse_as_overruled(&row).await;
+        }
+
+        let compared = self.compare(&candidate, &view).await?;
+        if let Some(why) = compared.rejection() {
+            let is_call = |objection: &inspect::Objection| objection.kind == inspect::Kind::Call;
+            if self.operator.is_none() && compared.objections().iter().all(is_call) {
                 return Err(self.await_other_modules(view, &why).await);
             }
-            return self.refuse(&row, why).await;
+            return self.reject(&row, &compared).await;
         }
-        if !verdict.unchecked.is_empty() {
-            self.stage(&format!("unchecked: {}", verdict.unchecked.join("; ")));
-        }
-        if self.has_unread_config(&module) {
+        if self.has_unread_config(&candidate.module) {
             let why = "its [[module]] has a `config`, but the module reads no settings";
             return self.refuse(&row, why.into()).await;
         }
-        if let Some(warning) = foresee_repetition(&module, &view).await? {
+        if let Some(warning) = foresee_repetition(&candidate.module, &view).await? {
             self.stage(&format!("warning: {warning}"));
         }
-        let active = view.registry().get(&row.name).map(|active| active.module.clone());
-        let checked = pb::Checked {
-            index: view.index(),
-            handlers: verdict.unfit_handlers,
-            empty: verdict.empty,
-            rows: verdict.rows,
-        };
-        // Voters may take long to compile, and an old view costs memory and disk.
+        // A review can take long, and an old view costs memory and disk.
         drop(view);
 
-        let activate = self.activation(&row);
-        if let Some(pb::Activation { outcome: Some(Recorded::Refused(refused)), trial, .. }) =
-            self.standing_rejection(&activate)?
-        {
-            self.stage("no new trial: this code has already failed one");
-            return self.refuse_by_rehearsal(&row, refused.reason, trial).await;
-        }
-        let mut rehearsed = self.rehearse(&module, &activate).await?;
-        if let Some(why) = rehearsed.findings.refusal(self.is_rollback()) {
-            return self.refuse_by_rehearsal(&row, why, None).await;
-        }
-        if let Some(report) = &rehearsed.report
-            && let Some(why) = verdict::refusal(&row.name, self.hash, &report.trial)
-        {
-            let trial = self.keep_details(&row.name, report.clone());
-            return self.refuse_by_rehearsal(&row, why, Some(trial)).await;
-        }
-        // A rollback is urgent, however long it takes.
-        let pause = rehearsed.findings.pause.as_ref().filter(|_| !self.is_rollback());
-        if let Some(why) = pause.and_then(|pause| pause.refusal(&self.allowed())) {
-            return self.refuse_by_rehearsal(&row, why, None).await;
+        let checked = compared.checked.clone();
+        let depends_on_rows = compared.depends_on_rows;
+        let review = self.review(compared, &candidate, memo).await?;
+        if is_rejected(review) {
+            return self.reject(&row, review).await;
         }
 
-        if active.as_ref().map(Module::hash) != Some(self.hash) {
-            let uploaded = self.upload().await?;
-            self.preflight(uploaded).await?;
+        if !is_active {
+            let uploaded_at = self.upload().await?;
+            self.await_voters(uploaded_at, &candidate, memo).await?;
         }
-        // Commands have run while the voters compiled, or were waited for.
-        if verdict.depends_on_rows {
-            let view = self.modules.applied.view();
-            if let (_, Some(_)) = self.compare(&row.name, &module, &view).await? {
-                return Err(Undecided::Outdated);
-            }
+        // Commands have run during the review, and while the voters compiled.
+        if depends_on_rows {
+            self.expect_accepted(&candidate).await?;
         }
-        self.stop_predecessors(&row.name, &module).await?;
-        self.stage_of_kind(StageKind::Activating, "activating");
-        let checked_index = checked.index;
-        let mut recorded = self.activate(activate, checked, rehearsed).await?;
-        // The result is then that of the earlier activation, and would read like a new one.
-        if self.operator.is_some() && recorded.index <= checked_index {
-            self.stage("this code was already active");
+        self.stop_predecessors(&candidate).await?;
+
+        let (review, held) = self.finish_review(&candidate, memo).await?;
+        if is_rejected(&review) {
+            drop(held);
+            return self.reject(&row, &review).await;
         }
-        let Some(old) = active.filter(|_| verdict.depends_on_rows) else { return Ok(recorded) };
+        let recorded = self.activate(&candidate, checked, &review).await?;
+        drop(held);
+
+        match active.filter(|_| depends_on_rows) {
+            Some(old) => self.add_late_losses(old, candidate, recorded).await,
+            None => Ok(recorded),
+        }
+    }
+
+    fn candidate(&self, row: &pb::ActiveModule, module: Module) -> Arc<Candidate> {
+        Arc::new(Candidate {
+            module,
+            activate: self.activation(row),
+            allowed: self.allowed(),
+            urgency: Urgency::of(self.is_rollback(), self.spec.skip_trial),
+            is_asked_for: self.operator.is_some() || self.modules.notes.is_retried(&self.spec),
+            shows_data: true,
+        })
+    }
+
+    /// Whether an operator has replaced the active version since the file got this code. Only
+    /// `balsa module retry` lets such a file replace the operator's version.
+    fn is_overruled(&self, view: &View) -> bool {
+        let notes = &self.modules.notes;
+        let is_new_file = self.operator.is_none() && !self.keeps_code;
+        is_new_file
+            && (self.is_overruled && !notes.is_retried(&self.spec)
+                || notes.is_overtaken(&self.spec, view))
+    }
+
+    async fn add_late_losses(
+        &self,
+        old: Module,
+        candidate: Arc<Candidate>,
+        mut recorded: pb::Activation,
+    ) -> Result<pb::Activation, Undecided> {
         let view = self.modules.applied.view();
-        let allowed = self.allowed();
         let recount = move || {
-            let between = inspect::Change::between(&old, &module);
-            let change = inspect::Change { view: Some(&view), allowed: &allowed, ..between };
+            let between = inspect::Change::between(&old, &candidate.module);
+            let change =
+                inspect::Change { view: Some(&view), allowed: &candidate.allowed, ..between };
             inspect::add_late_losses(&change, &mut recorded).map(|()| recorded)
         };
         Ok(blocking(recount).await?)
@@ -318,16 +368,17 @@ impl Change {
         let generations = |view: Arc<View>| -> Vec<_> {
             view.registry().iter().map(|(_, active)| active.generation).collect()
         };
-        let (checked, problems) = (generations(view), &self.modules.notes.problems);
+        let checked = generations(view);
+        let notes = &self.modules.notes;
         self.stage("waiting until its callers and callees fit");
-        problems.lock().insert(self.number, format!("a change waits, since {why}"));
+        notes.set_problem(self.number, Some(format!("a change waits, since {why}")));
         while generations(self.modules.applied.view()) == checked {
             if let Err(ended) = self.expect_requested() {
                 return ended;
             }
             tokio::time::sleep(INTERVAL).await;
         }
-        problems.lock().remove(&self.number);
+        notes.set_problem(self.number, None);
         Undecided::Outdated
     }
 
@@ -338,8 +389,12 @@ impl Change {
     /// Whether the check accepts the module, and not just because some rows are absent right now.
     pub(super) async fn fits_any_rows(&self, module: &Module) -> Result<bool, Undecided> {
         let view = self.modules.applied.view();
-        let (verdict, refusal) = self.compare(&self.spec.name, module, &view).await?;
-        Ok(refusal.is_none() && !verdict.depends_on_rows && !self.has_unread_config(module))
+        let candidate =
+            self.candidate(&row(&view, &self.spec.name, module.version()), module.clone());
+        let review = self.compare(&candidate, &view).await?;
+        Ok(review.rejection().is_none()
+            && !review.depends_on_rows
+            && !self.has_unread_config(module))
     }
 
     pub(super) fn is_rollback(&self) -> bool {
@@ -350,15 +405,14 @@ impl Change {
         Allowed { all: self.spec.allow_breaking, ids: self.spec.allow.clone() }
     }
 
+    /// The first step of the review, in the state that the candidate would find.
     pub(super) async fn compare(
         &self,
-        name: &str,
-        module: &Module,
+        candidate: &Arc<Candidate>,
         view: &View,
-    ) -> Result<(Verdict, Option<String>), Undecided> {
-        let view = self.after_takeover(name, module, view)?;
-        let checks = &self.modules.checks;
-        Ok(checks.compare(name, module, self.is_rollback(), &self.allowed(), &view).await?)
+    ) -> Result<Review, Undecided> {
+        let view = self.after_takeover(candidate.name(), &candidate.module, view)?;
+        Ok(self.modules.checks.compare(candidate, &view).await?)
     }
 
     /// Brings the bytes into the log, unless they are there; returns an index at which all are.
@@ -394,17 +448,28 @@ impl Change {
 
     async fn activate(
         &self,
-        mut activate: pb::Activate,
+        candidate: &Candidate,
         checked: pb::Checked,
-        Rehearsed { findings, report }: Rehearsed,
+        review: &Review,
     ) -> Result<pb::Activation, Undecided> {
-        let name = activate.name.clone();
-        activate.checked = Some(checked);
-        activate.changed_indexes = findings.changed_indexes;
-        activate.unchanged_indexes = findings.unchanged_indexes;
-        activate.pause_ms = findings.pause.as_ref().map_or(0, Pause::ms);
-        activate.trial = report.map(|report| self.keep_details(&name, report));
+        let name = candidate.name();
+        let checked_index = checked.index;
+        let trial = self.record(name, review);
+        if trial.is_none() && !review.unchecked().is_empty() {
+            self.stage(&format!("unchecked: {}", review.unchecked().join("; ")));
+        }
+        let activate = pb::Activate {
+            checked: Some(checked),
+            changed_indexes: review.changed_indexes.clone(),
+            unchanged_indexes: review.unchanged_indexes.clone(),
+            pause_ms: review.pause_ms,
+            trial,
+            ..candidate.activate.clone()
+        };
 
+        self.expect_requested()?;
+        self.overtake_files(name)?;
+        self.stage_of_kind(StageKind::Activating, "activating");
         let index = match self.modules.log_change(Kind::Activate(activate)).await {
             Ok((index, _)) => index,
             // These are recorded in the history.
@@ -418,12 +483,30 @@ impl Change {
             Err(error) => return Err(error),
         };
 
-        let mut recorded = self.recorded(&name, index)?;
+        let mut recorded = self.recorded(name, index)?;
         if let Some(Recorded::Activated(done)) = &mut recorded.outcome {
-            findings.warnings.into_iter().for_each(|warning| add_warning(done, warning));
+            review.warnings().into_iter().for_each(|warning| add_warning(done, warning));
         }
         add_warnings(&self.modules.applied.view(), &mut recorded).map_err(ServiceError::from)?;
+        // The result is then that of the earlier activation, and would read like a new one.
+        if self.operator.is_some() && recorded.index <= checked_index {
+            self.stage("this code was already active");
+        }
         Ok(recorded)
+    }
+
+    /// For a push: keeps a file that came before the push from replacing the pushed version.
+    fn overtake_files(&self, name: &str) -> Result<(), Undecided> {
+        if self.operator.is_none() || self.is_rollback() {
+            return Ok(());
+        }
+        let decided = self.modules.applied.view().decisions().map_err(ServiceError::from)?;
+        let specs = self.modules.agreement.agreed_state().map(|state| state.modules);
+        let spec = specs.into_iter().flatten().find(|spec| spec.name == name);
+        if let Some(spec) = spec.filter(|spec| is_undecided(spec, &decided)) {
+            self.modules.notes.overtake(&spec, self.hash);
+        }
+        Ok(())
     }
 
     /// Records why the leader's check does not let the module become active.
@@ -435,19 +518,52 @@ impl Change {
         self.log_refusal(self.refusal(row, why)).await
     }
 
-    /// Records why the module has failed in its rehearsal.
-    async fn refuse_by_rehearsal(
+    /// Records why the review rejects the version.
+    async fn reject(
         &self,
         row: &pb::ActiveModule,
-        why: String,
-        trial: Option<pb::Trial>,
+        review: &Review,
     ) -> Result<pb::Activation, Undecided> {
-        let refuse = pb::Refuse { by_rehearsal: true, trial, ..self.refusal(row, why) };
+        if review.repeats_rejection {
+            self.stage("no new trial: this code has already failed one");
+        }
+        let refuse = pb::Refuse {
+            by_rehearsal: review.is_rehearsed,
+            trial: self.record(&row.name, review),
+            ..self.refusal(row, review.rejection().unwrap_or_default())
+        };
         self.log_refusal(refuse).await
     }
 
-    /// Keeps the users' data of a report in this node's memory, and returns the rest.
-    fn keep_details(&self, name: &str, Report { trial, details }: Report) -> pb::Trial {
+    async fn refuse_as_overruled(
+        &self,
+        row: &pb::ActiveModule,
+    ) -> Result<pb::Activation, Undecided> {
+        let why = format!(
+            "a push or a rollback has replaced the active version since this file came; \
+             `balsa module retry {}` deploys the file",
+            row.name
+        );
+        let refuse = pb::Refuse {
+            decides: [&self.decides[..], &settled::record_overruled(self.hash)].concat().into(),
+            // So that no later leader checks the file again by itself.
+            by_rehearsal: true,
+            ..self.refusal(row, why)
+        };
+        self.log_refusal(refuse).await
+    }
+
+    /// The report of a review for the history. Its users' data stays in this node's memory.
+    fn record(&self, name: &str, review: &Review) -> Option<pb::Trial> {
+        let mut trial = review.record()?;
+        // Nodes of the previous release would drop this field, and so get another digest.
+        if self.modules.applied.apply_version() < ACCEPTED_IDS_VERSION {
+            trial.accepted.clear();
+        }
+        if review.repeats_rejection {
+            return Some(trial);
+        }
+
         let undecided = pb::Activation {
             name: name.into(),
             hash: self.hash.0.to_vec().into(),
@@ -455,8 +571,8 @@ impl Change {
             ..pb::Activation::default()
         };
         let registry = self.modules.applied.reader().registry();
-        self.modules.checks.last_trials().keep(undecided, details, &registry);
-        trial
+        self.modules.checks.last_trials().keep(undecided, review.details(), &registry);
+        Some(trial)
     }
 
     fn refusal(&self, row: &pb::ActiveModule, mut why: String) -> pb::Refuse {

@@ -77,7 +77,7 @@ impl Change {
                 Ok(wasm) => return wasm,
                 Err(why) => why,
             };
-            notes.problems.lock().insert(self.number, format!("module {name}: {why}"));
+            notes.set_problem(self.number, Some(format!("module {name}: {why}")));
             notes.log_failure(name, why);
             self.stage_of_kind(StageKind::NotFetched, "its file cannot be fetched; retrying");
             sleep(delay).await;

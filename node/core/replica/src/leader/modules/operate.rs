@@ -16,8 +16,9 @@ use prost::Message;
 use super::Modules;
 use super::change::{Change, Operator, Undecided};
 use super::reconcile::is_undecided;
-use super::rehearse::DEFAULT_TIME;
+use super::review::ROLLBACK_TIME;
 use crate::checks::rollback;
+use crate::desired;
 use crate::leader::Stages;
 use crate::service::{Result, ServiceError};
 
@@ -38,12 +39,14 @@ impl Modules {
             skip_trial: push.skip_trial,
             ..Default::default()
         };
-        // An activation deletes a refused decision.
+        // Before apply version 14, an activation deletes a refused decision.
         self.notes.remember_fetched(&self.applied.view().decisions()?);
         let number = self.notes.show(hash, name, pb::Source::Push, &push.pushed_by);
         if push.rollback.is_some() {
-            self.notes.rollbacks.lock().insert(number, name.into());
+            self.notes.set_rollback(number);
         }
+        let review_time = push.rehearsal_ms.map(Duration::from_millis);
+        let review_time = review_time.or(push.rollback.as_ref().map(|_| ROLLBACK_TIME));
         let change = Change {
             modules: self.clone(),
             number,
@@ -58,27 +61,39 @@ impl Modules {
                 stages: stages.clone(),
                 without: push.without,
                 rollback: push.rollback,
-                rehearsal_time: push.rehearsal_ms.map_or(DEFAULT_TIME, Duration::from_millis),
+                review_time,
+                files: self.agreement.agreed_state().map(|state| state.modules),
             }),
-            rehearsed: None.into(),
+            is_overruled: false,
         };
         Ok(change.conduct().await?)
     }
 
-    /// Retries changes of this module, or of all if `name` is empty, that were refused or wait.
+    /// Decides the file of this module again, unless its code is active. Without a name, this does
+    /// so for all modules, but leaves a push or a rollback that is newer than an accepted file.
     /// Returns the modules' names.
     pub(crate) async fn retry_modules(
         &self,
         request: &admin::ModuleRetryRequest,
     ) -> Result<Vec<String>> {
         self.quorum.read_index().await?;
-        let decided = self.applied.view().decisions()?;
+        let view = self.applied.view();
+        let decided = view.decisions()?;
         self.notes.remember_fetched(&decided);
         let specs = self.agreement.agreed_state().map(|state| state.modules).unwrap_or_default();
         let refused = decided.iter().filter(|(_, last)| last.refused).map(|(name, _)| name);
-        let waiting = specs.iter().filter(|spec| is_undecided(spec, &decided));
+        let is_ignored = |spec: &admin::ModuleSpec| {
+            let Some((last, row)) = decided.get(&spec.name).zip(view.registry().row(&spec.name))
+            else {
+                return false;
+            };
+            let is_meant = !request.name.is_empty() || last.index > row.generation;
+            is_meant && desired::unused_code(spec, last, row).is_some()
+        };
+        let waiting = specs.iter().filter(|spec| is_undecided(spec, &decided) || is_ignored(spec));
         let mut names: BTreeSet<_> = refused.chain(waiting.map(|spec| &spec.name)).collect();
         names.retain(|name| request.name.is_empty() || **name == request.name);
+        drop(view);
         for name in &names {
             if let Some(spec) = specs.iter().find(|spec| spec.name == **name) {
                 self.notes.excuse(spec, &request.without);

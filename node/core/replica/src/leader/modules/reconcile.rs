@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use balsa_engine::rehearsal;
 use balsa_engine::state_machine::{View, clamp};
 use balsa_engine::wasm::{Engine, Module, embedded};
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
@@ -50,7 +49,7 @@ pub(super) fn refusal_by_check(
     let row = history.into_iter().find(|row| row.index == last.index)?;
     let Some(Outcome::Refused(refused)) = &row.outcome else { return None };
     let is_by_check = !refused.reason.is_empty() || row.version.is_empty();
-    (is_by_check && !rehearsal::has_refused(refused)).then_some(row)
+    (is_by_check && !balsa_review::is_by_rehearsal(refused)).then_some(row)
 }
 
 /// The differences between the `desired` modules and the log, in order of their names.
@@ -93,14 +92,23 @@ impl Modules {
             if kept.iter().any(|it| it.successor == spec.name && !known.contains(it)) {
                 self.notes.checked.lock().remove(&spec.spec_hash);
             }
+            // A file that was rejected must not replace what an operator has pushed since.
+            let generation = view.registry().row(&spec.name).map_or(0, |row| row.generation);
             if let Some(refusal) = refusal_by_check(spec, &decided, &view)
+                && refusal.index > generation
                 && self.notes.checked.lock().insert(spec.spec_hash.clone())
             {
                 let check = self.change_from_files(spec.clone()).check_again(refusal);
                 self.fatal.spawn("change_module", check);
             }
         }
-        for step in steps(&desired, &decided) {
+        // An operator has asked for the file's code in place of a pushed one.
+        let is_retried = |spec: &&ModuleSpec| {
+            let is_accepted = decided.get(&spec.name).is_some_and(|last| !last.refused);
+            is_accepted && !is_undecided(spec, &decided) && self.notes.is_retried(spec)
+        };
+        let retried = desired.modules.iter().filter(is_retried).cloned().map(Box::new);
+        for step in steps(&desired, &decided).into_iter().chain(retried.map(Step::Activate)) {
             let done = match step {
                 Step::Stop(name) if kept.iter().any(|it| it.name == name) => Ok(()),
                 Step::Stop(name) => self.stop_module(&name, &view).await,
@@ -191,7 +199,7 @@ impl Modules {
             source,
             wanted_by,
             operator: None,
-            rehearsed: None.into(),
+            is_overruled: false,
         }
     }
 
@@ -278,8 +286,15 @@ impl Change {
         let past = self.modules.past(&self.spec.name)?;
         let active =
             self.modules.applied.view().registry().get(&self.spec.name).map(|it| it.module.hash());
-        let is_settled =
-            |spec: &ModuleSpec, file| active.is_some() && past.settled(spec, file) == Some(file);
+        // After a retry of an accepted entry, the file's code replaces a pushed one.
+        let is_accepted = past
+            .last
+            .as_ref()
+            .is_some_and(|last| !last.refused && last.spec_hash.starts_with(&self.spec.spec_hash));
+        let is_forced = is_accepted && self.modules.notes.is_retried(&self.spec);
+        let is_settled = |spec: &ModuleSpec, file| {
+            active.is_some() && !is_forced && past.settled(spec, file) == Some(file)
+        };
         if !self.spec.sha256.is_empty() {
             let last = past.last.clone().unwrap_or_default();
             match urls::code_of(&self.spec, &last).filter(|file| is_settled(&self.spec, *file)) {
@@ -292,7 +307,9 @@ impl Change {
         } else if !is_settled(&self.spec, self.hash) {
             self.find_code().await?;
         }
-        let record = settled::record(self.hash, past.settled(&self.spec, self.hash));
+        let settled = past.settled(&self.spec, self.hash).filter(|_| !is_forced);
+        let record = settled::record(self.hash, settled);
+        self.is_overruled = past.is_overruled(self.hash);
         self.decides = [&self.decides[..], &record].concat().into();
         self.keeps_code = is_settled(&self.spec, self.hash);
         if let Some(active) = active.filter(|active| self.keeps_code && *active != self.hash) {

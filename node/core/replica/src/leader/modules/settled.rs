@@ -2,6 +2,9 @@
 //!
 //! A module's *settled* code is that of its file in the last entry that was accepted. While the
 //! file has this code, a change of the entry applies to whichever code is active.
+//!
+//! A file is *overruled* if an operator has pushed or rolled back while the file's code was rejected
+//! or under review. While the file has this code, each change of the entry is refused.
 
 use balsa_protocol::admin::ModuleSpec;
 use balsa_protocol::command::activation::Outcome;
@@ -13,6 +16,8 @@ use crate::desired::{spec_hash, urls};
 /// In a decision, these stand in place of a file's SHA-256, before the code that is then settled.
 const IF_ACCEPTED: [u8; 32] = [0; 32];
 const IF_REFUSED: [u8; 32] = [1; 32];
+/// The same before the code of a file that is overruled.
+const OVERRULED: [u8; 32] = [2; 32];
 
 /// What to append to the decision about a file with the code `file`.
 pub(super) fn record(file: ModuleHash, settled: Option<ModuleHash>) -> Vec<u8> {
@@ -20,9 +25,15 @@ pub(super) fn record(file: ModuleHash, settled: Option<ModuleHash>) -> Vec<u8> {
     [IF_ACCEPTED, file.0].into_iter().chain(if_refused).flatten().collect()
 }
 
+/// What to append further to the refusal of a file that is overruled.
+pub(super) fn record_overruled(file: ModuleHash) -> Vec<u8> {
+    [OVERRULED, file.0].concat()
+}
+
 /// The files at URLs that a decision has recorded.
 pub(super) fn downloads(last: &Decided) -> impl Iterator<Item = (&[u8], ModuleHash)> {
-    urls::fetched(last).filter(|(file, _)| *file != IF_ACCEPTED && *file != IF_REFUSED)
+    urls::fetched(last)
+        .filter(|(file, _)| ![IF_ACCEPTED, IF_REFUSED, OVERRULED].iter().any(|tag| tag == file))
 }
 
 /// What is known of a module's earlier changes.
@@ -49,6 +60,13 @@ impl Past {
             // A decision leaves no row if its code was active already.
             self.newest(|row| row.index < last.index)
         }
+    }
+
+    /// Whether the file with this code is overruled.
+    pub(super) fn is_overruled(&self, file: ModuleHash) -> bool {
+        let Some(last) = self.last.as_ref().filter(|last| last.refused) else { return false };
+        let has = |tag: [u8; 32]| urls::fetched(last).any(|pair| pair == (&tag[..], file));
+        has(OVERRULED) || has(IF_ACCEPTED) && self.row.generation > last.index
     }
 
     /// Whether `last` was about `spec` with the settings that the module has, or had before a

@@ -6,6 +6,7 @@
 //! change to that entry stops the old module, as its last step before the activation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use balsa_engine::inspect::{self, Services};
 use balsa_engine::state_machine::View;
@@ -15,6 +16,7 @@ use balsa_protocol::command as pb;
 use balsa_protocol::command::Decided;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
+use balsa_review::Candidate;
 use bytes::Bytes;
 
 use super::Modules;
@@ -132,9 +134,10 @@ impl Change {
     /// Stops the modules whose services `module` takes over, if there are any.
     pub(super) async fn stop_predecessors(
         &self,
-        name: &str,
-        module: &Module,
+        candidate: &Arc<Candidate>,
     ) -> Result<(), Undecided> {
+        let name = candidate.name();
+        let module = &candidate.module;
         let view = self.modules.applied.view();
         let removed = self.removed(name, module, &view)?;
         let predecessors = inspect::predecessors(&view, name, module, &removed, &self.allowed());
@@ -143,7 +146,7 @@ impl Change {
         }
 
         // A module that was empty at the first check may have rows by now.
-        self.expect_accepted(name, module).await?;
+        self.expect_accepted(candidate).await?;
         self.expect_requested()?;
         for old in &predecessors {
             self.stage(&format!("stopping {old}, whose state is kept"));
@@ -162,13 +165,16 @@ impl Change {
         }
 
         // Only now are their rows final.
-        self.expect_accepted(name, module).await
+        self.expect_accepted(candidate).await
     }
 
     /// Begins the change anew if the check refuses the module in the newest state.
-    async fn expect_accepted(&self, name: &str, module: &Module) -> Result<(), Undecided> {
-        let (_, refusal) = self.compare(name, module, &self.modules.applied.view()).await?;
-        refusal.map_or(Ok(()), |_| Err(Undecided::Outdated))
+    pub(super) async fn expect_accepted(
+        &self,
+        candidate: &Arc<Candidate>,
+    ) -> Result<(), Undecided> {
+        let review = self.compare(candidate, &self.modules.applied.view()).await?;
+        review.rejection().map_or(Ok(()), |_| Err(Undecided::Outdated))
     }
 
     /// The modules that the files have removed, if any module is in the way of `module`.

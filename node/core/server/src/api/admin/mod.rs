@@ -9,7 +9,7 @@ mod perf_map;
 mod rows;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use balsa_consensus::raft::peers::{MESSAGE_BYTES_MAX, Peers};
 use balsa_engine::wasm::Module;
@@ -523,14 +523,12 @@ impl<B: AdminBackend> OperatorService<B> {
     }
 }
 
-/// Half of a push's deadline, if that is less than the leader's default for a rehearsal. Under load,
-/// a trial would outlast such a deadline at each attempt, and the program could deploy nothing.
+/// Half of a push's deadline. A review would otherwise outlast the deadline at each attempt, and the
+/// program could deploy nothing.
 fn hurried_rehearsal_ms(metadata: &MetadataMap) -> Option<u64> {
-    const DEFAULT_TIME: Duration = Duration::from_secs(10);
     let now = tokio::time::Instant::now();
     let deadline = message::deadline(&metadata.clone().into_headers(), now).ok()??;
-    let half = (deadline - now) / 2;
-    (half < DEFAULT_TIME).then_some(half.as_millis() as u64)
+    Some(((deadline - now) / 2).as_millis() as u64)
 }
 
 fn refuse(why: String) -> Status {

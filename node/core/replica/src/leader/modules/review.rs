@@ -1,0 +1,213 @@
+//! The leader's [review](balsa_review) of a version, while the old version serves.
+//!
+//! A review is kept while its activation is attempted again. It is repeated if it could now find
+//! more: when a node has returned with the queries that it remembers, or a callee has changed.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use balsa_engine::state_machine::Registry;
+use balsa_engine::wasm::Module;
+use balsa_protocol::Stage;
+use balsa_protocol::command::{Tick, command::Kind};
+use balsa_review::{Candidate, Review, Urgency};
+use tokio::time::{sleep, timeout};
+
+use super::change::{Change, Undecided};
+use crate::checks::{Purpose, Reviewed};
+use crate::write::HeldCommands;
+
+/// For the review of a rollback, which is urgent.
+pub(super) const ROLLBACK_TIME: Duration = Duration::from_secs(10);
+/// How often a review is repeated, so that a series of other swaps cannot keep a version out.
+const REPEATS_MAX: u32 = 3;
+/// How long the reviewed copy is kept while voters are waited for. It holds memory and disk.
+const KEEP_TIME: Duration = Duration::from_secs(60);
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Rounds over the late rows, in each of which clients write fewer than in the one before.
+const ROUNDS_MAX: u32 = 12;
+/// So many of them rest, and so take half a core.
+const RESTING_ROUNDS: u32 = 6;
+const ROUND_TIME_MAX: Duration = Duration::from_secs(300);
+/// After so short a round, the last one follows.
+const SHORT_ROUND: Duration = Duration::from_millis(10);
+/// Commands wait during the last round, so that may take only this long.
+const LAST_ROUND_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// What the attempts of one change know of its review.
+#[derive(Default)]
+pub(super) struct Memo {
+    /// The last review, and the generations of the modules that it has seen.
+    last: Option<(Reviewed, Vec<u64>)>,
+    /// Of the module itself, at that review.
+    generation: u64,
+    repeats: u32,
+    deadline: Option<Instant>,
+}
+
+impl Change {
+    /// Goes on with a review that has found the candidate compatible, unless `memo` has the result.
+    pub(super) async fn review<'a>(
+        &self,
+        compared: Review,
+        candidate: &Arc<Candidate>,
+        memo: &'a mut Memo,
+    ) -> Result<&'a Review, Undecided> {
+        let generation = candidate.activate.expected_generation;
+        memo.last.take_if(|_| memo.generation != generation);
+        memo.generation = generation;
+        if let Some(time) = self.operator.as_ref().and_then(|operator| operator.review_time) {
+            memo.deadline = memo.deadline.or_else(|| Instant::now().checked_add(time));
+        }
+
+        let last = match memo.last.take() {
+            Some(last) => last,
+            None => {
+                let seen =
+                    related_generations(&self.modules.applied.reader().registry(), candidate);
+                (self.rehearse(compared, candidate, memo.deadline).await?, seen)
+            }
+        };
+        Ok(&memo.last.insert(last).0.review)
+    }
+
+    async fn rehearse(
+        &self,
+        review: Review,
+        candidate: &Arc<Candidate>,
+        deadline: Option<Instant>,
+    ) -> Result<Reviewed, Undecided> {
+        if !candidate.needs_rehearsal(&self.modules.applied.view()) {
+            return Ok(Reviewed { review, late_rows: None, silent: Vec::new() });
+        }
+        self.await_operators(candidate.name()).await?;
+
+        let look = |stage: Option<Stage>| {
+            self.expect_requested()?;
+            if self.is_overtaken(candidate) {
+                return Err(Undecided::Outdated);
+            }
+            stage.iter().for_each(|stage| self.stage_of_kind(stage.kind, &stage.text));
+            Ok(())
+        };
+        look(None)?;
+        let reviews = self.modules.checks.reviews();
+        reviews.rehearse(review, candidate, Purpose::Activation, deadline, look).await
+    }
+
+    /// Whether the version that the review compares with is being replaced.
+    fn is_overtaken(&self, candidate: &Candidate) -> bool {
+        let registry = self.modules.applied.reader().registry();
+        let generation = registry.row(candidate.name()).map_or(0, |row| row.generation);
+        generation != candidate.activate.expected_generation || self.gives_way(candidate.name())
+    }
+
+    /// A file gives way to a push, and both give way to a rollback.
+    fn gives_way(&self, name: &str) -> bool {
+        let notes = &self.modules.notes;
+        !self.is_rollback() && notes.is_rolled_back(name)
+            || self.operator.is_none() && notes.is_pushed(name)
+    }
+
+    async fn await_operators(&self, name: &str) -> Result<(), Undecided> {
+        while self.gives_way(name) {
+            self.stage("waiting for a push or a rollback");
+            self.expect_requested()?;
+            sleep(LOOK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the voters have compiled the code that was uploaded at this index. The change
+    /// begins anew if a review could find more by then.
+    pub(super) async fn await_voters(
+        &self,
+        uploaded_at: u64,
+        candidate: &Candidate,
+        memo: &mut Memo,
+    ) -> Result<(), Undecided> {
+        let mut compiled = std::pin::pin!(self.preflight(uploaded_at));
+        let Ok(ready) = timeout(KEEP_TIME, &mut compiled).await else {
+            let dropped = memo.last.take_if(|(reviewed, _)| reviewed.late_rows.is_some()).is_some();
+            compiled.await?;
+            return if dropped {
+                Err(Undecided::Outdated)
+            } else {
+                self.expect_fresh(candidate, memo)
+            };
+        };
+        ready?;
+        self.expect_fresh(candidate, memo)
+    }
+
+    fn expect_fresh(&self, candidate: &Candidate, memo: &mut Memo) -> Result<(), Undecided> {
+        let Some((reviewed, seen)) = &memo.last else { return Ok(()) };
+        let excused = self.excused();
+        let voters = self.modules.cluster.voters();
+        let has_returned = |name: &String| {
+            !excused.contains(name) && voters.iter().any(|(_, voter)| voter.name == *name)
+        };
+        let registry = self.modules.applied.reader().registry();
+
+        // If `migrate` would succeed by now, the version must not become active untried.
+        let is_stale = reviewed.review.fails_in_activation && memo.repeats == 0
+            || reviewed.silent.iter().any(has_returned)
+            || candidate.urgency == Urgency::Normal
+                && *seen != related_generations(&registry, candidate);
+        let is_late = memo.deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        if !is_stale || is_late || memo.repeats == REPEATS_MAX {
+            return Ok(());
+        }
+        memo.last = None;
+        memo.repeats += 1;
+        Err(Undecided::Outdated)
+    }
+
+    /// Completes the review with the rows that clients have written since its copy. Commands that
+    /// could write more of those wait until the second result is dropped.
+    pub(super) async fn finish_review(
+        &self,
+        candidate: &Candidate,
+        memo: &mut Memo,
+    ) -> Result<(Review, Option<HeldCommands>), Undecided> {
+        let (mut reviewed, seen) = memo.last.take().expect("the version was reviewed");
+        let reviews = self.modules.checks.reviews();
+        let goes_on = |reviewed: &Reviewed| {
+            let has_indexes = reviewed.late_rows.as_ref().is_some_and(|rows| !rows.is_over());
+            has_indexes && reviewed.review.rejection().is_none()
+        };
+
+        for round in 0..ROUNDS_MAX {
+            if !goes_on(&reviewed) {
+                break;
+            }
+            let begun = Instant::now();
+            let urgency = if round < RESTING_ROUNDS { candidate.urgency } else { Urgency::Hotfix };
+            reviewed = reviews.check_late_rows(reviewed, urgency, ROUND_TIME_MAX).await?;
+            self.expect_requested()?;
+            if begun.elapsed() <= SHORT_ROUND {
+                break;
+            }
+        }
+
+        let mut held = None;
+        if goes_on(&reviewed) {
+            held = Some(self.modules.writes.hold_commands().await);
+            // Once this entry is applied, so are all commands that were proposed before it.
+            self.modules.log_change(Kind::Tick(Tick {})).await?;
+            reviewed =
+                reviews.check_late_rows(reviewed, Urgency::Hotfix, LAST_ROUND_TIME_MAX).await?;
+        }
+        Ok((memo.last.insert((reviewed, seen)).0.review.clone(), held))
+    }
+}
+
+/// Those of the other modules that the candidate may call, or be called by.
+fn related_generations(registry: &Registry, candidate: &Candidate) -> Vec<u64> {
+    let is_related = |other: &Module| {
+        other.name() != candidate.name() && (other.invokes() || candidate.module.invokes())
+    };
+    let related = registry.iter().filter(|(_, active)| is_related(&active.module));
+    related.map(|(_, active)| active.generation).collect()
+}

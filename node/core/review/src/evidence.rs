@@ -1,0 +1,68 @@
+//! What a version is tried on: a state, the real entries that follow it, and remembered calls.
+
+use std::sync::Arc;
+
+use balsa_engine::state_machine::{Reader, Tap, Tapped, View, WrittenKeys};
+use balsa_protocol::command::Call;
+
+use crate::Candidate;
+use crate::rehearsal::watched_prefixes;
+
+/// Evidence that is still being collected. It holds pages of the state's file, so finish it soon.
+#[derive(Debug)]
+pub struct Listening {
+    evidence: Evidence,
+    tap: Tap,
+}
+
+#[derive(Debug)]
+pub struct Evidence {
+    /// The real state, which may go on changing.
+    pub(crate) real: Reader,
+    /// The state that is copied.
+    pub(crate) start: Arc<View>,
+    /// The entries after `start`.
+    pub(crate) entries: Vec<Tapped>,
+    /// Recent commands and queries, the oldest first. `None`: there is no cluster to ask for them.
+    pub(crate) calls: Option<Vec<Call>>,
+    /// Only if an activation follows: the keys written after `start`.
+    pub(crate) written: Option<WrittenKeys>,
+}
+
+impl Evidence {
+    /// A state without clients, such as that of a backup.
+    pub fn of_state(real: &Reader) -> Self {
+        let start = real.view();
+        Self { real: real.clone(), start, entries: Vec::new(), calls: None, written: None }
+    }
+
+    /// `calls` are those that the nodes [remember](crate::Sample).
+    pub fn with_calls(self, calls: Vec<Call>) -> Self {
+        Self { calls: Some(calls), ..self }
+    }
+}
+
+impl Listening {
+    /// Takes the newest state. This waits for the batch that the state machine is applying.
+    pub fn begin(real: &Reader, candidate: &Candidate, will_activate: bool) -> Self {
+        let prefixes = watched_prefixes(&real.view(), &candidate.module);
+        let written = (will_activate && !prefixes.is_empty()).then(|| real.watch_writes(prefixes));
+
+        let (tap, start) = real.tap(candidate.name());
+        Self { evidence: Evidence { start, written, ..Evidence::of_state(real) }, tap }
+    }
+
+    /// How many entries have followed the state so far.
+    pub fn entries(&self) -> usize {
+        self.tap.count()
+    }
+
+    /// Whether no further entry fits.
+    pub fn is_full(&self) -> bool {
+        self.tap.is_full()
+    }
+
+    pub fn stop(self) -> Evidence {
+        Evidence { entries: self.tap.into_entries(), calls: Some(Vec::new()), ..self.evidence }
+    }
+}

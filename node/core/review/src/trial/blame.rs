@@ -1,0 +1,360 @@
+//! Whether the candidate has broken its invariant, and by which call.
+//!
+//! An invariant that held and then fails rejects the version, unless the active version fails it
+//! after the same calls. Data that was wrong before, or that a stricter invariant no longer
+//! accepts, must not keep out the version that may be its remedy.
+
+use std::ops::{ControlFlow, Range};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use balsa_engine::command::Outcome;
+use balsa_engine::state_machine::{ActiveModule, CheckBounds, Fork, Tapped, View};
+use balsa_engine::wasm::{HostFault, Pace};
+use balsa_protocol::command::{InvariantResult, TrialFinding, TrialFindingKind, command::Kind};
+
+use super::branch::{Branch, Mark};
+use super::{ActiveResponses, Part, Trial};
+use crate::invariant::{self, Verdict};
+use crate::rehearsal::Unfinished;
+use crate::{Review, Stage, replay};
+
+/// An invariant gets this many times the fuel that tests give it for the stored rows.
+const ROWS_FUEL_FACTOR: u64 = 4;
+/// For the search for the guilty call. The verdict does not depend on that search.
+const SEARCH_TIME: Duration = Duration::from_secs(10);
+/// The method of a finding that no call has caused.
+const MIGRATION: &str = "migrate";
+
+const TOO_LARGE: &str = "it needs more fuel or memory than a review has";
+const BROKEN_BEFORE: &str = "whether the new version keeps the invariant, which fails already";
+const BROKEN_BY_BOTH: &str = "whether the new version keeps the invariant, which the active \
+                              version breaks too";
+const NO_CULPRIT: &str = "which call has broken the invariant";
+
+/// The state at the end of a part, on its branch.
+pub(super) type PartEnd<'a> = (Part, Mark, &'a Branch);
+
+impl Trial<'_> {
+    pub(super) fn check_invariant(
+        &self,
+        ends: &[PartEnd<'_>],
+        entries: &[Tapped],
+        active: &ActiveResponses,
+        review: &mut Review,
+    ) -> Result<(), HostFault> {
+        if !self.candidate.module.has_invariant() {
+            return Ok(());
+        }
+        let migrated = self.rehearsed.fork.view();
+        let rule = migrated.registry().get(self.candidate.name()).expect("it serves on the copy");
+        let before = self.judge(rule, &migrated, None)?;
+        review.score.invariant = [result(&before); 2];
+        review.invariant = Some(before.clone());
+
+        match before {
+            Verdict::Holds => {}
+            Verdict::Broken(why) => return self.blame_migration(rule, &migrated, &why, review),
+            Verdict::Unchecked(why) | Verdict::Exhausted(why) => {
+                review.leave_unchecked(format!("the invariant: {why}"));
+                return Ok(());
+            }
+        }
+
+        for (part, end, branch) in ends {
+            let first = if *part == Part::Timers { ends[1].1.steps } else { 0 };
+            let steps = first..end.steps;
+            // Time alone can break an invariant, but then the candidate is not to blame.
+            if branch.applied()[steps.clone()].iter().all(|step| step.method.is_none()) {
+                continue;
+            }
+
+            let after = self.judge(rule, &end.view, None)?;
+            if after != Verdict::Holds {
+                review.score.invariant[1] = result(&after);
+            }
+            match after {
+                Verdict::Holds => {}
+                Verdict::Broken(why) if self.active_fails_too(rule, *part, entries, active)? => {
+                    warn(TrialFindingKind::InvariantByBoth, &why, review);
+                    review.leave_unchecked(BROKEN_BY_BOTH.into());
+                    break;
+                }
+                Verdict::Broken(why) => {
+                    return self.blame_call(rule, branch, steps, why, active, review);
+                }
+                Verdict::Unchecked(why) | Verdict::Exhausted(why) => {
+                    review.leave_unchecked(format!("the invariant after the calls: {why}"));
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs an invariant at the pace of the watcher. Only that and `deadline` limit its time.
+    fn judge(
+        &self,
+        rule: &ActiveModule,
+        view: &View,
+        deadline: Option<Instant>,
+    ) -> Result<Verdict, HostFault> {
+        let fuel = self.bounds.invariant_fuel;
+        let watcher = self.bounds.watcher.clone();
+        if let Err(why) = watcher(Stage::Invariant, false) {
+            return Ok(Verdict::Exhausted(why));
+        }
+
+        let ended = Arc::new(OnceLock::new());
+        let why_ended = ended.clone();
+        let state = view.clone();
+        let rows_fuel = OnceLock::new();
+        let pace = move |used: u64| {
+            // Counting the rows takes a scan, which most invariants do not need.
+            let for_rows = || *rows_fuel.get_or_init(|| state.fuel_for_all_rows().unwrap_or(0));
+            let is_exhausted = used > fuel && used - fuel > ROWS_FUEL_FACTOR * for_rows();
+            if is_exhausted || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return ControlFlow::Break(());
+            }
+            // The state's file grows while a long invariant keeps it from reusing pages.
+            let Err(why) = watcher(Stage::Invariant, used > fuel) else {
+                return ControlFlow::Continue(());
+            };
+            why_ended.get_or_init(|| why);
+            ControlFlow::Break(())
+        };
+
+        let memory_bytes = self.bounds.invariant_memory_bytes;
+        let bounds = CheckBounds { fuel, memory_bytes, pace: Pace(Arc::new(pace)) };
+        // The words of a trap may have users' data, so they are kept only for a failure.
+        Ok(match invariant::run(rule, view, Some(bounds), describe)? {
+            Verdict::Exhausted(_) => {
+                Verdict::Exhausted(ended.get().map_or(TOO_LARGE, String::as_str).into())
+            }
+            verdict => verdict,
+        })
+    }
+
+    /// The candidate's invariant fails in the `migrated` state, before any call.
+    fn blame_migration(
+        &self,
+        rule: &ActiveModule,
+        migrated: &View,
+        why: &str,
+        review: &mut Review,
+    ) -> Result<(), HostFault> {
+        let kind = self.explain_migrated(rule, migrated)?;
+        if kind == TrialFindingKind::InvariantByMigration {
+            let index = migrated.index();
+            let finding =
+                TrialFinding { kind: kind.into(), method: MIGRATION.into(), index, trap: 0 };
+            review.score.find(finding, String::new(), why, None);
+        } else {
+            warn(kind, why, review);
+            review.leave_unchecked(BROKEN_BEFORE.into());
+        }
+        Ok(())
+    }
+
+    fn explain_migrated(
+        &self,
+        new: &ActiveModule,
+        migrated: &View,
+    ) -> Result<TrialFindingKind, HostFault> {
+        use TrialFindingKind::{InvariantByMigration, InvariantFailedBefore, InvariantUnexplained};
+        if !self.rehearsed.has_changed_rows {
+            return Ok(InvariantFailedBefore);
+        }
+        let real = self.real_state()?.view();
+        let Some(old) = real.registry().get(self.candidate.name()) else {
+            return Ok(InvariantUnexplained);
+        };
+
+        // A failure on the old rows proves nothing, since the new invariant may need the migration.
+        if invariant::sees_all_rows(&new.module, &old.module)?
+            && self.judge(new, &real, None)? == Verdict::Holds
+        {
+            return Ok(InvariantByMigration);
+        }
+
+        // So the old invariant decides.
+        match old.module.has_invariant().then(|| self.judge(old, &real, None)).transpose()? {
+            Some(Verdict::Holds) => {}
+            Some(Verdict::Broken(_)) => return Ok(InvariantFailedBefore),
+            _ => return Ok(InvariantUnexplained),
+        }
+        // If that cannot read the migrated rows either, the new one counts as its translation.
+        let is_broken = !invariant::sees_all_rows(&old.module, &new.module)?
+            || self.judge(old, migrated, None)?.is_broken();
+        Ok(if is_broken { InvariantByMigration } else { InvariantUnexplained })
+    }
+
+    /// A fork of the copied state, on which the active version serves. After long migrations, the
+    /// newest real state stands for that state.
+    fn real_state(&self) -> Result<Fork, HostFault> {
+        let view = self.rehearsed.start.clone().unwrap_or_else(|| self.real.view());
+        let active = view.registry().get(self.candidate.name()).map(|active| &active.module);
+        let fork = Fork::of(&view, active.unwrap_or(&self.candidate.module), false, None)?;
+        fork.cap_calls();
+        Ok(fork)
+    }
+
+    /// Whether the invariant also fails after the active version has run the same calls.
+    fn active_fails_too(
+        &self,
+        new: &ActiveModule,
+        part: Part,
+        entries: &[Tapped],
+        active: &ActiveResponses,
+    ) -> Result<bool, HostFault> {
+        let fork = self.real_state()?;
+        let before = fork.view();
+        let Some(old) = before.registry().get(self.candidate.name()) else { return Ok(false) };
+        let Ok(after) = self.run_active(&fork, part, entries, active) else { return Ok(false) };
+
+        // Only an invariant that has held tells what the calls have done. The newest real state has
+        // run the entries already, and nothing is known of the state before them.
+        let is_exact = self.rehearsed.start.is_some();
+        let can_read = invariant::sees_all_rows(&new.module, &old.module)?;
+        let rules = [can_read.then_some(new), old.module.has_invariant().then_some(old)];
+        for rule in rules.into_iter().flatten() {
+            if !is_exact || self.judge(rule, &before, None)? == Verdict::Holds {
+                return Ok(self.judge(rule, &after, None)?.is_broken());
+            }
+        }
+        Ok(false)
+    }
+
+    /// The state after the active version has run the calls of a part.
+    fn run_active(
+        &self,
+        fork: &Fork,
+        part: Part,
+        entries: &[Tapped],
+        active: &ActiveResponses,
+    ) -> Result<Arc<View>, Unfinished> {
+        if part != Part::Entries {
+            let mut branch = Branch::of_own_entries(fork)?;
+            active.repeat(&mut branch, part == Part::Timers, self.bounds)?;
+            return Ok(branch.view());
+        }
+
+        let mut branch = Branch::of_entries(fork)?;
+        for real in entries.iter().filter(|_| self.rehearsed.start.is_some()) {
+            (self.bounds.watcher)(Stage::Invariant, false).map_err(Unfinished)?;
+            let kind = replay::command_of(&real.entry).kind;
+            if kind.as_ref().and_then(replay::changed_module).is_some() {
+                break;
+            }
+            branch.apply(Some(real.entry.clone()))?;
+        }
+        Ok(branch.view())
+    }
+
+    /// The invariant holds before these `steps`, and fails after them for this reason.
+    fn blame_call(
+        &self,
+        rule: &ActiveModule,
+        branch: &Branch,
+        steps: Range<usize>,
+        why: String,
+        active: &ActiveResponses,
+        review: &mut Review,
+    ) -> Result<(), HostFault> {
+        let mut search = Search { steps, why, deadline: Instant::now() + SEARCH_TIME };
+        let kept = branch.marks_within(&search.steps);
+        if self.bisect(rule, &kept, &mut search)?
+            && search.steps.len() > 1
+            && let Some(repeated) = branch.repeat(&search.steps, || search.has_time())?
+        {
+            self.bisect(rule, &repeated, &mut search)?;
+        }
+
+        let suspects = &branch.applied()[search.steps];
+        let mut finding = TrialFinding {
+            kind: TrialFindingKind::InvariantByCall.into(),
+            index: suspects.last().map_or(0, |step| step.index),
+            ..TrialFinding::default()
+        };
+        let mut request = String::new();
+        if let [culprit] = suspects
+            && let Some(method) = &culprit.method
+        {
+            finding.method.clone_from(method);
+            let kind = culprit.entry.as_ref().and_then(|entry| replay::command_of(entry).kind);
+            if let Some(Kind::Call(call) | Kind::BoundedCall(call)) = kind {
+                request = active.shown_request(&call.method, &call.request);
+            }
+        } else {
+            review.leave_unchecked(NO_CULPRIT.into());
+        }
+        review.score.find(finding, request, &search.why, None);
+        Ok(())
+    }
+
+    /// Narrows the search down to the steps between two neighbours among `marks` and its own ends.
+    /// Returns whether the invariant could run often enough for that.
+    fn bisect(
+        &self,
+        rule: &ActiveModule,
+        mut marks: &[Mark],
+        search: &mut Search,
+    ) -> Result<bool, HostFault> {
+        while !marks.is_empty() {
+            if !search.has_time() {
+                return Ok(false);
+            }
+            let middle = marks.len() / 2;
+            let Mark { steps, view } = &marks[middle];
+            match self.judge(rule, view, Some(search.deadline))? {
+                Verdict::Holds => {
+                    search.steps.start = *steps;
+                    marks = &marks[middle + 1..];
+                }
+                Verdict::Broken(why) => {
+                    search.steps.end = *steps;
+                    search.why = why;
+                    marks = &marks[..middle];
+                }
+                Verdict::Unchecked(_) | Verdict::Exhausted(_) => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// The invariant holds before these steps, and fails after them.
+struct Search {
+    steps: Range<usize>,
+    why: String,
+    deadline: Instant,
+}
+
+impl Search {
+    fn has_time(&self) -> bool {
+        Instant::now() < self.deadline
+    }
+}
+
+fn warn(kind: TrialFindingKind, why: &str, review: &mut Review) {
+    let index = review.score.from_index;
+    let warning = TrialFinding { kind: kind.into(), index, ..TrialFinding::default() };
+    review.score.warn(warning, String::new(), why);
+}
+
+fn result(verdict: &Verdict) -> InvariantResult {
+    match verdict {
+        Verdict::Holds => InvariantResult::Passes,
+        Verdict::Broken(_) => InvariantResult::Fails,
+        Verdict::Unchecked(_) | Verdict::Exhausted(_) => InvariantResult::Unchecked,
+    }
+}
+
+fn describe(outcome: &Outcome, detail: Option<&str>) -> Option<String> {
+    Some(match outcome {
+        Outcome::Ok(_) => return None,
+        Outcome::Status(status) => status.message.clone(),
+        Outcome::Trap(class) => detail.map_or_else(|| class.to_string(), str::to_owned),
+        Outcome::Refused(refusal) => refusal.to_string(),
+    })
+}

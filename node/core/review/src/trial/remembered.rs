@@ -1,0 +1,265 @@
+//! Runs the calls that the nodes remember, and then the pending timers, on both versions.
+//!
+//! Each version has its own copy of the same state. The active version runs first, and its
+//! responses are kept for the comparison.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use balsa_engine::command::{Outcome, Reply};
+use balsa_engine::state_machine::{Fork, Reader, Registry, Tapped, View};
+use balsa_engine::wasm::{HostFault, MethodKind, Module};
+use balsa_protocol::command::{Alarm, Call, command::Kind};
+
+use super::branch::Branch;
+use super::compare::{Comparer, End, Pair};
+use super::{TRAPS_ENOUGH, Trial, query};
+use crate::rehearsal::Unfinished;
+use crate::replay::{self, TIMER, outcome};
+use crate::score::Gap;
+use crate::{Bounds, Candidate, Stage};
+
+/// A method's further requests are left out after this much fuel, which is about two seconds.
+const METHOD_FUEL: u64 = 4_000_000_000;
+/// But so many are tried, whatever they cost.
+const METHOD_CALLS_MIN: u64 = 100;
+/// The times to which the clock moves, from now. The last one reaches a monthly job.
+const LEAPS_SECONDS: [u64; 10] = [0, 1, 10, 60, 600, 3_600, 21_600, 86_400, 604_800, 2_764_800];
+/// Entries for the timers that are due at one time. Each runs up to 256 timers.
+const LEAP_ENTRIES_MAX: usize = 16;
+
+/// What the active version has done with the remembered calls and the pending timers.
+pub(crate) struct ActiveResponses {
+    pub(super) module: Module,
+    /// The real modules. A trial uses no entry after a change of one that matters to it.
+    pub(super) registry: Registry,
+    /// Otherwise the state is that of a backup.
+    pub(super) has_clients: bool,
+    /// The commands, and then the queries, each with its response.
+    calls: Vec<(Call, End)>,
+    /// How many calls were left out, and why the calls or the timers have ended early.
+    gaps: Vec<Gap>,
+    unfinished: Option<String>,
+    pub(super) has_failing_timer: bool,
+    has_trapping_timer: bool,
+}
+
+impl ActiveResponses {
+    pub(crate) fn collect(
+        candidate: &Candidate,
+        real: &Reader,
+        start: &View,
+        calls: Option<Vec<Call>>,
+        bounds: &Bounds,
+    ) -> Self {
+        let active = start.registry().get(candidate.name()).expect("a trial has an active version");
+        let mut responses = Self {
+            module: active.module.clone(),
+            registry: start.registry().clone(),
+            has_clients: calls.is_some(),
+            calls: Vec::new(),
+            gaps: Vec::new(),
+            unfinished: None,
+            has_failing_timer: false,
+            has_trapping_timer: false,
+        };
+        // Clients have stopped calling a method before a version removes it.
+        let mut calls = calls.unwrap_or_default();
+        calls.retain(|call| {
+            active.module.method(&call.method).is_none()
+                || candidate.module.method(&call.method).is_some()
+        });
+        let ran = responses.run(real, start, calls, bounds);
+        responses.unfinished = ran.err().map(|Unfinished(why)| why);
+        responses
+    }
+
+    fn run(
+        &mut self,
+        real: &Reader,
+        start: &View,
+        mut calls: Vec<Call>,
+        bounds: &Bounds,
+    ) -> Result<(), Unfinished> {
+        calls.retain(|call| self.kind_of(call).is_some());
+        // So the queries also read what the commands of their version have written.
+        calls.sort_by_key(|call| self.kind_of(call) == Some(MethodKind::Query));
+
+        let mut branch = self.branch_on(start)?;
+        let mut spent: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+        for call in calls {
+            let (count, fuel) = spent.entry(call.method.clone()).or_default();
+            if *count >= METHOD_CALLS_MIN && *fuel >= METHOD_FUEL {
+                self.gaps.push(Gap::Costly);
+                continue;
+            }
+            (bounds.watcher)(Stage::Calling(0), false).map_err(Unfinished)?;
+            branch.expect_room()?;
+
+            let Some(end) = self.run_call(&call, &mut branch, real)? else {
+                self.gaps.push(Gap::Limit);
+                continue;
+            };
+            *count += 1;
+            *fuel += end.fuel;
+            self.calls.push((call, End { detail: None, ..end.shortened() }));
+        }
+
+        let name = self.module.name().to_owned();
+        ring_timers(&mut branch, &name, bounds, |branch, reply, _| {
+            self.has_failing_timer |= !matches!(outcome(reply), None | Some(Outcome::Ok(_)));
+            self.has_trapping_timer |= branch.tally().trap.is_some();
+            ControlFlow::Continue(())
+        })
+    }
+
+    /// A new copy of `view`, on which the active version serves.
+    fn branch_on(&self, view: &View) -> Result<Branch, HostFault> {
+        let fork = Fork::of(view, &self.module, false, None)?;
+        fork.cap_calls();
+        Branch::of_own_entries(&fork)
+    }
+
+    /// Runs the commands again on `branch`, and perhaps the timers.
+    pub(super) fn repeat(
+        &self,
+        branch: &mut Branch,
+        with_timers: bool,
+        bounds: &Bounds,
+    ) -> Result<(), Unfinished> {
+        let calls = self.calls.iter().map(|(call, _)| call);
+        for call in calls.filter(|call| self.kind_of(call) == Some(MethodKind::Command)) {
+            (bounds.watcher)(Stage::Invariant, false).map_err(Unfinished)?;
+            run_command(call, branch)?;
+        }
+        if !with_timers {
+            return Ok(());
+        }
+        ring_timers(branch, self.module.name(), bounds, |_, _, _| ControlFlow::Continue(()))
+    }
+
+    /// The modules whose timers trap under the active version.
+    pub(super) fn trapping_timers(&self, entries: &[Tapped]) -> BTreeSet<String> {
+        let trapped =
+            entries.iter().filter(|real| matches!(outcome(&real.reply), Some(Outcome::Trap(_))));
+        let of_entries = trapped.filter_map(|real| match replay::command_of(&real.entry).kind {
+            Some(Kind::Alarm(alarm)) => Some(alarm.module),
+            _ => None,
+        });
+        of_entries.chain(self.has_trapping_timer.then(|| self.module.name().into())).collect()
+    }
+
+    /// `None` for a call that cannot be tried, such as a query that gets its requests from a stream.
+    fn kind_of(&self, call: &Call) -> Option<MethodKind> {
+        let (_, _, method) = self.registry.resolve(&call.method)?;
+        let has_inbox = method.streaming && method.client_streaming;
+        (method.kind == MethodKind::Command || !has_inbox).then_some(method.kind)
+    }
+
+    /// `None` for a query that has taken too long.
+    fn run_call(
+        &self,
+        call: &Call,
+        branch: &mut Branch,
+        real: &Reader,
+    ) -> Result<Option<End>, HostFault> {
+        match self.kind_of(call) {
+            Some(MethodKind::Command) => Ok(End::of_reply(&run_command(call, branch)?)),
+            _ => query::run(call, &branch.view().in_place_of(&real.view())),
+        }
+    }
+}
+
+impl Comparer<'_> {
+    pub(super) fn try_remembered(&mut self, trial: &Trial<'_>) -> Result<(), Unfinished> {
+        let active = self.active;
+        active.gaps.iter().for_each(|gap| self.review.score.note(*gap));
+
+        for (call, real) in &active.calls {
+            let has_run = !matches!(real.outcome, Outcome::Refused(_));
+            let Some(module) = self.owner(&call.method).filter(|_| has_run) else { continue };
+            if self.review.score.traps_of(&call.method) >= TRAPS_ENOUGH {
+                continue;
+            }
+            self.watch(trial.bounds)?;
+
+            let mut call = call.clone();
+            let view = self.branch.view();
+            let lacks_metadata =
+                replay::adapt_metadata(&call.method, &mut call.metadata, &active.registry, &view);
+            drop(view);
+            let Some(copy) = active.run_call(&call, self.branch, trial.real)? else {
+                self.review.score.note(Gap::Limit);
+                continue;
+            };
+            self.compare(&Pair {
+                module: &module,
+                method: &call.method,
+                index: 0,
+                request: Some(&call.request),
+                real,
+                copy: &copy.shortened(),
+                doubt: lacks_metadata.then_some(Gap::Metadata),
+                is_logged: active.kind_of(&call) == Some(MethodKind::Command),
+            });
+        }
+        active.unfinished.clone().map_or(Ok(()), |why| Err(Unfinished(why)))
+    }
+
+    /// The versions need not have the same timers, so only their failures are compared.
+    pub(super) fn try_timers(&mut self, bounds: &Bounds) -> Result<(), Unfinished> {
+        // Without all timers of the active version, a trap could not be excused.
+        if let Some(why) = &self.active.unfinished {
+            return Err(Unfinished(why.clone()));
+        }
+
+        let Self { branch, candidate, active, review } = self;
+        ring_timers(branch, candidate.name(), bounds, |branch, reply, is_due_now| {
+            if is_due_now {
+                review.figures.count_effects(reply);
+            }
+            let mut comparer = Comparer { branch, candidate, active, review };
+            comparer.compare_own_timers(reply, 0, active.has_failing_timer);
+            match review.score.traps_of(TIMER) < TRAPS_ENOUGH {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })
+    }
+}
+
+fn run_command(call: &Call, branch: &mut Branch) -> Result<Reply, HostFault> {
+    let time_ms = branch.view().progress().time_ms + 1;
+    branch.apply_own(Kind::Call(call.clone()), time_ms)
+}
+
+/// Moves the clock on in ever longer leaps, and runs the timers of `module` that come due. `visit`
+/// gets the reply of each entry, and whether its timers were due before the clock moved.
+fn ring_timers(
+    branch: &mut Branch,
+    module: &str,
+    bounds: &Bounds,
+    mut visit: impl FnMut(&mut Branch, &Reply, bool) -> ControlFlow<()>,
+) -> Result<(), Unfinished> {
+    let now_ms = branch.view().progress().time_ms;
+    for seconds in LEAPS_SECONDS {
+        let time_ms = now_ms.saturating_add(seconds * 1_000);
+        let is_due =
+            |view: &View| view.alarms().any(|it| it.module == module && it.time_ms <= time_ms);
+
+        for _ in 0..LEAP_ENTRIES_MAX {
+            if !is_due(&branch.view()) {
+                break;
+            }
+            (bounds.watcher)(Stage::Timers, false).map_err(Unfinished)?;
+            branch.expect_room()?;
+
+            let alarm = Kind::Alarm(Alarm { module: module.into(), bounded: false });
+            let reply = branch.apply_own(alarm, time_ms)?;
+            if visit(branch, &reply, seconds == 0).is_break() {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
