@@ -10,20 +10,34 @@ from pathlib import Path
 from .clusters import run, say
 
 ROOT = Path(__file__).resolve().parents[5]
+# The values of `balsa module new --lang`.
+LANGUAGES = {"Rust": "rust", "TypeScript": "ts"}
 
 
 def build(binary: str, language: str, project: Path, proto: Path, sources: Iterable[Path]) -> str:
     """The module is named like its .proto file. Returns the path of the .wasm file."""
-    name = proto.stem
-    say(f"building the module {name} in {language}")
-    run(binary, "module", "new", name, f"--lang={language.lower()}", f"--dir={project}")
+    say(f"building the module {proto.stem} in {language}")
+    create(binary, language, project, proto, sources)
+    install_packages(language, project)
+    return str(shutil.copy(build_project(binary, project), project / f"{proto.stem}.wasm"))
+
+
+def create(binary: str, language: str, project: Path, proto: Path, sources: Iterable[Path]) -> None:
+    run(binary, "module", "new", proto.stem, f"--lang={LANGUAGES[language]}", f"--dir={project}")
     shutil.copy(proto, project / "proto")
     for source in sources:
         shutil.copy(source, project / "src")
-    # The dependencies of all projects are compiled once.
-    env = os.environ | {"CARGO_TARGET_DIR": str(Path("target/shop").absolute())}
+
+
+def install_packages(language: str, project: Path) -> None:
     if language == "TypeScript":
         install = ["npm", "install", "--omit=dev", "--no-audit", "--no-fund"]
         subprocess.run(install, cwd=project, check=True, stdout=sys.stderr)
+
+
+def build_project(binary: str, project: Path) -> Path:
+    """Returns the .wasm file, which the next build can overwrite."""
+    # The dependencies of all projects are compiled once.
+    env = os.environ | {"CARGO_TARGET_DIR": str(Path("target/shop").absolute())}
     built = subprocess.check_output([binary, "module", "build"], cwd=project, env=env, text=True)
-    return str(shutil.copy(project / built.splitlines()[0], project / f"{name}.wasm"))
+    return project / built.splitlines()[0]
