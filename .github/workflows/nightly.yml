@@ -21,6 +21,7 @@ jobs:
           - test-etcd-long
           - test-package
           - test-databases
+          - test-review
           - test-platforms
           - test-bare
     name: ${{ matrix.targets }}

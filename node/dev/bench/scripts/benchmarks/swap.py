@@ -65,11 +65,16 @@ def migrate_in_steps(balsa: Cluster, module: str) -> None:
     balsa.command("call", "--timeout=1h", "Hostile/Total")
 
 
+def salted(wasm: bytes) -> bytes:
+    """The same code with another hash."""
+    # A custom section: its id, size, the size of its name, name, data.
+    return wasm + b"\0\x0d\4salt" + os.urandom(8)
+
+
 def replace_module(balsa: Cluster, module: str = KVSTORE, *options: str) -> None:
     """Activates a copy of a module with another hash."""
     with tempfile.NamedTemporaryFile(suffix=".wasm") as copy:
-        # A custom section: its id, size, the size of its name, name, data.
-        copy.write(Path(module).read_bytes() + b"\0\x0d\4salt" + os.urandom(8))
+        copy.write(salted(Path(module).read_bytes()))
         copy.flush()
         balsa.operate("module", "push", copy.name, *options)
 

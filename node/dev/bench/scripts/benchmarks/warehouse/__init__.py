@@ -1,0 +1,1 @@
+"""Twelve faulty versions of a warehouse, and their deliveries, for `bench-review`."""
