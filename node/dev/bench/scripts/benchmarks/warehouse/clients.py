@@ -1,9 +1,10 @@
 """Clients of the warehouse. They never repeat a call, so they see each error of the cluster."""
 
 import contextlib
-import http.client
+import io
 import itertools
 import json
+import socket
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -20,28 +21,49 @@ CALLS_OF_A_VISIT = 5
 
 
 class Client:
-    """One connection to one node."""
+    """Calls one node in JSON over HTTP/1.1. `http.client` would take half a core from the nodes."""
 
     def __init__(self, port: int) -> None:
-        self.connection = http.client.HTTPConnection(LOOPBACK, port, timeout=PATIENCE)
+        self.port = port
+        self.stream: io.BufferedRWPair | None = None
 
     def close(self) -> None:
-        self.connection.close()
+        if self.stream:
+            self.stream.close()
+            self.stream = None
 
     def call(self, method: str, request: Message) -> Message:
-        path = f"/warehouse.v1.Warehouse/{method}"
-        headers = {"content-type": "application/json"}
         try:
-            self.connection.request("POST", path, json.dumps(request).encode(), headers)
-            response = self.connection.getresponse()
-            body = response.read()
-        except (OSError, http.client.HTTPException) as error:
+            status, body = self.post(f"/warehouse.v1.Warehouse/{method}", json.dumps(request))
+        except OSError as error:
             self.close()
             raise Failure(f"{method} has no response: {error!r}") from error
 
-        if response.status != 200:
+        if status != 200:
             raise Failure(f"{method} has failed: {body.decode()}")
         return dict(json.loads(body))
+
+    def post(self, path: str, body: str) -> tuple[int, bytes]:
+        if not self.stream:
+            # The socket stays open until its stream is closed.
+            with socket.create_connection((LOOPBACK, self.port), PATIENCE) as connection:
+                self.stream = connection.makefile("rwb")
+        head = f"host: {LOOPBACK}\r\ncontent-type: application/json\r\ncontent-length: {len(body)}"
+        self.stream.write(f"POST {path} HTTP/1.1\r\n{head}\r\n\r\n{body}".encode())
+        self.stream.flush()
+
+        lines = []
+        while (line := self.stream.readline()) != b"\r\n":
+            if not line:
+                raise ConnectionError("the node has closed the connection")
+            lines.append(line.rstrip())
+        headers = dict(line.split(b": ", 1) for line in lines[1:])
+        response = self.stream.read(int(headers[b"content-length"]))
+
+        # A node ends each connection at a certain age.
+        if headers.get(b"connection") == b"close":
+            self.close()
+        return int(lines[0].split()[1]), response
 
 
 def open_warehouse(port: int, rows: Rows) -> None:

@@ -41,19 +41,20 @@ class Rows:
     def old_articles(self) -> Iterator[Message]:
         yield from map(self.article, range(self.articles))
 
-        # In the middle of the map, two articles whose barcodes differ only in case.
+        # In the middle of the map and of the index, two barcodes that differ only in case.
         middle = self.article(self.articles // 2)
-        yield middle | {"sku": f"{middle['sku']}-left", "barcode": "hinge-7a"}
-        yield middle | {"sku": f"{middle['sku']}-right", "barcode": "hinge-7A"}
+        for letter in "aA":
+            yield middle | {field: middle[field] + letter for field in ("sku", "barcode")}
 
     def old_orders(self) -> Iterator[Message]:
-        """Some in the middle are irregular. They belong to customers that never return."""
+        """Some in the middle of the map and of the index are irregular. No client reads those."""
         middle = self.orders // 2
+        former = {"customer": "customer-3-former"}
         exhibit: Message = {"customer": "showroom", "state": "STATE_RESERVED", "invoice": ""}
         irregular: dict[int, Message] = {
-            middle: {"customer": "former-1", "placedOn": "14.03.2024"},
-            middle + 10: {"customer": "former-2", "email": "none"},
-            middle + 20: {"customer": "former-3", "placedOn": "2023-06-01", "invoice": "A1"},
+            middle: former | {"placedOn": "14.03.2024"},
+            middle + 10: former | {"email": "none"},
+            middle + 20: former | {"placedOn": "2023-06-01", "invoice": "A1"},
             middle + 30: exhibit | {"holdSeconds": 365 * DAY_SECONDS},
         }
         for number in range(1, self.orders + 1):
