@@ -55,10 +55,10 @@ async fn the_console_shows_a_trial_to_all_and_its_details_to_an_operator() {
         if (report) report.open = true;
         return Boolean(report);";
     browser.open(&format!("http://{}/#modules", node.address())).await;
-    browser.shows("Version 0.2.0: trial failed").await;
+    browser.shows("Version 0.2.0: review failed").await;
+    browser.shows("found: abacus.v1.Abacus/Add traps ").await;
+    browser.shows("unchecked: methods without a request to try: ").await;
     browser.waits("the report opens", open_report, &[]).await;
-    browser.shows("abacus.v1.Abacus/Add traps at log index").await;
-    browser.shows("No calls to try: ").await;
     browser.shows("Requests and backtraces need the link").await;
 
     let socket = node.socket().display().to_string();
@@ -71,6 +71,35 @@ async fn the_console_shows_a_trial_to_all_and_its_details_to_an_operator() {
     browser.shows("\"amount\"").await;
     browser.shows("<b>boom").await;
     browser.saves_screenshot("trial").await;
+}
+
+#[tokio::test]
+async fn accepting_a_breaking_change_in_the_console_accepts_no_trap() {
+    let cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
+    let Some(browser) = Browser::start(cluster.dir()).await else { return };
+    let node = &cluster.nodes[0];
+    push(node, &Abacus::default().wasm()).await;
+    abacus::add(&cluster.client(), "abacus", 1).await.unwrap();
+    let faulty = Abacus { add_traps: true, undo: false, ..Abacus::version("0.2.0") };
+    let file = cluster.dir().join("abacus.wasm");
+    fs::write(&file, faulty.wasm()).unwrap();
+
+    let socket = node.socket().display().to_string();
+    let link = balsa(cluster.dir(), &["--socket", &socket, "console"]).await.ends(0);
+    browser.open(link.trim()).await;
+    browser.shows("End session").await;
+    browser.clicks("Modules").await;
+    browser.shows("drop a .wasm file here").await;
+    browser.chooses(&file).await;
+    browser.shows("abacus 0.2.0 would be refused:").await;
+    browser.clicks("Accept these objections").await;
+    browser.shows("accepted: client:").await;
+
+    browser.clicks("Activate it on all nodes").await;
+    browser.shows("abacus 0.2.0 refused; review failed").await;
+    browser.clicks("Accept the findings, and activate it").await;
+    browser.shows("in place of 0.1.0; review failed, and an operator accepted that").await;
+    browser.shows("accepted: trial:").await;
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ function section(module) {
   const methods = latest.methods.filter((method) => method.module === module.name);
   const tasks = (latest.status.tasks ?? []).filter((task) => task.module === module.name);
   const runs = (latest.status.taskRuns ?? []).filter((task) => task.module === module.name);
+  const changes = (latest.status.changes ?? []).filter((change) => change.name === module.name);
   /** @type {(first: string, rate: string, fuel: string) => Element} */
   const titles = (first, rate, fuel) => h("tr", {},
     [first, rate, "Errors per second", "Median", "p99", fuel]
@@ -38,7 +39,9 @@ function section(module) {
     module.maxBytes && h("p", {},
       `${module.counting ? "At least " : ""}${size(used)} stored of ${size(module.maxBytes)} `,
       h("meter", { max: module.maxBytes, value: used, high: Number(module.maxBytes) * 0.8 })),
-    trialReport(latest.history.find((it) => it.name === module.name && it.trial)),
+    h("ul", {}, changes.map(({ hash, stage }) =>
+      h("li", { class: "warn" }, `Changing to ${digits(hash)}: ${stage}`))),
+    h("div", {}, trialReport(latest.history.find((it) => it.name === module.name && it.trial))),
     h("ul", { class: "tasks", "aria-label": "Work and timers" }, tasks.map(taskItem)),
     h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Methods" },
       h("table", {},

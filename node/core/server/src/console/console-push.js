@@ -1,10 +1,14 @@
 // Checking and pushing a module.
+//
+// The check only compares the version with the active one, and ends at once. The push has the one
+// full review. It has no deadline, since a review can take minutes, and ends with its stream.
 
 import { OPERATOR, may, operate, session, stream } from "./console-connect.js";
-import { button, draw, h, notice } from "./console-dom.js";
+import { button, confirmed, draw, h, notice } from "./console-dom.js";
 import { bytesField, field, fields } from "./console-protobuf.js";
+import { latest } from "./console-status.js";
 import { count, decode, encode, joined, time } from "./console-text.js";
-import { trialVerdict } from "./console-trial.js";
+import { remarks, trialVerdict } from "./console-trial.js";
 
 /** @import { Actions, Inputs } from "./console-dom.js" */
 /** @import { Field } from "./console-protobuf.js" */
@@ -15,9 +19,12 @@ import { trialVerdict } from "./console-trial.js";
 const PUSH_BYTES_MAX = 16 * 2 ** 20;
 
 /**
- * @type {{ name: string, wasm?: Bytes, breaking?: boolean, stage?: string, error?: string,
- *   report?: Activation, done?: Activation, accepted?: string } | undefined}
+ * One check or push. `objections` has the ids of those that an operator can accept.
+ * @typedef {{ isPush: boolean, skipsTrial?: boolean, stop: AbortController, stage?: string,
+ *   unchecked: string[], objections: string[], result?: Activation, error?: string }} Attempt
  */
+
+/** @type {{ name: string, wasm?: Bytes, allowed: string[], attempt?: Attempt } | undefined} */
 let chosen;
 
 /**
@@ -33,88 +40,124 @@ export function historyRow(it) {
     h("span", { class: "quiet" }, `${time(it.timeMs)} · ${count(it.index)} `),
     h("strong", {}, `${it.name} ${it.version ?? ""}`), ` ${what}${by}`,
     it.trial && `; ${trialVerdict(it.trial)}`,
-    it.refused && h("pre", {}, it.refused.reason),
+    explanation(it),
   ];
 }
+
+/**
+ * Why a version is refused, and the remarks of its review. A reason already has the findings.
+ * @param {Activation} row
+ */
+const explanation = ({ activated, refused, trial }) => [
+  refused && h("pre", { class: "bad" }, refused.reason || "`balsa module history` shows why."),
+  activated?.warning && h("pre", { class: "warn" }, `warning: ${activated.warning}`),
+  trial && remarks(refused ? { ...trial, findings: [] } : trial),
+];
 
 export function pushing() {
   if (!may("modules")) {
     return h("p", { class: "quiet" }, "To push a module here, open the link of ",
       h("code", {}, "balsa console"), ".");
   }
-  const { name, stage, report, error, done } = chosen ?? {};
   return h("section", { class: "drop", "data-drop": "" },
     h("label", {}, h("strong", {}, "Push a module: "), "drop a .wasm file here, or choose one ",
       h("input", { type: "file", accept: ".wasm,.zst", "data-on": "file" })),
-    h("div", { role: "status" },
-      stage && h("p", {}, `${name}: ${stage}`),
-      error && h("pre", { class: "bad" }, error),
-      done && h("p", {}, historyRow(done)),
-      done && trialId(done) && button("Accept the findings, and activate it", "accept"),
-      report && verdict(report)));
+    h("div", { role: "status" }, chosen?.attempt && progress(chosen.name, chosen.attempt)));
 }
 
-/**
- * The id that accepts the findings of a trial, if they are why the module was refused.
- * @param {Activation} [done]
- */
-const trialId = (done) => done?.refused?.reason.match(/\btrial:[0-9a-f]{12}\b/)?.[0];
-
-/**
- * The result of the check, with buttons to push the module or to cancel.
- * @param {Activation} report
- */
-function verdict({ name, version, activated, refused }) {
-  if (refused) {
+/** @type {(file: string, attempt: Attempt) => unknown} */
+function progress(file, { isPush, skipsTrial, stage, unchecked, objections, result, error }) {
+  if (error) return h("pre", { class: "bad" }, error);
+  const cancel = button("Cancel", "forget");
+  if (!result) {
     return [
-      h("p", {}, h("strong", {}, `${name} ${version}`), " would be refused:"),
-      h("pre", { class: "bad" }, refused.reason),
-      !chosen?.breaking && button("Allow breaking changes", "allow"),
-      button("Cancel", "forget"),
+      h("p", {}, `${file}: ${stage}`),
+      isPush && h("p", { class: "quiet" }, "Closing this tab cancels the push."),
+      isPush && !skipsTrial && button("Skip the trial", "hotfix"),
+      cancel,
     ];
   }
-  const clients = chosen?.breaking ? "may break" : "can go on";
-  const place = activated?.fromVersion
-    ? `takes the place of ${activated.fromVersion}, whose clients ${clients}.`
-    : "is new here.";
+
+  const accept = isPush ? "Accept the findings, and activate it" : "Accept these objections";
+  const acceptButton = objections.length > 0 && button(accept, "accept");
+  if (isPush) {
+    const recorded = latest.history.find((row) => Number(row.index) === result.index);
+    return [h("div", {}, historyRow({ ...result, trial: recorded?.trial })), acceptButton];
+  }
+
+  const title = h("strong", {}, `${result.name} ${result.version}`);
+  if (result.refused) {
+    return [h("p", {}, title, " would be refused:"), explanation(result), acceptButton, cancel];
+  }
+  const replaced = result.activated?.fromVersion;
   return [
-    h("p", {}, h("strong", {}, `${name} ${version}`), ` ${place}`),
+    h("p", {}, title, replaced ? ` takes the place of ${replaced}.` : " is new here.",
+      " The leader first reviews it, and can still refuse it."),
+    explanation({ ...result, trial: { unchecked, accepted: chosen?.allowed } }),
     button("Activate it on all nodes", "push", { class: "primary" }),
-    button("Cancel", "forget"),
+    cancel,
   ];
 }
 
 /**
- * Sends the chosen module: `ModuleCheck` only checks it, `ModulePush` activates it.
- * @param {"ModuleCheck" | "ModulePush"} method
+ * Checks or pushes the chosen module. That cancels an earlier attempt.
+ * @param {{ isPush: boolean, skipsTrial?: boolean }} how
  */
-async function push(method) {
+async function send(how) {
   // Another file can be chosen meanwhile.
-  const state = chosen;
-  if (!state?.wasm) return;
+  const file = chosen;
+  if (!file?.wasm) return;
   const by = `${session?.operator || "an operator"}, in the console`;
   const request = joined(
-    state.breaking ? [1 << 3, 1] : [],
     bytesField(3, encode(by).slice(0, 256)),
-    bytesField(4, state.wasm),
-    state.accepted ? bytesField(6, encode(state.accepted)) : [],
+    bytesField(4, file.wasm),
+    ...file.allowed.map((id) => bytesField(6, encode(id))),
+    how.skipsTrial ? [8 << 3, 1] : [],
   );
-  Object.assign(state, { stage: "sending", report: undefined, error: undefined, done: undefined });
+
+  file.attempt?.stop.abort();
+  const stop = new AbortController();
+  /** @type {Attempt} */
+  const attempt = { ...how, stop, stage: "sending", unchecked: [], objections: [] };
+  file.attempt = attempt;
   draw();
+
+  const method = OPERATOR + (how.isPush ? "ModulePush" : "ModuleCheck");
   try {
-    await operate(async (options) => {
-      for await (const message of stream(OPERATOR + method, "proto", request, options)) {
-        const [stage, result] = [1, 2].map((number) => field(fields(message), number));
-        state.stage = stage && decode(stage);
-        if (result) state[method === "ModulePush" ? "done" : "report"] = activation(result);
+    await operate(async ({ token }) => {
+      for await (const event of stream(method, "proto", request, { token, signal: stop.signal })) {
+        take(fields(event), attempt);
         draw();
       }
     });
   } catch (error) {
-    Object.assign(state, { stage: undefined, error: /** @type {Error} */ (error).message });
+    attempt.error = /** @type {Error} */ (error).message;
   }
-  if (state.done && !trialId(state.done)) delete state.wasm;
+  if (attempt.isPush && attempt.result && attempt.objections.length === 0) delete file.wasm;
   draw();
+}
+
+/** @type {(message: Field[] | undefined, number: number) => string} */
+const text = (message, number) => decode(field(message, number) ?? new Uint8Array());
+
+/**
+ * Takes a `ModulePushResponse`. Only a check with a full review would have the event `detail`.
+ * @type {(event: Field[] | undefined, attempt: Attempt) => void}
+ */
+function take(event, attempt) {
+  const [stage, done, note, objection] = [1, 2, 3, 4].map((number) => field(event, number));
+  if (stage) attempt.stage = decode(stage);
+  if (note) attempt.unchecked.push(decode(note));
+  const id = objection && text(fields(objection), 1);
+  if (id && !id.startsWith("invalid:")) attempt.objections.push(id);
+  if (!done) return;
+
+  attempt.result = activation(done);
+  if (!attempt.isPush) return;
+  // A push names its objections only in words, and the history has the report of its review.
+  const advice = attempt.result.refused?.reason?.match(/--allow ((?:trial|pause):[^\s,]+)/);
+  if (advice) attempt.objections.push(advice[1]);
+  latest.modulesRead = "";
 }
 
 /**
@@ -125,14 +168,17 @@ function activation(encoded) {
   const message = fields(encoded);
   /** @param {number} at */
   const number = (at) => Number(message?.find((it) => it.number === at)?.value ?? 0);
-  /** @type {(of: Field[] | undefined, at: number) => string} */
-  const text = (of, at) => decode(field(of, at) ?? new Uint8Array());
   const [activated, refused] = [8, 9].map((at) => field(message, at)).map((it) => it && fields(it));
   return {
     name: text(message, 1), index: number(2), timeMs: number(3), version: text(message, 5),
-    activated: activated && { fromVersion: text(activated, 1) },
+    activated: activated && { fromVersion: text(activated, 1), warning: text(activated, 7) },
     refused: refused && { reason: text(refused, 4) },
   };
+}
+
+function forget() {
+  chosen?.attempt?.stop.abort();
+  chosen = undefined;
 }
 
 /** @param {File} [file] */
@@ -143,22 +189,31 @@ export async function choose(file) {
     return;
   }
   notice("");
-  chosen = { name: file.name, wasm: new Uint8Array(await file.arrayBuffer()) };
-  await push("ModuleCheck");
+  const wasm = new Uint8Array(await file.arrayBuffer());
+  forget();
+  chosen = { name: file.name, wasm, allowed: [] };
+  await send({ isPush: false });
 }
 
 /** @type {Actions} */
 export const PUSH_ACTIONS = {
-  push: () => push("ModulePush"),
-  allow: () => {
-    if (chosen) chosen.breaking = true;
-    return push("ModuleCheck");
+  push: () => send({ isPush: true }),
+  hotfix: async () => {
+    const running = chosen?.attempt;
+    const risk = "The version is activated without trying calls or the invariant.";
+    if (!await confirmed("Skip the trial?", risk, "Skip it")) return;
+    // The review may have found a bug meanwhile.
+    if (running?.result || running !== chosen?.attempt) return;
+    await send({ isPush: true, skipsTrial: true });
   },
-  accept: () => {
-    if (chosen) chosen.accepted = trialId(chosen.done);
-    return push("ModulePush");
+  // Only these ids: `allow_breaking` would also accept whatever the review finds later.
+  accept: async () => {
+    if (!chosen?.attempt) return;
+    const { isPush, skipsTrial, objections } = chosen.attempt;
+    chosen.allowed.push(...objections);
+    await send({ isPush, skipsTrial });
   },
-  forget: () => { chosen = undefined; },
+  forget,
 };
 
 /** @type {Inputs} */

@@ -25,8 +25,8 @@ import { plural } from "./console-text.js";
  * @typedef {{ name: string, module: string, query?: boolean, streaming?: boolean,
  *   clientStreaming?: boolean, example?: string, bytes?: string[] }} Method
  * @typedef {{ name: string, version?: string, index: number | string, timeMs: number | string,
- *   proposedBy?: string, activated?: { fromVersion?: string }, refused?: { reason: string },
- *   dropped?: boolean, trial?: Trial }} Activation
+ *   proposedBy?: string, activated?: { fromVersion?: string, warning?: string },
+ *   refused?: { reason?: string }, dropped?: boolean, trial?: Trial }} Activation
  */
 
 const TIMEOUT_MS = 4000;
@@ -96,7 +96,8 @@ export const ownStatus = () =>
 export async function readModules() {
   const generations = ownStatus()?.modules?.map((module) => module.generation);
   const period = location.hash === "#modules" && Math.floor(performance.now() / HISTORY_MS);
-  const modules = JSON.stringify([latest.status.changes, generations, period]);
+  const changes = latest.status.changes?.map((change) => change.hash);
+  const modules = JSON.stringify([changes, generations, period]);
   if (modules === latest.modulesRead) return;
   const [{ activations = [] }, { methods = [] }] =
     await Promise.all(["ModuleHistory", "Methods"].map((method) => call(ADMIN + method)));

@@ -1,4 +1,4 @@
-// The trial of a new version of a module: its verdict, and its report.
+// The review of a new version of a module: its verdict and its report, in the words of the CLI.
 
 import { may, operator } from "./console-connect.js";
 import { button, h } from "./console-dom.js";
@@ -13,7 +13,8 @@ import { count, plural } from "./console-text.js";
  *   newErrors?: string, activeFuel?: string, candidateFuel?: string }} Tried
  * @typedef {{ kind?: string, method?: string, index?: string }} Finding
  * @typedef {{ verdict?: string, methods?: Tried[], findings?: Finding[], unchecked?: string[],
- *   warnings?: Finding[], invariantBefore?: string, invariantAfter?: string }} Trial
+ *   warnings?: Finding[], accepted?: string[], invariantBefore?: string,
+ *   invariantAfter?: string }} Trial
  * @typedef {{ finding: Finding, request?: string, message?: string, backtrace?: string }} Detail
  */
 
@@ -23,9 +24,9 @@ const VERDICTS = {
   TRIAL_VERDICT_REJECTED: "failed",
   TRIAL_VERDICT_WARNED: "failed, but 0.5.0 activated the version",
   TRIAL_VERDICT_ACCEPTED: "failed, and an operator accepted that",
-  TRIAL_VERDICT_SKIPPED: "skipped",
-  TRIAL_VERDICT_UNCHECKED: "checked nothing",
-  TRIAL_VERDICT_INCONCLUSIVE: "inconclusive",
+  TRIAL_VERDICT_SKIPPED: "without a trial",
+  TRIAL_VERDICT_UNCHECKED: "had nothing to try",
+  TRIAL_VERDICT_INCONCLUSIVE: "incomplete",
 };
 
 /**
@@ -34,13 +35,30 @@ const VERDICTS = {
  */
 let known = {};
 
-/** @param {Trial} trial */
+/**
+ * Whoever shows this must also show the `remarks`.
+ * @param {Trial} trial
+ */
 export function trialVerdict({ verdict = "", methods = [] }) {
-  if (verdict === "TRIAL_VERDICT_PASSED") {
-    if (!methods.some(calls)) return "trial had no calls to try";
-    if (methods.some((it) => it.newErrors)) return "trial passed with new errors";
+  if (verdict === "TRIAL_VERDICT_PASSED" && methods.some((method) => method.newErrors)) {
+    return "review passed with new errors";
   }
-  return `trial ${VERDICTS[verdict] ?? "of a newer kind"}`;
+  return `review ${VERDICTS[verdict] ?? "with a verdict that only a newer balsa knows"}`;
+}
+
+/**
+ * What a review has found, what it has not checked, and what an operator has accepted.
+ * @param {Trial} trial
+ */
+export function remarks({ findings = [], warnings = [], unchecked = [], accepted = [] }) {
+  /** @type {(lead: string, texts: string[], style?: string) => Element[]} */
+  const lines = (lead, texts, style) =>
+    [...new Set(texts)].map((text) => h("li", { class: style }, `${lead}: ${text}`));
+  return h("ul", { class: "remarks" },
+    lines("found", findings.map(described), "bad"),
+    lines("warning", warnings.map(described), "warn"),
+    lines("unchecked", unchecked),
+    lines("accepted", accepted));
 }
 
 /** @param {Tried} it */
@@ -49,25 +67,21 @@ const calls = (it) => [it.equal, it.different, it.newErrors, it.trapped]
 const methodName = (path = "") => path.replace(/^\//, "");
 
 /**
- * The report of the trial in a row of the history.
+ * The report of the review in a row of the history.
  * @param {Activation} [row]
  */
 export function trialReport(row) {
   if (!row?.trial) return undefined;
-  const { methods = [], findings = [], warnings = [], unchecked = [] } = row.trial;
+  const { methods = [], findings = [], warnings = [] } = row.trial;
   const tried = methods.filter(calls);
-  const untried = methods.filter((it) => !calls(it)).map((it) => methodName(it.method));
-  const total = plural(tried.reduce((sum, it) => sum + calls(it), 0), "call");
-  return h("details", { class: "trial" },
+  const total = plural(tried.reduce((sum, method) => sum + calls(method), 0), "call");
+  const report = h("details", { class: "trial" },
     h("summary", { class: findings.length > 0 && "bad" },
       `Version ${row.version}: ${trialVerdict(row.trial)}`, tried.length > 0 && ` (${total})`),
     tried.length > 0 && table(tried),
-    untried.length > 0 && h("p", {}, `No calls to try: ${untried.join(", ")}`),
     invariant(row.trial),
-    unchecked.map((what) => h("p", {}, `Unchecked: ${what}`)),
-    findings.map((finding) => h("p", { class: "bad" }, described(finding))),
-    warnings.map((warning) => h("p", {}, described(warning))),
     findings.length + warnings.length > 0 && details(row));
+  return [report, remarks(row.trial)];
 }
 
 /** @param {Tried[]} tried */
@@ -96,23 +110,30 @@ function invariant({ invariantBefore, invariantAfter }) {
     `Invariant: ${word(invariantBefore)} before the calls, ${word(invariantAfter)} after them`);
 }
 
-/** @param {Finding} finding */
-function described({ kind, method, index = "0" }) {
-  const at = `at log index ${count(index)}`;
-  if (kind === "TRIAL_FINDING_KIND_INVARIANT_BY_MIGRATION") {
-    return `The migration breaks the invariant ${at}`;
-  }
-  if (kind === "TRIAL_FINDING_KIND_INVARIANT_FAILED_BEFORE") {
-    return `The data already broke the invariant ${at}`;
-  }
-  if (kind === "TRIAL_FINDING_KIND_INVARIANT_UNEXPLAINED") {
-    return `The invariant fails ${at}, and the cause is not known`;
-  }
-  if (kind === "TRIAL_FINDING_KIND_EXCUSED_TRAP") {
-    return `${methodName(method)} traps ${at}, perhaps only on the copy`;
-  }
-  const does = kind === "TRIAL_FINDING_KIND_TRAP" ? "traps" : "breaks the invariant";
-  return `${methodName(method) || "A call"} ${does} ${at}`;
+/**
+ * As `finding` in node/core/review/src/words.rs.
+ * @param {Finding} finding
+ */
+function described({ kind = "", method, index }) {
+  const name = methodName(method) || "a call";
+  const remembered = name === "timer" ? "when the clock moves on" : "on a remembered request";
+  const place = Number(index) > 0 ? `at log index ${count(index ?? 0)}` : remembered;
+
+  /** @type {Record<string, string>} */
+  const texts = {
+    TRAP: `${name} traps ${place}, where the active version did not`,
+    INVARIANT_BY_MIGRATION: `its migration breaks the invariant, on the state ${place}`,
+    INVARIANT_BY_CALL: `${name} breaks the invariant ${place}`,
+    BACKGROUND_WORK: `the background work on \`${name}\` cannot finish with the stored rows`,
+    EXCUSED_TRAP: `${name} traps ${place}, perhaps only on the copy`,
+    INVARIANT_FAILED_BEFORE: `the data already broke the invariant ${place}`,
+    INVARIANT_UNEXPLAINED: `the invariant fails ${place}, and the cause is not known`,
+    INVARIANT_BY_BOTH: "the calls break the invariant, and do so in the active version too",
+    NEAR_FUEL_LIMIT: `${name} uses more than 80 % of its fuel limit ${place}`,
+  };
+  // A kind that the node does not know is a number.
+  return texts[`${kind}`.replace("TRIAL_FINDING_KIND_", "")]
+    ?? `${name} fails ${place}, in a way that only a newer balsa knows`;
 }
 
 /**
